@@ -4,6 +4,9 @@
 //! passes are repeated until all variants have been seen. A type that rejects the artificial value,
 //! such as a text that must be a date, ends a pass; the parts after it may remain unknown.
 //!
+//! The crate `serde-reflection` (0.6) cannot replace this: each nested enum must be named to it by
+//! hand, and it fails on a generic type that is used with two different arguments.
+//!
 //! Invariants:
 //! - **TC-1** The shape depends only on the type.
 //! - **TC-2** Tracing terminates and does not panic, whatever the code of the type does.
