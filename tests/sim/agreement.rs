@@ -2,22 +2,32 @@
 
 use std::time::Duration;
 
+use mobula::gossip::Config;
 use mobula::machine::Time;
-use mobula::sim::Chaos;
+use mobula::sim::{Chaos, World};
 
 use crate::invariants::{Always, views_agree};
-use crate::support::{first_seed, seconds, settled, with_seed};
-
-const NODES: u32 = 30;
+use crate::support::{first_seed, seconds, with_seed};
 
 #[test]
 fn all_views_agree_once_random_faults_stop() {
-    let name = "all_views_agree_once_random_faults_stop";
+    agree("all_views_agree_once_random_faults_stop", 30, &Config::default());
+}
+
+#[test]
+fn all_sections_agree_once_random_faults_stop() {
+    let config = Config { section_members_max: 16, ..Config::default() };
+    agree("all_sections_agree_once_random_faults_stop", 60, &config);
+}
+
+fn agree(name: &str, nodes: u32, config: &Config) {
     let mut worst = Duration::ZERO;
     for seed in first_seed()..first_seed() + 20 {
         with_seed(name, seed, |seed| {
-            let mut world = settled(seed, NODES);
-            let mut chaos = Chaos::new(seed, NODES);
+            let mut world = World::new(seed, nodes, config.clone());
+            world.start_all();
+            assert!(world.run_until(seconds(20), views_agree), "{nodes} nodes did not settle");
+            let mut chaos = Chaos::new(seed, nodes);
             let mut always = Always::default();
             while world.now() < Time(120_000_000) {
                 chaos.strike(&mut world);
@@ -32,5 +42,5 @@ fn all_views_agree_once_random_faults_stop() {
             worst = worst.max(world.now().since(quiet));
         });
     }
-    println!("{NODES} nodes, 20 seeds: agreed after {worst:?} of quiet at worst");
+    println!("{nodes} nodes, 20 seeds: agreed after {worst:?} of quiet at worst");
 }

@@ -1,6 +1,6 @@
 //! GS-1 to GS-3: a cluster of several sections.
 
-use mobula::gossip::{Config, Event};
+use mobula::gossip::{Config, Event, Record};
 use mobula::sim::World;
 
 use crate::support::{all_agree, declared_dead, first_seed, seconds, with_seed};
@@ -56,5 +56,24 @@ fn a_whole_section_that_crashes_is_found_by_the_others() {
         section.iter().for_each(|&node| world.crash(node));
         assert!(world.run_until(seconds(60), all_agree), "the dead section is still alive to some");
         assert_eq!(declared_dead(&world).len(), section.len());
+    });
+}
+
+#[test]
+fn labels_and_draining_are_known_in_every_section() {
+    with_seed("labels_and_draining_are_known_in_every_section", first_seed(), |seed| {
+        let mut world = sectioned(seed);
+        for draining in [false, true] {
+            world.offer(7, Record { labels: vec!["gpu".into()], draining, ..Record::default() });
+            let is_known = |world: &World| {
+                (0..NODES).all(|node| {
+                    let profile = world.gossip(node).and_then(|gossip| gossip.profile(7));
+                    profile.is_some_and(|(record, drains)| {
+                        record.labels == ["gpu"] && drains == draining
+                    })
+                })
+            };
+            assert!(world.run_until(seconds(10), is_known), "draining: {draining}");
+        }
     });
 }

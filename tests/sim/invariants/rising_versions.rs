@@ -7,10 +7,6 @@ use mobula::sim::World;
 
 use super::Held;
 
-/// Up to so many nodes are one section: a record is dropped with its life only, and so never comes
-/// back.
-const SECTION_NODES_MAX: u32 = 128;
-
 /// An observer and its life, and whose record of which life.
 type Copy = (u32, u64, u32, u64);
 
@@ -20,7 +16,9 @@ pub struct Versions(Vec<(Copy, u64)>);
 
 impl Versions {
     pub fn look(&mut self, world: &World, copies: &[Held<'_>]) -> Result<(), String> {
-        if world.size() > SECTION_NODES_MAX {
+        // With several sections, a record is dropped when its node changes sections, and can come back.
+        if world.running().filter_map(|node| world.gossip(node)).any(|gossip| gossip.is_large()) {
+            self.0.clear();
             return Ok(());
         }
         let mut old = std::mem::take(&mut self.0).into_iter().peekable();

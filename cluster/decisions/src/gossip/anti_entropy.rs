@@ -9,20 +9,51 @@
 
 use super::member::State;
 use super::message::{Body, FRAME_BYTES_MAX, Frame, Status, UPDATES_MAX, Update};
+use super::profile::ProfileId;
 use super::swim::Swim;
 use super::table::BUCKETS;
 use super::{Output, Peer};
 use crate::machine::Time;
 
-/// An answer takes no further bucket once it has so many bytes or updates. Half of what a frame
-/// holds: the last bucket has to fit as well.
+/// An answer takes no further bucket beyond so many bytes or updates: half of what a frame holds.
 const ANSWER_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 const ANSWER_UPDATES_MAX: usize = UPDATES_MAX / 2;
+/// In a large cluster, a node compares in one of this many periods, except after a change.
+const QUIET_PERIODS: u32 = 10;
+/// The number of periods in a row in which it compares after a change.
+const REPAIR_PERIODS: u32 = 3;
+
+/// Decides in which periods a node of a large cluster compares its table. While updates are being
+/// broadcast, tables differ anyway; the moment to look for missed ones is right afterwards.
+#[derive(Debug, Default)]
+pub(super) struct ComparisonPace {
+    checksum: u32,
+    repairs_left: u32,
+    skipped: u32,
+}
+
+impl ComparisonPace {
+    fn is_due(&mut self, sums: &[u32], is_broadcasting: bool) -> bool {
+        let checksum = sums.iter().fold(0, |all, sum| all ^ sum);
+        if std::mem::replace(&mut self.checksum, checksum) != checksum {
+            self.repairs_left = REPAIR_PERIODS;
+        }
+        self.skipped += 1;
+        let is_due = self.skipped >= QUIET_PERIODS || (self.repairs_left > 0 && !is_broadcasting);
+        if is_due {
+            (self.skipped, self.repairs_left) = (0, self.repairs_left.saturating_sub(1));
+        }
+        is_due
+    }
+}
 
 impl<P: Peer> Swim<P> {
     /// Compares with one heard neighbour of each side.
     pub(super) fn start_comparison(&mut self, now: Time, out: &mut Vec<Output<P>>) {
         if self.is_smaller_side(now) {
+            return;
+        }
+        if self.is_large() && !self.pace.is_due(self.table.sums(), !self.broadcasts.is_empty()) {
             return;
         }
         let near = self.sample_near(1);
@@ -46,16 +77,16 @@ impl<P: Peer> Swim<P> {
         let (mut buckets, mut bytes, mut more) = (0u64, 0, false);
         let differ = (0..BUCKETS).filter(|&at| theirs.get(at) != self.table.sums().get(at));
         for bucket in differ {
-            if bytes > ANSWER_BYTES_MAX || updates.len() > ANSWER_UPDATES_MAX {
-                more = true;
+            let keys = self.table.bucket(bucket).iter();
+            let about: Vec<_> = keys.flat_map(|key| self.updates_about(*key)).collect();
+            bytes += about.iter().map(Update::size).sum::<usize>();
+            more = !updates.is_empty()
+                && (bytes > ANSWER_BYTES_MAX || updates.len() > ANSWER_UPDATES_MAX);
+            if more {
                 break;
             }
             buckets |= 1 << bucket;
-            for &key in self.table.bucket(bucket) {
-                let about = self.updates_about(key);
-                bytes += about.iter().map(Update::size).sum::<usize>();
-                updates.extend(about);
-            }
+            updates.extend(about);
         }
         let body = Body::Compared { buckets, more, answer: buckets != 0 };
         out.push(Output::Send { to, bytes: Frame { updates, body }.encode() });
@@ -64,17 +95,18 @@ impl<P: Peer> Swim<P> {
     /// The updates of this node that are newer than `theirs`, in those buckets. Must be called
     /// before `theirs` are applied.
     pub(super) fn updates_missing_in(&self, theirs: &[Update<P>], buckets: u64) -> Vec<Update<P>> {
-        let mut receive_update: Vec<_> =
+        let mut ranks: Vec<_> =
             theirs.iter().filter_map(|c| Some((c.key, c.boot, rank(c)?))).collect();
-        receive_update.sort_unstable_by_key(|(key, ..)| *key);
+        ranks.sort_unstable_by_key(|(key, ..)| *key);
         let mut better = Vec::new();
         let mut bytes = 0;
         for bucket in (0..BUCKETS).filter(|bucket| buckets & (1 << bucket) != 0) {
             for &key in self.table.bucket(bucket) {
                 let Some(member) = self.table.get(key) else { continue };
-                let known = receive_update.binary_search_by_key(&key, |(key, ..)| *key);
-                let known = known.ok().and_then(|at| receive_update.get(at));
-                let mine = (member.boot(), standing(member.state, self.table.address(member)));
+                let known = ranks.binary_search_by_key(&key, |(key, ..)| *key);
+                let known = known.ok().and_then(|at| ranks.get(at));
+                let address = self.table.address(member);
+                let mine = (member.boot(), standing(member.state, address, member.profile));
                 if known.is_some_and(|&(_, boot, rank)| mine <= (boot, rank)) {
                     continue;
                 }
@@ -112,19 +144,19 @@ impl<P: Peer> Swim<P> {
 }
 
 /// The rank of a status: a higher one replaces a lower one.
-fn standing(state: State, address: &str) -> u8 {
+fn standing(state: State, address: &str, profile: ProfileId) -> (u8, ProfileId) {
     match state {
-        State::Left => 3,
-        State::Dead => 2,
-        _ => u8::from(!address.is_empty()),
+        State::Left => (3, ProfileId::default()),
+        State::Dead => (2, ProfileId::default()),
+        _ => (u8::from(!address.is_empty()), profile),
     }
 }
 
-fn rank<P>(update: &Update<P>) -> Option<u8> {
+fn rank<P>(update: &Update<P>) -> Option<(u8, ProfileId)> {
     match &update.status {
-        Status::Alive { address, .. } => Some(standing(State::Alive, address)),
-        Status::Dead => Some(standing(State::Dead, "")),
-        Status::Left => Some(standing(State::Left, "")),
+        Status::Alive { address, profile, .. } => Some(standing(State::Alive, address, *profile)),
+        Status::Dead => Some(standing(State::Dead, "", ProfileId::default())),
+        Status::Left => Some(standing(State::Left, "", ProfileId::default())),
         Status::Suspect { .. } => None,
     }
 }

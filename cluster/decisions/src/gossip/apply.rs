@@ -2,6 +2,7 @@
 
 use super::member::State;
 use super::message::{Status, Update};
+use super::profile::ProfileId;
 use super::suspicion::Suspicion;
 use super::swim::Swim;
 use super::{Event, Output, Peer};
@@ -22,8 +23,8 @@ impl<P: Peer> Swim<P> {
             return;
         }
         match status {
-            Status::Alive { incarnation, address } => {
-                self.alive(key, boot, incarnation, &address, out);
+            Status::Alive { incarnation, address, profile } => {
+                self.alive(key, boot, incarnation, (address, profile), out);
             }
             Status::Suspect { incarnation, accuser } => {
                 self.suspect(now, key, boot, incarnation, accuser, out);
@@ -68,33 +69,41 @@ impl<P: Peer> Swim<P> {
         key: P,
         boot: u64,
         incarnation: u32,
-        address: &str,
+        (address, profile): (String, ProfileId),
         out: &mut Vec<Output<P>>,
     ) {
         match self.table.get(key) {
             Some(member) if member.boot() == boot => {
                 let (end_life, known) = (member.state.is_gone(), member.incarnation);
+                let known_profile = member.profile;
                 if self.table.address(member).is_empty() {
-                    self.table.set_address(key, address);
+                    self.table.set_address(key, &address);
                 }
-                if end_life || incarnation <= known {
+                if end_life {
                     return;
                 }
-                self.set_incarnation(key, incarnation);
-                self.clear_suspicion(key, out);
-                let status = Status::Alive { incarnation, address: address.to_owned() };
-                self.spread(Update { key, boot, status }, false);
+                if incarnation > known {
+                    self.set_incarnation(key, incarnation);
+                    self.clear_suspicion(key, out);
+                    let status = Status::Alive { incarnation, address, profile };
+                    self.spread(Update { key, boot, status }, false);
+                }
+                // In a small cluster, the record of the member carries the same news.
+                if profile > known_profile && self.set_profile(key, profile) && self.is_large() {
+                    self.unsent.extend(self.updates_about(key));
+                    out.push(Output::Event(Event::RecordChanged { key, boot }));
+                }
             }
             known => {
                 if known.is_none() && !self.make_room() {
                     return;
                 }
                 self.end_smaller(key, boot, out);
-                self.table.put(key, boot, incarnation, State::Alive, address);
+                self.table.put(key, boot, incarnation, State::Alive, &address);
+                self.set_profile(key, profile);
                 self.broadcasts.forget(key);
-                let address = address.to_owned();
                 out.push(Output::Event(Event::Alive { key, boot, address: address.clone() }));
-                let status = Status::Alive { incarnation, address };
+                let status = Status::Alive { incarnation, address, profile };
                 self.unsent.push(Update { key, boot, status });
             }
         }
@@ -141,6 +150,10 @@ impl<P: Peer> Swim<P> {
         if state == State::Alive {
             self.table.change(key, |member| member.state = State::Suspect);
             out.push(Output::Event(Event::Suspect { key, boot }));
+            // Only a few members can confirm this suspicion, and each would probe it too rarely.
+            if accuser != self.me && self.neighbours.is_far(key) {
+                self.probe(now, key, false, out);
+            }
         }
         let (members, config) = (self.group_size(key), &self.config);
         let suspicion =
@@ -184,6 +197,9 @@ impl<P: Peer> Swim<P> {
     /// Broadcasts new and dead members to everyone. Without responsive neighbours they are dropped:
     /// this node is more likely in error, and tables are compared later anyway.
     pub(super) fn broadcast_unsent(&mut self) {
+        if self.unsent.is_empty() {
+            return;
+        }
         if !self.connections.keys().any(|peer| self.is_responsive(*peer)) {
             return self.unsent.clear();
         }
@@ -218,6 +234,10 @@ impl<P: Peer> Swim<P> {
         let wanted = self.accusers_wanted();
         let keys: Vec<P> = self.suspicions.keys().copied().collect();
         for key in keys {
+            // The refutation of a former neighbour would not arrive here (GS-3).
+            if !self.neighbours.contains(key) {
+                self.clear_suspicion(key, out);
+            }
             let Some(suspicion) = self.suspicions.get(&key) else { continue };
             let enough = suspicion.accusers_count() >= wanted;
             let (dies_at, lapses_at) = (suspicion.dies_at(), suspicion.lapses_at());

@@ -10,6 +10,10 @@ use super::message::{Status, Update};
 
 /// Most bytes of updates in one message.
 pub(super) const UPDATE_BYTES_MAX: usize = 1_400;
+/// The same in a large cluster, where many members join or die at a time.
+pub(super) const LARGE_UPDATE_BYTES_MAX: usize = 16 << 10;
+/// More joins than this at a time count as a wave.
+const WAVE_MIN: usize = 8;
 /// Most updates that are considered for one message.
 const LOOKED_AT_MAX: usize = 256;
 
@@ -18,7 +22,7 @@ const LOOKED_AT_MAX: usize = 256;
 pub(super) enum Side {
     /// The section.
     Near,
-    /// The other speakers.
+    /// The speakers of adjacent sections.
     Far,
 }
 
@@ -29,7 +33,7 @@ struct Broadcast<P> {
     update: Update<P>,
     bytes: usize,
     /// How often it was sent to each side; `None` where that is finished.
-    receive_update: [Option<u32>; 2],
+    sent: [Option<u32>; 2],
 }
 
 /// The updates to send: the newest status of each member, and one suspicion per accuser.
@@ -60,13 +64,13 @@ impl<P: Peer> Broadcasts<P> {
         if sides.is_empty() {
             return;
         }
-        let mut receive_update = [None; 2];
+        let mut sent = [None; 2];
         for &side in sides {
-            receive_update[side as usize] = Some(0);
+            sent[side as usize] = Some(0);
             self.order[side as usize].insert((0, id));
         }
         let bytes = update.size();
-        self.broadcasts.insert(id, Broadcast { update, bytes, receive_update });
+        self.broadcasts.insert(id, Broadcast { update, bytes, sent });
     }
 
     /// Stops passing on anything about `key`.
@@ -80,43 +84,51 @@ impl<P: Peer> Broadcasts<P> {
         self.broadcasts.is_empty()
     }
 
+    pub(super) fn has_updates_for(&self, side: Side) -> bool {
+        !self.order[side as usize].is_empty()
+    }
+
+    /// Whether there are many updates, and none of them is about a failure.
+    pub(super) fn is_wave_of_joins(&self) -> bool {
+        let is_join = |each: &Broadcast<P>| matches!(each.update.status, Status::Alive { .. });
+        self.broadcasts.len() > WAVE_MIN && self.broadcasts.values().all(is_join)
+    }
+
+    /// Stops sending to a side on which there are no neighbours.
+    pub(super) fn skip(&mut self, side: Side) {
+        while let Some(&(sent, id)) = self.order[side as usize].first() {
+            self.tell(side, sent, id, 0);
+        }
+    }
+
     /// Takes the updates for one message to that side, the least sent first, and counts them as
     /// sent.
-    pub(super) fn take(&mut self, side: Side, told_max: u32) -> Vec<Update<P>> {
-        let mut left = UPDATE_BYTES_MAX;
+    pub(super) fn take(&mut self, side: Side, told_max: u32, bytes_max: usize) -> Vec<Update<P>> {
+        let mut left = bytes_max;
         let mut chosen = Vec::new();
-        for &(receive_update, id) in self.order[side as usize].iter().take(LOOKED_AT_MAX) {
+        for &(sent, id) in self.order[side as usize].iter().take(LOOKED_AT_MAX) {
             let Some(broadcast) =
                 self.broadcasts.get(&id).filter(|broadcast| broadcast.bytes <= left)
             else {
                 continue;
             };
             left -= broadcast.bytes;
-            chosen.push((receive_update, id));
+            chosen.push((sent, id));
         }
-        chosen
-            .into_iter()
-            .filter_map(|(receive_update, id)| self.tell(side, receive_update, id, told_max))
-            .collect()
+        chosen.into_iter().filter_map(|(sent, id)| self.tell(side, sent, id, told_max)).collect()
     }
 
-    fn tell(
-        &mut self,
-        side: Side,
-        receive_update: u32,
-        id: Id<P>,
-        told_max: u32,
-    ) -> Option<Update<P>> {
+    fn tell(&mut self, side: Side, sent: u32, id: Id<P>, told_max: u32) -> Option<Update<P>> {
         let order = &mut self.order[side as usize];
-        order.remove(&(receive_update, id));
+        order.remove(&(sent, id));
         let broadcast = self.broadcasts.get_mut(&id)?;
-        let next = (receive_update + 1 < told_max).then_some(receive_update + 1);
-        broadcast.receive_update[side as usize] = next;
-        if let Some(receive_update) = next {
-            order.insert((receive_update, id));
+        let next = (sent + 1 < told_max).then_some(sent + 1);
+        broadcast.sent[side as usize] = next;
+        if let Some(sent) = next {
+            order.insert((sent, id));
         }
         let update = broadcast.update.clone();
-        if broadcast.receive_update == [None, None] {
+        if broadcast.sent == [None, None] {
             self.broadcasts.remove(&id);
         }
         Some(update)
@@ -124,9 +136,9 @@ impl<P: Peer> Broadcasts<P> {
 
     fn remove(&mut self, id: Id<P>) {
         let Some(broadcast) = self.broadcasts.remove(&id) else { return };
-        for (order, receive_update) in self.order.iter_mut().zip(broadcast.receive_update) {
-            if let Some(receive_update) = receive_update {
-                order.remove(&(receive_update, id));
+        for (order, sent) in self.order.iter_mut().zip(broadcast.sent) {
+            if let Some(sent) = sent {
+                order.remove(&(sent, id));
             }
         }
     }
@@ -165,7 +177,7 @@ mod tests {
     fn claims_of_one_message_keep_the_byte_budget_and_the_rest_comes_next() {
         let mut broadcasts = Broadcasts::new();
         for key in 0..10 {
-            let status = Status::Alive { incarnation: 0, address: "a".repeat(250) };
+            let status = Status::alive(0, "a".repeat(250));
             broadcasts.add(Update { key, boot: 1, status }, &[Near]);
         }
         let first = broadcasts.take(Near, 9);

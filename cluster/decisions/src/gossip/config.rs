@@ -34,12 +34,11 @@ pub struct Config {
     /// Small clusters can afford frequent updates: there are few rows, and a recent row can save a
     /// refused placement.
     pub record_patience: Duration,
-    /// Most living members of a section, in which all members are connected and know each other's
-    /// records. Default 128.
+    /// Most living members of a cluster in which all are connected and know each other's records.
+    /// A larger one is divided into small sections. Default 128.
     pub section_members_max: usize,
     /// Most members, including this node and dead members that are still remembered. Further nodes
-    /// are refused. Default 512: gossip itself supports 20,000, but a node keeps a link to each
-    /// member.
+    /// are refused. Default 10,000.
     pub members_max: usize,
 }
 
@@ -72,7 +71,7 @@ impl Default for Config {
             exchange_period: Duration::from_millis(300),
             record_patience: Duration::from_secs(1),
             section_members_max: 128,
-            members_max: 512,
+            members_max: 10_000,
         }
     }
 }

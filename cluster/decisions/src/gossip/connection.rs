@@ -106,7 +106,7 @@ impl<P: Peer> Swim<P> {
         let address = if address.len() > ADDRESS_BYTES_MAX { String::new() } else { address };
         let known = self.table.get(key).filter(|member| member.boot() == boot);
         let incarnation = known.map_or(0, |member| member.incarnation);
-        let status = Status::Alive { incarnation, address: address.clone() };
+        let status = Status::alive(incarnation, address.clone());
         self.apply(now, Update { key, boot, status }, out);
         if !self.record_contact(now, key, out) {
             return false;
@@ -118,7 +118,7 @@ impl<P: Peer> Swim<P> {
         self.probes.open.remove(&key);
         self.own_dial_ended(now, key, boot, Outcome::Reached, out);
         self.follow_table(now, out);
-        if !self.broadcasts.is_empty() {
+        if !self.broadcasts.is_empty() && !self.is_large() {
             self.send(key, Body::Updates, out);
         }
         if !self.complete {
@@ -167,18 +167,19 @@ impl<P: Peer> Swim<P> {
     pub(super) fn notify_suspect(&mut self, now: Time, key: P, out: &mut Vec<Output<P>>) {
         let connected = self.connections.contains_key(&key);
         let Some(suspicion) = self.suspicions.get_mut(&key).filter(|_| connected) else { return };
-        if suspicion.receive_update.is_some_and(|at| now.since(at) < NOTICE_PERIOD) {
+        if suspicion.notified_at.is_some_and(|at| now.since(at) < NOTICE_PERIOD) {
             return;
         }
-        suspicion.receive_update = Some(now);
+        suspicion.notified_at = Some(now);
         let updates = self.updates_about(key);
         out.push(Output::Send { to: key, bytes: Frame { updates, body: Body::Updates }.encode() });
     }
 
-    /// Announces to all connected neighbours that this node leaves; they inform the others.
+    /// Announces to all connected members that this node leaves; they inform the others.
     pub(super) fn leave(&mut self, out: &mut Vec<Output<P>>) {
         let update = Update { key: self.me, boot: self.boot, status: Status::Left };
-        self.send_to_neighbours(update, out);
+        let bytes = Frame { updates: vec![update], body: Body::Updates }.encode();
+        out.extend(self.connections.keys().map(|&to| Output::Send { to, bytes: bytes.clone() }));
     }
 
     /// Sends one update to every connected neighbour at once.

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::digest::{Age, Digest, RowId, RowVersion};
 use super::message::{Body, Frame, Outcome, Status, UPDATES_MAX, Update, Versioned};
+use super::profile::PROFILES_MAX;
 use super::table::BUCKETS;
 use super::*;
 
@@ -34,6 +35,8 @@ fn bodies() -> Vec<Body<u32>> {
     let named = Record { kinds: vec!["a".into()], labels: vec!["b".into()], ..Record::default() };
     vec![
         Body::Updates,
+        Body::AskProfiles(vec![300]),
+        Body::Profiles(vec![Record::default()]),
         Body::Sums(vec![300; BUCKETS]),
         Body::Compared { buckets: 300, more: true, answer: true },
         Body::Ping { nonce: 300 },
@@ -60,7 +63,7 @@ fn frame(updates: Vec<Update<u32>>, body: Body<u32>) -> Vec<u8> {
 fn vectors() -> Vec<Vec<u8>> {
     let mut vectors = Vec::new();
     let updates = || {
-        let alive = Status::Alive { incarnation: 300, address: "here".into() };
+        let alive = Status::alive(300, "here".into());
         let suspect = Status::Suspect { incarnation: 300, accuser: 9 };
         vec![update(3, alive), update(4, suspect), update(5, Status::Dead), update(6, Status::Left)]
     };
@@ -77,7 +80,7 @@ fn vectors() -> Vec<Vec<u8>> {
         vectors.push([&[0, 10][..], number].concat());
         vectors.push([&[0, 11][..], number].concat());
     }
-    for kind in [&[12][..], &[0x7f], MOST, HUGE] {
+    for kind in [&[14][..], &[0x7f], MOST, HUGE] {
         vectors.push([&[0][..], kind].concat());
     }
     vectors.push(vec![0, 8, 3, 1, 3]);
@@ -93,7 +96,7 @@ fn beyond_bounds() -> Vec<Vec<u8>> {
         change(&mut record);
         frame(Vec::new(), delta(vec![row(3, record)], Digest::default()))
     };
-    let long = Status::Alive { incarnation: 0, address: "a".repeat(ADDRESS_BYTES_MAX + 1) };
+    let long = Status::alive(0, "a".repeat(ADDRESS_BYTES_MAX + 1));
     let rows = (0..=members).map(|key| row(key, Record::default())).collect();
     let all = || digest(0..=members);
     vec![
@@ -101,6 +104,8 @@ fn beyond_bounds() -> Vec<Vec<u8>> {
         frame(vec![update(3, Status::Dead); UPDATES_MAX + 1], Body::Updates),
         frame(vec![update(3, long)], Body::Updates),
         frame(Vec::new(), Body::Sums(vec![0; BUCKETS - 1])),
+        frame(Vec::new(), Body::AskProfiles(vec![0; PROFILES_MAX + 1])),
+        frame(Vec::new(), Body::Profiles(vec![Record::default(); PROFILES_MAX + 1])),
         frame(Vec::new(), Body::Digest(all())),
         frame(Vec::new(), delta(rows, Digest::default())),
         frame(Vec::new(), delta(Vec::new(), all())),

@@ -1,5 +1,7 @@
 //! The state of one member, stored compactly.
 
+use super::profile::ProfileId;
+
 /// The state of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
@@ -40,6 +42,7 @@ pub(super) struct Member {
     boot: [u32; 2],
     pub(super) incarnation: u32,
     pub(super) address: AddressAt,
+    pub(super) profile: ProfileId,
     pub(super) state: State,
 }
 
@@ -49,7 +52,8 @@ const _: () = assert!(size_of::<Member>() + size_of::<u32>() <= MEMBER_BYTES_MAX
 
 impl Member {
     pub(super) fn new(boot: u64, incarnation: u32, address: AddressAt, state: State) -> Self {
-        Self { boot: [(boot >> 32) as u32, boot as u32], incarnation, address, state }
+        let boot = [(boot >> 32) as u32, boot as u32];
+        Self { boot, incarnation, address, profile: ProfileId::default(), state }
     }
 
     pub(super) fn boot(&self) -> u64 {
@@ -78,6 +82,6 @@ pub struct MemberView<'a, P> {
     /// Whether there is an open connection to it.
     pub connected: bool,
     /// Whether gossip keeps a connection to it: it belongs to the same section, or both nodes
-    /// represent their sections.
+    /// represent adjacent sections.
     pub neighbour: bool,
 }

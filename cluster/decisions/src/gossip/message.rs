@@ -8,6 +8,7 @@ use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
 use super::digest::{Age, Digest};
+use super::profile::{PROFILES_MAX, ProfileId};
 use super::record::{ADDRESS_BYTES_MAX, Record};
 use super::table::BUCKETS;
 use super::{Config, Output, Peer};
@@ -30,10 +31,17 @@ pub(super) struct Update<P> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "P: Peer")]
 pub(super) enum Status<P> {
-    Alive { incarnation: u32, address: String },
+    Alive { incarnation: u32, address: String, profile: ProfileId },
     Suspect { incarnation: u32, accuser: P },
     Dead,
     Left,
+}
+
+impl<P> Status<P> {
+    /// The status of a living member whose profile is not known.
+    pub(super) fn alive(incarnation: u32, address: String) -> Self {
+        Self::Alive { incarnation, address, profile: ProfileId::default() }
+    }
 }
 
 /// The outcome of a dial.
@@ -111,6 +119,9 @@ pub(super) enum Body<P> {
         digest: Digest,
         answer: bool,
     },
+    /// Requests the profiles with these hashes.
+    AskProfiles(Vec<u64>),
+    Profiles(Vec<Record>),
 }
 
 /// A frame: updates are piggybacked on every body.
@@ -142,6 +153,10 @@ impl<P: Peer> Frame<P> {
         updates
             && match &self.body {
                 Body::Sums(sums) => sums.len() == BUCKETS,
+                Body::AskProfiles(hashes) => hashes.len() <= PROFILES_MAX,
+                Body::Profiles(all) => {
+                    all.len() <= PROFILES_MAX && all.iter().all(|each| each.check().is_ok())
+                }
                 Body::Digest(digest) => digest_fits(digest),
                 Body::Delta { rows, digest, .. } => {
                     rows.len() <= config.members_max
@@ -191,11 +206,8 @@ mod tests {
     #[test]
     fn frame_with_trailing_bytes_or_a_long_address_is_refused() {
         let config = Config::default();
-        let update = |bytes| Update {
-            key: 7u32,
-            boot: 1,
-            status: Status::Alive { incarnation: 0, address: "a".repeat(bytes) },
-        };
+        let update =
+            |bytes| Update { key: 7u32, boot: 1, status: Status::alive(0, "a".repeat(bytes)) };
         let frame = |bytes| Frame { updates: vec![update(bytes)], body: Body::Updates };
         let good = frame(ADDRESS_BYTES_MAX).encode();
         assert_eq!(Frame::decode(&good, &config), Some(frame(ADDRESS_BYTES_MAX)));

@@ -30,6 +30,7 @@
 //! - **G-8** A malformed frame is rejected as a whole, before any state changes (see `message`).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::machine::{Machine, Time};
 
@@ -41,6 +42,7 @@ mod connection;
 mod declared_dead;
 mod dial_check;
 mod digest;
+mod dissemination;
 mod flapping;
 #[cfg(feature = "fuzz")]
 #[doc(hidden)]
@@ -52,6 +54,8 @@ mod interface;
 mod member;
 mod message;
 mod probe;
+mod profile;
+mod profile_exchange;
 mod record;
 mod section;
 mod suspicion;
@@ -70,7 +74,7 @@ pub use record::{
     ADDRESS_BYTES_MAX, COUNTERS_MAX, CounterRecord, DEVICES_MAX, DeviceRecord, KINDS_MAX,
     LABELS_MAX, NAME_BYTES_MAX, Record, RecordError, TAGS_MAX,
 };
-pub use section::SPEAKERS;
+pub use section::{LARGE_SECTION_MAX, SPEAKERS};
 pub use view::Row;
 
 use flapping::Flapping;
@@ -88,6 +92,7 @@ pub struct Gossip<P> {
     /// Whether this node still takes part (G-5).
     silent: bool,
     started: bool,
+    publishes_profile: bool,
     /// When it needs to be called next.
     due: Time,
 }
@@ -107,6 +112,7 @@ impl<P: Peer> Gossip<P> {
             violations: 0,
             silent: false,
             started: false,
+            publishes_profile: true,
             due: Time(0),
         }
     }
@@ -126,6 +132,12 @@ impl<P: Peer> Gossip<P> {
     #[must_use]
     pub fn with_table_of(mut self, other: &Self) -> Self {
         self.swim.adopt(&other.swim.table);
+        self
+    }
+
+    /// Keeps the profile of this node unpublished, for simulations that skip the joins of their nodes.
+    pub(crate) fn without_profile(mut self) -> Self {
+        self.publishes_profile = false;
         self
     }
 
@@ -165,7 +177,38 @@ impl<P: Peer> Gossip<P> {
     /// The records of this node and of the members of its section in state `Alive`, in the order of
     /// their keys, with their age at `now`.
     pub fn rows(&self, now: Time) -> impl Iterator<Item = Row<'_, P>> {
-        self.view.rows(now).filter(|row| self.swim.is_alive(row.key, row.boot))
+        self.all_rows(now).filter(|row| self.swim.is_alive(row.key, row.boot))
+    }
+
+    /// Like [`rows`](Self::rows), but includes suspected members.
+    pub fn all_rows(&self, now: Time) -> impl Iterator<Item = Row<'_, P>> {
+        self.view.rows(now).map(|row| {
+            // Such a member would have sent a change directly.
+            let is_current = self.is_large() && self.swim.is_responsive(row.key);
+            if is_current { Row { age: Duration::ZERO, ..row } } else { row }
+        })
+    }
+
+    /// The kinds, labels and total capacity of any living member, as a record in which nothing is
+    /// free, and whether that member is draining.
+    #[must_use]
+    pub fn profile(&self, key: P) -> Option<(&Record, bool)> {
+        let id = self.swim.table.get(key).filter(|member| !member.state.is_gone())?.profile;
+        Some((self.swim.profiles.get(id.hash())?, id.is_draining()))
+    }
+
+    /// Whether the cluster has several sections, so that not all members are neighbours.
+    #[must_use]
+    pub fn is_large(&self) -> bool {
+        self.swim.is_large()
+    }
+
+    /// The members to which connections must be kept. A node that joins a large cluster has none
+    /// until it has received the whole table.
+    pub fn neighbours(&self) -> impl Iterator<Item = MemberView<'_, P>> {
+        let are_known = self.swim.complete || !self.is_large();
+        let all = self.swim.neighbours.near().iter().chain(self.swim.neighbours.far());
+        all.filter(move |_| are_known).filter_map(|key| self.member(*key))
     }
 
     /// Whether actors should be placed on a member, depending on how often it has failed (FL-1).
@@ -183,10 +226,13 @@ impl<P: Peer> Gossip<P> {
     fn dispatch(&mut self, now: Time, input: Input<P>, out: &mut Vec<Output<P>>) {
         match input {
             Input::Tick => {}
-            Input::Frame { from, bytes } => self.frame(now, from, &bytes, out),
+            Input::Frame { from, bytes } => {
+                self.frame(now, from, &bytes, out);
+                self.swim.request_new_profiles(from, out);
+            }
             Input::Connected { key, boot, address } => {
                 if self.swim.connected(now, key, boot, address, out) {
-                    self.view.send_own_record(key, out);
+                    self.view.send_own_record(key, self.swim.updates_about(self.swim.me), out);
                 }
             }
             Input::ConnectionClosed { key, bye } => {
@@ -196,7 +242,12 @@ impl<P: Peer> Gossip<P> {
             Input::DialFailed { key } => self.swim.dial_failed(now, key, out),
             Input::Replaced { by, boot } => self.swim.replaced(now, by, boot, out),
             Input::LocalRecord(record) => match record.check() {
-                Ok(()) => self.view.record_of(now, record, out),
+                Ok(()) => {
+                    if self.publishes_profile {
+                        self.swim.publish_profile(&record);
+                    }
+                    self.view.set_own(now, record, out);
+                }
                 Err(error) => out.push(Output::Event(Event::RecordRefused(error))),
             },
             Input::Leave => self.swim.leave(out),
@@ -243,6 +294,8 @@ impl<P: Peer> Gossip<P> {
                 self.view.merge(now, rows, out);
                 self.view.delta(now, from, &digest, answer, out);
             }
+            Body::AskProfiles(hashes) => self.swim.send_profiles(from, &hashes, out),
+            Body::Profiles(profiles) => self.swim.receive_profiles(profiles, out),
             Body::Updates | Body::Compared { .. } | Body::Fenced { .. } => {}
         }
     }
@@ -307,9 +360,10 @@ impl<P: Peer> Machine for Gossip<P> {
         self.swim.run_timers(now, out);
         self.follow(now, out);
         self.flapping.learn(now, &out[first..]);
-        let members = &mut self.swim;
-        self.view.run_timers(now, |count| members.sample_near(count), out);
-        self.due = self.swim.next_timer().min(self.view.next_timer());
+        let is_large = self.is_large();
+        self.view.run_timers(now, is_large, |count| self.swim.sample_near(count), out);
+        // A timer that was not needed for a while is overdue, which must not count as a pause.
+        self.due = self.swim.next_timer().min(self.view.next_timer(is_large)).max(now);
         if let Some(at) = out[first..].iter().position(Output::is_own_death) {
             // A node that was declared dead must not send anything.
             let death = out.swap_remove(first + at);

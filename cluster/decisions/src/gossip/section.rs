@@ -1,11 +1,15 @@
 //! Sections: groups of nodes that are fully connected with each other.
 //!
-//! A section is a range of positions with at most `section_members_max` living members. It is found
-//! by halving the range of all positions until there are few enough members. Sections follow from
-//! the table alone, so nodes with equal tables agree on them, and a join or a death changes only
-//! the sections at its position. The first living members of a section are its *speakers*. A node
-//! keeps connections to its *neighbours*: the members of its section and, if it is a speaker, all
-//! other speakers.
+//! A cluster of at most `section_members_max` living members is one section. In a larger one, a
+//! section is a range of positions with at most [`LARGE_SECTION_MAX`] living members, found by
+//! halving the range of all positions until there are few enough. Sections follow from the table
+//! alone, so nodes with equal tables agree on them, and a join or a death changes only the sections
+//! at its position.
+//!
+//! Two sections are *adjacent* if the prefixes of their positions differ in exactly one bit, like
+//! the corners of a hypercube. The first living members of a section are its *speakers*. A node
+//! keeps connections to its *neighbours*: the members of its section and, if it is a speaker, the
+//! speakers of adjacent sections. Their number grows with the logarithm of the cluster's size.
 //!
 //! Invariants:
 //! - **GS-1** Equal tables give equal sections; each living member is in exactly one.
@@ -18,6 +22,8 @@ use super::table::{Part, Table};
 
 /// The number of speakers of a section.
 pub const SPEAKERS: usize = 3;
+/// Most living members of a section in a cluster that has several.
+pub const LARGE_SECTION_MAX: usize = 16;
 
 /// The neighbours of a node, to which it keeps connections.
 #[derive(Clone, Debug, Default)]
@@ -26,8 +32,10 @@ pub(super) struct Neighbours<P> {
     near: Vec<P>,
     /// Their boots, in the same order.
     boots: Vec<u64>,
-    /// The speakers of the other sections, when this node is one; in the order of places.
+    /// The speakers of adjacent sections, when this node is one; in the order of places.
     far: Vec<P>,
+    /// The same speakers, grouped by section.
+    adjacent: Vec<Vec<P>>,
     /// The speakers of this section, possibly including this node.
     speakers: Vec<P>,
     /// The version of the table that all this follows from.
@@ -41,6 +49,7 @@ impl<P: Peer> Neighbours<P> {
             near: Vec::new(),
             boots: Vec::new(),
             far: Vec::new(),
+            adjacent: Vec::new(),
             speakers: Vec::new(),
             version: 0,
             near_version: 0,
@@ -81,22 +90,33 @@ impl<P: Peer> Neighbours<P> {
         self.is_near(key) || self.is_far(key)
     }
 
+    /// The members that are neighbours of both this node and its neighbour `key`, and `key` itself.
+    pub(super) fn shared_with(&self, key: P) -> Vec<P> {
+        match self.adjacent.iter().find(|speakers| speakers.contains(&key)) {
+            Some(theirs) => [&theirs[..], &self.speakers].concat(),
+            None => self.near.clone(),
+        }
+    }
+
     /// Follows the table; the neighbours that are new, when there are any.
     pub(super) fn follow(&mut self, me: P, table: &Table<P>, members_max: usize) -> Vec<P> {
         if self.version == table.version() {
             return Vec::new();
         }
         self.version = table.version();
+        let is_large = table.living() > members_max;
+        let members_max = if is_large { members_max.min(LARGE_SECTION_MAX) } else { members_max };
         let section = section_of(table, me, members_max);
         let lives = table.lives_in(&section);
         let (near, boots): (Vec<P>, Vec<u64>) = lives.filter(|(key, _)| *key != me).unzip();
         let speakers: Vec<P> = speakers_of(table, &section).collect();
-        let far = if speakers.contains(&me) && !section.is_whole() {
-            let others = sections(table, members_max).into_iter().filter(|other| *other != section);
-            others.flat_map(|other| speakers_of(table, &other).collect::<Vec<_>>()).collect()
-        } else {
-            Vec::new()
-        };
+        self.adjacent.clear();
+        if speakers.contains(&me) {
+            let others = sections(table, members_max, |part| part.distance(&section) <= 1);
+            let others = others.iter().filter(|other| **other != section);
+            self.adjacent.extend(others.map(|other| speakers_of(table, other).collect()));
+        }
+        let far = self.adjacent.concat();
         if (&near, &boots, &far) == (&self.near, &self.boots, &self.far) {
             self.speakers = speakers;
             return Vec::new();
@@ -131,8 +151,13 @@ fn speakers_of<'a, P: Peer>(
     table.lives_in(section).map(|(key, _)| key).take(SPEAKERS)
 }
 
-/// All sections, in the order of positions; some may have no living member.
-pub(super) fn sections<P: Peer>(table: &Table<P>, members_max: usize) -> Vec<Part> {
+/// The sections, in the order of positions; some may have no living member. Parts of the table that
+/// are not `wanted` are skipped.
+fn sections<P: Peer>(
+    table: &Table<P>,
+    members_max: usize,
+    wanted: impl Fn(&Part) -> bool,
+) -> Vec<Part> {
     let mut open = vec![table.whole()];
     let mut found = Vec::new();
     while let Some(part) = open.pop() {
@@ -140,7 +165,7 @@ pub(super) fn sections<P: Peer>(table: &Table<P>, members_max: usize) -> Vec<Par
             found.push(part);
         } else {
             let [lower, upper] = table.halves(&part);
-            open.extend([upper, lower]);
+            open.extend([upper, lower].into_iter().filter(&wanted));
         }
     }
     found
@@ -148,6 +173,8 @@ pub(super) fn sections<P: Peer>(table: &Table<P>, members_max: usize) -> Vec<Par
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::super::member::State;
     use super::*;
 
@@ -161,10 +188,10 @@ mod tests {
     #[test]
     fn every_member_is_in_one_section_and_its_neighbours_count_it_as_theirs() {
         let table = table(0..1_000);
-        let sections = sections(&table, 128);
+        let sections = sections(&table, LARGE_SECTION_MAX, |_| true);
         let lengths: Vec<usize> =
             sections.iter().map(|section| table.lives_in(section).count()).collect();
-        assert!(lengths.iter().all(|length| *length <= 128));
+        assert!(lengths.iter().all(|length| *length <= LARGE_SECTION_MAX));
         assert_eq!(lengths.iter().sum::<usize>(), 1_000);
         let neighbours = |key: u32| {
             let mut neighbours = Neighbours::new();
@@ -177,7 +204,20 @@ mod tests {
             assert!(own.near().iter().chain(own.far()).all(back), "{key}");
         }
         let speakers = all.iter().filter(|own| !own.far().is_empty()).count();
-        assert_eq!(speakers, SPEAKERS * sections.len());
+        assert_eq!(speakers, lengths.iter().map(|length| SPEAKERS.min(*length)).sum());
+    }
+
+    #[test]
+    fn few_neighbours_connect_all_members_of_a_large_cluster() {
+        const MEMBERS: u32 = 20_000;
+        let table = table(0..MEMBERS);
+        let (mut reached, mut open) = (BTreeSet::from([0]), vec![0]);
+        while let Some(key) = open.pop() {
+            let neighbours = Neighbours::new().follow(key, &table, 128);
+            assert!(neighbours.len() < 100, "{key} has {} neighbours", neighbours.len());
+            open.extend(neighbours.into_iter().filter(|other| reached.insert(*other)));
+        }
+        assert_eq!(reached.len(), MEMBERS as usize);
     }
 
     // GS-1
@@ -191,7 +231,7 @@ mod tests {
         table.change(far_away, |member| member.state = State::Dead);
         one.follow(1, &table, 128);
         assert_eq!(one.near(), before);
-        let beside = before[5];
+        let beside = before[0];
         table.change(beside, |member| member.state = State::Dead);
         one.follow(1, &table, 128);
         assert!(!one.is_near(beside));

@@ -17,7 +17,7 @@ pub(super) const ACCUSERS_MAX: usize = 8;
 pub(super) struct Suspicion<P> {
     since: Time,
     /// When the suspected member was last notified, so that it can refute the suspicion.
-    pub(super) receive_update: Option<Time>,
+    pub(super) notified_at: Option<Time>,
     accusers: BTreeSet<P>,
     confirmations_wanted: usize,
     shortest: Duration,
@@ -34,7 +34,7 @@ impl<P: Peer> Suspicion<P> {
         let wanted = config.suspicion_multiplier.saturating_sub(2) as usize;
         let mut suspicion = Self {
             since: now,
-            receive_update: None,
+            notified_at: None,
             accusers: BTreeSet::new(),
             confirmations_wanted: if members.saturating_sub(2) < wanted { 0 } else { wanted },
             shortest,

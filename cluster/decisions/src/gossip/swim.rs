@@ -4,14 +4,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::broadcasts::{Broadcasts, Side};
+use super::anti_entropy::ComparisonPace;
+use super::broadcasts::Broadcasts;
 use super::connection::{Connection, PendingDial};
 use super::declared_dead::DeathReport;
 use super::dial_check::DialCheck;
 use super::health::Health;
 use super::member::{Member, MemberView, State};
-use super::message::{Body, Frame, Status, Update};
+use super::message::{Status, Update};
 use super::probe::Probes;
+use super::profile::Profiles;
 use super::section::Neighbours;
 use super::suspicion::Suspicion;
 use super::table::Table;
@@ -20,6 +22,8 @@ use crate::machine::{Rng, Time};
 
 /// So often a sample is drawn from all neighbours before those that are heard are listed.
 const DRAWS_MAX: usize = 16;
+/// Ended members are forgotten once the table has this many entries, and four for each living one.
+const REMEMBERED_MIN: usize = 512;
 
 /// The SWIM failure detector of one node.
 #[derive(Debug)]
@@ -50,6 +54,9 @@ pub(super) struct Swim<P> {
     /// When this node started.
     pub(super) born: Time,
     pub(super) gossip_at: Time,
+    pub(super) profiles: Profiles,
+    pub(super) profiles_at: Time,
+    pub(super) pace: ComparisonPace,
     compare_at: Time,
     redial_at: Time,
 }
@@ -78,6 +85,9 @@ impl<P: Peer> Swim<P> {
             complete: false,
             born: Time(0),
             gossip_at: Time(0),
+            profiles: Profiles::default(),
+            profiles_at: Time(0),
+            pace: ComparisonPace::default(),
             compare_at: Time(0),
             redial_at: Time(0),
         }
@@ -152,12 +162,14 @@ impl<P: Peer> Swim<P> {
         self.table.living()
     }
 
-    /// The responsive neighbours that are also neighbours of `key`: the members of its section, or
-    /// the other speakers.
+    /// Whether the cluster has several sections.
+    pub(super) fn is_large(&self) -> bool {
+        self.living_count() > self.config.section_members_max
+    }
+
+    /// The responsive neighbours that are also neighbours of `key`.
     pub(super) fn responsive_peers_of(&self, key: P) -> Vec<P> {
-        let far = self.neighbours.is_far(key);
-        let peers = if far { self.neighbours.far() } else { self.neighbours.near() };
-        let mut peers = peers.to_vec();
+        let mut peers = self.neighbours.shared_with(key);
         peers.retain(|peer| self.is_responsive(*peer));
         peers
     }
@@ -185,9 +197,9 @@ impl<P: Peer> Swim<P> {
         self.run_probes(now, out);
         self.run_suspicions(now, out);
         if now >= self.gossip_at {
-            self.gossip_at = now.after(self.config.gossip_period);
-            self.gossip(out);
+            self.gossip(now, out);
         }
+        self.request_missing_profiles(now, out);
         if now >= self.redial_at {
             self.redial_at = now.after(self.config.redial_period);
             self.redial(now, out);
@@ -203,8 +215,9 @@ impl<P: Peer> Swim<P> {
         let timers = [
             self.probes.next_timer(),
             if self.broadcasts.is_empty() { Time(u64::MAX) } else { self.gossip_at },
-            self.redial_at,
-            self.compare_at,
+            if self.profiles.is_complete() { Time(u64::MAX) } else { self.profiles_at },
+            // In a large cluster these wait for the next probe, so that an idle node wakes less often.
+            if self.is_large() { Time(u64::MAX) } else { self.redial_at.min(self.compare_at) },
             earliest(&self.dial_checks, |dial_check| Some(dial_check.due())),
             self.next_suspicion(),
         ];
@@ -236,23 +249,6 @@ impl<P: Peer> Swim<P> {
         }
     }
 
-    fn gossip(&mut self, out: &mut Vec<Output<P>>) {
-        if self.broadcasts.is_empty() {
-            return;
-        }
-        let connected = |keys: &[P]| {
-            let mut keys = keys.to_vec();
-            keys.retain(|key| self.is_connected(*key));
-            keys
-        };
-        let (near, far) = (connected(self.neighbours.near()), connected(self.neighbours.far()));
-        for side in [near, far] {
-            for to in self.sample(side, self.config.fanout) {
-                self.send(to, Body::Updates, out);
-            }
-        }
-    }
-
     /// Dials a disconnected neighbour, or a dead member, to detect the end of a partition.
     fn redial(&mut self, now: Time, out: &mut Vec<Output<P>>) {
         self.forget_dials(now);
@@ -260,7 +256,11 @@ impl<P: Peer> Swim<P> {
         let mut apart: Vec<P> =
             neighbours.copied().filter(|key| !self.is_connected(*key)).collect();
         let turn = self.rng.next_u64() as usize;
-        apart.extend(self.table.gone_from(turn).filter(|key| !self.is_connected(*key)));
+        // All members of a large cluster together dial each dead one about once per period.
+        let (living, gone) = (self.living_count(), self.table.len() - self.living_count());
+        if !self.is_large() || self.rng.below(living as u64) < gone as u64 {
+            apart.extend(self.table.gone_from(turn).filter(|key| !self.is_connected(*key)));
+        }
         if let Some(key) = self.sample(apart, 1).pop() {
             self.dial(now, key, out);
         }
@@ -276,39 +276,11 @@ impl<P: Peer> Swim<P> {
             State::Left => return vec![Update { key, boot, status: Status::Left }],
             State::Alive | State::Suspect | State::Unreachable => {}
         }
-        let status = Status::Alive { incarnation, address: self.table.address(member).to_owned() };
+        let address = self.table.address(member).to_owned();
+        let status = Status::Alive { incarnation, address, profile: member.profile };
         let accusers = self.suspicions.get(&key).into_iter().flat_map(Suspicion::accusers);
         let suspected = accusers.map(|accuser| Status::Suspect { incarnation, accuser });
         [status].into_iter().chain(suspected).map(|status| Update { key, boot, status }).collect()
-    }
-
-    /// Broadcasts an update. New and dead members are announced everywhere, other updates only to
-    /// the neighbours of the member (GS-3).
-    pub(super) fn spread(&mut self, update: Update<P>, everywhere: bool) {
-        let speaker = !self.neighbours.far().is_empty();
-        let key = update.key;
-        let near = everywhere || key == self.me || self.neighbours.is_near(key);
-        let by_speakers = self.neighbours.is_far(key) || self.neighbours.speakers().contains(&key);
-        let far = speaker && (everywhere || by_speakers);
-        match (near, far) {
-            (true, true) => self.broadcasts.add(update, &[Side::Near, Side::Far]),
-            (true, false) => self.broadcasts.add(update, &[Side::Near]),
-            (false, true) => self.broadcasts.add(update, &[Side::Far]),
-            (false, false) => self.broadcasts.add(update, &[]),
-        }
-    }
-
-    /// The updates to pass on that are for `to`.
-    pub(super) fn updates_for(&mut self, to: P) -> Vec<Update<P>> {
-        let side = if self.neighbours.is_far(to) { Side::Far } else { Side::Near };
-        let told_max = 4 * ((self.group_size(to) + 1) as f64).log10().ceil() as u32;
-        self.broadcasts.take(side, told_max)
-    }
-
-    /// Sends `body`, with updates to pass on, over the open connection.
-    pub(super) fn send(&mut self, to: P, body: Body<P>, out: &mut Vec<Output<P>>) {
-        let updates = self.updates_for(to);
-        out.push(Output::Send { to, bytes: Frame { updates, body }.encode() });
     }
 
     /// At most `count` of `from`, drawn at random.
@@ -334,7 +306,8 @@ impl<P: Peer> Swim<P> {
 
     /// Makes room for one more member; false when all that are known still live.
     pub(super) fn make_room(&mut self) -> bool {
-        if self.table.len() < self.config.members_max {
+        let remembered = REMEMBERED_MIN.max(4 * self.living_count());
+        if self.table.len() < self.config.members_max.min(remembered) {
             return true;
         }
         let end_life =

@@ -40,9 +40,10 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// Whether it has all entries of the table.
-    pub(super) fn is_whole(&self) -> bool {
-        self.bits == 0
+    /// The number of bits in which two prefixes differ, up to the length of the shorter one.
+    pub(super) fn distance(&self, other: &Self) -> u32 {
+        let ignored = u64::BITS - self.bits.min(other.bits);
+        (self.place ^ other.place).checked_shr(ignored).map_or(0, u64::count_ones)
     }
 
     /// Whether a single place is left of it.
@@ -289,13 +290,13 @@ fn bucket_of<P: Peer>(key: P) -> usize {
     (key.place() >> (u64::BITS - BUCKET_BITS)) as usize
 }
 
-/// The contribution of an entry to the checksum of its bucket: boot, final state, and whether there
-/// is an address.
+/// The contribution of an entry to the checksum of its bucket: boot, final state, profile, and
+/// whether there is an address.
 fn sum<P: Peer>(key: P, member: &Member) -> u32 {
     let standing = match member.state {
         State::Left => 3,
         State::Dead => 2,
-        _ => u64::from(member.address != AddressAt::UNKNOWN),
+        _ => u64::from(member.address != AddressAt::UNKNOWN) ^ member.profile.bits(),
     };
     let life = Rng::new(key.place() ^ member.boot().rotate_left(32)).next_u64();
     Rng::new(life.wrapping_add(standing)).next_u64() as u32

@@ -88,7 +88,7 @@ fn two_accusers_make_unreachable_at_once_and_dead_when_the_suspicion_expires() {
 fn higher_incarnation_refutes_and_the_same_one_does_not() {
     let mut gossip = node();
     accuse(&mut gossip, 2);
-    let alive = |incarnation| Status::Alive { incarnation, address: String::new() };
+    let alive = |incarnation| Status::alive(incarnation, String::new());
     assert_eq!(frame(&mut gossip, 1, 2, vec![update(3, alive(0))], Body::Updates), []);
     let refuted = frame(&mut gossip, 2, 2, vec![update(3, alive(1))], Body::Updates);
     assert_eq!(refuted, [Event::Reachable { key: 3, boot: BOOT }]);
@@ -120,7 +120,7 @@ fn whoever_still_suspects_this_node_is_answered_though_it_was_refuted_before() {
     let mut out = Vec::new();
     let bytes = Frame { updates: doubt(), body: Body::Updates }.encode();
     gossip.handle(Time(40_000_000), Input::Frame { from: 3, bytes }, &mut out);
-    let refuted = Status::Alive { incarnation: 1, address: String::new() };
+    let refuted = Status::alive(1, String::new());
     assert!(receive_update(&out, 3, 1).contains(&refuted), "{out:?}");
 }
 
@@ -140,7 +140,7 @@ fn a_member_is_told_at_once_that_it_is_suspected() {
 fn dead_life_stays_dead_whatever_is_claimed_and_a_larger_boot_lives() {
     let mut gossip = node();
     frame(&mut gossip, 1, 2, vec![update(3, Status::Dead)], Body::Updates);
-    let alive = Status::Alive { incarnation: 9, address: String::new() };
+    let alive = Status::alive(9, String::new());
     frame(&mut gossip, 2, 2, vec![update(3, alive.clone())], Body::Updates);
     frame(&mut gossip, 2, 3, Vec::new(), Body::Updates);
     assert_eq!(gossip.member(3).map(|member| member.state), Some(State::Dead));

@@ -6,17 +6,22 @@
 //!
 //! The age of a row is the time since this copy was last known to be the newest, not the age of its
 //! values. A digest of the writer, or of a peer with a more recent copy, resets it.
+//!
+//! The sections of a large cluster are small. There a node sends each change of its record to all
+//! others directly, and exchanges digests only now and then to repair losses.
 
 use std::cmp::{Ordering, Reverse};
 use std::time::Duration;
 
 use super::digest::{Age, Digest, RowId, RowVersion};
-use super::message::{Body, Frame, Versioned, encoded_bytes, plain};
+use super::message::{Body, Frame, Update, Versioned, encoded_bytes, plain};
 use super::{Config, Event, Output, Peer, Record};
 use crate::machine::{Rng, Time};
 
 /// Records of one message stay within this many bytes; the rest comes with the next rounds.
 const DELTA_BYTES_MAX: usize = 16 * 1024;
+/// In a large cluster, a node that has all records sends a digest once in this many periods.
+const QUIET_PERIODS: u32 = 40;
 
 /// What exchanges look at, of one life. Apart from the record, so that they read few bytes.
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +75,9 @@ pub(super) struct View<P> {
     /// A delayed local record (G-6), and when it is published.
     pending: Option<(Time, Record)>,
     round_at: Time,
+    /// In a large cluster: the last version that was sent directly, and the time of the next digest.
+    sent_seq: u64,
+    repair_at: Time,
 }
 
 impl<P: Peer> View<P> {
@@ -87,6 +95,8 @@ impl<P: Peer> View<P> {
             version: 0,
             pending: None,
             round_at: Time(0),
+            sent_seq: 0,
+            repair_at: Time(0),
         }
     }
 
@@ -102,12 +112,12 @@ impl<P: Peer> View<P> {
     pub(super) fn rows(&self, now: Time) -> impl Iterator<Item = Row<'_, P>> {
         let known = self.entries.iter().zip(&self.records).filter(|(entry, _)| entry.seq > 0);
         let mut rows: Vec<_> = known
-            .map(|(entry, record_of)| Row {
-                key: record_of.key,
-                boot: record_of.boot,
+            .map(|(entry, stored)| Row {
+                key: stored.key,
+                boot: stored.boot,
                 seq: entry.seq,
-                record: &record_of.record,
-                age: if record_of.key == self.me { Duration::ZERO } else { now.since(entry.fresh) },
+                record: &stored.record,
+                age: if stored.key == self.me { Duration::ZERO } else { now.since(entry.fresh) },
             })
             .collect();
         rows.sort_unstable_by_key(|row| row.key);
@@ -129,7 +139,7 @@ impl<P: Peer> View<P> {
         for (at, (row, key, boot)) in wanted.into_iter().enumerate() {
             while old.next_if(|(other, _)| other.row < row).is_some() {}
             let same = |(_, other): &(Entry, NodeRecord<P>)| (other.key, other.boot) == (key, boot);
-            let (entry, record_of) = old.next_if(same).unwrap_or_else(|| {
+            let (entry, stored) = old.next_if(same).unwrap_or_else(|| {
                 let entry = Entry { row, seq: 0, fresh: Time(0) };
                 (entry, NodeRecord { key, boot, record: Record::default() })
             });
@@ -137,12 +147,12 @@ impl<P: Peer> View<P> {
                 self.own_at = at;
             }
             self.entries.push(entry);
-            self.records.push(record_of);
+            self.records.push(stored);
         }
     }
 
     /// Takes the local record: a new version now, in a while, or never when nothing changed.
-    pub(super) fn record_of(&mut self, now: Time, record: Record, out: &mut Vec<Output<P>>) {
+    pub(super) fn set_own(&mut self, now: Time, record: Record, out: &mut Vec<Output<P>>) {
         let Some((_, current)) = self.own() else {
             return self.publish(now, record, out);
         };
@@ -160,10 +170,10 @@ impl<P: Peer> View<P> {
 
     fn publish(&mut self, now: Time, record: Record, out: &mut Vec<Output<P>>) {
         self.pending = None;
-        if let (Some(own), Some(record_of)) =
+        if let (Some(own), Some(stored)) =
             (self.entries.get_mut(self.own_at), self.records.get_mut(self.own_at))
         {
-            (own.seq, own.fresh, record_of.record) = (own.seq.saturating_add(1), now, record);
+            (own.seq, own.fresh, stored.record) = (own.seq.saturating_add(1), now, record);
         }
         out.push(Output::Event(Event::RecordChanged { key: self.me, boot: self.boot }));
     }
@@ -171,7 +181,8 @@ impl<P: Peer> View<P> {
     pub(super) fn run_timers(
         &mut self,
         now: Time,
-        peers: impl FnOnce(usize) -> Vec<P>,
+        is_large: bool,
+        mut peers: impl FnMut(usize) -> Vec<P>,
         out: &mut Vec<Output<P>>,
     ) {
         if let Some((_, record)) = self.pending.take_if(|(at, _)| now >= *at) {
@@ -181,28 +192,54 @@ impl<P: Peer> View<P> {
             return;
         }
         self.round_at = now.after(self.period);
-        let peers = peers(self.fanout);
+        if !is_large {
+            return self.send_digest(now, peers(self.fanout), out);
+        }
+        let seq = self.own_seq();
+        if std::mem::replace(&mut self.sent_seq, seq) < seq {
+            for to in peers(self.entries.len()) {
+                self.send_own_record(to, Vec::new(), out);
+            }
+        }
+        if now >= self.repair_at || self.lacks_records() {
+            self.repair_at = now.after(self.period * QUIET_PERIODS);
+            self.send_digest(now, peers(1), out);
+        }
+    }
+
+    fn own_seq(&self) -> u64 {
+        self.own().map_or(0, |(own, _)| own.seq)
+    }
+
+    fn lacks_records(&self) -> bool {
+        self.entries.iter().any(|entry| entry.seq == 0)
+    }
+
+    fn send_digest(&mut self, now: Time, peers: Vec<P>, out: &mut Vec<Output<P>>) {
         if peers.is_empty() {
             return;
         }
         self.touch_own(now);
-        let receive_update = self.entries.iter().filter(|entry| entry.seq > 0);
-        let digest = receive_update.map(|entry| known(entry, now)).collect();
+        let published = self.entries.iter().filter(|entry| entry.seq > 0);
+        let digest = published.map(|entry| known(entry, now)).collect();
         let bytes = Frame { updates: Vec::new(), body: Body::<P>::Digest(digest) }.encode();
         for to in peers {
             out.push(Output::Send { to, bytes: bytes.clone() });
         }
     }
 
-    pub(super) fn next_timer(&self) -> Time {
-        self.pending.as_ref().map_or(self.round_at, |(at, _)| self.round_at.min(*at))
+    pub(super) fn next_timer(&self, is_large: bool) -> Time {
+        let is_quiet = is_large && self.sent_seq == self.own_seq() && !self.lacks_records();
+        let round_at = if is_quiet { Time(u64::MAX) } else { self.round_at };
+        self.pending.as_ref().map_or(round_at, |(at, _)| round_at.min(*at))
     }
 
-    /// Sends the local record to a new peer at once.
-    pub(super) fn send_own_record(&self, to: P, out: &mut Vec<Output<P>>) {
-        if let Some((own, record_of)) = self.own() {
-            let rows = vec![versioned(own, record_of, own.fresh)];
-            out.push(plain(to, Body::Delta { rows, digest: Digest::default(), answer: false }));
+    /// Sends the local record to a peer at once.
+    pub(super) fn send_own_record(&self, to: P, updates: Vec<Update<P>>, out: &mut Vec<Output<P>>) {
+        if let Some((own, stored)) = self.own() {
+            let rows = vec![versioned(own, stored, own.fresh)];
+            let body = Body::Delta { rows, digest: Digest::default(), answer: false };
+            out.push(Output::Send { to, bytes: Frame { updates, body }.encode() });
         }
     }
 
@@ -274,12 +311,12 @@ impl<P: Peer> View<P> {
             let Ok(at) = self.entries.binary_search_by_key(&row, |entry| entry.row) else {
                 continue;
             };
-            let (entry, record_of) = (&mut self.entries[at], &mut self.records[at]);
-            let wanted = (record_of.key, record_of.boot) == (key, boot) && entry.seq < seq;
+            let (entry, stored) = (&mut self.entries[at], &mut self.records[at]);
+            let wanted = (stored.key, stored.boot) == (key, boot) && entry.seq < seq;
             if key == self.me || !wanted {
                 continue;
             }
-            (entry.seq, entry.fresh, record_of.record) = (seq, age.fresh(now), record);
+            (entry.seq, entry.fresh, stored.record) = (seq, age.fresh(now), record);
             out.push(Output::Event(Event::RecordChanged { key, boot }));
         }
     }
@@ -329,8 +366,8 @@ fn known(entry: &Entry, now: Time) -> RowVersion {
     RowVersion { row: entry.row, seq: entry.seq, age: Age::new(entry.fresh, now) }
 }
 
-fn versioned<P: Peer>(entry: &Entry, record_of: &NodeRecord<P>, now: Time) -> Versioned<P> {
-    let NodeRecord { key, boot, record } = record_of;
+fn versioned<P: Peer>(entry: &Entry, stored: &NodeRecord<P>, now: Time) -> Versioned<P> {
+    let NodeRecord { key, boot, record } = stored;
     let age = Age::new(entry.fresh, now);
     Versioned { key: *key, boot: *boot, seq: entry.seq, age, record: record.clone() }
 }

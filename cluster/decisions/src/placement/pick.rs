@@ -75,7 +75,8 @@ fn most_wanted<'v, 'a, N: Copy + Ord + Debug>(
 
 impl<N: Copy + Ord + Debug> Request<N> {
     /// Whether it prefers any node to others of the same load.
-    fn prefers(&self) -> bool {
+    #[must_use]
+    pub fn prefers(&self) -> bool {
         !self.demand.preferred_labels.is_empty()
             || self.near.is_some()
             || matches!(self.demand.devices, Devices::First(_))

@@ -160,7 +160,7 @@ impl World {
         let first = Gossip::new(0, 1, 0, Config { address: 0.to_string(), ..self.config.clone() });
         let first = first.with_members(lives);
         for node in 0..self.nodes.len() as u32 {
-            self.start_with(node, |gossip| gossip.with_table_of(&first));
+            self.start_with(node, |gossip| gossip.with_table_of(&first).without_profile());
         }
     }
 
