@@ -80,6 +80,7 @@ pub fn own_frames() -> Vec<(String, Vec<u8>)> {
         own("bye", kind::BYE, 0, &[]),
         own("ping", kind::PING, 9, &[]),
         own("pong", kind::PONG, 9, &[]),
+        own("retire", kind::RETIRE, 0, &[]),
         own("replaced", kind::REPLACED, 78, &[]),
     ]
 }
@@ -87,9 +88,13 @@ pub fn own_frames() -> Vec<(String, Vec<u8>)> {
 fn own_is_read(number: u8, body: &[u8]) -> bool {
     match number {
         kind::HELLO => Hello::decode(body, &VERSIONS).is_ok_and(|hello| hello.encode() == body),
-        kind::OPEN | kind::SPARE | kind::BYE | kind::PING | kind::PONG | kind::REPLACED => {
-            body.is_empty()
-        }
+        kind::OPEN
+        | kind::SPARE
+        | kind::BYE
+        | kind::PING
+        | kind::PONG
+        | kind::REPLACED
+        | kind::RETIRE => body.is_empty(),
         _ => false,
     }
 }

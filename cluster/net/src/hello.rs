@@ -14,7 +14,7 @@ use mobula_actors::id::{NodeId, PeerKey};
 use super::{frame::Violation, limits::ADDRESS_BYTES_MAX};
 
 /// The protocol versions that this build speaks.
-pub(super) const VERSIONS: RangeInclusive<u16> = 2..=2;
+pub(super) const VERSIONS: RangeInclusive<u16> = 3..=3;
 
 /// What two nodes have agreed on when they connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -75,6 +75,8 @@ pub(super) mod kind {
     pub(crate) const GRANT: u8 = 8;
     /// A later incarnation of the receiver is connected, whose boot number is the target.
     pub(crate) const REPLACED: u8 = 9;
+    /// Nothing follows on this lane, but the sender still reads and stays a member.
+    pub(crate) const RETIRE: u8 = 10;
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

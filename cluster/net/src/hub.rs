@@ -6,7 +6,7 @@ use std::{
     ops::RangeInclusive,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::Waker,
     time::Instant,
@@ -47,6 +47,8 @@ pub(super) struct Hub {
     pub(super) membership: Membership,
     pub(super) inbound: Arc<dyn Inbound>,
     pub(super) commands: mpsc::Sender<Command>,
+    /// Unused links slow down their heartbeat.
+    pub(super) slow_heartbeats: AtomicBool,
     pub(super) counters: Counters,
     pub(super) links: Mutex<Links>,
     pub(super) strikes: Mutex<Strikes>,
@@ -125,7 +127,10 @@ impl Hub {
         }
         links.wait(waker);
         drop(links);
-        link.close(End::Cut);
+        // The last messages of a retired link must still be delivered (N-9).
+        if !link.is_retired() {
+            link.close(End::Cut);
+        }
         Claim::Wait
     }
 

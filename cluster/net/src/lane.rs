@@ -14,7 +14,7 @@ use super::{
     frame::{self, Assembler, Header, Violation},
     limits::{
         BATCH_BYTES_MAX, DIRECT_BYTES_MIN, FRAME_BYTES_MAX, GREETING_BYTES_MAX, MUXER_FRAME_BYTES,
-        OWN_BYTES_MAX,
+        OWN_BYTES_MAX, READ_BYTES_MIN,
     },
     message::{Lane, Message},
     queue::{Batch, Queue, Waiting},
@@ -268,6 +268,8 @@ pub(super) struct Reader {
     /// All of it is initialised; the first `filled` bytes are data.
     buffer: BytesMut,
     filled: usize,
+    /// The largest read into this buffer, which determines the size of the next.
+    largest_read: usize,
     assembler: Assembler,
     /// Set when the peer is admitted: before, a message is a violation and is not decoded.
     pub(super) admitted: bool,
@@ -280,6 +282,7 @@ impl Reader {
         Self {
             buffer: BytesMut::new(),
             filled: 0,
+            largest_read: 0,
             assembler: Assembler::new(lane.wire(), message_bytes_max),
             admitted: false,
             frames: 0,
@@ -328,17 +331,21 @@ impl Reader {
             .and_then(|header| header.frame_bytes().ok())
             .unwrap_or(frame::HEADER);
         if self.buffer.len() < wanted.max(self.filled.saturating_add(1)) {
-            self.renew();
+            self.renew(wanted);
         }
         let free = self.buffer.get_mut(self.filled..).unwrap_or_default();
         let read = ready!(Pin::new(stream).poll_read(cx, free))?;
         self.filled = self.filled.saturating_add(read);
+        self.largest_read = self.largest_read.max(read);
         Poll::Ready(Ok(read))
     }
 
     /// Takes a fresh buffer and moves the begun frame to its front.
-    fn renew(&mut self) {
-        let mut fresh = BytesMut::zeroed(FRAME_BYTES_MAX);
+    fn renew(&mut self, wanted: usize) {
+        let expected = std::mem::take(&mut self.largest_read).saturating_mul(4);
+        let needed = wanted.max(self.filled.saturating_add(1));
+        let mut fresh =
+            BytesMut::zeroed(expected.max(needed).clamp(READ_BYTES_MIN, FRAME_BYTES_MAX));
         let begun = self.buffer.get(..self.filled).unwrap_or_default();
         if let Some(front) = fresh.get_mut(..begun.len()) {
             front.copy_from_slice(begun);

@@ -19,7 +19,8 @@
 //! - **N-6** Every queue, buffer and map that a peer or a sender can grow has a bound in `limits`.
 //! - **N-7** If a peer violates the protocol, its connection is closed, with no other effect.
 //! - **N-8** A link on which nothing arrives for `heartbeat_timeout` is closed, whatever the state
-//!   of TCP.
+//!   of TCP. With `Net::slow_heartbeats`, that time begins when the link is used.
+//! - **N-9** A link that is retired delivers every message that either side has pushed on it.
 #![cfg_attr(
     not(test),
     deny(
@@ -59,7 +60,11 @@ mod strikes;
 #[cfg(test)]
 mod tests;
 
-use std::{ops::RangeInclusive, sync::Arc, time::Instant};
+use std::{
+    ops::RangeInclusive,
+    sync::{Arc, atomic::Ordering},
+    time::Instant,
+};
 
 use mobula_actors::id::{NodeId, PeerKey};
 use thiserror::Error;
@@ -156,6 +161,12 @@ pub trait Inbound: Send + Sync + 'static {
     /// The link is closed, with all its connections. `bye` says that one side announced the end.
     /// `unwritten` contains the messages of which no byte was written, in order for each lane.
     fn disconnected(&self, node: NodeId, bye: bool, unwritten: Vec<Message>);
+
+    /// The link was closed by [`Link::retire`]. All messages have arrived, except those in
+    /// `unwritten`, which were waiting for a bulk connection.
+    fn retired(&self, node: NodeId, unwritten: Vec<Message>) {
+        self.disconnected(node, true, unwritten);
+    }
 
     /// A dial failed. A successful dial is reported by `connected` only.
     fn dial_outcome(&self, peer: PeerKey, outcome: DialOutcome);
@@ -350,6 +361,11 @@ impl Net {
         if let Some(link) = self.hub.link(peer) {
             link.close(if bye { End::Leave } else { End::Cut });
         }
+    }
+
+    /// Sets whether links that carry no calls send their heartbeat only every two minutes.
+    pub fn slow_heartbeats(&self, slow: bool) {
+        self.hub.slow_heartbeats.store(slow, Ordering::Relaxed);
     }
 
     /// Closes the link with a peer that violated the protocol of a higher layer, and counts the

@@ -30,6 +30,9 @@ pub struct Limits {
     pub heartbeat_timeout: Duration,
     /// How long closing a link may take to write waiting messages. Default 1 s.
     pub close_timeout: Duration,
+    /// In a large cluster, a connection that was opened on demand is closed after one to two times
+    /// this long without a message. Default 15 s.
+    pub idle_timeout: Duration,
 }
 
 impl Default for Limits {
@@ -47,12 +50,17 @@ impl Default for Limits {
             heartbeat: Duration::from_secs(1),
             heartbeat_timeout: Duration::from_secs(5),
             close_timeout: Duration::from_secs(1),
+            idle_timeout: Duration::from_secs(15),
         }
     }
 }
 
 /// Largest frame including its header. Part of the protocol: both sides must use the same value.
 pub(super) const FRAME_BYTES_MAX: usize = 64 << 10;
+/// The read buffer of a lane with little traffic.
+pub(super) const READ_BYTES_MIN: usize = 1 << 10;
+/// Interval of the heartbeat of an unused link in a large cluster.
+pub(super) const SLOW_HEARTBEAT: Duration = Duration::from_secs(120);
 /// A payload that travels in one frame, when its message has no head.
 pub const CHUNK_BYTES_MAX: usize = FRAME_BYTES_MAX - 20;
 /// The head of a message, which must fit into its first frame.

@@ -4,7 +4,7 @@ use std::{
     fmt,
     sync::{
         Arc,
-        atomic::{AtomicU8, AtomicU16, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -38,6 +38,7 @@ struct Inner {
     call: Queue,
     bulk: Queue,
     end: AtomicU8,
+    used: AtomicBool,
     /// The verbs of `State::rights`, where each message finds them.
     verbs: AtomicU16,
     rtt_ns: AtomicU64,
@@ -67,6 +68,8 @@ enum Bulk {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
     Open,
+    /// Both sides write and deliver all waiting messages, then close.
+    Retire,
     /// Write waiting messages, announce the end, then close.
     Leave,
     /// Close.
@@ -85,6 +88,7 @@ impl Link {
             call: queue(Lane::Call),
             bulk: queue(Lane::Bulk),
             end: AtomicU8::new(0),
+            used: AtomicBool::new(true),
             verbs: AtomicU16::new(u16::MAX),
             rtt_ns: AtomicU64::new(0),
             state: Mutex::default(),
@@ -150,6 +154,35 @@ impl Link {
         self.end() == End::Open
     }
 
+    /// Returns whether the call lane or the bulk lane has carried anything since the last call.
+    #[doc(hidden)]
+    pub fn take_used(&self) -> bool {
+        self.0.used.swap(false, Ordering::Relaxed)
+    }
+
+    /// Closes the link without losing a message in either direction; `Inbound::retired` follows.
+    /// Only the node with the smaller key can do this: on the other one, nothing happens.
+    #[doc(hidden)]
+    pub fn retire(&self) {
+        if self.0.hub.chooses(&self.0.node.key) {
+            self.close(End::Retire);
+        }
+    }
+
+    /// Whether the link was closed by [`retire`](Self::retire), on either side.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_retired(&self) -> bool {
+        self.end() == End::Retire
+    }
+
+    pub(super) fn note_used(&self) {
+        // Senders read the neighbouring fields, so a needless write would slow them down.
+        if !self.0.used.load(Ordering::Relaxed) {
+            self.0.used.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Checks whether the peer has the right for this kind of request. This is a single atomic
     /// load.
     ///
@@ -209,7 +242,8 @@ impl Link {
     pub(super) fn end(&self) -> End {
         match self.0.end.load(Ordering::Acquire) {
             0 => End::Open,
-            1 => End::Leave,
+            1 => End::Retire,
+            2 => End::Leave,
             _ => End::Cut,
         }
     }
@@ -218,8 +252,9 @@ impl Link {
     pub(super) fn close(&self, end: End) {
         let level = match end {
             End::Open => return,
-            End::Leave => 1,
-            End::Cut => 2,
+            End::Retire => 1,
+            End::Leave => 2,
+            End::Cut => 3,
         };
         let state = self.state();
         if self.0.end.fetch_max(level, Ordering::AcqRel) >= level {
@@ -245,9 +280,8 @@ impl Link {
         open
     }
 
-    /// A connection carries its part no longer, which ends the link. The last one reports it.
+    /// A connection of a closed link carries its part no longer. The last one reports it.
     pub(super) fn detach(&self, task_waker: &Arc<AtomicWaker>, unwritten: Vec<Message>, bye: bool) {
-        self.close(End::Cut);
         let mut state = self.state();
         state.task_wakers.retain(|other| !Arc::ptr_eq(other, task_waker));
         state.unwritten.extend(unwritten);
@@ -260,7 +294,11 @@ impl Link {
         for lane in Lane::ALL {
             unwritten.extend(self.queue(lane).drain());
         }
-        self.0.hub.inbound.disconnected(self.0.node, bye, unwritten);
+        if self.is_retired() {
+            self.0.hub.inbound.retired(self.0.node, unwritten);
+        } else {
+            self.0.hub.inbound.disconnected(self.0.node, bye, unwritten);
+        }
         self.0.hub.release(self);
     }
 

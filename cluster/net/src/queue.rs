@@ -179,6 +179,12 @@ impl Queue {
         self.lock().waiting.is_empty()
     }
 
+    /// Whether the queue is empty and will stay so.
+    pub(super) fn is_finished(&self) -> bool {
+        let inner = self.lock();
+        inner.closed && inner.waiting.is_empty()
+    }
+
     /// What may wait before a message of this size.
     fn most_before(&self, bytes: usize) -> usize {
         if bytes > FRAME_BYTES_MAX { self.before_large_max } else { self.bytes_max }

@@ -57,6 +57,7 @@ pub(super) async fn start(config: NetConfig, inbound: Arc<dyn Inbound>) -> Resul
         membership: config.membership,
         inbound,
         commands,
+        slow_heartbeats: false.into(),
         counters: Counters::default(),
         links: parking_lot::Mutex::default(),
         strikes: parking_lot::Mutex::default(),

@@ -9,7 +9,7 @@ use crate::{
     hello::{Class, Terms, kind},
     hub::count,
     limits::LAST_READ_BYTES_MAX,
-    link::Link,
+    link::{End, Link},
 };
 
 /// Why a connection ends.
@@ -111,6 +111,11 @@ impl LaneHandler {
         if matches!(reason, CloseReason::Violation(_) | CloseReason::Denied(_) | CloseReason::Slow)
         {
             self.events.push_back(HandlerEvent::Close);
+        }
+        if let Phase::Carrying(link) | Phase::Lingering(Some(link)) = &phase
+            && !self.has_retired()
+        {
+            link.close(End::Cut);
         }
         match phase {
             Phase::Carrying(link) => {

@@ -78,6 +78,10 @@ impl LaneHandler {
                 Ok(())
             }
             (kind::BYE, Lane::Control | Lane::Call, Phase::Carrying(_)) => self.bye(),
+            (kind::RETIRE, _, Phase::Carrying(link)) if !link.terms().observer => {
+                let link = link.clone();
+                self.retire_received(&link)
+            }
             (other, ..) if frame::may_skip(other) => Ok(()),
             (other, ..) if other > kind::CERTIFICATE => Err(Violation::Kind { kind: other }.into()),
             _ => Err(Violation::Unexpected.into()),

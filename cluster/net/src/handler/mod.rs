@@ -13,12 +13,13 @@ mod close;
 mod credentials;
 mod join;
 mod protocols;
+mod retire;
 mod traffic;
 
 use std::{
     collections::VecDeque,
     convert::Infallible,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     task::{Context, Poll},
 };
 
@@ -75,6 +76,7 @@ pub(super) struct LaneHandler {
     moved: usize,
     /// The lanes on which the peer said goodbye.
     byes: usize,
+    retirement: retire::Retirement,
     /// The certificate that the peer showed.
     certificate: Option<Certificate>,
     /// What another member granted it.
@@ -158,6 +160,7 @@ impl LaneHandler {
             task_waker: Arc::default(),
             moved: 0,
             byes: 0,
+            retirement: retire::Retirement::default(),
             certificate: None,
             grant: None,
             sent_serial: 0,
@@ -202,7 +205,12 @@ impl LaneHandler {
         if idle && self.class == Some(Class::Bulk) {
             return Ok(());
         }
-        match (self.clock.poll(cx), &self.phase) {
+        let may_slow_down = self.hub.slow_heartbeats.load(Ordering::Relaxed);
+        match (self.clock.poll(may_slow_down, cx), &self.phase) {
+            // Without regular beats, the peer's certificate is checked before anything is read.
+            (Beat::None, Phase::Carrying(link)) if self.clock.is_slow() => {
+                Ok(self.check_again(&link.clone())?)
+            }
             (Beat::None, _) => Ok(()),
             (Beat::Deadline, Phase::Carrying(_) | Phase::Lingering(_)) => Err(CloseReason::Local),
             (Beat::Deadline, _) => Err(CloseReason::Slow),
@@ -226,6 +234,10 @@ impl LaneHandler {
         match link.end() {
             End::Open => Ok(()),
             End::Cut => Err(CloseReason::Local),
+            End::Retire => {
+                self.clock.deadline(self.hub.limits.heartbeat_timeout);
+                Ok(())
+            }
             End::Leave => {
                 self.clock.deadline(self.hub.limits.close_timeout);
                 Ok(())

@@ -49,6 +49,7 @@ impl LaneHandler {
                     Poll::Ready(Ok(bytes)) if bytes > 0 => {
                         budget = budget.saturating_sub(bytes);
                         self.moved = self.moved.saturating_add(bytes);
+                        self.note_traffic(lane, cx);
                         self.clock.heard();
                     }
                     Poll::Ready(_) => {
@@ -137,16 +138,33 @@ impl LaneHandler {
         for lane in Lane::ALL {
             let Some(io) = self.lanes.slot(lane) else { continue };
             let queue = source.map(|link| link.queue(lane));
+            let before = budget;
             match io.writer.poll(&mut io.stream, queue, &mut budget, cx) {
                 Poll::Pending => all_written = false,
                 Poll::Ready(Ok(())) => {}
                 Poll::Ready(Err(_)) => return Err(CloseReason::Lost),
             }
+            if budget < before {
+                self.note_traffic(lane, cx);
+            }
         }
         self.moved = self.moved.saturating_add(POLL_BYTES_MAX.saturating_sub(budget));
         match link {
             Some(link) if all_written && link.end() == End::Leave => self.leave(link, cx),
+            Some(link) if all_written && link.is_retired() && self.send_retire(&link) => {
+                self.write(cx)
+            }
             _ => Ok(()),
+        }
+    }
+
+    /// Marks the link as used, unless the traffic is only gossip, heartbeats or credit.
+    fn note_traffic(&mut self, lane: Lane, cx: &mut Context<'_>) {
+        if lane != Lane::Control
+            && let Phase::Carrying(link) = &self.phase
+        {
+            link.note_used();
+            self.clock.used(cx);
         }
     }
 

@@ -7,6 +7,7 @@ mod frames;
 mod grants;
 mod hostile;
 mod noise;
+mod retire;
 
 use std::{sync::Arc, time::Duration};
 
