@@ -27,7 +27,7 @@ use crate::routing::inbound::NetworkHandler;
 use crate::routing::shapes::SHAPES;
 use crate::service::Services;
 use crate::{Inner, Node, System};
-use mobula_decisions::gossip::{Config, Input};
+use mobula_decisions::gossip::{Config, Input, SPEAKERS};
 use mobula_decisions::placement::{Capacity, Device, host};
 use mobula_net::{self, Allowlist, Identity, Limits, Net, NetConfig, split_address};
 use mobula_resources::store::{Store, StoreConfig};
@@ -54,6 +54,7 @@ pub struct NodeBuilder {
     nodes_on_host: u32,
     store: StoreConfig,
     limits: Limits,
+    gossip: Config,
     network: Option<Handle>,
     pub(crate) services: Services,
     pub(crate) preparations: Vec<Box<dyn Prepare>>,
@@ -178,6 +179,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Sets the size up to which all nodes are connected with each other (default 128, at least 3). In a
+    /// larger cluster, connections are opened on demand. All nodes must use the same number.
+    pub fn full_mesh_up_to(mut self, nodes: usize) -> Self {
+        self.gossip.section_members_max = nodes.max(SPEAKERS);
+        self
+    }
+
     /// Runs the connections on this runtime instead of a separate one.
     ///
     /// On the runtime of the actors, `Handle::current()`, a call to another node involves no thread
@@ -226,7 +234,7 @@ impl NodeBuilder {
             Ok(started) => started?,
             Err(failed) => return Err(NodeError::System(std::io::Error::other(failed))),
         };
-        let node = assemble(cluster, net, engine, system, runtime);
+        let node = assemble(cluster, net, engine, system, runtime, &self.limits);
         if let Err((service, why)) = self.services.start(&node).await {
             node.stop().await;
             return Err(NodeError::Start { service, why });
@@ -269,7 +277,7 @@ impl NodeBuilder {
             engine: engine.clone(),
             system: system.clone(),
             offer: Offer { total, kinds, labels: self.labels.clone() },
-            membership: Membership::new(id, seeds, Config::default()),
+            membership: Membership::new(id, seeds, self.gossip.clone()),
             store,
             shared_memory: SharedMemory::new(!self.store.is_private()),
             services: Arc::new(self.services.clone()),
@@ -342,6 +350,7 @@ fn assemble(
     engine: Engine,
     system: Engine,
     runtime: System,
+    limits: &Limits,
 ) -> Node {
     if let Some(address) = net.addresses().first() {
         cluster.peers.membership.listens_at(address.clone());
@@ -356,10 +365,12 @@ fn assemble(
     let tasks = [
         handle.spawn(cluster.peers.clone().keep_time()),
         handle.spawn(cluster.peers.clone().keep_connected()),
+        handle.spawn(cluster.peers.clone().close_idle_links(limits.idle_timeout)),
         handle.spawn(cluster.peers.clone().find_seeds()),
         handle.spawn(cluster.hosting.clone().keep_books()),
         handle.spawn(cluster.names.clone().keep_names()),
         handle.spawn(cluster.groups.clone().keep_groups()),
+        handle.spawn(cluster.groups.clone().find_partners()),
         handle.spawn(cluster.objects.clone().keep_leases()),
         handle.spawn(cluster.objects.clone().keep_door()),
         handle.spawn(cluster.revocations.clone().spread_revocations()),

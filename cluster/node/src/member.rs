@@ -38,6 +38,12 @@ impl Node {
         self.cluster().and_then(|cluster| cluster.peers.net(Net::counts)).unwrap_or_default()
     }
 
+    /// The nodes to which this one has a connection at present.
+    #[must_use]
+    pub fn connections(&self) -> Vec<NodeId> {
+        self.cluster().map(|cluster| cluster.peers.linked()).unwrap_or_default()
+    }
+
     /// The number of messages from other nodes that were refused because sender and receiver have
     /// incompatible versions of a protocol.
     #[must_use]

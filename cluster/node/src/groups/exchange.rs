@@ -10,7 +10,7 @@
 //! - **GT-2** A broadcast message reaches each node at most once, and there only the members that this node
 //!   announces.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::groups::protocol::GroupMsg;
+use crate::groups::rendezvous::Rendezvous;
 use crate::groups::roster::{Announced, Change, Cursor, Joined, Known, News};
 use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Peers;
@@ -36,9 +37,9 @@ const BRANCHES: usize = 8;
 /// The largest number of nodes that one message can address.
 const SPREAD_NODES_MAX: usize = 4_096;
 /// How long a node waits for an answer.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two attempts.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+pub(super) const ASK_AGAIN: Duration = Duration::from_millis(100);
 
 /// The groups of the cluster as this node sees them.
 #[derive(Default)]
@@ -72,9 +73,14 @@ pub(crate) struct GroupMessage {
 /// Exchanges the members of groups with other nodes, and distributes messages to them.
 pub(crate) struct Groups {
     me: Weak<Self>,
-    peers: Arc<Peers>,
+    pub(super) peers: Arc<Peers>,
     routing: Arc<Routing>,
     exchange: GroupExchange,
+    /// In a large cluster, the nodes with which members are exchanged.
+    pub(super) partners: Mutex<HashSet<NodeId>>,
+    pub(super) rendezvous: Mutex<Rendezvous>,
+    /// The groups that this node uses, or the nodes at which it must register, may have changed.
+    pub(super) uses_changed: Notify,
 }
 
 impl Groups {
@@ -84,20 +90,28 @@ impl Groups {
             peers: routing.peers.clone(),
             routing,
             exchange: GroupExchange::default(),
+            partners: Mutex::default(),
+            rendezvous: Mutex::default(),
+            uses_changed: Notify::new(),
         })
     }
 }
 
 impl PeerEvents for Groups {
     fn joined(&self, peer: NodeId) {
-        self.hear_groups(peer);
+        self.uses_changed.notify_one();
+        self.connected(peer);
     }
 
     fn connected(&self, peer: NodeId) {
-        self.hear_groups(peer);
+        if !self.peers.membership.is_large() || self.partners.lock().contains(&peer) {
+            self.hear_groups(peer);
+        }
     }
 
     fn died(&self, peer: NodeId) {
+        self.uses_changed.notify_one();
+        self.partners.lock().remove(&peer);
         self.groups_node_is_gone(peer);
     }
 }
@@ -150,6 +164,7 @@ impl GroupCarrier for Groups {
         member: Address,
     ) -> Result<(), GroupError> {
         self.exchange.announced.joined(group, protocol, member)?;
+        self.uses_changed.notify_one();
         self.exchange.changed.notify_one();
         Ok(())
     }
@@ -206,15 +221,40 @@ impl Groups {
                 replicas.retain(|_, replica| replica.strong_count() > 0);
             }
             replicas.insert(name.to_owned(), Arc::downgrade(&replica));
+            self.uses_changed.notify_one();
         }
         Ok(group)
     }
 
-    /// Notifies all other nodes when members join or leave here, until the node stops.
+    /// The groups that are in use on this node, and whether members have joined them here.
+    pub(super) fn in_use(&self) -> Vec<(String, bool)> {
+        let joined = self.exchange.announced.groups();
+        let heard = self.exchange.heard();
+        let open = heard.replicas.iter().filter(|(_, replica)| replica.strong_count() > 0);
+        let all: BTreeSet<&String> = open.map(|(group, _)| group).chain(&joined).collect();
+        all.into_iter().map(|group| (group.clone(), joined.contains(group))).collect()
+    }
+
+    /// The nodes that have announced members of `group`.
+    pub(super) fn known_hosts(&self, group: &str) -> BTreeSet<NodeId> {
+        let heard = self.exchange.heard();
+        let hosts = heard
+            .known
+            .iter()
+            .filter(|(_, known)| known.members().any(|joined| joined.group == group));
+        hosts.map(|(node, _)| *node).collect()
+    }
+
+    /// Notifies other nodes when members join or leave here, until the node stops.
     pub(crate) async fn keep_groups(self: Arc<Self>) {
         loop {
             self.exchange.changed.notified().await;
-            for node in self.peers.membership.living() {
+            let nodes = if self.peers.membership.is_large() {
+                self.partners.lock().iter().copied().collect()
+            } else {
+                self.peers.membership.living()
+            };
+            for node in nodes {
                 if node != self.peers.id {
                     self.peers.tell(node, GroupMsg::Changed { by: self.peers.id });
                 }
@@ -259,6 +299,7 @@ impl Groups {
             // The next connection starts with a request.
             None if self.peers.link(node).is_none() => {
                 self.exchange.heard().asking.remove(&node);
+                self.peers.request_link(node);
                 // A connection that came up in the meantime found this request still in progress.
                 self.peers.link(node).is_some() && self.exchange.heard().begin(node)
             }

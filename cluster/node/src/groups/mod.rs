@@ -1,14 +1,18 @@
 //! Groups of actors: how to obtain them, and what they guarantee.
 //!
-//! A cluster-wide group has members on many nodes, and every node has the complete list. Only the node on
-//! which a member joined announces it. The other nodes learn of it shortly afterwards, or after a network
+//! A cluster-wide group has members on many nodes, and every node that uses it has the complete list. Only
+//! the node on which a member joined announces it. The other nodes learn of it shortly afterwards, or after a network
 //! failure as soon as they are connected again, and forget it when that node is dead. Since no two nodes
 //! announce the same member, there are never conflicts to resolve.
 
 #[cfg(feature = "net")]
 pub(crate) mod exchange;
 #[cfg(feature = "net")]
+mod partners;
+#[cfg(feature = "net")]
 pub(crate) mod protocol;
+#[cfg(feature = "net")]
+mod rendezvous;
 #[cfg(feature = "net")]
 pub(crate) mod roster;
 

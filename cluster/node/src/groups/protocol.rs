@@ -21,6 +21,10 @@ pub(crate) enum GroupMsg {
     Since { cursor: Cursor, news: Reply<News> },
     /// A message to the members of a group.
     Spread(Box<GroupMessage>),
+    /// Registers the sender as a user of a group in a large cluster, and requests the other users.
+    Uses { group: String, has_members: bool, users: Reply<Option<Vec<NodeId>>> },
+    /// From now on, sender and receiver notify each other of changes.
+    Subscribe { done: Reply<()> },
 }
 
 protocol!(GroupMsg = "mobula.groups/1");
@@ -28,11 +32,15 @@ protocol!(GroupMsg = "mobula.groups/1");
 impl NodeProtocol for GroupMsg {
     type Module = Groups;
 
-    fn right(&self, _: NodeId, _: &Groups) -> Option<Verb> {
+    fn right(&self, from: NodeId, groups: &Groups) -> Option<Verb> {
         match self {
             Self::Changed { .. } => Some(Verb::Name),
             Self::Since { .. } => Some(Verb::Find),
             Self::Spread(_) => Some(Verb::Message),
+            // Needed both to announce members and to find them.
+            Self::Uses { .. } | Self::Subscribe { .. } => {
+                (!groups.peers.grants(from, Verb::Name)).then_some(Verb::Find)
+            }
         }
     }
 
@@ -41,14 +49,22 @@ impl NodeProtocol for GroupMsg {
             Self::Changed { by } => speaks_for(from, *by),
             // A message may be forwarded by nodes other than its origin.
             Self::Since { .. } | Self::Spread(_) => Ok(()),
+            Self::Uses { .. } | Self::Subscribe { .. } => Ok(()),
         }
     }
 
-    async fn handle(self, _: NodeId, groups: Arc<Groups>) {
+    async fn handle(self, from: NodeId, groups: Arc<Groups>) {
         match self {
             Self::Changed { by } => groups.hear_groups(by),
             Self::Since { cursor, news } => news.send(groups.groups_since(cursor)),
             Self::Spread(message) => groups.group_message_received(*message),
+            Self::Uses { group, has_members, users } => {
+                users.send(groups.enter_user(group, from, has_members))
+            }
+            Self::Subscribe { done } => {
+                groups.add_partner(from);
+                done.send(());
+            }
         }
     }
 }

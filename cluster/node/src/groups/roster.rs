@@ -107,6 +107,11 @@ impl Announced {
         }
     }
 
+    /// The groups that have members here.
+    pub(crate) fn groups(&self) -> BTreeSet<String> {
+        self.own().joined.values().map(|joined| joined.group.clone()).collect()
+    }
+
     /// Returns the changes after `cursor`, or the first of them if there are many.
     pub(crate) fn since(&self, cursor: Cursor) -> News {
         let own = self.own();

@@ -174,8 +174,8 @@ impl Hosting {
     ) -> Result<(), CallError> {
         let Move { actor, to, reservation, .. } = order;
         let sent = async {
-            let (link, service) =
-                self.peers.link(to).zip(self.peers.module(to)).ok_or(Why::Unreachable)?;
+            let link = self.peers.open_link(to, FORWARD_TIMEOUT).await;
+            let (link, service) = link.zip(self.peers.module(to)).ok_or(Why::Unreachable)?;
             // Large messages use the other lane, where the shape must precede them as well.
             let protocol = self.routing.introduce(&link, Lane::Call, Some(schema), None)?;
             if protocol != 0 {

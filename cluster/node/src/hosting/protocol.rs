@@ -217,7 +217,7 @@ impl Hosting {
             held.iter_mut().zip(more).for_each(|(held, more)| *held = held.saturating_add(more));
             held
         };
-        let link = self.peers.link(from).ok_or(Denied::Verb(Verb::Start))?;
+        let link = self.peers.link_with_rights(from).ok_or(Denied::Verb(Verb::Start))?;
         link.may_start(kind, amounts)
     }
 

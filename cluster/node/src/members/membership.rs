@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -17,24 +18,17 @@ use tokio::sync::Notify;
 
 use crate::members::peers::Peers;
 use crate::members::protocol::MemberMsg;
-use crate::members::records::{free, tags, total};
+use crate::members::samples::Samples;
 use crate::members::seeds::{Endpoint, Seeds};
 use crate::routing::frames::GOSSIP;
-use mobula_decisions::gossip::{Config, Event, Gossip, Input, Output, Record, State, Trust};
+use mobula_decisions::gossip::{Config, Event, Gossip, Input, Output, Record, State};
 use mobula_decisions::machine::{Machine, Time};
-use mobula_decisions::placement::{AGE_DOUBTFUL, Candidate, Capacity, Tags};
 use mobula_net::{Lane, Message, NetError};
-
-/// The age from which a record counts as doubtful.
-const DOUBTFUL: Duration = AGE_DOUBTFUL.saturating_add(Duration::from_micros(1));
 
 /// How long a starting node waits for its seeds, and for their lists of members.
 const FOUND_WITHIN: Duration = Duration::from_secs(3);
 /// How long a node waits for its own view to confirm a death that another node reported.
 const GONE_WITHIN: Duration = Duration::from_secs(2);
-
-/// How often a node dials members without a connection and seeds that it has not met yet.
-pub const REDIAL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A node as seen by another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +41,8 @@ pub struct Member {
     pub kinds: Vec<String>,
     /// Its labels.
     pub labels: Vec<String>,
-    /// CPU capacity in thousandths of a core: total and free.
+    /// CPU capacity in thousandths of a core: total and free. In a cluster of more than 128 nodes, free
+    /// capacity is known for a few nodes only, and zero for the others.
     pub cpu_milli: (u64, u64),
     /// Memory in bytes: total and free.
     pub memory_bytes: (u64, u64),
@@ -72,19 +67,22 @@ pub enum Standing {
 }
 
 pub(crate) struct Membership {
-    me: NodeId,
+    pub(super) me: NodeId,
     born: Instant,
     machine: Mutex<Driven>,
     /// The machine must be stepped at a different time than before.
     rescheduled: Notify,
+    is_large: AtomicBool,
+    was_large: AtomicBool,
 }
 
-struct Driven {
-    gossip: Gossip<PeerKey>,
+pub(super) struct Driven {
+    pub(super) gossip: Gossip<PeerKey>,
+    pub(super) samples: Samples,
     /// Incarnations that are dead or have left, and when this node learned of it.
     gone: BTreeMap<NodeId, Instant>,
     /// The nodes that this one was told to join.
-    seeds: Seeds,
+    pub(super) seeds: Seeds,
     /// The other nodes have declared this incarnation dead.
     fenced: bool,
 }
@@ -100,8 +98,16 @@ impl Membership {
         Self {
             me,
             born: Instant::now(),
-            machine: Mutex::new(Driven { gossip, gone: BTreeMap::new(), seeds, fenced: false }),
+            machine: Mutex::new(Driven {
+                gossip,
+                samples: Samples::default(),
+                gone: BTreeMap::new(),
+                seeds,
+                fenced: false,
+            }),
             rescheduled: Notify::new(),
+            is_large: false.into(),
+            was_large: false.into(),
         }
     }
 
@@ -112,6 +118,17 @@ impl Membership {
 
     pub(crate) fn now(&self) -> Time {
         Time(u64::try_from(self.born.elapsed().as_micros()).unwrap_or(u64::MAX))
+    }
+
+    /// Whether the cluster is too large for all members to be connected with each other.
+    pub(crate) fn is_large(&self) -> bool {
+        self.is_large.load(Ordering::Relaxed)
+    }
+
+    /// Whether a missing connection may simply not have been needed yet. This stays true when a
+    /// large cluster shrinks, because its nodes take a while to connect.
+    pub(crate) fn connects_on_demand(&self) -> bool {
+        self.was_large.load(Ordering::Relaxed)
     }
 
     /// Returns whether this incarnation of a node is known and has not ended.
@@ -182,18 +199,26 @@ impl Membership {
     }
 
     /// Like [`members`](Self::members), but `seen` converts each member, its record and the age of that
-    /// record.
+    /// record. For members of other sections, that is their profile, which counts as being as old as this node.
     pub(crate) fn known<R>(
         &self,
         seen: impl Fn(Member, Option<(&Record, Duration)>) -> R,
     ) -> Vec<R> {
         let driven = self.driven();
         let rows: HashMap<_, _> =
-            driven.gossip.rows(self.now()).map(|row| ((row.key, row.boot), row)).collect();
+            driven.gossip.all_rows(self.now()).map(|row| ((row.key, row.boot), row)).collect();
         let see = |node: NodeId, standing, address: &str| {
-            let row = rows.get(&(node.key, node.boot));
-            let known = member(node, standing, address, row.map(|row| row.record));
-            seen(known, row.map(|row| (row.record, row.age)))
+            if let Some(row) = rows.get(&(node.key, node.boot)) {
+                let known = member(node, standing, address, Some(row.record));
+                return seen(known, Some((row.record, row.age)));
+            }
+            let profile = driven.gossip.profile(node.key).filter(|_| self.connects_on_demand());
+            let (profile, draining) = profile.unzip();
+            let known = Member {
+                draining: draining == Some(true),
+                ..member(node, standing, address, profile)
+            };
+            seen(known, profile.map(|profile| (profile, self.born.elapsed())))
         };
         let others = driven.gossip.members().map(|view| {
             let node = NodeId { key: view.key, boot: view.boot };
@@ -202,42 +227,7 @@ impl Membership {
         std::iter::once(see(self.me, Standing::Alive, "")).chain(others).collect()
     }
 
-    /// Passes the view to `choose` in the form that placement uses. `here` has the current figures of this
-    /// node, since its own record may be out of date.
-    pub(crate) fn with_candidates<R>(
-        &self,
-        here: (u64, Capacity, Tags),
-        choose: impl FnOnce(Time, &[Candidate<'_, NodeId>]) -> R,
-    ) -> R {
-        let driven = self.driven();
-        let now = self.now();
-        let candidates: Vec<_> = driven
-            .gossip
-            .rows(now)
-            .map(|row| {
-                let trust = driven.gossip.trust(now, row.key);
-                let mut candidate = Candidate {
-                    node: NodeId { key: row.key, boot: row.boot },
-                    version: row.seq,
-                    total: total(row.record),
-                    free: free(row.record),
-                    kinds: &row.record.kinds,
-                    labels: &row.record.labels,
-                    tags: tags(row.record),
-                    closed: row.record.draining || row.record.no_new || trust == Trust::None,
-                    // A node that may fail again is ranked as nearly full, like one with an old record.
-                    age: if trust == Trust::Half { row.age.max(DOUBTFUL) } else { row.age },
-                };
-                if candidate.node == self.me {
-                    (candidate.version, candidate.free, candidate.tags) = here.clone();
-                }
-                candidate
-            })
-            .collect();
-        choose(now, &candidates)
-    }
-
-    fn driven(&self) -> MutexGuard<'_, Driven> {
+    pub(super) fn driven(&self) -> MutexGuard<'_, Driven> {
         self.machine.lock()
     }
 }
@@ -304,6 +294,7 @@ impl Peers {
                 }
             }
         }
+        self.set_large(driven.gossip.is_large());
         let rescheduled = driven.gossip.poll_timeout() != before;
         drop(driven);
         if rescheduled {
@@ -311,6 +302,13 @@ impl Peers {
         }
         for event in news {
             self.learn(event);
+        }
+    }
+
+    fn set_large(&self, is_large: bool) {
+        if self.membership.is_large() != is_large {
+            self.membership.is_large.store(is_large, Ordering::Relaxed);
+            self.membership.was_large.store(true, Ordering::Relaxed);
         }
     }
 
@@ -351,7 +349,7 @@ impl Peers {
             Event::Alive { key, boot, address } => {
                 let node = NodeId { key, boot };
                 self.listeners().for_each(|listener| listener.joined(node));
-                if self.link(node).is_none() && !address.is_empty() {
+                if !self.membership.is_large() && self.link(node).is_none() && !address.is_empty() {
                     // If this dial fails, `keep_connected` tries again.
                     let _ = self.dial(key, &address);
                 }
@@ -394,29 +392,6 @@ impl Peers {
                 () = rescheduled => {}
             }
         }
-    }
-
-    /// Keeps a connection to every living member, and dials the seeds.
-    pub(crate) async fn keep_connected(self: Arc<Self>) {
-        let mut interval = tokio::time::interval(REDIAL_INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            interval.tick().await;
-            for (key, address) in self.unconnected() {
-                // A dial that cannot start now is repeated in the next round.
-                let _ = self.dial(key, &address);
-            }
-        }
-    }
-
-    fn unconnected(&self) -> Vec<(PeerKey, String)> {
-        let driven = self.membership.driven();
-        // A seed that is gone may be started again at its address without knowing any other node.
-        let absent = |key| driven.gossip.member(key).is_none_or(|member| member.state.is_gone());
-        let seeds = driven.seeds.keyed.iter().filter(|(key, _)| absent(*key)).cloned();
-        let members = driven.gossip.members();
-        let lost = members.filter(|m| !m.state.is_gone() && !m.connected && !m.address.is_empty());
-        lost.map(|m| (m.key, m.address.to_owned())).chain(seeds).collect()
     }
 }
 

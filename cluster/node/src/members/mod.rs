@@ -1,11 +1,14 @@
 //! Membership: which nodes belong to the cluster, and the connections to them.
 //!
-//! [`membership`] runs gossip, [`peers`] holds the connections, and [`peer_events`] notifies the other modules when
-//! a connection begins or ends. [`records`] describes what a node offers, [`quorum`] checks whether a majority
+//! [`membership`] runs gossip, [`peers`] holds the links, [`connections`] opens and closes them, and [`peer_events`]
+//! notifies the other modules when one begins or ends. [`records`] describes what a node offers, [`samples`] keeps
+//! records from other sections, and [`candidates`] prepares both for placement. [`quorum`] checks whether a majority
 //! answers, [`boot`] numbers the incarnations of this node, [`seeds`] finds the nodes to join, and [`revocations`]
 //! distributes the list of revoked keys.
 
 pub(crate) mod boot;
+pub(crate) mod candidates;
+pub(crate) mod connections;
 pub(crate) mod membership;
 pub(crate) mod peer_events;
 pub(crate) mod peers;
@@ -13,4 +16,5 @@ pub(crate) mod protocol;
 pub(crate) mod quorum;
 pub(crate) mod records;
 pub(crate) mod revocations;
+pub(crate) mod samples;
 pub(crate) mod seeds;

@@ -25,6 +25,16 @@ pub(crate) trait PeerEvents: Send + Sync {
     /// The connection to `peer` has ended. The peer may still be alive.
     fn disconnected(&self, _peer: NodeId) {}
 
+    /// Whether the connection to `peer` must stay open although it is idle.
+    fn needs_link(&self, _peer: NodeId) -> bool {
+        false
+    }
+
+    /// The idle connection to `peer` was closed, and no message was lost with it.
+    fn retired(&self, peer: NodeId) {
+        self.disconnected(peer);
+    }
+
     /// This incarnation of `peer` has been declared dead, or has left.
     fn died(&self, _peer: NodeId) {}
 

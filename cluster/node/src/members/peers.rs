@@ -7,20 +7,25 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
 
 use mobula_actors::Engine;
 use mobula_actors::carrier::Carrier;
 use mobula_actors::id::{NodeId, PeerKey};
-use parking_lot::{RwLock, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::Notify;
 
 use crate::access::authority::Violation;
 use crate::access::rate_limit::RequestLimiter;
+use crate::members::connections::Dials;
 use crate::members::membership::Membership;
 use crate::members::peer_events::PeerEvents;
 use crate::members::quorum::Quorum;
 use mobula_decisions::machine::Rng;
 use mobula_net::{Link, Net, NetError, Verb};
+
+/// How long the rights of a member outlast its retired link.
+const RIGHTS_KEPT: Duration = Duration::from_secs(5);
 
 /// A table that is used for every message. It has a fast hash function with a secret seed.
 pub(crate) type Table<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
@@ -49,12 +54,15 @@ pub(crate) struct Peers {
     pub(crate) system: Engine,
     pub(crate) membership: Membership,
     pub(crate) quorum: Quorum,
+    pub(crate) dials: Dials,
     pub(crate) limiter: RequestLimiter,
     /// Notified when something changes that a waiting send, or a caller waiting for members, may
     /// depend on.
     pub(crate) changed: Notify,
     net: RwLock<Option<Net>>,
     links: RwLock<Table<NodeId, Link>>,
+    /// Retired links and since when. They hold the rights for messages that are not handled yet.
+    retired: Mutex<Table<NodeId, (Link, Instant)>>,
     changes: Arc<Changes>,
     carrier: OnceLock<Weak<dyn Carrier>>,
     listeners: OnceLock<Vec<Weak<dyn PeerEvents>>>,
@@ -84,6 +92,8 @@ impl Peers {
             system,
             membership,
             quorum: Quorum::default(),
+            dials: Dials::default(),
+            retired: Mutex::default(),
             limiter: RequestLimiter::default(),
             changed: Notify::new(),
             net: RwLock::default(),
@@ -128,7 +138,25 @@ impl Peers {
     }
 
     pub(crate) fn remove_link(&self, node: NodeId) -> Option<Link> {
-        self.links_to_change().remove(&node)
+        let mut links = self.links_to_change();
+        let link = links.remove(&node);
+        match link.clone().filter(Link::is_retired) {
+            Some(retired) => self.retired.lock().insert(node, (retired, Instant::now())),
+            None => self.retired.lock().remove(&node),
+        };
+        link
+    }
+
+    pub(super) fn forget_retired_links(&self) {
+        self.retired.lock().retain(|_, (_, since)| since.elapsed() < RIGHTS_KEPT);
+    }
+
+    /// Returns the link that has the rights of a member: an open one, or one that has just been retired.
+    pub(crate) fn link_with_rights(&self, node: NodeId) -> Option<Link> {
+        match self.links.read().get(&node) {
+            Some(link) => (link.is_open() || link.is_retired()).then(|| link.clone()),
+            None => self.retired.lock().get(&node).map(|(link, _)| link.clone()),
+        }
     }
 
     fn links_to_change(&self) -> RwLockWriteGuard<'_, Table<NodeId, Link>> {
@@ -139,7 +167,7 @@ impl Peers {
 
     /// Returns whether a member may send this kind of request. A member without a connection has no rights.
     pub(crate) fn grants(&self, from: NodeId, verb: Verb) -> bool {
-        from == self.id || self.link(from).is_some_and(|link| link.may(verb).is_ok())
+        from == self.id || self.link_with_rights(from).is_some_and(|link| link.may(verb).is_ok())
     }
 
     /// Closes the connection to a member that violated the protocol.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::authority::Violation;
 use crate::members::membership::Member;
 use crate::members::peers::Peers;
+use crate::members::samples::Sample;
 use crate::protocol::NodeProtocol;
 use mobula_net::Verb;
 
@@ -18,6 +19,8 @@ pub(crate) enum MemberMsg {
     List { reply: Reply<Vec<Member>> },
     /// Checks that the receiver answers.
     Ping { reply: Reply<()> },
+    /// Requests the records of the receiver's section.
+    Section { reply: Reply<Vec<Sample>> },
 }
 
 protocol!(MemberMsg = "mobula.members/1");
@@ -28,7 +31,8 @@ impl NodeProtocol for MemberMsg {
     fn right(&self, _: NodeId, _: &Peers) -> Option<Verb> {
         match self {
             Self::List { .. } => Some(Verb::Members),
-            Self::Ping { .. } => None,
+            // Gossip sends records to members without any right, too.
+            Self::Ping { .. } | Self::Section { .. } => None,
         }
     }
 
@@ -40,6 +44,7 @@ impl NodeProtocol for MemberMsg {
         match self {
             Self::List { reply } => reply.send(peers.membership.members()),
             Self::Ping { reply } => reply.send(()),
+            Self::Section { reply } => reply.send(peers.membership.section()),
         }
     }
 }

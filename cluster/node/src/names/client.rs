@@ -194,6 +194,9 @@ impl Names {
 
     /// Runs one round. Returns `true` if there was nothing to do, and `None` if something failed.
     async fn settle_names(self: &Arc<Self>) -> Option<bool> {
+        if self.registrar.is_empty() {
+            return Some(true);
+        }
         let work = self.registrar.work(&self.peers.membership.living());
         if work.is_empty() {
             return Some(true);

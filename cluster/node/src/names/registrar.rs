@@ -65,6 +65,11 @@ impl Batch {
 }
 
 impl Registrar {
+    pub(crate) fn is_empty(&self) -> bool {
+        let table = self.table();
+        table.held.is_empty() && table.leaving.is_empty()
+    }
+
     pub(crate) fn begin(
         &self,
         by: NodeId,

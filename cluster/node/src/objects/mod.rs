@@ -150,8 +150,7 @@ impl Objects {
         self.pulls.break_off(node);
         self.shared_memory.node_is_gone(node);
         self.store.expire(Some(node));
-        let living = self.peers.membership.living();
-        self.store.find_last_copies(|keeper| living.contains(&keeper));
+        self.store.find_last_copies(|keeper| self.peers.membership.is_living(keeper));
         self.renew_leases();
     }
 

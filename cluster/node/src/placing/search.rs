@@ -13,7 +13,9 @@ use crate::placing::queue::Queue;
 use crate::placing::{Choice, Placer, RESERVE_TIMEOUT};
 use crate::routing::routes::Route;
 use mobula_decisions::machine::Time;
-use mobula_decisions::placement::{Attempt, PLACED_WITHIN, Step, Verdict, Where};
+use mobula_decisions::placement::{
+    Attempt, Candidate, PLACED_WITHIN, Step, Verdict, Where, filter,
+};
 use mobula_net::Denied;
 
 enum Next {
@@ -31,12 +33,14 @@ impl Placer {
         let mut denied: Option<Denied> = None;
         let mut queue = Queue::new(self);
         let mut attempt = Attempt::new(self.peers.membership.now(), wanted, placed_within(request));
+        let mut has_waited = false;
         loop {
-            let next = self.next(&mut attempt);
+            let next = self.next(&mut attempt, has_waited);
             let (node, reservation) = match next.map_err(|why| or_denied(why, denied.as_ref()))? {
                 Next::Ask(node, reservation) => (node, reservation),
                 Next::Wait(until, missing) => {
                     queue.wait(until, [request], &missing).await?;
+                    has_waited = true;
                     continue;
                 }
             };
@@ -92,9 +96,16 @@ impl Placer {
         }
     }
 
-    fn next(&self, attempt: &mut Attempt<NodeId>) -> Result<Next, SpawnError> {
-        let here = self.hosting.figures();
-        self.peers.membership.with_candidates(here, |now, view| {
+    fn next(&self, attempt: &mut Attempt<NodeId>, has_waited: bool) -> Result<Next, SpawnError> {
+        self.peers.sample_for(attempt.request());
+        // In a large cluster, the first round is limited to the nodes whose load is known.
+        let limited =
+            self.peers.membership.is_large() && !has_waited && !attempt.request().prefers();
+        let request = limited.then(|| attempt.request().clone());
+        let enough = |view: &[Candidate<'_, NodeId>]| {
+            request.is_some_and(|request| has_choice(&request, view))
+        };
+        self.peers.membership.with_enough_candidates(self.hosting.figures(), enough, |now, view| {
             let mut choice = self.choice();
             let Choice { debits, rng, .. } = &mut *choice;
             match attempt.next(now, view, debits, rng) {
@@ -144,6 +155,16 @@ impl Placer {
             .within(RESERVE_TIMEOUT)
             .await
     }
+}
+
+/// Whether `view` has two nodes with room to choose from, or the one node that was requested.
+fn has_choice(
+    request: &mobula_decisions::placement::Request<NodeId>,
+    view: &[Candidate<'_, NodeId>],
+) -> bool {
+    let Ok(feasible) = filter(request, view) else { return false };
+    let with_room = feasible.iter().filter(|node| !node.closed && node.free.fits(&request.demand));
+    request.place != Where::Anywhere || with_room.count() >= 2
 }
 
 /// How long to look for a node with enough capacity.

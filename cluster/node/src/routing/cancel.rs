@@ -82,6 +82,8 @@ impl Routing {
         } else if let Some(link) = self.peers.link(node) {
             // A full lane drops it: many timeouts at once must not overflow the backlog.
             let _ = link.push(Lane::Call, frames::bare(CANCEL, &CancelHead { number }));
+        } else {
+            self.hold_answer(node, frames::bare(CANCEL, &CancelHead { number }));
         }
     }
 

@@ -11,6 +11,7 @@
 //!   [`CREDIT_START`] messages of each sender.
 //! - **Q-3** The credit to and from a node ends on both sides with the connection to it.
 
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -101,6 +102,12 @@ impl SendCredit {
         }
     }
 
+    /// Whether the credit for some actor on `node` is used up.
+    pub(crate) fn is_exhausted(&self, node: NodeId) -> bool {
+        let is_empty = |window: &Arc<SendWindow>| window.left.load(Ordering::Acquire) == 0;
+        self.nodes().get(&node).is_some_and(|actors| actors.values().any(is_empty))
+    }
+
     /// Ends all credit with `node`, and wakes all senders that wait for it.
     pub(crate) fn end(&self, node: NodeId) {
         let gone = self.nodes().remove(&node);
@@ -127,6 +134,8 @@ struct Lines {
     /// Slots of ended lines that have no messages left in any mailbox.
     free: Vec<u32>,
     windows: Table<ActorId, u32>,
+    /// The actors to which each node has sent over connections that were retired.
+    earlier: Table<NodeId, HashSet<ActorId>>,
 }
 
 struct Line {
@@ -197,11 +206,36 @@ impl ReceiveCredit {
         Some(Grant { node, actor, messages })
     }
 
-    /// The nodes that have sent messages to an actor over their current connections.
+    /// The nodes that have sent messages to an actor over current or retired connections.
     pub(crate) fn senders(&self, actor: ActorId) -> Vec<NodeId> {
         let lines = self.lines();
         let senders = lines.by_node.iter().filter(|(_, actors)| actors.contains_key(&actor));
-        senders.map(|(node, _)| *node).collect()
+        let mut senders: BTreeSet<NodeId> = senders.map(|(node, _)| *node).collect();
+        let earlier = lines.earlier.iter().filter(|(_, actors)| actors.contains(&actor));
+        senders.extend(earlier.map(|(node, _)| *node));
+        senders.into_iter().collect()
+    }
+
+    /// Keeps `node` among the [`senders`](Self::senders) of the actors that `may_move`, beyond its connection.
+    pub(crate) fn remember(&self, node: NodeId, may_move: impl Fn(ActorId) -> bool) {
+        let mut lines = self.lines();
+        let mut actors = lines.earlier.get(&node).cloned().unwrap_or_default();
+        actors.extend(lines.by_node.get(&node).into_iter().flat_map(Table::keys));
+        MutexGuard::unlocked(&mut lines, || actors.retain(|actor| may_move(*actor)));
+        if actors.is_empty() {
+            lines.earlier.remove(&node);
+        } else {
+            lines.earlier.insert(node, actors);
+        }
+    }
+
+    /// Whether messages from `node` wait in mailboxes.
+    pub(crate) fn holds_messages(&self, node: NodeId) -> bool {
+        let lines = self.lines();
+        let numbers = lines.by_node.get(&node).into_iter().flat_map(Table::values);
+        numbers
+            .filter_map(|number| lines.lines.get(*number as usize)?.as_ref())
+            .any(|line| line.held > 0)
     }
 
     /// Ends all credit lines of `node` after its connection has ended.

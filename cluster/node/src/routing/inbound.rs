@@ -42,7 +42,7 @@ impl Inbound for NetworkHandler {
     fn connected(&self, node: NodeId, link: Link, address: String) {
         let Some(routing) = self.routing.upgrade() else { return };
         let observer = link.terms().observer;
-        routing.peers.add_link(node, link);
+        routing.add_link(node, link);
         if observer {
             return; // Observers are not announced (OV-2).
         }
@@ -59,14 +59,25 @@ impl Inbound for NetworkHandler {
         }
         routing.peers.listeners().for_each(|listener| listener.disconnected(node));
         if !link.is_some_and(|link| link.terms().observer) {
+            routing.peers.dials.broke(node.key);
             routing.peers.gossip(Input::ConnectionClosed { key: node.key, bye });
         }
+        routing.peers.changed.notify_waiters();
+    }
+
+    fn retired(&self, node: NodeId, unwritten: Vec<Message>) {
+        let Some(routing) = self.routing.upgrade() else { return };
+        routing.peers.remove_link(node);
+        unwritten.into_iter().for_each(|message| routing.refuse_unsent(message));
+        routing.peers.listeners().for_each(|listener| listener.retired(node));
+        routing.peers.gossip(Input::ConnectionClosed { key: node.key, bye: true });
         routing.peers.changed.notify_waiters();
     }
 
     fn dial_outcome(&self, peer: PeerKey, outcome: DialOutcome) {
         let Some(routing) = self.routing.upgrade() else { return };
         tracing::debug!(target: "mobula::node", me = %routing.peers.id, %peer, ?outcome, "could not connect to a peer");
+        routing.peers.dials.failed(peer);
         routing.peers.gossip(match outcome {
             DialOutcome::Refused => Input::DialRefused { key: peer },
             _ => Input::DialFailed { key: peer },
@@ -324,7 +335,7 @@ impl Routing {
     }
 
     /// Refuses the calls of a message that was still queued when the connection ended (I-3).
-    fn refuse_unsent(&self, message: Message) {
+    pub(super) fn refuse_unsent(&self, message: Message) {
         if message.kind != MESSAGE {
             return;
         }

@@ -4,8 +4,10 @@
 //! spends [`credit`] and queues the message on a connection as one of the [`frames`]. [`inbound`] receives.
 //! [`calls`] stores the calls that wait for an answer, [`backlog`] counts the frames that wait for a full
 //! connection, and [`shapes`] checks that both nodes have compatible versions of a protocol
-//! ([`shape_exchange`]).
+//! ([`shape_exchange`]). [`answers`] sends what cannot be refused, and [`outbox`] holds frames while a connection
+//! is being opened.
 
+mod answers;
 pub(crate) mod backlog;
 pub(crate) mod calls;
 pub(crate) mod cancel;
@@ -14,6 +16,7 @@ pub(crate) mod credit;
 pub(crate) mod frames;
 pub(crate) mod inbound;
 pub(crate) mod outbound;
+mod outbox;
 pub(crate) mod protocol;
 pub(crate) mod route_cache;
 pub(crate) mod routes;
@@ -37,6 +40,7 @@ use self::cancel::Cancellations;
 use self::children::Children;
 use self::credit::{CREDIT_START, Grant, ReceiveCredit, SendCredit};
 use self::frames::{CREDIT, CreditHead};
+use self::outbox::Outbox;
 use self::route_cache::RouteCache;
 use self::routes::{Route, Routes};
 use self::shapes::Shapes;
@@ -70,6 +74,7 @@ pub(crate) struct Routing {
     pub(crate) backlog: Backlog,
     pub(crate) children: Arc<Children>,
     pub(crate) successors: Successors,
+    outbox: Outbox,
     route_cache: RouteCache,
     routes: Mutex<Routes>,
     /// Actors whose home is being asked for their location.
@@ -98,6 +103,7 @@ impl Routing {
             backlog: Backlog::default(),
             children: Arc::new(Children::new(changes.clone())),
             successors: Successors::default(),
+            outbox: Outbox::default(),
             route_cache: RouteCache::new(changes.clone()),
             routes: Mutex::default(),
             locating: Mutex::default(),
@@ -142,8 +148,11 @@ impl Routing {
         self.me.upgrade()
     }
 
-    /// Ends the credit in both directions when the connection to `node` ends.
-    fn end_credit(&self, node: NodeId) {
+    /// Ends what belongs to the connection with `node`, such as the credit in both directions.
+    fn end_link(&self, node: NodeId) {
+        // Cached routes contain the connection.
+        self.route_cache.forget();
+        self.shapes.end(node);
         self.send_credit.end(node);
         self.changes.note();
         self.receive_credit.end(node);
@@ -214,17 +223,28 @@ impl Routing {
 impl PeerEvents for Routing {
     fn joined(&self, peer: NodeId) {
         self.announce_successions_to([peer]);
+        self.settle_outbox(peer);
     }
 
     fn disconnected(&self, peer: NodeId) {
-        // Cached routes contain the connection.
-        self.route_cache.forget();
-        self.end_credit(peer);
-        self.shapes.end(peer);
+        self.end_link(peer);
         self.calls.fail_all(peer);
     }
 
+    /// A new connection has fresh credit, which would let senders overrun a blocked actor.
+    fn needs_link(&self, peer: NodeId) -> bool {
+        self.send_credit.is_exhausted(peer) || self.receive_credit.holds_messages(peer)
+    }
+
+    /// Calls keep waiting: their answers open a new connection.
+    fn retired(&self, peer: NodeId) {
+        self.receive_credit.remember(peer, |actor| self.hosted(actor).is_some());
+        self.end_link(peer);
+    }
+
     fn died(&self, peer: NodeId) {
+        self.settle_outbox(peer);
+        self.receive_credit.remember(peer, |_| false);
         self.routes().node_is_gone(peer);
         self.disconnected(peer);
         self.cancellations.node_is_gone(peer);

@@ -22,7 +22,7 @@ use crate::routing::frames::{
 };
 use crate::routing::route_cache::ResolvedRoute;
 use crate::routing::routes::Route;
-use mobula_net::{self, Lane, Link, Message, Refused};
+use mobula_net::Lane;
 
 /// How often a waiting send tries again, whatever it waits for.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
@@ -211,7 +211,30 @@ impl Routing {
         if self.peers.membership.is_living(node) { Why::Unreachable } else { Why::NoRoute }
     }
 
+    /// Queues a message on its connection, or requests that connection. In the meantime a cast is
+    /// held, whereas a call waits with its caller, so that it can still be sent elsewhere.
     fn push_on(
+        &self,
+        lane: Lane,
+        to: &Address,
+        outgoing: &mut Outgoing,
+        deadline: Option<Instant>,
+    ) -> Result<(), Why> {
+        let pushed = self.push_linked(lane, to, outgoing, deadline);
+        if !matches!(pushed, Err(Why::Unreachable)) {
+            return pushed;
+        }
+        let (node, epoch) = self.find(to)?;
+        if !self.peers.request_link(node) || deadline.is_some() {
+            return pushed;
+        }
+        if self.hold_cast((node, epoch), to.actor, lane, outgoing)? {
+            return Ok(());
+        }
+        self.push_linked(lane, to, outgoing, deadline)
+    }
+
+    fn push_linked(
         &self,
         lane: Lane,
         to: &Address,
@@ -368,52 +391,6 @@ impl Routing {
             },
             _ => std::future::pending().await,
         }
-    }
-
-    fn reply_there(&self, node: NodeId, number: u64, answer: &mut Outgoing) {
-        // Without a connection, both sides have already ended the call.
-        let Some(link) = self.peers.link(node) else { return };
-        // An answer can contain calls, such as those for the next items of a stream.
-        self.record_sent(&answer.calls, node);
-        let head = ReplyHead { number, outcome: Ok(()), parts: Parts::of(answer) };
-        if let Err(why) = frames::push(&link, Lane::Call, (REPLY, 0), &head, answer) {
-            let message = frames::frame(REPLY, &head, answer);
-            self.push_later(link, Lane::Call, Refused { message, why });
-        }
-    }
-
-    /// Sends a frame at once, or as soon as its lane has capacity.
-    pub(crate) fn push_surely(&self, node: NodeId, lane: Lane, message: Message) {
-        // Without a connection, both sides have already ended what the frame is about.
-        let Some(link) = self.peers.link(node) else { return };
-        if let Err(refused) = link.push(lane, message) {
-            self.push_later(link, lane, refused);
-        }
-    }
-
-    fn push_later(&self, link: Link, lane: Lane, refused: Refused) {
-        let node = link.node();
-        if refused.why != mobula_net::Why::Full {
-            tracing::debug!(target: "mobula::node", %node, why = %refused.why, "could not send a frame");
-            return;
-        }
-        let Some(routing) = self.arc() else { return };
-        if !self.backlog.enter(node) {
-            tracing::warn!(target: "mobula::node", %node, "closing connection: peer stopped reading");
-            self.peers.net(|net| net.close(&node.key, false));
-            return;
-        }
-        let mut message = refused.message;
-        self.peers.system.runtime().spawn(async move {
-            while link.is_open() {
-                link.room(lane, message.bytes()).await;
-                match link.push(lane, message) {
-                    Ok(()) => break,
-                    Err(refused) => message = refused.message,
-                }
-            }
-            routing.backlog.leave(node);
-        });
     }
 }
 
