@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, future::BoxFuture};
 use libp2p::{
     Multiaddr, PeerId, Swarm, Transport,
     core::{
@@ -39,7 +39,16 @@ use super::{
 const MESSAGE_BYTES_LIMIT: usize = 16 << 20;
 const BULK_MESSAGE_BYTES_LIMIT: usize = (16 << 20) + (64 << 10);
 
-pub(super) async fn start(config: NetConfig, inbound: Arc<dyn Inbound>) -> Result<Net, NetError> {
+/// Boxed, so that libp2p is compiled in this crate and not in each one that awaits the start.
+#[inline(never)]
+pub(super) fn start(
+    config: NetConfig,
+    inbound: Arc<dyn Inbound>,
+) -> BoxFuture<'static, Result<Net, NetError>> {
+    Box::pin(start_swarm(config, inbound))
+}
+
+async fn start_swarm(config: NetConfig, inbound: Arc<dyn Inbound>) -> Result<Net, NetError> {
     check(&config)?;
     config.membership.check_own(&config.identity.peer_key())?;
     let announced = config.announce.as_deref();

@@ -205,7 +205,18 @@ impl NodeBuilder {
     ///
     /// # Panics
     /// Panics outside a tokio runtime, like `tokio::spawn`.
-    pub async fn start(mut self) -> Result<Node, NodeError> {
+    pub async fn start(self) -> Result<Node, NodeError> {
+        self.start_boxed().await
+    }
+
+    /// An `async fn` is compiled again in every crate that awaits it, with all the generic code that
+    /// it reaches: here libp2p and the actors of all modules. A boxed future is compiled once.
+    #[inline(never)]
+    fn start_boxed(self) -> BoxFuture<'static, Result<Node, NodeError>> {
+        Box::pin(self.start_node())
+    }
+
+    async fn start_node(mut self) -> Result<Node, NodeError> {
         let seeds = Seeds::parse(&std::mem::take(&mut self.seeds))?;
         for address in [&mut self.listen, &mut self.announce].into_iter().flatten() {
             *address = with_ip(std::mem::take(address)).await;

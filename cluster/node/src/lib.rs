@@ -71,6 +71,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::{ActorId, NodeId, PeerKey};
 use mobula_actors::spawner::Spawner;
 use mobula_actors::{Actor, ActorRef, Actors, Engine, Inspection, SpawnError, Spec, Stuck};
@@ -217,10 +218,12 @@ impl Node {
         Tree::named(&self.0.system, name).await.ok()
     }
 
-    async fn start_tree(&self, spec: SupervisorSpec) -> Result<Tree, SuperviseError> {
+    /// Boxed, so that supervisors are not compiled again in every crate that starts a tree.
+    #[inline(never)]
+    fn start_tree(&self, spec: SupervisorSpec) -> BoxFuture<'_, Result<Tree, SuperviseError>> {
         #[cfg(feature = "net")]
         if let Some(clustered) = &self.0.cluster {
-            return clustered.placer.supervise(spec).await;
+            return Box::pin(clustered.placer.supervise(spec));
         }
         if spec.is_on_cluster() {
             tracing::warn!(
@@ -228,7 +231,7 @@ impl Node {
                 "no other node can take this tree over: its node is not part of a cluster"
             );
         }
-        supervise(&self.0.system, self.0.spawner.clone(), spec).await
+        Box::pin(supervise(&self.0.system, self.0.spawner.clone(), spec))
     }
 
     /// Inspects an actor of this node, given its id or a reference to it, without involving the
