@@ -1,0 +1,111 @@
+//! Measures a large cluster of real nodes on loopback, many in each of twenty processes (Linux only).
+//!
+//! `cargo run --release --example scale -- --nodes 2000`
+//!
+//! It prints a JSON line for each phase: the join, the idle cluster, first calls, and the death of
+//! one process. It fails if the nodes do not agree, or if a healthy one is declared dead.
+
+// A program exports nothing: `pub` marks what a module offers to the others.
+#![allow(unreachable_pub)]
+
+mod host;
+mod process;
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use clap::Parser;
+use mobula::net::{ClusterKey, Limits};
+use serde_json::{Value, json};
+
+use host::Request;
+use process::Process;
+
+type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
+
+/// One of them has 5 % of the nodes.
+const PROCESSES: usize = 20;
+const IDLE: Duration = Duration::from_secs(15);
+
+#[derive(Parser)]
+#[command(about = "Measures a large cluster of real nodes on this machine")]
+struct Flags {
+    /// The number of nodes, rounded up to a multiple of 20.
+    #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u16).range(40..=10_000))]
+    nodes: u16,
+    /// Nodes started per second.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+    rate: u32,
+    /// Runs nodes for another process, with the cluster key in this file.
+    #[arg(long, hide = true)]
+    host: Option<PathBuf>,
+}
+
+fn main() -> Outcome<()> {
+    let flags = Flags::parse();
+    if let Some(key) = flags.host {
+        return host::serve(&ClusterKey::load(key)?);
+    }
+    let folder = tempfile::tempdir()?;
+    let key = folder.path().join("cluster.key");
+    ClusterKey::generate().save(&key)?;
+    let mut processes =
+        (0..PROCESSES).map(|_| Process::start(&key)).collect::<Outcome<Vec<_>>>()?;
+    let nodes = usize::from(flags.nodes).next_multiple_of(PROCESSES);
+    report(&join(&mut processes, nodes, flags.rate)?)?;
+    report(&idle(&mut processes, nodes)?)?;
+    report(&processes[0].ask(&Request::Call)?)?;
+    processes.pop();
+    let killed = nodes / PROCESSES;
+    let agreed_s = agree(&mut processes, nodes - killed, killed)?;
+    report(&json!({ "phase": "kill", "killed": killed, "agreed_s": agreed_s }))
+}
+
+/// Starts the nodes. The first node of each process is a seed for the later ones.
+fn join(processes: &mut [Process], nodes: usize, rate: u32) -> Outcome<Value> {
+    let (began, mut addresses) = (Instant::now(), Vec::<String>::new());
+    for number in 0..nodes {
+        let seed = addresses.get(number % PROCESSES).or_else(|| addresses.first()).cloned();
+        addresses.push(processes[number % PROCESSES].ask(&Request::Start { seed })?);
+        sleep(Duration::from_secs(1) / rate);
+    }
+    let started_s = began.elapsed().as_secs_f64();
+    let agreed_s = agree(processes, nodes, 0)?;
+    Ok(json!({ "phase": "join", "nodes": nodes, "started_s": started_s, "agreed_s": agreed_s }))
+}
+
+/// Returns the seconds until every node was seen with this view, including the time for looking.
+fn agree(processes: &mut [Process], alive: usize, gone: usize) -> Outcome<f64> {
+    let began = Instant::now();
+    for process in processes {
+        process.ask::<()>(&Request::Await { alive, gone })?;
+    }
+    Ok(began.elapsed().as_secs_f64())
+}
+
+fn idle(processes: &mut [Process], nodes: usize) -> Outcome<Value> {
+    // The connections of the join are closed in this time.
+    sleep(2 * Limits::default().idle_timeout);
+    let total = |of: fn(&Process) -> Outcome<f64>| processes.iter().map(of).sum::<Outcome<f64>>();
+    let before = total(Process::cpu_s)?;
+    sleep(IDLE);
+    let cores = (total(Process::cpu_s)? - before) / IDLE.as_secs_f64();
+    let (memory_mib, files) = (total(Process::memory_mib)?, total(Process::open_files)?);
+    let counts = processes.iter_mut().map(|process| process.ask(&Request::Connections));
+    let connections: Vec<usize> = counts.collect::<Outcome<Vec<Vec<_>>>>()?.concat();
+    let nodes = nodes as f64;
+    Ok(json!({
+        "phase": "idle",
+        "core_percent_per_node": 100.0 * cores / nodes,
+        "mib_per_node": memory_mib / nodes,
+        "files_per_node": files / nodes,
+        "connections_mean": connections.iter().sum::<usize>() as f64 / nodes,
+        "connections_max": connections.iter().max(),
+    }))
+}
+
+fn report(line: &Value) -> Outcome<()> {
+    Ok(writeln!(std::io::stdout(), "{line}")?)
+}
