@@ -33,9 +33,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use self::facts::Facts;
 use crate::machine::{Machine, Rng, Time};
 
 mod election;
+mod facts;
 mod replication;
 mod value;
 
@@ -78,7 +80,7 @@ pub struct Charter<N> {
     stamp: Stamp,
     /// The council, the lowest member first, and the one that is to replace it.
     councils: Vec<Vec<N>>,
-    facts: BTreeMap<String, Fact>,
+    facts: Facts,
     /// Removed facts that a member may still have, with the version that removed each.
     removed: BTreeMap<String, u64>,
     /// The tree has ended: there is nothing to take over.
@@ -213,7 +215,7 @@ impl<N: Copy + Ord + Debug> Council<N> {
             charter: Charter {
                 stamp,
                 councils: Vec::new(),
-                facts: BTreeMap::new(),
+                facts: Facts::default(),
                 removed: BTreeMap::new(),
                 closed: false,
             },
@@ -305,7 +307,7 @@ impl<N: Copy + Ord + Debug> Council<N> {
     /// The bytes of all facts.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.charter.facts.iter().map(|(key, fact)| key.len() + fact.value.len()).sum()
+        self.charter.facts.bytes()
     }
 
     /// The members, and the root that this one knows.
@@ -326,7 +328,7 @@ impl<N: Copy + Ord> Charter<N> {
         let removed = self.removed.iter().filter(|(_, removed)| **removed > version);
         Self {
             councils: self.councils.clone(),
-            facts: facts.map(|(key, fact)| (key.clone(), fact.clone())).collect(),
+            facts: BTreeMap::from_iter(facts.map(|(key, fact)| (key.clone(), fact.clone()))).into(),
             removed: removed.map(|(key, removed)| (key.clone(), *removed)).collect(),
             ..*self
         }

@@ -20,8 +20,8 @@ impl<N: Copy + Ord + Debug> Council<N> {
     pub fn remove(&mut self, now: Time, keys: &[String], out: &mut Vec<Output<N>>) {
         let version = self.charter.stamp.version + 1;
         let remove = |charter: &mut Charter<N>| {
-            let removed = keys.iter().filter_map(|key| charter.facts.remove_entry(key));
-            charter.removed.extend(removed.map(|(key, _)| (key, version)));
+            let removed = keys.iter().filter_map(|key| charter.facts.remove(key));
+            charter.removed.extend(removed.map(|key| (key, version)));
         };
         self.write(now, remove, out);
     }
