@@ -18,6 +18,8 @@ use crate::exit::Exit;
 use crate::id::{ActorId, Epoch, NodeId};
 use crate::interchange::Interchange;
 pub use crate::monitor::{Monitor, OnDown};
+#[doc(hidden)]
+pub use crate::reference::keyed::{KeyAddress, KeyResolver, KeyRoute};
 use crate::wire::{CallId, Outgoing, Payloads, Schema};
 
 /// A boxed future.

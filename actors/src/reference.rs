@@ -8,7 +8,7 @@
 
 mod encoded;
 pub(crate) mod exported;
-mod opaque;
+pub(crate) mod keyed;
 
 use std::borrow::Cow;
 use std::fmt;
@@ -48,6 +48,10 @@ pub(crate) trait Router<M>: Send + Sync + 'static {
     fn choose(&self, message: &M) -> ActorRef<M>;
     /// Returns a cell that has ended, for operations without a message.
     fn nowhere(&self) -> Arc<Cell<M>>;
+    /// Returns the key, if the router stands for one.
+    fn key(&self) -> Option<&keyed::KeyAddress> {
+        None
+    }
 }
 
 /// The route to an actor that may be on another node.

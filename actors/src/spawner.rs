@@ -91,7 +91,17 @@ impl fmt::Debug for Notice {
 pub trait Watch: Send + Sync + 'static {
     /// Handles a notice.
     fn notice(&self, notice: Notice);
+
+    /// Returns a check that runs before each turn of the child, and kills the run if it fails.
+    #[doc(hidden)]
+    fn lease(&self) -> Option<LeaseCheck> {
+        None
+    }
 }
+
+/// Returns whether a lease is still valid. Internal: no promise of stability.
+#[doc(hidden)]
+pub type LeaseCheck = Box<dyn Fn() -> bool + Send>;
 
 /// Moves messages that were waiting for an actor on another node into its mailbox on this node.
 pub type Arrivals = Arc<dyn Fn(&dyn ExportedActor) + Send + Sync>;

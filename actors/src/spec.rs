@@ -176,8 +176,8 @@ impl<A: Actor, R> Spec<A, R> {
     }
 
     /// Guarantees that the actor never has two runs at the same time, whatever happens to nodes and
-    /// network. Nodes in a cluster cannot guarantee this yet and refuse such an actor. A single
-    /// node can.
+    /// network. In a cluster, this needs the leases of a journal (feature `durable`); without one,
+    /// only a node that is alone starts such an actor.
     #[must_use]
     pub fn exclusive(mut self) -> Self {
         self.settings.exclusive = true;

@@ -74,6 +74,9 @@ impl Supervisor {
         self.is_stopped(key, id)?;
         self.plan.remove(key);
         self.execute(vec![Decision::Release { child: key }, Decision::Forget { child: key }]);
+        if let Some(store) = &self.args.store {
+            store.deleted(&self.args.path_of(id));
+        }
         Ok(())
     }
 

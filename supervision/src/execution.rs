@@ -140,7 +140,7 @@ impl Supervisor {
             self.args.emit(&Event::StartFailed { id, epoch, exit: exit.clone() });
         }
         let end = self.end_of(exit);
-        let decisions = self.plan.start_failed(child, end);
+        let decisions = self.decide(|plan| plan.start_failed(child, end));
         self.execute(decisions);
         if is_new {
             self.plan.remove(child);
@@ -163,12 +163,12 @@ impl Supervisor {
         let (id, actor, epoch) = (self.args.name(entry), entry.actor, entry.epoch);
         self.args.emit(&Event::Ended { id, actor, epoch, exit: exit.clone() });
         let end = self.end_of(exit);
-        let decisions = self.plan.ended(child, end);
+        let decisions = self.decide(|plan| plan.ended(child, end));
         self.execute(decisions);
     }
 
     fn end_of(&self, exit: Exit) -> End {
-        End { exit, now: self.started_at.elapsed(), chance: chance() }
+        End { exit, now: self.clock_offset + self.started_at.elapsed(), chance: chance() }
     }
 
     pub(crate) fn add(&mut self, child: ChildSpec, on_start: OnStart) -> Key {

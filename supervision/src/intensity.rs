@@ -41,6 +41,11 @@ impl Intensity {
         }
         within
     }
+
+    /// Returns the time of the latest restart that is counted.
+    pub(crate) fn latest(&self) -> Option<Duration> {
+        self.stamps.back().copied()
+    }
 }
 
 #[cfg(test)]

@@ -49,6 +49,7 @@ mod previous;
 mod print;
 mod reports;
 mod spec;
+mod stored;
 pub mod strategy;
 mod supervisor;
 mod supervisor_args;
@@ -62,6 +63,8 @@ pub use info::{ChildInfo, Counts};
 pub use outline::{Below, Branch};
 pub use previous::PreviousChild;
 pub use spec::{ChildParts, Hook, Parts, SupervisorSpec};
+#[doc(hidden)]
+pub use stored::TreeStore;
 pub use strategy::{AutoShutdown, ChildState, Strategy};
 pub use supervisor::Supervisor;
 pub use tree::{Tree, resume, supervise};

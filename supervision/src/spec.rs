@@ -9,6 +9,7 @@ use mobula_actors::spawner::IntoSeed;
 
 use crate::dynamic::Template;
 use crate::event::Event;
+use crate::stored::TreeStore;
 use crate::strategy::{AutoShutdown, Strategy};
 
 mod check;
@@ -78,6 +79,7 @@ pub struct SupervisorSpec {
     /// Checked before each start.
     pub(crate) needed: Option<Needed>,
     pub(crate) name: Option<String>,
+    pub(crate) store: Option<Arc<dyn TreeStore>>,
     on_cluster: bool,
     restart: Restart,
     significant: bool,
@@ -99,6 +101,7 @@ impl SupervisorSpec {
             template: None,
             needed: None,
             name: None,
+            store: None,
             on_cluster: false,
             restart: Restart::Permanent,
             significant: false,

@@ -152,7 +152,7 @@ pub enum Decision {
 #[derive(Debug)]
 pub struct Plan {
     strategy: Strategy,
-    intensity: Intensity,
+    pub(crate) intensity: Intensity,
     infra_budget: Intensity,
     dead: VecDeque<NodeId>,
     /// Boxed, because a tree of small entries that grows at its end wastes less memory.

@@ -77,6 +77,8 @@ pub struct Supervisor {
     pub(crate) timer: Option<AbortHandle>,
     pub(crate) keys: u64,
     pub(crate) started_at: Instant,
+    /// The time of the plan at `started_at`. Stored restarts lie before it.
+    pub(crate) clock_offset: Duration,
     pub(crate) exit: Option<Exit>,
 }
 
@@ -105,7 +107,7 @@ impl Actor for Supervisor {
         args.admit(ctx)?;
         let mut supervisor = Self::new(args, ctx);
         let spec = supervisor.args.spec.clone();
-        for child in &spec.children {
+        for child in spec.children.iter().chain(&supervisor.restore()) {
             if let Err(error) = supervisor.start_static(child.clone()).await {
                 supervisor.wind_down(Exit::Shutdown).await;
                 return Err(supervisor.args.fail(error));
@@ -163,6 +165,7 @@ impl Supervisor {
             timer: None,
             keys: 0,
             started_at: Instant::now(),
+            clock_offset: Duration::ZERO,
             exit: None,
         }
     }

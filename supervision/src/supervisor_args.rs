@@ -12,6 +12,7 @@ use crate::error::SuperviseError;
 use crate::event::Event;
 use crate::previous::PreviousChild;
 use crate::spec::{Hook, SupervisorSpec};
+use crate::stored::TreeStore;
 use crate::strategy::Strategy;
 use crate::supervisor::Supervisor;
 
@@ -26,6 +27,7 @@ pub struct SupervisorArgs {
     /// The name of the root.
     tree: Option<Arc<str>>,
     hook: Option<Hook>,
+    pub(crate) store: Option<Arc<dyn TreeStore>>,
     /// The reason why the first start failed.
     pub(crate) failure: Arc<OnceLock<SuperviseError>>,
 }
@@ -38,6 +40,7 @@ impl SupervisorArgs {
     ) -> Self {
         Self {
             hook: spec.hook.clone(),
+            store: spec.store.clone(),
             tree: spec.name.as_deref().map(Into::into),
             spec: Arc::new(spec),
             spawner,

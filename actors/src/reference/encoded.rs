@@ -6,9 +6,9 @@ use std::marker::PhantomData;
 use serde::de::{DeserializeSeed, Error as _, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::carrier::Address;
+use crate::carrier::{Address, KeyAddress};
 use crate::error::Why;
-use crate::id::ActorId;
+use crate::id::{ActorId, Epoch, NodeId};
 use crate::interchange::{Borrowed, Extension, REFERENCE, extension, is_reading};
 use crate::reference::exported::ExportedCell;
 use crate::reference::{ActorRef, Route};
@@ -20,9 +20,17 @@ use crate::wire::{
 #[derive(Serialize, Deserialize)]
 struct WireAddress {
     actor: ActorId,
-    epoch: crate::id::Epoch,
-    node: Option<crate::id::NodeId>,
-    home: Option<crate::id::NodeId>,
+    epoch: Epoch,
+    node: Option<NodeId>,
+    home: Home,
+}
+
+/// How the current run is found. The first two variants are encoded like an `Option`.
+#[derive(Serialize, Deserialize)]
+enum Home {
+    Sender,
+    Node(NodeId),
+    Key(KeyAddress),
 }
 
 impl<M: Protocol> Serialize for ActorRef<M> {
@@ -35,11 +43,17 @@ impl<M: Protocol> Serialize for ActorRef<M> {
             return Extension(REFERENCE, &number.to_le_bytes()).serialize(serializer);
         }
         let wire = with_encoding(|context| {
+            if let Route::Routed(router) = &self.0
+                && let Some(key) = router.key()
+            {
+                let home = Home::Key(key.clone());
+                return Ok(WireAddress { actor: router.id(), epoch: Epoch(1), node: None, home });
+            }
             let here = context.carrier.node();
             let address = self.address(context.carrier).ok_or_else(|| {
                 Why::Incompatible(
                     "the address of a group cannot be sent to another node; send that of a \
-                     member. For a keyed actor or an entity, send its key"
+                     member"
                         .into(),
                 )
             })?;
@@ -48,7 +62,7 @@ impl<M: Protocol> Serialize for ActorRef<M> {
                 actor: address.actor,
                 epoch: address.epoch,
                 node: elsewhere(address.node),
-                home: elsewhere(address.home),
+                home: elsewhere(address.home).map_or(Home::Sender, Home::Node),
             })
         })?;
         wire.serialize(serializer)
@@ -105,11 +119,19 @@ impl<'de, M: Protocol> Visitor<'de> for RefVisitor<M> {
         let wire = WireAddress::deserialize(address)?;
         with_decoding(|context| {
             let engine = context.carrier.engine();
+            let home = match wire.home {
+                Home::Sender => context.from,
+                Home::Node(home) => home,
+                Home::Key(key) => {
+                    return ActorRef::from_received_key(&engine, key)
+                        .ok_or("only a node in a cluster can receive a reference to a key");
+                }
+            };
             let address = Address {
                 actor: wire.actor,
                 epoch: wire.epoch,
                 node: wire.node.unwrap_or(context.from),
-                home: wire.home.unwrap_or(context.from),
+                home,
             };
             // An actor on this node that cannot move is reached directly.
             let here = context.carrier.node();

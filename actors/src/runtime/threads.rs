@@ -5,7 +5,7 @@
 //! - **TH-2** Actors that block on either kind of thread do not delay tasks.
 //! - **TH-3** Every actor ends with the runtime of its engine.
 
-use std::future::{Future, pending};
+use std::future::{Future, pending, poll_fn};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Wake, Waker};
 use std::thread;
@@ -13,12 +13,14 @@ use std::thread;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
+use crate::carrier::BoxFuture;
 use crate::cell::{Cell, Control};
 use crate::engine::Engine;
 use crate::error::SpawnError;
 use crate::exit::Exit;
 use crate::runtime::watchdog::watched;
 use crate::settings::Run;
+use crate::spawner::LeaseCheck;
 
 /// Starts the task of the actor, observed by the watchdog if there is one.
 pub(crate) fn spawn_on<M: Send + 'static>(
@@ -27,12 +29,34 @@ pub(crate) fn spawn_on<M: Send + 'static>(
     cell: &Arc<Cell<M>>,
     life: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), SpawnError> {
-    let Some(watchdog) = engine.watchdog().filter(|watchdog| watchdog.watches(run)) else {
+    let watchdog = engine.watchdog().filter(|watchdog| watchdog.watches(run));
+    let lease = cell.supervision().and_then(|supervision| supervision.watch.lease());
+    if watchdog.is_none() && lease.is_none() {
         return begin(engine, run, cell, life);
-    };
+    }
     // Boxed, since the awaited future would be stored twice.
-    let life = Box::pin(life);
-    begin(engine, run, cell, watched(watchdog.clone(), cell.id(), cell.kind(), life))
+    let mut life: BoxFuture<'static, ()> = Box::pin(life);
+    if let Some(lease) = lease {
+        life = leased(cell.clone(), lease, life);
+    }
+    if let Some(watchdog) = watchdog {
+        life = Box::pin(watched(watchdog.clone(), cell.id(), cell.kind(), life));
+    }
+    begin(engine, run, cell, life)
+}
+
+/// A timer would not be enough: when a paused process resumes, the actor could run before it fires.
+fn leased(
+    actor: Arc<dyn Control>,
+    is_valid: LeaseCheck,
+    mut life: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(poll_fn(move |cx| {
+        if !is_valid() {
+            actor.kill(Exit::Fenced(actor.epoch().next()));
+        }
+        life.as_mut().poll(cx)
+    }))
 }
 
 fn begin<M: Send + 'static>(

@@ -36,8 +36,8 @@ pub trait KeyedNode {
     /// Returns a reference to the actor of the kind `A` with this key. The first message starts the
     /// actor on one of the nodes that host the kind, which need not include this one.
     ///
-    /// The reference stays valid wherever the actor moves. It cannot be monitored, stopped or sent
-    /// to another node. Messages are rejected if the key has more than 255 bytes or contains NUL.
+    /// The reference stays valid wherever the actor moves. It can be sent to other nodes, but not
+    /// monitored or stopped. Messages are rejected if the key has more than 255 bytes or contains NUL.
     ///
     /// # Panics
     /// Panics if the node was created by [`Node::local`].

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use mobula_actors::{Actor, CallError, Context, Fault, Reply, Why, kind, protocol};
+use mobula_actors::{Actor, ActorRef, CallError, Context, Fault, Reply, Why, kind, protocol};
 use mobula_keyed::limits::STATE_BYTES_MAX;
 use mobula_keyed::{KeyedBuilder, KeyedNode, KeyedStatus};
 use mobula_net::{ClusterKey, Identity};
@@ -19,6 +19,8 @@ enum NoteMsg {
     /// Appends the text unless the note ends with it, and answers once that is stored.
     Save(String, Reply<String>),
     Append(String),
+    /// Answers with a reference to the note with this key.
+    Refer(String, Reply<ActorRef<Self>>),
     Panic,
     Delete,
 }
@@ -45,6 +47,7 @@ impl Actor for Note {
                 ctx.reply_when_stored(reply, self.0.clone());
             }
             NoteMsg::Append(text) => self.0 += &text,
+            NoteMsg::Refer(key, reply) => reply.send(Node::of(ctx)?.keyed::<Self>(key)),
             NoteMsg::Panic => panic!("as planned"),
             NoteMsg::Delete => ctx.stop(),
         }
@@ -199,4 +202,19 @@ async fn messages_that_cannot_be_handled_are_rejected_with_a_reason() {
             "{error}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_reference_that_was_sent_to_another_node_outlives_its_sender() {
+    let client = member().start().await.unwrap();
+    let first = host(&client).await;
+    save(&client, "ben", "kept").await;
+    let refer = client.keyed::<Note>("anna").call(|reply| NoteMsg::Refer("ben".into(), reply));
+    let ben = refer.within(PATIENCE).await.unwrap();
+    assert_eq!(ben, client.keyed::<Note>("ben"));
+    let second = host(&client).await;
+    settled(&[&first, &second]).await;
+    drop(first);
+    let read = async || ben.call(|reply| NoteMsg::Save(String::new(), reply)).await.ok();
+    assert_eq!(eventually(read).await, "kept");
 }

@@ -75,6 +75,8 @@ impl Node {
 
     /// Makes it the node of the actors on its engine, without keeping it alive.
     pub(crate) fn attach(self) -> Self {
+        #[cfg(feature = "net")]
+        crate::keys::attach(&self);
         // Each engine is created for one node, so this is the only value.
         let _ = self.0.engine.attached::<OnceLock<Weak<Inner>>>().set(Arc::downgrade(&self.0));
         self

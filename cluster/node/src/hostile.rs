@@ -282,6 +282,7 @@ fn asked_for(actor: ActorId, home: NodeId) -> Vec<Ask> {
                 on_restart: OnRestart::Keep,
                 supervised: true,
                 moves: true,
+                exclusive: false,
                 position: None,
                 start_timeout_ms: 100,
                 started,

@@ -42,6 +42,12 @@ mod hostile;
 #[cfg(feature = "net")]
 mod hosting;
 #[cfg(feature = "net")]
+#[doc(hidden)]
+pub mod journal_hooks;
+#[cfg(feature = "net")]
+#[doc(hidden)]
+pub mod keys;
+#[cfg(feature = "net")]
 mod member;
 #[cfg(feature = "net")]
 mod members;

@@ -17,11 +17,10 @@ use tokio::sync::SetOnce;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use super::directory::Directory;
 use super::inbox::Inbox;
 use super::mentions::Mentions;
 use super::reference::forward;
-use super::view::{Shard, shard_of};
+use super::{Directory, Shard, shard_of};
 use crate::limits::VIEW_INTERVAL;
 
 /// Runs the keys of one kind.
@@ -128,7 +127,7 @@ impl<M: Protocol> Activations<M> {
     }
 
     /// Asks the activations of some shards to return.
-    pub(crate) fn evict(&self, is_leaving: impl Fn(Shard) -> bool) {
+    pub fn evict(&self, is_leaving: impl Fn(Shard) -> bool) {
         let leaving: Vec<bool> = (0..=Shard::MAX).map(is_leaving).collect();
         for (inbox, _) in self.active.lock().values() {
             if leaving[usize::from(inbox.shard)] {

@@ -8,10 +8,10 @@ use mobula_actors::id::NodeId;
 use mobula_actors::{Actor, Context, Engine, Fault, Protocol, SpawnError, Why, wire};
 use mobula_node::NodeBuilder;
 use mobula_node::hooks::{self, Prepare};
+use mobula_node::keys::{check_key, gateway_id};
 
 use super::activations::Activations;
-use super::directory::gateway_id;
-use super::reference::{Addressed, check_key};
+use super::reference::Addressed;
 
 /// The capacity of a gateway. Senders are slowed down long before it is reached.
 const MAILBOX_MESSAGES: usize = 65_536;

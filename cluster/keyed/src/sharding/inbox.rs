@@ -7,7 +7,7 @@ use mobula_actors::{Why, wire};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::view::Shard;
+use super::Shard;
 use crate::limits::WAITING_MAX;
 
 /// What an activation has to do next.

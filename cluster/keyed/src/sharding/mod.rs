@@ -7,16 +7,13 @@
 //! use. While views differ, two nodes can activate the same key, so the layer above needs a fence.
 
 mod activations;
-mod directory;
 mod gateway;
 mod inbox;
 mod mentions;
 mod reference;
-mod view;
 
 pub use activations::{Activate, Activations};
-pub use directory::Directory;
 pub use gateway::host;
 pub use inbox::{Event, Inbox};
-pub use reference::{check_key, reference};
-pub use view::{Shard, View, shard_of};
+pub use mobula_node::keys::{Directory, Shard, View, check_key, shard_of};
+pub use reference::reference;

@@ -132,6 +132,7 @@ mod tests {
                 on_restart: OnRestart::Keep,
                 supervised: true,
                 moves: true,
+                exclusive: false,
                 position: None,
                 start_timeout_ms: 1_000,
                 started,

@@ -66,6 +66,9 @@ impl Hosting {
         if self.leaving.load(Ordering::SeqCst) || self.draining.load(Ordering::SeqCst) {
             return Err(Unreserved::Unfit("the node is leaving the cluster".into()));
         }
+        if self.lacks_authority_for(demand) {
+            return Err(Unreserved::Unfit("the node cannot get a lease".into()));
+        }
         let now = self.peers.membership.now();
         Ok(self.book(|ledger| ledger.reserve(now, reservation, actor, epoch, demand)))
     }

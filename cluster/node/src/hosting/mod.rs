@@ -10,6 +10,7 @@
 pub(crate) mod capacity;
 pub(crate) mod checkpoints;
 pub(crate) mod drain;
+pub(crate) mod exclusive;
 pub(crate) mod forwarding;
 pub(crate) mod local;
 pub(crate) mod position;
@@ -26,9 +27,11 @@ use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Hosted, Local, Order, Request, Seed, start_here};
 use mobula_actors::{Control, Exit, Settings, SpawnError};
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::SetOnce;
 
 use crate::hosting::capacity::Books;
 use crate::hosting::checkpoints::Checkpoint;
+use crate::hosting::exclusive::OwnershipAuthority;
 use crate::hosting::forwarding::Forwarding;
 use crate::hosting::position::TreePosition;
 use crate::hosting::reports::HostWatch;
@@ -45,6 +48,7 @@ pub(crate) struct Hosting {
     pub(crate) routing: Arc<Routing>,
     /// Takes care of the actors whose home is dead.
     trees: OnceLock<Weak<Trees>>,
+    pub(crate) authority: SetOnce<Arc<dyn OwnershipAuthority>>,
     books: Mutex<Books>,
     running: Mutex<HashMap<ActorId, HostedRun>>,
     forwarding: Forwarding,
@@ -94,6 +98,7 @@ impl Hosting {
             peers: routing.peers.clone(),
             routing,
             trees: OnceLock::new(),
+            authority: SetOnce::new(),
             forwarding: Forwarding::default(),
             kind_names,
             books: Mutex::new(Books::new(total)),
@@ -243,7 +248,13 @@ impl Hosting {
         if !turn.is_zero() {
             tokio::time::sleep(turn).await;
         }
-        let control = start_here(&self.peers.engine, &request).await?;
+        let control = if request.settings.exclusive {
+            let position =
+                self.running().get(&actor).and_then(|run| run.position.as_deref().cloned());
+            Box::pin(self.start_exclusive(request.clone(), home, position)).await?
+        } else {
+            start_here(&self.peers.engine, &request).await?
+        };
         guard.kept = true;
         self.settle(actor, epoch, supervised, control);
         if self.peers.membership.is_gone(home) {

@@ -65,6 +65,7 @@ pub(crate) struct StartOrder {
     pub(crate) supervised: bool,
     /// Whether the actor is started again elsewhere if it cannot stay.
     pub(crate) moves: bool,
+    pub(crate) exclusive: bool,
     pub(crate) position: Option<TreePosition>,
     pub(crate) start_timeout_ms: u64,
     pub(crate) started: Reply<Result<(), SpawnError>>,
@@ -182,6 +183,7 @@ fn run_request(hosting: &Hosting, order: &StartOrder) -> Result<RunRequest, Stri
         restart: order.restart,
         on_restart: order.on_restart,
         place: Place::Here,
+        exclusive: order.exclusive,
         ..Settings::default()
     };
     let run = Order {

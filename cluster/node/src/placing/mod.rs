@@ -40,7 +40,6 @@ use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Peers;
 use crate::members::peers::origin_of;
 use crate::members::quorum::Minority;
-use crate::placing::ownership::{Alone, OwnershipAuthority};
 use crate::placing::pending_start::PendingStart;
 use crate::placing::placed_child::PlacedChild;
 use crate::placing::queue::WaitingDemand;
@@ -66,7 +65,6 @@ pub(crate) struct Placer {
     pub(crate) hosting: Arc<Hosting>,
     pub(crate) trees: Arc<Trees>,
     pub(crate) pending: Arc<WaitingDemand>,
-    ownership: Box<dyn OwnershipAuthority>,
     choice: Mutex<Choice>,
 }
 
@@ -94,23 +92,7 @@ impl Placer {
             pace: Pace::default(),
             reservations,
         };
-        Self {
-            routing,
-            hosting,
-            trees,
-            pending,
-            ownership: Box::new(Alone(Arc::downgrade(&peers))),
-            peers,
-            choice: Mutex::new(choice),
-        }
-    }
-
-    /// Acquires the ownership of a run if its actor is exclusive (OW-1).
-    pub(crate) async fn own(&self, request: &Request) -> Result<(), SpawnError> {
-        if request.settings.exclusive {
-            self.ownership.acquire(request.order.id, request.order.epoch).await?;
-        }
-        Ok(())
+        Self { routing, hosting, trees, pending, peers, choice: Mutex::new(choice) }
     }
 
     /// Starts a run where its spec permits.
@@ -123,6 +105,7 @@ impl Placer {
         if request.seed.encode(&carrier).is_none() {
             return self.start_local(&carrier, &mut request).await;
         }
+        self.require_authority(&mut request.settings);
         let (actor, epoch) = (request.order.id, request.order.epoch);
         let mut pending_start = PendingStart::ordered(&self.routing, &request.order)?;
         if let Some(node) = request.order.adopted_from {

@@ -10,6 +10,7 @@ use mobula_actors::spawner::{Local, Request, Site, Started, start_here};
 use mobula_actors::{CallError, Exit, Lost, Payload, Restart, Settings, SpawnError, Why};
 
 use crate::hosting::RunRequest;
+use crate::hosting::exclusive::PERMIT_TIMEOUT;
 use crate::hosting::protocol::{HostingMsg, StartOrder};
 use crate::placing::{ANSWER_SLACK, Placer, TURN_SLACK};
 
@@ -26,7 +27,12 @@ impl Placer {
         }
         let reservation = self.choice().next_reservation(self.peers.id);
         let booking = self.hosting.book_here(reservation, request)?;
-        let control = start_here(&self.peers.engine, request).await?;
+        let control = if request.settings.exclusive {
+            let position = self.trees.position(&request.order);
+            Box::pin(self.hosting.start_exclusive(request.clone(), self.peers.id, position)).await?
+        } else {
+            start_here(&self.peers.engine, request).await?
+        };
         if let Some(booking) = booking {
             control.monitor(Monitor::new(move |_| drop(booking)));
         }
@@ -78,6 +84,8 @@ impl Placer {
         let Request { settings, order, seed, .. } = request;
         let timeout = settings.start_timeout.saturating_add(ANSWER_SLACK);
         let timeout = if order.epoch > Epoch(1) { timeout + TURN_SLACK } else { timeout };
+        let timeout =
+            if settings.exclusive { timeout.saturating_add(PERMIT_TIMEOUT) } else { timeout };
         let service = self.peers.module(node);
         let service = service.ok_or(SpawnError::Node(CallError::Rejected(Why::NoRoute)))?;
         let kind = seed.kind().to_owned();
@@ -97,6 +105,7 @@ impl Placer {
                     on_restart: settings.on_restart,
                     supervised: order.watch.is_some(),
                     moves: moves(request),
+                    exclusive: settings.exclusive,
                     position,
                     start_timeout_ms: u64::try_from(settings.start_timeout.as_millis())
                         .unwrap_or(u64::MAX),

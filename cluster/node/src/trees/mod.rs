@@ -16,8 +16,10 @@ mod records;
 pub(crate) mod requests;
 pub(crate) mod root;
 pub(crate) mod root_spawner;
+pub(crate) mod stored_root;
 pub(crate) mod stored_spec;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 
 use mobula_actors::id::NodeId;
@@ -40,6 +42,8 @@ pub(crate) struct Trees {
     hosting: Arc<Hosting>,
     councils: Councils,
     claims: Claims,
+    /// The names of the trees that have a [`stored_root`] here.
+    stored: Mutex<BTreeSet<String>>,
     /// The trees that were started or taken over by this node.
     pub(crate) started: Arc<Mutex<Vec<Tree>>>,
     /// Starts the trees that this node takes over.
@@ -55,6 +59,7 @@ impl Trees {
             hosting,
             councils: Councils::default(),
             claims: Claims::default(),
+            stored: Mutex::default(),
             started: Arc::default(),
             placer: OnceLock::new(),
         })

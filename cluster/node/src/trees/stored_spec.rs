@@ -28,7 +28,7 @@ pub(crate) struct StoredChild {
     /// The node that encoded the arguments. Addresses in the arguments are abbreviated where they
     /// refer to this node.
     by: NodeId,
-    args: Vec<u8>,
+    pub(super) args: Vec<u8>,
     pub(crate) settings: Settings,
 }
 
@@ -46,11 +46,7 @@ impl StoredSpec {
     /// Returns an error if this node does not host one of the kinds.
     pub(crate) fn spec(&self, trees: &Arc<Trees>) -> Result<SupervisorSpec, String> {
         let child = |StoredChild { id, kind, by, args, settings }: StoredChild| {
-            let hosted = trees.hosting.kinds.get(kind.as_str()).cloned();
-            let hosted = hosted.ok_or_else(|| format!("this node does not host {kind:?}"))?;
-            let seed =
-                Sealed { hosted, routing: Arc::downgrade(&trees.routing), by, args: args.into() };
-            Ok::<_, String>(ChildParts { id, seed: Arc::new(seed), settings })
+            Ok::<_, String>(ChildParts { id, seed: seed(trees, &kind, by, args)?, settings })
         };
         Ok(self.parts.clone().try_map(child)?.into())
     }
@@ -85,6 +81,17 @@ impl StoredChild {
             settings,
         })
     }
+}
+
+pub(super) fn seed(
+    trees: &Trees,
+    kind: &str,
+    by: NodeId,
+    args: Vec<u8>,
+) -> Result<Arc<dyn Seed>, String> {
+    let hosted = trees.hosting.kinds.get(kind).cloned();
+    let hosted = hosted.ok_or_else(|| format!("this node does not host {kind:?}"))?;
+    Ok(Arc::new(Sealed { hosted, routing: Arc::downgrade(&trees.routing), by, args: args.into() }))
 }
 
 /// The seed of a child whose arguments are stored as bytes and decoded for each run.

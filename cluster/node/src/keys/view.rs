@@ -10,7 +10,7 @@ pub type Shard = u8;
 /// Returns the shard of a key.
 #[must_use]
 pub fn shard_of(key: &str) -> Shard {
-    blake3::hash(key.as_bytes()).as_bytes()[0]
+    digest(&[key.as_bytes()]) as Shard
 }
 
 /// Returns a hash that is the same on all nodes.
@@ -49,7 +49,8 @@ impl View {
     }
 
     /// Returns the node that gets the shard if `holder` dies.
-    pub(crate) fn backup(&self, shard: Shard, holder: NodeId) -> Option<NodeId> {
+    #[must_use]
+    pub fn backup(&self, shard: Shard, holder: NodeId) -> Option<NodeId> {
         self.ranks.get(usize::from(shard))?.iter().copied().find(|node| *node != holder)
     }
 }

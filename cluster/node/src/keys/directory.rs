@@ -7,16 +7,21 @@ use std::time::Instant;
 use futures::FutureExt;
 use mobula_actors::carrier::Address;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_node::{Member, Node, Standing, WeakNode, hooks};
 use parking_lot::Mutex;
 
+use super::VIEW_INTERVAL;
 use super::view::{Shard, View, digest};
-use crate::limits::VIEW_INTERVAL;
+use crate::{Member, Node, Standing, WeakNode, hooks};
+
+/// The number of directories from which unused ones are dropped. Peers can name any label.
+const CACHED_MAX: usize = 1_024;
 
 /// The current [`View`] of the nodes with one label.
 #[derive(Debug)]
 pub struct Directory {
     label: String,
+    /// The origin in the ids of all its keys.
+    pub(super) origin: u64,
     node: WeakNode,
     me: Option<NodeId>,
     cached: Mutex<(Option<Instant>, Arc<View>)>,
@@ -27,11 +32,22 @@ impl Directory {
     #[must_use]
     pub fn of(node: &Node, label: &str) -> Arc<Self> {
         let all = hooks::engine(node).attached::<Mutex<HashMap<String, Arc<Self>>>>();
-        let create = || {
-            let (label, cached) = (label.to_owned(), Mutex::default());
-            Arc::new(Self { label, node: node.downgrade(), me: node.id(), cached })
-        };
-        all.lock().entry(label.to_owned()).or_insert_with(create).clone()
+        let mut all = all.lock();
+        if let Some(directory) = all.get(label) {
+            return directory.clone();
+        }
+        if all.len() >= CACHED_MAX {
+            all.retain(|_, directory| Arc::strong_count(directory) > 1);
+        }
+        let (origin, cached) = (digest(&[label.as_bytes()]), Mutex::default());
+        let directory =
+            Self { label: label.to_owned(), origin, node: node.downgrade(), me: node.id(), cached };
+        all.entry(label.to_owned()).or_insert_with(|| Arc::new(directory)).clone()
+    }
+
+    /// Returns the label of the hosts.
+    pub fn label(&self) -> &str {
+        &self.label
     }
 
     /// Returns the view. It is the same allocation as long as the hosts do not change.
@@ -64,10 +80,9 @@ impl Directory {
         self.view().owner(shard) == self.me
     }
 
-    /// Returns the address of the gateway on the owner of a shard.
-    pub(super) fn gateway(&self, shard: Shard) -> Option<Address> {
-        let node = self.view().owner(shard)?;
-        Some(Address { actor: gateway_id(&self.label, node), epoch: Epoch(1), node, home: node })
+    /// Returns the address of the gateway on a host.
+    pub(super) fn gateway(&self, node: NodeId) -> Address {
+        Address { actor: gateway_of(self.origin, node), epoch: Epoch(1), node, home: node }
     }
 }
 
@@ -85,11 +100,14 @@ fn hosts(mut members: Vec<Member>, label: &String, before: &View) -> (Vec<NodeId
 }
 
 /// Returns the well-known id of a gateway.
-pub(super) fn gateway_id(label: &str, node: NodeId) -> ActorId {
-    ActorId {
-        origin: digest(&[&node.key.0, &node.boot.to_le_bytes(), label.as_bytes()]),
-        number: 1,
-    }
+#[must_use]
+pub fn gateway_id(label: &str, node: NodeId) -> ActorId {
+    gateway_of(digest(&[label.as_bytes()]), node)
+}
+
+fn gateway_of(kind: u64, node: NodeId) -> ActorId {
+    let key = u64::from_le_bytes(std::array::from_fn(|at| node.key.0[at]));
+    ActorId { origin: kind ^ key ^ node.boot, number: 1 }
 }
 
 #[cfg(test)]

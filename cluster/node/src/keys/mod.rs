@@ -1,0 +1,30 @@
+//! Finds the node for a key. Keyed actors, entities and workflows are built on this; it is part of
+//! every node so that each can receive and use references to them.
+
+mod carrier;
+mod directory;
+mod view;
+
+use std::time::Duration;
+
+use mobula_actors::carrier::KeyResolver;
+
+pub use self::carrier::{KeyCarrier, check_key};
+pub use self::directory::{Directory, gateway_id};
+pub use self::view::{Shard, View, shard_of};
+use crate::Node;
+
+/// The maximum length of a key.
+pub const KEY_BYTES_MAX: usize = 255;
+/// The number of messages that may wait for one key.
+pub const WAITING_MAX: usize = 1_024;
+/// How often a node looks for changes among the hosts of a kind.
+pub const VIEW_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Lets the node decode references to keys.
+pub(crate) fn attach(node: &Node) {
+    let weak = node.downgrade();
+    node.0.engine.attached::<KeyResolver>().0.get_or_init(|| {
+        Box::new(move |key| Some(KeyCarrier::new(&weak.upgrade()?, key, None)?.into_route()))
+    });
+}

@@ -1,0 +1,105 @@
+//! The root of a tree that is kept in an external store instead of a council.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+use mobula_actors::id::{ActorId, NodeId};
+use mobula_actors::spawner::{Seed, Spawner};
+use mobula_supervision::{ChildParts, PreviousChild, SuperviseError, SupervisorSpec, Tree, resume};
+
+use crate::Node;
+use crate::hosting::position::TreeId;
+use crate::placing::{NodeSpawner, Placer};
+use crate::trees::orphans::{makers, previous_children};
+use crate::trees::stored_spec::{StoredChild, seed};
+
+/// Starts the root of one tree on this node. The store decides which node may do so.
+pub struct StoredRoot {
+    placer: Arc<Placer>,
+    name: String,
+}
+
+impl StoredRoot {
+    /// Returns `None` if the node has no cluster, or already has such a value for this name.
+    #[must_use]
+    pub fn new(node: &Node, name: &str) -> Option<Self> {
+        let placer = node.0.cluster.as_ref()?.placer.clone();
+        let is_new = placer.trees.stored.lock().insert(name.to_owned());
+        is_new.then(|| Self { placer, name: name.to_owned() })
+    }
+
+    /// Frees the name for another attempt.
+    pub fn release(&self) {
+        self.placer.trees.stored.lock().remove(&self.name);
+    }
+
+    /// Returns the spawner of the node.
+    #[must_use]
+    pub fn spawner(&self) -> Arc<dyn Spawner> {
+        Arc::new(NodeSpawner(self.placer.clone()))
+    }
+
+    /// Returns the node incarnation that created a child.
+    #[must_use]
+    pub fn maker(&self, child: ActorId) -> NodeId {
+        self.placer.routing.successors.maker(child).unwrap_or(self.placer.peers.id)
+    }
+
+    /// Encodes the arguments of a child.
+    ///
+    /// # Errors
+    /// Describes the part that cannot leave this process.
+    pub fn encode(&self, child: ChildParts) -> Result<Vec<u8>, String> {
+        Ok(StoredChild::of(&self.placer.trees, child)?.args)
+    }
+
+    /// Returns the seed for arguments that the node `by` has encoded.
+    ///
+    /// # Errors
+    /// Fails if this node does not host the kind.
+    pub fn seed(&self, kind: &str, by: NodeId, args: Vec<u8>) -> Result<Arc<dyn Seed>, String> {
+        seed(&self.placer.trees, kind, by, args)
+    }
+
+    /// Starts the tree, and adopts the children that a dead root has left running. `dead_makers` are
+    /// the other nodes that created `recorded` children.
+    ///
+    /// # Errors
+    /// As for [`Node::supervise`].
+    pub async fn resume(
+        &self,
+        spec: SupervisorSpec,
+        spawner: Arc<dyn Spawner>,
+        recorded: Vec<PreviousChild>,
+        dead_makers: BTreeSet<NodeId>,
+    ) -> Result<Tree, SuperviseError> {
+        let trees = &self.placer.trees;
+        let mut inherited = trees.inherit(dead_makers, &recorded);
+        let orphans = trees.find_orphans(&TreeId { founder: None, name: self.name.clone() }).await;
+        let running = previous_children(&orphans);
+        inherited.extend(trees.inherit(makers(&orphans), &running));
+        let tree = resume(&trees.peers.system, spawner, spec, merge(recorded, running)).await;
+        trees.routing.children.drop_inherited(inherited);
+        let tree = tree?;
+        trees.end_others(orphans);
+        trees.started().push(tree.clone());
+        Ok(tree)
+    }
+}
+
+/// A running child replaces its record, but its next epoch follows the recorded one.
+fn merge(recorded: Vec<PreviousChild>, running: Vec<PreviousChild>) -> Vec<PreviousChild> {
+    let mut newest = BTreeMap::<String, PreviousChild>::new();
+    for mut child in recorded.into_iter().chain(running) {
+        child.last = newest.get(&child.id).map_or(child.last, |known| known.last.max(child.last));
+        newest.insert(child.id.clone(), child);
+    }
+    newest.into_values().collect()
+}
+
+impl fmt::Debug for StoredRoot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "StoredRoot({:?})", self.name)
+    }
+}
