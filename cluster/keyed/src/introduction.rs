@@ -21,10 +21,15 @@ const PEERS_MAX: usize = 3;
 impl<A: Kind> Shards<A> {
     /// Whether a key without a checkpoint here has none on any other host either.
     pub(crate) fn is_complete(&self, shard: Shard) -> bool {
+        // This also applies to a shard that the view has just assigned to another node.
+        self.misses_no_host() && self.has_consulted_all(shard, &self.directory.view())
+    }
+
+    /// Whether the view, if it is read afterwards, has all hosts that peers and senders have named.
+    pub(crate) fn misses_no_host(&self) -> bool {
         let Some(node) = self.directory.node() else { return false };
         (self.introduced.load(Ordering::SeqCst) || peers(&node).is_empty())
             && self.activations.mentions.are_known(|host| self.knows(&node, host))
-            && !self.must_claim(shard, &self.directory.view())
     }
 
     /// Waits until this node has peers and knows all hosts that they know.
@@ -72,4 +77,63 @@ fn peers(node: &Node) -> Vec<NodeId> {
     peers.sort_by_key(|peer| peer.boot);
     peers.truncate(PEERS_MAX);
     peers
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use mobula_actors::{Actor, Context, Fault, kind, protocol};
+    use mobula_net::{ClusterKey, Identity};
+
+    use super::*;
+    use crate::replica::Ownership;
+    use crate::sharding::{Activations, Directory};
+
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Idle;
+    protocol!(Idle = "test.idle/1");
+    kind!(Idle = "test.idle");
+
+    impl Actor for Idle {
+        type Args = String;
+        type Msg = Self;
+
+        async fn start(_: String, _: &mut Context<Self>) -> Result<Self, Fault> {
+            Ok(Self)
+        }
+
+        async fn handle(&mut self, _: Self, _: &mut Context<Self>) -> Result<(), Fault> {
+            Ok(())
+        }
+    }
+
+    async fn host(cluster: &ClusterKey, seeds: Vec<String>) -> Node {
+        let key = Identity::generate();
+        let builder =
+            Node::builder().members(cluster.admit(key.peer_key(), Duration::from_hours(1)));
+        builder.key(key).listen("127.0.0.1:0").label("idle").join(seeds).start().await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn no_shard_that_was_claimed_alone_is_complete_once_another_host_is_known() {
+        let cluster = ClusterKey::generate();
+        let node = host(&cluster, Vec::new()).await;
+        let _other = host(&cluster, node.addresses()).await;
+        let met = |members: &[Member]| members.get(1).is_some_and(|other| !other.labels.is_empty());
+        assert!(node.until(Duration::from_secs(60), met).await);
+        let shards = Shards::<Idle> {
+            me: node.id().unwrap(),
+            replicas: Arc::default(),
+            directory: Directory::of(&node, "idle"),
+            activations: Activations::new("idle".into()),
+            introduced: true.into(),
+            service: |_, _| None,
+        };
+        for shard in 0..=Shard::MAX {
+            let claimed_alone = Ownership { consulted: vec![shards.me], ..Ownership::default() };
+            shards.replicas.get(shard).ownership = Some(claimed_alone);
+            assert!(!shards.is_complete(shard), "shard {shard}");
+        }
+    }
 }

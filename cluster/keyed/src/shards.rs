@@ -73,6 +73,7 @@ impl<A: Kind> Shards<A> {
     }
 
     pub(crate) fn answer(self: &Arc<Self>, from: NodeId, request: Request) {
+        self.activations.mentions.note(from);
         match request {
             Request::Release { shards, hosts, reply } => {
                 let this = self.clone();

@@ -19,10 +19,12 @@ impl<A: Kind> Shards<A> {
     /// Takes over shards until the node ends.
     pub(crate) async fn keep_balanced(self: Arc<Self>) {
         while self.directory.node().is_some() {
+            // A claim that leaves out a host would give outdated copies a later term.
+            let may_claim = self.misses_no_host();
             let view = self.directory.view();
             let missing = (0..=Shard::MAX).filter(|shard| self.must_claim(*shard, &view));
             let missing: Vec<_> = missing.take(MOVING_MAX).collect();
-            if missing.is_empty() || self.take_over(&missing, &view).await.is_none() {
+            if !may_claim || missing.is_empty() || self.take_over(&missing, &view).await.is_none() {
                 tokio::time::sleep(VIEW_INTERVAL).await;
             }
         }
@@ -30,12 +32,15 @@ impl<A: Kind> Shards<A> {
 
     /// A shard is also claimed again when a host appears, since that host may have served it alone.
     pub(crate) fn must_claim(&self, shard: Shard, view: &View) -> bool {
-        view.owner(shard) == Some(self.me)
-            && view.hosts.iter().any(|host| !self.has_consulted(shard, *host))
+        view.owner(shard) == Some(self.me) && !self.has_consulted_all(shard, view)
     }
 
-    fn has_consulted(&self, shard: Shard, host: NodeId) -> bool {
-        self.replicas.get(shard).serving().is_some_and(|held| held.consulted.contains(&host))
+    /// Whether this node serves the shard and has merged the copies of all hosts.
+    pub(crate) fn has_consulted_all(&self, shard: Shard, view: &View) -> bool {
+        let replica = self.replicas.get(shard);
+        replica
+            .serving()
+            .is_some_and(|held| view.hosts.iter().all(|host| held.consulted.contains(host)))
     }
 
     async fn take_over(&self, shards: &[Shard], view: &View) -> Option<()> {

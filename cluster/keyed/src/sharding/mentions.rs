@@ -14,7 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Mentions(Mutex<BTreeMap<NodeId, Instant>>);
 
 impl Mentions {
-    pub(super) fn note(&self, host: NodeId) {
+    pub(crate) fn note(&self, host: NodeId) {
         let mut hosts = self.0.lock();
         hosts.insert(host, Instant::now());
         if hosts.len() > HOSTS_MAX {
