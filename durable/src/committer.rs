@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -25,11 +25,21 @@ pub(crate) struct Committer {
 #[derive(Default)]
 pub(crate) struct Health {
     pub(crate) commits: AtomicU64,
+    /// The number of reads and transactions.
+    pub(crate) requests: AtomicU64,
+    /// How long the last transaction took, and when the current one began.
+    timing: Mutex<(Duration, Option<Instant>)>,
     read_error: Mutex<Option<String>>,
     write_error: Mutex<Option<String>>,
 }
 
 impl Health {
+    /// Returns the duration of the last transaction, or of the current one if that is longer.
+    pub(crate) fn latency(&self) -> Duration {
+        let (last, began) = *self.timing.lock();
+        began.map_or(last, |began| last.max(began.elapsed()))
+    }
+
     /// Returns the error that currently holds up requests.
     pub(crate) fn problem(&self) -> Option<String> {
         self.write_error.lock().clone().or_else(|| self.read_error.lock().clone())
@@ -61,6 +71,7 @@ impl Committer {
 
     pub(crate) async fn read(&self, query: Statement) -> Vec<Row> {
         loop {
+            self.health.requests.fetch_add(1, Ordering::Relaxed);
             if let Some(rows) = note(&self.health.read_error, self.store.read(query.clone()).await)
             {
                 return rows;
@@ -87,7 +98,9 @@ async fn write_groups(
 ) {
     while let Some(first) = queue.recv().await {
         let (batch, waiters) = gather(first, &mut queue);
+        let began = *health.timing.lock().1.insert(Instant::now());
         while !waiters.are_gone() {
+            health.requests.fetch_add(1, Ordering::Relaxed);
             if let Some(written) = note(&health.write_error, store.write(batch.clone()).await) {
                 health.commits.fetch_add(batch.commits.len() as u64, Ordering::Relaxed);
                 waiters.answer(written);
@@ -95,6 +108,7 @@ async fn write_groups(
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
+        *health.timing.lock() = (began.elapsed(), None);
     }
 }
 

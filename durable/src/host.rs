@@ -46,6 +46,8 @@ pub(crate) trait Host: Send + Sync {
     fn active(&self) -> usize;
     fn drained(&self) -> BoxFuture<'_, ()>;
     fn stop(&self) -> BoxFuture<'_, ()>;
+    /// Makes all actors leave memory.
+    fn reload(&self);
     fn abort(&self);
 }
 
@@ -89,6 +91,10 @@ impl<B: Behaviour> Host for Hosted<B> {
 
     fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.activations.stop())
+    }
+
+    fn reload(&self) {
+        self.activations.evict(|_| true);
     }
 
     fn abort(&self) {

@@ -23,7 +23,7 @@ pub struct Overview {
     pub actors: Vec<Summary>,
     /// The number of stored messages and effects that are due, by the kind of their receiver.
     pub backlog: BTreeMap<String, i64>,
-    /// Refused and lost commits.
+    /// What has gone wrong between nodes and the database.
     pub incidents: Vec<Incident>,
 }
 
@@ -51,7 +51,7 @@ pub struct Summary {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Incident {
-    /// `"fenced"` or `"lost commits"`.
+    /// `"fenced"`, `"lost commits"`, `"lease lost"`, `"clock set back"` or `"child not restored"`.
     pub cause: String,
     /// How often it has happened.
     pub times: i64,

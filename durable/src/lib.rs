@@ -4,10 +4,13 @@
 //! - A [`Workflow`] is an async function whose steps are recorded, so that it continues after a crash.
 //! - A [`Feed`] brings a stream to entities exactly once, and a [sink](Durable::sink) takes their
 //!   effects out.
+//! - [`DurableTrees`] are supervision trees that come back after a full stop.
 //! - A [`Journal`] is the database, and [`Durable`] runs all of this on a node.
 //!
 //! Programs use this crate as `mobula::durable`. The manual is `docs/durable.md`.
 
+mod backlog;
+mod changes;
 mod codec;
 #[cfg(feature = "cli")]
 pub mod command;
@@ -16,6 +19,7 @@ mod committer;
 mod crash_test;
 mod entity;
 mod error;
+mod exclusive;
 mod feed;
 mod host;
 mod inspect;
@@ -30,7 +34,10 @@ mod sink;
 mod status;
 mod store;
 mod time;
+mod tree;
+mod upkeep;
 mod waker;
+mod witness;
 mod workflow;
 
 #[cfg(feature = "test-util")]
@@ -40,7 +47,7 @@ pub use error::JournalError;
 pub use feed::{Feed, FeedError};
 pub use inspect::{Incident, Overview, StepReport, Summary, WorkflowReport};
 pub use journal::{Journal, JournalOptions};
-pub use service::{Durable, DurableBuilder, DurableNode, DurableStatus};
+pub use service::{Durable, DurableBuilder, DurableNode, DurableStatus, DurableTrees};
 pub use sink::Effect;
 pub use status::Status;
 pub use workflow::client::{WorkflowError, WorkflowRef};

@@ -18,7 +18,13 @@ pub const GROUP_COMMITS_MAX: usize = 4_096;
 pub const GROUP_BYTES: usize = 4 << 20;
 /// How often a stored message is handled without success before it is set aside.
 pub const DELIVERY_ATTEMPTS: u32 = 3;
-/// How often a node looks for due timers, and for work that another node or an operator has left.
+/// The number of effects that may wait for a sink by default before entities wait to emit more.
+pub const SINK_BACKLOG_DEFAULT: u64 = 100_000;
+/// How long a lease is respected after its last renewal.
+pub const LEASE_DURATION: Duration = Duration::from_secs(10);
+/// The maximum size of all checkpoints of a durable tree.
+pub const TREE_BYTES_MAX: usize = 256 << 20;
+/// How often a node looks for stored work, as long as the journal changes or something is due.
 pub const SCAN_INTERVAL: Duration = Duration::from_secs(3);
 /// The maximum number of steps of a workflow.
 pub const STEPS_MAX: u32 = 50_000;

@@ -63,7 +63,7 @@ impl Journal {
             id,
         );
         if self
-            .execute(vec![wake_stuck(&Name::checked(kind, id)?), restore])
+            .intervene(vec![wake_stuck(&Name::checked(kind, id)?), restore])
             .await?
             .iter()
             .all(Vec::is_empty)
@@ -105,7 +105,7 @@ impl Journal {
             });
         let body =
             self.sealer.seal(&fork, Slot::Record(1), &encode_unbounded(&Vec::from_iter(entries))?);
-        self.execute(vec![
+        self.intervene(vec![
             sql!("INSERT INTO mobula_actor (kind, name, status, changed_at, wake_at) VALUES ($1, $2, 'running', $3, 0)", kind, new_id, Clock::System.now()),
             sql!("INSERT INTO mobula_record SELECT id, 1, $3 FROM mobula_actor WHERE kind = $1 AND name = $2", kind, new_id, body),
         ]).await.map(drop)
@@ -118,7 +118,7 @@ impl Journal {
     /// # Errors
     /// Fails if the database cannot be written.
     pub async fn erase(&self, kind: &str, id: &str) -> Result<bool> {
-        let rows = self.execute(queries::erase(&Name::checked(kind, id)?)).await?;
+        let rows = self.intervene(queries::erase(&Name::checked(kind, id)?)).await?;
         Ok(rows.iter().any(|rows| !rows.is_empty()))
     }
 
@@ -136,10 +136,10 @@ impl Journal {
 
     pub(crate) async fn command(&self, workflow: Name, command: &Command) -> Result<()> {
         let message = Outgoing::now(workflow, encode_unbounded(command)?);
-        self.execute(vec![self.insert(&message)]).await.map(drop)
+        self.intervene(vec![self.insert(&message)]).await.map(drop)
     }
 
-    async fn command_open(&self, workflow: Name, command: Command) -> Result<()> {
+    pub(crate) async fn command_open(&self, workflow: Name, command: Command) -> Result<()> {
         if self.history(&workflow).await?.1.end.is_some() {
             return Err(JournalError::Invalid(format!(
                 "the workflow {:?} has already ended",

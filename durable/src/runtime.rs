@@ -3,15 +3,16 @@
 use std::collections::HashSet;
 
 use mobula_actors::id::NodeId;
-use mobula_node::{Node, Standing, WeakNode};
+use mobula_node::{Member, Node, Standing, WeakNode, journal_hooks};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::backlog::Backlogs;
 use crate::codec::Name;
 use crate::committer::Committer;
 use crate::journal::Journal;
 use crate::store::sql;
-use crate::time::Clock;
+use crate::time::{Clock, Millis};
 
 /// Is told the workflow, number, name and output of each step whose body has run.
 pub(crate) type StepObserver = Box<dyn Fn(&Name, u32, &str, Option<&[u8]>) + Send + Sync>;
@@ -20,9 +21,10 @@ pub(crate) struct Runtime {
     pub(crate) journal: Journal,
     pub(crate) committer: Committer,
     pub(crate) clock: Clock,
+    pub(crate) backlogs: Backlogs,
     /// The name of this node in the journal.
     pub(crate) me: String,
-    pub(crate) node: Option<WeakNode>,
+    node: Option<WeakNode>,
     pub(crate) step_observer: Option<StepObserver>,
     /// The actors for which messages were stored. Waking them only saves the wait for the next scan.
     wakes: Mutex<HashSet<Name>>,
@@ -43,17 +45,34 @@ impl Runtime {
             me: node.and_then(Node::id).as_ref().map(NodeId::to_string).unwrap_or_default(),
             node: node.map(Node::downgrade),
             step_observer: None,
+            backlogs: Backlogs::default(),
             wakes: Mutex::default(),
             has_wakes: Notify::new(),
         }
     }
 
+    pub(crate) fn node(&self) -> Option<Node> {
+        self.node.as_ref()?.upgrade()
+    }
+
+    pub(crate) fn members(&self) -> Vec<Member> {
+        self.node().map(|node| node.members()).unwrap_or_default()
+    }
+
+    /// Returns the standing of a node, given its name in the journal.
+    pub(crate) fn standing(&self, node: &str) -> Option<Standing> {
+        Some(self.members().iter().find(|member| member.node.to_string() == node)?.standing)
+    }
+
     pub(crate) fn is_living(&self, node: &str) -> bool {
-        let members = self.node.as_ref().and_then(WeakNode::upgrade).map(|node| node.members());
-        members
-            .iter()
-            .flatten()
-            .any(|member| member.standing != Standing::Gone && member.node.to_string() == node)
+        self.standing(node).is_some_and(|standing| standing != Standing::Gone)
+    }
+
+    pub(crate) async fn reaches_majority(&self) -> bool {
+        let Some(answer) = self.node().map(|node| journal_hooks::reaches_majority(&node)) else {
+            return false;
+        };
+        answer.await
     }
 
     pub(crate) fn wake(&self, actor: Name) {
@@ -76,6 +95,17 @@ impl Runtime {
                     AND status = 'stuck' AND wake_at IS NULL) IS NULL",
             kind, self.clock.horizon(),
         )).await
+    }
+
+    /// Returns the earliest time at which a kind has work beyond the horizon.
+    pub(crate) async fn next_due(&self, kind: &str) -> Option<Millis> {
+        let query = sql!(
+            "SELECT min(wake_at) FROM mobula_actor WHERE kind = $1 AND wake_at > $2
+             UNION ALL SELECT min(due_at) FROM mobula_message WHERE kind = $1 AND due_at > $2",
+            kind,
+            self.clock.horizon(),
+        );
+        self.committer.read(query).await.iter().filter_map(|row| row.optional(0)).min()
     }
 
     pub(crate) async fn stuck(&self, kind: &str) -> Vec<String> {

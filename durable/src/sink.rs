@@ -31,8 +31,11 @@ pub struct Effect<T> {
     pub value: T,
 }
 
+/// The start of the kind of every sink.
+pub(crate) const KIND_PREFIX: &str = "sink:";
+
 pub(crate) fn kind(sink: &str) -> String {
-    format!("sink:{sink}")
+    format!("{KIND_PREFIX}{sink}")
 }
 
 pub(crate) fn effect(sink: &str, value: &impl Serialize) -> Result<Outgoing> {

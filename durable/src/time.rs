@@ -10,6 +10,7 @@ pub(crate) type Millis = i64;
 #[derive(Clone, Copy)]
 pub(crate) enum Clock {
     System,
+    Injected(fn() -> SystemTime),
     /// Follows tokio's clock, which tests can pause, from this instant on.
     #[cfg(feature = "test-util")]
     Virtual(tokio::time::Instant),
@@ -19,6 +20,7 @@ impl Clock {
     pub(crate) fn now(self) -> Millis {
         millis(match self {
             Self::System => SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
+            Self::Injected(now) => now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default(),
             #[cfg(feature = "test-util")]
             Self::Virtual(start) => start.elapsed(),
         })

@@ -5,16 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
-use mobula_actors::protocol;
 use mobula_keyed::limits::VIEW_INTERVAL;
 use mobula_keyed::sharding::{Directory, shard_of};
 use mobula_node::{Node, WeakNode};
-use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
+use crate::changes::Changes;
 use crate::codec::Name;
 use crate::host::Host;
-use crate::limits::SCAN_INTERVAL;
 use crate::runtime::{Runtime, label};
 
 /// The number of actors that a scan activates before it waits for the database to catch up.
@@ -22,35 +20,37 @@ const WAVE: usize = 128;
 /// The number of names in one message.
 const NAMES_MAX: usize = 1_024;
 
-/// Tells a node that messages were stored for these actors.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Wake(pub(crate) Vec<Name>);
-protocol!(Wake = "mobula.durable/1");
-
-/// Scans for the work of one kind, regularly and whenever its hosts change.
-pub(crate) async fn scan(runtime: Arc<Runtime>, host: Arc<dyn Host>, directory: Arc<Directory>) {
+/// Scans for the work of one kind whenever there may be some.
+pub(crate) async fn scan(runtime: Arc<Runtime>, host: Arc<dyn Host>, mut changes: Changes) {
     // This node may have the code that stuck actors were waiting for.
-    let mut names = runtime.stuck(host.kind()).await;
+    wake_all(&runtime, &*host, &runtime.stuck(host.kind()).await).await;
     loop {
-        let (view, next) = (directory.view(), Instant::now() + SCAN_INTERVAL);
-        names.extend(runtime.due(host.kind()).await);
-        let mut activated = 0;
-        for name in std::mem::take(&mut names) {
-            activated += usize::from(host.wake(&name));
-            if activated == WAVE {
-                activated = 0;
-                sleep(VIEW_INTERVAL).await;
-                runtime.committer.execute(Vec::new()).await;
-            }
-        }
-        while Instant::now() < next && Arc::ptr_eq(&view, &directory.view()) {
-            sleep(4 * VIEW_INTERVAL).await;
+        // In this order, no timer falls between the two queries.
+        let later = runtime.next_due(host.kind()).await;
+        let due = runtime.due(host.kind()).await;
+        wake_all(&runtime, &*host, &due).await;
+        changes.next(if due.is_empty() { later } else { Some(0) }).await;
+    }
+}
+
+async fn wake_all(runtime: &Runtime, host: &dyn Host, names: &[String]) {
+    let mut activated = 0;
+    for name in names {
+        activated += usize::from(host.wake(name));
+        if activated == WAVE {
+            activated = 0;
+            sleep(VIEW_INTERVAL).await;
+            runtime.committer.execute(Vec::new()).await;
         }
     }
 }
 
 /// Notifies the owners of actors for which this node has stored messages.
-pub(crate) async fn notify(runtime: Arc<Runtime>, node: WeakNode, send: fn(&Node, NodeId, Wake)) {
+pub(crate) async fn notify(
+    runtime: Arc<Runtime>,
+    node: WeakNode,
+    send: fn(&Node, NodeId, Vec<Name>),
+) {
     loop {
         let actors = runtime.next_wakes().await;
         let Some(node) = node.upgrade() else { return };
@@ -63,7 +63,7 @@ pub(crate) async fn notify(runtime: Arc<Runtime>, node: WeakNode, send: fn(&Node
             }
         }
         for (owner, actors) in by_owner {
-            actors.chunks(NAMES_MAX).for_each(|actors| send(&node, owner, Wake(actors.to_vec())));
+            actors.chunks(NAMES_MAX).for_each(|actors| send(&node, owner, actors.to_vec()));
         }
         drop(node);
         // Keeps the rate far below the limit for messages between services.

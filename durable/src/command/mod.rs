@@ -1,6 +1,7 @@
 //! The subcommands `mobula flows` and `mobula journal`. They open the database directly, so they work
 //! whether or not nodes are running.
 
+mod signal;
 mod text;
 
 use std::error::Error;
@@ -10,8 +11,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
+use crate::codec::Name;
 use crate::journal::{Journal, JournalOptions};
-use crate::store::sql;
+use crate::store::{FORMAT, sql};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -87,6 +89,10 @@ enum JournalAction {
     Copy { target: OsString },
     /// Delete all data of one entity or workflow.
     Erase { kind: String, id: String },
+    /// Bring the tables to the format of this version. A starting node does so, too.
+    Migrate,
+    /// Let nodes start on a journal that was restored from a backup, without what came later.
+    Accept,
 }
 
 #[derive(Debug, Args)]
@@ -118,25 +124,31 @@ pub fn flows(args: &FlowsArgs) -> Result<String> {
 /// # Errors
 /// Fails if the journal cannot be opened or the action is not possible.
 pub fn journal(args: &JournalArgs) -> Result<String> {
-    block_on(async {
-        let journal = args.source.open().await?;
-        match &args.action {
-            JournalAction::Backup { file } => {
-                journal.backup(file).await?;
-                Ok(format!("wrote {}\n", file.display()))
+    block_on(async { Ok(args.act(&args.source.open().await?).await? + "\n") })
+}
+
+impl JournalArgs {
+    async fn act(&self, journal: &Journal) -> Result<String> {
+        use JournalAction::{Accept, Backup, Copy, Erase, Migrate};
+        Ok(match &self.action {
+            Backup { file } => {
+                journal.backup(file).await.map(|()| format!("wrote {}", file.display()))?
             }
-            JournalAction::Copy { target } => {
-                let target = args.source.options().open(target).await?;
-                Ok(format!("copied {} rows\n", journal.copy_to(&target).await?))
+            Copy { target } => {
+                let target = self.source.options().open(target).await?;
+                format!("copied {} rows", journal.copy_to(&target).await?)
             }
-            JournalAction::Erase { kind, id } if journal.erase(kind, id).await? => {
-                Ok(format!("erased {id:?}\n"))
+            Erase { kind, id } if journal.erase(kind, id).await? => format!("erased {id:?}"),
+            Erase { kind, id } => {
+                return Err(format!("the journal has no {id:?} of the kind {kind}").into());
             }
-            JournalAction::Erase { kind, id } => {
-                Err(format!("the journal has no {id:?} of the kind {kind}").into())
-            }
-        }
-    })
+            Migrate => match journal.migrate().await? {
+                FORMAT => format!("the journal already has format {FORMAT}"),
+                found => format!("migrated from format {found} to {FORMAT}"),
+            },
+            Accept => journal.accept().await.map(|()| "nodes can start on this journal".into())?,
+        })
+    }
 }
 
 impl FlowsArgs {
@@ -151,7 +163,10 @@ impl FlowsArgs {
         let kind = &self.kind_of(journal, id).await?;
         match action {
             Show { .. } => return self.render(&journal.report(kind, id).await?, text::report),
-            Signal { name, value, .. } => journal.signal(kind, id, name, value).await?,
+            Signal { name, value, .. } => {
+                let warning = signal::send(journal, Name::checked(kind, id)?, name, value).await?;
+                return self.render_signal(warning);
+            }
             Cancel { .. } => journal.cancel(kind, id).await?,
             Settle { done: Some(output), .. } => journal.settle(kind, id, output).await?,
             Settle { done: None, .. } => journal.run_again(kind, id).await?,
@@ -180,6 +195,14 @@ impl FlowsArgs {
             )
             .into()),
         }
+    }
+
+    fn render_signal(&self, warning: Option<String>) -> Result<String> {
+        let outcome = serde_json::json!({ "stored": true, "warning": warning });
+        self.render(&outcome, |outcome| match outcome["warning"].as_str() {
+            Some(why) => format!("stored, but the workflow has not received the signal: {why}\n"),
+            None => "received\n".into(),
+        })
     }
 
     fn render<T: serde::Serialize>(&self, value: &T, text: fn(&T) -> String) -> Result<String> {

@@ -83,7 +83,7 @@ fn value(value: &serde_json::Value) -> String {
 }
 
 /// Keeps text from the application from controlling the terminal.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 

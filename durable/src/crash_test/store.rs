@@ -42,8 +42,12 @@ impl Store for Crashing {
         self.store.has_tables()
     }
 
-    fn create_tables(&self) -> BoxFuture<'_, Result<()>> {
-        self.store.create_tables()
+    fn migrate(&self, script: &'static str) -> BoxFuture<'_, Result<()>> {
+        self.store.migrate(script)
+    }
+
+    fn version(&self) -> BoxFuture<'_, Option<u64>> {
+        self.store.version()
     }
 
     fn read(&self, query: Statement) -> BoxFuture<'_, Result<Vec<Row>>> {

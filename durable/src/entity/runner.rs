@@ -1,9 +1,11 @@
 //! Runs an entity: handles a batch of messages, commits, and then releases the replies.
 
+use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
 use futures::future::BoxFuture;
 use mobula_actors::{Fault, Protocol, Reply, wire};
+use mobula_keyed::limits::VIEW_INTERVAL;
 use mobula_keyed::sharding::{Event, Inbox};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -15,6 +17,7 @@ use crate::error::catch_panic;
 use crate::host::{Behaviour, stuck};
 use crate::limits::{BATCH_MESSAGES_MAX, DELIVERY_ATTEMPTS, GROUP_BYTES, TRANSACTION_BYTES_MAX};
 use crate::run::{Halt, Run, Stored};
+use crate::sink;
 use crate::status::Condition;
 use crate::store::sql;
 use crate::time::{Millis, backoff};
@@ -92,6 +95,8 @@ struct Batch {
     record: Record,
     answers: Vec<Answer>,
     cancelled_timers: Vec<String>,
+    /// The number of effects for each kind of sink.
+    emitted: BTreeMap<String, u64>,
     bytes: usize,
     must_commit: bool,
     erase: Option<Reply<()>>,
@@ -116,6 +121,9 @@ impl<E: Entity> Active<'_, E> {
                 Box::pin(self.handle_stored()).await?;
             }
             self.handle_waiting(first, inbox).await;
+            for (sink, effects) in std::mem::take(&mut self.batch.emitted) {
+                Box::pin(wait_for_room(self.run, &sink, effects, inbox)).await;
+            }
             if let Some(reply) = self.commit().await? {
                 return self.run.erase().await.map(|()| reply.send(()));
             }
@@ -234,8 +242,27 @@ impl<E: Entity> Active<'_, E> {
             ));
             self.batch.cancelled_timers.push(timer);
         }
-        tx.messages.into_iter().for_each(|message| self.run.send(message));
+        for message in tx.messages {
+            if message.to.kind.starts_with(sink::KIND_PREFIX) {
+                *self.batch.emitted.entry(message.to.kind.clone()).or_default() += 1;
+            }
+            self.run.send(message);
+        }
         self.batch.answers.extend(tx.answers);
         self.batch.must_commit |= tx.must_commit;
+    }
+}
+
+/// An entity that has to move commits its last batch regardless.
+async fn wait_for_room<M>(run: &Run, sink: &str, effects: u64, inbox: &Inbox<M>) {
+    let evicted = async {
+        while !inbox.is_evicted() {
+            tokio::time::sleep(4 * VIEW_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = run.runtime.backlogs.admit(&run.runtime.committer, sink, effects) => {}
+        () = evicted => {}
     }
 }

@@ -6,7 +6,8 @@ mod transfer;
 
 use std::fmt;
 use std::fs::{File, TryLockError};
-use std::path::PathBuf;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -30,7 +31,7 @@ pub struct Journal {
     pub(crate) sealer: Arc<Sealer>,
     pub(crate) id: String,
     /// The SQLite file, if there is one.
-    file: Option<PathBuf>,
+    pub(crate) file: Option<PathBuf>,
 }
 
 /// A message, timer or effect that has yet to be stored.
@@ -54,6 +55,12 @@ impl Journal {
         Ok(self.store.write(Arc::new(Batch { commits: Vec::new(), statements })).await?.rows)
     }
 
+    /// Like `execute`, for a change that running nodes have to notice.
+    pub(crate) async fn intervene(&self, mut statements: Vec<Statement>) -> Result<Vec<Vec<Row>>> {
+        statements.extend(self.store.announcement());
+        self.execute(statements).await
+    }
+
     pub(crate) fn insert(&self, message: &Outgoing) -> Statement {
         let Outgoing { to, timer, due_at, content } = message;
         sql!(
@@ -69,25 +76,29 @@ impl Journal {
     /// Keeps other nodes from using the SQLite file while the result exists.
     pub(crate) async fn lock(&self) -> Result<Option<File>> {
         let Some(path) = &self.file else { return Ok(None) };
-        let failed = |why: &dyn fmt::Display| {
-            JournalError::Store(format!("journal {}: {why}", path.display()))
-        };
-        let lock =
-            File::create(path.with_added_extension("lock")).map_err(|error| failed(&error))?;
-        let began = Instant::now();
-        loop {
-            match lock.try_lock() {
-                Ok(()) => return Ok(Some(lock)),
-                Err(TryLockError::Error(error)) => return Err(failed(&error)),
-                Err(TryLockError::WouldBlock) if began.elapsed() > LOCK_TIMEOUT => {
-                    return Err(failed(
-                        &"a running node uses it: stop that node, or use PostgreSQL to share a journal",
-                    ));
-                }
-                Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_TIMEOUT / 100).await,
-            }
-        }
+        let failed = |error| JournalError::Store(format!("journal {}: {error}", path.display()));
+        lock(&path.with_added_extension("lock")).await.map(Some).map_err(failed)
     }
+}
+
+async fn lock(path: &Path) -> io::Result<File> {
+    let (mut file, began) =
+        (File::options().write(true).create(true).truncate(false).open(path)?, Instant::now());
+    while let Err(error) = file.try_lock() {
+        if let TryLockError::Error(error) = error {
+            return Err(error);
+        }
+        if began.elapsed() > LOCK_TIMEOUT {
+            let process = std::fs::read_to_string(path).unwrap_or_default();
+            return Err(io::Error::other(format!(
+                "a running node uses it (process {process}): stop that node, or use PostgreSQL to share a journal"
+            )));
+        }
+        tokio::time::sleep(LOCK_TIMEOUT / 100).await;
+    }
+    file.set_len(0)?;
+    write!(file, "{}", std::process::id())?;
+    Ok(file)
 }
 
 impl fmt::Debug for Journal {

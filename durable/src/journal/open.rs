@@ -8,7 +8,7 @@ use super::Journal;
 use crate::codec::{Sealer, unique_id};
 use crate::error::{JournalError, Result};
 use crate::store::sqlite::Sqlite;
-use crate::store::{FORMAT, Store, sql};
+use crate::store::{FORMAT, MIGRATIONS, Store, sql};
 
 /// Options for opening a [`Journal`].
 #[derive(Clone, Debug, Default)]
@@ -42,33 +42,47 @@ impl Journal {
         Self::options().attach(Arc::new(Sqlite::memory()?), Sealer::default(), None).await
     }
 
-    pub(super) async fn meta(&self, name: &str) -> Result<Option<String>> {
+    /// Brings the journal to the format of this version, and returns the format that it had. A node
+    /// does this when it starts. Earlier versions of Mobula cannot open the journal afterwards.
+    ///
+    /// # Errors
+    /// Fails if the tables cannot be changed. Each step from one format to the next is a transaction.
+    pub async fn migrate(&self) -> Result<u32> {
+        let found = self.format().await?;
+        for script in &MIGRATIONS[found as usize..] {
+            self.store.migrate(script).await?;
+        }
+        Ok(found)
+    }
+
+    pub(crate) async fn meta(&self, name: &str) -> Result<Option<String>> {
         let rows =
             self.store.read(sql!("SELECT value FROM mobula_meta WHERE name = $1", name)).await?;
         rows.first().map(|row| row.text(0).map(str::to_owned)).transpose()
     }
 
     async fn create(&self) -> Result<()> {
-        self.store.create_tables().await?;
+        self.store.migrate(MIGRATIONS[0]).await?;
         let meta = sql!(
             "INSERT INTO mobula_meta VALUES ('format', $1), ('id', $2), ('key', $3) ON CONFLICT DO NOTHING",
-            FORMAT.to_string(),
+            "1",
             unique_id(),
             self.sealer.fingerprint(),
         );
-        self.execute(vec![meta]).await.map(drop)
+        self.execute(vec![meta]).await?;
+        self.migrate().await.map(drop)
+    }
+
+    async fn format(&self) -> Result<u32> {
+        match self.meta("format").await?.and_then(|format| format.parse().ok()) {
+            Some(known @ 1..=FORMAT) => Ok(known),
+            Some(found @ 1..) => Err(JournalError::Format { found, supported: FORMAT }),
+            _ => Err(JournalError::Unreadable("the journal has no valid format number".into())),
+        }
     }
 
     async fn check(&self) -> Result<()> {
-        match self.meta("format").await?.and_then(|format| format.parse().ok()) {
-            Some(FORMAT) => {}
-            Some(found) => return Err(JournalError::Format { found, supported: FORMAT }),
-            None => {
-                return Err(JournalError::Unreadable(
-                    "the journal has no valid format number".into(),
-                ));
-            }
-        }
+        self.format().await?;
         let problem = match (self.meta("key").await?.unwrap_or_default(), self.sealer.fingerprint())
         {
             _ if self.meta("incomplete").await?.is_some() => {

@@ -5,6 +5,8 @@
 pub(crate) mod postgres;
 #[cfg(feature = "postgres")]
 mod postgres_connect;
+#[cfg(feature = "postgres")]
+mod postgres_session;
 pub(crate) mod sqlite;
 
 use std::sync::Arc;
@@ -13,15 +15,18 @@ use futures::future::BoxFuture;
 
 use crate::error::{JournalError, Result};
 
+/// The scripts that lead to each format from the one before it.
+pub(crate) const MIGRATIONS: [&str; 2] =
+    [include_str!("format-1.sql"), include_str!("format-2.sql")];
 /// The format that this version writes.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = MIGRATIONS.len() as u32;
 
 pub(crate) trait Store: Send + Sync + 'static {
     /// Whether the database contains a journal.
     fn has_tables(&self) -> BoxFuture<'_, Result<bool>>;
 
-    /// Creates the tables. Several processes may do so at the same time.
-    fn create_tables(&self) -> BoxFuture<'_, Result<()>>;
+    /// Runs a migration in one transaction. Several processes may do so at the same time.
+    fn migrate(&self, script: &'static str) -> BoxFuture<'_, Result<()>>;
 
     /// Runs a query, which sees all completed writes.
     fn read(&self, query: Statement) -> BoxFuture<'_, Result<Vec<Row>>>;
@@ -29,6 +34,25 @@ pub(crate) trait Store: Send + Sync + 'static {
     /// Runs the commits and then the statements in one transaction, and returns once that is on
     /// disk. After an error it is unknown whether the transaction took effect.
     fn write(&self, batch: Arc<Batch>) -> BoxFuture<'_, Result<Written>>;
+
+    /// Returns a number that changes with every announced write, without reading a table. `None` means
+    /// that an announcement may have been missed.
+    fn version(&self) -> BoxFuture<'_, Option<u64>>;
+
+    /// Returns the statement that announces writes to other processes, if the database needs one.
+    fn announcement(&self) -> Option<Statement> {
+        None
+    }
+
+    /// Returns how often the database came back without commits that it had acknowledged.
+    fn losses(&self) -> u64 {
+        0
+    }
+
+    /// Describes a setting of the database that can lose acknowledged commits.
+    fn risk(&self) -> Option<&'static str> {
+        None
+    }
 }
 
 #[derive(Default)]
@@ -37,8 +61,8 @@ pub(crate) struct Batch {
     pub(crate) statements: Vec<Statement>,
 }
 
-/// Appends a record, provided that `run` is still the token of the actor and that the previous
-/// record exists. Repeating a stored commit succeeds and changes nothing.
+/// Appends a record, provided that `run` is still the token of the actor and that no earlier
+/// commit was lost. Repeating a stored commit succeeds and changes nothing.
 pub(crate) struct Commit {
     pub(crate) actor: i64,
     pub(crate) run: i64,
@@ -143,6 +167,6 @@ fn wrong_type() -> JournalError {
     JournalError::Unreadable("a column of the journal has a value of the wrong type".into())
 }
 
-fn schema(serial: &str, bytes: &str) -> String {
-    include_str!("format-1.sql").replace("{serial}", serial).replace("{bytes}", bytes)
+fn schema(script: &str, serial: &str, bytes: &str) -> String {
+    script.replace("{serial}", serial).replace("{bytes}", bytes)
 }

@@ -1,61 +1,103 @@
 //! A journal in PostgreSQL, with one connection for writes and one for reads.
 
-use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::TryStreamExt;
-use futures::future::{BoxFuture, try_join};
-use futures::stream::FuturesOrdered;
+use futures::future::BoxFuture;
 use tokio::sync::Mutex;
-use tokio::task::JoinSet;
-use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Error};
+use tokio_postgres::Error;
 
 use super::postgres_connect::{Connector, failed};
-use super::{Batch, Commit, Row, Statement, Store, Value, Written, schema, sql};
+use super::postgres_session::Session;
+use super::{Batch, Row, Statement, Store, Written, schema, sql};
+use crate::codec::unique_id;
 use crate::error::{JournalError, Result};
 
 /// How long a request may take before its connection is given up.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Appends a group of records. The row lock orders each commit before or after a takeover.
-const APPEND: &str = "
-    WITH accepted AS (
-        SELECT c.* FROM unnest($1::bigint[], $2::bigint[], $3::bigint[], $4::bytea[]) AS c(actor, run, sequence, body),
-        LATERAL (SELECT 1 FROM mobula_actor a WHERE a.id = c.actor AND a.run = c.run FOR SHARE) AS locked
-        WHERE c.sequence = 1
-           OR (SELECT true FROM mobula_record r WHERE r.actor = c.actor AND r.sequence = c.sequence - 1)
-    ), added AS (
-        INSERT INTO mobula_record SELECT actor, sequence, body FROM accepted
-        ON CONFLICT DO NOTHING RETURNING actor
-    )
-    SELECT run, actor IN (SELECT actor FROM added) FROM accepted";
+/// Counts the standbys if none of them is synchronous.
+const ASYNCHRONOUS: &str = "SELECT count(*) FROM pg_stat_replication
+    WHERE current_setting('synchronous_standby_names') = ''";
 
 pub(crate) struct Postgres {
     connector: Connector,
     writer: Mutex<Option<Session>>,
     reader: Mutex<Option<Arc<Session>>>,
+    /// Counts announcements, and new connections that may have missed some.
+    version: Arc<AtomicU64>,
+    /// The name under which the transactions of this process are counted.
+    process: String,
+    acknowledged: AtomicI64,
+    losses: AtomicU64,
+    risk: parking_lot::Mutex<Option<&'static str>>,
 }
 
 impl Postgres {
     pub(crate) fn new(url: &str, root_certificates: Option<&Path>) -> Result<Self> {
-        let connector = Connector::new(url, root_certificates)?;
-        Ok(Self { connector, writer: Mutex::default(), reader: Mutex::default() })
+        let (connector, process) = (Connector::new(url, root_certificates)?, unique_id());
+        let (writer, reader, version, acknowledged, losses, risk) = Default::default();
+        Ok(Self { connector, writer, reader, version, process, acknowledged, losses, risk })
     }
 
     async fn connect(&self) -> Result<Session> {
-        let (client, _task) = in_time(Box::pin(self.connector.connect())).await?;
-        Ok(Session { client, prepared: parking_lot::Mutex::default(), _task })
+        let session =
+            Session::new(in_time(Box::pin(self.connector.connect(self.version.clone()))).await?);
+        self.check_settings(&session).await?;
+        self.check_progress(&session).await?;
+        Ok(session)
+    }
+
+    async fn check_settings(&self, session: &Session) -> Result<()> {
+        let unsynced = sql!("SELECT count(*) WHERE current_setting('fsync') = 'off'");
+        let risk = if number(session, unsynced).await? > 0 {
+            Some("PostgreSQL runs with fsync = off: a power failure can lose acknowledged writes")
+        } else if number(session, sql!(ASYNCHRONOUS)).await.is_ok_and(|standbys| standbys > 0) {
+            Some("PostgreSQL replicates asynchronously: a failover can lose acknowledged writes")
+        } else {
+            None
+        };
+        if std::mem::replace(&mut *self.risk.lock(), risk) != risk
+            && let Some(risk) = risk
+        {
+            tracing::warn!(target: "mobula::durable", "{risk}");
+        }
+        Ok(())
+    }
+
+    /// The log of PostgreSQL is one sequence, so a server that has the last transaction has them all.
+    async fn check_progress(&self, session: &Session) -> Result<()> {
+        let acknowledged = self.acknowledged.load(Ordering::SeqCst);
+        if acknowledged == 0 {
+            return Ok(());
+        }
+        let query = sql!("SELECT reached FROM mobula_progress WHERE name = $1", &*self.process);
+        let stored = number(session, query).await?;
+        let rewind = || {
+            self.acknowledged.compare_exchange(
+                acknowledged,
+                stored,
+                Ordering::SeqCst,
+                Ordering::SeqCst,
+            )
+        };
+        if stored < acknowledged && rewind().is_ok() {
+            self.losses.fetch_add(1, Ordering::SeqCst);
+        }
+        Ok(())
     }
 
     async fn reader(&self) -> Result<Arc<Session>> {
         let mut reader = self.reader.lock().await;
-        match reader.as_ref().filter(|session| !session.client.is_closed()) {
-            Some(session) => Ok(session.clone()),
-            None => Ok(reader.insert(Arc::new(self.connect().await?)).clone()),
+        if let Some(session) = reader.as_ref().filter(|session| !session.client.is_closed()) {
+            return Ok(session.clone());
         }
+        let session = self.connect().await?;
+        in_time(session.client.batch_execute("LISTEN mobula")).await?;
+        self.version.fetch_add(1, Ordering::SeqCst);
+        Ok(reader.insert(Arc::new(session)).clone())
     }
 }
 
@@ -65,9 +107,10 @@ impl Store for Postgres {
         Box::pin(async { Ok(!self.read(query).await?.is_empty()) })
     }
 
-    fn create_tables(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async {
-            let tables = schema("BIGINT GENERATED BY DEFAULT AS IDENTITY PRIMARY KEY", "BYTEA");
+    fn migrate(&self, script: &'static str) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let tables =
+                schema(script, "BIGINT GENERATED BY DEFAULT AS IDENTITY PRIMARY KEY", "BYTEA");
             let script =
                 format!("SELECT pg_advisory_xact_lock(hashtext('mobula_meta'));\n{tables}");
             in_time(self.connect().await?.client.batch_execute(&script)).await
@@ -93,103 +136,43 @@ impl Store for Postgres {
                 Some(session) => session,
                 None => self.connect().await?,
             };
-            let written = in_time(session.write(&batch)).await?;
+            let number = self.acknowledged.load(Ordering::SeqCst) + 1;
+            let written = in_time(session.write(&batch, (&self.process, number))).await?;
+            if !batch.commits.is_empty() {
+                self.acknowledged.store(number, Ordering::SeqCst);
+            }
             *writer = Some(session);
             Ok(written)
         })
     }
+
+    fn version(&self) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async {
+            let is_listening = !self.reader.lock().await.as_ref()?.client.is_closed();
+            is_listening.then(|| self.version.load(Ordering::SeqCst))
+        })
+    }
+
+    fn announcement(&self) -> Option<Statement> {
+        Some(sql!("NOTIFY mobula"))
+    }
+
+    fn losses(&self) -> u64 {
+        self.losses.load(Ordering::SeqCst)
+    }
+
+    fn risk(&self) -> Option<&'static str> {
+        *self.risk.lock()
+    }
 }
 
-struct Session {
-    client: Client,
-    prepared: parking_lot::Mutex<HashMap<&'static str, tokio_postgres::Statement>>,
-    _task: JoinSet<()>,
-}
-
-impl Session {
-    async fn write(&self, batch: &Batch) -> Result<Written, Error> {
-        let is_plain = batch.statements.is_empty()
-            && batch.commits.iter().all(|commit| commit.effects.is_empty());
-        // A single statement is a transaction of its own and needs only one round trip.
-        let control = |sql: &'static str| async move {
-            if is_plain { Ok(()) } else { self.client.batch_execute(sql).await }
-        };
-        let ((), added) = try_join(control("BEGIN"), self.append(&batch.commits)).await?;
-        let mut statements = Vec::new();
-        for commit in &batch.commits {
-            if added.get(&commit.run) == Some(&true) {
-                statements.extend(&commit.effects);
-            }
-        }
-        let effects = statements.len();
-        statements.extend(&batch.statements);
-        let rows = self.pipeline(&statements).await?.split_off(effects);
-        control("COMMIT").await?;
-        let stored = batch.commits.iter().map(|commit| added.contains_key(&commit.run)).collect();
-        Ok(Written { stored, rows })
-    }
-
-    /// Returns the runs whose commits are stored, and for each whether its record is new.
-    async fn append(&self, commits: &[Commit]) -> Result<HashMap<i64, bool>, Error> {
-        if commits.is_empty() {
-            return Ok(HashMap::new());
-        }
-        let column = |of: fn(&Commit) -> i64| commits.iter().map(of).collect::<Vec<_>>();
-        let (actors, runs, sequences) =
-            (column(|c| c.actor), column(|c| c.run), column(|c| c.sequence));
-        let bodies: Vec<&[u8]> = commits.iter().map(|commit| commit.body.as_slice()).collect();
-        let append = self.prepare(&sql!(APPEND)).await?;
-        let rows = self.client.query(&append, &[&actors, &runs, &sequences, &bodies]).await?;
-        rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect()
-    }
-
-    /// Sends all statements in order, without waiting for each answer.
-    async fn pipeline(&self, statements: &[&Statement]) -> Result<Vec<Vec<Row>>, Error> {
-        let mut answers = FuturesOrdered::new();
-        for statement in statements {
-            // A statement is sent by its first poll only if it is already prepared.
-            self.prepare(statement).await?;
-            answers.push_back(self.run(statement));
-        }
-        answers.try_collect().await
-    }
-
-    async fn run(&self, statement: &Statement) -> Result<Vec<Row>, Error> {
-        let values: Vec<_> = statement.values.iter().map(|value| typed(value).0).collect();
-        let rows = self.client.query(&self.prepare(statement).await?, &values).await?;
-        rows.iter().map(owned).collect()
-    }
-
-    async fn prepare(&self, statement: &Statement) -> Result<tokio_postgres::Statement, Error> {
-        if let Some(prepared) = self.prepared.lock().get(statement.sql) {
-            return Ok(prepared.clone());
-        }
-        let types: Vec<_> = statement.values.iter().map(|value| typed(value).1).collect();
-        let prepared = self.client.prepare_typed(statement.sql, &types).await?;
-        self.prepared.lock().insert(statement.sql, prepared.clone());
-        Ok(prepared)
-    }
+/// Returns the result of a query, or 0 if it has none.
+async fn number(session: &Session, query: Statement) -> Result<i64> {
+    in_time(session.run(&query)).await?.first().map_or(Ok(0), |row| row.integer(0))
 }
 
 async fn in_time<T>(request: impl Future<Output = Result<T, Error>>) -> Result<T> {
     let late =
         |_| JournalError::Store(format!("PostgreSQL did not answer within {ANSWER_TIMEOUT:?}"));
     tokio::time::timeout(ANSWER_TIMEOUT, request).await.map_err(late)?.map_err(failed)
-}
-
-fn typed(value: &Value) -> (&(dyn ToSql + Sync), Type) {
-    match value {
-        Value::Integer(number) => (number, Type::INT8),
-        Value::Text(text) => (text, Type::TEXT),
-        Value::Bytes(bytes) => (bytes, Type::BYTEA),
-    }
-}
-
-fn owned(row: &tokio_postgres::Row) -> Result<Row, Error> {
-    let values = row.columns().iter().enumerate().map(|(at, column)| match *column.type_() {
-        Type::TEXT => row.try_get(at).map(Value::Text),
-        Type::BYTEA => row.try_get(at).map(Value::Bytes),
-        _ => row.try_get(at).map(Value::Integer),
-    });
-    values.collect::<Result<_, _>>().map(Row)
 }

@@ -1,8 +1,10 @@
 //! Opens connections to PostgreSQL.
 
+use std::future::poll_fn;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use mobula_actors::Fault;
@@ -11,12 +13,14 @@ use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::task::JoinSet;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
-use tokio_postgres::{Client, Config};
+use tokio_postgres::{AsyncMessage, Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::error::{JournalError, Result};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// An idle node sends no queries, so only TCP can notice that the server is gone.
+const KEEPALIVE: Duration = Duration::from_secs(10);
 
 /// The timeout releases the locks of a node that was paused inside a transaction. Plans are cached,
 /// so one that was made for empty tables must still use the indexes.
@@ -39,6 +43,8 @@ impl Connector {
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(CONNECT_TIMEOUT);
         }
+        config.keepalives_idle(config.get_keepalives_idle().min(KEEPALIVE));
+        config.keepalives_interval(config.get_keepalives_interval().unwrap_or(KEEPALIVE));
         let mode = ssl_mode(&config, root_certificates)?;
         config.ssl_mode(mode).target_session_attrs(TargetSessionAttrs::ReadWrite);
         let tls =
@@ -53,15 +59,21 @@ impl Connector {
     }
 
     /// Returns a client and the task that drives it. Dropping the task closes the connection.
-    pub(super) async fn connect(&self) -> Result<(Client, JoinSet<()>), tokio_postgres::Error> {
-        let (client, connection) = self.config.connect(self.tls.clone()).await?;
+    pub(super) async fn connect(
+        &self,
+        notifications: Arc<AtomicU64>,
+    ) -> Result<(Client, JoinSet<()>), tokio_postgres::Error> {
+        let (client, mut connection) = self.config.connect(self.tls.clone()).await?;
         let mut task = JoinSet::new();
         // The client reports the end of the connection with its next request.
-        task.spawn(async { drop(connection.await) });
+        task.spawn(async move {
+            while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
+                if matches!(message, AsyncMessage::Notification(_)) {
+                    notifications.fetch_add(1, Ordering::SeqCst);
+                }
+            }
+        });
         client.batch_execute(SETTINGS).await?;
-        if client.query_one("SHOW fsync", &[]).await?.try_get::<_, &str>(0)? == "off" {
-            tracing::warn!(target: "mobula::durable", "PostgreSQL runs with fsync = off: a power failure can lose acknowledged writes");
-        }
         Ok((client, task))
     }
 }

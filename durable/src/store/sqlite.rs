@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use rusqlite::types::ValueRef;
-use rusqlite::{Connection, TransactionBehavior, params_from_iter};
+use rusqlite::{Connection, ErrorCode, TransactionBehavior, params_from_iter};
 use tokio::sync::Mutex;
 
 use super::{Batch, Commit, Row, Statement, Store, Value, Written, schema, sql};
@@ -21,7 +21,7 @@ const SETTINGS: &str =
     PRAGMA cache_size = -16384; PRAGMA wal_autocheckpoint = 4096;";
 
 const IS_CURRENT: &str = "SELECT 1 FROM mobula_actor WHERE id = ?1 AND run = ?2
-    AND (?3 = 1 OR EXISTS (SELECT 1 FROM mobula_record WHERE actor = ?1 AND sequence = ?3 - 1))";
+    AND (?3 = 1 OR EXISTS (SELECT 1 FROM mobula_record WHERE actor = ?1 AND sequence >= ?3 - 1))";
 
 const APPEND: &str = "INSERT INTO mobula_record VALUES (?1, ?2, ?3) ON CONFLICT DO NOTHING";
 
@@ -44,7 +44,7 @@ impl Sqlite {
             ));
         }
         let connect =
-            || Connection::open(&path).and_then(configure).map_err(|error| failed(&name, error));
+            || Connection::open(&path).and_then(configure).map_err(|error| refused(&name, &error));
         Ok(Self { writer: connect()?, reader: connect()?, name })
     }
 
@@ -63,7 +63,8 @@ impl Sqlite {
     ) -> Result<T> {
         let mut connection = connection.clone().lock_owned().await;
         let done = tokio::task::spawn_blocking(move || work(&mut connection)).await;
-        done.map_err(|error| failed(&self.name, error))?.map_err(|error| failed(&self.name, error))
+        done.map_err(|error| failed(&self.name, error))?
+            .map_err(|error| refused(&self.name, &error))
     }
 }
 
@@ -73,11 +74,15 @@ impl Store for Sqlite {
         Box::pin(async { Ok(!self.read(query).await?.is_empty()) })
     }
 
-    fn create_tables(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.on(&self.writer, |connection| {
+    fn migrate(&self, script: &'static str) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.on(&self.writer, move |connection| {
             let transaction =
                 connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-            transaction.execute_batch(&schema("INTEGER PRIMARY KEY AUTOINCREMENT", "BLOB"))?;
+            transaction.execute_batch(&schema(
+                script,
+                "INTEGER PRIMARY KEY AUTOINCREMENT",
+                "BLOB",
+            ))?;
             transaction.commit()
         }))
     }
@@ -96,6 +101,15 @@ impl Store for Sqlite {
             transaction.commit()?;
             Ok(Written { stored, rows })
         }))
+    }
+
+    fn version(&self) -> BoxFuture<'_, Option<u64>> {
+        // The pragma reads a counter in shared memory, which leaves out the connection's own writes.
+        let version = self.on(&self.reader, |connection| {
+            let others: i64 = connection.query_row("PRAGMA data_version", (), |row| row.get(0))?;
+            Ok(connection.total_changes().wrapping_add_signed(others))
+        });
+        Box::pin(async { version.await.ok() })
     }
 }
 
@@ -146,6 +160,18 @@ fn owned(value: ValueRef<'_>) -> Value {
     }
 }
 
+fn refused(name: &str, error: &rusqlite::Error) -> JournalError {
+    let remedy = match error.sqlite_error_code() {
+        Some(ErrorCode::DiskFull) => "free some space, and writing continues",
+        Some(ErrorCode::ReadOnly | ErrorCode::CannotOpen) => {
+            "this user must be able to write to the file and its folder"
+        }
+        Some(ErrorCode::DatabaseCorrupt) => "stop the node and restore a backup",
+        _ => return failed(name, error),
+    };
+    failed(name, format_args!("{error}: {remedy}"))
+}
+
 fn failed(name: &str, error: impl Display) -> JournalError {
     JournalError::Store(format!("journal {name}: {error}"))
 }
@@ -160,4 +186,45 @@ fn is_on_network(folder: &Path) -> bool {
 #[cfg(not(target_os = "linux"))]
 fn is_on_network(_: &Path) -> bool {
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::committer::Committer;
+
+    /// Injects a fault with one pragma, and removes it with another once the problem is reported.
+    async fn a_write_outlasts(fault: &'static str, repair: &'static str, remedy: &str) {
+        let store = Arc::new(Sqlite::memory().unwrap());
+        store.migrate(crate::store::MIGRATIONS[0]).await.unwrap();
+        store.migrate("CREATE TABLE note (body {bytes})").await.unwrap();
+        store.read(sql!(fault)).await.unwrap();
+        let committer = Committer::start(store.clone());
+        let insert = sql!("INSERT INTO note VALUES ($1) RETURNING rowid", vec![0; 100_000]);
+        let operate = async {
+            while !committer.health.problem().is_some_and(|problem| problem.contains(remedy)) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            store.read(sql!(repair)).await.unwrap();
+        };
+        let both = futures::future::join(committer.execute(vec![insert]), operate);
+        let (rows, ()) = tokio::time::timeout(Duration::from_secs(60), both).await.unwrap();
+        assert_eq!((rows[0].optional(0), committer.health.problem()), (Some(1), None));
+    }
+
+    #[tokio::test]
+    async fn a_write_waits_while_the_database_is_full() {
+        a_write_outlasts(
+            "PRAGMA max_page_count = 4",
+            "PRAGMA max_page_count = 999",
+            "free some space",
+        )
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_write_waits_while_the_database_is_read_only() {
+        a_write_outlasts("PRAGMA query_only = ON", "PRAGMA query_only = OFF", "able to write")
+            .await;
+    }
 }

@@ -111,17 +111,18 @@ impl Execution {
     pub(super) async fn wait<T>(
         &self,
         step: u32,
-        wait: Condition,
+        describe: impl Fn(&History) -> Condition,
         check: impl Fn(&History) -> Option<T>,
     ) -> Option<T> {
+        let deadline = describe(&self.state().history).wake_at;
         let found = self.until(|state| {
-            state.waits.entry(step).or_insert_with(|| wait.clone());
+            state.waits.entry(step).or_insert_with(|| describe(&state.history));
             check(&state.history)
         });
         let found = tokio::select! {
             biased;
             found = found => Some(found),
-            () = self.runtime.clock.reach(wait.wake_at) => None,
+            () = self.runtime.clock.reach(deadline) => None,
         };
         self.state().waits.remove(&step);
         found

@@ -188,7 +188,7 @@ impl Flow {
     }
 
     /// Returns the next signal with this name, which may have arrived earlier, or `None` after
-    /// `timeout`. A signal that is not a valid `T` is logged and skipped.
+    /// `timeout`. A signal that is not a valid `T` is skipped, which `mobula flows` shows.
     #[track_caller]
     pub fn signal<T: Wire>(
         &mut self,

@@ -138,7 +138,7 @@ impl Step<'_> {
         }
         if let Some((error, retry_at)) = &progress.retry {
             let reason = format!("{site}, attempt {}: {error}", progress.attempts);
-            let wait = Condition::new(Status::Failing, &reason, Some(*retry_at));
+            let wait = |_: &History| Condition::new(Status::Failing, &reason, Some(*retry_at));
             execution.wait(step, wait, |history| options.is_cancelled(history).then_some(())).await;
         }
     }

@@ -30,13 +30,11 @@ impl Step<'_> {
             let named = history.signals.iter().filter(|signal| {
                 self.site.operation == Operation::Signal && signal.name == self.site.name
             });
-            named
-                .map(|signal| &signal.value)
-                .find(|value| self.accepts(check(value)))
-                .cloned()
-                .map(Ok)
+            named.map(|signal| &signal.value).find(|value| check(value).is_ok()).cloned().map(Ok)
         };
-        let result = self.execution.wait(self.number, self.waiting(Some(deadline)), arrived).await;
+        let describe =
+            |history: &History| self.waiting(&self.unreceived(history, check), Some(deadline));
+        let result = self.execution.wait(self.number, describe, arrived).await;
         let result = result.unwrap_or_else(|| Ok(ByteBuf::new()));
         self.execution.state().finish(self.number, result.clone());
         result
@@ -76,19 +74,30 @@ impl Step<'_> {
     pub(super) async fn join_child(&self) -> StepResult {
         let ended = |history: &History| history.progress(self.number).result;
         self.execution
-            .wait(self.number, self.waiting(None), ended)
+            .wait(self.number, |_| self.waiting("", None), ended)
             .await
             .unwrap_or(Err(StepError::Cancelled))
     }
 
-    fn accepts(&self, checked: Result<(), JournalError>) -> bool {
-        if let Err(error) = &checked {
-            tracing::warn!(target: "mobula::durable", workflow = self.execution.name.name, signal = self.site.name, %error, "a signal is skipped");
+    /// Explains why the latest signal does not end this wait, if it is one for a signal.
+    fn unreceived(
+        &self,
+        history: &History,
+        check: fn(&[u8]) -> Result<(), JournalError>,
+    ) -> String {
+        match history.signals.last().filter(|_| self.site.operation == Operation::Signal) {
+            Some(signal) if signal.name != self.site.name => {
+                format!("; got {:?} instead", signal.name)
+            }
+            Some(signal) => check(&signal.value)
+                .err()
+                .map(|error| format!("; got one that is {error}"))
+                .unwrap_or_default(),
+            None => String::new(),
         }
-        checked.is_ok()
     }
 
-    fn waiting(&self, deadline: Option<Millis>) -> Condition {
-        Condition::new(Status::Waiting, &self.site.to_string(), deadline)
+    fn waiting(&self, remark: &str, deadline: Option<Millis>) -> Condition {
+        Condition::new(Status::Waiting, &format!("{}{remark}", self.site), deadline)
     }
 }

@@ -4,6 +4,8 @@
 //! commit compares the token inside its transaction. Whatever nodes believe about each other, the
 //! commits of an actor therefore form one sequence in which each has seen all earlier ones.
 
+mod messages;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,14 +13,13 @@ use mobula_keyed::sharding::Inbox;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub(crate) use self::messages::Stored;
 use crate::codec::{Name, Slot, encode_unbounded, random};
-use crate::error::{JournalError, Result, storable};
-use crate::journal::{Outgoing, queries};
-use crate::limits::BATCH_MESSAGES_MAX;
+use crate::error::{JournalError, Result};
+use crate::journal::queries;
 use crate::runtime::Runtime;
 use crate::status::{Condition, Status};
 use crate::store::{Commit, Row, Statement, sql};
-use crate::time::Millis;
 
 /// The pause before another attempt to take an actor that a living node still runs.
 const HANDOVER_PAUSE: Duration = Duration::from_millis(100);
@@ -52,13 +53,6 @@ pub(crate) struct Run {
     receivers: Vec<Name>,
 }
 
-pub(crate) struct Stored {
-    pub(crate) id: i64,
-    pub(crate) timer: String,
-    pub(crate) due_at: Millis,
-    body: Vec<u8>,
-}
-
 impl Run {
     /// Takes the actor over. If a living node runs it, waits until that node lets go, so that a
     /// planned move interrupts nothing. Returns `None` if the activation is evicted first.
@@ -67,19 +61,33 @@ impl Run {
         name: Name,
         inbox: &Inbox<M>,
     ) -> Option<Self> {
-        let (token, mut dead) = (i64::from_le_bytes(random()), String::new());
         while !inbox.is_evicted() {
-            let rows = runtime.committer.execute(claim(runtime, &name, token, &dead)).await;
-            let row = rows.first()?;
-            if row.optional(1) == Some(token) {
-                return Self::from_row(runtime, name, row).ok();
+            if let Some(run) = Self::try_begin(runtime, &name).await {
+                return Some(run);
             }
-            match row.text(2) {
-                Ok(holder) if !runtime.is_living(holder) => holder.clone_into(&mut dead),
-                _ => tokio::time::sleep(HANDOVER_PAUSE).await,
-            }
+            tokio::time::sleep(HANDOVER_PAUSE).await;
         }
         None
+    }
+
+    /// Takes the actor over, unless another living node runs it.
+    pub(crate) async fn try_begin(runtime: &Arc<Runtime>, name: &Name) -> Option<Self> {
+        let (token, mut dead) = (i64::from_le_bytes(random()), String::new());
+        loop {
+            let rows = runtime.committer.execute(claim(runtime, name, token, &dead)).await;
+            let row = rows.first()?;
+            if row.optional(1) == Some(token) {
+                return Self::from_row(runtime, name.clone(), row).ok();
+            }
+            row.text(2).ok().filter(|holder| !runtime.is_living(holder))?.clone_into(&mut dead);
+        }
+    }
+
+    /// Checks the fence without a commit.
+    pub(crate) async fn check(&self) -> Result<(), Halt> {
+        let query =
+            sql!("SELECT id FROM mobula_actor WHERE id = $1 AND run = $2", self.id, self.token);
+        if self.runtime.committer.read(query).await.is_empty() { Err(Halt::Fenced) } else { Ok(()) }
     }
 
     /// Passes the records after the number `after` to `apply`.
@@ -114,59 +122,12 @@ impl Run {
         Ok(())
     }
 
-    /// Returns the first stored messages that are due now or soon.
-    pub(crate) async fn messages(&self) -> Result<Vec<Stored>> {
-        let query = sql!(
-            "SELECT id, timer, due_at, body FROM mobula_message
-             WHERE kind = $1 AND name = $2 AND due_at <= $3 ORDER BY due_at, id LIMIT $4",
-            &*self.name.kind,
-            &*self.name.name,
-            self.runtime.clock.horizon(),
-            BATCH_MESSAGES_MAX as i64,
-        );
-        let stored = |row: &Row| {
-            let (timer, body) = (row.text(1)?.to_owned(), row.bytes(3)?.to_vec());
-            Ok(Stored { id: row.integer(0)?, timer, due_at: row.integer(2)?, body })
-        };
-        self.runtime.committer.read(query).await.iter().map(stored).collect()
-    }
-
-    pub(crate) fn open<T: DeserializeOwned>(&self, message: &Stored) -> Result<T> {
-        self.runtime.journal.sealer.open(&self.name, Slot::Message, &message.body)
-    }
-
     pub(crate) fn stage(&mut self, statement: Statement) {
         self.staged.push(statement);
     }
 
     pub(crate) fn has_staged(&self) -> bool {
         !self.staged.is_empty()
-    }
-
-    pub(crate) fn send(&mut self, message: Outgoing) {
-        self.stage(self.runtime.journal.insert(&message));
-        if message.due_at <= self.runtime.clock.horizon() {
-            self.receivers.push(message.to);
-        }
-    }
-
-    /// The body is compared because a restored database hands out ids again.
-    pub(crate) fn consume(&mut self, message: &Stored) {
-        self.stage(sql!(
-            "DELETE FROM mobula_message WHERE id = $1 AND body = $2",
-            message.id,
-            message.body.clone()
-        ));
-    }
-
-    /// Keeps a message that cannot be handled until an operator retries it.
-    pub(crate) fn set_aside(&mut self, message: &Stored, error: &str) {
-        tracing::error!(target: "mobula::durable", kind = self.name.kind, name = self.name.name, error, "a stored message is set aside");
-        self.stage(sql!(
-            "UPDATE mobula_message SET due_at = NULL, error = $2 WHERE id = $1",
-            message.id,
-            storable(error)
-        ));
     }
 
     pub(crate) fn set_condition(&mut self, condition: Condition) {

@@ -1,0 +1,50 @@
+//! `mobula flows signal`. Only the code of a workflow knows the type of a signal, so the command
+//! waits to see whether a node accepts it.
+
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::Result;
+use super::text::printable;
+use crate::codec::{Name, encode};
+use crate::journal::Journal;
+use crate::limits::{BACKOFF_MIN, SCAN_INTERVAL};
+use crate::workflow::format::{Command, Operation, Signal};
+use crate::workflow::history::History;
+
+/// Stores a signal. Returns `None` once the workflow has received it, and otherwise why it has not.
+pub(super) async fn send(
+    journal: &Journal,
+    workflow: Name,
+    name: &str,
+    value: &Value,
+) -> Result<Option<String>> {
+    let signal = Signal::new(name, encode(value)?);
+    journal.command_open(workflow.clone(), Command::Signal(signal.clone())).await?;
+    let deadline = Instant::now() + 2 * SCAN_INTERVAL;
+    while Instant::now() < deadline {
+        let (_, history) = journal.history(&workflow).await?;
+        let has_arrived = history.has_seen(&signal);
+        if has_arrived && history.signals.iter().all(|waiting| waiting.id != signal.id) {
+            return Ok(None);
+        }
+        match awaited(&history) {
+            Some(other) if other != name => {
+                return Ok(Some(format!("it waits for {other:?}, not for {name:?}")));
+            }
+            Some(_) if has_arrived => {
+                let reason = printable(&journal.entries(&workflow).await?.0.reason);
+                return Err(format!("the workflow did not take the signal: {reason}").into());
+            }
+            Some(_) => sleep(BACKOFF_MIN).await,
+            None => return Ok(Some("it does not wait for a signal at present".into())),
+        }
+    }
+    Ok(Some("no node has picked it up so far".into()))
+}
+
+fn awaited(history: &History) -> Option<&str> {
+    let (_, step) = history.steps.last_key_value()?;
+    (step.site.operation == Operation::Signal && step.progress.result.is_none())
+        .then_some(&step.site.name)
+}

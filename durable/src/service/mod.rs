@@ -1,0 +1,217 @@
+//! The service that hosts entities, workflows and sinks on a node.
+
+mod node;
+mod protocol;
+mod started;
+mod status;
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
+
+use futures::future::join_all;
+use mobula_actors::id::NodeId;
+use mobula_actors::observe::Gauge;
+use mobula_actors::{Fault, Wire};
+use mobula_net::Verb;
+use mobula_node::{NoNode, Node, NodeBuilder, Service, StatusTable, WeakNode};
+
+pub use self::node::{DurableNode, DurableTrees};
+use self::protocol::{DurableMsg, Request};
+use self::started::{JOURNAL_LABEL, Started};
+pub use self::status::DurableStatus;
+use crate::codec::Name;
+use crate::entity::Entity;
+use crate::entity::runner::Entities;
+use crate::host::{Host, host};
+use crate::journal::Journal;
+use crate::limits::SINK_BACKLOG_DEFAULT;
+use crate::sink::{self, Effect, Sink};
+use crate::time::Clock;
+use crate::upkeep;
+use crate::workflow::driver::host_workflow;
+use crate::workflow::flow::Workflow;
+
+/// A journal, and the kinds of entities, workflows and sinks that a node runs on it. Pass it to
+/// [`DurableBuilder::durable`].
+#[must_use]
+pub struct Durable {
+    journal: Journal,
+    hosts: Vec<Arc<dyn Host>>,
+    clock: Clock,
+    sink_backlog: u64,
+    witness_file: Option<PathBuf>,
+    started: OnceLock<Started>,
+}
+
+/// Adds entities and workflows to a [`NodeBuilder`].
+pub trait DurableBuilder {
+    /// Runs a share of the kinds in `durable` on this node. All nodes of a cluster that do so must
+    /// use the same journal.
+    #[must_use]
+    fn durable(self, durable: Durable) -> Self;
+}
+
+impl Durable {
+    /// Creates a service that hosts nothing yet.
+    pub fn new(journal: Journal) -> Self {
+        Self {
+            journal,
+            hosts: Vec::new(),
+            clock: Clock::System,
+            sink_backlog: SINK_BACKLOG_DEFAULT,
+            witness_file: None,
+            started: OnceLock::new(),
+        }
+    }
+
+    /// Hosts entities of the type `E`.
+    pub fn entity<E: Entity>(mut self) -> Self {
+        self.hosts.push(host(E::KIND, Entities::<E>(PhantomData)));
+        self
+    }
+
+    /// Hosts workflows of the type `W`.
+    pub fn workflow<W: Workflow>(mut self) -> Self {
+        self.hosts.push(host_workflow::<W>());
+        self
+    }
+
+    /// Delivers the values that entities [emit](crate::Tx::emit) under `name`, one at a time and on
+    /// one of the nodes that have this sink.
+    ///
+    /// An effect is retried until `deliver` succeeds within 60 s, and recent effects are repeated after
+    /// a crash. The receiver recognises repeats by [`Effect::key`].
+    pub fn sink<T: Wire, Fut>(
+        mut self,
+        name: &str,
+        deliver: impl Fn(Effect<T>) -> Fut + Send + Sync + 'static,
+    ) -> Self
+    where
+        Fut: Future<Output = Result<(), Fault>> + Send + 'static,
+    {
+        self.hosts
+            .push(host(&sink::kind(name), Sink(Box::new(move |effect| Box::pin(deliver(effect))))));
+        self
+    }
+
+    /// Makes the entities on this node wait before they emit to a sink for which about this many effects
+    /// are waiting (default 100,000, at least 1).
+    pub fn sink_backlog(mut self, effects: u64) -> Self {
+        self.sink_backlog = effects.max(1);
+        self
+    }
+
+    /// Remembers in this file how far the journal has got, so that the node refuses to start on an older
+    /// backup. By default, that file is beside an SQLite journal, and there is none for PostgreSQL.
+    pub fn witness_file(mut self, file: impl Into<PathBuf>) -> Self {
+        self.witness_file = Some(file.into());
+        self
+    }
+
+    /// Replaces the system clock for timers, for tests. Fences and leases do not depend on it.
+    pub fn clock(mut self, now: fn() -> SystemTime) -> Self {
+        self.clock = Clock::Injected(now);
+        self
+    }
+
+    fn journal_label(&self) -> String {
+        format!("{JOURNAL_LABEL}{}", self.journal.id)
+    }
+
+    fn snapshot(&self) -> DurableStatus {
+        let active = self.hosts.iter().map(|host| host.active() as u64).sum();
+        self.started
+            .get()
+            .map(|started| DurableStatus::of(&started.runtime, active))
+            .unwrap_or_default()
+    }
+
+    fn wake(&self, actor: &Name) {
+        if let Some(host) = self.hosts.iter().find(|host| host.kind() == actor.kind) {
+            host.wake(&actor.name);
+        }
+    }
+
+    fn send_wake(node: &Node, owner: NodeId, actors: Vec<Name>) {
+        let wake = DurableMsg(Request::Wake(actors));
+        // If this is lost, the next scan of the owner finds the messages.
+        let _ = node.service_on::<Self>(owner).map(|service| service.cast(wake));
+    }
+}
+
+impl DurableBuilder for NodeBuilder {
+    fn durable(self, durable: Durable) -> Self {
+        let builder = self.label(durable.journal_label());
+        durable.hosts.iter().fold(builder, |builder, host| host.register(builder)).with(durable)
+    }
+}
+
+impl Service for Durable {
+    type Msg = DurableMsg;
+    type Status = DurableStatus;
+
+    fn right(message: &DurableMsg) -> Option<Verb> {
+        Some(match message.0 {
+            Request::Wake(_) => Verb::Message,
+            Request::Child { .. } => Verb::Find,
+        })
+    }
+
+    async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
+        let started = Started::new(self, &node.upgrade().ok_or(NoNode)?).await?;
+        self.started.get_or_init(|| started);
+        Ok(())
+    }
+
+    async fn handle(&self, _: NodeId, message: DurableMsg) {
+        match message.0 {
+            Request::Wake(actors) => actors.iter().for_each(|actor| self.wake(actor)),
+            Request::Child { tree, path, reply } => {
+                if let Some(node) = self.started.get().and_then(|started| started.runtime.node()) {
+                    tokio::spawn(protocol::answer_child(node, tree, path, reply));
+                }
+            }
+        }
+    }
+
+    async fn status(&self) -> DurableStatus {
+        self.snapshot()
+    }
+
+    async fn tables(&self) -> Vec<StatusTable> {
+        let mut tables = vec![self.snapshot().table()];
+        // All nodes would list the same workflows.
+        if self.started.get().is_some_and(|started| started.directory.owns(0)) {
+            tables.extend(status::workflows(&self.journal).await);
+        }
+        tables
+    }
+
+    fn report_metrics(&self) {
+        let status = self.snapshot();
+        Gauge::of("mobula_durable_active", &[]).set(status.active as f64);
+        Gauge::of("mobula_durable_commit_seconds", &[]).set(status.latency.as_secs_f64());
+        Gauge::of("mobula_durable_journal_up", &[])
+            .set(f64::from(u8::from(status.problem.is_none())));
+    }
+
+    async fn drain(&self, _: Duration) {
+        join_all(self.hosts.iter().map(|host| host.drained())).await;
+    }
+
+    async fn stop(&self) {
+        let Some(started) = self.started.get() else { return };
+        started.trees.stop().await;
+        join_all(self.hosts.iter().map(|host| host.stop())).await;
+        upkeep::announce(&started.runtime, &started.witness).await;
+    }
+}
+
+impl fmt::Debug for Durable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.hosts.iter().map(|host| host.kind())).finish()
+    }
+}

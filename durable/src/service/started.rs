@@ -1,0 +1,122 @@
+//! Starts the service on a node, and ends its background tasks with the node.
+
+use std::fs::File;
+use std::sync::Arc;
+
+use mobula_actors::Fault;
+use mobula_keyed::limits::VIEW_INTERVAL;
+use mobula_keyed::sharding::Directory;
+use mobula_node::{Node, Standing, hooks, journal_hooks};
+use tokio::task::JoinSet;
+
+use super::Durable;
+use crate::changes::Changes;
+use crate::exclusive::Authority;
+use crate::host::Host;
+use crate::runtime::{Runtime, label};
+use crate::store::sql;
+use crate::tree::Trees;
+use crate::witness::Witness;
+use crate::{upkeep, waker};
+
+/// The start of the label that names the journal of a node.
+pub(super) const JOURNAL_LABEL: &str = "journal:";
+
+pub(super) struct Started {
+    pub(super) runtime: Arc<Runtime>,
+    pub(super) witness: Arc<Witness>,
+    /// The nodes that have this journal.
+    pub(super) directory: Arc<Directory>,
+    pub(super) trees: Trees,
+}
+
+impl Started {
+    pub(super) async fn new(durable: &Durable, node: &Node) -> Result<Self, Fault> {
+        let (lock, witness) = prepare(durable).await?;
+        let label = durable.journal_label();
+        hooks::joined(node).await;
+        check_journals(node, &label)?;
+        let mut runtime = Runtime::new(durable.journal.clone(), Some(node), durable.clock);
+        runtime.backlogs.max = durable.sink_backlog;
+        let (runtime, directory) = (Arc::new(runtime), Directory::of(node, &label));
+        durable.hosts.iter().try_for_each(|host| host.start(&runtime, Some(node)))?;
+        journal_hooks::set_authority(
+            node,
+            Arc::new(Authority::new(runtime.clone(), label.clone())),
+        );
+        let trees = Trees::new(runtime.clone(), directory.clone());
+        let started = Self { runtime, witness: Arc::new(witness), directory, trees };
+        let hosts = durable.hosts.clone();
+        let guard = Guard { _tasks: started.spawn_tasks(&hosts, node), label, hosts, _lock: lock };
+        tokio::spawn(guard.hold(started.directory.clone()));
+        Ok(started)
+    }
+
+    fn spawn_tasks(&self, hosts: &[Arc<dyn Host>], node: &Node) -> JoinSet<()> {
+        let (runtime, mut tasks) = (&self.runtime, JoinSet::new());
+        for host in hosts {
+            let directories = [Directory::of(node, &label(host.kind())), self.directory.clone()];
+            let changes = Changes::new(runtime.clone(), &directories);
+            tasks.spawn(waker::scan(runtime.clone(), host.clone(), changes));
+        }
+        tasks.spawn(waker::notify(runtime.clone(), node.downgrade(), Durable::send_wake));
+        tasks.spawn(upkeep::announce_commits(runtime.clone(), self.witness.clone()));
+        tasks.spawn(upkeep::watch_losses(runtime.clone(), hosts.to_vec()));
+        tasks.spawn(upkeep::watch_clock(runtime.clone()));
+        tasks
+    }
+}
+
+/// Locks, migrates and checks the journal.
+async fn prepare(
+    Durable { journal, witness_file, .. }: &Durable,
+) -> Result<(Option<File>, Witness), Fault> {
+    let lock = journal.lock().await?;
+    journal.migrate().await?;
+    let witness = Witness::check(journal, witness_file.clone()).await?;
+    if lock.is_some() {
+        // The lock proves that all earlier holders have ended.
+        journal
+            .execute(vec![sql!("DELETE FROM mobula_lease"), sql!("DELETE FROM mobula_permit")])
+            .await?;
+    }
+    Ok((lock, witness))
+}
+
+/// Owns the background tasks and the lock of the journal as long as the node runs.
+struct Guard {
+    label: String,
+    hosts: Vec<Arc<dyn Host>>,
+    _tasks: JoinSet<()>,
+    _lock: Option<File>,
+}
+
+impl Guard {
+    async fn hold(self, directory: Arc<Directory>) {
+        while let Some(checked) = directory.node().map(|node| check_journals(&node, &self.label)) {
+            if let Err(fault) = checked {
+                tracing::error!(target: "mobula::durable", %fault, "this node stops running entities and workflows");
+                break;
+            }
+            tokio::time::sleep(2 * VIEW_INTERVAL).await;
+        }
+        self.hosts.iter().for_each(|host| host.abort());
+    }
+}
+
+/// Keys would be spread over different databases if nodes disagreed. The older node prevails.
+fn check_journals(node: &Node, own: &str) -> Result<(), Fault> {
+    let boot = node.id().map_or(0, |id| id.boot);
+    let is_foreign = |label: &String| label.starts_with(JOURNAL_LABEL) && label != own;
+    let mut older = node
+        .members()
+        .into_iter()
+        .filter(|member| member.standing != Standing::Gone && member.node.boot <= boot);
+    match older.find(|member| member.labels.iter().any(is_foreign)) {
+        Some(other) => Err(Fault::new(format!(
+            "node {} uses another journal: give all nodes the same PostgreSQL database, or only one node an SQLite file",
+            other.node
+        ))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,85 @@
+//! What a node shows of its journal.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime};
+
+use mobula_node::{StatusTable, StatusValue};
+use serde::{Deserialize, Serialize};
+
+use crate::inspect::Summary;
+use crate::journal::Journal;
+use crate::runtime::Runtime;
+use crate::status::Status;
+use crate::time::duration;
+
+/// The duration of a transaction from which the database counts as slow.
+const SLOW: Duration = Duration::from_secs(1);
+/// How long the dashboard waits for the list of workflows.
+const LIST_TIMEOUT: Duration = Duration::from_millis(800);
+/// The number of workflows that the dashboard lists for each status.
+const LISTED_MAX: u32 = 25;
+
+/// The state of [`Durable`](crate::Durable) on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DurableStatus {
+    /// The entities, workflows and sinks in memory.
+    pub active: u64,
+    /// The commits since the start of the node.
+    pub commits: u64,
+    /// The error of the database for which they currently wait.
+    pub problem: Option<String>,
+    /// Says that the database is slow, or is set up in a way that can lose commits.
+    pub warning: Option<String>,
+    /// The reads and group commits since the start of the node.
+    pub requests: u64,
+    /// The duration of the last transaction, or of the current one if that is longer.
+    pub latency: Duration,
+}
+
+impl DurableStatus {
+    pub(super) fn of(runtime: &Runtime, active: u64) -> Self {
+        let health = &runtime.committer.health;
+        let latency = health.latency();
+        let slow = (latency >= SLOW).then(|| format!("slow: a transaction takes {latency:.1?}"));
+        Self {
+            active,
+            commits: health.commits.load(Ordering::Relaxed),
+            problem: health.problem(),
+            warning: slow.or_else(|| runtime.journal.store.risk().map(str::to_owned)),
+            requests: health.requests.load(Ordering::Relaxed),
+            latency,
+        }
+    }
+
+    pub(super) fn table(self) -> StatusTable {
+        let database =
+            self.problem.or(self.warning).map_or_else(|| "available".into(), StatusValue::Warning);
+        let mut table =
+            StatusTable::new("Journal", ["In memory", "Commits", "Latency", "Database"]);
+        table.push([
+            self.active.into(),
+            self.commits.into(),
+            StatusValue::Duration(self.latency),
+            database,
+        ]);
+        table
+    }
+}
+
+/// Returns what `mobula flows` lists, unless the database does not answer.
+pub(super) async fn workflows(journal: &Journal) -> Option<StatusTable> {
+    let overview =
+        tokio::time::timeout(LIST_TIMEOUT, journal.overview(LISTED_MAX)).await.ok()?.ok()?;
+    let mut table =
+        StatusTable::new("Workflows", ["Id", "Kind", "Status", "Reason", "Remedy", "Since"]);
+    for Summary { id, kind, status, reason, remedy, since_ms, .. } in overview.actors {
+        let reason =
+            if status <= Status::Failing { StatusValue::Warning(reason) } else { reason.into() };
+        let since = since_ms.map(|time| SystemTime::UNIX_EPOCH + duration(time));
+        let since = since.map_or_else(|| "".into(), StatusValue::Time);
+        let remedy = remedy.unwrap_or_default().into();
+        table.push([id.into(), kind.into(), status.as_str().into(), reason, remedy, since]);
+    }
+    Some(table)
+}

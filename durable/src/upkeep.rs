@@ -1,0 +1,68 @@
+//! The periodic duties of a node. None of them touches the database while nothing happens.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::host::Host;
+use crate::limits::SCAN_INTERVAL;
+use crate::runtime::Runtime;
+use crate::time::duration;
+use crate::witness::Witness;
+
+/// How far the clock may go back without an incident.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(10);
+/// How often the clock and the number of losses are compared.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Announces the commits of each interval together: PostgreSQL serialises transactions that notify.
+pub(crate) async fn announce_commits(runtime: Arc<Runtime>, witness: Arc<Witness>) {
+    let mut announced = 0;
+    loop {
+        sleep(SCAN_INTERVAL).await;
+        let commits = runtime.committer.health.commits.load(Ordering::Relaxed);
+        if std::mem::replace(&mut announced, commits) != commits {
+            announce(&runtime, &witness).await;
+        }
+    }
+}
+
+pub(crate) async fn announce(runtime: &Runtime, witness: &Witness) {
+    if let Err(error) = witness.update().await {
+        tracing::warn!(target: "mobula::durable", %error, "the witness file is not up to date");
+    }
+    runtime.committer.execute(Vec::from_iter(runtime.journal.store.announcement())).await;
+}
+
+/// Reloads all actors when the database has lost commits, so that none answers from lost state.
+pub(crate) async fn watch_losses(runtime: Arc<Runtime>, hosts: Vec<Arc<dyn Host>>) {
+    let mut reported = runtime.journal.store.losses();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let losses = runtime.journal.store.losses();
+        if std::mem::replace(&mut reported, losses) != losses {
+            hosts.iter().for_each(|host| host.reload());
+            let what = "the database came back without them; replicate it synchronously";
+            runtime.report("lost commits", format!("node {}: {what}", runtime.me)).await;
+        }
+    }
+}
+
+pub(crate) fn watch_clock(runtime: Arc<Runtime>) -> impl Future<Output = ()> {
+    let (mut before, mut at) = (runtime.clock.now(), Instant::now());
+    async move {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let (expected, now) = (duration(before) + at.elapsed(), runtime.clock.now());
+            (before, at) = (now, Instant::now());
+            let behind = expected.saturating_sub(duration(now));
+            if behind > CLOCK_TOLERANCE {
+                let (node, seconds) = (&runtime.me, behind.as_secs_f64().round());
+                let detail = format!("node {node}: its timers fire up to {seconds} s later");
+                runtime.report("clock set back", detail).await;
+            }
+        }
+    }
+}
