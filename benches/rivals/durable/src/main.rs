@@ -1,4 +1,5 @@
-//! Entities and workflows beside the databases that they use, and beside DBOS. Every commit is synced.
+//! Entities and workflows beside the databases that they use, and beside DBOS and Restate.
+//! Every commit is synced.
 
 mod bare;
 mod load;
@@ -31,7 +32,7 @@ enum Bench {
     DurableCommitsPostgres,
     /// The median time of one writer on SQLite.
     DurableCall,
-    /// 64 workflows of 20 steps at a time, on PostgreSQL.
+    /// 64 workflows of 20 steps at a time, on PostgreSQL. Restate has its own log.
     WorkflowSteps,
     /// With a million entities on SQLite: until 10,000 interrupted workflows have finished (ms), and
     /// the median first call to an entity (us).
@@ -44,6 +45,7 @@ enum Who {
     Sqlite,
     Postgres,
     Dbos,
+    Restate,
 }
 
 fn main() -> Outcome<()> {
@@ -78,6 +80,7 @@ async fn turn(
             bare::postgres_groups(&database()?).await?
         }
         (Who::Dbos, Bench::WorkflowSteps) => return dbos(&database()?),
+        (Who::Restate, Bench::WorkflowSteps) => return restate(file),
         _ => return Ok(Vec::new()),
     }])
 }
@@ -92,4 +95,27 @@ fn dbos(database: &str) -> Outcome<Vec<Sample>> {
         &STEPS.to_string(),
     ]);
     samples_of(python)
+}
+
+fn restate(data: &str) -> Outcome<Vec<Sample>> {
+    let folder = std::env::current_exe()?.with_file_name("restate");
+    std::fs::create_dir_all(&folder)?;
+    if !folder.join("package-lock.json").exists() {
+        // The only install script among these packages reports the installation.
+        let mut npm = Command::new("npm");
+        npm.args(["install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix", "."]);
+        npm.args(["@restatedev/restate-server@1.8.1", "@restatedev/restate-sdk@1.17.2"]);
+        if !npm
+            .current_dir(&folder)
+            .stdout(std::io::stderr())
+            .status()
+            .is_ok_and(|end| end.success())
+        {
+            return Err("cannot install Restate: this side needs Node.js and npm".into());
+        }
+    }
+    std::fs::write(folder.join("side.mjs"), include_str!("restate_side.mjs"))?;
+    let mut node = Command::new("node");
+    node.current_dir(folder).args(["side.mjs", data, &WORKFLOWS.to_string(), &STEPS.to_string()]);
+    samples_of(node)
 }

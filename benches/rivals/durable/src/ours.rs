@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_durable::{
-    Durable, DurableBuilder, DurableNode, Entity, Flow, Journal, Status, Tx, Workflow,
+    Durable, DurableBuilder, DurableNode, DurableStatus, Entity, Flow, Journal, Status, Tx,
+    Workflow,
 };
-use mobula_node::Node;
+use mobula_node::{Node, Service};
 use rivals_harness::{Outcome, Sample, Unit, median};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -98,7 +99,20 @@ pub(crate) async fn restart(file: &str) -> Outcome<Vec<Sample>> {
         append(node.clone(), key, 1).await?;
         micros.push(sent.elapsed().as_secs_f64() * 1e6);
     }
+    report_idle(&node).await?;
     Ok(vec![recovered, Sample::new(median(&mut micros), Unit::Microseconds)])
+}
+
+/// Lets the node come to rest, and then counts what it does.
+async fn report_idle(node: &Node) -> Outcome<()> {
+    const WINDOW: Duration = Duration::from_secs(10);
+    let durable = node.service::<Durable>().ok_or("the node has no journal")?;
+    tokio::time::sleep(WINDOW).await;
+    let before = durable.status().await.requests;
+    tokio::time::sleep(WINDOW).await;
+    let DurableStatus { active, requests, .. } = durable.status().await;
+    eprintln!("idle for {WINDOW:?}: {} queries, {active} actors in memory", requests - before);
+    Ok(())
 }
 
 /// Ends the node without a shutdown.
