@@ -1,18 +1,14 @@
-//! Several nodes, and a database that fails.
+//! Several nodes with one journal.
 
 use futures::future::join_all;
 use mobula_actors::CallError;
 use mobula_durable::{Durable, DurableBuilder, DurableNode, Journal};
-use mobula_node::{Node, Service};
+use mobula_node::Node;
 
 use crate::bank::{balance, bank, deposit};
 use crate::shop::{Order, shop};
-use crate::support::{Database, PATIENCE, eventually, member, server, start};
+use crate::support::{Database, PATIENCE, eventually, incident, member, start};
 use crate::workflows::open_order;
-
-async fn has_incident(journal: &Journal, cause: &str) -> bool {
-    journal.overview(1).await.unwrap().incidents.iter().any(|incident| incident.cause == cause)
-}
 
 /// Nodes that do not know each other behave like the sides of a partition.
 async fn an_old_run_cannot_write(journal: Journal) {
@@ -20,7 +16,7 @@ async fn an_old_run_cannot_write(journal: Journal) {
     let new = start(bank(Durable::new(journal.clone()))).await;
     assert_eq!((deposit(&old, "anna", 1).await, balance(&new, "anna").await), (Ok(1), Ok(1)));
     assert!(matches!(deposit(&old, "anna", 100).await, Err(CallError::Unknown(_))));
-    eventually(async || has_incident(&journal, "fenced").await).await;
+    incident(&journal, "fenced").await;
     let race = async |node: &Node| {
         let mut balances = Vec::new();
         for _ in 0..40 {
@@ -81,42 +77,4 @@ async fn a_node_with_another_journal_is_refused() {
     let first = start(durable().await).await;
     let refused = member().join(first.addresses()).durable(durable().await).start().await;
     assert!(refused.unwrap_err().to_string().contains("uses another journal"));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_wait_for_a_database_that_is_down_and_lost_commits_are_reported() {
-    let Some(server) = server() else { return };
-    let journal = Journal::open(server.database()).await.unwrap();
-    let node = start(bank(Durable::new(journal.clone()))).await;
-    deposit(&node, "anna", 1).await.unwrap();
-    server.run("pg_ctl stop -m fast && cp -a data replica", &[]);
-    let restart = async {
-        eventually(async || node.service::<Durable>().unwrap().status().await.problem.is_some())
-            .await;
-        server.start();
-    };
-    assert_eq!(tokio::join!(deposit(&node, "anna", 10), restart).0, Ok(11));
-
-    server.run("pg_ctl stop -m fast && rm -r data && mv replica data", &[]);
-    server.start();
-    assert!(matches!(deposit(&node, "anna", 100).await, Err(CallError::Unknown(_))));
-    assert_eq!(balance(&node, "anna").await, Ok(1));
-    assert!(has_incident(&journal, "lost commits").await);
-}
-
-#[tokio::test]
-async fn a_transaction_that_fails_halfway_is_repeated_as_a_whole() {
-    let database = Database::sqlite();
-    let node = database.node(bank).await;
-    let connection = rusqlite::Connection::open(&database.location).unwrap();
-    connection.execute_batch("CREATE TRIGGER fault BEFORE INSERT ON mobula_message BEGIN SELECT RAISE(FAIL, 'disk full'); END").unwrap();
-    let repair = async {
-        let problem = async || node.service::<Durable>().unwrap().status().await.problem;
-        eventually(async || problem().await.is_some_and(|problem| problem.contains("disk full")))
-            .await;
-        assert_eq!(database.query("SELECT count(*) FROM mobula_record"), 0);
-        connection.execute_batch("DROP TRIGGER fault").unwrap();
-    };
-    assert_eq!(tokio::join!(crate::bank::pay(&node, "anna", "ben", 3), repair).0, Ok(-3));
-    eventually(async || balance(&node, "ben").await == Ok(3)).await;
 }

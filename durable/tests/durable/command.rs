@@ -4,7 +4,9 @@ use clap::Parser;
 use mobula_durable::command::{FlowsArgs, JournalArgs, flows, journal};
 
 use crate::journals::restored;
+use crate::shop::shop;
 use crate::support::Database;
+use crate::workflows::open_order;
 
 #[derive(Parser)]
 enum Cli {
@@ -56,4 +58,26 @@ fn actions_are_stored_or_refused_with_a_reason() {
         assert!(run(&database, line).unwrap_err().contains(reason), "{line}");
     }
     assert!(run(&Database::sqlite(), "flows").unwrap_err().contains("no such file"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_signal_with_a_wrong_name_or_type_is_reported() {
+    let database = Database::sqlite();
+    let node = database.node(shop).await;
+    open_order(&node, &database.journal().await, "7").await;
+    let signal = |line| tokio::task::block_in_place(|| run(&database, line));
+    assert!(
+        signal("flows signal 7 tipp 1").unwrap().contains(r#"waits for "tip", not for "tipp""#)
+    );
+    // A busy node can take longer than the command waits.
+    let refusal = (0..20).find_map(|_| signal("flows signal 7 tip true").err()).unwrap();
+    assert!(refusal.contains("not a valid u64"), "{refusal}");
+}
+
+#[test]
+fn only_a_node_or_the_command_migrates_a_journal() {
+    let database = restored("format-1.sqlite");
+    run(&database, "flows").unwrap();
+    assert_eq!(run(&database, "journal migrate").unwrap(), "migrated from format 1 to 2\n");
+    assert_eq!(run(&database, "journal migrate").unwrap(), "the journal already has format 2\n");
 }

@@ -1,19 +1,22 @@
 //! Entities, feeds and sinks on one node.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use mobula_actors::{CallError, Fault, Why};
 use mobula_durable::{DurableNode, Effect, Entity, Feed, FeedError, Status};
+use tokio::sync::Semaphore;
 
 use crate::bank::{Account, AccountMsg, balance, bank, deposit, pay};
-use crate::support::{Database, eventually, listed};
+use crate::support::{Database, eventually, listed, status};
 
 on_both_databases!(
     answered_changes_survive_and_a_failed_handler_leaves_nothing,
     snapshots_replace_old_records_and_a_damaged_one_is_skipped,
     a_damaged_record_stops_only_its_entity,
+    a_slow_sink_slows_down_the_feed,
     a_timer_outlives_its_node_and_replaces_its_namesake,
     a_message_that_keeps_failing_is_set_aside_until_it_is_retried,
     a_feed_has_each_effect_once_and_a_sink_retries_with_the_same_key,
@@ -131,4 +134,29 @@ async fn a_feed_has_each_effect_once_and_a_sink_retries_with_the_same_key(databa
     let (cents, keys): (Vec<_>, Vec<_>) = std::iter::from_fn(|| receipts.try_recv().ok()).unzip();
     assert_eq!(cents, [1, 1, 2, 4]);
     assert!(keys[0] == keys[1] && keys[1] != keys[2]);
+}
+
+async fn a_slow_sink_slows_down_the_feed(database: &Database) {
+    let gate = Arc::new(Semaphore::new(0));
+    let closed = gate.clone();
+    let deliver = move |_: Effect<i64>| {
+        let opened = closed.clone().acquire_owned();
+        async { Ok(opened.await.map(drop)?) }
+    };
+    let node =
+        database.node(|durable| bank(durable).sink("receipts", deliver).sink_backlog(3)).await;
+    let mut feed =
+        Feed::<Account>::open(&node, &database.journal().await, "credits").await.unwrap();
+    let item = |offset| [(offset, "anna".into(), AccountMsg::Credit(1))];
+    for offset in 0..3 {
+        feed.send(item(offset)).await.unwrap();
+    }
+    let before = status(&node).await;
+    let open = async {
+        eventually(async || status(&node).await.requests > before.requests + 6).await;
+        assert_eq!(status(&node).await.commits, before.commits);
+        gate.add_permits(1);
+    };
+    tokio::join!(feed.send(item(3)), open).0.unwrap();
+    assert_eq!(balance(&node, "anna").await, Ok(4));
 }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use mobula_actors::Actor;
 use mobula_durable::{
     Durable, DurableBuilder, DurableNode, Effect, Feed, Journal, JournalError, JournalOptions,
     Workflow, WorkflowError,
@@ -11,6 +12,7 @@ use mobula_durable::{
 use crate::bank::{Account, AccountMsg, balance, bank, deposit};
 use crate::shop::{Order, Payment, shop};
 use crate::support::{Database, eventually, in_time, member, start};
+use crate::till::{self, Till};
 use crate::workflows::open_order;
 
 on_both_databases!(a_copy_of_format_1_continues, a_later_format_is_refused);
@@ -54,6 +56,24 @@ async fn fill(journal: &Journal) {
     journal.signal(Order::KIND, "open", "tip", 2).await.unwrap();
 }
 
+/// Writes what the fixtures contain from format 2 on.
+async fn fill_tree(journal: &Journal) {
+    let (node, tree) = till::open(journal.clone()).await;
+    tree.spawn("added", Till::spec(8).anywhere()).await.unwrap();
+    till::add(&tree, "back/safe", 1).await;
+    assert!(till::survives_a_fault(&tree).await);
+    node.stop().await;
+}
+
+async fn verify_tree(journal: &Journal) {
+    let (_node, tree) = till::open(journal.clone()).await;
+    assert_eq!(
+        (till::add(&tree, "added", 0).await, till::add(&tree, "back/safe", 0).await),
+        (8, 101)
+    );
+    assert!(till::survives_a_fault(&tree).await && !till::survives_a_fault(&tree).await);
+}
+
 async fn verify(journal: &Journal) {
     journal.settle(Payment::KIND, "doubt", 6).await.unwrap();
     let (sender, mut receipts) = tokio::sync::mpsc::unbounded_channel();
@@ -80,6 +100,32 @@ async fn journals_of_format_1_continue() {
     verify(&encrypted().open(&sealed.location).await.unwrap()).await;
 }
 
+#[tokio::test]
+async fn journals_of_format_2_continue() {
+    for (name, options) in
+        [("format-2.sqlite", Journal::options()), ("format-2-encrypted.sqlite", encrypted())]
+    {
+        let database = restored(name);
+        let journal = options.open(&database.location).await.unwrap();
+        verify(&journal).await;
+        verify_tree(&journal).await;
+    }
+}
+
+#[tokio::test]
+async fn nodes_that_start_together_migrate_postgres_from_format_1() {
+    let Some(database) = Database::postgres() else { return };
+    let source = restored("format-1.sqlite");
+    source.journal().await.copy_to(&database.journal().await).await.unwrap();
+    database.query(
+        "DROP TABLE mobula_lease, mobula_permit, mobula_progress;
+         UPDATE mobula_meta SET value = '1' WHERE name = 'format' RETURNING 1",
+    );
+    futures::future::join_all((0..3).map(|_| database.node(|durable| durable))).await;
+    assert_eq!(database.journal().await.migrate().await, Ok(2));
+    verify(&database.journal().await).await;
+}
+
 /// With `MOBULA_NEW_FIXTURE=format-N`, this also writes the fixtures of a new format.
 #[tokio::test]
 async fn a_backup_continues_and_encryption_hides_its_bodies() {
@@ -87,6 +133,7 @@ async fn a_backup_continues_and_encryption_hides_its_bodies() {
         let (original, backup) = (Database::sqlite(), Database::sqlite());
         let journal = options.open(&original.location).await.unwrap();
         fill(&journal).await;
+        fill_tree(&journal).await;
         journal.backup(&backup.location).await.unwrap();
         if let Ok(name) = std::env::var("MOBULA_NEW_FIXTURE") {
             journal.backup(fixture(&format!("{name}{suffix}.sqlite"))).await.unwrap();
@@ -111,10 +158,10 @@ async fn a_copy_of_format_1_continues(database: &Database) {
 
 async fn a_later_format_is_refused(database: &Database) {
     database.journal().await;
-    database.query("UPDATE mobula_meta SET value = '2' WHERE name = 'format' RETURNING 1");
+    database.query("UPDATE mobula_meta SET value = '3' WHERE name = 'format' RETURNING 1");
     assert_eq!(
         Journal::open(&database.location).await.unwrap_err(),
-        JournalError::Format { found: 2, supported: 1 }
+        JournalError::Format { found: 3, supported: 2 }
     );
 }
 

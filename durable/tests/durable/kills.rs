@@ -2,48 +2,44 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
 
 use futures::future::join_all;
-use mobula_durable::{Durable, DurableBuilder, Journal};
-use mobula_net::ClusterKey;
-use mobula_node::Node;
+use mobula_node::{Node, NodeBuilder};
 
 use crate::bank::{balance, bank, pay};
-use crate::support::{CLUSTER, Database, eventually, in_time, member_of};
+use crate::support::{Database, PATIENCE, eventually, in_time};
+use crate::victim::{self, Victim};
 
 const PAYERS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
-/// The test that a victim runs, and the variable with cluster key, journal and seed, one per line.
-const VICTIM: (&str, &str) = ("kills::a_single_node_loses_and_repeats_nothing", "MOBULA_VICTIM");
+/// The test that a victim runs.
+const VICTIM: &str = "kills::a_single_node_loses_and_repeats_nothing";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_loses_and_repeats_nothing() {
-    if let Ok(orders) = std::env::var(VICTIM.1) {
-        return in_time(pay_until_killed(&orders)).await;
+    if let Some((builder, seeds)) = victim::builder().await {
+        return in_time(pay_until_killed(builder, seeds)).await;
     }
     let database = Database::sqlite();
-    let acknowledged = kill_repeatedly(&database.location);
-    audit(&database, &database.node(bank).await, &acknowledged).await;
+    let acknowledged = kill_repeatedly(&database, &[]);
+    audit(&database, &unlimited(&database).await, &acknowledged).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_loses_and_repeats_nothing() {
     let Some(database) = Database::postgres() else { return };
-    let survivor = database.node(bank).await;
-    let acknowledged =
-        kill_repeatedly(&format!("{}\n{}", database.location, survivor.addresses()[0]));
+    let survivor = unlimited(&database).await;
+    let acknowledged = kill_repeatedly(&database, &survivor.addresses()[..1]);
     audit(&database, &survivor, &acknowledged).await;
 }
 
-async fn pay_until_killed(orders: &str) {
-    let mut orders = orders.lines();
-    let cluster = ClusterKey::load(orders.next().unwrap()).unwrap();
-    let durable = bank(Durable::new(Journal::open(orders.next().unwrap()).await.unwrap()));
-    let node = member_of(&cluster).join(orders.clone()).durable(durable).start().await.unwrap();
-    assert!(
-        node.until(crate::support::PATIENCE, |members| members.len() > orders.clone().count())
-            .await
-    );
+/// Receipts are left in the journal to be counted.
+async fn unlimited(database: &Database) -> Node {
+    database.node(|durable| bank(durable).sink_backlog(u64::MAX)).await
+}
+
+async fn pay_until_killed(builder: NodeBuilder, seeds: usize) {
+    let node = builder.start().await.unwrap();
+    assert!(node.until(PATIENCE, |members| members.len() > seeds).await);
     join_all(PAYERS.map(async |payer| {
         loop {
             if let Ok(cents) = pay(&node, payer, "shop", 1).await {
@@ -55,18 +51,11 @@ async fn pay_until_killed(orders: &str) {
 }
 
 /// Returns the last acknowledged balance of each payer.
-fn kill_repeatedly(orders: &str) -> BTreeMap<String, i64> {
-    let (mut balances, folder) = (BTreeMap::new(), tempfile::tempdir().unwrap());
-    let key = folder.path().join("cluster.key");
-    CLUSTER.save(&key).unwrap();
-    let orders = &format!("{}\n{orders}", key.display());
+fn kill_repeatedly(database: &Database, seeds: &[String]) -> BTreeMap<String, i64> {
+    let mut balances = BTreeMap::new();
     for round in 0..std::env::var("MOBULA_KILLS").map_or(6, |kills| kills.parse().unwrap()) {
-        let mut victim = Command::new(std::env::current_exe().unwrap());
-        victim
-            .args([VICTIM.0, "--exact", "--nocapture"])
-            .env(VICTIM.1, orders)
-            .stdout(Stdio::piped());
-        let (mut victim, mut left) = (victim.spawn().unwrap(), 1 + round * 37 % 101);
+        let victim = &mut Victim::start(VICTIM, database, seeds).process;
+        let mut left = 1 + round * 37 % 101;
         for line in BufReader::new(victim.stdout.take().unwrap()).lines().map(Result::unwrap) {
             let ["paid", payer, cents] = line.split(' ').collect::<Vec<_>>()[..] else { continue };
             let cents = cents.parse().unwrap();

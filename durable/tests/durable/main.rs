@@ -29,9 +29,16 @@ mod command;
 #[cfg(feature = "test-util")]
 mod crash_points;
 mod entities;
+mod exclusive;
+mod faults;
+mod idle;
 mod journals;
 mod kills;
+mod proxy;
 mod server;
 mod shop;
 mod support;
+mod till;
+mod trees;
+mod victim;
 mod workflows;

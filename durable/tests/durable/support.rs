@@ -4,9 +4,9 @@ use std::io::Write;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use mobula_durable::{Durable, DurableBuilder, Journal, Status, Summary};
+use mobula_durable::{Durable, DurableBuilder, DurableStatus, Journal, Status, Summary};
 use mobula_net::{ClusterKey, Identity};
-use mobula_node::{Node, NodeBuilder};
+use mobula_node::{Node, NodeBuilder, Service};
 use tempfile::TempDir;
 
 use crate::server::Server;
@@ -53,6 +53,13 @@ impl Database {
         start(kinds(Durable::new(self.journal().await))).await
     }
 
+    /// Returns the name of a PostgreSQL database and the socket of its server.
+    pub(crate) fn name_and_socket(&self) -> (&str, String) {
+        let url = self.location.strip_prefix("postgresql:///").unwrap();
+        let (name, folder) = url.split_once("?user=test&host=").unwrap();
+        (name, format!("{folder}/.s.PGSQL.5432"))
+    }
+
     /// Runs a statement that returns a number.
     pub(crate) fn query(&self, sql: &str) -> i64 {
         if self.folder.is_some() {
@@ -69,11 +76,14 @@ impl Database {
 pub(crate) static CLUSTER: LazyLock<ClusterKey> = LazyLock::new(ClusterKey::generate);
 
 pub(crate) fn member() -> NodeBuilder {
-    member_of(&CLUSTER)
+    member_with(Identity::generate())
 }
 
-pub(crate) fn member_of(cluster: &ClusterKey) -> NodeBuilder {
-    let key = Identity::generate();
+pub(crate) fn member_with(key: Identity) -> NodeBuilder {
+    member_of(&CLUSTER, key)
+}
+
+pub(crate) fn member_of(cluster: &ClusterKey, key: Identity) -> NodeBuilder {
     Node::builder()
         .members(cluster.admit(key.peer_key(), Duration::from_hours(24)))
         .key(key)
@@ -112,4 +122,31 @@ pub(crate) async fn listed(journal: &Journal, status: Status) -> Summary {
     })
     .await;
     found.unwrap()
+}
+
+/// Waits for an incident with this cause, and returns its description.
+pub(crate) async fn incident(journal: &Journal, cause: &str) -> String {
+    let find = async || {
+        journal
+            .overview(0)
+            .await
+            .ok()?
+            .incidents
+            .into_iter()
+            .find(|incident| incident.cause == cause)
+    };
+    eventually(async || find().await.is_some()).await;
+    find().await.unwrap().detail
+}
+
+pub(crate) async fn status(node: &Node) -> DurableStatus {
+    node.service::<Durable>().unwrap().status().await
+}
+
+/// Waits until a node has the labels of so many members.
+pub(crate) async fn meet(node: &Node, members: usize) {
+    eventually(async || {
+        node.members().iter().filter(|member| !member.labels.is_empty()).count() >= members
+    })
+    .await;
 }

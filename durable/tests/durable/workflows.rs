@@ -1,7 +1,7 @@
 //! Workflows on one node.
 
 use mobula_durable::{Durable, DurableNode, Journal, Status, Workflow, WorkflowError};
-use mobula_node::{Node, Service};
+use mobula_node::Node;
 
 use crate::shop::{Brief, Order, Payment, shop, workflow};
 use crate::support::{Database, eventually, listed};
@@ -34,7 +34,10 @@ async fn a_workflow_continues_on_a_new_node_without_repeating_steps(database: &D
     open_order(&database.node(shop).await, &journal, "7").await;
     let node = database.node(shop).await;
     let order = node.workflow::<Order>("7").start(999).await.unwrap();
-    order.signal("tip", "not a number").await.unwrap();
+    for (name, remark) in [("tipp", "got \"tipp\" instead"), ("tip", "not a valid u64")] {
+        order.signal(name, "text").await.unwrap();
+        assert!(listed(&journal, Status::Waiting).await.reason.contains(remark), "{name}");
+    }
     order.signal("tip", 3).await.unwrap();
     assert_eq!(order.result().await, Ok(23));
     assert_eq!(order.signal("tip", 1).await, Err(WorkflowError::Ended));
@@ -92,12 +95,13 @@ async fn an_ended_workflow_is_deleted_after_its_retention(database: &Database) {
 }
 
 #[tokio::test]
-async fn a_waiting_workflow_leaves_memory_and_a_stored_signal_wakes_it() {
+async fn the_dashboard_lists_workflows() {
     let database = Database::sqlite();
-    let (node, journal) = (database.node(shop).await, database.journal().await);
-    open_order(&node, &journal, "7").await;
-    eventually(async || node.service::<Durable>().unwrap().status().await.active == 0).await;
-    journal.signal(Order::KIND, "7", "tip", 1).await.unwrap();
-    eventually(async || journal.report(Order::KIND, "7").await.unwrap().output == Some(21.into()))
-        .await;
+    let node = database.node(shop).await;
+    open_order(&node, &database.journal().await, "7").await;
+    eventually(async || {
+        let tables = node.service_tables().await;
+        tables.iter().any(|table| table.title == "Workflows" && table.rows[0][0] == "7".into())
+    })
+    .await;
 }

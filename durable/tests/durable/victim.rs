@@ -1,0 +1,54 @@
+//! A node in a process of its own, which a test can kill or pause.
+
+use std::process::{Child, Command, Stdio};
+
+use mobula_durable::{Durable, DurableBuilder, Journal};
+use mobula_net::{ClusterKey, Identity};
+use mobula_node::NodeBuilder;
+use tempfile::TempDir;
+
+use crate::bank::bank;
+use crate::support::{CLUSTER, Database, member_of};
+
+/// Has the cluster key, the journal and the seeds, one per line.
+const VARIABLE: &str = "MOBULA_VICTIM";
+
+pub(crate) struct Victim {
+    pub(crate) process: Child,
+    _folder: TempDir,
+}
+
+impl Victim {
+    /// Runs `test` in a new process, where it gets a node from [`builder`].
+    pub(crate) fn start(test: &str, database: &Database, seeds: &[String]) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let key = folder.path().join("cluster.key");
+        CLUSTER.save(&key).unwrap();
+        let orders = format!("{}\n{}\n{}", key.display(), database.location, seeds.join("\n"));
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.args([test, "--exact", "--nocapture"]).env(VARIABLE, orders).stdout(Stdio::piped());
+        Self { process: command.spawn().unwrap(), _folder: folder }
+    }
+
+    pub(crate) fn signal(&self, signal: &str) {
+        let kill = format!("kill -{signal} {}", self.process.id());
+        assert!(Command::new("/bin/sh").args(["-c", &kill]).status().unwrap().success());
+    }
+}
+
+impl Drop for Victim {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = (self.process.kill(), self.process.wait());
+    }
+}
+
+/// In a victim, returns its node and the number of its seeds.
+pub(crate) async fn builder() -> Option<(NodeBuilder, usize)> {
+    let orders = std::env::var(VARIABLE).ok()?;
+    let mut orders = orders.lines();
+    let cluster = ClusterKey::load(orders.next()?).unwrap();
+    let durable = bank(Durable::new(Journal::open(orders.next()?).await.unwrap()));
+    let builder = member_of(&cluster, Identity::generate()).join(orders.clone());
+    Some((builder.durable(durable.sink_backlog(u64::MAX)), orders.count()))
+}
