@@ -115,7 +115,16 @@ fn restate(data: &str) -> Outcome<Vec<Sample>> {
         }
     }
     std::fs::write(folder.join("side.mjs"), include_str!("restate_side.mjs"))?;
-    let mut node = Command::new("node");
+    // The server looks for updates even without telemetry, so it gets a network of its own.
+    let mut node = Command::new("unshare");
+    node.args([
+        "--map-root-user",
+        "--net",
+        "sh",
+        "-c",
+        r#"ip link set lo up && exec node "$@""#,
+        "sh",
+    ]);
     node.current_dir(folder).args(["side.mjs", data, &WORKFLOWS.to_string(), &STEPS.to_string()]);
     samples_of(node)
 }

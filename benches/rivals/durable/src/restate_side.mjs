@@ -10,6 +10,14 @@ import * as restate from "@restatedev/restate-sdk";
 const [folder, callers, steps] = process.argv.slice(2);
 const WARM_UP_MS = 2000;
 const MEASURE_MS = 3000;
+const TIMEOUT_MS = 120_000;
+
+// The SDK needs this, and Node.js has it only from version 22 on.
+Promise.withResolvers ??= () => {
+  const parts = {};
+  parts.promise = new Promise((resolve, reject) => Object.assign(parts, { resolve, reject }));
+  return parts;
+};
 
 const count = restate.workflow({
   name: "count",
@@ -29,7 +37,8 @@ async function listen(server) {
 
 async function post(url, body) {
   const headers = { "content-type": "application/json" };
-  const response = await fetch(`http://${url}`, { method: "POST", headers, body: JSON.stringify(body) });
+  const request = { method: "POST", headers, body: JSON.stringify(body) };
+  const response = await fetch(`http://${url}`, request);
   if (!response.ok) throw new Error(`${url}: ${await response.text()}`);
   return response.json();
 }
@@ -55,7 +64,7 @@ async function startServer() {
     RESTATE_INGRESS__BIND_ADDRESS: ingress,
   };
   const flags = [
-    ["--no-logo", "--log-filter", "error", "--base-dir", folder, "--default-num-partitions", "2"],
+    ["--no-logo", "--log-filter", "error,octocrab=off", "--base-dir", folder, "--default-num-partitions", "2"],
     ["--listen-mode", "tcp", "--bind-ip", "127.0.0.1", "--advertised-host", "127.0.0.1"],
     ["--bind-address", fabric],
   ];
@@ -78,6 +87,9 @@ async function stepsPerSecond(run, milliseconds) {
   return (done * 1000) / (performance.now() - began);
 }
 
+setTimeout(() => {
+  throw new Error("Restate has not finished in time");
+}, TIMEOUT_MS);
 const handler = restate.createEndpointHandler({ services: [count], logger: () => {} });
 const endpoint = await listen(http2.createServer(handler));
 const { admin, ingress } = await startServer();
