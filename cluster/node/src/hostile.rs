@@ -260,13 +260,9 @@ fn asked_for(actor: ActorId, home: NodeId) -> Vec<Ask> {
     let kind = || "test.target".to_owned();
     let state = || Payload(Bytes::from_static(&[1; 40]));
     vec![
-        ask(move |verdict| HostingMsg::Reserve {
-            reservation: 1,
-            actor,
-            epoch,
-            kind: kind(),
-            demand: Box::new(Demand::cpu(0.1)),
-            verdict,
+        ask(move |verdict| {
+            let demand = Box::new(Demand::cpu(0.1));
+            HostingMsg::Reserve { reservation: 1, actor, epoch, kind: kind(), demand, verdict }
         }),
         ask(move |started| {
             HostingMsg::Start(Box::new(StartOrder {

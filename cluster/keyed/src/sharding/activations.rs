@@ -23,6 +23,9 @@ use super::reference::forward;
 use super::{Directory, Shard, shard_of};
 use crate::limits::VIEW_INTERVAL;
 
+/// The number of keys up to which the table is not worth shrinking.
+const SPARE_KEYS: usize = 128;
+
 /// Runs the keys of one kind.
 pub trait Activate<M>: Send + Sync + 'static {
     /// Serves a key until it is idle or evicted. If work is left, this is called again.
@@ -193,6 +196,10 @@ impl<M: Protocol> Activations<M> {
         let mut active = self.active.lock();
         if self.stopping.load(Ordering::SeqCst) || !inbox.has_work() {
             active.remove(key);
+            // After a burst of keys, the table must not keep memory for those that sleep.
+            if active.capacity() > 8 * active.len().max(SPARE_KEYS) {
+                active.shrink_to_fit();
+            }
             return false;
         }
         inbox.take_wake();
