@@ -99,6 +99,8 @@ pub use observer::{Observer, ObserverError, Pending, Status, Stores, Trees};
 #[cfg(feature = "net")]
 pub use placing::queue::Unplaced;
 #[cfg(feature = "net")]
+pub use placing::supervised_gang::{Gang, GangArgs, GangMsg};
+#[cfg(feature = "net")]
 pub use service::{Service, ServiceStatus, WeakNode};
 #[cfg(feature = "net")]
 pub use trees::handle::{ClusterTree, ClusterTreeError};

@@ -214,6 +214,13 @@ impl Node {
         self.cluster().is_some_and(|cluster| cluster.peers.grants(peer, right))
     }
 
+    /// Whether another node may start actors of a kind on this one, regardless of its quotas.
+    #[must_use]
+    pub fn grants_start(&self, peer: NodeId, kind: &str) -> bool {
+        let link = self.cluster().and_then(|cluster| cluster.peers.link(peer));
+        self.id() == Some(peer) || link.is_some_and(|link| link.may_start(kind, || [0; 5]).is_ok())
+    }
+
     /// Returns the [tables](Service::tables) of all services on this node.
     pub async fn service_tables(&self) -> Vec<StatusTable> {
         let Some(cluster) = self.cluster() else { return Vec::new() };

@@ -73,7 +73,8 @@ impl Node {
             Some(cluster) => {
                 let (drained, ()) =
                     tokio::join!(cluster.hosting.drain(timeout), cluster.services.drain(timeout));
-                drained
+                // Services may have ended actors after those that can move had left.
+                Drained { left: cluster.hosting.hosted_for_others(), ..drained }
             }
             None => Drained::default(),
         }
@@ -100,9 +101,11 @@ impl Hosting {
         // Actors that are still here after the timeout are counted below.
         let _ = tokio::time::timeout(timeout, all_gone).await;
         moved += self.remove_moved(&mut going);
-        let running = self.running();
-        let left = running.values().filter(|hosted| hosted.home != self.peers.id).count();
-        Drained { moved, left }
+        Drained { moved, left: self.hosted_for_others() }
+    }
+
+    fn hosted_for_others(&self) -> usize {
+        self.running().values().filter(|hosted| hosted.home != self.peers.id).count()
     }
 
     /// Removes the actors that have left from `going` and returns their number.

@@ -39,8 +39,8 @@ impl Node {
     /// Each spec must permit other nodes, for example with [`anywhere`](Spec::anywhere). Capacity
     /// is sought for [`PLACED_WITHIN`], or for the shortest [`placed_within`](Spec::placed_within)
     /// of the specs. If another gang is faster, the search is repeated with a back-off. A member
-    /// that ends later ends alone; [`link`](mobula_actors::Context::link) members that cannot
-    /// continue without each other.
+    /// that ends later ends alone; a [`Gang`](crate::Gang) under a supervisor is restarted as a
+    /// whole.
     ///
     /// # Errors
     /// Returns [`SpawnError::NoCapacity`] immediately if the layout is impossible even on empty

@@ -24,6 +24,7 @@ pub(crate) mod queue;
 pub(crate) mod request;
 pub(crate) mod search;
 mod start;
+pub(crate) mod supervised_gang;
 
 use std::sync::Arc;
 use std::time::Duration;
