@@ -33,6 +33,7 @@ mod function;
 mod host;
 pub mod limits;
 mod map;
+mod options;
 mod owner;
 mod promise;
 mod protocol;
@@ -95,7 +96,7 @@ impl TasksNode for Node {
         task: Task<A, T>,
         arguments: impl IntoArguments<A>,
     ) -> Run<'_, A, T> {
-        let (arguments, options) = (arguments.into_arguments(), run::Options::default());
+        let (arguments, options) = (arguments.into_arguments(), options::Options::default());
         Run { node: self, task, arguments, options }
     }
 

@@ -8,15 +8,16 @@ use std::task::{Context, Poll, ready};
 
 use futures::{FutureExt, Stream, StreamExt};
 use mobula_actors::Wire;
-use mobula_actors::demand::{Demand, Place};
+use mobula_actors::demand::Place;
 use mobula_node::Node;
 
 use crate::arguments::{IntoArguments, Parameters};
 use crate::error::TaskError;
 use crate::function::Task;
 use crate::limits::WINDOW_DEFAULT;
+use crate::options::{Options, option_setters};
 use crate::promise::Promise;
-use crate::run::{Options, Run};
+use crate::run::Run;
 
 /// A stream of results in the order of their arguments, made by
 /// [`TasksNode::map`](crate::TasksNode::map). Dropping it cancels the unfinished tasks.
@@ -44,17 +45,7 @@ impl<A: Parameters, T: Wire, I: Iterator<Item: IntoArguments<A>>> Map<A, T, I> {
         self
     }
 
-    /// Sets what each task needs; see [`Run::needs`].
-    pub fn needs(mut self, demand: Demand) -> Self {
-        self.options.demand = Some(Box::new(demand));
-        self
-    }
-
-    /// Sets the retries of each task; see [`Run::retries`].
-    pub fn retries(mut self, retries: u32) -> Self {
-        self.options.retries = Some(retries);
-        self
-    }
+    option_setters!();
 
     /// Returns the next result, or `None` after the last. An error does not end the stream.
     ///

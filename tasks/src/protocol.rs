@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::carrier::Monitor;
-use mobula_actors::id::NodeId;
+use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{ActorRef, Exit, Reply, protocol};
 use mobula_resources::store::{ObjectError, Secret};
 use serde::{Deserialize, Serialize};
@@ -88,6 +88,10 @@ pub(crate) enum Request {
     Cancel { token: Secret },
     /// Cancels an attempt, which may have outlived its lease.
     CancelAttempt { lease: Secret, attempt: AttemptId },
+    /// Whether the owner still waits for a report from this lease.
+    AwaitsReport { lease: ActorId, reply: Reply<bool> },
+    /// Returns the handle of a named actor, if the sender may send code.
+    Lookup { name: String, reply: Reply<Result<Option<Value>, String>> },
 }
 
 /// The messages to a job: the actor that stands for a Python driver. Its workers end with it.

@@ -5,20 +5,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mobula_actors::Wire;
-use mobula_actors::demand::{Demand, Place};
+use mobula_actors::demand::Place;
 use mobula_actors::id::NodeId;
 use mobula_node::Node;
 
 use crate::arguments::{Argument, IntoArgument, Parameters};
 use crate::error::TaskError;
 use crate::function::Task;
-use crate::host::Role;
-use crate::limits::RETRIES_DEFAULT;
+use crate::options::{Options, option_setters};
 use crate::owner::Owner;
 use crate::owner::cell::Source;
-use crate::owner::placing::{Class, Plan};
 use crate::promise::Promise;
-use crate::scope::{SCOPE, Scope, is_inside_task};
+use crate::scope::{SCOPE, Scope};
 use crate::service::owner_of;
 use crate::stats::{Phase, Progress};
 
@@ -34,30 +32,8 @@ pub struct Run<'a, A: Parameters, T> {
     pub(crate) options: Options,
 }
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Options {
-    pub(crate) demand: Option<Box<Demand>>,
-    pub(crate) retries: Option<u32>,
-}
-
 impl<A: Parameters, T: Wire> Run<'_, A, T> {
-    /// Sets what the task needs while it runs (default: nothing [`here`](Self::here), otherwise one
-    /// core). A task with a demand waits for room, and its node must host it.
-    pub fn needs(mut self, demand: Demand) -> Self {
-        self.options.demand = Some(Box::new(demand));
-        self
-    }
-
-    /// Sets how often the task is started again after its node or its result was lost (default 3).
-    pub fn retries(mut self, retries: u32) -> Self {
-        self.options.retries = Some(retries);
-        self
-    }
-
-    /// Never starts the task a second time. Use it for tasks with side effects.
-    pub fn once(self) -> Self {
-        self.retries(0)
-    }
+    option_setters!();
 
     /// Starts the task on this node. Without a demand, nothing is encoded or reserved.
     pub fn here(self) -> Promise<T> {
@@ -120,21 +96,6 @@ impl<A: Parameters, T: Wire> Run<'_, A, T> {
             }
             result
         }))
-    }
-}
-
-impl Options {
-    fn plan(self, owner: &Owner, name: &'static str, node: Option<NodeId>) -> Plan {
-        let demand = self.demand.map_or_else(|| Demand::cpu(1.0), |demand| *demand);
-        Plan {
-            name: name.to_owned(),
-            class: Arc::new(Class { kind: name, job: None, node, demand }),
-            role: Role::Tasks,
-            job: None,
-            retries: self.retries.unwrap_or(RETRIES_DEFAULT),
-            depth: is_inside_task().into(),
-            stats: owner.stats.of(name),
-        }
     }
 }
 

@@ -24,6 +24,9 @@ use crate::python;
 use crate::stats::TaskStatus;
 use crate::value::encode;
 
+/// The pause before a draining node asks again whether its reports have arrived.
+const REPORT_PAUSE: Duration = Duration::from_millis(10);
+
 /// The tasks that a node runs for the cluster. Pass it to [`TasksBuilder::tasks`].
 #[derive(Default)]
 #[must_use = "pass it to `NodeBuilder::tasks`"]
@@ -88,7 +91,7 @@ impl Service for TaskService {
     type Msg = TaskMsg;
     type Status = Vec<TaskStatus>;
 
-    /// Each request carries a secret, which is its permission.
+    /// A lookup is checked by its handler. Access to a task or a result takes its secret.
     fn right(_: &TaskMsg) -> Option<Verb> {
         None
     }
@@ -102,7 +105,7 @@ impl Service for TaskService {
         self.owner.set(Arc::new(owner)).map_err(|_| Fault::new("the service was started twice"))
     }
 
-    async fn handle(&self, _: NodeId, TaskMsg(request): TaskMsg) {
+    async fn handle(&self, from: NodeId, TaskMsg(request): TaskMsg) {
         let source = |token| self.owner.get()?.tokens.get(&token);
         match request {
             Request::Resolve { token, stale, reply } => match source(token) {
@@ -113,6 +116,12 @@ impl Service for TaskService {
             },
             Request::Cancel { token } => source(token).iter().for_each(|source| source.cancel()),
             Request::CancelAttempt { lease, attempt } => self.host.cancel(&lease, attempt),
+            Request::AwaitsReport { lease, reply } => {
+                reply.send(self.owner.wait().await.awaits_report(lease))
+            }
+            Request::Lookup { name, reply } => {
+                reply.send(self.owner.wait().await.handle_named(&name, from))
+            }
         }
     }
 
@@ -143,6 +152,17 @@ impl Service for TaskService {
 
     fn node_died(&self, node: NodeId) {
         self.host.abort(|owner| owner == node);
+    }
+
+    async fn drain(&self, _: Duration) {
+        for (owner, lease) in self.host.drain().await {
+            let Some(owner) = self.owner.wait().await.service_on(owner) else { return };
+            // A node that stops discards the reports that it has not sent yet.
+            let request = |reply| TaskMsg(Request::AwaitsReport { lease, reply });
+            while owner.call(request).await == Ok(true) {
+                tokio::time::sleep(REPORT_PAUSE).await;
+            }
+        }
     }
 
     async fn stop(&self) {

@@ -9,7 +9,7 @@ from typing import Any, Callable
 from . import pickling
 from .environment import Setup
 from .errors import ActorDiedError, EndOfStream
-from .output import task_name
+from .output import name_output
 from .session import Session, Value
 from .submit import Mode
 
@@ -31,9 +31,9 @@ class Calls:
             self.setup.check_python()
         try:
             (mode, target, name, depth), args, kwargs, slots = pickling.loads(values[0])
-            task_name.set(name)
+            name_output(name)
             self.session.depth = depth + 1
-            for slot, value in zip(slots, values[-len(slots) :]) if slots else ():
+            for slot, value in zip(slots, values[len(values) - len(slots) :]):
                 (args if isinstance(slot, int) else kwargs)[slot] = pickling.loads(value)
             return partial(self._callee(mode, target, values), *args, **kwargs)
         except Exception as error:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import io
 import os
+import stat
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any
 
@@ -13,6 +15,16 @@ from .session import Session
 LINE_BYTES_MAX = 32 << 10
 
 task_name: ContextVar[str] = ContextVar("task_name", default="worker")
+
+
+def name_output(name: str) -> None:
+    """Sets the name in front of further output, also of that which the node reads from the descriptors."""
+    if name != task_name.get():
+        task_name.set(name)
+        # A task may have redirected or closed the descriptor.
+        with suppress(OSError):
+            if stat.S_ISFIFO(os.fstat(2).st_mode):
+                os.write(2, f"\0mobula task {name[:200]}\n".encode(errors="replace"))
 
 
 class Output(io.RawIOBase):

@@ -70,6 +70,10 @@ pub struct PythonArgs {
     /// temporary folder.
     #[arg(long, value_name = "FOLDER")]
     spill: Option<PathBuf>,
+    /// How long running tasks may take to finish after SIGTERM or Ctrl-C. A second signal ends the
+    /// wait.
+    #[arg(long, value_name = "SECONDS", default_value_t = 20)]
+    drain_timeout: u32,
     /// Serve the Python program whose socket is standard input, and end with it.
     #[arg(long, hide = true)]
     driver: bool,
@@ -99,12 +103,22 @@ pub fn python(args: &PythonArgs) -> Result<String, Box<dyn Error>> {
 
 async fn serve_cluster(args: &PythonArgs) -> Result<(), Fault> {
     let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut signalled = async || {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    };
     let node = args.builder()?.start().await?;
     mobula_command::print(&(node.addresses().join("\n") + "\n")).map_err(Fault::new)?;
     tokio::select! {
-        _ = terminate.recv() => {}
-        _ = tokio::signal::ctrl_c() => {}
+        () = signalled() => {}
         () = node.fenced() => return Err(declared_dead()),
+    }
+    tokio::select! {
+        () = signalled() => {}
+        _ = node.drain(Duration::from_secs(args.drain_timeout.into())) => {}
     }
     node.stop().await;
     Ok(())

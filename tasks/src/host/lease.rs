@@ -64,7 +64,7 @@ impl Actor for Lease {
         let executor = host.kinds.get(args.kind).ok_or_else(not_hosted)?;
         let node = Node::of(ctx)?;
         let here = node.id().ok_or_else(not_hosted)?;
-        let Terms { owner, secret, .. } = args.terms;
+        let Terms { owner, secret, role, .. } = args.terms;
         let (orders, receiver) = mpsc::unbounded_channel();
         let executor = Background::spawn(executor(Grant {
             terms: args.terms,
@@ -77,7 +77,8 @@ impl Actor for Lease {
             device: ctx.device(),
             end: Box::new(ctx.ender()),
         }));
-        host.add(secret, Running { owner, orders: orders.clone(), executor });
+        let lease = ctx.me();
+        host.add(secret, Running { owner, role, lease, orders: orders.clone(), executor });
         Ok(Self { here, secret, orders })
     }
 

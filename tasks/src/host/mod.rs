@@ -10,9 +10,10 @@ pub(crate) mod native;
 use std::collections::HashMap;
 use std::time::Duration;
 
+use futures::future::join_all;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::demand::DeviceShare;
-use mobula_actors::id::NodeId;
+use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{ActorRef, Exit};
 use mobula_node::WeakNode;
 use mobula_resources::store::{Secret, Store};
@@ -22,7 +23,7 @@ use tokio::sync::mpsc;
 
 use crate::background::Background;
 use crate::error::TaskError;
-use crate::protocol::{Assignment, AttemptId, Finished, JobMsg, Report};
+use crate::protocol::{Assignment, AttemptId, Finished, JobMsg, LeaseMsg, Report, exit_of};
 use crate::value::Value;
 
 /// An unused lease ends after this time, in case its owner's request to stop was lost.
@@ -39,6 +40,8 @@ pub(crate) struct Host {
 
 struct Running {
     owner: NodeId,
+    role: Role,
+    lease: ActorRef<LeaseMsg>,
     orders: mpsc::UnboundedSender<Order>,
     executor: Background,
 }
@@ -70,7 +73,7 @@ pub(crate) enum Role {
 pub(crate) enum Order {
     Run(Assignment),
     Cancel(AttemptId),
-    /// The lease has ended.
+    /// The lease has ended or its node is being drained, so no further tasks are accepted.
     Close,
 }
 
@@ -105,10 +108,46 @@ impl Host {
         self.running.lock().retain(|_, running| !is_gone(running.owner));
     }
 
+    /// Lets the running tasks finish, and declines further ones. Returns the leases that it closed,
+    /// with their owners.
+    pub(crate) async fn drain(&self) -> Vec<(NodeId, ActorId)> {
+        let mut closed = Vec::new();
+        // A lease that was reserved before the drain began may start during it.
+        loop {
+            let closing = self.close_task_leases();
+            if closing.is_empty() {
+                return closed;
+            }
+            closed.extend(join_all(closing).await);
+        }
+    }
+
+    fn close_task_leases(&self) -> Vec<impl Future<Output = (NodeId, ActorId)> + use<>> {
+        let running = self.running.lock();
+        running
+            .values()
+            .filter(|running| running.role == Role::Tasks)
+            .filter_map(Running::close)
+            .collect()
+    }
+
     fn add(&self, secret: Secret, new: Running) {
         let mut running = self.running.lock();
         running.retain(|_, running| !running.executor.is_finished());
         running.insert(secret, new);
+    }
+}
+
+impl Running {
+    /// Returns a future for the end of the executor and its lease, unless the executor has ended.
+    fn close(&self) -> Option<impl Future<Output = (NodeId, ActorId)> + use<>> {
+        self.orders.send(Order::Close).ok()?;
+        let (owner, orders, lease) = (self.owner, self.orders.clone(), self.lease.clone());
+        Some(async move {
+            orders.closed().await;
+            exit_of(&lease).await;
+            (owner, lease.id())
+        })
     }
 }
 

@@ -78,6 +78,7 @@ impl Native {
 
     fn obey(&mut self, order: Order) {
         match order {
+            Order::Run(_) if self.is_closed => order.decline(),
             Order::Run(assignment) => self.queue.push_back(assignment),
             Order::Cancel(id) => self.queue.retain(|queued| queued.id != id),
             Order::Close => {

@@ -6,6 +6,7 @@ mod attempt;
 pub(crate) mod caller;
 pub(crate) mod cell;
 pub(crate) mod handle;
+pub(crate) mod names;
 pub(crate) mod placing;
 mod recipes;
 mod scheduler;
@@ -14,7 +15,7 @@ pub(crate) mod task;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use mobula_actors::id::NodeId;
+use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{ActorRef, Fault};
 use mobula_node::{Node, WeakNode};
 use mobula_resources::store::{Store, secret};
@@ -22,6 +23,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use self::handle::Tokens;
+use self::names::Names;
 use self::placing::Placer;
 use self::recipes::Recipes;
 use self::scheduler::Scheduler;
@@ -39,6 +41,7 @@ pub(crate) struct Owner {
     pub(crate) store: Store,
     pub(crate) stats: StatsTable,
     pub(crate) tokens: Arc<Tokens>,
+    names: Names,
     placer: Placer,
     scheduler: Arc<Scheduler>,
     recipes: Recipes,
@@ -57,6 +60,7 @@ impl Owner {
             store: node.store().clone(),
             stats: StatsTable::default(),
             tokens: Arc::default(),
+            names: Names::default(),
             scheduler: Scheduler::new(placer.clone()),
             placer,
             recipes: Recipes::new(RECIPE_BYTES_MAX),
@@ -73,11 +77,15 @@ impl Owner {
         self.scheduler.stop();
     }
 
+    pub(crate) fn awaits_report(&self, lease: ActorId) -> bool {
+        self.scheduler.has_tasks_on(lease)
+    }
+
     fn next_id(&self) -> u64 {
         self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn service_on(&self, node: NodeId) -> Option<ActorRef<TaskMsg>> {
+    pub(crate) fn service_on(&self, node: NodeId) -> Option<ActorRef<TaskMsg>> {
         (self.find_service)(&self.node.upgrade()?, node)
     }
 

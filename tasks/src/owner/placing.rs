@@ -74,7 +74,10 @@ impl Placer {
             Ok(held) => return Ok(Some(held)),
             Err(why) => why,
         };
-        *plan.stats.missing.lock() = why.to_string();
+        *plan.stats.missing.lock() = match &why {
+            SpawnError::NoCapacity(_) => format!("each needs {}", describe(&plan.class.demand)),
+            why => why.to_string(),
+        };
         match why {
             // Placement gives up early only if no node could ever hold the demand.
             SpawnError::NoCapacity(why) if began.elapsed() < within / 2 => Err(why),
@@ -109,6 +112,20 @@ impl Placer {
         let node = locate(&stop.0).await?;
         Ok(Held { lease: Arc::new(LeaseRef { actor: stop.0.clone(), node, secret }), _stop: stop })
     }
+}
+
+/// Describes a demand in a few words, for a table or a progress message.
+fn describe(demand: &Demand) -> String {
+    let amounts = [
+        (f64::from(demand.cpu_milli) / 1e3, "CPU"),
+        (demand.memory_bytes.div_ceil(1 << 20) as f64, "MiB"),
+        (f64::from(demand.gpu_milli) / 1e3, "GPU"),
+    ];
+    let counters = demand.counters.iter().map(|(name, count)| (*count as f64, name.as_str()));
+    let amounts = amounts.into_iter().chain(counters).filter(|(amount, _)| *amount > 0.0);
+    let mut parts: Vec<_> = amounts.map(|(amount, unit)| format!("{amount} {unit}")).collect();
+    parts.extend(demand.required_labels.iter().map(|label| format!("the label {label}")));
+    if parts.is_empty() { "a node that accepts work".into() } else { parts.join(", ") }
 }
 
 /// Finds the node of a new lease. This also shows that this node may message and watch it.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
-use mobula_actors::id::NodeId;
+use mobula_actors::id::{ActorId, NodeId};
 use mobula_decisions::machine::Time;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -64,11 +64,11 @@ impl Scheduler {
         self: &Arc<Self>,
         plan: &Arc<Plan>,
         task: Ticket,
-        near: Option<NodeId>,
+        holders: Vec<NodeId>,
     ) -> Result<(Slot, Arc<LeaseRef>), TaskError> {
         let (assigned, lease) = oneshot::channel();
         let slot = Slot { scheduler: self.clone(), class: plan.class.clone(), task, took: None };
-        self.handle(&plan.class, Input::Queue { task, near }, |state| {
+        self.handle(&plan.class, Input::Queue { task, holders }, |state| {
             state.waiters.insert(task, Waiter { plan: plan.clone(), assigned });
         });
         let lease = lease.await.map_err(|_| TaskError::Stopped)?;
@@ -80,6 +80,10 @@ impl Scheduler {
         if self.state.lock().leases.contains_key(&id_of(lease)) {
             self.ended(class, id_of(lease));
         }
+    }
+
+    pub(super) fn has_tasks_on(&self, lease: ActorId) -> bool {
+        self.state.lock().schedule.has_tasks_on(lease.number)
     }
 
     pub(super) fn stop(&self) {

@@ -25,6 +25,9 @@ use crate::schedule::retry::{Loss, Losses};
 use crate::stats::{Phase, Progress};
 use crate::value::Value;
 
+/// The most nodes with parts of a task's input that are asked before any other node.
+const HOLDERS_MAX: usize = 3;
+
 impl Owner {
     /// Starts a task, which is cancelled when the last reference to its result is dropped.
     pub(crate) fn submit(self: &Arc<Self>, plan: Arc<Plan>, inputs: Vec<Input>) -> Arc<Source> {
@@ -111,8 +114,8 @@ impl Task {
         let values = self.owner.values(&mut self.inputs).await?;
         self.cost = Cost::of(&values);
         progress.enter(Phase::Room);
-        let near = largest_holder(&values).filter(|_| self.plan.class.node.is_none());
-        let (slot, lease) = self.owner.scheduler.acquire(&self.plan, self.ticket, near).await?;
+        let holders = if self.plan.class.node.is_none() { holders(&values) } else { Vec::new() };
+        let (slot, lease) = self.owner.scheduler.acquire(&self.plan, self.ticket, holders).await?;
         progress.enter(Phase::Running);
         match Box::pin(self.send(slot, lease, values)).await? {
             Outcome::Finished(finished) => return Ok(Some(finished)),
@@ -159,13 +162,16 @@ impl Task {
     }
 }
 
-/// The node that has most bytes of the inputs, if they are enough to matter.
-fn largest_holder(values: &[Value]) -> Option<NodeId> {
+/// The nodes that have enough of the inputs to matter, by the bytes that they have.
+fn holders(values: &[Value]) -> Vec<NodeId> {
     let mut held: BTreeMap<NodeId, u64> = BTreeMap::new();
     for object in values.iter().filter_map(Value::object) {
         let bytes = held.entry(object.id().owner).or_default();
         *bytes = bytes.saturating_add(object.bytes());
     }
-    let (node, bytes) = held.into_iter().max_by_key(|(_, bytes)| *bytes)?;
-    (bytes >= LOCALITY_BYTES_MIN).then_some(node)
+    held.retain(|_, bytes| *bytes >= LOCALITY_BYTES_MIN);
+    let mut holders: Vec<_> = held.keys().copied().collect();
+    holders.sort_by_key(|node| Reverse(held[node]));
+    holders.truncate(HOLDERS_MAX);
+    holders
 }

@@ -10,7 +10,6 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::frames::{Frame, Kind, Notice};
-use super::names::{self, Named};
 use super::options;
 use super::outbox::{Loaded, Outbox};
 use crate::error::TaskError;
@@ -18,6 +17,7 @@ use crate::owner::Owner;
 use crate::owner::caller::Caller;
 use crate::owner::cell::Source;
 use crate::owner::handle::{Handle, Input, read};
+use crate::owner::names::Named;
 use crate::owner::placing::Plan;
 use crate::protocol::{JobMsg, Referent};
 use crate::value::{Data, Value};
@@ -68,7 +68,7 @@ impl Client {
                 self.reply(id, fetch(self.owner.clone(), self.get(result)?))
             }
             (Kind::Name, &[actor, handle]) => self.name(&frame, actor, handle)?,
-            (Kind::Lookup, _) => self.reply(id, lookup(self.node()?, name_in(&frame)?)),
+            (Kind::Lookup, _) => self.reply(id, lookup(self.owner.clone(), name_in(&frame)?)),
             (Kind::Status, _) => self.outbox.answer(id, Ok(status(&self.node()?, &self.owner))),
             (kind, _) => return Err(TaskError::Encoding(format!("unexpected request {kind:?}"))),
         }
@@ -132,10 +132,10 @@ impl Client {
         else {
             return Err(unknown_id());
         };
-        let (node, name, job) = (self.node()?, name_in(frame)?, self.job.clone());
+        let (owner, name, job) = (self.owner.clone(), name_in(frame)?, self.job.clone());
         self.reply(frame.id, async move {
             let (handle, _) = read(|stale| handle.resolve(stale)).await?;
-            let registered = names::register(&node, &name, Named { actor, handle }, job).await;
+            let registered = owner.register(name.clone(), Named { actor, handle }, job).await;
             Ok(Loaded::new(if registered.map_err(refused)? { name } else { String::new() }))
         });
         Ok(())
@@ -175,9 +175,9 @@ async fn fetch(owner: Arc<Owner>, result: Handle) -> Result<Loaded, TaskError> {
 }
 
 /// Returns an empty value for an unknown name.
-async fn lookup(node: Node, name: String) -> Result<Loaded, TaskError> {
-    match names::lookup(&node, &name).await.map_err(refused)? {
-        Some(handle) => Ok(Loaded::load(node.store(), handle).await?),
+async fn lookup(owner: Arc<Owner>, name: String) -> Result<Loaded, TaskError> {
+    match owner.lookup(&name).await.map_err(refused)? {
+        Some(handle) => Ok(Loaded::load(&owner.store, handle).await?),
         None => Ok(Loaded::new("")),
     }
 }
@@ -188,6 +188,7 @@ fn status(node: &Node, owner: &Owner) -> Loaded {
             "id": member.node.to_string(),
             "address": member.address,
             "labels": member.labels,
+            "draining": member.draining,
             "cpus": member.cpu_milli.0 as f64 / 1e3,
             "free_cpus": member.cpu_milli.1 as f64 / 1e3,
             "memory": member.memory_bytes.0,

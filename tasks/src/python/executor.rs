@@ -103,6 +103,7 @@ impl Python {
 
     fn obey(&mut self, order: Order) -> Result<(), Death> {
         match order {
+            Order::Run(_) if self.is_closed => order.decline(),
             Order::Run(assignment) => self.accept(assignment),
             Order::Cancel(id) => self.cancel(id),
             Order::Close if self.runs_tasks() => self.is_closed = true,

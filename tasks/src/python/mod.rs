@@ -8,9 +8,9 @@ mod client;
 pub(crate) mod driver;
 mod executor;
 mod frames;
-mod names;
 mod options;
 mod outbox;
+mod output;
 mod pool;
 mod worker;
 

@@ -80,7 +80,8 @@ impl Pool {
 
     fn command(&self, grant: &Grant) -> Command {
         let mut command = Command::new(&self.interpreter);
-        command.args(["-c", PROGRAM]);
+        // `-u` also keeps C code from buffering its output.
+        command.args(["-u", "-c", PROGRAM]);
         // Otherwise the numerical libraries of every worker start one thread for each core.
         if env::var_os("OMP_NUM_THREADS").is_none() {
             command.env("OMP_NUM_THREADS", threads(grant).to_string());

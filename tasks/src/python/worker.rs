@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use super::client::Client;
 use super::frames::{Frame, Kind, Reader};
 use super::outbox::Outbox;
+use super::output;
 use crate::background::Background;
 use crate::error::TaskError;
 use crate::owner::Owner;
@@ -65,7 +66,7 @@ impl Worker {
         let (ours, theirs) = StdStream::pair()?;
         ours.set_nonblocking(true)?;
         let (read, write) = UnixStream::from_std(ours)?.into_split();
-        command.stdin(Stdio::piped()).stdout(OwnedFd::from(theirs));
+        command.stdin(Stdio::piped()).stdout(OwnedFd::from(theirs)).stderr(Stdio::piped());
         let child = command.process_group(0).kill_on_drop(true).spawn()?;
         let pid = child.id().unwrap_or_default();
         let (reader, outbox) = (Reader::new(read, owner.store.clone()), Outbox::new(owner));
@@ -90,12 +91,19 @@ impl Worker {
 impl Connection {
     async fn run(mut self, mut child: Child, group: Group) {
         let (_lifeline, job) = (child.stdin.take(), self.job.clone());
+        let pipe = child.stderr.take().zip(child.id());
+        let output =
+            pipe.map(|(pipe, pid)| Background::spawn(output::forward(pipe, pid, job.clone())));
         let mut why = tokio::select! {
             why = self.until_exit(&mut child, group) => why,
             _ = exit_of(&job) => "ended with its driver".into(),
         };
         if !self.has_greeted {
             why += " at its start (can the node's interpreter import `mobula` and `cloudpickle`?)";
+        }
+        if let Some(output) = output {
+            // The last lines explain a crash, but a daemon that a task started may keep the pipe open.
+            let _ = timeout(EXIT_TIMEOUT, output).await;
         }
         self.report(Event::Ended(why));
     }
@@ -140,8 +148,8 @@ impl Connection {
             Kind::Waiting => self.report(Event::Waiting(id)),
             Kind::Output => {
                 let text = frame.inline().cloned().unwrap_or_default();
-                // Waiting keeps output ahead of the result. A task does not fail for lost output.
-                let _ = self.job.call(|shown| JobMsg::Output(text, shown)).await;
+                // Waiting keeps output ahead of the result.
+                output::show(&self.job, text).await;
             }
             _ => self.client.handle(frame),
         }

@@ -34,8 +34,8 @@ pub(crate) struct Ticket {
 
 #[derive(Debug)]
 pub(crate) enum Input {
-    /// A task is ready. Most of its input is on the node `near`.
-    Queue { task: Ticket, near: Option<NodeId> },
+    /// A task is ready. `holders` have parts of its input, the largest part first.
+    Queue { task: Ticket, holders: Vec<NodeId> },
     /// A task no longer needs its place in the queue or its lease. `took` is its run time, if it ran.
     Leave { task: Ticket, took: Option<Duration> },
     /// The answer to an [`Output::Request`] with the same `on`.
@@ -93,6 +93,11 @@ impl<C: Ord + Clone> Schedule<C> {
     pub(crate) fn tick(&mut self, now: Time, out: &mut Vec<Output>) {
         self.pools.values_mut().for_each(|pool| pool.tick(now, out));
         self.pools.retain(|_, pool| !pool.is_empty());
+    }
+
+    /// Whether tasks are assigned to a lease, which may have ended.
+    pub(crate) fn has_tasks_on(&self, lease: LeaseId) -> bool {
+        self.pools.values().any(|pool| pool.has_tasks_on(lease))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -19,7 +19,7 @@ const REQUEST_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct Pool {
     /// The tasks without a lease, and the nodes that have their input.
-    waiting: BTreeMap<Ticket, Option<NodeId>>,
+    waiting: BTreeMap<Ticket, Vec<NodeId>>,
     assigned: BTreeMap<Ticket, LeaseId>,
     leases: BTreeMap<LeaseId, Lease>,
     requests: usize,
@@ -45,7 +45,7 @@ struct Lease {
 impl Pool {
     pub(super) fn handle(&mut self, now: Time, input: Input, out: &mut Vec<Output>) {
         match input {
-            Input::Queue { task, near } => drop(self.waiting.insert(task, near)),
+            Input::Queue { task, holders } => drop(self.waiting.insert(task, holders)),
             Input::Leave { task, took } => self.leave(now, task, took, out),
             Input::Answer { on, answer } => self.answered(now, on, answer, out),
             Input::Ended(lease) => {
@@ -87,6 +87,10 @@ impl Pool {
 
     pub(super) fn has_idle_lease(&self) -> bool {
         self.leases.values().any(|lease| lease.tasks == 0)
+    }
+
+    pub(super) fn has_tasks_on(&self, lease: LeaseId) -> bool {
+        self.assigned.values().any(|id| *id == lease)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -151,14 +155,17 @@ impl Pool {
 
     /// Assigns the first waiting task. Returns false if there is none, or it has to wait.
     fn assign_first(&mut self, now: Time, out: &mut Vec<Output>) -> bool {
-        let Some((&task, &near)) = self.waiting.first_key_value() else { return false };
+        let Some((&task, holders)) = self.waiting.first_key_value() else { return false };
         let open = self.leases.iter_mut();
         let open = open.filter(|(_, lease)| lease.tasks < lease.tasks_max && now < lease.expires);
-        let best = open.min_by_key(|(_, lease)| (Some(lease.node) != near, lease.tasks));
-        let best_node = best.as_ref().map(|(_, lease)| lease.node);
-        if near.is_some_and(|near| Some(near) != best_node && self.probed.insert(near)) {
+        // The lower the rank of a node, the fewer bytes have to move there.
+        let rank = |lease: &Lease| holders.iter().take_while(|node| **node != lease.node).count();
+        let best = open.min_by_key(|(_, lease)| (rank(lease), lease.tasks));
+        let better = &holders[..best.as_ref().map_or(holders.len(), |(_, lease)| rank(lease))];
+        if let Some(&holder) = better.iter().find(|holder| !self.probed.contains(holder)) {
+            self.probed.insert(holder);
             self.is_probing = true;
-            self.request(near, out);
+            self.request(Some(holder), out);
             return false;
         }
         let Some((&id, lease)) = best else { return false };

@@ -80,9 +80,10 @@ impl World {
     fn step(&mut self, event: Event) {
         match event {
             Event::Queue(task) => {
-                let near = (self.rng.below(4) == 0).then(|| node(self.rng.below(NODES)));
+                let count = self.rng.below(8).saturating_sub(5);
+                let holders = (0..count).map(|_| node(self.rng.below(NODES))).collect();
                 self.queued.insert(task);
-                self.input(task.number % CLASSES, Input::Queue { task, near });
+                self.input(task.number % CLASSES, Input::Queue { task, holders });
             }
             Event::Place(class, on) => self.place(class, on),
             Event::Finish(task, lease, took) => self.finish(task, lease, took),
@@ -184,10 +185,26 @@ fn the_node_with_the_input_is_asked_before_an_idle_lease_elsewhere_is_used() {
     let (task, near) = (ticket(0), Some(node(2)));
     for input in [
         Input::Answer { on: None, answer: Answer::Granted(1, node(1)) },
-        Input::Queue { task, near },
+        Input::Queue { task, holders: vec![node(2)] },
         Input::Answer { on: near, answer: Answer::Busy },
     ] {
         schedule.handle(Time(0), &(), input, &mut out);
     }
     assert_eq!(out, [Output::Request { task, on: near }, Output::Assign(task, 1)]);
+}
+
+#[test]
+fn if_the_node_with_most_input_is_busy_the_one_with_the_next_most_is_used() {
+    let (mut schedule, mut out) = (Schedule::new(), Vec::new());
+    let (task, most, next) = (ticket(0), Some(node(2)), Some(node(3)));
+    for input in [
+        Input::Answer { on: None, answer: Answer::Granted(1, node(1)) },
+        Input::Queue { task, holders: vec![node(2), node(3)] },
+        Input::Answer { on: most, answer: Answer::Busy },
+        Input::Answer { on: next, answer: Answer::Granted(3, node(3)) },
+    ] {
+        schedule.handle(Time(0), &(), input, &mut out);
+    }
+    let request = |on| Output::Request { task, on };
+    assert_eq!(out, [request(most), request(next), Output::Assign(task, 3)]);
 }

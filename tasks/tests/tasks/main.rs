@@ -1,5 +1,6 @@
 //! Tasks on one node and on clusters over loopback.
 
+mod gangs;
 mod local;
 mod losses;
 mod placed;

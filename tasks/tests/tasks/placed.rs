@@ -87,3 +87,22 @@ async fn short_tasks_do_not_stay_behind_a_long_one() {
         assert_eq!(promise.within(PATIENCE).await, Ok(id(&node)));
     }
 }
+
+#[tokio::test]
+async fn a_drained_node_finishes_its_running_task_and_takes_no_other() {
+    let [owner, drained, other] = cluster([0, 1, 1]).await;
+    let gate = drained.run(FOREVER, ()).here();
+    let running = owner.run(PASS_GATE, ()).once().on(id(&drained));
+    eventually(|| hanging(&drained) == 2).await;
+    let mut drain = std::pin::pin!(drained.drain(PATIENCE));
+    tokio::select! {
+        biased;
+        _ = &mut drain => panic!("the task still runs"),
+        node = owner.run(PASS_GATE, ()).anywhere() => assert_eq!(node, Ok(id(&other))),
+    }
+    drop(gate);
+    assert_eq!(drain.await.left, 0);
+    let expected = id(&drained);
+    drained.stop().await;
+    assert_eq!(running.within(PATIENCE).await, Ok(expected));
+}

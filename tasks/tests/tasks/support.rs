@@ -6,7 +6,7 @@ use mobula_actors::Fault;
 use mobula_actors::id::NodeId;
 use mobula_decisions::placement::Capacity;
 use mobula_net::{Allowlist, Identity};
-use mobula_node::Node;
+use mobula_node::{Node, NodeBuilder};
 use mobula_resources::store::StoreConfig;
 use mobula_tasks::{Bytes, TaskStatus, Tasks, TasksBuilder, TasksNode, current_node, task};
 
@@ -48,6 +48,15 @@ async fn hang_on(node: NodeId) -> Result<NodeId, Fault> {
     Ok(here())
 }
 
+task!(pub(crate) PASS_GATE = pass_gate() -> NodeId, "test.pass-gate/1");
+/// Starts a `FOREVER`, and waits until that is the only one on its node.
+async fn pass_gate() -> Result<NodeId, Fault> {
+    let node = current_node()?;
+    let _own = node.run(FOREVER, ()).here();
+    eventually(|| hanging(&node) == 1).await;
+    Ok(here())
+}
+
 task!(pub(crate) SIGN = sign() -> Bytes, "test.sign/1");
 /// Returns large data that depends on the node.
 async fn sign() -> Bytes {
@@ -74,19 +83,26 @@ pub(crate) fn id(node: &Node) -> NodeId {
 
 /// Starts nodes with these numbers of cores.
 pub(crate) async fn cluster<const N: usize>(cores: [u32; N]) -> [Node; N] {
+    cluster_with(cores, |node| node).await
+}
+
+pub(crate) async fn cluster_with<const N: usize>(
+    cores: [u32; N],
+    configure: fn(NodeBuilder) -> NodeBuilder,
+) -> [Node; N] {
     let keys = cores.map(|_| Identity::generate());
     let members: Allowlist = keys.iter().map(Identity::peer_key).collect();
     let mut nodes: Vec<Node> = Vec::new();
     for (key, cores) in keys.into_iter().zip(cores) {
         let tasks = Tasks::new().host(ADD).host(PARSE).host(FIBONACCI).host(HANG_ON);
-        let node = Node::builder()
+        let node = configure(Node::builder())
             .key(key)
             .members(members.clone())
             .listen("127.0.0.1:0")
             .join(nodes.iter().flat_map(Node::addresses))
             .capacity(Capacity { cpu_milli: cores * 1_000, actors: 100, ..Capacity::default() })
             .store(StoreConfig::default().private())
-            .tasks(tasks.host(SIGN).host(ZERO).host(MEASURE));
+            .tasks(tasks.host(SIGN).host(ZERO).host(MEASURE).host(PASS_GATE));
         nodes.push(node.start().await.unwrap());
     }
     let known = |node: &Node| node.members().iter().filter(|it| !it.kinds.is_empty()).count();

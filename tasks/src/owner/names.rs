@@ -1,0 +1,128 @@
+//! Named Python actors.
+//!
+//! A handle permits running code in its actor, and unpickling one runs code of its author. The name
+//! therefore leads only to the owner's node, and both nodes need the right to send code.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use mobula_actors::id::NodeId;
+use mobula_actors::{Actor, ActorRef, Context, Fault, NameError, Reply, protocol};
+use mobula_net::Rights;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::Owner;
+use super::cell::Source;
+use super::placing::StopOnDrop;
+use crate::error::TaskError;
+use crate::protocol::{JobMsg, Request, TaskMsg, exit_of};
+use crate::value::Value;
+
+/// The name of an actor that was just killed becomes free a moment later.
+const RELEASE_PAUSE: Duration = Duration::from_millis(20);
+const RELEASE_PAUSES_MAX: usize = 250;
+
+/// The named actors that this node owns.
+#[derive(Default)]
+pub(super) struct Names(Mutex<HashMap<String, Named>>);
+
+pub(crate) struct Named {
+    pub(crate) actor: Arc<Source>,
+    /// The pickled handle.
+    pub(crate) handle: Value,
+}
+
+/// The actor that is registered under the name in the cluster.
+struct Holder(NodeId);
+
+#[derive(Serialize, Deserialize)]
+struct GetOwner(Reply<NodeId>);
+protocol!(GetOwner = "mobula.tasks.name/2");
+
+impl Owner {
+    /// Keeps the actor and its name until it is killed or its job ends. Returns false if the name
+    /// is taken.
+    pub(crate) async fn register(
+        self: Arc<Self>,
+        name: String,
+        named: Named,
+        job: ActorRef<JobMsg>,
+    ) -> Result<bool, Fault> {
+        let Some(holder) = self.claim(&name).await? else { return Ok(false) };
+        let actor = named.actor.clone();
+        self.names.0.lock().insert(name.clone(), named);
+        tokio::spawn(async move {
+            tokio::select! {
+                () = actor.failed() => {}
+                _ = exit_of(&job) => {}
+            }
+            self.names.0.lock().remove(&name);
+            drop(holder);
+        });
+        Ok(true)
+    }
+
+    /// Returns the handle of the actor with this name anywhere in the cluster.
+    pub(crate) async fn lookup(&self, name: &str) -> Result<Option<Value>, Fault> {
+        let node = self.node.upgrade().ok_or(TaskError::Stopped)?;
+        let holder = match node.lookup(name).await {
+            Err(NameError::Unknown(_)) => return Ok(None),
+            found => found?,
+        };
+        let Ok(owner) = holder.call(GetOwner).await else { return Ok(None) };
+        let service = self.service_on(owner).ok_or(TaskError::Stopped)?;
+        let request = |reply| TaskMsg(Request::Lookup { name: name.to_owned(), reply });
+        let handle = service.call(request).await?.map_err(Fault::new)?;
+        self.check_code_right(owner, name).map_err(Fault::new)?;
+        Ok(handle)
+    }
+
+    /// Answers the lookup of the node `from`.
+    pub(crate) fn handle_named(&self, name: &str, from: NodeId) -> Result<Option<Value>, String> {
+        self.check_code_right(from, name)?;
+        let names = self.names.0.lock();
+        let alive = names.get(name).filter(|named| named.actor.failed().now_or_never().is_none());
+        Ok(alive.map(|named| named.handle.clone()))
+    }
+
+    fn check_code_right(&self, peer: NodeId, name: &str) -> Result<(), String> {
+        if self.node.upgrade().is_some_and(|node| node.grants_start(peer, Rights::CODE)) {
+            return Ok(());
+        }
+        Err(format!(
+            "cannot look up {name:?}, because node {peer} may not send code: \
+             admit it with the right `start` and `--kinds code`"
+        ))
+    }
+
+    async fn claim(&self, name: &str) -> Result<Option<StopOnDrop<GetOwner>>, Fault> {
+        let node = self.node.upgrade().ok_or(TaskError::Stopped)?;
+        let holder = StopOnDrop(node.spawn(Holder::spec(self.placer.here)).await?);
+        for _ in 0..RELEASE_PAUSES_MAX {
+            match node.register(name, &holder.0).await {
+                Ok(_) => return Ok(Some(holder)),
+                Err(NameError::Taken(_)) if self.lookup(name).await?.is_some() => break,
+                Err(NameError::Taken(_)) => tokio::time::sleep(RELEASE_PAUSE).await,
+                Err(why) => return Err(why.into()),
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Actor for Holder {
+    type Args = NodeId;
+    type Msg = GetOwner;
+
+    async fn start(owner: NodeId, _: &mut Context<Self>) -> Result<Self, Fault> {
+        Ok(Self(owner))
+    }
+
+    async fn handle(&mut self, get: GetOwner, _: &mut Context<Self>) -> Result<(), Fault> {
+        get.0.send(self.0);
+        Ok(())
+    }
+}
