@@ -5,22 +5,21 @@ from __future__ import annotations
 import os
 import pickle
 import sys
-from contextlib import closing, suppress
-from typing import Any, Callable, NamedTuple
+from contextlib import closing
+from typing import Any, Callable
 
 from ..tasks import raised
 from ..tasks.actors import ActorHandle, actor, kill
 from ..tasks.driver import status
-from ..tasks.errors import ActorDiedError, UnschedulableError
+from ..tasks.errors import UnschedulableError
 from ..tasks.objects import get, put, wait
 from .agent import Agent
+from .placing import PLACE_TIMEOUT_S, Member, place, reset
 from .result import Result
 
-# How long the smallest gang may wait for room, and how long it then waits for further members.
-FORM_TIMEOUT_S = 600
-GROW_TIMEOUT_S = 15
-# Agents import these before they fork, if the driver has.
-PRELOADED = ("numpy", "torch", "xgboost")
+CLOSE_TIMEOUT_S = 15
+# Agents import these before they fork, if the driver has. PyTorch's optimizers load `_dynamo` lazily.
+PRELOADED = ("numpy", "torch", "torch._dynamo", "xgboost")
 
 
 def run(
@@ -61,12 +60,6 @@ def run(
                 result._roll_back(error)
 
 
-class Member(NamedTuple):
-    agent: ActorHandle
-    host: str
-    port: int
-
-
 class Gang:
     def __init__(self, start_agent: Callable[[], ActorHandle], fewest: int, most: int, cpus: float) -> None:
         self.start_agent, self.fewest, self.most, self.cpus = start_agent, fewest, most, cpus
@@ -76,12 +69,13 @@ class Gang:
     def form(self) -> None:
         """Stops what runs, and replaces the members that have died."""
         before = len(self.members)
-        self.members = _ready([member.agent for member in self.members], before)
+        if not before and (fit := self._size_that_fits()) < self.fewest:
+            raise UnschedulableError(f"only {fit} of {self.fewest} workers fit: add nodes, or lower `cpus`")
+        self.members, _ = reset([member.agent for member in self.members])
         if not before or len(self.members) < before:
-            agents = [self.start_agent() for _ in range(self._size_that_fits() - len(self.members))]
-            self.members += _ready(agents, self.fewest - len(self.members))
-        if len(self.members) < self.fewest:
-            raise UnschedulableError(f"only {len(self.members)} of {self.fewest} workers could be started")
+            self.members = place(self._start_agents, self.members, self.fewest)
+        if not self.members:
+            raise UnschedulableError(f"there was no room for {self.fewest} workers for {PLACE_TIMEOUT_S} s")
         self.members.sort(key=lambda member: member.host)
 
     def environments(self, restarts: int, network: bool, has_gpus: bool) -> list[dict[str, str]]:
@@ -115,31 +109,19 @@ class Gang:
     def close(self) -> None:
         # The last output of the workers arrives with the reset.
         resets = [member.agent.reset.remote() for member in self.members]
-        wait(resets, count=len(resets), timeout=GROW_TIMEOUT_S)
+        wait(resets, count=len(resets), timeout=CLOSE_TIMEOUT_S)
         for member in self.members:
             kill(member.agent)
 
+    def _start_agents(self, running: int) -> list[ActorHandle]:
+        size = self._size_that_fits()
+        return [self.start_agent() for _ in range(running, size)] if size >= self.fewest else []
+
     def _size_that_fits(self) -> int:
         milli = round(self.cpus * 1000)
-        fit = sum(round(node["cpus"] * 1000) // milli for node in status()["nodes"]) if milli else self.most
-        if fit < self.fewest:
-            raise UnschedulableError(f"only {fit} of {self.fewest} workers fit: add nodes, or lower `cpus`")
+        nodes = [node for node in status()["nodes"] if not node["draining"]]
+        fit = sum(round(node["cpus"] * 1000) // milli for node in nodes) if milli else self.most
         return min(fit, self.most)
-
-
-def _ready(agents: list[ActorHandle], needed: int) -> list[Member]:
-    """Resets the agents, and returns those that are alive and have found room."""
-    resets = {agent.reset.remote(): agent for agent in agents}
-    members = []
-    try:
-        wait(resets, count=max(needed, 0), timeout=FORM_TIMEOUT_S)
-        for reset in wait(resets, count=len(resets), timeout=GROW_TIMEOUT_S)[0]:
-            with suppress(ActorDiedError):
-                members.append(Member(resets.pop(reset), *get(reset)))
-    finally:
-        for agent in resets.values():
-            kill(agent)
-    return members
 
 
 def _continues(rank: int, message: bytes, result: Result) -> bool:
