@@ -49,7 +49,12 @@ def python_task_noop(side: str) -> tuple[float, str]:
 
 
 def python_task_128MiB(side: str) -> tuple[float, str]:
-    ray, array = start(side), import_module("numpy").ones(ARRAY_BYTES // 8)
+    numpy = import_module("numpy")
+    array = numpy.ones(ARRAY_BYTES // 8)
+    if side == "numpy":
+        copy = array.copy()
+        return rounds_per_second(lambda: (numpy.copyto(copy, array), copy.sum())) * ARRAY_BYTES / 1e9, "GB/s"
+    ray = start(side)
     total = ray.remote(lambda array: float(array.sum()))
 
     def one_round() -> None:

@@ -40,8 +40,10 @@ class Setup(NamedTuple):
 
     def check_packages(self) -> None:
         """Compares the packages that both sides have imported."""
-        for name, ours in package_versions().items() if self.packages else ():
-            theirs = (self.packages or {}).get(name, ours)
+        if not self.packages:
+            return
+        for name, ours in package_versions().items():
+            theirs = self.packages.get(name, ours)
             if theirs != ours:
                 raise VersionError(f"{_mismatch(name, theirs, ours)}, or use `init(check_versions=False)`")
 

@@ -14,7 +14,7 @@ from typing import Callable, Union
 VERSION = 1
 # Larger data becomes an object in shared memory.
 INLINE_BYTES_MAX = 64 << 10
-SPLICE_BYTES_MIN = 4 << 20
+SPLICE_BYTES_MIN = 2 << 20
 # Ids from here on are chosen by the node.
 FIRST_NODE_ID = 1 << 63
 
@@ -153,10 +153,8 @@ class Writer:
         released.clear()
 
     def _write_large(self, parts: list[Buffer]) -> None:
-        # Only `put` waits until the node has read its data.
-        is_put = parts[0][0] == Request.PUT
         for part in parts:
-            if is_put and isinstance(part, memoryview) and len(part) >= SPLICE_BYTES_MIN:
+            if isinstance(part, memoryview) and len(part) >= SPLICE_BYTES_MIN:
                 # Some builds of Python lack ctypes.
                 with suppress(ImportError):
                     from .splice import send_pages

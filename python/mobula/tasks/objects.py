@@ -149,7 +149,7 @@ def store(session: Session, value: pickling.Pickled) -> Handle:
         handle.outcome = Notice.READY, ()
         session.writer.send(request)
     else:
-        # The store may have no room, and reads the pages of the caller until it answers.
+        # The store may have no room.
         session.writer.send(request)
         session.writer.send(frame(Request.WATCH, session.expect(handle).number))
         handle.answer()

@@ -14,6 +14,8 @@ from .errors import MobulaError, from_node
 from .frames import Buffer, Notice, Writer, frame, notices, values_in
 from .memory import SharedMemory
 
+SEND_BUFFER_BYTES = 256 << 10
+
 # A pickle, and the results and actors that it refers to.
 Value = tuple[Buffer, Sequence["Handle"]]
 # The kind of a notice, and its values.
@@ -80,7 +82,7 @@ class Session:
 
     def __init__(self, connection: socket.socket) -> None:
         connection.settimeout(None)
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
         self.connection = connection
         self.identity = os.urandom(8)
         self.numbers = itertools.count(1)

@@ -12,9 +12,14 @@ PIPE_BYTES = 1 << 20
 
 
 def send_pages(connection: socket.socket, data: memoryview) -> int:
-    """Returns how many bytes were sent this way. They must not change until the node has read them."""
+    """Sends the beginning of `data` and returns its length. The caller sends the rest as a copy.
+
+    The rest exceeds what the socket can hold. Once it is sent, the node has therefore read these pages,
+    and the data may change.
+    """
+    data = data[: -2 * connection.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF)]
     # ctypes gives only the address of writable buffers, and Python 3.9 cannot splice.
-    if data.readonly or not hasattr(os, "splice"):
+    if not data or data.readonly or not hasattr(os, "splice"):
         return 0
     address, sent = ctypes.addressof(ctypes.c_char.from_buffer(data)), 0
     vmsplice = ctypes.CDLL(None).vmsplice

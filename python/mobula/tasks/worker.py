@@ -36,8 +36,6 @@ def main() -> None:
     with open(os.devnull) as nothing:
         os.dup2(nothing.fileno(), 0)
     faulthandler.enable()
-    # The node's terminal may stop background groups that write to it.
-    signal.signal(signal.SIGTTOU, signal.SIG_IGN)
     Session.current = worker = Worker(connection)
     worker.serve()
 
@@ -105,6 +103,9 @@ class Worker(Session):
         except BaseException as error:
             self._fail(number, error)
         else:
+            # With the arguments released first, the caller's next object can reuse their warm pages.
+            values.clear()
+            del call
             self._succeed(number, result, began)
         if self.cancelled == number:
             for child in [n for n in self.pending.copy() if first_child < n < FIRST_NODE_ID]:

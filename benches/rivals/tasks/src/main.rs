@@ -50,6 +50,8 @@ enum Who {
     Mobula,
     Tokio,
     Ray,
+    /// The copy and the sum alone, in one process.
+    Numpy,
 }
 
 task!(NOOP = noop(u64) -> u64, "rivals.noop/1");
@@ -71,6 +73,7 @@ fn main() -> Outcome<()> {
             Ok(vec![runtime.block_on(runtime.spawn(in_rust(who, bench)))??])
         }
         (Bench::TaskNoop | Bench::TaskPlaced, _) | (_, Who::Tokio) => Ok(Vec::new()),
+        (Bench::PythonTaskNoop | Bench::PythonFirstResult, Who::Numpy) => Ok(Vec::new()),
         _ => in_python(interpreter.clone(), who, bench),
     })
 }
