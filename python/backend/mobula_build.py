@@ -24,7 +24,7 @@ def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
 
 def build_wheel(wheel_directory: str, config_settings: Any = None, metadata_directory: Any = None) -> str:
     if _compiles():
-        return str(import_module("maturin").build_wheel(wheel_directory, config_settings))
+        return _compile(wheel_directory, config_settings)
     name = str(_setuptools().build_wheel(wheel_directory, config_settings))
     binary = os.environ.get("MOBULA_BINARY")
     return _add_program(Path(wheel_directory, name), binary) if binary else name
@@ -41,6 +41,13 @@ def build_sdist(sdist_directory: str, config_settings: Any = None) -> str:
 def _compiles() -> bool:
     has_sources = Path("../tasks/Cargo.toml").exists()
     return "MOBULA_BINARY" not in os.environ and has_sources and shutil.which("cargo") is not None
+
+
+def _compile(wheel_directory: str, config_settings: Any) -> str:
+    try:
+        return str(import_module("maturin").build_wheel(wheel_directory, config_settings))
+    except SystemExit:
+        sys.exit("cargo could not build `mobula`; set `MOBULA_BINARY=` to install the package without it")
 
 
 def _setuptools() -> Any:
