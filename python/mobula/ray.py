@@ -52,7 +52,7 @@ _RENAMED = {
 }
 _WITHOUT_EFFECT = {"include_dashboard", "logging_level", "log_to_driver", "configure_logging"}
 _INSTEAD = {
-    "data": "tasks over the parts of the data",
+    "data": "`mobula.read_parquet`",
     "lifetime": "`name=`, which keeps an actor until its driver ends",
     "method": "a method that returns a tuple",
     "namespace": "a prefix in the names of actors",
@@ -60,6 +60,7 @@ _INSTEAD = {
     "retry_exceptions": "a loop inside the task",
     "runtime_env": "`mobula.init(code=...)`",
     "scheduling_strategy": "`labels=` or `resources=`",
+    "serve": "`mobula.serving`",
     "train": "`mobula.train.run`",
     "tune": "`mobula.sweep`",
     "util": "`mobula.joblib` for joblib, and `mobula.train.run` for groups of workers",

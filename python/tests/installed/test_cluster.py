@@ -2,17 +2,23 @@
 
 import json
 import os
+import shutil
+import signal
 import subprocess
 import sys
 import time
+from contextlib import suppress
+from pathlib import Path
 from unittest import mock
 
 import mobula
 import numpy as np
-from mobula.tasks.driver import find_binary
-from support import TestCase, eventually, get, has_ended
+from mobula.tasks.driver import current, find_binary
+from support import PATIENCE_S, TestCase, eventually, get, has_ended
 
 SOAK_TASKS = int(os.environ.get("MOBULA_SOAK_TASKS", "1000"))
+SOAK_BATCHES = 10
+KILL_INTERVAL_S = 1
 VERBS = "start,end,message,watch,locate,name,find,members,objects"
 
 
@@ -47,25 +53,27 @@ class Cluster(TestCase):
     def join(self, name="driver", *rights, **options):
         mobula.shutdown()
         mobula.init(self.addresses[0], **self.admit(name, *rights), **options)
-        eventually(lambda: len(mobula.status()["nodes"]) == len(self.nodes))
+        eventually(lambda: len(mobula.status()["nodes"]) == len(self.nodes) + ("cpus" in options))
 
     def test_modules_are_sent_along_and_workers_end_with_their_driver(self):
         (self.folder / "shop").mkdir()
         (self.folder / "shop/prices.py").write_text("VAT = 19")
         vat = mobula.task(lambda: (__import__("shop.prices").prices.VAT, os.getpid()), name="vat")
         self.start("a")
+        self.start("b")
         self.join("without")
         self.assertRaises(ModuleNotFoundError, get, vat.remote())
         self.join("with", code=self.folder, listen="127.0.0.1:0")
-        rate, pid = get(vat.remote())
-        self.assertEqual(rate, 19)
+        shutil.rmtree(self.folder / "shop")
+        rates, pids = zip(*get([vat.options(labels=label).remote() for label in "ab"]))
+        self.assertEqual(rates, (19, 19))
         self.admit("observer")
         tasks = ["tasks", self.addresses[0], "--key=observer.key", "--certificate=observer.cert"]
         eventually(lambda: "vat" in self.command(*tasks))
         nodes = json.loads(self.command(*tasks, "--json", "--timeout=60"))["nodes"]
-        self.assertEqual([(t["name"], t["done"]) for node in nodes for t in node["tasks"]], [("vat", 1)])
+        self.assertEqual([(t["name"], t["done"]) for node in nodes for t in node["tasks"]], [("vat", 2)])
         mobula.shutdown()
-        eventually(lambda: has_ended(pid))
+        eventually(lambda: all(map(has_ended, pids)))
 
     def test_sending_code_is_a_right_of_its_own(self):
         self.start("a")
@@ -73,6 +81,59 @@ class Cluster(TestCase):
         self.assertRaisesRegex(mobula.UnschedulableError, 'kind "code"', get, mobula.task(abs).remote(-1))
         self.join("permitted", f"--may={VERBS}", "--kinds=code")
         self.assertEqual(get(mobula.task(abs).remote(-1)), 1)
+
+    def test_a_named_actor_needs_the_right_to_send_code_on_both_sides(self):
+        self.start("a")
+        for owner, caller, works in [
+            ("code", "code", True),
+            ("code", "other", False),
+            ("other", "code", False),
+        ]:
+            name = f"{owner}-{caller}"
+            self.join(
+                name, f"--may={VERBS}", f"--kinds={owner}", cpus=1, resources={"own": 1}, listen="127.0.0.1:0"
+            )
+            get(mobula.actor(list, name=name, resources={"own": 1}).remote([7]).copy.remote())
+            self.admit(f"{name}2", f"--may={VERBS}", f"--kinds={caller}")
+            done = self.run_program(f"""
+                import contextlib, mobula
+                mobula.init("{self.addresses[0]}", key="{name}2.key", certificate="{name}2.cert")
+                while True:
+                    with contextlib.suppress(LookupError):
+                        exit(mobula.get(mobula.lookup("{name}").pop.remote()))
+            """)
+            self.assertEqual(
+                (done.returncode == 7, "--kinds code" in done.stderr), (works, not works), done.stderr
+            )
+
+    def test_a_terminated_node_finishes_its_running_task(self):
+        self.start("a")
+        self.join()
+        (node,) = self.nodes.values()
+
+        @mobula.task(once=True)
+        def outlast():
+            os.kill(os.getppid(), signal.SIGTERM)
+            while not mobula.status()["nodes"][0]["draining"]:
+                time.sleep(0.01)
+            return "finished"
+
+        self.assertEqual((get(outlast.remote()), node.wait(PATIENCE_S)), ("finished", 0))
+
+    def test_a_gang_continues_with_fewer_workers_after_its_node_is_killed(self):
+        self.start("a")
+        self.start("b")
+        self.join()
+        victim = list(self.nodes)[1]
+
+        def train(me):
+            if me.restarts:
+                return me.size
+            if me.rank == 2:
+                os.kill(victim, signal.SIGKILL)
+            signal.pause()
+
+        self.assertEqual(mobula.train.run(train, workers=(2, 4)).values, [2, 2])
 
     def test_an_interpreter_that_does_not_start_fails_the_task(self):
         self.start("a", interpreter="false")
@@ -122,22 +183,43 @@ class Cluster(TestCase):
         self.start("a")
         self.start("b")
         self.join()
+        killer, memory = Killer(), []
+        survivors = [os.getpid(), current().node.pid, next(iter(self.nodes))]
 
-        @mobula.task
-        def square(n, marker):
-            if n % 500 == 250 and not os.path.exists(marker):
-                os.mkdir(marker)
-                os.kill(os.getpid(), 9)
+        @mobula.task(retries=10)
+        def square(n):
             time.sleep(0.002)
             return n * n, os.getpid()
 
-        refs = [square.remote(n, f"{self.folder}/{n}") for n in range(SOAK_TASKS)]
-        for ref in refs[: SOAK_TASKS // 3]:
-            get(ref)
-        self.nodes.popitem()[1].kill()
-        squares, pids = zip(*map(get, refs))
-        self.assertEqual(squares, tuple(n * n for n in range(SOAK_TASKS)))
-        self.assertGreater(mobula.status()["tasks"][0]["retried"], 0)
+        for batch in range(SOAK_BATCHES):
+            for n, ref in [(n, square.remote(n)) for n in range(batch, SOAK_TASKS, SOAK_BATCHES)]:
+                result, pid = get(ref)
+                self.assertEqual(result, n * n)
+                killer.observe(pid)
+                if n == SOAK_BATCHES // 2:
+                    self.nodes.popitem()[1].kill()
+            memory.append([resident_mib(pid) for pid in survivors])
+        print(f"{len(killer.killed)} workers killed; MiB of the driver and two nodes: {memory}")
+        self.assertLess(sum(memory[-1]), 1.25 * sum(memory[2]))
         eventually(lambda: [node["free_cpus"] for node in mobula.status()["nodes"]] == [2])
         mobula.shutdown()
-        eventually(lambda: all(map(has_ended, set(pids))))
+        eventually(lambda: all(map(has_ended, killer.seen)))
+
+
+class Killer:
+    """Kills one worker each second."""
+
+    def __init__(self):
+        self.seen, self.killed, self.due = set(), set(), 0
+
+    def observe(self, pid):
+        self.seen.add(pid)
+        if time.monotonic() >= self.due and pid not in self.killed:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+                self.killed.add(pid)
+                self.due = time.monotonic() + KILL_INTERVAL_S
+
+
+def resident_mib(pid):
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") >> 20

@@ -1,46 +1,13 @@
-"""Ray's names, joblib, sweeps and training."""
+"""joblib, sweeps and training."""
 
 import os
 import threading
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from importlib.util import find_spec
 
 import mobula
-import mobula.ray as ray
-from support import WithNode, crash_once, get
-
-
-class Ray(WithNode):
-    def test_a_program_with_tasks_and_a_named_actor(self):
-        @ray.remote(max_restarts=-1)
-        class Total:
-            value = 0
-
-            def add(self, n):
-                self.value += n
-                return self.value
-
-        @ray.remote(num_cpus=1, max_retries=0)
-        def work(n):
-            ray.get(ray.get_actor("total").add.remote(n))
-
-        ray.init(ignore_reinit_error=True)
-        total = Total.options(name="total").remote()
-        pending = [work.remote(ray.put(n)) for n in range(4)]
-        while pending:
-            _, pending = ray.wait(pending, num_returns=2)
-        self.assertEqual(get(Total.options(name="total", get_if_exists=True).remote().add.remote(0)), 6)
-        ray.kill(total)
-        self.assertRaises(ray.exceptions.RayActorError, get, total.add.remote(1))
-
-    def test_several_results_and_generators_give_references(self):
-        self.assertEqual(get(ray.remote(num_returns=2)(divmod).remote(7, 2)), [3, 1])
-        self.assertEqual([get(ref) for ref in ray.remote(lambda: (yield from "ab")).remote()], ["a", "b"])
-        self.assertEqual(ray.cluster_resources()["CPU"], 2)
-
-    def test_what_is_missing_names_its_equivalent(self):
-        self.assertRaisesRegex(AttributeError, "mobula.sweep", getattr, ray, "tune")
-        self.assertRaisesRegex(NotImplementedError, "labels", ray.remote, abs, scheduling_strategy="SPREAD")
+from support import WithNode, crash_once, eventually, get
 
 
 @unittest.skipUnless(find_spec("sklearn"), "scikit-learn is not installed")
@@ -118,6 +85,16 @@ class Training(WithNode):
 
         result = mobula.train.run(train, workers=2)
         self.assertEqual((result.state(), result.best("loss").rank, len(result.failures)), ([0, 1], 1, 1))
+
+    def test_a_gang_without_room_for_all_holds_none_of_it(self):
+        occupant = mobula.actor(list, cpus=1).remote()
+        get(occupant.copy.remote())
+        with ThreadPoolExecutor(1) as thread:
+            result = thread.submit(mobula.train.run, lambda me: me.size, workers=2)
+            eventually(lambda: mobula.status()["nodes"][0]["free_cpus"] == 0)
+            self.assertEqual(get(mobula.task(abs).remote(-1)), 1)
+            mobula.kill(occupant)
+        self.assertEqual(result.result().values, [2, 2])
 
     def test_lasting_failures_are_raised(self):
         self.assertRaises(ZeroDivisionError, mobula.train.run, lambda: 1 / 0, restarts=1)

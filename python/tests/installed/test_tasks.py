@@ -5,6 +5,8 @@ import contextlib
 import io
 import itertools
 import os
+import re
+import resource
 import signal
 import sys
 import threading
@@ -34,6 +36,11 @@ def hang(folder):
         eventually(lambda: False)
     finally:
         (folder / "ended").touch()
+
+
+def abort():
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    os.abort()
 
 
 class Refused(Exception):
@@ -95,6 +102,14 @@ class Tasks(WithNode):
         with contextlib.redirect_stdout(io.StringIO()) as text:
             get(call.options(name="greet").remote(lambda: print("grüß\ndich", end="")))
         self.assertRegex(text.getvalue(), r"^\[greet pid=\d+\] grüß\n\[greet pid=\d+\] dich\n$")
+
+    def test_output_of_subprocesses_and_crashes_arrives_with_the_name_of_its_task(self):
+        with contextlib.redirect_stderr(io.StringIO()) as text:
+            get(call.options(name="shell").remote(os.system, "echo hello"))
+            eventually(lambda: re.search(r"(?m)^\[shell pid=\d+\] hello$", text.getvalue()))
+            crash = call.options(name="crash", once=True).remote(abort)
+            self.assertRaisesRegex(mobula.WorkerCrashedError, "SIGABRT", get, crash)
+        self.assertRegex(text.getvalue(), r"\[crash pid=\d+\] .* in abort")
 
     def test_an_endless_generator_is_a_stream_that_ends_with_its_reader(self):
         @mobula.task
