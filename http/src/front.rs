@@ -12,11 +12,12 @@ use axum::response::{IntoResponse, Response};
 use http_body_util::Limited;
 use hyper::body::{Body, Incoming};
 use tower_service::Service;
-use tracing::Level;
+use tracing::{Instrument, Level, Span};
 
 use crate::error::HttpError;
 use crate::limits::Limits;
 use crate::metrics::Metrics;
+use crate::sites::Sites;
 use crate::timeouts::Timed;
 use crate::tokens::Tokens;
 
@@ -31,6 +32,8 @@ pub(crate) struct Front {
     pub(crate) router: Router,
     pub(crate) limits: Limits,
     pub(crate) tokens: Option<Arc<Tokens>>,
+    /// `None` with tokens, which foreign pages do not have.
+    pub(crate) sites: Option<Sites>,
     pub(crate) metrics: Option<Metrics>,
     pub(crate) ready_checks: Vec<ReadyCheck>,
     pub(crate) is_draining: AtomicBool,
@@ -45,11 +48,12 @@ impl Front {
         let id = identify(request.headers_mut());
         let mut entry = tracing::enabled!(target: "mobula::http::access", Level::INFO)
             .then(|| LogEntry::new(&request, peer, id.clone()));
-        let mut response = match self.probe(&request).or_else(|| self.refuse_large(&request)) {
+        let mut response = match self.probe(&request).or_else(|| self.refuse(&request)) {
             Some(response) => response,
             None => {
+                let span = trace_span(&request);
                 let routed = self.router.clone().call(self.limit(request, peer));
-                routed.await.unwrap_or_else(|never| match never {})
+                routed.instrument(span).await.unwrap_or_else(|never| match never {})
             }
         };
         if let Some(entry) = &mut entry {
@@ -69,6 +73,7 @@ impl Front {
             "/metrics" => {
                 let metrics = self.metrics.as_ref()?;
                 let allowed = self.tokens.as_ref().map_or(Ok(()), |tokens| tokens.check(request));
+                let allowed = allowed.and_then(|()| self.check_site(request));
                 let format = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
                 allowed.map(|()| (format, metrics.render())).into_response()
             }
@@ -86,12 +91,22 @@ impl Front {
         }
     }
 
-    fn refuse_large(&self, request: &Request<Incoming>) -> Option<Response> {
+    fn refuse(&self, request: &Request<Incoming>) -> Option<Response> {
+        let checked = self.check_site(request).and_then(|()| self.check_size(request));
+        checked.err().map(HttpError::into_response)
+    }
+
+    fn check_site(&self, request: &Request<Incoming>) -> Result<(), HttpError> {
+        self.sites.as_ref().map_or(Ok(()), |sites| sites.check(request.headers()))
+    }
+
+    fn check_size(&self, request: &Request<Incoming>) -> Result<(), HttpError> {
         let (bytes, max) = (request.body().size_hint().lower(), self.limits.body_bytes_max);
-        (bytes > max as u64).then(|| {
-            let message = format!("the body has {bytes} bytes; the limit is {max}");
-            HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, message).into_response()
-        })
+        if bytes <= max as u64 {
+            return Ok(());
+        }
+        let message = format!("the body has {bytes} bytes; the limit is {max}");
+        Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, message))
     }
 
     fn limit(
@@ -117,6 +132,13 @@ fn identify(headers: &mut HeaderMap) -> HeaderValue {
             id
         }
     }
+}
+
+/// Returns a span that continues the client's trace, if it has sent one (W3C Trace Context).
+fn trace_span(request: &Request<Incoming>) -> Span {
+    let parent = request.headers().get("traceparent").and_then(|value| value.to_str().ok());
+    let Some(traceparent) = parent else { return Span::none() };
+    tracing::info_span!(target: "mobula::http", "request", traceparent, path = request.uri().path())
 }
 
 /// A line of the access log. It is written on drop, and so also if the client has left.

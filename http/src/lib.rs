@@ -29,6 +29,7 @@ mod limits;
 mod listener;
 mod metrics;
 mod server;
+mod sites;
 mod timeouts;
 mod tls;
 mod tokens;

@@ -17,6 +17,7 @@ use crate::front::{Front, ReadyCheck};
 use crate::limits::Limits;
 use crate::metrics::Metrics;
 use crate::server::Server;
+use crate::sites::Sites;
 use crate::tls;
 use crate::tokens::{self, Tokens};
 
@@ -34,6 +35,7 @@ pub struct Listener {
     token_file: Option<PathBuf>,
     public_paths: Vec<String>,
     origins: Vec<String>,
+    hosts: Vec<String>,
     compresses: bool,
     limits: Limits,
     metrics: Option<Metrics>,
@@ -49,6 +51,7 @@ impl Listener {
             token_file: None,
             public_paths: Vec::new(),
             origins: Vec::new(),
+            hosts: Vec::new(),
             compresses: false,
             limits: Limits::default(),
             metrics: None,
@@ -75,8 +78,18 @@ impl Listener {
     }
 
     /// Allows requests from web pages of an origin, such as `https://app.example`, or `*` for all.
+    /// Without tokens, requests from pages of other origins get a 403.
     pub fn cors(mut self, origin: impl Into<String>) -> Self {
         self.origins.push(origin.into());
+        self
+    }
+
+    /// Accepts this name in the header `Host`, such as that of a reverse proxy, or `*` for all.
+    ///
+    /// `localhost` and IP addresses are always accepted. To prevent DNS rebinding, other names get
+    /// a 403 if the listener has no tokens, and is on loopback or has been given a name.
+    pub fn allow_host(mut self, name: impl Into<String>) -> Self {
+        self.hosts.push(name.into());
         self
     }
 
@@ -114,7 +127,7 @@ impl Listener {
         let load = |file: &PathBuf| Tokens::load(file, self.public_paths.clone()).map(Arc::new);
         let tokens = self.token_file.as_ref().map(load).transpose()?;
         let router = self.add_layers(router, tokens.clone())?;
-        let Self { address, tls_files, limits, metrics, ready_checks, .. } = self;
+        let Self { address, tls_files, hosts, origins, limits, metrics, ready_checks, .. } = self;
         let tls = tls_files.map(|(chain, key)| reloaded(move || tls::acceptor(&chain, &key)));
         let tls = tls.transpose()?;
         let bound =
@@ -123,8 +136,9 @@ impl Listener {
             let address = bound.1;
             tracing::warn!(target: "mobula::http", %address, "other hosts need no token");
         }
+        let sites = tokens.is_none().then(|| Sites::new(bound.1.ip(), hosts, origins));
         let is_draining = false.into();
-        let front = Front { router, limits, tokens, metrics, ready_checks, is_draining };
+        let front = Front { router, limits, tokens, sites, metrics, ready_checks, is_draining };
         Ok(Server::spawn(bound, front, tls))
     }
 

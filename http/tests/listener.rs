@@ -103,6 +103,32 @@ async fn browsers_get_cors_headers_and_compression() {
     assert!(page.contains("content-encoding: gzip"));
 }
 
+#[tokio::test]
+async fn without_tokens_foreign_names_and_pages_are_refused() {
+    let listener = Listener::new("0").allow_host("proxy.example").cors("https://a.example/");
+    let server = start(listener).await;
+    for (headers, status) in [
+        ("host: localhost:80", "200"),
+        ("host: [::1]:80", "200"),
+        ("host: Proxy.example:443", "200"),
+        ("host: localhost.b.example", "403"),
+        ("host: b.example\r\norigin: http://b.example", "403"),
+        ("host: localhost:80\r\norigin: http://localhost:80", "200"),
+        ("host: localhost:80\r\norigin: http://localhost:81", "403"),
+        ("origin: https://a.example", "200"),
+        ("origin: https://b.example\r\nsec-fetch-site: same-origin", "200"),
+        ("origin: null", "403"),
+    ] {
+        assert!(
+            ask(server.address(), "POST /size", headers).await.starts_with(status),
+            "{headers}"
+        );
+    }
+    let server = start(Listener::new("0").metrics(Metrics::rendered_by(String::new))).await;
+    assert!(ask(server.address(), "GET /metrics", "host: b.example").await.starts_with("403"));
+    assert!(ask(server.address(), "GET /healthz", "host: b.example").await.starts_with("200"));
+}
+
 /// Writes a new certificate with its key, and returns a client that trusts only this one.
 fn renew(file: &Path) -> TlsConnector {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();

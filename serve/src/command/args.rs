@@ -71,6 +71,12 @@ pub struct ServeArgs {
     /// Allow web pages of this origin, or * for all. May be given more than once.
     #[arg(long, value_name = "ORIGIN")]
     cors: Vec<String>,
+    /// Without tokens, also answer under this host name, or * for all. May be given more than once.
+    #[arg(long, value_name = "NAME")]
+    allow_host: Vec<String>,
+    /// How long to keep the port open after SIGTERM, so that a load balancer sees /readyz fail.
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    drain_delay: u16,
     /// Compress responses with gzip.
     #[arg(long)]
     compress: bool,
@@ -120,7 +126,9 @@ impl ServeArgs {
     pub(super) fn listener(&self) -> Listener {
         let mut limits = Limits::default();
         limits.body_bytes_max = usize::from(self.max_body) << 20;
+        limits.drain_delay = Duration::from_secs(self.drain_delay.into());
         let listener = Listener::new(&self.listen).limits(limits);
+        let listener = self.allow_host.iter().fold(listener, Listener::allow_host);
         let mut listener = self.cors.iter().fold(listener, Listener::cors);
         if let (Some(certificates), Some(key)) = (&self.tls_cert, &self.tls_key) {
             listener = listener.tls(certificates, key);
