@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from typing import Any
 
 # Imported first, so that the node is told if one of the other packages is missing.
-from mobula import Actor, Err, serve
+from mobula import Actor, serve
+from mobula.serving import HttpError, stream_error
 
 # isort: split
 import torch  # type: ignore[import-not-found,unused-ignore]
@@ -61,7 +62,8 @@ class Chat:
             text = "\n".join(message["content"] for message in messages)
         prompt = self.tokenizer(text, return_tensors="pt", add_special_tokens=not has_template).input_ids
         if not 0 < prompt.shape[1] <= PROMPT_TOKENS_MAX:
-            raise Err(f"the prompt has {prompt.shape[1]} tokens; send 1 to {PROMPT_TOKENS_MAX}")
+            reason = f"the prompt has {prompt.shape[1]} tokens; send 1 to {PROMPT_TOKENS_MAX}"
+            raise HttpError(400, reason, field="messages")
         return prompt
 
     def _inputs(self, prompt: Any) -> tuple[dict[str, Any], str]:
@@ -90,7 +92,11 @@ class ChatActor(Actor):
         self.model = Chat(model)
 
     def say(self, request: dict[str, Any]) -> Iterator[str]:
-        return self.model.chat(request["messages"], request["temperature"], request["top_p"], request["seed"])
+        sampling = {name: request[name] for name in ("temperature", "top_p", "seed")}
+        try:
+            yield from self.model.chat(request["messages"], **sampling)
+        except HttpError as error:
+            raise stream_error(error) from None
 
 
 if __name__ == "__main__":

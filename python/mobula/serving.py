@@ -22,7 +22,7 @@ from .serving_methods import Endpoint, HttpError
 from .text import readable
 from .values import Err
 
-__all__ = ["HttpError"]
+__all__ = ["HttpError", "stream_error"]
 
 # The most requests that a process has at a time, and the default if its class has async methods.
 CONCURRENCY_MAX = 1024
@@ -96,7 +96,7 @@ class Replica(Actor):
                     raise TypeError(f"`chat` must yield strings, not {type(token).__name__}")
                 yield token
         except Exception as error:
-            raise Err(failure(error)["Err"]["message"]) from None
+            raise stream_error(error) from None
 
     def _endpoint(self, name: str) -> Endpoint:
         if name not in self.endpoints:
@@ -106,6 +106,11 @@ class Replica(Actor):
     def _invoke(self, name: str, upload: dict[str, Any]) -> Any:
         endpoint = self._endpoint(name)
         return endpoint.function(**endpoint.arguments(upload["parts"]))
+
+
+def stream_error(error: Exception) -> Err:
+    """Converts an error so that a stream which raises it answers with its HTTP status instead of 500."""
+    return Err(encode(failure(error)["Err"]))
 
 
 def load(source: str) -> ModuleType:

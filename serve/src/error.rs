@@ -25,8 +25,9 @@ pub enum ServiceError {
     /// There is no canary to promote.
     #[error("the service has no canary; start one with `canary`")]
     NoCanary,
-    /// The handle came from [`Service::find`](crate::Service::find).
-    #[error("a service can only be changed through the handle that `start` returned")]
+    /// The handle came from [`Service::find`](crate::Service::find), or belongs to a
+    /// [standby](crate::ServiceBuilder::on_cluster).
+    #[error("only the node that controls a service can change it, with the handle from `start`")]
     NotOwner,
     /// The service or its node has stopped.
     #[error("the service has stopped")]
@@ -73,6 +74,24 @@ impl Failure {
     pub fn invalid(field: impl Into<String>, message: impl Into<String>) -> Self {
         Self { field: Some(field.into()), ..Self::new(422, message) }
     }
+
+    /// Converts the failure for `StreamSender::fail`, so that the client of a stream gets its
+    /// status instead of 500. The text of the fault is the failure as JSON.
+    pub fn into_fault(self) -> Fault {
+        Fault::new(serde_json::to_string(&self).unwrap_or(self.message))
+    }
+}
+
+/// For a handler whose own request to another service has failed. The status is never 503, which
+/// would tell the client that nothing has run.
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Self {
+        let status = match error {
+            RequestError::Rejected(Why::Expired) | RequestError::Unknown(Lost::Deadline) => 504,
+            _ => 502,
+        };
+        Self::new(status, format!("a request to another service failed ({error})"))
+    }
 }
 
 impl From<Failure> for HttpError {
@@ -90,12 +109,15 @@ impl From<RequestError> for HttpError {
     fn from(error: RequestError) -> Self {
         let with = |status| Self::new(status, error.to_string());
         match error {
+            RequestError::Failed(ref fault) => serde_json::from_str::<Failure>(&fault.to_string())
+                .map_or_else(|_| with(StatusCode::INTERNAL_SERVER_ERROR), Self::from),
             RequestError::Overloaded { retry_after } => {
                 with(StatusCode::SERVICE_UNAVAILABLE).retry_after(retry_after)
             }
             RequestError::Rejected(Why::TooLarge { .. }) => with(StatusCode::PAYLOAD_TOO_LARGE),
-            RequestError::Rejected(Why::Incompatible(_) | Why::Denied(_))
-            | RequestError::Failed(_) => with(StatusCode::INTERNAL_SERVER_ERROR),
+            RequestError::Rejected(Why::Incompatible(_) | Why::Denied(_)) => {
+                with(StatusCode::INTERNAL_SERVER_ERROR)
+            }
             RequestError::Rejected(_) => {
                 with(StatusCode::SERVICE_UNAVAILABLE).retry_after(Duration::from_secs(1))
             }

@@ -31,18 +31,20 @@ mod balance;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 pub mod command;
 mod control;
-mod dashboard;
+mod deadline;
 mod error;
 mod http;
 pub mod limits;
 mod service;
+mod serving;
 
 pub use balance::dispatch::{RequestOptions, ServiceStream};
 pub use balance::status::{ServiceStatus, VersionStatus};
-pub use dashboard::ServiceTable;
+pub use deadline::ServeContext;
 pub use error::{Failure, RequestError, ServiceError};
 pub use http::Http;
 pub use http::openai::{ChatMessage, ChatRequest};
 pub use http::upload::{Part, Upload};
 pub use mobula_http::{HttpError, Limits, ListenError, Listener, Metrics, Server, axum};
 pub use service::{Service, ServiceBuilder};
+pub use serving::{ServiceTable, Serving};

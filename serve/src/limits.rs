@@ -24,3 +24,7 @@ pub const ATTEMPTS_MAX: usize = 16;
 pub const AFFINITY_WAIT: Duration = Duration::from_millis(100);
 /// The most parts of a multipart upload.
 pub const PARTS_MAX: usize = 32;
+/// How long requests are still accepted while a service on the cluster has no controller.
+pub const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The size of the encoded arguments of a service on the cluster.
+pub const STORED_ARGS_BYTES_MAX: usize = 256 << 10;

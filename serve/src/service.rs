@@ -12,17 +12,17 @@ pub use self::builder::ServiceBuilder;
 use crate::balance::Balancer;
 use crate::balance::dispatch::{RequestOptions, ServiceStream};
 use crate::balance::status::ServiceStatus;
-use crate::control::controller::{Change, Control};
-use crate::control::deployment::Version;
 use crate::control::follower::follow;
-use crate::dashboard::ServiceTable;
+use crate::control::orders::{Change, Control};
+use crate::control::version::Version;
 use crate::error::{RequestError, ServiceError};
+use crate::serving::Serving;
 
 /// Replicas of an actor behind one queue. See the [crate] for an example.
 ///
 /// Clones refer to the same service. It runs until it is [stopped](Self::stop) or the node that
-/// started it ends. Updates and other changes are made one at a time, and one that has begun
-/// continues if its future is dropped.
+/// started it ends, unless it is [on the cluster](ServiceBuilder::on_cluster). Updates and other
+/// changes are made one at a time, and one that has begun continues if its future is dropped.
 pub struct Service<M> {
     pub(crate) balancer: Arc<Balancer<M>>,
     /// `None` for a service that was found by its name.
@@ -47,7 +47,7 @@ impl<M: Protocol> Service<M> {
     /// Returns [`ServiceError::Name`] if there is no such service or it takes other messages.
     pub async fn find(node: &Node, name: &str) -> Result<Self, ServiceError> {
         let balancer = follow(node, name).await?;
-        ServiceTable::add(node, &balancer);
+        Serving::add(node, &balancer);
         Ok(Self { balancer, control: None })
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mobula_actors::Engine;
 use mobula_actors::carrier::Carrier;
+use mobula_actors::spawner::Hosted;
 
 use crate::Node;
 use crate::builder::NodeBuilder;
@@ -29,6 +30,12 @@ pub fn engine(node: &Node) -> &Engine {
 #[must_use]
 pub fn carrier(node: &Node) -> Option<Arc<dyn Carrier>> {
     Some(node.cluster()?.routing.clone())
+}
+
+/// Returns the entry for a kind that the node hosts, which decodes the arguments of that kind.
+#[must_use]
+pub fn hosted(node: &Node, kind: &str) -> Option<Hosted> {
+    node.cluster()?.hosting.kinds.get(kind).cloned()
 }
 
 /// Waits until the node has met its seeds and has the labels of all members that they know. Gives

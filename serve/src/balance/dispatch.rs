@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 
 use crate::balance::pool::{Outcome, Permit, Ticket};
 use crate::balance::{Balancer, CANARY, STABLE, hash};
+use crate::deadline;
 use crate::error::RequestError;
 use crate::limits::ATTEMPTS_MAX;
 
@@ -113,7 +114,8 @@ struct Attempts<'a, M> {
 impl<'a, M: Send + 'static> Attempts<'a, M> {
     fn new(balancer: &'a Balancer<M>, options: RequestOptions) -> Self {
         let (policy, arrived) = (balancer.policy(), Instant::now());
-        let timeout = options.timeout.unwrap_or(DEADLINE_MAX).min(policy.timeout).min(DEADLINE_MAX);
+        let limits = [options.timeout, deadline::inherited(), Some(policy.timeout)];
+        let timeout = limits.into_iter().flatten().fold(DEADLINE_MAX, Duration::min);
         let wants_canary = policy.canary_share.is_some_and(|share| {
             let of_key = |key: u64| (key >> 32) as f64 / (1_u64 << 32) as f64;
             options.canary_key.map_or_else(fastrand::f64, of_key) < share
@@ -125,6 +127,9 @@ impl<'a, M: Send + 'static> Attempts<'a, M> {
     }
 
     async fn acquire(&self) -> Result<Permit<M>, RequestError> {
+        if self.timeout.is_zero() {
+            return Err(RequestError::Rejected(Why::Expired));
+        }
         let pools = &self.balancer.pools;
         if self.wants_canary && pools[CANARY].status().replicas > 0 {
             match pools[CANARY].acquire(self.ticket).await {
@@ -169,7 +174,7 @@ fn outcome(error: Option<&RequestError>) -> Outcome {
 }
 
 /// A call that a replica has. If it is dropped, the call is cancelled, but the replica counts as
-/// busy until it has let go. Otherwise requests would pile up behind a handler that carries on.
+/// busy until it drops the reply. Otherwise requests would pile up behind a handler that carries on.
 struct OpenCall<M: Send + 'static, T: Send + 'static>(Option<(Call<M, T>, Permit<M>)>);
 
 impl<M: Send + 'static, T: Send + 'static> Future for OpenCall<M, T> {

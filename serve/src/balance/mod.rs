@@ -9,15 +9,18 @@ pub(crate) mod pool;
 pub(crate) mod replicas;
 pub(crate) mod status;
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mobula_actors::id::ActorId;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
 use self::pool::Pool;
 use self::status::ServiceStatus;
+use crate::limits::{QUEUE_DEFAULT, TIMEOUT_DEFAULT};
 
 /// The positions of the two versions in arrays.
 pub(crate) const STABLE: usize = 0;
@@ -30,12 +33,28 @@ pub(crate) struct Policy {
     pub(crate) queue_max: usize,
     pub(crate) timeout: Duration,
     pub(crate) may_sleep: bool,
+    pub(crate) is_on_cluster: bool,
     /// `None` without a canary.
     pub(crate) canary_share: Option<f64>,
 }
 
+impl Default for Policy {
+    fn default() -> Self {
+        Self {
+            concurrency: 1,
+            queue_max: QUEUE_DEFAULT,
+            timeout: TIMEOUT_DEFAULT,
+            may_sleep: false,
+            is_on_cluster: false,
+            canary_share: None,
+        }
+    }
+}
+
 /// The entry to a service on one node.
 pub(crate) struct Balancer<M> {
+    /// Identifies its reports to the controller.
+    pub(crate) id: u64,
     pub(crate) name: String,
     pub(crate) pools: [Arc<Pool<M>>; 2],
     policy: RwLock<Policy>,
@@ -44,7 +63,12 @@ pub(crate) struct Balancer<M> {
 impl<M: Send + 'static> Balancer<M> {
     pub(crate) fn new(name: &str, policy: Policy) -> Arc<Self> {
         let pools = ["stable", "canary"].map(|version| Arc::new(Pool::new(name, version)));
-        let balancer = Self { name: name.to_owned(), pools, policy: RwLock::new(policy) };
+        let balancer = Self {
+            id: fastrand::u64(..),
+            name: name.to_owned(),
+            pools,
+            policy: RwLock::new(policy),
+        };
         balancer.change_policy(|_| {});
         Arc::new(balancer)
     }
@@ -65,6 +89,11 @@ impl<M: Send + 'static> Balancer<M> {
 
     pub(crate) fn close(&self) {
         self.pools.iter().for_each(|pool| pool.close());
+    }
+
+    /// Returns the replicas of both versions that may be in use, each with its open requests.
+    pub(crate) fn in_use(&self) -> BTreeMap<ActorId, usize> {
+        self.pools.iter().flat_map(|pool| pool.in_use()).collect()
     }
 
     pub(crate) fn is_ready(&self) -> bool {

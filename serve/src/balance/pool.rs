@@ -1,6 +1,8 @@
 //! The queue in front of the replicas of one version, and the permits that it hands out.
 
 mod queue;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -60,6 +62,11 @@ impl<M: Send + 'static> Pool<M> {
         let mut queue = self.queue.lock();
         queue.replicas.set(replicas);
         queue.dispatch(Instant::now());
+    }
+
+    /// Returns the replicas that take requests.
+    pub(crate) fn actors(&self) -> Vec<ActorRef<M>> {
+        self.queue.lock().replicas.actors().cloned().collect()
     }
 
     /// Returns the replicas that are or may be in use, each with its open requests.

@@ -78,8 +78,12 @@ impl<M: Send + 'static> Replicas<M> {
         self.entries.iter().any(|entry| entry.has_room(self.concurrency))
     }
 
+    pub(crate) fn actors(&self) -> impl Iterator<Item = &ActorRef<M>> {
+        self.entries.iter().filter(|entry| !entry.is_retired).map(|entry| &entry.actor)
+    }
+
     pub(crate) fn active(&self) -> usize {
-        self.entries.iter().filter(|entry| !entry.is_retired).count()
+        self.actors().count()
     }
 
     /// The requests that are being handled, without those that were sent ahead.

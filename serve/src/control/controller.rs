@@ -1,147 +1,188 @@
-//! The task that runs a service on the node that started it.
+//! The task that scales and updates a service, on one node at a time.
 
 use std::sync::Arc;
 
-use mobula_actors::{Actor, Protocol};
+use mobula_actors::Protocol;
 use mobula_node::{Node, STOP_TIMEOUT};
-use mobula_supervision::{Strategy, Supervisor, Tree};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::balance::{Balancer, CANARY, STABLE};
-use crate::control::deployment::{Deployment, Version};
-use crate::control::reports::{Followers, Receiver, ReportMsg, Roster, qualified};
+use crate::control::deployment::Deployment;
+use crate::control::home::{Home, is_leaving};
+use crate::control::orders::{Change, Confirmation, Control, Orders};
+use crate::control::reports::{Followers, Report, ReportMsg, Roster};
 use crate::control::scaler::Scaling;
+use crate::control::version::{StoredSpec, Version};
 use crate::error::ServiceError;
 use crate::limits::SCALING_INTERVAL;
 
-pub(crate) enum Change {
-    Update(Version),
-    Canary(Version, f64),
-    CanaryShare(f64),
-    Promote,
-    Discard,
-    Stop,
-}
-
-type Order = (Change, oneshot::Sender<Result<(), ServiceError>>);
-
-/// The way to a controller, which makes one change at a time.
-#[derive(Clone)]
-pub(crate) struct Control(mpsc::Sender<Order>);
-
-impl Control {
-    /// Starts a controller without replicas.
-    pub(crate) async fn start<M: Protocol>(
-        node: &Node,
-        balancer: Arc<Balancer<M>>,
-        scaling: Scaling,
-    ) -> Result<Self, ServiceError> {
-        let name = qualified(&balancer.name);
-        let group = node.group(&name)?;
-        let (tree, reports) = register(node, &name).await?;
-        let deployment = |label, scaling, version: usize| {
-            let pool = balancer.pools[version].clone();
-            Deployment::new(label, scaling, tree.clone(), group.clone(), pool)
-        };
-        let canary = deployment("canary", Scaling { min: 1, ..scaling }, CANARY);
-        let deployments = [deployment("replica", scaling, STABLE), canary];
-        let mut interval = tokio::time::interval(SCALING_INTERVAL);
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let followers = Followers::default();
-        let controller = Controller { balancer, deployments, followers, reports, interval };
-        let (sender, orders) = mpsc::channel(1);
-        tokio::spawn(controller.run(tree, orders));
-        Ok(Self(sender))
-    }
-
-    pub(crate) async fn change(&self, change: Change) -> Result<(), ServiceError> {
-        let (sender, result) = oneshot::channel();
-        self.0.send((change, sender)).await.map_err(|_| ServiceError::Stopped)?;
-        result.await.unwrap_or(Err(ServiceError::Stopped))
-    }
-}
-
-/// Starts the supervisor of a service, and claims the name in the cluster.
-async fn register(
+/// Starts a service that ends with this node.
+pub(crate) async fn start<M: Protocol>(
     node: &Node,
-    name: &str,
-) -> Result<(Tree, mpsc::Receiver<ReportMsg>), ServiceError> {
-    let (sender, reports) = mpsc::channel(1);
-    let spec = Supervisor::spec(Strategy::OneForOne).child("reports", Receiver::spec(sender));
-    // With this spec, only a node that is stopping refuses.
-    let tree = node.supervise(spec).await.map_err(|_| ServiceError::Stopped)?;
-    let receiver = tree.child::<ReportMsg>("reports").ok_or(ServiceError::Stopped)?;
-    if let Err(error) = node.register(name, &receiver).await {
-        tree.stop(STOP_TIMEOUT).await;
-        return Err(error.into());
-    }
-    Ok((tree, reports))
+    balancer: Arc<Balancer<M>>,
+    scaling: Scaling,
+    version: Version,
+) -> Result<Control, ServiceError> {
+    let controller = Controller::new(node, balancer, scaling, None).await?;
+    let (control, mut orders) = Control::new();
+    tokio::spawn(async move { controller.run(&mut orders).await });
+    control.launch(version).await
 }
 
-struct Controller<M> {
+pub(crate) struct Controller<M> {
+    home: Arc<Home<M>>,
     balancer: Arc<Balancer<M>>,
     deployments: [Deployment<M>; 2],
     followers: Followers,
     reports: mpsc::Receiver<ReportMsg>,
     interval: Interval,
+    /// The spec that standbys continue with; `None` unless the service is on the cluster.
+    spec: Option<StoredSpec>,
+    should_hand_over: bool,
+}
+
+/// Why a controller ends.
+enum End {
+    /// The service was told to stop, or its node has stopped.
+    Stopped(Option<Confirmation>),
+    HandedOver,
+    NameLost,
 }
 
 impl<M: Protocol> Controller<M> {
-    async fn run(mut self, tree: Tree, mut orders: mpsc::Receiver<Order>) {
-        let stopper = tokio::select! {
-            order = self.work(&mut orders) => Some(order),
-            _ = tree.wait() => None,
-        };
-        self.balancer.close();
-        drop(self);
-        if let Some(stopper) = stopper {
-            tree.stop(STOP_TIMEOUT).await;
-            // The caller need not wait for the result.
-            let _ = stopper.send(Ok(()));
+    /// Claims the name of the service. There are no replicas yet.
+    pub(crate) async fn new(
+        node: &Node,
+        balancer: Arc<Balancer<M>>,
+        scaling: Scaling,
+        spec: Option<StoredSpec>,
+    ) -> Result<Self, ServiceError> {
+        let (sender, reports) = mpsc::channel(1);
+        let home = Arc::new(Home::claim(node, &balancer.name, sender).await?);
+        let [stable, canary] = balancer.pools.clone();
+        let deployments = [
+            Deployment::new("replica", scaling, home.clone(), stable),
+            Deployment::new("canary", Scaling { min: 1, ..scaling }, home.clone(), canary),
+        ];
+        let mut interval = tokio::time::interval(SCALING_INTERVAL);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (followers, should_hand_over) = (Followers::default(), false);
+        Ok(Self {
+            home,
+            balancer,
+            deployments,
+            followers,
+            reports,
+            interval,
+            spec,
+            should_hand_over,
+        })
+    }
+
+    /// Continues for an earlier controller. The `others` may use its replicas until they report.
+    pub(crate) fn take_over(&mut self, others: &[u64]) {
+        let Some(spec) = self.spec.clone() else { return };
+        tracing::info!(target: "mobula::serve", service = self.balancer.name, "taking over");
+        self.set_share(None);
+        self.deployments[STABLE].adopt(Version::Stored(Arc::new(spec)));
+        for &follower in others {
+            let in_use = self.balancer.in_use().into_keys().map(|id| (id, 0)).collect();
+            self.followers.insert(Report { follower, in_use, ..Report::default() });
         }
     }
 
-    /// Runs until the service is told to stop and has drained. Returns where to confirm that.
-    async fn work(
-        &mut self,
-        orders: &mut mpsc::Receiver<Order>,
-    ) -> oneshot::Sender<Result<(), ServiceError>> {
-        loop {
-            let (change, sender) = tokio::select! {
+    /// Returns the current spec if another node continues the service, and `None` if it has ended.
+    pub(crate) async fn run(mut self, orders: &mut Orders) -> Option<StoredSpec> {
+        let (home, is_on_cluster) = (self.home.clone(), self.spec.is_some());
+        let end = tokio::select! {
+            end = self.work(orders) => end,
+            _ = home.tree.wait() => End::Stopped(None),
+            _ = home.name.ended(), if is_on_cluster => End::NameLost,
+        };
+        match end {
+            End::HandedOver => home.resign(self.balancer.pools[STABLE].actors()),
+            End::NameLost => home.resign(Vec::new()),
+            End::Stopped(confirmation) => {
+                self.balancer.close();
+                drop(self);
+                home.tree.stop(STOP_TIMEOUT).await;
+                confirmation?.send(Ok(()));
+                return None;
+            }
+        }
+        self.spec
+    }
+
+    async fn work(&mut self, orders: &mut Orders) -> End {
+        while !self.should_hand_over {
+            let (change, confirmation) = tokio::select! {
                 Some(order) = orders.recv() => order,
                 () = self.handle_next() => continue,
             };
             let is_last = matches!(change, Change::Stop);
             let result = self.make(change).await;
             if is_last {
-                return sender;
+                return End::Stopped(Some(confirmation));
             }
-            // The caller need not wait for the result.
-            let _ = sender.send(result);
+            confirmation.send(result);
         }
+        // This starts nothing, so it cannot fail.
+        let _ = self.discard().await;
+        End::HandedOver
     }
 
     async fn make(&mut self, change: Change) -> Result<(), ServiceError> {
         let canary = self.deployments[CANARY].rollout.version().cloned();
         let canary = canary.ok_or(ServiceError::NoCanary);
         match change {
-            Change::Update(version) => self.deploy(STABLE, Some(version)).await,
+            Change::Update(version) => self.update(version).await,
             Change::Canary(version, share) => {
+                self.store(&version)?;
                 self.deploy(CANARY, Some(version)).await.map(|()| self.set_share(Some(share)))
             }
             Change::CanaryShare(share) => canary.map(|_| self.set_share(Some(share))),
             Change::Promote => {
-                self.deploy(STABLE, Some(canary?)).await?;
+                self.update(canary?).await?;
                 self.discard().await
             }
             Change::Discard => self.discard().await,
-            Change::Stop => {
-                self.discard().await?;
-                self.balancer.close();
-                self.deploy(STABLE, None).await
-            }
+            Change::Stop => self.stop().await,
         }
+    }
+
+    /// Returns once the standbys have the new spec, so that a take-over cannot undo the update.
+    async fn update(&mut self, version: Version) -> Result<(), ServiceError> {
+        let spec = self.store(&version)?;
+        self.deploy(STABLE, Some(version)).await?;
+        let Some(spec) = spec else { return Ok(()) };
+        let id = self.spec.insert(spec).id;
+        while self.followers.standbys().any(|stored| stored != id) {
+            self.handle_next().await;
+        }
+        Ok(())
+    }
+
+    /// Encodes a new version if the service is on the cluster.
+    fn store(&self, version: &Version) -> Result<Option<StoredSpec>, ServiceError> {
+        let Some(StoredSpec { kind, .. }) = &self.spec else { return Ok(None) };
+        let spec = version.store(&self.home.node.upgrade().ok_or(ServiceError::Stopped)?)?;
+        if spec.kind != *kind {
+            let reason = format!("a service on the cluster must keep its kind, {kind:?}");
+            return Err(ServiceError::Setting(reason));
+        }
+        Ok(Some(spec))
+    }
+
+    /// Returns once the standbys have left, since they would otherwise take over.
+    async fn stop(&mut self) -> Result<(), ServiceError> {
+        self.discard().await?;
+        self.balancer.close();
+        self.deploy(STABLE, None).await?;
+        while self.has_standby() {
+            self.handle_next().await;
+        }
+        Ok(())
     }
 
     async fn discard(&mut self) -> Result<(), ServiceError> {
@@ -183,18 +224,36 @@ impl<M: Protocol> Controller<M> {
         let concurrency = self.balancer.policy().concurrency;
         for (index, deployment) in self.deployments.iter_mut().enumerate() {
             deployment.measure(self.followers.demand(index), concurrency);
+            deployment.leave_draining_nodes();
         }
+        self.home.set_delays_drain(self.has_standby());
+        self.should_hand_over = self.has_standby() && is_leaving(&self.home.node);
+    }
+
+    fn has_standby(&self) -> bool {
+        self.spec.is_some() && self.followers.standbys().next().is_some()
     }
 
     fn answer(&mut self, message: ReportMsg) {
         match message {
             ReportMsg::Report(report, reply) => {
-                let replicas = self.deployments.each_ref().map(Deployment::roster);
-                let mut roster = Roster { policy: self.balancer.policy(), replicas };
+                let mut roster = self.roster(&report);
                 self.followers.exchange(report, &mut roster);
+                self.home.set_delays_drain(self.has_standby());
                 reply.send(roster);
             }
             ReportMsg::Leave { follower } => self.followers.remove(follower),
+        }
+    }
+
+    fn roster(&self, report: &Report) -> Roster {
+        let is_missing = |spec: &&StoredSpec| report.stored.is_some_and(|id| id != spec.id);
+        Roster {
+            policy: self.balancer.policy(),
+            replicas: self.deployments.each_ref().map(Deployment::roster),
+            is_stopped: !self.balancer.pools[STABLE].is_open(),
+            spec: self.spec.as_ref().filter(is_missing).cloned(),
+            balancers: vec![self.balancer.id],
         }
     }
 }

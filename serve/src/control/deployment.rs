@@ -1,52 +1,33 @@
 //! Starts, drains and stops the replicas behind one pool.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mobula_actors::id::ActorId;
-use mobula_actors::spawner::{IntoSeed, Seed};
-use mobula_actors::{Actor, ActorRef, Exit, Group, Restart, Settings, Spec};
-use mobula_supervision::Tree;
+use mobula_actors::demand::Place;
+use mobula_actors::id::{ActorId, NodeId};
+use mobula_actors::{ActorRef, Exit, Protocol};
+use mobula_node::hooks;
 use tokio::sync::mpsc;
 
 use crate::balance::pool::Pool;
+use crate::control::home::Home;
 use crate::control::reports::Followers;
 use crate::control::rollout::{Action, Rollout};
 use crate::control::scaler::{Scaler, Scaling};
+use crate::control::version::Version;
 use crate::limits::DRAIN_TIMEOUT;
+use crate::serving::{Movable, Serving};
 
-/// The spec of a replica, with the type of its actor erased. Only clones are equal.
-#[derive(Clone)]
-pub(crate) struct Version(Arc<(Arc<dyn Seed>, Settings)>);
-
-impl Version {
-    pub(crate) fn of<A: Actor<Args: Clone>>(spec: Spec<A>) -> Self {
-        // A failed replica is replaced rather than restarted, so that its waiting requests are
-        // rejected and go to others instead of waiting for a model to load.
-        Self(Arc::new(spec.restart(Restart::Temporary).into_seed()))
-    }
-}
-
-impl PartialEq for Version {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
-}
-
-struct ReplicaSpec<M>(Version, PhantomData<fn(M)>);
-
-impl<M: Send + 'static> IntoSeed for ReplicaSpec<M> {
-    type Msg = M;
-
-    fn into_seed(self) -> (Arc<dyn Seed>, Settings) {
-        Arc::unwrap_or_clone(self.0.0)
-    }
+pub(crate) struct Replica<M> {
+    actor: ActorRef<M>,
+    /// The other node that it runs on, if it could run elsewhere too.
+    movable_from: Option<NodeId>,
 }
 
 pub(crate) enum Event<M> {
-    Started(u64, ActorRef<M>),
+    Started(u64, Replica<M>),
     StartFailed(u64, String),
     Ended(u64, Exit),
 }
@@ -58,21 +39,19 @@ pub(crate) struct Deployment<M> {
     sender: mpsc::UnboundedSender<Event<M>>,
     label: &'static str,
     scaler: Scaler,
-    tree: Tree,
-    group: Group<M>,
+    home: Arc<Home<M>>,
     pool: Arc<Pool<M>>,
-    ready: BTreeMap<u64, ActorRef<M>>,
+    ready: BTreeMap<u64, Replica<M>>,
     /// With the time at which each is stopped even if it is in use.
-    draining: BTreeMap<u64, (ActorId, Duration)>,
+    draining: BTreeMap<u64, (ActorRef<M>, Duration)>,
     began: Instant,
 }
 
-impl<M: Send + 'static> Deployment<M> {
+impl<M: Protocol> Deployment<M> {
     pub(crate) fn new(
         label: &'static str,
         scaling: Scaling,
-        tree: Tree,
-        group: Group<M>,
+        home: Arc<Home<M>>,
         pool: Arc<Pool<M>>,
     ) -> Self {
         let (sender, events) = mpsc::unbounded_channel();
@@ -80,7 +59,17 @@ impl<M: Send + 'static> Deployment<M> {
         // The first replica stays for a while even if the service may sleep.
         scaler.observe(Duration::ZERO, 1.0);
         let (ready, draining, began) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
-        Self { rollout, events, sender, label, scaler, tree, group, pool, ready, draining, began }
+        Self { rollout, events, sender, label, scaler, home, pool, ready, draining, began }
+    }
+
+    /// Takes over the replicas in the pool, which an earlier controller has started.
+    pub(crate) fn adopt(&mut self, version: Version) {
+        for actor in self.pool.actors() {
+            let number = self.rollout.adopt(version.clone());
+            self.add(number, Replica { actor, movable_from: None });
+        }
+        self.scaler.observe(self.began.elapsed(), self.ready.len() as f64);
+        self.rollout.resume(version);
     }
 
     /// Ends a scaling interval, given the demand of other nodes.
@@ -89,14 +78,20 @@ impl<M: Send + 'static> Deployment<M> {
         self.scaler.observe(self.began.elapsed(), demand / concurrency as f64);
     }
 
+    pub(crate) fn leave_draining_nodes(&mut self) {
+        let draining = LazyCell::new(|| self.home.draining_nodes());
+        for (&number, replica) in &self.ready {
+            if replica.movable_from.is_some_and(|node| draining.contains(&node)) {
+                self.rollout.replace(number);
+            }
+        }
+    }
+
     pub(crate) fn handle(&mut self, event: Event<M>) {
-        let (service, now) = (self.group.name(), self.began.elapsed());
+        let (service, now) = (self.home.group.name(), self.began.elapsed());
         match event {
-            Event::Started(number, actor) => {
-                if let Err(error) = self.group.join(&actor) {
-                    tracing::warn!(target: "mobula::serve", service, %error, "other nodes cannot use a replica");
-                }
-                self.ready.insert(number, actor);
+            Event::Started(number, replica) => {
+                self.add(number, replica);
                 self.rollout.started(number);
             }
             Event::StartFailed(number, error) => {
@@ -123,12 +118,13 @@ impl<M: Send + 'static> Deployment<M> {
             match action {
                 Action::Start(number, version) => self.start(number, version),
                 Action::Retire(number) => {
-                    let Some(actor) = self.ready.remove(&number) else { continue };
-                    self.draining.insert(number, (actor.id(), now + DRAIN_TIMEOUT));
+                    let Some(replica) = self.ready.remove(&number) else { continue };
+                    self.draining.insert(number, (replica.actor, now + DRAIN_TIMEOUT));
                 }
             }
         }
-        let with_backlog = |actor: &ActorRef<M>| (actor.clone(), followers.open(actor.id()));
+        let with_backlog =
+            |Replica { actor, .. }: &Replica<M>| (actor.clone(), followers.open(actor.id()));
         self.pool.set_replicas(self.ready.values().map(with_backlog).collect());
         self.stop_drained(followers, now);
     }
@@ -136,36 +132,48 @@ impl<M: Send + 'static> Deployment<M> {
     /// Returns the replicas that take requests, each with its open requests from this node.
     pub(crate) fn roster(&self) -> Vec<(ActorId, usize)> {
         let open = BTreeMap::from_iter(self.pool.in_use());
-        let ids = self.ready.values().map(ActorRef::id);
+        let ids = self.ready.values().map(|replica| replica.actor.id());
         ids.map(|id| (id, open.get(&id).copied().unwrap_or(0))).collect()
     }
 
     fn start(&self, number: u64, version: Version) {
-        let (tree, id, sender) = (self.tree.clone(), self.child_id(number), self.sender.clone());
-        // Sending fails only after the service has stopped.
-        let report = move |event| drop(sender.send(event));
+        let (home, id, sender) = (self.home.clone(), self.child_id(number), self.sender.clone());
         tokio::spawn(async move {
-            match tree.spawn(id, ReplicaSpec::<M>(version, PhantomData)).await {
-                Ok(actor) => {
-                    report(Event::Started(number, actor.clone()));
-                    actor.on_down(Box::new(move |down| report(Event::Ended(number, down.exit))));
-                }
-                Err(error) => report(Event::StartFailed(number, error.to_string())),
-            }
+            let event = match start_replica(&home, id, &version).await {
+                Ok(replica) => Event::Started(number, replica),
+                Err(error) => Event::StartFailed(number, error),
+            };
+            // This fails only after the controller has ended.
+            let _ = sender.send(event);
         });
+    }
+
+    fn add(&mut self, number: u64, replica: Replica<M>) {
+        if let Err(error) = self.home.group.join(&replica.actor) {
+            let service = self.home.group.name();
+            tracing::warn!(target: "mobula::serve", service, %error, "other nodes cannot use a replica");
+        }
+        let sender = self.sender.clone();
+        replica.actor.on_down(Box::new(move |down| {
+            // This fails only after the controller has ended.
+            let _ = sender.send(Event::Ended(number, down.exit));
+        }));
+        self.ready.insert(number, replica);
     }
 
     fn stop_drained(&mut self, followers: &Followers, now: Duration) {
         let here = BTreeMap::from_iter(self.pool.in_use());
-        let drained = self.draining.extract_if(.., |_, (id, until)| {
-            now >= *until || !(here.contains_key(id) || followers.may_use(*id))
+        let drained = self.draining.extract_if(.., |_, (actor, until)| {
+            now >= *until || !(here.contains_key(&actor.id()) || followers.may_use(actor.id()))
         });
-        for (number, _) in drained.collect::<Vec<_>>() {
-            let (tree, id) = (self.tree.clone(), self.child_id(number));
+        for (number, (actor, _)) in drained.collect::<Vec<_>>() {
+            let (tree, id) = (self.home.tree.clone(), self.child_id(number));
             let sender = self.sender.clone();
             tokio::spawn(async move {
-                // An error means that the replica or the service has already ended.
-                let _ = tree.terminate(&id).await;
+                if tree.terminate(&id).await.is_err() {
+                    // An adopted replica is not a child of this supervisor.
+                    actor.stop();
+                }
                 // The monitor stays silent if the supervisor had to give up on a blocked handler.
                 let _ = sender.send(Event::Ended(number, Exit::Shutdown));
             });
@@ -175,4 +183,28 @@ impl<M: Send + 'static> Deployment<M> {
     fn child_id(&self, number: u64) -> String {
         format!("{}-{number}", self.label)
     }
+}
+
+async fn start_replica<M: Protocol>(
+    home: &Home<M>,
+    id: String,
+    version: &Version,
+) -> Result<Replica<M>, String> {
+    let spec = version.spec(&home.node.upgrade().ok_or("the node has stopped")?)?;
+    let actor = home.tree.spawn(id, spec).await.map_err(|error| error.to_string())?;
+    let movable_from = match version.settings().place {
+        Place::Anywhere => announce(home, &actor).await,
+        _ => None,
+    };
+    Ok(Replica { actor, movable_from })
+}
+
+/// If a replica runs on another node, makes a drain there wait for it, and returns that node.
+async fn announce<M: Protocol>(home: &Home<M>, actor: &ActorRef<M>) -> Option<NodeId> {
+    let carrier = hooks::carrier(&home.node.upgrade()?)?;
+    let host = Some(actor.address(&carrier)?.node).filter(|&host| host != carrier.node())?;
+    let serving = home.node.upgrade()?.service_on::<Serving>(host)?;
+    // A node without this part refuses, and its drain does not wait.
+    let _ = serving.call(|reply| Movable(actor.id(), reply)).await;
+    Some(host)
 }

@@ -1,81 +1,172 @@
-//! Keeps the balancer of a service up to date on a node that did not start it.
+//! Keeps the balancer of a service up to date on a node that does not run its controller.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
-use mobula_actors::{ActorRef, Group, Protocol};
+use mobula_actors::{ActorRef, DEADLINE_DEFAULT, Group, Protocol};
 use mobula_node::{Node, WeakNode};
 
-use crate::balance::Balancer;
+use crate::balance::{Balancer, Policy};
+use crate::control::home::is_leaving;
 use crate::control::reports::{Report, ReportMsg, Roster, qualified};
+use crate::control::version::StoredSpec;
 use crate::error::ServiceError;
-use crate::limits::SCALING_INTERVAL;
+use crate::limits::{SCALING_INTERVAL, TAKE_OVER_TIMEOUT};
+
+/// The wait for an answer to a report, after which the controller is looked up again.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns a balancer that follows the service until it is dropped.
 pub(crate) async fn follow<M: Protocol>(
     node: &Node,
     name: &str,
 ) -> Result<Arc<Balancer<M>>, ServiceError> {
-    let controller = node.lookup(&qualified(name)).await?;
-    let group = node.group(&qualified(name))?;
-    let follower = Follower { id: fastrand::u64(..), node: node.downgrade(), controller, group };
-    let report = Report { follower: follower.id, ..Report::default() };
-    let roster = follower.send(report).await.ok_or(ServiceError::Stopped)?;
-    let balancer = Balancer::new(name, roster.policy);
-    follower.apply(&roster, &balancer);
-    tokio::spawn(follower.run(Arc::downgrade(&balancer), roster));
+    let balancer = Balancer::new(name, Policy::default());
+    let mut follower = Follower::new(node, &balancer, None)?;
+    follower.join(&balancer).await?;
+    tokio::spawn(follower.run(Arc::downgrade(&balancer)));
     Ok(balancer)
 }
 
-struct Follower<M> {
+/// The result of a report.
+pub(crate) enum Contact {
+    /// The controller has answered, or is at least still registered.
+    Registered,
+    NoController,
+    /// The service has been stopped on purpose.
+    Stopped,
+}
+
+pub(crate) struct Follower<M> {
+    /// The current spec, if this is a standby.
+    pub(crate) spec: Option<StoredSpec>,
+    /// The ids of the other balancers, if this is a standby.
+    pub(crate) others: Vec<u64>,
     id: u64,
     node: WeakNode,
-    controller: ActorRef<ReportMsg>,
     group: Group<M>,
+    controller: Option<ActorRef<ReportMsg>>,
+    missing_since: Option<Instant>,
+    is_stopped: bool,
 }
 
 impl<M: Protocol> Follower<M> {
-    async fn run(mut self, balancer: Weak<Balancer<M>>, mut roster: Roster) {
+    pub(crate) fn new(
+        node: &Node,
+        balancer: &Balancer<M>,
+        spec: Option<StoredSpec>,
+    ) -> Result<Self, ServiceError> {
+        Ok(Self {
+            spec,
+            others: Vec::new(),
+            id: balancer.id,
+            node: node.downgrade(),
+            group: node.group(&qualified(&balancer.name))?,
+            controller: None,
+            missing_since: None,
+            is_stopped: false,
+        })
+    }
+
+    /// Sends the first report.
+    pub(crate) async fn join(&mut self, balancer: &Balancer<M>) -> Result<(), ServiceError> {
+        self.report(balancer, DEADLINE_DEFAULT).await
+    }
+
+    /// Reports one scaling interval, and applies the answer.
+    pub(crate) async fn exchange(&mut self, balancer: &Balancer<M>) -> Contact {
+        match self.report(balancer, REPORT_TIMEOUT).await {
+            _ if self.is_stopped => Contact::Stopped,
+            Err(ServiceError::Name(_)) => {
+                self.close_if_lost(balancer);
+                Contact::NoController
+            }
+            _ => Contact::Registered,
+        }
+    }
+
+    /// Prepares to follow again, after this node has run the controller.
+    pub(crate) fn resume(&mut self, spec: StoredSpec) {
+        (self.spec, self.missing_since) = (Some(spec), None);
+    }
+
+    /// Continues after the service has stopped, since it may be started again on any node.
+    async fn run(mut self, balancer: Weak<Balancer<M>>) {
         loop {
             tokio::time::sleep(SCALING_INTERVAL).await;
-            let Some(balancer) = balancer.upgrade() else { break };
-            let demand = balancer.pools.each_ref().map(|pool| pool.measure());
-            let in_use = balancer.pools.iter().flat_map(|pool| pool.in_use()).collect();
-            match self.send(Report { follower: self.id, demand, in_use }).await {
-                Some(newer) => roster = newer,
-                None if self.group.members().is_empty() => {
-                    balancer.close();
-                    self.find_again().await;
-                    continue;
-                }
-                // The replicas remain usable while only the controller is out of reach.
-                None => self.find_again().await,
+            let Some(balancer) = balancer.upgrade() else { return };
+            if self.node.upgrade().is_none() {
+                return balancer.close();
             }
-            self.apply(&roster, &balancer);
-        }
-        // If this is lost, the controller forgets the follower after a timeout.
-        let _ = self.controller.cast(ReportMsg::Leave { follower: self.id });
-    }
-
-    async fn send(&self, report: Report) -> Option<Roster> {
-        self.controller.call(|reply| ReportMsg::Report(report, reply)).await.ok()
-    }
-
-    /// The service may have been started again, on any node.
-    async fn find_again(&mut self) {
-        let Some(node) = self.node.upgrade() else { return };
-        if let Ok(controller) = node.lookup(self.group.name()).await {
-            self.controller = controller;
+            self.exchange(&balancer).await;
         }
     }
 
-    fn apply(&self, roster: &Roster, balancer: &Balancer<M>) {
-        let members = self.group.members().into_iter().map(|actor| (actor.id(), actor));
-        let mut members: BTreeMap<_, _> = members.collect();
+    async fn report(
+        &mut self,
+        balancer: &Balancer<M>,
+        timeout: Duration,
+    ) -> Result<(), ServiceError> {
+        let demand = balancer.pools.each_ref().map(|pool| pool.measure());
+        let controller = match self.controller.take() {
+            Some(controller) => controller,
+            None => self.look_up().await?,
+        };
+        let stored = self.spec.as_ref().filter(|_| !is_leaving(&self.node)).map(|spec| spec.id);
+        let report = Report { follower: self.id, demand, in_use: balancer.in_use(), stored };
+        let call = controller.call(|reply| ReportMsg::Report(report, reply)).within(timeout);
+        let roster = call.await.map_err(|_| ServiceError::Stopped)?;
+        (self.controller, self.missing_since) = (Some(controller), None);
+        self.apply(roster, balancer);
+        Ok(())
+    }
+
+    async fn look_up(&self) -> Result<ActorRef<ReportMsg>, ServiceError> {
+        let node = self.node.upgrade().ok_or(ServiceError::Stopped)?;
+        Ok(node.lookup(self.group.name()).await?)
+    }
+
+    fn apply(&mut self, roster: Roster, balancer: &Balancer<M>) {
+        self.set_replicas(&roster, balancer);
+        if roster.is_stopped {
+            balancer.close();
+        } else {
+            balancer.change_policy(|policy| *policy = roster.policy);
+        }
+        (self.is_stopped, self.others) = (roster.is_stopped, roster.balancers);
+        if let Some(newer) = roster.spec {
+            // Holding the name must not let a node start other kinds with the rights of this one.
+            self.spec = self.spec.take().filter(|own| own.kind == newer.kind).map(|_| newer);
+        }
+    }
+
+    fn set_replicas(&self, roster: &Roster, balancer: &Balancer<M>) {
+        // During a take-over, the group briefly lacks replicas that are in use.
+        let in_use = balancer.pools.iter().flat_map(|pool| pool.actors());
+        let known = in_use.chain(self.group.members()).map(|actor| (actor.id(), actor));
+        let mut known: BTreeMap<_, _> = known.collect();
         for (pool, replicas) in balancer.pools.iter().zip(&roster.replicas) {
-            let known = replicas.iter().filter_map(|(id, open)| Some((members.remove(id)?, *open)));
-            pool.set_replicas(known.collect());
+            let found = replicas.iter().filter_map(|(id, open)| Some((known.remove(id)?, *open)));
+            pool.set_replicas(found.collect());
         }
-        balancer.change_policy(|policy| *policy = roster.policy);
+    }
+
+    /// Refuses requests unless replicas remain, or a standby may still take over.
+    fn close_if_lost(&mut self, balancer: &Balancer<M>) {
+        let missing_for = self.missing_since.get_or_insert_with(Instant::now).elapsed();
+        let may_return = balancer.policy().is_on_cluster && missing_for < TAKE_OVER_TIMEOUT;
+        if !may_return && self.group.members().is_empty() {
+            balancer.close();
+        }
+    }
+}
+
+impl<M> Drop for Follower<M> {
+    fn drop(&mut self) {
+        if let Some(controller) = &self.controller {
+            // If this is lost, the controller forgets the follower after a timeout.
+            let _ = controller.cast(ReportMsg::Leave { follower: self.id });
+        }
     }
 }

@@ -2,11 +2,16 @@
 //!
 //! [`scaler`] decides how many are needed and [`rollout`] which to start and stop; both are state
 //! machines without a clock. A [`deployment`] carries that out for the regular replicas or for the
-//! canary, driven by the [`controller`]. Other nodes exchange [`reports`] with it as a [`follower`].
+//! canary, driven by the [`controller`]. Other nodes exchange [`reports`] with it as a [`follower`],
+//! and a [`standby`] replaces it when its node is gone.
 
 pub(crate) mod controller;
 pub(crate) mod deployment;
 pub(crate) mod follower;
+pub(crate) mod home;
+pub(crate) mod orders;
 pub(crate) mod reports;
 pub(crate) mod rollout;
 pub(crate) mod scaler;
+pub(crate) mod standby;
+pub(crate) mod version;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use crate::balance::Policy;
+use crate::control::version::StoredSpec;
 
 /// The silence after which a follower no longer counts.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,7 +25,7 @@ pub(crate) enum ReportMsg {
     Report(Report, Reply<Roster>),
     Leave { follower: u64 },
 }
-protocol!(ReportMsg = "mobula.serve.reports/1");
+protocol!(ReportMsg = "mobula.serve.reports/2");
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Report {
@@ -33,6 +34,8 @@ pub(crate) struct Report {
     pub(crate) demand: [f64; 2],
     /// The replicas that the follower may use, each with its open requests.
     pub(crate) in_use: BTreeMap<ActorId, usize>,
+    /// The id of the spec that it has, if it is a standby that can take over.
+    pub(crate) stored: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -40,6 +43,11 @@ pub(crate) struct Roster {
     pub(crate) policy: Policy,
     /// The regular replicas and those of the canary, each with its open requests from other nodes.
     pub(crate) replicas: [Vec<(ActorId, usize)>; 2],
+    pub(crate) is_stopped: bool,
+    /// For a standby that lacks the current spec.
+    pub(crate) spec: Option<StoredSpec>,
+    /// For a standby: the ids of all other balancers.
+    pub(crate) balancers: Vec<u64>,
 }
 
 /// Passes the reports of other nodes on to the controller.
@@ -73,9 +81,21 @@ impl Followers {
             // The follower may use it before its next report.
             report.in_use.entry(*id).or_default();
         }
+        if report.stored.is_some() {
+            roster.balancers.extend(self.0.keys());
+        }
+        self.insert(report);
+    }
+
+    pub(crate) fn insert(&mut self, report: Report) {
         if self.0.len() < FOLLOWERS_MAX {
             self.0.insert(report.follower, (Instant::now(), report));
         }
+    }
+
+    /// Returns the id of the spec that each standby has.
+    pub(crate) fn standbys(&self) -> impl Iterator<Item = u64> {
+        self.reports().filter_map(|report| report.stored)
     }
 
     pub(crate) fn remove(&mut self, follower: u64) {

@@ -1,7 +1,7 @@
 //! Which replicas to start and to retire, given a version and the wanted number.
 //!
 //! A replica is only retired while more than the wanted number are ready, and an update runs at
-//! most one more than that number.
+//! most one more than that number. Replicas that have to move are all replaced at the same time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,6 +23,8 @@ pub(crate) enum Action<V> {
 enum Phase {
     Starting,
     Ready,
+    /// It takes requests until a replacement is ready.
+    Moving,
     Retiring,
 }
 
@@ -71,6 +73,25 @@ impl<V: Clone + PartialEq> Rollout<V> {
         let previous = std::mem::replace(&mut self.version, version);
         self.update = Some(Update { previous, failures: 0 });
         (self.result, self.failures_in_a_row, self.paused_until) = (None, 0, Duration::ZERO);
+    }
+
+    /// Continues with a version that has run before, so that failed starts do not give it up.
+    pub(crate) fn resume(&mut self, version: V) {
+        self.version = Some(version);
+    }
+
+    /// Adds a replica of an earlier controller, which is to be replaced. Returns its number.
+    pub(crate) fn adopt(&mut self, version: V) -> u64 {
+        self.numbers += 1;
+        self.replicas.insert(self.numbers, (version, Phase::Moving));
+        self.numbers
+    }
+
+    /// Starts a replacement for a replica, and retires it once that is ready.
+    pub(crate) fn replace(&mut self, number: u64) {
+        if let Some((_, phase @ Phase::Ready)) = self.replicas.get_mut(&number) {
+            *phase = Phase::Moving;
+        }
     }
 
     /// Returns the result of the last [`deploy`](Self::deploy) once it is known.
@@ -123,11 +144,16 @@ impl<V: Clone + PartialEq> Rollout<V> {
         actions
     }
 
-    /// Retires outdated replicas first, and then the youngest, whose caches are coldest.
+    /// Retires moving and outdated replicas first, and then the youngest, whose caches are coldest.
     fn retire_surplus(&mut self, wanted: usize) -> Vec<Action<V>> {
-        let ready = self.replicas.iter_mut().filter(|(_, (_, phase))| *phase == Phase::Ready);
+        let ready = self
+            .replicas
+            .iter_mut()
+            .filter(|(_, (_, phase))| matches!(phase, Phase::Ready | Phase::Moving));
         let mut ready: Vec<_> = ready.collect();
-        ready.sort_by_key(|(_, (version, _))| Some(version) != self.version.as_ref());
+        ready.sort_by_key(|(_, (version, phase))| {
+            (*phase == Phase::Moving, Some(version) != self.version.as_ref())
+        });
         let mut actions = Vec::new();
         for (&number, (_, phase)) in ready.into_iter().skip(wanted) {
             *phase = Phase::Retiring;
@@ -224,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_converge_after_crashes_updates_and_changing_load() {
+    fn replicas_converge_after_crashes_moves_updates_and_changing_load() {
         for seed in 0..100 {
             let mut simulation = Simulation::new(seed);
             for version in 1..=20 {
@@ -233,6 +259,7 @@ mod tests {
                 (0..10).for_each(|_| simulation.step(wanted));
                 let victim = simulation.random.u64(..=simulation.rollout.numbers);
                 simulation.rollout.ended(victim, simulation.now);
+                simulation.rollout.replace(victim + 1);
             }
             (0..200).for_each(|_| simulation.step(3));
             assert!(simulation.runs_exactly(20, 3), "seed {seed}");

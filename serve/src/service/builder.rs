@@ -10,14 +10,12 @@ use mobula_node::Node;
 
 use super::Service;
 use crate::balance::{Balancer, Policy};
-use crate::control::controller::{Change, Control};
-use crate::control::deployment::Version;
 use crate::control::scaler::Scaling;
-use crate::dashboard::ServiceTable;
+use crate::control::version::Version;
+use crate::control::{controller, standby};
 use crate::error::ServiceError;
-use crate::limits::{
-    CONCURRENCY_MAX, QUEUE_DEFAULT, REPLICAS_MAX, SCALE_DOWN_DEFAULT, TIMEOUT_DEFAULT,
-};
+use crate::limits::{CONCURRENCY_MAX, REPLICAS_MAX, SCALE_DOWN_DEFAULT};
+use crate::serving::Serving;
 
 /// The settings of a service, made by [`Service::new`].
 #[must_use = "nothing runs until it is started"]
@@ -72,6 +70,18 @@ impl<M: Protocol> ServiceBuilder<M> {
         self
     }
 
+    /// Lets the service outlive this node. Start it in the same way on several nodes: the first
+    /// controls it, and the others are standbys, whose `start` does not wait for replicas. All
+    /// handles take requests. If the controlling node dies or is drained, a standby takes over
+    /// with the version that runs, without the canary.
+    ///
+    /// The spec must allow other nodes, as with `anywhere`, and this node must host its kind, which
+    /// updates cannot change. On a node without a cluster, this setting has no effect.
+    pub fn on_cluster(mut self) -> Self {
+        self.policy.is_on_cluster = true;
+        self
+    }
+
     /// Starts the service, and waits for the minimum number of replicas, or at least one.
     ///
     /// # Errors
@@ -82,25 +92,19 @@ impl<M: Protocol> ServiceBuilder<M> {
     pub async fn start(self, node: &Node) -> Result<Service<M>, ServiceError> {
         self.check().map_err(ServiceError::Setting)?;
         let balancer = Balancer::new(&self.name, self.policy);
-        let control = Control::start(node, balancer.clone(), self.scaling).await?;
-        if let Err(error) = control.change(Change::Update(self.version)).await {
-            control.change(Change::Stop).await?;
-            return Err(error);
-        }
-        ServiceTable::add(node, &balancer);
+        let control = if self.policy.is_on_cluster && node.id().is_some() {
+            Box::pin(standby::start_or_join(node, balancer.clone(), self.scaling, self.version))
+                .await?
+        } else {
+            controller::start(node, balancer.clone(), self.scaling, self.version).await?
+        };
+        Serving::add(node, &balancer);
         Ok(Service { balancer, control: Some(control) })
     }
 
     pub(super) fn new(name: String, version: Version) -> Self {
         let scaling = Scaling { min: 1, max: 1, down_after: SCALE_DOWN_DEFAULT };
-        let policy = Policy {
-            concurrency: 1,
-            queue_max: QUEUE_DEFAULT,
-            timeout: TIMEOUT_DEFAULT,
-            may_sleep: false,
-            canary_share: None,
-        };
-        Self { name, version, scaling, policy, takes: PhantomData }
+        Self { name, version, scaling, policy: Policy::default(), takes: PhantomData }
     }
 
     fn check(&self) -> Result<(), String> {

@@ -2,25 +2,33 @@
 
 use mobula_actors::demand::Demand;
 use mobula_net::{Allowlist, Identity};
-use mobula_node::{Member, Node};
-use mobula_serve::{Service, ServiceError, ServiceTable};
+use mobula_node::{Member, Node, NodeBuilder};
+use mobula_serve::{Service, ServiceError, Serving};
 
 use crate::client::{PATIENCE, ask, eventually, read, send, soon};
 use crate::worker::{Msg, Scene, Worker, listen};
 
-/// Two nodes, labelled "near" and "far".
-async fn pair() -> (Node, Node) {
-    let keys = [Identity::generate(), Identity::generate()];
+/// A cluster whose first node is labelled "near", and all others "far".
+pub(crate) async fn nodes<const N: usize>(add: impl Fn(NodeBuilder) -> NodeBuilder) -> [Node; N] {
+    let keys = [(); N].map(|()| Identity::generate());
     let members: Allowlist = keys.iter().map(Identity::peer_key).collect();
-    let [near, far] = keys.map(|key| {
-        let builder = Node::builder().key(key).members(members.clone()).host::<Worker>();
-        builder.with(ServiceTable::default()).listen("/ip4/127.0.0.1/tcp/0")
-    });
-    let near = near.label("near").start().await.unwrap();
-    let far = far.label("far").join(near.addresses()).start().await.unwrap();
-    let both = |members: &[Member]| members.iter().filter(|m| !m.kinds.is_empty()).count() == 2;
-    assert!(near.until(PATIENCE, both).await && far.until(PATIENCE, both).await);
-    (near, far)
+    let mut nodes: Vec<Node> = Vec::new();
+    for key in keys {
+        let builder = add(Node::builder().key(key).members(members.clone()).host::<Worker>())
+            .with(Serving::default())
+            .label(if nodes.is_empty() { "near" } else { "far" })
+            .join(nodes.iter().flat_map(Node::addresses));
+        nodes.push(builder.listen("/ip4/127.0.0.1/tcp/0").start().await.unwrap());
+    }
+    let all = |members: &[Member]| members.iter().filter(|m| !m.kinds.is_empty()).count() == N;
+    for node in &nodes {
+        assert!(node.until(PATIENCE, all).await);
+    }
+    nodes.try_into().unwrap()
+}
+
+pub(crate) async fn pair() -> (Node, Node) {
+    nodes(|node| node).await.into()
 }
 
 #[tokio::test]
@@ -71,4 +79,21 @@ async fn a_dead_node_costs_only_the_request_that_it_had() {
     assert_eq!(read(open).await.status, 502);
     assert_eq!(read(waiting).await.status, 200);
     assert_eq!(ask(scene.at, "GET /version", "").await.body, "2");
+}
+
+#[tokio::test]
+async fn a_drain_waits_until_a_replica_has_been_replaced_and_has_answered() {
+    let (near, far) = pair().await;
+    let mut scene = Scene::on(near, |service| service).await;
+    let spec = scene.version(2).needs(Demand::default().prefer_label("far")).anywhere();
+    scene.service.update(spec).await.unwrap();
+    let open = send(scene.at, "POST /hold", "1").await;
+    let held = scene.held().await;
+    let (drained, ()) = tokio::join!(soon(far.drain(PATIENCE * 2)), async {
+        assert!(scene.node.inspect(&scene.service.call(Msg::Identify).await.unwrap()).is_some());
+        assert!(far.inspect(&held.replica).is_some());
+        held.reply.send(7);
+    });
+    assert!(far.inspect(&held.replica).is_none(), "{drained:?}");
+    assert_eq!(read(open).await.body, "7");
 }

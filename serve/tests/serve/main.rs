@@ -2,9 +2,11 @@
 
 mod client;
 mod cluster;
+mod hops;
 mod openai;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod python;
 mod replicas;
 mod routes;
+mod take_over;
 mod worker;

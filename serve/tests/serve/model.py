@@ -3,7 +3,7 @@
 import asyncio
 import os
 
-from mobula import batched
+from mobula import Actor, batched, serve
 from mobula.serving import HttpError
 
 VERSION = 1
@@ -30,6 +30,8 @@ class Model:
         yield from range(to)
 
     def chat(self, messages, temperature=1.0):
+        if not messages[-1]["content"]:
+            raise HttpError(422, "is empty", field="messages")
         yield from (messages[-1]["content"], f" at {temperature}")
 
     @batched(max=4)
@@ -48,3 +50,11 @@ class Model:
 
     def crash(self):
         os._exit(3)
+
+
+class ModelActor(Model, Actor):
+    pass
+
+
+if __name__ == "__main__":
+    serve(ModelActor)

@@ -1,4 +1,4 @@
-//! `mobula serve`. It handles signals, so each test runs it in a copy of this program.
+//! Replicas in Python. `mobula serve` handles signals, so tests run it in a copy of this program.
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -7,12 +7,18 @@ use std::{env, fs, thread};
 
 use clap::Parser;
 use futures::future::join_all;
+use mobula_actors::{Reply, protocol};
+use mobula_resources::process::{Process, Program};
+use mobula_serve::Service;
 use mobula_serve::command::{ServeArgs, serve};
+use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use crate::client::{FORM, FORM_BODY, ask, eventually, send};
+use crate::cluster::nodes;
 
 const MODEL: &str = include_str!("model.py");
+const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../python");
 const IS_SERVER: &str = "MOBULA_TEST_SERVER";
 
 #[derive(Parser)]
@@ -35,8 +41,7 @@ impl Served {
             thread::spawn(move || serve(&cli.args).unwrap()).join().unwrap();
             return None;
         }
-        if Command::new("python3").arg("--version").output().is_err() {
-            eprintln!("SKIPPED: no python3");
+        if !has_python() {
             return None;
         }
         let folder = TempDir::new().unwrap();
@@ -44,7 +49,7 @@ impl Served {
         let mut child = Command::new(env::current_exe().unwrap())
             .args(["--exact", thread::current().name().unwrap(), "--nocapture"])
             .env(IS_SERVER, "1")
-            .env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../python"))
+            .env("PYTHONPATH", PACKAGE)
             .current_dir(&folder)
             .stdout(Stdio::piped())
             .spawn()
@@ -64,6 +69,11 @@ impl Drop for Served {
     fn drop(&mut self) {
         self.child.kill().and_then(|()| self.child.wait()).unwrap();
     }
+}
+
+fn has_python() -> bool {
+    let version = Command::new("python3").arg("--version").output();
+    version.inspect_err(|_| eprintln!("SKIPPED: no python3")).is_ok()
 }
 
 #[tokio::test]
@@ -89,6 +99,8 @@ async fn bad_requests_exceptions_and_crashes_each_fail_one_request() {
     ask(*at, "POST /", r#"{"x": "1"}"#).await.assert_invalid("x");
     ask(*at, "POST /double", r#"{"x": 1, "z": 2}"#).await.assert_invalid("z");
     ask(*at, "POST /count", "{}").await.assert_invalid("to");
+    let chat = r#"{"messages": [{"role": "user", "content": ""}], "stream": true}"#;
+    ask(*at, "POST /v1/chat/completions", chat).await.assert_invalid("messages");
     for (body, status) in [("{", 400), ("-1", 404), ("0", 500)] {
         assert_eq!(ask(*at, "POST /", body).await.status, status);
     }
@@ -126,4 +138,31 @@ async fn sighup_loads_the_file_again_and_sigterm_ends_the_command() {
         .await;
     served.signal("TERM");
     assert!(served.child.wait().unwrap().success());
+}
+
+#[derive(Serialize, Deserialize)]
+enum ModelMsg {
+    Wait(Reply<()>),
+    Waited(Reply<u32>),
+}
+protocol!(ModelMsg = "test.model/1");
+
+#[tokio::test]
+async fn a_request_is_cancelled_in_a_python_actor_on_another_node() {
+    if !has_python() {
+        return;
+    }
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/serve/model.py");
+    let program = Program::python(script).env("PYTHONPATH", PACKAGE);
+    let [near, far] =
+        nodes(|node| node.host_program::<ModelMsg, ()>("model", program.clone())).await;
+    let spec = Process::<ModelMsg>::hosted("model", ()).on(far.id().unwrap());
+    let service = Service::new("model", spec).concurrency(2).timeout(mobula_actors::DEADLINE_MAX);
+    let service = service.start(&near).await.unwrap();
+    tokio::select! {
+        answer = service.call(ModelMsg::Wait) => panic!("{answer:?}"),
+        () = eventually(async || service.call(ModelMsg::Waited).await == Ok(1)) => {}
+    }
+    eventually(async || service.call(ModelMsg::Waited).await == Ok(2)).await;
+    eventually(async || service.status().stable.open == 0).await;
 }

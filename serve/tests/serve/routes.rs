@@ -52,6 +52,7 @@ async fn items_are_events_and_a_failure_is_a_status_or_the_last_event() {
     assert_eq!(words(&"a ".repeat(500)).await.events().len(), 500);
     assert_eq!(words("").await.body, "");
     assert_eq!(words("FAIL").await.status, 500);
+    assert_eq!(words("GONE").await.status, 410);
     assert!(words("a FAIL").await.body.starts_with("data: \"a \"\n\nevent: error\ndata: {"));
 }
 
@@ -127,4 +128,14 @@ async fn an_idempotency_key_allows_one_more_attempt() {
     drop(scene.held().await);
     drop(scene.held().await);
     assert_eq!(read(request).await.status, 502);
+}
+
+#[tokio::test]
+async fn the_sizes_of_batches_are_a_metric() {
+    let scene = Scene::new(|service| service.concurrency(3)).await;
+    futures::future::join_all((0..6).map(|_| ask(scene.at, "POST /batch", ""))).await;
+    let metrics = ask(scene.at, "GET /metrics", "").await.body;
+    let value = |name| metrics.lines().find(|line| line.starts_with(name))?.rsplit(' ').next();
+    assert_eq!(value("mobula_batch_messages_count"), Some("2"), "{metrics}");
+    assert_eq!(value("mobula_batch_messages_sum"), Some("6"));
 }

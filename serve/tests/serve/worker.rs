@@ -1,14 +1,20 @@
 //! The actor that the tests serve.
 
 use std::net::SocketAddr;
+use std::sync::LazyLock;
 
 use mobula_actors::{Actor, ActorRef, Context, Fault, Reply, Spec, StreamSender, kind, protocol};
 use mobula_node::Node;
-use mobula_serve::{Failure, Http, Server, Service, ServiceBuilder, Upload};
+use mobula_serve::{
+    Failure, Http, Listener, Metrics, ServeContext, Server, Service, ServiceBuilder, Upload,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use crate::client::soon;
+use crate::client::{PATIENCE, soon};
+
+/// The one recorder of this process, which must be installed before any worker starts.
+static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics::install().unwrap());
 
 /// The version that does not start.
 pub(crate) const BROKEN: u32 = 0;
@@ -31,6 +37,10 @@ pub(crate) enum Msg {
     Hold(u32, Reply<u32>),
     /// Hands a request to the test, and handles nothing until the test answers it.
     Block(u32, Reply<u32>),
+    /// Answers three such requests together.
+    Batch((), Reply<u32>),
+    /// Calls the named services in a chain. The last hands its remaining seconds to the test.
+    Chain(Vec<String>, Reply<u32>),
 }
 protocol!(Msg = "test.worker/1");
 
@@ -75,7 +85,32 @@ impl Actor for Worker {
                 let call = self.test.call(|reply| Held { number, reply, replica });
                 reply.send(call.within(mobula_actors::DEADLINE_MAX).await?);
             }
+            first @ Msg::Batch(..) => {
+                for message in ctx.fill(first, 3).at_least(3, PATIENCE).await {
+                    let Msg::Batch((), reply) = message else { unreachable!() };
+                    reply.send(0);
+                }
+            }
+            Msg::Chain(services, reply) => self.chain(&services, reply, ctx).await?,
         }
+        Ok(())
+    }
+}
+
+impl Worker {
+    async fn chain(
+        &self,
+        services: &[String],
+        reply: Reply<u32>,
+        ctx: &mut Context<Self>,
+    ) -> Result<(), Fault> {
+        let Some((next, rest)) = services.split_first() else {
+            let number = ctx.take_rest().unwrap().as_secs() as u32;
+            return Ok(self.test.send(Held { number, reply, replica: ctx.me() }).await?);
+        };
+        let (next, rest) = (Service::find(&Node::of(ctx)?, next).await?, rest.to_vec());
+        let work = async move { next.call(|reply| Msg::Chain(rest.clone(), reply)).await.unwrap() };
+        tokio::spawn(ctx.answer(reply, work));
         Ok(())
     }
 }
@@ -84,6 +119,7 @@ async fn say(text: &str, mut sender: StreamSender<String>) {
     for word in text.split_inclusive(' ') {
         match word {
             "FAIL" => return sender.fail(Fault::new("out of words")),
+            "GONE" => return sender.fail(Failure::new(410, "gone").into_fault()),
             "WAIT" => return sender.abandoned().await,
             _ if sender.send(word.to_owned()).await.is_err() => return,
             _ => {}
@@ -125,6 +161,7 @@ impl Scene {
     }
 
     pub(crate) async fn on(node: Node, configure: Configure) -> Self {
+        LazyLock::force(&METRICS);
         let (sender, held) = unbounded_channel();
         let test = node.spawn(Collector::spec(Collector(sender))).await.unwrap();
         let spec = Worker::spec(Worker { version: 1, test: test.clone() });
@@ -151,7 +188,9 @@ pub(crate) async fn listen(service: &Service<Msg>) -> Server {
         .upload("/size", service, Msg::Size)
         .post("/hold", service, Msg::Hold)
         .post("/block", service, Msg::Block)
+        .post("/batch", service, Msg::Batch)
+        .post("/chain", service, Msg::Chain)
         .openai("/v1", service, Msg::Words)
         .openai_models("/v2", ["small", "large"], service, Msg::Words);
-    http.listen("0").start().await.unwrap()
+    http.listen(Listener::new("0").metrics(METRICS.clone())).start().await.unwrap()
 }

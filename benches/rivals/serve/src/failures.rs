@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use mobula_actors::Actor;
 use mobula_net::{Allowlist, Identity};
 use mobula_node::{Member, Node};
-use mobula_serve::Service;
+use mobula_serve::{Service, Serving};
 use rivals_harness::Outcome;
 use serde_json::{Value, json};
 
@@ -44,6 +44,49 @@ pub async fn kills() -> Outcome<Value> {
     }))
 }
 
+pub async fn take_over() -> Outcome<Value> {
+    with_standbys(async |mut nodes| {
+        drop(nodes.remove(0));
+        seconds(12.0).await
+    })
+    .await
+}
+
+pub async fn drains() -> Outcome<Value> {
+    with_standbys(async |nodes| {
+        for node in nodes {
+            node.stop().await;
+        }
+        seconds(1.0).await
+    })
+    .await
+}
+
+/// Starts a service on four nodes, and sends requests to the last while `disturb` has the others.
+async fn with_standbys(disturb: impl AsyncFnOnce(Vec<Node>) -> Outcome<()>) -> Outcome<Value> {
+    let mut nodes = cluster(4).await?;
+    let last = nodes.pop().ok_or("there is no node")?;
+    let service =
+        || Service::new("work", Worker::spec(5).anywhere()).replicas(16..=16).on_cluster();
+    for node in &nodes {
+        service().start(node).await?;
+    }
+    let server = listen(&service().start(&last).await?).await?;
+    let work = async {
+        seconds(1.0).await?;
+        disturb(nodes).await
+    };
+    let records = during(server.address(), 1_000, "", work).await?;
+    let with = |status| records.iter().filter(|record| record.status == status).count();
+    Ok(json!({
+        "requests": records.len(),
+        "status_502": with(502),
+        "other_failures": records.len() - with(200) - with(502),
+        "p99_ms": p99_ms(records.iter().map(|record| record.latency)),
+        "slowest_ms": records.iter().map(|record| record.latency.as_millis()).max(),
+    }))
+}
+
 pub async fn leave() -> Outcome<Value> {
     let (nodes, mut journal, mut line) = (cluster(2).await?, journal(), json!({}));
     for (name, host) in ["local_p99_ms", "remote_p99_ms"].into_iter().zip(&nodes) {
@@ -70,7 +113,7 @@ async fn cluster(count: usize) -> Outcome<Vec<Node>> {
     let mut nodes: Vec<Node> = Vec::new();
     for key in keys {
         let builder = Node::builder().key(key).members(members.clone()).host::<Worker>();
-        let builder = builder.join(nodes.iter().flat_map(Node::addresses));
+        let builder = builder.with(Serving::default()).join(nodes.iter().flat_map(Node::addresses));
         nodes.push(builder.listen("/ip4/127.0.0.1/tcp/0").start().await?);
     }
     let all = |members: &[Member]| members.iter().filter(|m| !m.kinds.is_empty()).count() == count;

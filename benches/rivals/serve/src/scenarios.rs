@@ -23,6 +23,10 @@ pub enum Scenario {
     Updates,
     /// 50 replicas and 5 nodes killed under load
     Kills,
+    /// The node that controls a service is killed under load
+    TakeOver,
+    /// Three of four nodes are stopped in turn under load
+    Drains,
     /// The load steps from 1 to 20 replicas' worth
     Step,
     /// The time until a handler knows that its client has left
@@ -37,6 +41,8 @@ pub fn run(scenario: Scenario) -> Outcome<()> {
             Scenario::Memory => memory(&Node::local()).await,
             Scenario::Updates => updates(&Node::local()).await,
             Scenario::Kills => failures::kills().await,
+            Scenario::TakeOver => failures::take_over().await,
+            Scenario::Drains => failures::drains().await,
             Scenario::Step => step(&Node::local()).await,
             Scenario::Leave => failures::leave().await,
             Scenario::Overload => overload(&Node::local()).await,

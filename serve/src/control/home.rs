@@ -1,0 +1,79 @@
+//! What a controller owns on its node: the supervisor of the replicas, their group, and the name.
+
+use std::collections::BTreeSet;
+
+use mobula_actors::id::{ActorId, NodeId};
+use mobula_actors::{Actor, ActorRef, Group, Protocol};
+use mobula_node::{Node, Registration, STOP_TIMEOUT, WeakNode};
+use mobula_supervision::{Strategy, Supervisor, Tree};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::control::reports::{Receiver, ReportMsg, qualified};
+use crate::error::ServiceError;
+use crate::limits::DRAIN_TIMEOUT;
+use crate::serving::Serving;
+
+pub(crate) struct Home<M> {
+    pub(crate) node: WeakNode,
+    pub(crate) tree: Tree,
+    pub(crate) group: Group<M>,
+    pub(crate) name: Registration,
+    receiver: ActorId,
+}
+
+impl<M: Protocol> Home<M> {
+    /// Starts the supervisor of a service, and claims the name in the cluster.
+    pub(crate) async fn claim(
+        node: &Node,
+        service: &str,
+        reports: mpsc::Sender<ReportMsg>,
+    ) -> Result<Self, ServiceError> {
+        let group = node.group(&qualified(service))?;
+        let spec = Supervisor::spec(Strategy::OneForOne).child("reports", Receiver::spec(reports));
+        // With this spec, only a node that is stopping refuses.
+        let tree = node.supervise(spec).await.map_err(|_| ServiceError::Stopped)?;
+        let receiver = tree.child::<ReportMsg>("reports").ok_or(ServiceError::Stopped)?;
+        let name = node.register(group.name(), &receiver).await;
+        if name.is_err() {
+            tree.stop(STOP_TIMEOUT).await;
+        }
+        Ok(Self { node: node.downgrade(), tree, group, name: name?, receiver: receiver.id() })
+    }
+
+    /// Sets whether a drain of this node waits until the supervisor has ended.
+    pub(crate) fn set_delays_drain(&self, delays: bool) {
+        if let Some(serving) = self.node.upgrade().and_then(|node| node.service::<Serving>()) {
+            serving.set_delays_drain(self.receiver, delays);
+        }
+    }
+
+    pub(crate) fn draining_nodes(&self) -> BTreeSet<NodeId> {
+        let members = self.node.upgrade().map(|node| node.members()).unwrap_or_default();
+        members.iter().filter(|member| member.draining).map(|member| member.node).collect()
+    }
+
+    /// Gives up the name, and stops the supervisor once the successor has replaced `replicas`.
+    pub(crate) fn resign(&self, replicas: Vec<ActorRef<M>>) {
+        self.name.give_up();
+        let (tree, replaced) = (self.tree.clone(), all_ended(replicas));
+        tokio::spawn(async move {
+            // Replicas that remain after the timeout end with the supervisor.
+            let _ = tokio::time::timeout(DRAIN_TIMEOUT, replaced).await;
+            tree.stop(STOP_TIMEOUT).await;
+        });
+    }
+}
+
+/// Whether this node is being drained, or has stopped.
+pub(crate) fn is_leaving(node: &WeakNode) -> bool {
+    node.upgrade().is_none_or(|node| node.members().first().is_none_or(|own| own.draining))
+}
+
+async fn all_ended<M: Protocol>(actors: Vec<ActorRef<M>>) {
+    for actor in actors {
+        let (running, ended) = oneshot::channel::<()>();
+        actor.on_down(Box::new(move |_| drop(running)));
+        // The closed channel is the signal.
+        let _ = ended.await;
+    }
+}

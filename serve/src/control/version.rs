@@ -1,0 +1,113 @@
+//! The spec of a replica, and the form in which standbys store it.
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use mobula_actors::id::NodeId;
+use mobula_actors::spawner::{IntoSeed, Seed};
+use mobula_actors::{Actor, Restart, Settings, Spec};
+use mobula_node::{Node, hooks};
+use serde::{Deserialize, Serialize};
+
+use crate::error::ServiceError;
+use crate::limits::STORED_ARGS_BYTES_MAX;
+
+/// The spec of a replica, with the type of its actor erased. Only clones are equal.
+#[derive(Clone)]
+pub(crate) enum Version {
+    Given(Arc<(Arc<dyn Seed>, Settings)>),
+    Stored(Arc<StoredSpec>),
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct StoredSpec {
+    pub(crate) id: u64,
+    pub(crate) kind: String,
+    /// References in the arguments are relative to this node.
+    encoded_by: NodeId,
+    args: Vec<u8>,
+    settings: Settings,
+}
+
+/// The spec for one start.
+pub(crate) struct ReplicaSpec<M>(Arc<dyn Seed>, Settings, PhantomData<fn(M)>);
+
+impl Version {
+    pub(crate) fn of<A: Actor<Args: Clone>>(spec: Spec<A>) -> Self {
+        // A failed replica is replaced rather than restarted, so that its waiting requests are
+        // rejected and go to others instead of waiting for a model to load.
+        Self::Given(Arc::new(spec.restart(Restart::Temporary).into_seed()))
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        match self {
+            Self::Given(spec) => &spec.1,
+            Self::Stored(spec) => &spec.settings,
+        }
+    }
+
+    pub(crate) fn spec<M>(&self, node: &Node) -> Result<ReplicaSpec<M>, String> {
+        Ok(ReplicaSpec(self.seed(node)?, self.settings().clone(), PhantomData))
+    }
+
+    /// Encodes the spec, and checks that this node can decode it again.
+    pub(crate) fn store(&self, node: &Node) -> Result<StoredSpec, ServiceError> {
+        self.encode(node).and_then(|spec| spec.seed(node).map(|_| spec)).map_err(|reason| {
+            ServiceError::Setting(format!("no other node could take the service over: {reason}"))
+        })
+    }
+
+    fn seed(&self, node: &Node) -> Result<Arc<dyn Seed>, String> {
+        match self {
+            Self::Given(spec) => Ok(spec.0.clone()),
+            Self::Stored(spec) => spec.seed(node),
+        }
+    }
+
+    fn encode(&self, node: &Node) -> Result<StoredSpec, String> {
+        let carrier = hooks::carrier(node).ok_or("this node is not part of a cluster")?;
+        let seed = self.seed(node)?;
+        let args = seed.encode(&carrier).ok_or("add `.anywhere()` to the spec")?;
+        let args = args.map_err(|why| why.to_string())?;
+        if !args.payloads.is_empty() || args.head.len() > STORED_ARGS_BYTES_MAX {
+            return Err(format!(
+                "the arguments contain a payload or exceed {STORED_ARGS_BYTES_MAX} bytes; load \
+                 large data in `start`"
+            ));
+        }
+        Ok(StoredSpec {
+            id: fastrand::u64(..),
+            kind: seed.kind().to_owned(),
+            encoded_by: carrier.node(),
+            args: args.head,
+            settings: self.settings().clone(),
+        })
+    }
+}
+
+impl StoredSpec {
+    fn seed(&self, node: &Node) -> Result<Arc<dyn Seed>, String> {
+        match hooks::hosted(node, &self.kind).zip(hooks::carrier(node)) {
+            Some((hosted, carrier)) => hosted.seed(&carrier, self.encoded_by, &self.args),
+            None => Err(format!("each node that starts it must `host` the kind {:?}", self.kind)),
+        }
+    }
+}
+
+impl PartialEq for Version {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Given(one), Self::Given(other)) => Arc::ptr_eq(one, other),
+            (Self::Stored(one), Self::Stored(other)) => Arc::ptr_eq(one, other),
+            _ => false,
+        }
+    }
+}
+
+impl<M: Send + 'static> IntoSeed for ReplicaSpec<M> {
+    type Msg = M;
+
+    fn into_seed(self) -> (Arc<dyn Seed>, Settings) {
+        (self.0, self.1)
+    }
+}
