@@ -1,16 +1,20 @@
 //! Connecting to a running cluster as an observer.
 
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
+use mobula_net::{Rights, Verb};
 use mobula_node::{Node, NodeBuilder, Observer, ObserverError};
+
+use crate::launched::{Launched, STATE_DEFAULT};
 
 /// The help text of subcommands that take [`ObserveArgs`].
 pub const OBSERVE_HELP: &str = "\
-The command connects as an observer. It needs a key of its own (`mobula keygen`) and a certificate
-for it (`mobula admit PEER --may members` is enough), and changes nothing in the cluster.
+The command connects as an observer, and changes nothing in the cluster. In the directory of
+`mobula run` or `mobula up` it needs no arguments. Elsewhere it needs a key of its own
+(`mobula keygen`) and a certificate for it (`mobula admit PEER --may members` is enough).
 Nodes that do not reply in time are listed. ADDRESS is an address that a node's program gets from
 `node.addresses()`. If several are given, the first node that answers is used.
 
@@ -18,21 +22,25 @@ Nodes that do not reply in time are listed. ADDRESS is an address that a node's 
 
 /// The node to connect to, and the identity to use.
 #[derive(Clone, Debug, Args)]
+#[command(group = ArgGroup::new("cluster").required(!Path::new(STATE_DEFAULT).is_dir()))]
 pub struct ObserveArgs {
     /// The address of a node, /ip4/HOST/tcp/PORT/p2p/KEY.
-    #[arg(required = true, value_name = "ADDRESS")]
+    #[arg(value_name = "ADDRESS", group = "cluster", requires_all = ["key", "membership"])]
     addresses: Vec<String>,
+    /// The state directory of `mobula run` or `mobula up`, by default .mobula.
+    #[arg(long, value_name = "DIR", group = "cluster", conflicts_with_all = ["key", "membership", "revocations"])]
+    state: Option<PathBuf>,
     /// The secret key of this observer. It must not be the key of a running node.
-    #[arg(long, value_name = "FILE")]
-    key: PathBuf,
+    #[arg(long, value_name = "FILE", requires = "addresses")]
+    key: Option<PathBuf>,
     /// The certificate for that key.
-    #[arg(long, value_name = "FILE", required_unless_present = "members")]
+    #[arg(long, value_name = "FILE", group = "membership", requires = "key")]
     certificate: Option<PathBuf>,
     /// The allowlist, in a cluster without certificates.
-    #[arg(long, value_name = "FILE", conflicts_with = "certificate")]
+    #[arg(long, value_name = "FILE", group = "membership", requires = "key")]
     members: Option<PathBuf>,
     /// The revocation list, as written by `mobula revoke`.
-    #[arg(long, value_name = "FILE", conflicts_with = "members")]
+    #[arg(long, value_name = "FILE", conflicts_with = "members", requires = "key")]
     revocations: Option<PathBuf>,
     /// Time to wait for replies, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=600))]
@@ -52,15 +60,19 @@ impl ObserveArgs {
     ///
     /// # Errors
     ///
-    /// Fails if the key file does not exist.
+    /// Fails if the key file does not exist, or if the state directory has no cluster.
     pub fn builder(&self) -> Result<NodeBuilder, String> {
-        if !self.key.exists() {
-            let key = self.key.display();
+        let Some(key) = &self.key else {
+            let state = self.state.as_deref().unwrap_or_else(|| Path::new(STATE_DEFAULT));
+            return Launched::find(state)?.admit(Rights::of([Verb::Members]));
+        };
+        if !key.exists() {
+            let key = key.display();
             return Err(format!(
                 "{key}: the key file does not exist: create one with `mobula keygen`"
             ));
         }
-        let mut peer = Node::builder().identity(&self.key).join(self.addresses.clone());
+        let mut peer = Node::builder().identity(key).join(self.addresses.clone());
         if let Some(file) = &self.certificate {
             peer = peer.certificate(file);
         }

@@ -4,7 +4,9 @@
 //! no promise of stability.
 
 mod connect;
+mod launched;
 mod output;
 
 pub use connect::{OBSERVE_HELP, ObserveArgs};
+pub use launched::{Launched, STATE_DEFAULT};
 pub use output::{print, silent_text, table};

@@ -1,0 +1,72 @@
+//! Finds a cluster through the state directory of `mobula run` or `mobula up`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use mobula_net::{ClusterKey, Identity, Rights};
+use mobula_node::{Node, NodeBuilder};
+
+/// The state directory that launchers use by default.
+pub const STATE_DEFAULT: &str = ".mobula";
+/// A dashboard may run for as long as its cluster. The key exists only in its memory.
+const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(365 * 24);
+
+/// A cluster that a launcher has started.
+#[derive(Debug)]
+pub struct Launched {
+    /// The directory with the key of the cluster.
+    pub state: PathBuf,
+    /// The addresses of its nodes.
+    pub addresses: Vec<String>,
+}
+
+impl Launched {
+    /// Returns the cluster of this directory, or else that of its only subdirectory with one.
+    ///
+    /// # Errors
+    /// Fails if there is none, or if several subdirectories have one.
+    pub fn find(state: &Path) -> Result<Self, String> {
+        if let Some(cluster) = Self::read(state.into()) {
+            return Ok(cluster);
+        }
+        let mut found = entries(state).into_iter().filter_map(Self::read);
+        let at = state.display();
+        match (found.next(), found.next()) {
+            (Some(only), None) => Ok(only),
+            (Some(_), Some(_)) => Err(format!("{at} has several clusters: pass --state {at}/NAME")),
+            (None, _) => Err(format!(
+                "found no cluster in {at}: start one with `mobula run`, or pass --state or an address"
+            )),
+        }
+    }
+
+    /// Returns the builder of a peer with a new key, which is admitted with these rights.
+    ///
+    /// # Errors
+    /// Fails if the key of the cluster cannot be read.
+    pub fn admit(self, rights: Rights) -> Result<NodeBuilder, String> {
+        let (file, identity) = (self.state.join("cluster.key"), Identity::generate());
+        let key =
+            ClusterKey::load(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+        let certificate = key.admit_with(identity.peer_key(), CERTIFICATE_LIFETIME, rights);
+        let certificate = certificate.map_err(|error| error.to_string())?;
+        Ok(Node::builder().key(identity).members(certificate).join(self.addresses))
+    }
+
+    fn read(state: PathBuf) -> Option<Self> {
+        let address = |node: PathBuf| {
+            fs::read_to_string(node.join("address")).ok()?.lines().next().map(str::to_owned)
+        };
+        let addresses: Vec<_> =
+            entries(&state.join("nodes")).into_iter().filter_map(address).collect();
+        (!addresses.is_empty()).then_some(Self { state, addresses })
+    }
+}
+
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> =
+        fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
+}
