@@ -40,6 +40,8 @@ protocol!(Round = "mobula.autoscaler/1");
 struct Driver {
     config: Config,
     term: Option<Term>,
+    /// The name of the other node that was last seen to be the oldest.
+    predecessor: Option<String>,
 }
 
 /// The state of the driver while it holds the name.
@@ -65,12 +67,12 @@ impl Actor for Driver {
             return Err(Fault::new("min_nodes of the autoscaler must not exceed max_nodes"));
         }
         ctx.after(ROUND_INTERVAL, Round);
-        Ok(Self { config, term: None })
+        Ok(Self { config, term: None, predecessor: None })
     }
 
     async fn handle(&mut self, Round: Round, ctx: &mut Context<Self>) -> Result<(), Fault> {
         let node = Node::of(ctx)?;
-        let is_candidate = is_oldest(&node);
+        let is_candidate = self.is_candidate(&node);
         let is_over =
             |term: &mut Term| !is_candidate || term.registration.ended().now_or_never().is_some();
         if let Some(term) = self.term.take_if(is_over) {
@@ -80,10 +82,31 @@ impl Actor for Driver {
             self.term = Term::begin(&node, &self.config, ctx.me()).await;
         }
         if let Some(term) = &mut self.term {
+            if let Some(predecessor) = self.predecessor.take() {
+                term.planner.succeed(predecessor);
+            }
             term.round(&node).await;
         }
         ctx.after(ROUND_INTERVAL, Round);
         Ok(())
+    }
+}
+
+impl Driver {
+    /// The oldest node applies for the name, since it is the least likely to be scaled away.
+    fn is_candidate(&mut self, node: &Node) -> bool {
+        let is_able =
+            |member: &Member| !member.draining && member.standing != Standing::Unreachable;
+        let able = participants(node).into_iter().filter(is_able);
+        match able.min_by_key(|member| (member.node.boot, member.node.key)) {
+            Some(oldest) if Some(oldest.node) == node.id() => {
+                node.fenced().now_or_never().is_none()
+            }
+            other => {
+                self.predecessor = other.as_ref().map(name);
+                false
+            }
+        }
     }
 }
 
@@ -128,7 +151,7 @@ impl Term {
         let mut instances = self.listed.insert(listed).1.clone();
         let members = participants(node);
         let me = members.iter().find(|member| Some(member.node) == node.id()).map(name);
-        // A node that never found its cluster must not take the other instances for failed starts.
+        // A node that never found its cluster must not take the instances it adds for failed starts.
         let is_one_of_them =
             instances.iter().flatten().any(|instance| Some(&instance.name) == me.as_ref());
         let is_isolated = is_one_of_them && node.members().len() == 1;
@@ -165,15 +188,6 @@ fn participants(node: &Node) -> Vec<Member> {
         member.standing != Standing::Gone && member.labels.iter().any(|label| label == LABEL)
     });
     members
-}
-
-/// The oldest node applies for the name, since it is the least likely to be scaled away.
-fn is_oldest(node: &Node) -> bool {
-    let able = participants(node)
-        .into_iter()
-        .filter(|member| !member.draining && member.standing != Standing::Unreachable);
-    let is_fenced = node.fenced().now_or_never().is_some();
-    !is_fenced && able.map(|member| member.node).min_by_key(|id| (id.boot, id.key)) == node.id()
 }
 
 fn name(member: &Member) -> String {

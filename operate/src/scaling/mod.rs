@@ -4,6 +4,7 @@ mod driver;
 mod planner;
 mod provider;
 pub mod providers;
+mod roster;
 mod service;
 mod snapshot;
 #[cfg(test)]
@@ -58,7 +59,8 @@ impl Autoscaler {
         self
     }
 
-    /// Gives up on a node that has not joined within this time. The default is 10 minutes.
+    /// Stops counting on a node that has not been a member for this long, and removes it if it has
+    /// never joined. The default is 10 minutes.
     pub fn start_timeout(mut self, timeout: Duration) -> Self {
         self.0.policy.start_timeout = timeout;
         self

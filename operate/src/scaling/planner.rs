@@ -4,6 +4,7 @@
 //! - Nodes that are starting count as capacity.
 //! - A node is drained only after a long idle time, and never to replace it with another.
 //! - A member is removed only when it reports that it is drained and has no work.
+//! - Any other instance is removed only if it is a failed start.
 //!
 //! Everything but its timers follows from the snapshot, so a new planner can take over at any time.
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 use mobula_decisions::placement::PendingDemand;
 
 use super::provider::Instance;
+use super::roster::Roster;
 use super::snapshot::{Offer, Phase, Snapshot};
 use crate::text::{self, plural};
 
@@ -56,6 +58,7 @@ pub(super) struct Decision {
 pub(super) struct Planner {
     policy: Policy,
     new_node: Offer,
+    roster: Roster,
     /// Instances that were added but are not listed yet.
     requested: BTreeMap<String, Duration>,
     removed: BTreeMap<String, Duration>,
@@ -75,6 +78,7 @@ impl Planner {
 
     pub(super) fn decide(&mut self, now: Duration, snapshot: &Snapshot) -> Option<Decision> {
         self.track_idle(now, snapshot);
+        self.roster.observe(snapshot);
         let instances = match &snapshot.instances {
             Ok(instances) => instances,
             Err(error) => return Action::Wait.because(format!("cannot list the nodes: {error}")),
@@ -86,16 +90,22 @@ impl Planner {
         if now < self.retry_at {
             return None;
         }
-        let growth = self.grow(snapshot, instances);
+        let growth = self.grow(now, snapshot, instances);
         if matches!(growth, Some(Decision { action: Action::Add(_), .. })) {
             return growth;
         }
-        self.shrink(now, snapshot, instances).or(growth)
+        self.shrink(now, snapshot, instances).or(growth).or_else(|| self.report_missing(now))
+    }
+
+    /// Notes the node that was active before, which may still be active beyond a partition.
+    pub(super) fn succeed(&mut self, predecessor: String) {
+        self.roster.expect(predecessor);
     }
 
     pub(super) fn added(&mut self, now: Duration, name: String) {
         self.backoff = Duration::ZERO;
         self.removed.remove(&name);
+        self.roster.added(name.clone());
         self.requested.insert(name, now);
     }
 
@@ -134,14 +144,19 @@ impl Planner {
             since(&self.absent, listed().chain(self.requested.keys()).filter(is_absent), now);
     }
 
-    fn grow(&mut self, snapshot: &Snapshot, instances: &[Instance]) -> Option<Decision> {
+    fn grow(
+        &mut self,
+        now: Duration,
+        snapshot: &Snapshot,
+        instances: &[Instance],
+    ) -> Option<Decision> {
         let (owned, Policy { nodes_min, nodes_max, .. }) =
             (instances.len() + self.requested.len(), self.policy);
         if owned < nodes_min {
             let reason = format!("the minimum is {}", plural(nodes_min as u64, "node"));
             return Action::Add(nodes_min - owned).because(reason);
         }
-        let (lacking, cause) = self.lacking(snapshot);
+        let (lacking, cause) = self.lacking(now, snapshot);
         // The reports of one round are not simultaneous, so a lack must show in two rounds.
         let confirmed = lacking.min(std::mem::replace(&mut self.lacked, lacking));
         let Some(group) = cause else {
@@ -158,9 +173,14 @@ impl Planner {
     }
 
     /// Packs the pending demand, largest first, and returns how many more nodes it takes.
-    fn lacking<'a>(&self, snapshot: &'a Snapshot) -> (usize, Option<&'a PendingDemand>) {
+    fn lacking<'a>(
+        &self,
+        now: Duration,
+        snapshot: &'a Snapshot,
+    ) -> (usize, Option<&'a PendingDemand>) {
         let mut bins: Vec<_> = snapshot.active().map(|load| load.free.clone()).collect();
-        bins.extend(self.absent.keys().map(|_| self.new_node.clone()));
+        let coming = self.absent.keys().filter(|name| !self.is_overdue(now, name));
+        bins.extend(coming.map(|_| self.new_node.clone()));
         let (available, mut cause) = (bins.len(), None);
         let mut groups: Vec<_> =
             snapshot.pending().filter(|group| self.new_node.fits(group)).collect();
@@ -201,12 +221,23 @@ impl Planner {
 
     fn remove(&self, now: Duration, snapshot: &Snapshot, name: &str) -> Option<Decision> {
         let timeout = self.policy.start_timeout;
-        if self.absent.get(name).is_some_and(|since| now - *since >= timeout) {
-            let reason = format!("it has not been a member for {}", text::duration(timeout));
+        if self.is_overdue(now, name) && self.roster.is_failed_start(name, snapshot) {
+            let reason = format!("it has not joined within {}", text::duration(timeout));
             return Action::Remove(name.into()).because(reason);
         }
         snapshot.load(name).filter(|load| load.phase == Phase::Drained && !load.has_work)?;
         Action::Remove(name.into()).because("it is drained and has no work".into())
+    }
+
+    fn is_overdue(&self, now: Duration, name: &str) -> bool {
+        self.absent.get(name).is_some_and(|since| now - *since >= self.policy.start_timeout)
+    }
+
+    fn report_missing(&self, now: Duration) -> Option<Decision> {
+        let name = self.absent.keys().find(|name| self.is_overdue(now, name))?;
+        Action::Wait.because(format!(
+            "{name} is not a member but may have work: remove it yourself if it is broken"
+        ))
     }
 
     fn drain(&self, now: Duration, snapshot: &Snapshot, name: &str) -> Option<Decision> {

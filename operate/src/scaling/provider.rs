@@ -21,7 +21,7 @@ pub trait Provider: Send + Sync + 'static {
     /// After an error the autoscaler backs off, and lists the instances before it tries again.
     fn add(&self) -> impl Future<Output = Result<String, OperateError>> + Send;
 
-    /// Ends a node that was drained or is not a member. It may be called again for the same node.
+    /// Ends a node that was drained or has never joined. It may be called again for the same node.
     ///
     /// # Errors
     /// After an error the autoscaler backs off and tries again.

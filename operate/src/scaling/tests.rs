@@ -83,6 +83,29 @@ fn the_minimum_is_reached_and_kept() {
 }
 
 #[test]
+fn an_instance_that_is_not_a_member_is_removed_only_if_it_is_a_failed_start() {
+    let apart = Snapshot { instances: Ok(vec![Instance::new("a")]), ..waiting(0) };
+    let after_a_day = |history: &dyn Fn(&mut Planner)| {
+        let mut planner = new_planner();
+        history(&mut planner);
+        planner.decide(Duration::ZERO, &apart);
+        planner.decide(Duration::from_hours(24), &apart).unwrap().action
+    };
+    let add = |planner: &mut Planner| planner.added(Duration::ZERO, "a".into());
+    assert_eq!(after_a_day(&add), Action::Remove("a".into()));
+    assert_eq!(after_a_day(&|_| {}), Action::Wait, "another autoscaler has added it");
+    for lost in ["a", "another member"] {
+        let mut united = waiting(0);
+        united.members.insert(lost.into(), Some(NodeLoad::default()));
+        let action = after_a_day(&|planner| {
+            add(planner);
+            planner.decide(Duration::ZERO, &united);
+        });
+        assert_eq!(action, Action::Wait, "{lost} may be beyond a partition");
+    }
+}
+
+#[test]
 fn with_a_failing_provider_nothing_starves_or_flaps_or_loses_work() {
     let hours = std::env::var("MOBULA_SCALING_HOURS").map_or(100, |hours| hours.parse().unwrap());
     let mut world = World::default();
@@ -94,7 +117,9 @@ fn with_a_failing_provider_nothing_starves_or_flaps_or_loses_work() {
     (0..3 * WAIT_S_MAX / STEP_S).for_each(|_| world.step(&mut planner, &mut rng));
     let World { added, placed, waited_s_max, .. } = world;
     println!("{added} nodes for {placed} actors, of which none waited over {waited_s_max} s");
-    assert!(world.machines.is_empty() && world.queue.is_empty(), "it scales back to zero");
+    // A planner leaves the failed starts of its predecessor to the operator.
+    let has_members = world.machines.values().any(|machine| machine.joins_s != u64::MAX);
+    assert!(!has_members && world.queue.is_empty(), "it scales back to zero");
     assert!(added > hours && added < placed / 2);
 }
 
@@ -115,6 +140,8 @@ struct Machine {
     listed_s: u64,
     joins_s: u64,
     silent_until_s: u64,
+    /// Until then it is beyond a partition: declared dead, but working.
+    cut_until_s: u64,
     worked_s: u64,
     /// When each of its actors ends.
     actors: Vec<u64>,
@@ -132,6 +159,12 @@ impl World {
         self.machines.retain(|_, _| rng.below(10_000) > 0);
         for machine in self.machines.values_mut().filter(|_| rng.below(3_000) == 0) {
             machine.silent_until_s = self.now_s + 700;
+        }
+        for machine in self.machines.values_mut().filter(|_| rng.below(3_000) == 0) {
+            if !machine.actors.is_empty() {
+                machine.cut_until_s = self.now_s + 1_200;
+                machine.actors.fill(machine.cut_until_s);
+            }
         }
     }
 
@@ -163,7 +196,7 @@ impl World {
         for machine in self.machines.values_mut() {
             machine.actors.retain(|ends_s| *ends_s > now_s);
             let is_open = machine.phase == Phase::Active
-                && machine.joins_s.max(machine.silent_until_s) <= now_s;
+                && machine.joins_s.max(machine.silent_until_s).max(machine.cut_until_s) <= now_s;
             while is_open && machine.actors.len() < CORES && self.queue.pop().is_some() {
                 machine.actors.push(now_s + 30 + rng.below(900));
                 self.placed += 1;
@@ -176,7 +209,9 @@ impl World {
 
     fn snapshot(&self, rng: &mut Rng) -> Snapshot {
         let (mut snapshot, now_s) = (waiting(self.queue.len()), self.now_s);
-        for (name, machine) in self.machines.iter().filter(|(_, node)| node.joins_s <= now_s) {
+        for (name, machine) in
+            self.machines.iter().filter(|(_, node)| node.joins_s.max(node.cut_until_s) <= now_s)
+        {
             let (free, has_work) =
                 (offer(CORES - machine.actors.len()), !machine.actors.is_empty());
             let load = NodeLoad { free, has_work, phase: machine.phase, ..NodeLoad::default() };
