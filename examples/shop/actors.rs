@@ -21,9 +21,19 @@ impl Actor for Cart {
     }
 
     async fn handle(&mut self, Order(number): Order, _: &mut Context<Self>) -> Result<(), Fault> {
-        std::thread::sleep(Duration::from_millis(number % 6));
+        std::hint::black_box(best_discount(number) + shipping_cents(number));
         Ok(())
     }
+}
+
+#[inline(never)]
+fn best_discount(order: u64) -> u64 {
+    (1..=100_000).map(|coupon| order * 7_919 % coupon).max().unwrap_or(0)
+}
+
+#[inline(never)]
+fn shipping_cents(order: u64) -> u64 {
+    (1..=40_000).map(|route| 300 + order % route).min().unwrap_or(0)
 }
 
 /// Fails at every 400th order.

@@ -20,6 +20,8 @@ const CARTS: u64 = 6;
 #[tokio::main]
 pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     let builder = Node::builder().host::<Cart>().host::<Payments>().host::<Mailer>();
+    #[cfg(feature = "profiling")]
+    let builder = builder.allow_profiling();
     let node = builder.host::<Recommender>().accept_jobs().start_from_env().await?;
     if node.is_first() {
         let tree = node.supervise(shop()).await?;

@@ -8,7 +8,9 @@ const TIMEOUT_MS = 20000;
 const FILTERS = {
   actors: "Filter by type",
   failures: "Filter by reason or type",
+  tasks: "Filter rows",
   services: "Filter rows",
+  workflows: "Filter rows",
   logs: "Filter by text",
 };
 
@@ -101,7 +103,7 @@ theme.addEventListener("click", () => {
 });
 addEventListener("keydown", (event) => {
   if (event.target.closest("input, select") || event.ctrlKey || event.metaKey || event.altKey) return;
-  if (/^[1-9]$/.test(event.key)) tabs[event.key - 1].click();
+  tabs.find((tab) => tab.ariaKeyShortcuts === event.key.toUpperCase())?.click();
   if (event.key !== "/") return;
   event.preventDefault();
   find.actor.select();

@@ -9,7 +9,7 @@ const TIME = new Intl.DateTimeFormat(undefined, {
 });
 
 export function render(section) {
-  return { verdict, charts, nodes, facts, table }[section.type](section);
+  return { verdict, charts, nodes, facts, flame, table }[section.type](section);
 }
 
 export function route() {
@@ -20,7 +20,7 @@ export function route() {
 // Without a page, a link changes one parameter of the current page and resets its paging.
 export function href([page, name, value]) {
   const params = page ? new URLSearchParams() : route().params;
-  for (const stale of ["page", "before", name]) params.delete(stale);
+  for (const stale of ["page", "before", "zoom", name]) params.delete(stale);
   if (value) params.set(name, value);
   return `#${page || route().page}${params.size ? "?" : ""}${params}`;
 }
@@ -80,6 +80,27 @@ function fill(name, percent) {
 function facts(section) {
   const fact = ([name, value]) => element("div", {}, element("dt", {}, name), element("dd", {}, cell(value)));
   return element("dl", { class: "card facts" }, section.facts.map(fact));
+}
+
+function flame({ bars }) {
+  const rows = 1 + Math.max(...bars.map((bar) => bar.depth));
+  const hint = bars[0].zoom
+    ? cell({ text: "Reset zoom", link: ["", "zoom", ""] })
+    : element("small", {}, "Callers are above their callees. Click a function to zoom in.");
+  return element("section", {},
+    element("div", { class: "heading" }, element("h2", {}, "Flame graph"), hint),
+    element("div", { class: "card" }, element("div", { class: "flame", style: `--rows: ${rows}` }, bars.map(flameBar))));
+}
+
+function flameBar({ zoom, name, depth, left, width }) {
+  // Only the last part of each module path fits.
+  const label = name.replace(/::\{+closure[^:]*/g, "").replace(/\b([a-z_\d]+::)+(?=\w)/g, "");
+  return element("a", {
+    class: /^<?(core|std|alloc)::/.test(name) && "library",
+    href: href(["", "zoom", zoom]),
+    title: `${name} (${width.toFixed(1)}%)`,
+    style: `--depth: ${depth}; left: ${left}%; width: ${width}%`,
+  }, label);
 }
 
 function table({ title, columns, rows, empty, links }) {

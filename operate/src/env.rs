@@ -9,6 +9,7 @@ use mobula_http::Metrics;
 use mobula_node::{Member, Node, NodeBuilder, Standing};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::{Layer, Registry};
 
 use crate::error::{Context, OperateError, Result};
 use crate::launch::state::{StateDir, write_atomically};
@@ -20,11 +21,14 @@ use crate::{Dashboard, Recorder};
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_DEFAULT: &str = "info,mobula::http::access=off";
 
+type TraceLayer = Box<dyn Layer<Registry> + Send + Sync>;
+
 pub(crate) async fn start(builder: NodeBuilder) -> Result<Node> {
     let nodes = parsed("MOBULA_NODES")?.unwrap_or(1);
     let recorder = Recorder::new();
-    install_subscriber(&recorder)?;
-    let mut builder = configure(builder)?.with(recorder);
+    let (builder, traces) = export_traces(configure(builder)?)?;
+    install_subscriber(&recorder, traces)?;
+    let mut builder = builder.with(recorder);
     if let Some(address) = var("MOBULA_DASHBOARD") {
         builder = builder.with(dashboard(address)?);
     }
@@ -80,13 +84,38 @@ fn dashboard(address: String) -> Result<Dashboard> {
     }
 }
 
-fn install_subscriber(recorder: &Recorder) -> Result<()> {
+#[cfg(feature = "otlp")]
+fn export_traces(builder: NodeBuilder) -> Result<(NodeBuilder, Option<TraceLayer>)> {
+    let Some(endpoint) = var("MOBULA_OTLP") else { return Ok((builder, None)) };
+    let ratio = var("MOBULA_OTLP_SAMPLE").map_or(Ok(1.0), |ratio| ratio.parse());
+    let Ok(ratio @ 0.0..=1.0) = ratio else {
+        return Err(OperateError::new("MOBULA_OTLP_SAMPLE must be a number from 0 to 1"));
+    };
+    let mut exporter = crate::OtlpExporter::new(endpoint);
+    if let Some(name) = var("OTEL_SERVICE_NAME") {
+        exporter = exporter.service_name(name);
+    }
+    let layer = exporter.layer(ratio).boxed();
+    Ok((builder.with(exporter), Some(layer)))
+}
+
+#[cfg(not(feature = "otlp"))]
+fn export_traces(builder: NodeBuilder) -> Result<(NodeBuilder, Option<TraceLayer>)> {
+    match var("MOBULA_OTLP") {
+        Some(_) => Err(OperateError::new("for MOBULA_OTLP, build with the feature `otlp`")),
+        None => Ok((builder, None)),
+    }
+}
+
+fn install_subscriber(recorder: &Recorder, traces: Option<TraceLayer>) -> Result<()> {
     let filter = var("MOBULA_LOG").unwrap_or_else(|| LOG_DEFAULT.into());
     let filter: Targets = filter.parse().context("MOBULA_LOG is invalid")?;
     let stderr = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
-    let subscriber = tracing_subscriber::registry().with(filter).with(stderr);
+    let subscriber = tracing_subscriber::registry().with(traces).with(filter).with(stderr);
     if tracing::subscriber::set_global_default(subscriber.with(recorder.log_layer())).is_err() {
-        tracing::info!("the program has its own subscriber, so the dashboard lacks its log lines");
+        tracing::info!(
+            "the program has its own subscriber, so its logs and spans are not recorded"
+        );
     }
     Ok(())
 }

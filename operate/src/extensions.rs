@@ -35,6 +35,12 @@ pub trait OperateBuilder {
     /// can then run any code as the user of this node.
     #[must_use]
     fn accept_jobs(self) -> Self;
+
+    /// Lets the dashboard and `mobula profile` record CPU profiles of the actors on this node. For
+    /// the 5 s of a recording, the process is sampled with the signal SIGPROF.
+    #[cfg(feature = "profiling")]
+    #[must_use]
+    fn allow_profiling(self) -> Self;
 }
 
 /// Methods of [`Node`] for programs that run on every node of a cluster.
@@ -77,6 +83,11 @@ impl OperateBuilder for NodeBuilder {
 
     fn accept_jobs(self) -> Self {
         jobs::host(self)
+    }
+
+    #[cfg(feature = "profiling")]
+    fn allow_profiling(self) -> Self {
+        self.with(crate::profiler::Profiler::default())
     }
 }
 

@@ -28,7 +28,11 @@ mod extensions;
 mod jobs;
 mod launch;
 mod lifecycle;
+#[cfg(feature = "otlp")]
+mod otlp;
 mod pages;
+#[cfg(feature = "profiling")]
+mod profiler;
 mod recorder;
 mod report;
 mod scaling;
@@ -38,5 +42,7 @@ mod text;
 pub use dashboard::Dashboard;
 pub use error::OperateError;
 pub use extensions::{OperateBuilder, OperateNode};
+#[cfg(feature = "otlp")]
+pub use otlp::{OtlpExporter, OtlpLayer, traceparent};
 pub use recorder::{LogLayer, Recorder};
 pub use scaling::{Autoscaler, Instance, Provider, providers};

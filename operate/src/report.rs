@@ -1,4 +1,4 @@
-//! The queries that a node answers about itself, and their answers. None of them changes anything.
+//! The queries that a node answers about itself, and their answers. None affects its actors.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) const ROWS_MAX: usize = 200;
 /// How long figures are kept, and for how long a failure counts as recent.
 pub(crate) const HISTORY: Duration = Duration::from_secs(600);
+pub(crate) const PROFILE_DURATION: Duration = Duration::from_secs(5);
 /// The state of a child whose tree no longer exists.
 pub(crate) const TREE_ENDED: &str = "ended";
 
@@ -35,7 +36,46 @@ pub(crate) enum Query {
     /// `StoreStatus`.
     Objects { limit: usize },
     /// `Vec<StatusTable>`.
-    Tables,
+    Tables { topic: Option<Topic>, search: String, limit: usize },
+    /// `Option<Recording>`, from the node that runs the actor. It records a profile unless it has
+    /// one that is newer than `after_us`.
+    Profile { actor: String, after_us: u64 },
+}
+
+/// The page on which the table of a service appears.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Topic {
+    Tasks,
+    Services,
+    Workflows,
+}
+
+impl Topic {
+    pub(crate) fn of(title: &str) -> Self {
+        let topic = |word: &str| match word {
+            "task" | "tasks" | "jobs" => Some(Self::Tasks),
+            "workflow" | "workflows" | "journal" => Some(Self::Workflows),
+            _ => None,
+        };
+        title.to_lowercase().split(' ').find_map(topic).unwrap_or(Self::Services)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Recording {
+    NotAllowed,
+    InProgress,
+    Finished { unix_us: u64, frames: Result<Vec<Frame>, String> },
+}
+
+/// A function in a call tree, which lists each caller before its callees.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Frame {
+    pub(crate) name: String,
+    pub(crate) depth: u8,
+    /// The number of samples to its left in a flame graph.
+    pub(crate) offset: u32,
+    pub(crate) samples: u32,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

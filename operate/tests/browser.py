@@ -1,6 +1,8 @@
 """Clicks through the dashboard of the example `shop` in Chromium.
 
 Usage: browser.py target/debug/operate_fixture [DIRECTORY FOR SCREENSHOTS]
+
+The fixture must be built with all features.
 """
 
 from __future__ import annotations
@@ -17,6 +19,8 @@ from pathlib import Path
 from playwright.sync_api import Page, expect, sync_playwright
 
 TIMEOUT_MS = 90_000
+# An actor that is mostly idle can escape all samples of a recording.
+RECORDINGS_MAX = 10
 FLAGS = [
     "--disable-background-networking",
     "--disable-component-update",
@@ -78,6 +82,23 @@ def actors_are_sorted_and_filtered(page: Page) -> None:
     expect(rows).to_have_count(6)
 
 
+def a_flame_graph_can_be_zoomed(page: Page) -> None:
+    click(page, "shop/carts/cart-1")
+    click(page, "Flame graph")
+    again = page.get_by_role("link", name="Record again")
+    for _ in range(RECORDINGS_MAX):
+        expect(again).to_be_visible()
+        if page.locator(".flame").count():
+            break
+        again.click()
+        expect(again).to_be_hidden()
+    screenshot(page, "flame")
+    page.locator(".flame a").nth(1).press("Enter")
+    expect(page.locator(".flame a").first).not_to_have_text("all")
+    click(page, "Reset zoom")
+    expect(page.locator(".flame a").first).to_have_text("all")
+
+
 def the_theme_is_remembered(page: Page) -> None:
     page.get_by_role("button", name="Dark theme").click()
     page.reload()
@@ -88,8 +109,8 @@ def the_theme_is_remembered(page: Page) -> None:
 
 
 def the_keyboard_reaches_every_page(page: Page) -> None:
-    for number, name in enumerate(page.locator("nav a").all_text_contents(), start=1):
-        page.keyboard.press(str(number))
+    for key, name in zip("1234567890l", page.locator("nav a").all_text_contents(), strict=True):
+        page.keyboard.press(key)
         expect(page.locator("h1")).to_have_text(re.compile(name, re.IGNORECASE))
     page.keyboard.type("/payments\n")
     expect(page.locator("h1")).to_have_text("shop/payments")
@@ -98,9 +119,9 @@ def the_keyboard_reaches_every_page(page: Page) -> None:
 
 def the_focus_survives_a_refresh(page: Page) -> None:
     facts = page.locator(".facts")
-    facts.get_by_role("link").focus()
+    facts.get_by_role("link").first.focus()
     expect(facts).not_to_have_text(facts.text_content() or "")
-    expect(facts.get_by_role("link")).to_be_focused()
+    expect(facts.get_by_role("link").first).to_be_focused()
 
 
 def a_token_signs_in(page: Page) -> None:
@@ -116,6 +137,7 @@ def check(page: Page, fixture: str, directory: str) -> None:
         overview_shows_nodes_and_failures(page)
         two_clicks_explain_an_actor_that_is_not_running(page)
         actors_are_sorted_and_filtered(page)
+        a_flame_graph_can_be_zoomed(page)
         the_theme_is_remembered(page)
         the_keyboard_reaches_every_page(page)
         the_focus_survives_a_refresh(page)

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use mobula_command::{Launched, STATE_DEFAULT};
 use mobula_net::{Identity, Rights, Verb};
 use mobula_node::{Node, NodeBuilder};
 
 use crate::error::{Context, OperateError, Result};
-use crate::launch::state::{CERTIFICATE_LIFETIME, StateDir};
+use crate::launch::state::StateDir;
 use crate::source::Source;
 
-pub(super) const STATE_DEFAULT: &str = ".mobula";
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default, Args)]
@@ -46,32 +46,25 @@ impl ConnectArgs {
 
     /// Returns the builder of a peer, which gets `rights` if its certificate is made here.
     pub(super) fn builder(&self, rights: Rights) -> Result<NodeBuilder> {
-        let builder = Node::builder().join(self.addresses()?);
-        let identity = match &self.key {
-            Some(file) => Identity::load(file).context(file.display())?,
-            None => Identity::generate(),
+        let Some(file) = &self.key else {
+            return self
+                .launched()
+                .and_then(|cluster| cluster.admit(rights))
+                .map_err(OperateError::new);
         };
-        let builder = match (&self.certificate, &self.members) {
+        let identity = Identity::load(file).context(file.display())?;
+        let builder = Node::builder().key(identity).join(self.address.clone());
+        Ok(match (&self.certificate, &self.members) {
             (Some(file), _) => builder.certificate(file),
             (None, Some(file)) => builder.membership(file),
-            (None, None) => {
-                let key = StateDir::at(&self.state).cluster_key()?;
-                let admitted = key.admit_with(identity.peer_key(), CERTIFICATE_LIFETIME, rights);
-                builder.members(admitted.map_err(OperateError::new)?)
-            }
-        };
-        Ok(builder.key(identity))
+            (None, None) => builder,
+        })
     }
 
-    fn addresses(&self) -> Result<Vec<String>> {
-        let (state, mut addresses) = (StateDir::at(&self.state), self.address.clone());
-        if addresses.is_empty() {
-            addresses.extend(state.node_names().iter().filter_map(|name| state.address(name)));
+    fn launched(&self) -> Result<Launched, String> {
+        if self.address.is_empty() {
+            return Launched::find(&self.state);
         }
-        if addresses.is_empty() {
-            let remedy = "start one with `mobula run`, or pass --state or --address";
-            return Err(remedy).context(format!("found no cluster in {}", self.state.display()));
-        }
-        Ok(addresses)
+        Ok(Launched { state: self.state.clone(), addresses: self.address.clone() })
     }
 }

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use bytesize::ByteSize;
 use clap::Args;
+use mobula_command::STATE_DEFAULT;
 use mobula_net::Identity;
 use serde_json::json;
 
-use super::connect::STATE_DEFAULT;
 use super::render;
 use crate::error::{Context, OperateError, Result};
 use crate::launch::state::{CERTIFICATE_LIFETIME, StateDir};

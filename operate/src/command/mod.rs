@@ -2,7 +2,9 @@
 
 mod cluster_file;
 mod connect;
+mod job_client;
 mod manifest;
+mod profile;
 mod render;
 mod run;
 mod submit;
@@ -38,6 +40,8 @@ pub enum Command {
     Logs(watch::LogsArgs),
     /// Explains why an actor is not running, or slow.
     Why(watch::WhyArgs),
+    /// Records an actor for 5 seconds, and prints where it spends its CPU time.
+    Profile(profile::ProfileArgs),
 }
 
 impl Command {
@@ -62,6 +66,7 @@ impl Command {
             Self::Top(args) => watch::top(args).await?,
             Self::Logs(args) => watch::logs(args).await?,
             Self::Why(args) => watch::why(args).await?,
+            Self::Profile(args) => profile::profile(args).await?,
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind, Write};
 use std::ops::ControlFlow;
 
 use crate::error::{Context, Result};
-use crate::pages::model::{Cell, Meter, NodeCard, Page, Section, Style, Table};
+use crate::pages::model::{Cell, FlameBar, Meter, NodeCard, Page, Section, Style, Table};
 use crate::report::LogEntry;
 use crate::text;
 
@@ -53,10 +53,16 @@ fn section(section: &Section) -> Vec<String> {
             table(&Table::new("Nodes", columns, nodes.iter().map(node)))
         }
         Section::Facts { facts } => {
-            facts.iter().map(|(name, value)| format!("{name:17} {}", value.text)).collect()
+            let facts = facts.iter().filter(|(_, value)| !value.links_to("profile"));
+            facts.map(|(name, value)| format!("{name:17} {}", value.text)).collect()
         }
+        Section::Flame { bars } => bars.iter().map(flame_bar).collect(),
         Section::Table(rows) => table(rows),
     }
+}
+
+fn flame_bar(FlameBar { name, depth, width, .. }: &FlameBar) -> String {
+    format!("{width:5.1}%  {}{name}", " ".repeat(usize::from(*depth)))
 }
 
 fn node(node: &NodeCard) -> [Cell; 5] {
@@ -69,7 +75,9 @@ fn node(node: &NodeCard) -> [Cell; 5] {
 }
 
 fn table(table: &Table) -> Vec<String> {
-    let Some(first) = table.rows.first() else { return vec![table.empty.into()] };
+    let Some(first) = table.rows.first() else {
+        return vec![table.title.clone(), format!("  {}", table.empty)];
+    };
     let rows = || [&table.columns].into_iter().chain(&table.rows);
     let mut lines = vec![String::new(); table.rows.len() + 1];
     for (column, sample) in first.iter().enumerate() {

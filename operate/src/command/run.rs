@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use mobula_command::STATE_DEFAULT;
 use mobula_http::shutdown_signal;
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
-use super::connect::{ConnectArgs, STATE_DEFAULT};
+use super::connect::ConnectArgs;
 use super::render::{self, note};
 use super::tail::Tail;
 use crate::Dashboard;

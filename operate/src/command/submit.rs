@@ -4,25 +4,24 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::Args;
 use mobula_actors::demand::Demand;
-use mobula_actors::{Actor, ActorRef, Kind};
+use mobula_actors::id::NodeId;
 use mobula_decisions::placement::Capacity;
 use mobula_http::shutdown_signal;
-use mobula_net::Rights;
-use mobula_node::{Member, Node, Standing};
+use mobula_net::{Identity, Rights};
+use mobula_node::Node;
 use mobula_resources::store::ObjectRef;
 
-use super::connect::{CONNECT_TIMEOUT, ConnectArgs};
+use super::connect::ConnectArgs;
+use super::job_client::{JobClient, POLL_INTERVAL};
 use super::render::{self, note};
 use crate::error::{Context, OperateError, Result};
-use crate::jobs::Submission;
-use crate::jobs::protocol::{Chunk, JobMsg, JobSpec, Stream, Submit, TRANSFER_TIMEOUT, job_name};
+use crate::jobs::protocol::{Chunk, JobSpec, Position, Stream, Token};
+use crate::report::now_us;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const INTERRUPTED: u8 = 130;
 
 /// The arguments of `mobula submit`.
@@ -70,21 +69,20 @@ pub(super) async fn submit(args: SubmitArgs) -> Result<ExitCode> {
 }
 
 async fn execute(node: &Node, args: &SubmitArgs) -> Result<u8> {
-    join(node).await?;
+    let mut client = JobClient::connect(node).await?;
     let id = match args.attach.as_ref().or(args.cancel.as_ref()) {
         Some(id) => id.clone(),
-        None => start(node, spec(node, args).await?).await?,
+        None => client.submit(spec(node, args, client.choose_replicas()?).await?).await?,
     };
     if args.detach {
         return render::write(format!("{id}\n")).map(|_| 0);
     }
-    let job = node.lookup(&job_name(&id)).await.context(format!("cannot find the job {id}"))?;
     if args.cancel.is_some() {
-        return job.call(JobMsg::Cancel).await.map(|()| 0).context("cannot cancel the job");
+        return client.cancel(&id).await.map(|()| 0);
     }
     note(&format!("following the job {id}"));
     tokio::select! {
-        status = follow(&job) => status,
+        status = follow(&mut client, &id) => status,
         Ok(()) = shutdown_signal() => {
             note(&format!("the job continues: use --attach {id} or --cancel {id}"));
             Ok(INTERRUPTED)
@@ -92,21 +90,7 @@ async fn execute(node: &Node, args: &SubmitArgs) -> Result<u8> {
     }
 }
 
-async fn join(node: &Node) -> Result<()> {
-    let accepts = |member: &Member| {
-        member.standing == Standing::Alive
-            && member.kinds.iter().any(|kind| kind == Submission::NAME)
-    };
-    if node.until(CONNECT_TIMEOUT, |members| members.iter().any(accepts)).await {
-        return Ok(());
-    }
-    Err(OperateError::new(match node.members().len() {
-        1 => "cannot reach the cluster: check that it is running",
-        _ => "no node accepts jobs: build the nodes with `.accept_jobs()`",
-    }))
-}
-
-async fn spec(node: &Node, args: &SubmitArgs) -> Result<JobSpec> {
+async fn spec(node: &Node, args: &SubmitArgs, replicas: Vec<NodeId>) -> Result<JobSpec> {
     let (mut command, mut files) = (args.command.clone(), Vec::new());
     if let Some(program) =
         command.first_mut().filter(|path| path.contains('/') && !path.starts_with('/'))
@@ -124,6 +108,9 @@ async fn spec(node: &Node, args: &SubmitArgs) -> Result<JobSpec> {
     }
     let demand = Demand::cpu(args.cpu).memory(args.memory.map_or(0, |size| size.0));
     Ok(JobSpec {
+        token: Token(blake3::hash(Identity::generate().secret().as_bytes()).into()),
+        submitted_us: now_us(),
+        replicas,
         command,
         files,
         demand: args.label.iter().fold(demand, Demand::label),
@@ -132,29 +119,20 @@ async fn spec(node: &Node, args: &SubmitArgs) -> Result<JobSpec> {
 }
 
 async fn upload(node: &Node, path: &Path) -> Result<(String, ObjectRef)> {
-    let content = tokio::fs::read(path).await.context(path.display())?;
+    let content = std::fs::read(path).context(path.display())?;
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     Ok((name, node.put(content).await.context(path.display())?))
 }
 
-async fn start(node: &Node, spec: JobSpec) -> Result<String> {
-    let failed = "cannot submit the job";
-    let submission = Submission::spec(()).anywhere().placed_within(CONNECT_TIMEOUT);
-    let submission = node.spawn(submission).await.context(failed)?;
-    let call = submission.call(|reply| Submit(spec.clone(), reply));
-    call.within(TRANSFER_TIMEOUT).await.context(failed)?.context(failed)
-}
-
-async fn follow(job: &ActorRef<JobMsg>) -> Result<u8> {
-    let mut next = 0;
+async fn follow(client: &mut JobClient<'_>, id: &str) -> Result<u8> {
+    let mut position = Position::default();
     loop {
-        let read = job.call(|reply| JobMsg::Read(next, reply)).within(CONNECT_TIMEOUT);
-        let progress = read.await.context("lost contact with the job")?;
-        if progress.first > next {
+        let progress = client.read(id, position).await?;
+        if progress.has_gap {
             note("some output was discarded: a job keeps only its last 16 MiB");
         }
-        next = progress.first.saturating_add(progress.chunks.len() as u64);
         for chunk in &progress.chunks {
+            position = chunk.position;
             if print(chunk)?.is_break() {
                 return Ok(INTERRUPTED);
             }
@@ -167,7 +145,7 @@ async fn follow(job: &ActorRef<JobMsg>) -> Result<u8> {
     }
 }
 
-fn print(Chunk(stream, bytes): &Chunk) -> Result<ControlFlow<()>> {
+fn print(Chunk { stream, bytes, .. }: &Chunk) -> Result<ControlFlow<()>> {
     match stream {
         Stream::Stdout => render::write(bytes),
         Stream::Stderr => {

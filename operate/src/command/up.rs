@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use clap::Args;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
+use mobula_command::STATE_DEFAULT;
 use mobula_net::{Certificate, Identity};
 
 use super::cluster_file::{ClusterFile, Host};
-use super::connect::STATE_DEFAULT;
 use super::render::note;
 use crate::error::{Context, OperateError, Result};
 use crate::launch::ssh::RemoteNode;

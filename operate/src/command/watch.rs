@@ -49,7 +49,7 @@ pub struct TopArgs {
     /// List the top 50 actors in this order instead of the overview.
     #[arg(long, value_name = "ORDER")]
     by: Option<Order>,
-    /// Show the tables of services, such as the decisions of the autoscaler.
+    /// Show tasks, jobs, services, workflows and the decisions of the autoscaler.
     #[arg(long, conflicts_with = "by")]
     services: bool,
     /// Print once and exit. This is the default if the output is not a terminal.
@@ -108,7 +108,7 @@ pub(super) async fn top(args: TopArgs) -> Result<()> {
     let source = args.cluster.observe().await?;
     let name = match args.by {
         Some(_) => PageName::Actors,
-        None if args.services => PageName::Services,
+        None if args.services => PageName::Tables,
         None => PageName::Overview,
     };
     let params = Params { order: args.by.unwrap_or_default(), ..Params::default() };
@@ -160,7 +160,7 @@ fn advance(cursors: &mut BTreeMap<NodeId, u64>, newest_first: &[LogEntry]) {
     cursors.extend(newest_first.iter().rev().map(|entry| (entry.node, entry.line.number)));
 }
 
-async fn resolve(source: &Source, actor: Option<String>) -> Result<Vec<String>> {
+pub(super) async fn resolve(source: &Source, actor: Option<String>) -> Result<Vec<String>> {
     let Some(actor) = actor else { return Ok(Vec::new()) };
     if text::parse_actor_id(&actor).is_some() {
         return Ok(vec![actor]);

@@ -1,135 +1,144 @@
-//! The actor that keeps the output of a job and retries it.
+//! The state and the output of a job on one replica. It has no clock or network of its own.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
-use mobula_actors::{Actor, ActorRef, Context, Fault};
-use mobula_node::Node;
+use super::protocol::{Attempt, Chunk, Outcome, Position, Progress, Stream, Update};
 
-use super::protocol::{Chunk, JobMsg, JobSpec, Outcome, Progress, Run, Stream};
-use super::runner::Runner;
-
-pub(super) const OUTPUT_BYTES_MAX: usize = 16 << 20;
+const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const CHUNKS_PER_READ: usize = 32;
-const PLACEMENT_TIMEOUT: Duration = Duration::from_mins(10);
-/// How long the output is kept after the end.
-const RETENTION: Duration = Duration::from_hours(1);
-
-pub(super) struct Job {
-    spec: JobSpec,
-    attempt: u32,
-    runner: Option<ActorRef<Run>>,
-    output: Output,
-    outcome: Option<Outcome>,
-}
 
 #[derive(Default)]
-struct Output {
+pub(super) struct Job {
+    pub(super) state: State,
+    retries: u32,
     chunks: VecDeque<Chunk>,
-    discarded: u64,
-    bytes: usize,
+    pub(super) output_bytes: usize,
+    last_discarded: Position,
 }
 
-impl Actor for Job {
-    type Args = JobSpec;
-    type Msg = JobMsg;
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum State {
+    /// The attempt with this number has no runner yet.
+    Waiting(u32),
+    Running(Attempt),
+    Finished(Outcome),
+}
 
-    async fn start(spec: JobSpec, ctx: &mut Context<Self>) -> Result<Self, Fault> {
-        tracing::info!(command = ?spec.command, "accepted a job");
-        let job = Self { spec, attempt: 0, runner: None, output: Output::default(), outcome: None };
-        job.place(ctx)?;
-        Ok(job)
-    }
-
-    async fn handle(&mut self, message: JobMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
-        match message {
-            JobMsg::Read(from, reply) => reply.send(self.read(from)),
-            JobMsg::Output(chunk, reply) => {
-                self.output.push(chunk);
-                reply.send(());
-            }
-            JobMsg::Cancel(reply) => {
-                self.spec.retries = 0;
-                self.end(self.attempt, Err("the job was cancelled".into()), ctx)?;
-                reply.send(());
-            }
-            JobMsg::Placed(attempt, Ok(runner)) => self.run(attempt, runner, ctx).await,
-            JobMsg::Placed(attempt, Err(reason)) => self.end(attempt, Err(reason), ctx)?,
-            JobMsg::Ended(attempt, outcome) => self.end(attempt, outcome, ctx)?,
-            JobMsg::Expired => ctx.stop(),
-        }
-        Ok(())
+impl Default for State {
+    fn default() -> Self {
+        Self::Waiting(0)
     }
 }
 
 impl Job {
-    fn place(&self, ctx: &mut Context<Self>) -> Result<(), Fault> {
-        let (node, attempt) = (Node::of(ctx)?, self.attempt);
-        let runner = Runner::spec(()).needs(self.spec.demand.clone()).anywhere();
-        let placed = async move { node.spawn(runner.placed_within(PLACEMENT_TIMEOUT)).await };
-        ctx.pipe(placed, move |runner| {
-            JobMsg::Placed(attempt, runner.map_err(|error| error.to_string()))
-        });
-        Ok(())
+    pub(super) fn new(retries: u32) -> Self {
+        Self { retries, ..Self::default() }
     }
 
-    async fn run(&mut self, attempt: u32, runner: ActorRef<Run>, ctx: &mut Context<Self>) {
-        ctx.monitor(&runner, move |down| {
-            JobMsg::Ended(attempt, Err(format!("the job was interrupted: {}", down.exit)))
-        });
-        let run = Run { spec: self.spec.clone(), job: ctx.me(), attempt };
-        if self.outcome.is_some() || runner.send(run).await.is_err() {
-            runner.stop();
-        }
-        self.runner = Some(runner);
+    pub(super) fn is_finished(&self) -> bool {
+        matches!(self.state, State::Finished(_))
     }
 
-    fn end(
-        &mut self,
-        attempt: u32,
-        outcome: Outcome,
-        ctx: &mut Context<Self>,
-    ) -> Result<(), Fault> {
-        if attempt != self.attempt || self.outcome.is_some() {
-            return Ok(());
+    /// Returns whether the update was accepted.
+    pub(super) fn apply(&mut self, update: Update) -> bool {
+        match update {
+            Update::Running(attempt) if self.admits(attempt) => {
+                self.state = State::Running(attempt)
+            }
+            Update::Output(attempt, chunk) if self.state == State::Running(attempt) => {
+                self.push(chunk)
+            }
+            Update::Exited(attempt, outcome) if self.state == State::Running(attempt) => {
+                self.end_attempt(attempt.number, outcome);
+            }
+            Update::Finished(outcome) if !self.is_finished() => {
+                self.state = State::Finished(outcome)
+            }
+            _ => return false,
         }
-        if let Some(runner) = self.runner.take() {
-            runner.stop();
-        }
-        let how = outcome
-            .clone()
-            .map_or_else(|reason| reason, |status| format!("the job exited with status {status}"));
-        tracing::info!("{how}");
-        if outcome != Ok(0) && attempt < self.spec.retries {
-            self.output.push(Chunk(Stream::Stderr, format!("mobula: {how}; retrying\n").into()));
-            self.attempt += 1;
-            return self.place(ctx);
-        }
-        self.spec.files.clear();
-        self.outcome = Some(outcome);
-        ctx.after(RETENTION, JobMsg::Expired);
-        Ok(())
+        true
     }
 
-    fn read(&self, from: u64) -> Progress {
-        let first = from.max(self.output.discarded);
-        let rest = self.output.chunks.iter().skip((first - self.output.discarded) as usize);
-        Progress {
-            first,
-            chunks: rest.take(CHUNKS_PER_READ).cloned().collect(),
-            outcome: self.outcome.clone(),
+    pub(super) fn end_attempt(&mut self, number: u32, outcome: Outcome) {
+        if outcome == Ok(0) || number >= self.retries {
+            self.state = State::Finished(outcome);
+            return;
+        }
+        let bytes = format!("mobula: {}; retrying\n", describe(&outcome)).into();
+        self.push(Chunk { position: (number, u64::MAX), stream: Stream::Stderr, bytes });
+        self.state = State::Waiting(number + 1);
+    }
+
+    pub(super) fn read(&self, after: Position) -> Progress {
+        let first = self.chunks.partition_point(|chunk| chunk.position <= after);
+        let chunks = self.chunks.range(first..).take(CHUNKS_PER_READ).cloned().collect();
+        let outcome = match &self.state {
+            State::Finished(outcome) => Some(outcome.clone()),
+            _ => None,
+        };
+        Progress { has_gap: self.last_discarded > after, chunks, outcome }
+    }
+
+    /// An attempt has only one runner. A later attempt shows that this replica is behind.
+    fn admits(&self, attempt: Attempt) -> bool {
+        match self.state {
+            State::Waiting(number) => attempt.number >= number,
+            State::Running(current) => attempt == current || attempt.number > current.number,
+            State::Finished(_) => false,
+        }
+    }
+
+    fn push(&mut self, chunk: Chunk) {
+        if self.chunks.back().is_some_and(|last| last.position >= chunk.position) {
+            return;
+        }
+        let size = |chunk: &Chunk| size_of::<Chunk>() + chunk.bytes.len();
+        self.output_bytes += size(&chunk);
+        self.chunks.push_back(chunk);
+        while let Some(oldest) = self.chunks.pop_front_if(|_| self.output_bytes > OUTPUT_BYTES_MAX)
+        {
+            self.output_bytes -= size(&oldest);
+            self.last_discarded = oldest.position;
         }
     }
 }
 
-impl Output {
-    fn push(&mut self, chunk: Chunk) {
-        let size = |chunk: &Chunk| size_of::<Chunk>() + chunk.1.len();
-        self.bytes += size(&chunk);
-        self.chunks.push_back(chunk);
-        while self.bytes > OUTPUT_BYTES_MAX {
-            self.bytes -= self.chunks.pop_front().as_ref().map_or(0, size);
-            self.discarded += 1;
+pub(super) fn describe(outcome: &Outcome) -> String {
+    match outcome {
+        Ok(status) => format!("the job exited with status {status}"),
+        Err(reason) => reason.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mobula_actors::id::{ActorId, NodeId};
+    use mobula_net::Identity;
+
+    use super::*;
+
+    fn attempt(number: u32) -> Attempt {
+        let node = NodeId { key: Identity::generate().peer_key(), boot: 1 };
+        Attempt { number, runner: ActorId { origin: 1, number: 1 }, node }
+    }
+
+    #[test]
+    fn an_attempt_has_one_runner() {
+        let (mut job, first, rival) = (Job::new(1), attempt(0), attempt(0));
+        assert!(job.apply(Update::Running(first)));
+        assert!(!job.apply(Update::Running(rival)) && !job.apply(Update::Exited(rival, Ok(0))));
+        assert!(job.apply(Update::Exited(first, Ok(1))));
+        assert!(!job.apply(Update::Running(first)) && job.apply(Update::Running(attempt(1))));
+    }
+
+    #[test]
+    fn output_is_stored_once_and_up_to_its_limit() {
+        let mut job = Job::new(0);
+        for number in [1, 2, 2, 3, 3] {
+            let bytes = vec![0; OUTPUT_BYTES_MAX / 3];
+            job.push(Chunk { position: (0, number), stream: Stream::Stdout, bytes });
         }
+        assert!(job.read((0, 0)).has_gap && !job.read((0, 1)).has_gap);
+        assert_eq!(job.read((0, 2)).chunks.len(), 1);
     }
 }

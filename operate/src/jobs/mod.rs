@@ -1,57 +1,53 @@
 //! The programs of `mobula submit`.
 //!
-//! The command starts a `Submission` on some node, which is where its rights are checked. That
-//! starts a `Job`, which belongs to the node and so outlives the command. The job keeps the output,
-//! and supervises a `Runner` on a node where the demand fits.
+//! The command starts a `Submission` on up to three nodes, the *replicas* of the job, which is where
+//! its rights are checked. Each replica stores the files, the state and the output. The first living
+//! one places a `Runner` where the demand fits, and the runner reports to all of them.
 
 mod job;
+mod process;
 pub(crate) mod protocol;
+mod replicas;
 mod runner;
+mod service;
+mod supervisor;
 
-use mobula_actors::demand::Demand;
 use mobula_actors::{Actor, Context, Fault, kind};
 use mobula_node::{Node, NodeBuilder};
 
-use job::{Job, OUTPUT_BYTES_MAX};
-use protocol::{JobSpec, Submit, TRANSFER_TIMEOUT, job_name};
+use protocol::{JobSpec, NoMessage, TRANSFER_TIMEOUT};
+pub(crate) use service::Jobs;
+use supervisor::Supervisor;
 
 pub(crate) fn host(builder: NodeBuilder) -> NodeBuilder {
-    builder.host::<Submission>().host::<runner::Runner>()
+    builder.with(Jobs::default()).host::<Submission>().host::<runner::Runner>()
 }
 
+/// Makes its node a replica of a job as it starts.
 pub(crate) struct Submission;
 kind!(Submission = "mobula.code.job");
 
 impl Actor for Submission {
-    type Args = ();
-    type Msg = Submit;
+    type Args = JobSpec;
+    type Msg = NoMessage;
 
-    async fn start((): (), _: &mut Context<Self>) -> Result<Self, Fault> {
+    async fn start(mut spec: JobSpec, ctx: &mut Context<Self>) -> Result<Self, Fault> {
+        let node = Node::of(ctx)?;
+        // An object ends with its owner, so this node makes copies of its own.
+        for (_, content) in &mut spec.files {
+            let bytes = content.get().within(TRANSFER_TIMEOUT).await?;
+            *content = node.put(bytes.to_vec()).await?;
+        }
+        let jobs = Jobs::of(&node)?;
+        let entry = jobs.insert(&spec)?;
+        tracing::info!(job = entry.id, "accepted a job");
+        jobs.spawn(Supervisor { node, spec, entry }.run());
         Ok(Self)
     }
 
-    async fn handle(
-        &mut self,
-        Submit(spec, reply): Submit,
-        ctx: &mut Context<Self>,
-    ) -> Result<(), Fault> {
-        reply.send(accept(Node::of(ctx)?, spec).await);
-        ctx.stop();
+    async fn handle(&mut self, _: NoMessage, _: &mut Context<Self>) -> Result<(), Fault> {
         Ok(())
     }
-}
-
-async fn accept(node: Node, mut spec: JobSpec) -> Result<String, Fault> {
-    // An object ends with its owner, so this node makes copies of its own.
-    for (_, content) in &mut spec.files {
-        let bytes = content.get().within(TRANSFER_TIMEOUT).await?;
-        *content = node.put(bytes.to_vec()).await?;
-    }
-    let demand = Demand::default().memory(OUTPUT_BYTES_MAX as u64);
-    let job = node.spawn(Job::spec(spec).needs(demand)).await?;
-    let id = job.id().to_string();
-    node.register(&job_name(&id), &job).await.inspect_err(|_| job.stop())?;
-    Ok(id)
 }
 
 #[cfg(test)]

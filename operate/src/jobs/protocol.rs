@@ -1,9 +1,10 @@
-//! The messages between `mobula submit`, a job and its runner.
+//! The messages between `mobula submit`, the replicas of a job, and its runner.
 
 use std::time::Duration;
 
 use mobula_actors::demand::Demand;
-use mobula_actors::{ActorRef, Fault, Reply, protocol};
+use mobula_actors::id::{ActorId, NodeId};
+use mobula_actors::{Reply, protocol};
 use mobula_resources::store::ObjectRef;
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,10 @@ pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct JobSpec {
+    pub(crate) token: Token,
+    pub(crate) submitted_us: u64,
+    /// The nodes that store the job. The first living one places its runners.
+    pub(crate) replicas: Vec<NodeId>,
     pub(crate) command: Vec<String>,
     /// The files of the working directory, by name.
     pub(crate) files: Vec<(String, ObjectRef)>,
@@ -19,41 +24,68 @@ pub(crate) struct JobSpec {
     pub(crate) retries: u32,
 }
 
-/// Starts a job, and is answered with its id.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Submit(pub(crate) JobSpec, pub(crate) Reply<Result<String, Fault>>);
-protocol!(Submit = "mobula.job-submit/1");
+/// The secret that permits updating a job. Only its submitter, replicas and runners know it.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Token(pub(crate) [u8; 32]);
+
+impl Token {
+    /// Returns the public id of the job.
+    pub(crate) fn job_id(&self) -> String {
+        self.digest().to_hex()[..12].into()
+    }
+
+    /// Digests are compared in constant time.
+    pub(super) fn digest(&self) -> blake3::Hash {
+        blake3::hash(&self.0)
+    }
+}
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum JobMsg {
-    /// Requests the output from the chunk with this number on.
-    Read(u64, Reply<Progress>),
-    Cancel(Reply<()>),
-    Output(Chunk, Reply<()>),
-    /// The attempt with this number has ended.
-    Ended(u32, Outcome),
-    /// The attempt with this number has a runner, or has found no node.
-    #[serde(skip)]
-    Placed(u32, Result<ActorRef<Run>, String>),
-    #[serde(skip)]
-    Expired,
+    /// Requests the output after a position. The answer is `None` if the node has no such job.
+    Read(String, Position, Reply<Option<Progress>>),
+    /// The answer is `None` if the node has no such job.
+    Cancel(String, Reply<Option<()>>),
+    /// The answer is whether the update was accepted. Repeating an update has no effect.
+    Update(Token, Update, Reply<bool>),
 }
-protocol!(JobMsg = "mobula.job/1");
+protocol!(JobMsg = "mobula.jobs/1");
 
-/// Makes a runner execute one attempt.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Run {
-    pub(crate) spec: JobSpec,
-    pub(crate) job: ActorRef<JobMsg>,
-    pub(crate) attempt: u32,
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Update {
+    /// A runner claims an attempt, or checks that it may continue.
+    Running(Attempt),
+    Output(Attempt, Chunk),
+    Exited(Attempt, Outcome),
+    /// There will be no further attempt.
+    Finished(Outcome),
 }
-protocol!(Run = "mobula.job-run/1");
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Attempt {
+    /// Counts from 0.
+    pub(super) number: u32,
+    pub(super) runner: ActorId,
+    pub(super) node: NodeId,
+}
+
+/// The protocol of actors that do all their work when they start.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct NoMessage;
+protocol!(NoMessage = "mobula.job-step/1");
 
 /// The exit status as a shell reports it, or why there is none.
 pub(crate) type Outcome = Result<u8, String>;
 
+/// The number of an attempt, and that of a chunk within it, counted from 1.
+pub(crate) type Position = (u32, u64);
+
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Chunk(pub(crate) Stream, pub(crate) Vec<u8>);
+pub(crate) struct Chunk {
+    pub(crate) position: Position,
+    pub(crate) stream: Stream,
+    pub(crate) bytes: Vec<u8>,
+}
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) enum Stream {
@@ -63,12 +95,8 @@ pub(crate) enum Stream {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Progress {
-    /// The number of the first chunk; larger than requested if older ones were discarded.
-    pub(crate) first: u64,
+    /// Whether some of the requested output is no longer stored.
+    pub(crate) has_gap: bool,
     pub(crate) chunks: Vec<Chunk>,
     pub(crate) outcome: Option<Outcome>,
-}
-
-pub(crate) fn job_name(id: &str) -> String {
-    format!("mobula.job/{id}")
 }

@@ -1,98 +1,128 @@
-//! The actor that holds the demand of a job and runs its process.
+//! Runs one attempt of a job, and reports to its replicas.
+//!
+//! A placed actor ends with the node that placed it. The actor therefore only holds the demand, and
+//! the process belongs to a task of its own node.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
-use std::process::Stdio;
+use std::time::Duration;
 
+use mobula_actors::demand::Demand;
 use mobula_actors::{Actor, ActorRef, Context, Fault, kind};
-use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::process::Command;
-use tokio::task::JoinSet;
+use mobula_node::Node;
+use tempfile::TempDir;
+use tokio::sync::{mpsc, oneshot};
 
-use super::protocol::{Chunk, JobMsg, JobSpec, Run, Stream, TRANSFER_TIMEOUT};
-use crate::launch::subprocess::exit_code;
+use super::process::{self, Output};
+use super::protocol::{Attempt, Chunk, JobSpec, NoMessage, Update};
+use super::replicas::Replicas;
+use super::service::Jobs;
 
-const CHUNK_BYTES: usize = 16 << 10;
+/// How often a job without output checks whether it has been cancelled.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs its arguments, and kills their process group when its standard input is closed. That also
-/// happens if the node is killed, so no process of a job is left behind.
-const WRAPPER: &str =
-    r#"exec 3<&0; ({ read -r _ <&3; kill -KILL 0; } >/dev/null 2>&1 &); exec "$@" </dev/null 3<&-"#;
-
-/// Its task, and with it the process, ends when the actor does.
-pub(super) struct Runner(JoinSet<()>);
+pub(super) struct Runner;
 kind!(Runner = "mobula.code.job-run");
 
-impl Actor for Runner {
-    type Args = ();
-    type Msg = Run;
+/// Holds the demand in place of a runner that has ended.
+struct Reservation;
 
-    async fn start((): (), _: &mut Context<Self>) -> Result<Self, Fault> {
-        Ok(Self(JoinSet::new()))
+struct Reporter {
+    replicas: Replicas,
+    attempt: Attempt,
+}
+
+impl Actor for Runner {
+    /// The job, and the number of the attempt.
+    type Args = (JobSpec, u32);
+    type Msg = NoMessage;
+
+    async fn start((spec, number): Self::Args, ctx: &mut Context<Self>) -> Result<Self, Fault> {
+        let (node, mut holder) = (Node::of(ctx)?, ctx.me());
+        let here = node.id().ok_or_else(|| Fault::new("the node is not part of a cluster"))?;
+        let attempt = Attempt { number, runner: ctx.id(), node: here };
+        let reporter = Reporter { replicas: Replicas::new(node.clone(), &spec), attempt };
+        let dir = process::prepare(&spec).await?;
+        Jobs::of(&node)?.spawn(async move {
+            tokio::select! {
+                () = reporter.run(&spec, dir) => {}
+                () = keep_reserved(&node, &spec.demand, &mut holder) => {}
+            }
+            holder.stop();
+        });
+        Ok(Self)
     }
 
-    async fn handle(&mut self, run: Run, ctx: &mut Context<Self>) -> Result<(), Fault> {
-        // A reference to a runner must not be enough to start further programs.
-        if !self.0.is_empty() {
-            return Ok(());
-        }
-        let (Run { spec, job, attempt }, me) = (run, ctx.me());
-        self.0.spawn(async move {
-            let outcome = execute(&spec, &job).await.map_err(|fault| fault.to_string());
-            if job.send(JobMsg::Ended(attempt, outcome)).await.is_err() {
-                me.stop();
-            }
-        });
+    async fn handle(&mut self, _: NoMessage, _: &mut Context<Self>) -> Result<(), Fault> {
         Ok(())
     }
 }
 
-async fn execute(spec: &JobSpec, job: &ActorRef<JobMsg>) -> Result<u8, Fault> {
-    let private = Permissions::from_mode(0o700);
-    let dir = tempfile::Builder::new().prefix("mobula-job-").permissions(private).tempdir()?;
-    write_files(spec, dir.path()).await?;
-    let mut child = command(spec).current_dir(dir.path()).spawn()?;
-    let stdout = forward(child.stdout.take(), Stream::Stdout, job);
-    let stderr = forward(child.stderr.take(), Stream::Stderr, job);
-    let exited = async {
-        let _lifeline = child.stdin.take();
-        Ok(child.wait().await?)
-    };
-    let (status, (), ()) = tokio::try_join!(exited, stdout, stderr)?;
-    Ok(exit_code(status))
-}
+impl Actor for Reservation {
+    type Args = ();
+    type Msg = NoMessage;
 
-async fn write_files(spec: &JobSpec, dir: &Path) -> Result<(), Fault> {
-    for (name, content) in &spec.files {
-        let file = dir.join(Path::new(name).file_name().unwrap_or_default());
-        let bytes = content.get().within(TRANSFER_TIMEOUT).await?;
-        tokio::fs::write(&file, &bytes[..]).await?;
-        tokio::fs::set_permissions(&file, Permissions::from_mode(0o700)).await?;
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, Fault> {
+        Ok(Self)
     }
-    Ok(())
-}
 
-fn command(spec: &JobSpec) -> Command {
-    // With these variables, a job that starts a node would take the identity of this one.
-    let env =
-        std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("MOBULA_"));
-    let mut command = Command::new("sh");
-    command.args(["-c", WRAPPER, "mobula"]).args(&spec.command).env_clear().envs(env);
-    command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command
-}
-
-async fn forward(
-    pipe: Option<impl AsyncRead + Unpin>,
-    stream: Stream,
-    job: &ActorRef<JobMsg>,
-) -> Result<(), Fault> {
-    let Some(mut pipe) = pipe else { return Ok(()) };
-    let mut buffer = vec![0; CHUNK_BYTES];
-    while let length @ 1.. = pipe.read(&mut buffer).await? {
-        let chunk = Chunk(stream, buffer[..length].to_vec());
-        job.call(|reply| JobMsg::Output(chunk, reply)).within(TRANSFER_TIMEOUT).await?;
+    async fn handle(&mut self, _: NoMessage, _: &mut Context<Self>) -> Result<(), Fault> {
+        Ok(())
     }
-    Ok(())
+}
+
+impl Reporter {
+    async fn run(mut self, spec: &JobSpec, dir: TempDir) {
+        let outcome = self.execute(spec, dir).await.map_err(|fault| fault.to_string());
+        self.replicas.announce(Update::Exited(self.attempt, outcome)).await;
+    }
+
+    async fn execute(&mut self, spec: &JobSpec, dir: TempDir) -> Result<u8, Fault> {
+        self.report(Update::Running(self.attempt)).await?;
+        let (sender, output) = mpsc::channel(1);
+        let (status, ()) = tokio::try_join!(process::run(spec, dir, sender), self.forward(output))?;
+        Ok(status)
+    }
+
+    async fn forward(&mut self, mut output: mpsc::Receiver<Output>) -> Result<(), Fault> {
+        for sequence in 1.. {
+            let position = (self.attempt.number, sequence);
+            let update = match tokio::time::timeout(HEARTBEAT_INTERVAL, output.recv()).await {
+                Ok(Some((stream, bytes))) => {
+                    Update::Output(self.attempt, Chunk { position, stream, bytes })
+                }
+                Ok(None) => break,
+                Err(_) => Update::Running(self.attempt),
+            };
+            self.report(update).await?;
+        }
+        Ok(())
+    }
+
+    async fn report(&mut self, update: Update) -> Result<(), Fault> {
+        if self.replicas.accept(update).await {
+            return Ok(());
+        }
+        Err(Fault::new("the job was cancelled, or has lost the nodes that store it"))
+    }
+}
+
+pub(super) async fn until_down(actor: &ActorRef<NoMessage>) {
+    let (running, ended) = oneshot::channel::<()>();
+    actor.on_down(Box::new(move |_| drop(running)));
+    // The error is the signal.
+    let _ = ended.await;
+}
+
+/// Replaces the holder of the demand whenever it ends. Returns only if the node is declared dead.
+async fn keep_reserved(node: &Node, demand: &Demand, holder: &mut ActorRef<NoMessage>) {
+    loop {
+        tokio::select! {
+            biased;
+            () = node.fenced() => return,
+            () = until_down(holder) => {}
+        }
+        match node.spawn(Reservation::spec(()).needs(demand.clone())).await {
+            Ok(reservation) => *holder = reservation,
+            Err(_) => tokio::time::sleep(HEARTBEAT_INTERVAL).await,
+        }
+    }
 }

@@ -7,6 +7,7 @@ pub(crate) mod model;
 mod names;
 mod obstacles;
 mod overview;
+pub(crate) mod profile;
 mod resources;
 mod services;
 mod trees;
@@ -15,7 +16,7 @@ pub(crate) mod why;
 use serde::Deserialize;
 
 use crate::error::Result;
-use crate::report::{Level, Order};
+use crate::report::{Level, Order, Topic};
 use crate::source::Source;
 use model::Page;
 
@@ -34,7 +35,12 @@ pub(crate) enum PageName {
     Trees,
     Objects,
     Devices,
+    Tasks,
     Services,
+    Workflows,
+    /// The tables of tasks, services and workflows together.
+    Tables,
+    Profile,
     Logs,
 }
 
@@ -49,6 +55,10 @@ pub(crate) struct Params {
     pub(crate) level: Level,
     pub(crate) page: usize,
     pub(crate) before: Option<u64>,
+    /// The time of a profile that is to be replaced, in microseconds.
+    pub(crate) after: u64,
+    /// The frame of a flame graph that takes the full width.
+    pub(crate) zoom: usize,
 }
 
 impl Params {
@@ -70,7 +80,11 @@ pub(crate) async fn build(source: &Source, name: PageName, params: &Params) -> R
         PageName::Trees => trees::page(survey, params).await,
         PageName::Objects => resources::objects(survey, params).await,
         PageName::Devices => resources::devices(survey, params),
-        PageName::Services => services::page(survey, params).await,
+        PageName::Tasks => services::page(survey, params, Some(Topic::Tasks)).await,
+        PageName::Services => services::page(survey, params, Some(Topic::Services)).await,
+        PageName::Workflows => services::page(survey, params, Some(Topic::Workflows)).await,
+        PageName::Tables => services::page(survey, params, None).await,
+        PageName::Profile => profile::page(survey, params).await,
         PageName::Logs => logs::page(survey, params).await,
     };
     Ok(Page { silent: survey.silent(), ..page })

@@ -19,6 +19,7 @@ pub(crate) enum Section {
     Charts { charts: Vec<Chart> },
     Nodes { nodes: Vec<NodeCard> },
     Facts { facts: Vec<(&'static str, Cell)> },
+    Flame { bars: Vec<FlameBar> },
     Table(Table),
 }
 
@@ -38,6 +39,17 @@ pub(crate) struct Chart {
     pub(crate) peak: String,
     /// Unix time in seconds, and value.
     pub(crate) points: Vec<(u64, u64)>,
+}
+
+/// A function in a flame graph. Its position and width are percentages.
+#[derive(Debug, Serialize)]
+pub(crate) struct FlameBar {
+    /// The value of the parameter `zoom` that enlarges it.
+    pub(crate) zoom: usize,
+    pub(crate) name: String,
+    pub(crate) depth: u8,
+    pub(crate) left: f32,
+    pub(crate) width: f32,
 }
 
 #[derive(Debug, Serialize)]
@@ -190,6 +202,11 @@ impl Cell {
 
     pub(crate) fn link_page(self, page: &'static str) -> Self {
         self.link(page, "", "")
+    }
+
+    #[cfg(feature = "cli")]
+    pub(crate) fn links_to(&self, page: &str) -> bool {
+        self.link.as_ref().is_some_and(|link| link.0 == page)
     }
 
     pub(crate) fn bar(self, part: u64, whole: u64) -> Self {

@@ -20,10 +20,13 @@ impl Names {
     ) -> Self {
         let mut ids: BTreeSet<_> = actors.iter().map(|(_, actor)| actor.id.to_string()).collect();
         ids.extend(entries.iter().filter_map(|entry| entry.line.actor.clone()));
+        Self::of_ids(survey, Vec::from_iter(ids)).await
+    }
+
+    pub(super) async fn of_ids(survey: &Survey<'_>, ids: Vec<String>) -> Self {
         if ids.is_empty() {
             return Self::default();
         }
-        let ids = Vec::from_iter(ids);
         let (registered, children) = tokio::join!(
             survey.rows::<Registered>(Query::Names(ids.clone())),
             survey.children(ChildFilter::Named(ids))

@@ -2,36 +2,71 @@
 
 use std::collections::BTreeMap;
 
+use mobula_actors::id::NodeId;
 use mobula_node::{StatusTable, StatusValue};
 
 use super::model::{Cell, Page, Table, Tone};
 use super::{PAGE_ROWS, Params};
-use crate::report::{Query, unix_us};
+use crate::report::{Query, Topic, unix_us};
 use crate::source::Survey;
 use crate::text;
 
-pub(super) async fn page(survey: &Survey<'_>, params: &Params) -> Page {
-    let mut merged: BTreeMap<_, Vec<Vec<Cell>>> = BTreeMap::new();
-    for (node, table) in survey.rows::<StatusTable>(Query::Tables).await {
-        let rows = table.rows.into_iter().map(|mut row| {
-            row.resize(table.columns.len(), "".into());
-            row.push(StatusValue::Node(node));
-            row.into_iter().map(|value| cell(survey, value)).collect::<Vec<_>>()
-        });
-        let rows = rows.filter(|row| row.iter().any(|cell| cell.text.contains(&params.search)));
-        merged.entry((table.title, table.columns.clone())).or_default().extend(rows);
+/// A row, and the nodes that have reported it.
+type Reported = (Vec<StatusValue>, Vec<NodeId>);
+
+/// Shows the tables of one topic, or all of them.
+pub(super) async fn page(survey: &Survey<'_>, params: &Params, topic: Option<Topic>) -> Page {
+    let query = Query::Tables { topic, search: params.search.clone(), limit: params.limit() };
+    let mut tables: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (node, table) in survey.rows::<StatusTable>(query).await {
+        let rows = table.rows.into_iter().enumerate().map(|(rank, row)| (rank, node, row));
+        tables.entry((table.title, table.columns)).or_default().extend(rows);
     }
-    let sections = merged.into_iter().map(|((title, columns), rows)| {
-        let columns = columns.into_iter().chain(["Reported by".into()]).map(Cell::new).collect();
-        let table = Table { title, columns, rows, ..Table::default() };
+    let sections = tables.into_iter().rev().map(|((title, columns), rows)| {
+        let table = table(survey, title, columns, merge(rows, params.limit()));
         table.page(params.page, PAGE_ROWS).or("There is nothing to show.")
     });
-    let mut sections: Vec<_> = sections.collect();
+    let (mut sections, (title, hint)) = (Vec::from_iter(sections), title_and_hint(topic));
     if sections.is_empty() {
-        let hint = "Tasks, serving, workflows and the autoscaler appear here when they are in use.";
-        sections.push(Table::new("No service has anything to show", [], []).or(hint));
+        sections.push(Table::new("Not in use", [], []).or(hint));
     }
-    Page::new("Services", sections)
+    Page::new(title, sections)
+}
+
+fn title_and_hint(topic: Option<Topic>) -> (&'static str, &'static str) {
+    match topic {
+        Some(Topic::Tasks) => ("Tasks", "No node runs tasks or accepts jobs."),
+        Some(Topic::Workflows) => ("Workflows", "No node has a journal."),
+        _ => ("Services", "No node has an autoscaler, keyed actors or a ServiceTable for serving."),
+    }
+}
+
+/// Puts the most important rows of every node first. Equal rows of several nodes become one.
+fn merge(mut rows: Vec<(usize, NodeId, Vec<StatusValue>)>, limit: usize) -> Vec<Reported> {
+    rows.sort_by_key(|(rank, ..)| *rank);
+    let mut merged: Vec<Reported> = Vec::new();
+    for (_, node, row) in rows {
+        match merged.iter().position(|(known, nodes)| *known == row && !nodes.contains(&node)) {
+            Some(known) => merged[known].1.push(node),
+            None if merged.len() < limit => merged.push((row, vec![node])),
+            None => {}
+        }
+    }
+    merged
+}
+
+fn table(survey: &Survey<'_>, title: String, columns: Vec<String>, rows: Vec<Reported>) -> Table {
+    let rows = rows.into_iter().map(|(mut row, nodes)| {
+        row.resize(columns.len(), "".into());
+        row.push(match nodes[..] {
+            [node] => StatusValue::Node(node),
+            _ => format!("each of {} nodes", nodes.len()).into(),
+        });
+        row.into_iter().map(|value| cell(survey, value)).collect()
+    });
+    let rows = rows.collect();
+    let columns = columns.into_iter().chain(["Reported by".into()]).map(Cell::new).collect();
+    Table { title, columns, rows, ..Table::default() }
 }
 
 fn cell(survey: &Survey<'_>, value: StatusValue) -> Cell {

@@ -134,6 +134,7 @@ impl Evidence {
                 ("Mailbox", actors::mailbox(actor)),
                 ("Messages handled", Cell::count(actor.handled)),
                 ("Restarts", Cell::count(actor.restarts)),
+                ("CPU profile", Cell::new("Flame graph").link("profile", "actor", id)),
             ]);
         } else if let Some(Child { line, .. }) = self.children.first() {
             facts.extend([

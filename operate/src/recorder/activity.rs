@@ -118,6 +118,11 @@ impl KindProbe for KindCounters {
         self.hot.is_watched()
     }
 
+    #[cfg(feature = "profiling")]
+    fn is_profiled(&self, actor: ActorId) -> bool {
+        self.hot.profiled.is(actor)
+    }
+
     fn turn_ended(&self, actor: ActorId, messages: u64, busy: Option<Duration>) {
         self.handled[actor.number as usize % STRIPES].0.fetch_add(messages, Relaxed);
         if let Some(busy) = busy {

@@ -10,7 +10,9 @@ use postcard::to_allocvec as encode;
 use super::Records;
 use super::hot::is_internal;
 use super::log::NAME_BYTES_MAX;
-use crate::report::{ActorRow, ChildFilter, LogEntry, LogFilter, Order, Query, ROWS_MAX, Summary};
+use crate::report::{
+    ActorRow, ChildFilter, LogEntry, LogFilter, Order, Query, ROWS_MAX, Recording, Summary, Topic,
+};
 use crate::text;
 
 /// The number of actors, besides the active ones, that a search by name or type inspects.
@@ -32,7 +34,10 @@ impl Records {
             Query::Log(filter) => encode(&self.entries(node, &filter)),
             Query::Pending => encode(&pending(node)),
             Query::Objects { limit } => encode(&objects(node, limit)),
-            Query::Tables => encode(&tables(node).await),
+            Query::Tables { topic, search, limit } => {
+                encode(&tables(node, topic, &search, limit).await)
+            }
+            Query::Profile { actor, after_us } => encode(&self.profile(node, &actor, after_us)),
         };
         answer.ok()
     }
@@ -83,6 +88,16 @@ impl Records {
         rows
     }
 
+    #[cfg_attr(not(feature = "profiling"), expect(unused_variables))]
+    fn profile(&self, node: &Node, actor: &str, after_us: u64) -> Option<Recording> {
+        let actor = node.inspect(self.activity.resolve(actor)?)?.id;
+        #[cfg(feature = "profiling")]
+        if let Some(profiler) = node.service::<crate::profiler::Profiler>() {
+            return Some(profiler.request(actor, after_us, self.activity.hot.profiled.clone()));
+        }
+        Some(Recording::NotAllowed)
+    }
+
     fn row(&self, actor: Inspection) -> ActorRow {
         let mut name = actor.names.into_iter().next();
         name.iter_mut().for_each(|name| text::truncate(name, NAME_BYTES_MAX));
@@ -129,10 +144,16 @@ fn objects(node: &Node, limit: usize) -> StoreStatus {
     StoreStatus { usage: node.store().usage(), largest }
 }
 
-async fn tables(node: &Node) -> Vec<StatusTable> {
+async fn tables(node: &Node, topic: Option<Topic>, search: &str, limit: usize) -> Vec<StatusTable> {
     let mut tables = node.service_tables().await;
+    tables.retain(|table| topic.is_none_or(|topic| topic == Topic::of(&table.title)));
+    let matches = |value: &StatusValue| match value {
+        StatusValue::Text(text) | StatusValue::Warning(text) => text.contains(search),
+        _ => search.is_empty(),
+    };
     for table in &mut tables {
-        table.rows.truncate(ROWS_MAX);
+        table.rows.retain(|row| row.iter().any(matches));
+        table.rows.truncate(limit.min(ROWS_MAX));
         for value in table.rows.iter_mut().flatten() {
             if let StatusValue::Text(text) | StatusValue::Warning(text) = value {
                 text::truncate(text, CELL_BYTES_MAX);

@@ -23,6 +23,8 @@ const SWEPT_PER_S: usize = 1_000;
 
 #[derive(Default)]
 pub(super) struct Hot {
+    #[cfg(feature = "profiling")]
+    pub(super) profiled: std::sync::Arc<crate::profiler::Target>,
     watched_s: AtomicU32,
     shards: [Mutex<Vec<Tally>>; SHARDS],
     window: Mutex<Window>,

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::snapshot::{NodeLoad, Offer, Phase};
+use crate::jobs::Jobs;
 use crate::lifecycle::DRAIN_TIMEOUT;
 use crate::report::ROWS_MAX;
 
@@ -62,6 +63,7 @@ impl Scaling {
         let mut pending = node.pending();
         pending.truncate(ROWS_MAX);
         let has_work = free != total
+            || node.service::<Jobs>().is_some_and(|jobs| jobs.has_work())
             || pending.iter().any(|group| group.waiting > 0)
             || node.store().objects().iter().any(|object| Some(object.id.owner) == node.id())
             || node.tree_lines().await.iter().any(|line| line.depth > 0 || line.actor.is_none());

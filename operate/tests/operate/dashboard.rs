@@ -14,13 +14,13 @@ use mobula_supervision::{Strategy, Supervisor};
 use crate::support::{PATIENCE, eventually, get, request};
 use crate::worker::{Worker, WorkerMsg};
 
-async fn start(builder: NodeBuilder) -> (Node, String) {
+pub(crate) async fn start(builder: NodeBuilder) -> (Node, String) {
     let node = builder.host::<Worker>().with(Recorder::new()).start().await.unwrap();
     let url = node.service::<Dashboard>().unwrap().url().unwrap();
     (node, url)
 }
 
-fn alone() -> NodeBuilder {
+pub(crate) fn alone() -> NodeBuilder {
     Node::builder().dashboard("127.0.0.1:0")
 }
 

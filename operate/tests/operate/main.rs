@@ -2,10 +2,15 @@
 
 #![cfg(target_os = "linux")]
 
+mod additions;
 mod dashboard;
 mod jobs;
+#[cfg(feature = "profiling")]
+mod profile;
 mod run;
 mod scaling;
 mod support;
+#[cfg(feature = "otlp")]
+mod traces;
 #[path = "../fixture/worker.rs"]
 mod worker;

@@ -112,3 +112,17 @@ fn a_node_is_not_ready_until_it_has_found_another() {
         assert!(get(&url, "/readyz").contains(status));
     }
 }
+
+#[test]
+fn observers_need_no_flags_beside_a_state_directory() {
+    let cluster = Cluster::run("1", &["crowd", "0"]);
+    cluster.shows(&["status"], "members: 1");
+    let elsewhere = TempDir::new().unwrap();
+    Process::start(elsewhere.path(), &["status"], &[]).finish(2);
+    // `mobula up` uses a subdirectory for each cluster.
+    std::fs::create_dir(cluster.path("all")).unwrap();
+    for (name, expected) in [("all/a", "members: 1"), ("all/b", "several clusters")] {
+        std::os::unix::fs::symlink(cluster.path(".mobula"), cluster.path(name)).unwrap();
+        cluster.shows(&["status", "--state=all"], expected);
+    }
+}

@@ -49,7 +49,7 @@ async fn a_malformed_answer_is_not_an_empty_list() {
 #[tokio::test]
 async fn a_stateful_set_loses_only_its_last_pod() {
     let replicas = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&replicas, "1").unwrap();
+    tokio::fs::write(&replicas, "1").await.unwrap();
     let script = r#"if [ "$1" = get ]; then cat "$0"; else echo "${5#--replicas=}" >"$0"; fi"#;
     let provider = Kubernetes::stateful_set("shop").kubectl([
         "sh",

@@ -69,9 +69,13 @@ impl Drop for Process {
 
 impl Cluster {
     pub(crate) fn run(nodes: &str, program: &[&str]) -> Self {
+        Self::run_with(nodes, program, &[])
+    }
+
+    pub(crate) fn run_with(nodes: &str, program: &[&str], env: &[(&str, &str)]) -> Self {
         let dir = TempDir::new().unwrap();
         let args = [&["run", "--dashboard=0", "-n", nodes, "--", FIXTURE], program].concat();
-        Self { launcher: Process::start(dir.path(), &args, &[]), dir }
+        Self { launcher: Process::start(dir.path(), &args, env), dir }
     }
 
     /// Starts the example, and waits until its actors run.

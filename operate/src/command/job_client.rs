@@ -1,0 +1,131 @@
+//! Submits, reads and cancels jobs, as a member of the cluster without capacity.
+
+use std::time::{Duration, Instant};
+
+use mobula_actors::id::NodeId;
+use mobula_actors::{Actor, CallError, Kind, Reply};
+use mobula_node::{Member, Node, Standing};
+
+use super::connect::CONNECT_TIMEOUT;
+use crate::error::{Context, OperateError, Result};
+use crate::jobs::protocol::{JobMsg, JobSpec, Position, Progress, TRANSFER_TIMEOUT};
+use crate::jobs::{Jobs, Submission};
+
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const REPLICAS: usize = 3;
+
+pub(super) struct JobClient<'a> {
+    node: &'a Node,
+    /// The replica that answered last.
+    preferred: Option<NodeId>,
+}
+
+impl<'a> JobClient<'a> {
+    /// Waits until it is known which nodes accept jobs.
+    pub(super) async fn connect(node: &'a Node) -> Result<Self> {
+        if !node.until(CONNECT_TIMEOUT, |members| !hosts(members).is_empty()).await {
+            return Err(OperateError::new(match node.members().len() {
+                1 => "cannot reach the cluster: check that it is running",
+                _ => "no node accepts jobs: build the nodes with `.accept_jobs()`",
+            }));
+        }
+        // The view of a node that has just joined is incomplete.
+        if let Some(host) = hosts(&node.members()).first()
+            && let Ok(view) = node.members_of(*host).await
+        {
+            let expected = hosts(&view).len();
+            node.until(CONNECT_TIMEOUT, |members| hosts(members).len() >= expected).await;
+        }
+        Ok(Self { node, preferred: None })
+    }
+
+    /// Chooses the oldest nodes, which are the least likely to be scaled away.
+    pub(super) fn choose_replicas(&self) -> Result<Vec<NodeId>> {
+        let mut members = self.node.members();
+        members.retain(|member| member.standing == Standing::Alive && !member.draining);
+        let replicas: Vec<_> = hosts(&members).into_iter().take(REPLICAS).collect();
+        if replicas.is_empty() {
+            return Err(OperateError::new(
+                "all nodes that accept jobs are draining or silent: try again",
+            ));
+        }
+        Ok(replicas)
+    }
+
+    /// Stores a job on its replicas, and returns its id.
+    pub(super) async fn submit(&mut self, spec: JobSpec) -> Result<String> {
+        let id = spec.token.job_id();
+        // The first replica starts the job, so it must be the last to learn of it.
+        for replica in spec.replicas.iter().rev() {
+            let submission = Submission::spec(spec.clone()).on(*replica);
+            let submission =
+                submission.placed_within(CONNECT_TIMEOUT).start_within(TRANSFER_TIMEOUT);
+            match self.node.spawn(submission).await {
+                Ok(submission) => submission.stop(),
+                Err(error) => {
+                    // This fails if no replica has the job yet.
+                    let _ = self.cancel(&id).await;
+                    return Err(error).context("cannot submit the job");
+                }
+            }
+        }
+        Ok(id)
+    }
+
+    pub(super) async fn read(&mut self, id: &str, after: Position) -> Result<Progress> {
+        let answer = self.ask(|reply| JobMsg::Read(id.into(), after, reply)).await;
+        answer.context(format!("cannot read the job {id}"))
+    }
+
+    pub(super) async fn cancel(&mut self, id: &str) -> Result<()> {
+        let answer = self.ask(|reply| JobMsg::Cancel(id.into(), reply)).await;
+        answer.context(format!("cannot cancel the job {id}"))
+    }
+
+    /// Returns the answer of the first node that has the job. Failed calls are retried for a while.
+    async fn ask<T: Send + 'static>(
+        &mut self,
+        request: impl Fn(Reply<Option<T>>) -> JobMsg,
+    ) -> Result<T, String> {
+        let began = Instant::now();
+        loop {
+            match self.ask_once(&request).await {
+                Ok(Some(answer)) => return Ok(answer),
+                Ok(None) => {
+                    return Err("no node has it; `mobula top --services` lists the jobs".into());
+                }
+                Err(error) if began.elapsed() > CONNECT_TIMEOUT => return Err(error.to_string()),
+                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    async fn ask_once<T: Send + 'static>(
+        &mut self,
+        request: impl Fn(Reply<Option<T>>) -> JobMsg,
+    ) -> Result<Option<T>, CallError> {
+        let (mut candidates, mut result) = (hosts(&self.node.members()), Ok(None));
+        candidates.sort_by_key(|host| Some(*host) != self.preferred);
+        for host in candidates {
+            let Some(jobs) = self.node.service_on::<Jobs>(host) else { break };
+            self.preferred = Some(host);
+            match jobs.call(&request).await {
+                Ok(None) => {}
+                Ok(answer) => return Ok(answer),
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+}
+
+/// Returns the nodes that accept jobs, the oldest first.
+fn hosts(members: &[Member]) -> Vec<NodeId> {
+    let accepts = |member: &&Member| {
+        member.standing != Standing::Gone
+            && member.kinds.iter().any(|kind| kind == Submission::NAME)
+    };
+    let mut hosts: Vec<_> = members.iter().filter(accepts).map(|member| member.node).collect();
+    hosts.sort_by_key(|host| host.boot);
+    hosts
+}

@@ -1,0 +1,178 @@
+//! The service that stores jobs on a replica.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use mobula_actors::Fault;
+use mobula_actors::id::NodeId;
+use mobula_net::Verb;
+use mobula_node::{Node, Service, StatusTable, StatusValue};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::job::{Job, State, describe};
+use super::protocol::{JobMsg, JobSpec, Token, Update};
+
+const JOBS_MAX: usize = 1_000;
+/// The output of all jobs beyond which finished ones are forgotten.
+const STORED_BYTES_MAX: usize = 256 << 20;
+
+#[derive(Default)]
+pub(crate) struct Jobs {
+    /// The oldest first.
+    entries: Mutex<VecDeque<Arc<Entry>>>,
+    /// The supervisors of unfinished jobs, and the processes that run here.
+    tasks: Mutex<JoinSet<()>>,
+}
+
+pub(super) struct Entry {
+    pub(super) id: String,
+    token: Token,
+    program: String,
+    submitted: SystemTime,
+    pub(super) job: watch::Sender<Job>,
+}
+
+impl Jobs {
+    /// Whether this node stores or runs a job that has not finished.
+    pub(crate) fn has_work(&self) -> bool {
+        let mut tasks = self.tasks.lock();
+        reap(&mut tasks);
+        !tasks.is_empty()
+    }
+
+    pub(super) fn of(node: &Node) -> Result<Arc<Self>, Fault> {
+        node.service().ok_or_else(|| Fault::new("this node does not accept jobs"))
+    }
+
+    /// Runs a task that ends with the node at the latest.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let mut tasks = self.tasks.lock();
+        reap(&mut tasks);
+        tasks.spawn(task);
+    }
+
+    pub(super) fn insert(&self, spec: &JobSpec) -> Result<Arc<Entry>, Fault> {
+        let mut entries = self.entries.lock();
+        evict(&mut entries);
+        if entries.len() >= JOBS_MAX {
+            return Err(Fault::new(format!(
+                "{JOBS_MAX} jobs are unfinished: wait, or cancel some"
+            )));
+        }
+        let entry = Arc::new(Entry {
+            id: spec.token.job_id(),
+            token: spec.token,
+            program: spec.command.first().cloned().unwrap_or_default(),
+            submitted: SystemTime::UNIX_EPOCH + Duration::from_micros(spec.submitted_us),
+            job: watch::Sender::new(Job::new(spec.retries)),
+        });
+        entries.push_back(entry.clone());
+        Ok(entry)
+    }
+
+    fn find(&self, id: &str) -> Option<Arc<Entry>> {
+        self.entries.lock().iter().find(|entry| entry.id == id).cloned()
+    }
+
+    fn update(&self, token: Token, update: Update) -> bool {
+        let entry = self.find(&token.job_id());
+        entry.is_some_and(|entry| entry.token.digest() == token.digest() && entry.apply(update))
+    }
+}
+
+impl Service for Jobs {
+    type Msg = JobMsg;
+    type Status = ();
+
+    fn right(message: &JobMsg) -> Option<Verb> {
+        match message {
+            JobMsg::Read(..) => Some(Verb::Members),
+            JobMsg::Cancel(..) => Some(Verb::End),
+            JobMsg::Update(..) => None,
+        }
+    }
+
+    async fn handle(&self, _: NodeId, message: JobMsg) {
+        match message {
+            JobMsg::Read(id, after, reply) => {
+                reply.send(self.find(&id).map(|entry| entry.job.borrow().read(after)));
+            }
+            JobMsg::Cancel(id, reply) => reply.send(self.find(&id).map(|entry| entry.cancel())),
+            JobMsg::Update(token, update, reply) => reply.send(self.update(token, update)),
+        }
+    }
+
+    async fn status(&self) {}
+
+    async fn tables(&self) -> Vec<StatusTable> {
+        let mut table =
+            StatusTable::new("Jobs", ["Submitted", "Job", "Program", "State", "Runs on"]);
+        self.entries.lock().iter().rev().for_each(|entry| table.push(entry.row()));
+        vec![table]
+    }
+
+    async fn stop(&self) {
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.shutdown().await;
+    }
+}
+
+impl Entry {
+    pub(super) fn apply(&self, update: Update) -> bool {
+        self.job.send_if_modified(|job| job.apply(update))
+    }
+
+    fn cancel(&self) {
+        self.apply(Update::Finished(Err("the job was cancelled".into())));
+    }
+
+    fn row(&self) -> [StatusValue; 5] {
+        let (state, node) = match &self.job.borrow().state {
+            State::Waiting(_) => ("waiting for a node".into(), "".into()),
+            State::Running(attempt) => ("running".into(), StatusValue::Node(attempt.node)),
+            State::Finished(Ok(0)) => ("succeeded".into(), "".into()),
+            State::Finished(failure) => (StatusValue::Warning(describe(failure)), "".into()),
+        };
+        let submitted = StatusValue::Time(self.submitted);
+        [submitted, self.id.as_str().into(), self.program.as_str().into(), state, node]
+    }
+}
+
+fn reap(tasks: &mut JoinSet<()>) {
+    while tasks.try_join_next().is_some() {}
+}
+
+/// Forgets the oldest finished jobs until there is room for another.
+fn evict(entries: &mut VecDeque<Arc<Entry>>) {
+    let bytes = |entry: &Arc<Entry>| entry.job.borrow().output_bytes;
+    while (entries.len() >= JOBS_MAX || entries.iter().map(bytes).sum::<usize>() > STORED_BYTES_MAX)
+        && let Some(oldest) = entries.iter().position(|entry| entry.job.borrow().is_finished())
+    {
+        entries.remove(oldest);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_token_of_a_job_sets_its_result() {
+        let (jobs, token, other) = (Jobs::default(), Token([1; 32]), Token([2; 32]));
+        // Ids are short, so another token with the same id can be found.
+        let (id, submitted) = (other.job_id(), SystemTime::now());
+        let entry = |id| Entry {
+            id,
+            token,
+            program: String::new(),
+            submitted,
+            job: watch::Sender::default(),
+        };
+        jobs.entries.lock().extend([id, token.job_id()].map(entry).map(Arc::new));
+        assert!(!jobs.update(other, Update::Finished(Ok(0))));
+        assert!(jobs.update(token, Update::Finished(Ok(0))));
+    }
+}

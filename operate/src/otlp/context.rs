@@ -1,0 +1,54 @@
+//! The identity of a span, in the format of the W3C header `traceparent`.
+
+use std::fmt;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SpanContext {
+    pub(super) trace_id: u128,
+    pub(super) span_id: u64,
+    pub(super) sampled: bool,
+}
+
+impl SpanContext {
+    /// Begins a trace, which is sampled with the probability `ratio`.
+    pub(super) fn root(ratio: f64) -> Self {
+        let sampled = fastrand::f64() < ratio;
+        Self { trace_id: fastrand::u128(1..), span_id: fastrand::u64(1..), sampled }
+    }
+
+    pub(super) fn parse(traceparent: &str) -> Option<Self> {
+        let mut fields = traceparent.strip_prefix("00-")?.splitn(3, '-');
+        let mut hex = |digits| {
+            let field = fields.next().filter(|field| field.len() == digits)?;
+            u128::from_str_radix(field, 16).ok()
+        };
+        let (trace_id, span_id, flags) = (hex(32)?, hex(16)? as u64, hex(2)?);
+        (trace_id != 0 && span_id != 0).then_some(Self {
+            trace_id,
+            span_id,
+            sampled: flags & 1 == 1,
+        })
+    }
+}
+
+impl fmt::Display for SpanContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "00-{:032x}-{:016x}-{:02x}", self.trace_id, self.span_id, u8::from(self.sampled))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_complete_header_is_accepted() {
+        let context = SpanContext { trace_id: 1, span_id: u64::MAX, sampled: true };
+        let header = context.to_string();
+        assert_eq!(SpanContext::parse(&header), Some(context));
+        for length in 0..header.len() {
+            assert_eq!(SpanContext::parse(&header[..length]), None);
+        }
+        assert_eq!(SpanContext::parse(&header.replace('f', "0")), None);
+    }
+}

@@ -1,0 +1,47 @@
+//! The pages that show tasks, services and workflows.
+
+use mobula_actors::{Actor, Fault};
+use mobula_durable::{Durable, DurableBuilder, DurableNode, Flow, Journal, Workflow};
+use mobula_serve::{Service, ServiceTable};
+use mobula_tasks::{Tasks, TasksBuilder, TasksNode, task};
+
+use crate::dashboard::{alone, start};
+use crate::support::{PATIENCE, eventually, get};
+use crate::worker::Worker;
+
+fn double(number: u64) -> u64 {
+    number * 2
+}
+task!(DOUBLE = double(u64) -> u64, "test.double/1");
+
+struct Refund;
+
+impl Workflow for Refund {
+    const KIND: &'static str = "test.refund/1";
+    type Input = ();
+    type Output = Option<bool>;
+
+    async fn run(flow: &mut Flow, (): ()) -> Result<Option<bool>, Fault> {
+        Ok(flow.signal("clerk", PATIENCE * 2).await?)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tasks_and_services_have_pages_of_their_own() {
+    let builder = alone().tasks(Tasks::new().host(DOUBLE)).with(ServiceTable::default());
+    let (node, url) = start(builder).await;
+    node.run(DOUBLE, (2,)).within(PATIENCE).await.unwrap();
+    let _service = Service::new("checkout", Worker::spec(())).start(&node).await.unwrap();
+    assert!(!eventually("test.double", || get(&url, "/api/tasks")).contains("checkout"));
+    assert!(!eventually("checkout", || get(&url, "/api/services")).contains("test.double"));
+    assert!(!get(&url, "/api/tasks?search=triple").contains("test.double"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn workflows_have_a_page_of_their_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Journal::open(dir.path().join("shop.db").to_str().unwrap()).await.unwrap();
+    let (node, url) = start(alone().durable(Durable::new(journal).workflow::<Refund>())).await;
+    node.workflow::<Refund>("order-7").start(()).await.unwrap();
+    eventually("Journal", || get(&url, "/api/workflows"));
+}
