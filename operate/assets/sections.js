@@ -96,7 +96,7 @@ function flameBar({ zoom, name, depth, left, width }) {
   // Only the last part of each module path fits.
   const label = name.replace(/::\{+closure[^:]*/g, "").replace(/\b([a-z_\d]+::)+(?=\w)/g, "");
   return element("a", {
-    class: /^<?(core|std|alloc)::/.test(name) && "library",
+    class: /^<?(&mut |&)?(core|std|alloc)::/.test(name) && "library",
     href: href(["", "zoom", zoom]),
     title: `${name} (${width.toFixed(1)}%)`,
     style: `--depth: ${depth}; left: ${left}%; width: ${width}%`,

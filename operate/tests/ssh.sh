@@ -74,7 +74,7 @@ state=(--state .mobula/shop)
 
 program "exec '$fixture' shop"
 expect 0 '*copied the program*the cluster is up*' up
-eventually ' a  *alive* b  *alive' "$fixture" top "${state[@]}"
+eventually ' a  *alive* b  *alive' "$fixture" top
 expect 0 '*10.77.0.2/24*' submit "${state[@]}" --label node=b -- "$(command -v ip)" address
 expect 0 'mobula: c: installed as a spare*a: up to date*b: up to date*' up
 

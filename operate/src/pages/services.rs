@@ -37,7 +37,9 @@ fn title_and_hint(topic: Option<Topic>) -> (&'static str, &'static str) {
     match topic {
         Some(Topic::Tasks) => ("Tasks", "No node runs tasks or accepts jobs."),
         Some(Topic::Workflows) => ("Workflows", "No node has a journal."),
-        _ => ("Services", "No node has an autoscaler, keyed actors or a ServiceTable for serving."),
+        _ => {
+            ("Services", "No node has an autoscaler, keyed actors or the service Serving for HTTP.")
+        }
     }
 }
 

@@ -6,9 +6,19 @@ use crate::report::Frame;
 use crate::text;
 
 /// The function below which the engine runs a profiled actor.
-const MARKER: &str = "probe::profiled_turn";
-/// The crates whose functions lie between the marker and a handler.
-const RUNTIME: [&str; 5] = ["mobula_actors::", "core::", "std::", "tokio::", "tracing::"];
+const MARKER: &str = "profiled_turn";
+/// The modules whose functions lie between the marker and a handler.
+const RUNTIME: [&str; 7] = [
+    "mobula_actors::",
+    "actors::run::",
+    "actors::guarded::",
+    "core::",
+    "std::",
+    "tokio::",
+    "tracing::",
+];
+/// The crates of the signal handler, which runs on top of the sampled stack.
+const SAMPLER: [&str; 2] = ["pprof::", "backtrace::"];
 const FRAMES_MAX: usize = 400;
 const NAME_BYTES_MAX: usize = 160;
 
@@ -23,10 +33,10 @@ impl CallTree {
     pub(super) fn add(&mut self, stack: &[String], samples: u32) {
         let Some(marker) = stack.iter().position(|name| name.contains(MARKER)) else { return };
         let turn = &stack[marker + 1..];
-        let handler = turn.iter().position(|name| !is_runtime(name)).unwrap_or(0);
+        let handler = turn.iter().position(|name| !is_in(&RUNTIME, name)).unwrap_or(0);
         self.samples += samples;
         let mut caller = self;
-        for name in turn[handler..].iter().take_while(|name| !name.contains("pprof::")) {
+        for name in turn[handler..].iter().take_while(|name| !is_in(&SAMPLER, name)) {
             caller = caller.callees.entry(name.clone()).or_default();
             caller.samples += samples;
         }
@@ -54,8 +64,8 @@ impl CallTree {
     }
 }
 
-fn is_runtime(function: &str) -> bool {
-    RUNTIME.iter().any(|prefix| function.trim_start_matches('<').starts_with(prefix))
+fn is_in(modules: &[&str], function: &str) -> bool {
+    modules.iter().any(|prefix| function.trim_start_matches('<').starts_with(prefix))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! known name, and only samples with that frame are kept.
 
 mod call_tree;
+mod symbol;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::report::{Frame, PROFILE_DURATION, Recording, now_us};
 use call_tree::CallTree;
+use symbol::function_name;
 
 /// A prime, so that the samples do not coincide with periodic work.
 const SAMPLES_PER_S: i32 = 199;
@@ -108,7 +110,9 @@ fn sample(actor: ActorId, target: &Target) -> pprof::Result<Vec<Frame>> {
     for (stack, samples) in sampler.report().build()?.data {
         // The sampler merges stacks that differ only in inlined functions, so those are left out.
         let functions = stack.frames.iter().rev().filter_map(|inlined| inlined.last());
-        tree.add(&functions.map(pprof::Symbol::name).collect::<Vec<_>>(), samples as u32);
+        let names =
+            functions.map(|symbol| function_name(&symbol.name(), symbol.filename.as_deref()));
+        tree.add(&names.collect::<Vec<_>>(), samples as u32);
     }
     Ok(tree.frames())
 }
