@@ -42,6 +42,12 @@ mod hostile;
 #[cfg(feature = "net")]
 mod hosting;
 #[cfg(feature = "net")]
+#[doc(hidden)]
+pub mod journal_hooks;
+#[cfg(feature = "net")]
+#[doc(hidden)]
+pub mod keys;
+#[cfg(feature = "net")]
 mod member;
 #[cfg(feature = "net")]
 mod members;
@@ -99,6 +105,8 @@ pub use observe::table::{StatusTable, StatusValue};
 pub use observer::{Observer, ObserverError, Pending, Status, Stores, Trees};
 #[cfg(feature = "net")]
 pub use placing::queue::Unplaced;
+#[cfg(feature = "net")]
+pub use placing::supervised_gang::{Gang, GangArgs, GangMsg};
 #[cfg(feature = "net")]
 pub use service::{Service, ServiceStatus, WeakNode};
 #[cfg(feature = "net")]

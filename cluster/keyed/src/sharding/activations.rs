@@ -17,12 +17,14 @@ use tokio::sync::SetOnce;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use super::directory::Directory;
 use super::inbox::Inbox;
 use super::mentions::Mentions;
 use super::reference::forward;
-use super::view::{Shard, shard_of};
+use super::{Directory, Shard, shard_of};
 use crate::limits::VIEW_INTERVAL;
+
+/// The number of keys up to which the table is not worth shrinking.
+const SPARE_KEYS: usize = 128;
 
 /// Runs the keys of one kind.
 pub trait Activate<M>: Send + Sync + 'static {
@@ -128,7 +130,7 @@ impl<M: Protocol> Activations<M> {
     }
 
     /// Asks the activations of some shards to return.
-    pub(crate) fn evict(&self, is_leaving: impl Fn(Shard) -> bool) {
+    pub fn evict(&self, is_leaving: impl Fn(Shard) -> bool) {
         let leaving: Vec<bool> = (0..=Shard::MAX).map(is_leaving).collect();
         for (inbox, _) in self.active.lock().values() {
             if leaving[usize::from(inbox.shard)] {
@@ -194,6 +196,10 @@ impl<M: Protocol> Activations<M> {
         let mut active = self.active.lock();
         if self.stopping.load(Ordering::SeqCst) || !inbox.has_work() {
             active.remove(key);
+            // After a burst of keys, the table must not keep memory for those that sleep.
+            if active.capacity() > 8 * active.len().max(SPARE_KEYS) {
+                active.shrink_to_fit();
+            }
             return false;
         }
         inbox.take_wake();
