@@ -29,20 +29,36 @@ pub(crate) fn spawn_on<M: Send + 'static>(
     cell: &Arc<Cell<M>>,
     life: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), SpawnError> {
-    let watchdog = engine.watchdog().filter(|watchdog| watchdog.watches(run));
     let lease = cell.supervision().and_then(|supervision| supervision.watch.lease());
-    if watchdog.is_none() && lease.is_none() {
-        return begin(engine, run, cell, life);
+    if run == Run::Task && lease.is_none() && engine.watchdog().is_none() {
+        engine.scheduler().spawn(life);
+        return Ok(());
     }
-    // Boxed, since the awaited future would be stored twice.
-    let mut life: BoxFuture<'static, ()> = Box::pin(life);
+    spawn_boxed(engine, run, cell.clone(), lease, Box::pin(life))
+}
+
+/// The rarer cases. They are not generic, because each kind of task is a lot of code, which would
+/// be compiled for every type of actor.
+fn spawn_boxed(
+    engine: &Engine,
+    run: Run,
+    cell: Arc<dyn Control>,
+    lease: Option<LeaseCheck>,
+    mut life: BoxFuture<'static, ()>,
+) -> Result<(), SpawnError> {
     if let Some(lease) = lease {
         life = leased(cell.clone(), lease, life);
     }
-    if let Some(watchdog) = watchdog {
+    if let Some(watchdog) = engine.watchdog().filter(|watchdog| watchdog.watches(run)) {
         life = Box::pin(watched(watchdog.clone(), cell.id(), cell.kind(), life));
     }
-    begin(engine, run, cell, life)
+    let runtime = engine.runtime().clone();
+    match run {
+        Run::Task => engine.scheduler().spawn(life),
+        Run::Blocking => drop(runtime.clone().spawn(poll_on_blocking_threads(runtime, life))),
+        Run::Thread => return on_thread(runtime, &cell, life),
+    }
+    Ok(())
 }
 
 /// A timer would not be enough: when a paused process resumes, the actor could run before it fires.
@@ -59,25 +75,10 @@ fn leased(
     }))
 }
 
-fn begin<M: Send + 'static>(
-    engine: &Engine,
-    run: Run,
-    cell: &Arc<Cell<M>>,
-    life: impl Future<Output = ()> + Send + 'static,
-) -> Result<(), SpawnError> {
-    let runtime = engine.runtime().clone();
-    match run {
-        Run::Task => engine.scheduler().spawn(life),
-        Run::Blocking => drop(runtime.clone().spawn(poll_on_blocking_threads(runtime, life))),
-        Run::Thread => return on_thread(runtime, cell, life),
-    }
-    Ok(())
-}
-
-fn on_thread<M: Send + 'static>(
+fn on_thread(
     runtime: Handle,
-    cell: &Arc<Cell<M>>,
-    life: impl Future<Output = ()> + Send + 'static,
+    cell: &Arc<dyn Control>,
+    life: BoxFuture<'static, ()>,
 ) -> Result<(), SpawnError> {
     // A thread does not end with its runtime, but a task does, and then kills the actor.
     let tie = KillOnDrop(Arc::downgrade(cell));
@@ -97,9 +98,9 @@ fn on_thread<M: Send + 'static>(
     })
 }
 
-struct KillOnDrop<M: Send + 'static>(Weak<Cell<M>>);
+struct KillOnDrop(Weak<dyn Control>);
 
-impl<M: Send + 'static> Drop for KillOnDrop<M> {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         if let Some(cell) = self.0.upgrade() {
             cell.kill(Exit::Killed);
@@ -108,12 +109,8 @@ impl<M: Send + 'static> Drop for KillOnDrop<M> {
 }
 
 /// Polls `life` on blocking threads, once after each wake-up.
-async fn poll_on_blocking_threads(
-    runtime: Handle,
-    life: impl Future<Output = ()> + Send + 'static,
-) {
+async fn poll_on_blocking_threads(runtime: Handle, mut life: BoxFuture<'static, ()>) {
     let woken = Arc::new(Woken(Notify::new()));
-    let mut life = Box::pin(life);
     loop {
         let waker = Waker::from(woken.clone());
         let turn = runtime.spawn_blocking(move || {
