@@ -14,6 +14,8 @@ use mobula::sim::World;
 const PLACED_PER_NODE: u32 = 8;
 /// Actors that each node takes.
 const ROOM_PER_NODE: u32 = 10;
+/// The sections that a node has sampled after placing actors for five seconds.
+const SAMPLES: u32 = 10;
 const KIND: &str = "work";
 
 /// How many actors the nodes got.
@@ -45,7 +47,14 @@ pub fn measure(world: &World, seed: u64) -> Balance {
     let mut rng = Rng::new(seed);
     for node in world.running() {
         let Some(gossip) = world.gossip(node) else { continue };
-        let rows: Vec<_> = gossip.rows(world.now()).collect();
+        let mut rows: Vec<_> = gossip.rows(world.now()).collect();
+        // Like a real node of a large cluster, it also has samples of other sections.
+        for _ in 0..if gossip.is_large() { SAMPLES } else { 0 } {
+            let other = world.gossip(rng.below(nodes as u64) as u32);
+            rows.extend(other.into_iter().flat_map(|other| other.rows(world.now())));
+        }
+        rows.sort_by_key(|row| row.key);
+        rows.dedup_by_key(|row| row.key);
         let view: Vec<_> = rows.iter().map(candidate).collect();
         let mut debits = Debits::default();
         for number in 0..PLACED_PER_NODE {
