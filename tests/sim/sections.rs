@@ -77,3 +77,27 @@ fn labels_and_draining_are_known_in_every_section() {
         }
     });
 }
+
+// GR-1
+#[test]
+fn no_node_of_the_larger_side_ends_when_a_partition_heals() {
+    with_seed("no_node_of_the_larger_side_ends_when_a_partition_heals", first_seed(), |seed| {
+        let (nodes, majority) = (200, 150);
+        let pairs = || (0..majority).flat_map(|a| (majority..nodes).map(move |b| (a, b)));
+        for duration in [8, 15, 30] {
+            let mut world = World::new(seed, nodes, Config::default());
+            world.start_acquainted();
+            world.run_for(seconds(12));
+            pairs().for_each(|(a, b)| world.cut(a, b));
+            world.run_for(seconds(duration));
+            pairs().for_each(|(a, b)| world.heal(a, b));
+            world.run_for(seconds(60));
+            assert!(all_agree(&world), "views differ after a partition of {duration} s");
+            assert_eq!(
+                (0..majority).filter(|node| world.boot(*node) > 1).count(),
+                0,
+                "{duration} s"
+            );
+        }
+    });
+}

@@ -70,7 +70,7 @@ impl<P: Peer> Swim<P> {
 
     /// Answers sums with the updates in the buckets that differ.
     pub(super) fn answer_sums(&self, now: Time, to: P, theirs: &[u32], out: &mut Vec<Output<P>>) {
-        if self.is_smaller_side(now) {
+        if self.is_smaller_side(now) || self.withholds_view_from(to) {
             return;
         }
         let mut updates = Vec::new();
@@ -130,7 +130,7 @@ impl<P: Peer> Swim<P> {
         more: bool,
         out: &mut Vec<Output<P>>,
     ) {
-        if !better.is_empty() && !self.is_smaller_side(now) {
+        if !better.is_empty() && !self.is_smaller_side(now) && !self.withholds_view_from(from) {
             let body = Body::Compared { buckets: 0, more: false, answer: false };
             out.push(Output::Send { to: from, bytes: Frame { updates: better, body }.encode() });
         }

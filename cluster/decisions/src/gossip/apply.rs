@@ -226,6 +226,11 @@ impl<P: Peer> Swim<P> {
         ACCUSERS_WANTED.min(1 + usize::from(any))
     }
 
+    pub(super) fn has_confirmed_suspicion(&self) -> bool {
+        let wanted = self.accusers_wanted();
+        self.suspicions.values().any(|suspicion| suspicion.accusers_count() >= wanted)
+    }
+
     /// Moves every suspicion whose accusers or time suffice.
     pub(super) fn run_suspicions(&mut self, now: Time, out: &mut Vec<Output<P>>) {
         if self.suspicions.is_empty() {
@@ -247,9 +252,9 @@ impl<P: Peer> Swim<P> {
                 self.table.change(key, |member| member.state = State::Unreachable);
                 out.push(Output::Event(Event::Unreachable { key, boot }));
             }
-            if enough && now >= dies_at {
+            if enough && now >= dies_at.max(self.verdicts_from()) {
                 self.end_life(key, boot, State::Dead, out);
-            } else if now >= lapses_at {
+            } else if !enough && now >= lapses_at {
                 self.broadcasts.forget(key);
                 self.clear_suspicion(key, out);
             }
@@ -263,7 +268,7 @@ impl<P: Peer> Swim<P> {
         let wanted = self.accusers_wanted();
         let due = |suspicion: &Suspicion<P>| {
             if suspicion.accusers_count() >= wanted {
-                suspicion.dies_at()
+                suspicion.dies_at().max(self.verdicts_from())
             } else {
                 suspicion.lapses_at()
             }

@@ -17,6 +17,7 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Connection {
     pub(super) boot: u64,
+    pub(super) opened: Time,
     /// When a frame last came, or when it opened.
     pub(super) heard: Time,
     /// The version of the table in which this boot was last found to be alive. Until the next
@@ -102,7 +103,10 @@ impl<P: Peer> Swim<P> {
         if self.connections.get(&key).is_some_and(|open| open.boot > boot) {
             return false;
         }
-        self.connections.insert(key, Connection { boot, heard: now, lives_at: None, fenced: None });
+        self.connections.insert(
+            key,
+            Connection { boot, opened: now, heard: now, lives_at: None, fenced: None },
+        );
         let address = if address.len() > ADDRESS_BYTES_MAX { String::new() } else { address };
         let known = self.table.get(key).filter(|member| member.boot() == boot);
         let incarnation = known.map_or(0, |member| member.incarnation);
@@ -129,7 +133,7 @@ impl<P: Peer> Swim<P> {
 
     /// Notifies a connected peer that it is considered dead, unless that was done recently.
     pub(super) fn fence(&mut self, now: Time, peer: P, out: &mut Vec<Output<P>>) {
-        let alive = self.living_count() as u32;
+        let alive = self.side_size();
         let known = self.table.get(peer).map_or(0, |member| member.boot());
         let Some(connection) = self.connections.get_mut(&peer) else { return };
         if connection.fenced.is_none_or(|at| now.since(at) >= NOTICE_PERIOD) {
@@ -156,6 +160,7 @@ impl<P: Peer> Swim<P> {
             connection.lives_at = present.then_some(version);
         }
         connection.heard = now;
+        self.reached(now, from);
         if !self.suspicions.is_empty() {
             self.notify_suspect(now, from, out);
         }

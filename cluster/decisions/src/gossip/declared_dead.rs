@@ -93,7 +93,7 @@ impl<P: Peer> Swim<P> {
         let Some(report) = self.connections.get(&from).map(|connection| connection.boot) else {
             return;
         };
-        let ours = self.living_count() as u32;
+        let ours = self.side_size();
         let mutual = self.considers_dead(from);
         if mutual && (ours > alive || (ours == alive && self.me < from)) {
             // Reports of the smaller side do not count.

@@ -84,6 +84,7 @@ impl<P: Peer> Swim<P> {
 
     pub(super) fn dial_refused(&mut self, now: Time, key: P, out: &mut Vec<Output<P>>) {
         let Some(boot) = self.dialled(now, key, out) else { return };
+        self.reached(now, key);
         self.start_dial_check(now, key, boot, Some(Outcome::Refused));
         self.own_dial_ended(now, key, boot, Outcome::Refused, out);
     }

@@ -28,6 +28,9 @@ impl<P: Peer> Swim<P> {
 
     /// The updates to pass on that are for `to`.
     pub(super) fn updates_for(&mut self, to: P) -> Vec<Update<P>> {
+        if self.withholds_view_from(to) {
+            return Vec::new();
+        }
         let side = if self.neighbours.is_far(to) { Side::Far } else { Side::Near };
         let told_max = 4 * ((self.group_size(to) + 1) as f64).log10().ceil() as u32;
         let bytes_max = if self.is_large() { LARGE_UPDATE_BYTES_MAX } else { UPDATE_BYTES_MAX };

@@ -56,6 +56,7 @@ mod message;
 mod probe;
 mod profile;
 mod profile_exchange;
+mod reach;
 mod record;
 mod section;
 mod suspicion;
@@ -316,7 +317,9 @@ impl<P: Peer> Gossip<P> {
         members.broadcast_unsent();
         let doubted = members.distrusts(now, &updates);
         for update in updates {
-            if !(doubted && update.status == Status::Dead || members.contradicts_contact(&update)) {
+            // In a large cluster, those who declared a neighbour dead may have no connection to tell it.
+            let is_disputed = !members.is_large() && members.contradicts_contact(&update);
+            if !(doubted && update.status == Status::Dead || is_disputed) {
                 members.receive_update(now, from, update, out);
             }
         }

@@ -14,6 +14,7 @@ use super::member::{Member, MemberView, State};
 use super::message::{Status, Update};
 use super::probe::Probes;
 use super::profile::Profiles;
+use super::reach::Reach;
 use super::section::Neighbours;
 use super::suspicion::Suspicion;
 use super::table::Table;
@@ -56,6 +57,7 @@ pub(super) struct Swim<P> {
     pub(super) gossip_at: Time,
     pub(super) profiles: Profiles,
     pub(super) profiles_at: Time,
+    pub(super) reach: Option<Reach<P>>,
     pub(super) pace: ComparisonPace,
     compare_at: Time,
     redial_at: Time,
@@ -87,6 +89,7 @@ impl<P: Peer> Swim<P> {
             gossip_at: Time(0),
             profiles: Profiles::default(),
             profiles_at: Time(0),
+            reach: None,
             pace: ComparisonPace::default(),
             compare_at: Time(0),
             redial_at: Time(0),
@@ -195,6 +198,7 @@ impl<P: Peer> Swim<P> {
         self.follow_table(now, out);
         self.run_dial_checks(now, out);
         self.run_probes(now, out);
+        self.check_reach(now, out);
         self.run_suspicions(now, out);
         if now >= self.gossip_at {
             self.gossip(now, out);
