@@ -128,3 +128,16 @@ async fn a_child_on_a_node_without_a_connection_is_restarted_when_that_node_dies
     }
     children_when(&tree, |children| children[0].epoch > first.epoch).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stops_sends_what_it_holds() {
+    let nodes = large().await;
+    let (here, there) = strangers(&nodes).await;
+    let local = there.spawn(Puppet::spec(Make::Plain)).await.unwrap();
+    let _name = there.register("last", &local).await.unwrap();
+    let remote = here.lookup::<Msg>("last").await.unwrap();
+    disconnected(here, there).await;
+    remote.cast(Msg::End).map_err(|refused| refused.why).unwrap();
+    here.stop().await;
+    eventually("the message has arrived", || there.inspect(local.id()).is_none()).await;
+}

@@ -162,10 +162,9 @@ pub trait Inbound: Send + Sync + 'static {
     /// `unwritten` contains the messages of which no byte was written, in order for each lane.
     fn disconnected(&self, node: NodeId, bye: bool, unwritten: Vec<Message>);
 
-    /// The link was closed by [`Link::retire`]. All messages have arrived, except those in
-    /// `unwritten`, which were waiting for a bulk connection.
-    fn retired(&self, node: NodeId, unwritten: Vec<Message>) {
-        self.disconnected(node, true, unwritten);
+    /// The link was closed by [`Link::retire`].
+    fn retired(&self, node: NodeId) {
+        self.disconnected(node, true, Vec::new());
     }
 
     /// A dial failed. A successful dial is reported by `connected` only.

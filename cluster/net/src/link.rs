@@ -157,7 +157,7 @@ impl Link {
     /// Returns whether the call lane or the bulk lane has carried anything since the last call.
     #[doc(hidden)]
     pub fn take_used(&self) -> bool {
-        self.0.used.swap(false, Ordering::Relaxed)
+        self.0.used.swap(false, Ordering::Relaxed) || !self.0.bulk.is_empty()
     }
 
     /// Closes the link without losing a message in either direction; `Inbound::retired` follows.
@@ -294,8 +294,8 @@ impl Link {
         for lane in Lane::ALL {
             unwritten.extend(self.queue(lane).drain());
         }
-        if self.is_retired() {
-            self.0.hub.inbound.retired(self.0.node, unwritten);
+        if self.is_retired() && unwritten.is_empty() {
+            self.0.hub.inbound.retired(self.0.node);
         } else {
             self.0.hub.inbound.disconnected(self.0.node, bye, unwritten);
         }
@@ -320,7 +320,9 @@ impl Link {
 
     /// The bulk connection did not come about. The heartbeat asks again.
     pub(super) fn bulk_failed(&self) {
-        self.state().bulk = Bulk::Absent;
+        let mut state = self.state();
+        state.bulk = Bulk::Absent;
+        state.task_wakers.iter().for_each(|task| task.wake());
     }
 
     fn allows(&self, lane: Lane, head_bytes: usize, payload_bytes: usize) -> Result<(), Why> {

@@ -437,6 +437,7 @@ impl Clustered {
     }
 
     pub(crate) async fn leave(&self) {
+        self.cluster.routing.flush_outbox().await;
         self.cluster.peers.gossip(Input::Leave);
         if let Some(net) = self.cluster.peers.set_net(None) {
             // `stop` needs a runtime with timers.

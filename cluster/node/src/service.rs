@@ -208,16 +208,21 @@ impl Node {
     }
 
     /// Whether another node has a right on this one. A service checks this before it sends data
-    /// that the other node has not asked for.
+    /// that the other node has not asked for. Without a connection the answer is false; in a large
+    /// cluster, one is then opened for the next check.
     #[must_use]
     pub fn grants(&self, peer: NodeId, right: Verb) -> bool {
-        self.cluster().is_some_and(|cluster| cluster.peers.grants(peer, right))
+        let Some(peers) = self.cluster().map(|cluster| &cluster.peers) else { return false };
+        if peers.link(peer).is_none() {
+            peers.request_link(peer);
+        }
+        peers.grants(peer, right)
     }
 
     /// Whether another node may start actors of a kind on this one, regardless of its quotas.
     #[must_use]
     pub fn grants_start(&self, peer: NodeId, kind: &str) -> bool {
-        let link = self.cluster().and_then(|cluster| cluster.peers.link(peer));
+        let link = self.cluster().and_then(|cluster| cluster.peers.link_with_rights(peer));
         self.id() == Some(peer) || link.is_some_and(|link| link.may_start(kind, || [0; 5]).is_ok())
     }
 

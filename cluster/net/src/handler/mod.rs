@@ -205,7 +205,9 @@ impl LaneHandler {
         if idle && self.class == Some(Class::Bulk) {
             return Ok(());
         }
-        let may_slow_down = self.hub.slow_heartbeats.load(Ordering::Relaxed);
+        // A failed dial of the bulk connection is repeated with the next beat.
+        let may_slow_down = self.hub.slow_heartbeats.load(Ordering::Relaxed)
+            && matches!(&self.phase, Phase::Carrying(link) if link.queue(Lane::Bulk).is_empty());
         match (self.clock.poll(may_slow_down, cx), &self.phase) {
             // Without regular beats, the peer's certificate is checked before anything is read.
             (Beat::None, Phase::Carrying(link)) if self.clock.is_slow() => {

@@ -113,17 +113,20 @@ impl Driven {
         let alive = self.gossip.members().filter(|member| member.state == State::Alive);
         let others = alive.filter(|member| !recorded.contains(&member.key));
         let candidates = others.filter_map(|member| {
-            let (record, _) = self.gossip.profile(member.key)?;
+            let (record, draining) = self.gossip.profile(member.key)?;
             let row = Row { key: member.key, boot: member.boot, seq: 0, record, age: DOUBTFUL };
-            Some(Candidate { free: total(record), ..self.candidate(now, row) })
+            let candidate = self.candidate(now, row);
+            Some(Candidate {
+                free: total(record),
+                closed: candidate.closed || draining,
+                ..candidate
+            })
         });
         candidates.collect()
     }
 
     fn candidate<'a>(&self, now: Time, row: Row<'a, PeerKey>) -> Candidate<'a, NodeId> {
         let trust = self.gossip.trust(now, row.key);
-        let draining = row.record.draining
-            || self.gossip.profile(row.key).is_some_and(|(_, draining)| draining);
         Candidate {
             node: NodeId { key: row.key, boot: row.boot },
             version: row.seq,
@@ -132,7 +135,7 @@ impl Driven {
             kinds: &row.record.kinds,
             labels: &row.record.labels,
             tags: tags(row.record),
-            closed: draining || row.record.no_new || trust == Trust::None,
+            closed: row.record.draining || row.record.no_new || trust == Trust::None,
             // A node that may fail again is ranked as nearly full, like one with an old record.
             age: if trust == Trust::Half { row.age.max(DOUBTFUL) } else { row.age },
         }

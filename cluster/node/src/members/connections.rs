@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::members::peers::Peers;
+use crate::members::protocol::MemberMsg;
 
 /// How often a node dials members without a connection and seeds that it has not met yet.
 pub const REDIAL_INTERVAL: Duration = Duration::from_millis(250);
@@ -52,16 +53,15 @@ impl Peers {
         if !self.membership.connects_on_demand() || !self.membership.is_living(node) {
             return false;
         }
+        let address = self.membership.driven().gossip.member(node.key).and_then(address_of);
+        let Some((key, address)) = address else { return false };
         match self.dials.has_failed.lock().entry(node.key) {
             Entry::Occupied(has_failed) => return !has_failed.get(),
             Entry::Vacant(entry) => entry.insert(false),
         };
         self.dials.requested.notify_one();
-        let address = self.membership.driven().gossip.member(node.key).and_then(address_of);
-        if let Some((key, address)) = address {
-            // If this dial fails, `keep_connected` tries again.
-            let _ = self.dial(key, &address);
-        }
+        // If this dial fails, `keep_connected` tries again.
+        let _ = self.dial(key, &address);
         true
     }
 
@@ -111,19 +111,35 @@ impl Peers {
             self.forget_retired_links();
             if listens && self.membership.is_large() {
                 let links = self.linked().into_iter().filter_map(|node| self.link(node));
-                links
-                    .filter(|link| !link.take_used() && !self.needs_link(link.node()))
-                    .for_each(|link| link.retire());
+                links.for_each(|link| self.close_if_idle(&link));
+                self.dial_unknown_seeds();
             }
         }
     }
 
-    fn needs_link(&self, node: NodeId) -> bool {
+    fn close_if_idle(&self, link: &Link) {
+        let (node, was_used) = (link.node(), link.take_used());
         let is_permanent =
             |member: MemberView<'_, _>| member.neighbour || member.address.is_empty();
-        let is_permanent =
-            self.membership.driven().gossip.member(node.key).is_some_and(is_permanent);
-        is_permanent || self.listeners().any(|listener| listener.needs_link(node))
+        if self.membership.driven().gossip.member(node.key).is_some_and(is_permanent) {
+            return;
+        }
+        if self.listeners().any(|listener| listener.needs_link(node)) {
+            self.tell(node, MemberMsg::KeepAlive);
+        } else if !was_used {
+            link.retire();
+        }
+    }
+
+    /// A seed that starts late knows no other node, and gossip does not know the seed.
+    fn dial_unknown_seeds(&self) {
+        let driven = self.membership.driven();
+        for (key, address) in &driven.seeds.keyed {
+            if driven.gossip.member(*key).is_none() {
+                // Repeated in the next round.
+                let _ = self.dial(*key, address);
+            }
+        }
     }
 
     fn listens(&self) -> bool {

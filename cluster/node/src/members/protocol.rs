@@ -21,6 +21,8 @@ pub(crate) enum MemberMsg {
     Ping { reply: Reply<()> },
     /// Requests the records of the receiver's section.
     Section { reply: Reply<Vec<Sample>> },
+    /// Prevents the receiver from closing the connection as idle.
+    KeepAlive,
 }
 
 protocol!(MemberMsg = "mobula.members/1");
@@ -32,7 +34,7 @@ impl NodeProtocol for MemberMsg {
         match self {
             Self::List { .. } => Some(Verb::Members),
             // Gossip sends records to members without any right, too.
-            Self::Ping { .. } | Self::Section { .. } => None,
+            Self::Ping { .. } | Self::Section { .. } | Self::KeepAlive => None,
         }
     }
 
@@ -45,6 +47,7 @@ impl NodeProtocol for MemberMsg {
             Self::List { reply } => reply.send(peers.membership.members()),
             Self::Ping { reply } => reply.send(()),
             Self::Section { reply } => reply.send(peers.membership.section()),
+            Self::KeepAlive => {}
         }
     }
 }

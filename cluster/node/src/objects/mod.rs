@@ -15,7 +15,7 @@ pub(crate) mod pulls;
 pub(crate) mod shared_memory;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use futures::future::join_all;
@@ -48,6 +48,8 @@ pub(crate) struct Objects {
     pub(crate) shared_memory: SharedMemory,
     news: Mutex<BTreeMap<ObjectId, News>>,
     changed: Notify,
+    /// The nodes whose connection has broken, so that reports may have been lost.
+    interrupted: Mutex<BTreeSet<NodeId>>,
 }
 
 /// A pending report to the keepers of an object. Whether the object is held is looked up when the report is
@@ -68,6 +70,7 @@ impl Objects {
             shared_memory,
             news: Mutex::default(),
             changed: Notify::new(),
+            interrupted: Mutex::default(),
         });
         objects.store.connect(objects.me.clone() as Weak<dyn Elsewhere>);
         objects
@@ -87,15 +90,26 @@ impl Objects {
 }
 
 impl PeerEvents for Objects {
-    fn connected(&self, _: NodeId) {
-        self.renew_leases();
+    fn connected(&self, peer: NodeId) {
+        let was_interrupted = self.interrupted.lock().remove(&peer);
+        if was_interrupted || !self.peers.membership.is_large() {
+            self.renew_leases();
+        }
     }
 
     fn disconnected(&self, peer: NodeId) {
+        if self.peers.membership.is_living(peer) {
+            self.interrupted.lock().insert(peer);
+        }
+        self.pulls.break_off(peer);
+    }
+
+    fn retired(&self, peer: NodeId) {
         self.pulls.break_off(peer);
     }
 
     fn died(&self, peer: NodeId) {
+        self.interrupted.lock().remove(&peer);
         self.objects_node_is_gone(peer);
     }
 }

@@ -65,10 +65,9 @@ impl Inbound for NetworkHandler {
         routing.peers.changed.notify_waiters();
     }
 
-    fn retired(&self, node: NodeId, unwritten: Vec<Message>) {
+    fn retired(&self, node: NodeId) {
         let Some(routing) = self.routing.upgrade() else { return };
         routing.peers.remove_link(node);
-        unwritten.into_iter().for_each(|message| routing.refuse_unsent(message));
         routing.peers.listeners().for_each(|listener| listener.retired(node));
         routing.peers.gossip(Input::ConnectionClosed { key: node.key, bye: true });
         routing.peers.changed.notify_waiters();

@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use mobula_actors::Why;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::wire::{Outgoing, Schema};
@@ -14,13 +15,17 @@ use parking_lot::Mutex;
 
 use crate::members::peers::Table;
 use crate::routing::Routing;
-use crate::routing::backlog::BACKLOG_MAX;
+use crate::routing::calls::CALLS_MAX;
 use crate::routing::credit::CREDIT_START;
 use crate::routing::frames::{self, MESSAGE, MessageHead, Parts};
 
 /// No more casts are held for a node once it has this many frames or bytes.
 const CASTS_MAX: usize = 1_024;
 const CAST_BYTES_MAX: usize = 1 << 20;
+/// Answers beyond this are dropped, and their calls end at their deadlines.
+const ANSWER_BYTES_MAX: usize = 256 << 20;
+/// How long a stopping node waits for the connections that held frames need.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Answers are held for this many nodes that gossip has not announced yet, and for this long.
 const UNKNOWN_MAX: usize = 64;
 const UNKNOWN_TTL: Duration = Duration::from_secs(30);
@@ -94,7 +99,8 @@ impl Routing {
             let unknown_since = (!is_known).then(Instant::now);
             let held =
                 outbox.entry(node).or_insert_with(|| Held { unknown_since, ..Held::default() });
-            if held.count < BACKLOG_MAX {
+            let bytes_max = if is_known { ANSWER_BYTES_MAX } else { CAST_BYTES_MAX };
+            if held.count < CALLS_MAX && held.bytes < bytes_max {
                 held.push(Frame { lane: Lane::Call, message, cast: None });
             }
         }
@@ -127,6 +133,12 @@ impl Routing {
             let held = self.outbox.0.lock().remove(&node).unwrap_or_default();
             held.frames.into_iter().for_each(|frame| self.refuse_unsent(frame.message));
         }
+    }
+
+    /// Waits a short time until the held frames are on their links.
+    pub(crate) async fn flush_outbox(&self) {
+        let nodes: Vec<NodeId> = self.outbox.0.lock().keys().copied().collect();
+        join_all(nodes.into_iter().map(|node| self.peers.open_link(node, FLUSH_TIMEOUT))).await;
     }
 
     fn release(&self, link: &Link, frame: Frame) {
