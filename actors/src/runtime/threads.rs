@@ -5,7 +5,7 @@
 //! - **TH-2** Actors that block on either kind of thread do not delay tasks.
 //! - **TH-3** Every actor ends with the runtime of its engine.
 
-use std::future::{Future, pending};
+use std::future::{Future, pending, poll_fn};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Wake, Waker};
 use std::thread;
@@ -13,12 +13,14 @@ use std::thread;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
+use crate::carrier::BoxFuture;
 use crate::cell::{Cell, Control};
 use crate::engine::Engine;
 use crate::error::SpawnError;
 use crate::exit::Exit;
 use crate::runtime::watchdog::watched;
 use crate::settings::Run;
+use crate::spawner::LeaseCheck;
 
 /// Starts the task of the actor, observed by the watchdog if there is one.
 pub(crate) fn spawn_on<M: Send + 'static>(
@@ -27,33 +29,56 @@ pub(crate) fn spawn_on<M: Send + 'static>(
     cell: &Arc<Cell<M>>,
     life: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), SpawnError> {
-    let Some(watchdog) = engine.watchdog().filter(|watchdog| watchdog.watches(run)) else {
-        return begin(engine, run, cell, life);
-    };
-    // Boxed, since the awaited future would be stored twice.
-    let life = Box::pin(life);
-    begin(engine, run, cell, watched(watchdog.clone(), cell.id(), cell.kind(), life))
+    let lease = cell.supervision().and_then(|supervision| supervision.watch.lease());
+    if run == Run::Task && lease.is_none() && engine.watchdog().is_none() {
+        engine.scheduler().spawn(life);
+        return Ok(());
+    }
+    spawn_boxed(engine, run, cell.clone(), lease, Box::pin(life))
 }
 
-fn begin<M: Send + 'static>(
+/// The rarer cases. They are not generic, because each kind of task is a lot of code, which would
+/// be compiled for every type of actor.
+fn spawn_boxed(
     engine: &Engine,
     run: Run,
-    cell: &Arc<Cell<M>>,
-    life: impl Future<Output = ()> + Send + 'static,
+    cell: Arc<dyn Control>,
+    lease: Option<LeaseCheck>,
+    mut life: BoxFuture<'static, ()>,
 ) -> Result<(), SpawnError> {
+    if let Some(lease) = lease {
+        life = leased(cell.clone(), lease, life);
+    }
+    if let Some(watchdog) = engine.watchdog().filter(|watchdog| watchdog.watches(run)) {
+        life = Box::pin(watched(watchdog.clone(), cell.id(), cell.kind(), life));
+    }
     let runtime = engine.runtime().clone();
     match run {
         Run::Task => engine.scheduler().spawn(life),
         Run::Blocking => drop(runtime.clone().spawn(poll_on_blocking_threads(runtime, life))),
-        Run::Thread => return on_thread(runtime, cell, life),
+        Run::Thread => return on_thread(runtime, &cell, life),
     }
     Ok(())
 }
 
-fn on_thread<M: Send + 'static>(
+/// A timer would not be enough: when a paused process resumes, the actor could run before it fires.
+fn leased(
+    actor: Arc<dyn Control>,
+    is_valid: LeaseCheck,
+    mut life: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(poll_fn(move |cx| {
+        if !is_valid() {
+            actor.kill(Exit::Fenced(actor.epoch().next()));
+        }
+        life.as_mut().poll(cx)
+    }))
+}
+
+fn on_thread(
     runtime: Handle,
-    cell: &Arc<Cell<M>>,
-    life: impl Future<Output = ()> + Send + 'static,
+    cell: &Arc<dyn Control>,
+    life: BoxFuture<'static, ()>,
 ) -> Result<(), SpawnError> {
     // A thread does not end with its runtime, but a task does, and then kills the actor.
     let tie = KillOnDrop(Arc::downgrade(cell));
@@ -73,9 +98,9 @@ fn on_thread<M: Send + 'static>(
     })
 }
 
-struct KillOnDrop<M: Send + 'static>(Weak<Cell<M>>);
+struct KillOnDrop(Weak<dyn Control>);
 
-impl<M: Send + 'static> Drop for KillOnDrop<M> {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         if let Some(cell) = self.0.upgrade() {
             cell.kill(Exit::Killed);
@@ -84,12 +109,8 @@ impl<M: Send + 'static> Drop for KillOnDrop<M> {
 }
 
 /// Polls `life` on blocking threads, once after each wake-up.
-async fn poll_on_blocking_threads(
-    runtime: Handle,
-    life: impl Future<Output = ()> + Send + 'static,
-) {
+async fn poll_on_blocking_threads(runtime: Handle, mut life: BoxFuture<'static, ()>) {
     let woken = Arc::new(Woken(Notify::new()));
-    let mut life = Box::pin(life);
     loop {
         let waker = Waker::from(woken.clone());
         let turn = runtime.spawn_blocking(move || {

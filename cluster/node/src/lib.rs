@@ -42,6 +42,12 @@ mod hostile;
 #[cfg(feature = "net")]
 mod hosting;
 #[cfg(feature = "net")]
+#[doc(hidden)]
+pub mod journal_hooks;
+#[cfg(feature = "net")]
+#[doc(hidden)]
+pub mod keys;
+#[cfg(feature = "net")]
 mod member;
 #[cfg(feature = "net")]
 mod members;
@@ -71,6 +77,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::{ActorId, NodeId, PeerKey};
 use mobula_actors::spawner::Spawner;
 use mobula_actors::{Actor, ActorRef, Actors, Engine, Inspection, SpawnError, Spec, Stuck};
@@ -99,6 +106,8 @@ pub use observer::{Observer, ObserverError, Pending, Status, Stores, Trees};
 #[cfg(feature = "net")]
 pub use placing::queue::Unplaced;
 #[cfg(feature = "net")]
+pub use placing::supervised_gang::{Gang, GangArgs, GangMsg};
+#[cfg(feature = "net")]
 pub use service::{Service, ServiceStatus, WeakNode};
 #[cfg(feature = "net")]
 pub use trees::handle::{ClusterTree, ClusterTreeError};
@@ -116,7 +125,7 @@ pub mod limits {
     pub use crate::hosting::checkpoints::CHECKPOINT_TIMEOUT;
     pub use crate::hosting::drain::MOVING_MAX;
     pub use crate::hosting::forwarding::WAITED_BYTES_MAX;
-    pub use crate::members::membership::REDIAL_INTERVAL;
+    pub use crate::members::connections::REDIAL_INTERVAL;
     pub use crate::monitors::outgoing::WATCHES_MAX;
     pub use crate::names::directory::{NAME_COPIES, NAMES_MAX};
     pub use crate::objects::pulls::{PULL_STALL_TIMEOUT, PULLS_PER_NODE_MAX};
@@ -217,10 +226,12 @@ impl Node {
         Tree::named(&self.0.system, name).await.ok()
     }
 
-    async fn start_tree(&self, spec: SupervisorSpec) -> Result<Tree, SuperviseError> {
+    /// Boxed, so that supervisors are not compiled again in every crate that starts a tree.
+    #[inline(never)]
+    fn start_tree(&self, spec: SupervisorSpec) -> BoxFuture<'_, Result<Tree, SuperviseError>> {
         #[cfg(feature = "net")]
         if let Some(clustered) = &self.0.cluster {
-            return clustered.placer.supervise(spec).await;
+            return Box::pin(clustered.placer.supervise(spec));
         }
         if spec.is_on_cluster() {
             tracing::warn!(
@@ -228,7 +239,7 @@ impl Node {
                 "no other node can take this tree over: its node is not part of a cluster"
             );
         }
-        supervise(&self.0.system, self.0.spawner.clone(), spec).await
+        Box::pin(supervise(&self.0.system, self.0.spawner.clone(), spec))
     }
 
     /// Inspects an actor of this node, given its id or a reference to it, without involving the

@@ -17,6 +17,7 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Connection {
     pub(super) boot: u64,
+    pub(super) opened: Time,
     /// When a frame last came, or when it opened.
     pub(super) heard: Time,
     /// The version of the table in which this boot was last found to be alive. Until the next
@@ -102,11 +103,14 @@ impl<P: Peer> Swim<P> {
         if self.connections.get(&key).is_some_and(|open| open.boot > boot) {
             return false;
         }
-        self.connections.insert(key, Connection { boot, heard: now, lives_at: None, fenced: None });
+        self.connections.insert(
+            key,
+            Connection { boot, opened: now, heard: now, lives_at: None, fenced: None },
+        );
         let address = if address.len() > ADDRESS_BYTES_MAX { String::new() } else { address };
         let known = self.table.get(key).filter(|member| member.boot() == boot);
         let incarnation = known.map_or(0, |member| member.incarnation);
-        let status = Status::Alive { incarnation, address: address.clone() };
+        let status = Status::alive(incarnation, address.clone());
         self.apply(now, Update { key, boot, status }, out);
         if !self.record_contact(now, key, out) {
             return false;
@@ -118,7 +122,7 @@ impl<P: Peer> Swim<P> {
         self.probes.open.remove(&key);
         self.own_dial_ended(now, key, boot, Outcome::Reached, out);
         self.follow_table(now, out);
-        if !self.broadcasts.is_empty() {
+        if !self.broadcasts.is_empty() && !self.is_large() {
             self.send(key, Body::Updates, out);
         }
         if !self.complete {
@@ -129,7 +133,7 @@ impl<P: Peer> Swim<P> {
 
     /// Notifies a connected peer that it is considered dead, unless that was done recently.
     pub(super) fn fence(&mut self, now: Time, peer: P, out: &mut Vec<Output<P>>) {
-        let alive = self.living_count() as u32;
+        let alive = self.side_size();
         let known = self.table.get(peer).map_or(0, |member| member.boot());
         let Some(connection) = self.connections.get_mut(&peer) else { return };
         if connection.fenced.is_none_or(|at| now.since(at) >= NOTICE_PERIOD) {
@@ -156,6 +160,7 @@ impl<P: Peer> Swim<P> {
             connection.lives_at = present.then_some(version);
         }
         connection.heard = now;
+        self.reached(now, from);
         if !self.suspicions.is_empty() {
             self.notify_suspect(now, from, out);
         }
@@ -167,18 +172,19 @@ impl<P: Peer> Swim<P> {
     pub(super) fn notify_suspect(&mut self, now: Time, key: P, out: &mut Vec<Output<P>>) {
         let connected = self.connections.contains_key(&key);
         let Some(suspicion) = self.suspicions.get_mut(&key).filter(|_| connected) else { return };
-        if suspicion.receive_update.is_some_and(|at| now.since(at) < NOTICE_PERIOD) {
+        if suspicion.notified_at.is_some_and(|at| now.since(at) < NOTICE_PERIOD) {
             return;
         }
-        suspicion.receive_update = Some(now);
+        suspicion.notified_at = Some(now);
         let updates = self.updates_about(key);
         out.push(Output::Send { to: key, bytes: Frame { updates, body: Body::Updates }.encode() });
     }
 
-    /// Announces to all connected neighbours that this node leaves; they inform the others.
+    /// Announces to all connected members that this node leaves; they inform the others.
     pub(super) fn leave(&mut self, out: &mut Vec<Output<P>>) {
         let update = Update { key: self.me, boot: self.boot, status: Status::Left };
-        self.send_to_neighbours(update, out);
+        let bytes = Frame { updates: vec![update], body: Body::Updates }.encode();
+        out.extend(self.connections.keys().map(|&to| Output::Send { to, bytes: bytes.clone() }));
     }
 
     /// Sends one update to every connected neighbour at once.
