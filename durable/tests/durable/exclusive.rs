@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::proxy::Proxy;
-use crate::support::{Database, PATIENCE, in_time, incident, meet, member};
+use crate::support::{Database, PATIENCE, eventually, in_time, incident, meet, member};
 use crate::victim::{self, Victim};
 
 const VICTIM: &str = "exclusive::a_node_that_is_cut_off_or_paused_never_acts_beside_its_successor";
@@ -61,7 +61,7 @@ async fn host(location: &str, seed: &Node) -> NodeBuilder {
 async fn begin(database: &Database, home: &Node) -> (Node, TcpListener, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     meet(home, 2).await;
-    home.supervise(spec(&listener)).await.unwrap();
+    eventually(async || home.supervise(spec(&listener)).await.is_ok()).await;
     let mut first = next_run(&listener).await;
     assert!(answers(&mut first).await);
     let spare = host(&database.location, home).await.start().await.unwrap();

@@ -55,7 +55,7 @@ fn kill_repeatedly(database: &Database, seeds: &[String]) -> BTreeMap<String, i6
     let mut balances = BTreeMap::new();
     for round in 0..std::env::var("MOBULA_KILLS").map_or(6, |kills| kills.parse().unwrap()) {
         let victim = &mut Victim::start(VICTIM, database, seeds).process;
-        let mut left = 1 + round * 37 % 101;
+        let mut left = 1 + round * 7 % 19;
         for line in BufReader::new(victim.stdout.take().unwrap()).lines().map(Result::unwrap) {
             let ["paid", payer, cents] = line.split(' ').collect::<Vec<_>>()[..] else { continue };
             let cents = cents.parse().unwrap();

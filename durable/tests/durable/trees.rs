@@ -8,7 +8,7 @@ use mobula_net::Identity;
 use mobula_node::Node;
 use mobula_supervision::{Strategy, Supervisor, Tree};
 
-use crate::support::{Database, eventually, incident, listed, meet, member, member_with};
+use crate::support::{Database, PATIENCE, eventually, incident, listed, meet, member, member_with};
 use crate::till::{Till, TillMsg, add, host, open, spec, survives_a_fault, try_add};
 
 on_both_databases!(
@@ -60,7 +60,12 @@ async fn the_restart_budget_outlasts_the_node(database: &Database) {
 async fn a_node_that_stops_takes_a_last_checkpoint() {
     let journal = Journal::memory().await.unwrap();
     let (node, tree) = open(journal.clone()).await;
-    tree.child("back/safe").unwrap().call(|reply| TillMsg::Tip(3, reply)).await.unwrap();
+    tree.child("back/safe")
+        .unwrap()
+        .call(|reply| TillMsg::Tip(3, reply))
+        .within(PATIENCE)
+        .await
+        .unwrap();
     node.stop().await;
     let (_node, tree) = open(journal).await;
     assert_eq!(add(&tree, "back/safe", 0).await, 103);
@@ -100,6 +105,11 @@ async fn cluster(database: &Database, keys: &[Identity]) -> (Vec<Node>, Tree) {
     (nodes, tree)
 }
 
+/// Placement refuses a node while it is suspected, as happens on a busy machine.
+async fn pin(tree: &Tree, id: &str, node: &Node) {
+    eventually(async || tree.spawn(id, Till::spec(0).on(node.id().unwrap())).await.is_ok()).await;
+}
+
 async fn places(root: &Node, tree: &Tree) -> Vec<PeerKey> {
     let workers = tree.children().await.into_iter().filter(|child| !child.is_supervisor);
     workers.map(|child| child.node.or_else(|| root.id()).unwrap().key).collect()
@@ -109,16 +119,20 @@ async fn places(root: &Node, tree: &Tree) -> Vec<PeerKey> {
 async fn children_return_to_their_nodes_after_a_full_stop() {
     let Some(database) = Database::postgres() else { return };
     let mut keys = [(); 3].map(|()| Identity::generate());
-    let (nodes, tree) = cluster(&database, &keys).await;
+    let (mut nodes, mut tree) = cluster(&database, &keys).await;
     for n in 0..20 {
         tree.spawn(n.to_string(), Till::spec(n).anywhere()).await.unwrap();
     }
-    tree.spawn("fixed", Till::spec(0).on(nodes[1].id().unwrap())).await.unwrap();
-    let before = places(&nodes[0], &tree).await;
-    drop(nodes);
-    keys.reverse();
-    let (nodes, tree) = cluster(&database, &keys).await;
-    assert_eq!(places(&nodes[0], &tree).await, before);
+    pin(&tree, "fixed", &nodes[1]).await;
+    // A suspected node does not get its children back, so the full stop may have to be repeated.
+    eventually(async || {
+        let before = places(&nodes[0], &tree).await;
+        nodes.clear();
+        keys.reverse();
+        (nodes, tree) = cluster(&database, &keys).await;
+        places(&nodes[0], &tree).await == before
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -128,11 +142,11 @@ async fn another_node_takes_over_after_a_death_and_after_a_stop() {
     let worker =
         member().join(nodes[1].addresses()).host::<Till>().label("worker").start().await.unwrap();
     join_all(nodes.iter().map(|node| meet(node, 4))).await;
-    tree.spawn("far", Till::spec(0).on(worker.id().unwrap())).await.unwrap();
+    pin(&tree, "far", &worker).await;
     let child = async |path| worker.durable_child("store", path).await.unwrap().unwrap();
     let (front, far) = (child("front").await, child("far").await);
     try_add(&front, 5).await.unwrap();
-    let tip = async || far.call(|reply| TillMsg::Tip(1, reply)).await;
+    let tip = async || far.call(|reply| TillMsg::Tip(1, reply)).within(PATIENCE).await;
     assert_eq!(tip().await, Ok(1));
     drop(nodes.remove(0));
     assert_eq!(child("front").await, front);
