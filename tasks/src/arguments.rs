@@ -34,7 +34,7 @@ pub trait Parameters: Sized + Send + 'static {
     type Arguments: Send + 'static;
 
     #[doc(hidden)]
-    fn are_values(arguments: &Self::Arguments) -> bool;
+    fn into_values(arguments: Self::Arguments) -> Result<Self, Self::Arguments>;
 
     #[doc(hidden)]
     fn wait(arguments: Self::Arguments) -> impl Future<Output = Result<Self, TaskError>> + Send;
@@ -113,8 +113,12 @@ macro_rules! tuple {
         impl<$($parameter: Wire),*> Parameters for ($($parameter,)*) {
             type Arguments = ($(Argument<$parameter>,)*);
 
-            fn are_values(($($name,)*): &Self::Arguments) -> bool {
-                true $(&& matches!($name, Argument::Value(_)))*
+            fn into_values(arguments: Self::Arguments) -> Result<Self, Self::Arguments> {
+                match arguments {
+                    ($(Argument::Value($name),)*) => Ok(($($name,)*)),
+                    #[allow(unreachable_patterns, reason = "the empty tuple has no promises")]
+                    arguments => Err(arguments),
+                }
             }
 
             async fn wait(($($name,)*): Self::Arguments) -> Result<Self, TaskError> {

@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::fmt;
 use std::future::ready;
-use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use futures::FutureExt;
 use mobula_actors::Fault;
@@ -60,14 +60,22 @@ impl<A, T> Task<A, T> {
         self.name
     }
 
-    pub(crate) async fn call(self, arguments: A) -> Result<T, TaskError> {
-        let call = AssertUnwindSafe(async move { (self.function)(arguments).await });
-        let why = match call.catch_unwind().await {
-            Ok(Ok(value)) => return Ok(value),
-            Ok(Err(fault)) => fault.to_string(),
-            Err(panic) => format!("it panicked: {}", panic_text(&*panic)),
-        };
-        Err(TaskError::Failed { task: self.name.to_owned(), why })
+    /// Starts the function at once, so this must be called within the scope of the task.
+    pub(crate) fn call(self, arguments: A) -> impl Future<Output = Result<T, TaskError>>
+    where
+        T: 'static,
+    {
+        let Self { name, function } = self;
+        let running = catch_unwind(AssertUnwindSafe(|| function(arguments)))
+            .unwrap_or_else(|panic| Box::pin(async { resume_unwind(panic) }));
+        AssertUnwindSafe(running).catch_unwind().map(move |outcome| {
+            let why = match outcome {
+                Ok(Ok(value)) => return Ok(value),
+                Ok(Err(fault)) => fault.to_string(),
+                Err(panic) => format!("it panicked: {}", panic_text(&*panic)),
+            };
+            Err(TaskError::Failed { task: name.to_owned(), why })
+        })
     }
 }
 

@@ -28,6 +28,7 @@ mod background;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod command;
+mod direct;
 mod error;
 mod function;
 mod host;

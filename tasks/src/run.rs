@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mobula_actors::Wire;
 use mobula_actors::demand::Place;
@@ -10,15 +10,14 @@ use mobula_actors::id::NodeId;
 use mobula_node::Node;
 
 use crate::arguments::{Argument, IntoArgument, Parameters};
+use crate::direct;
 use crate::error::TaskError;
 use crate::function::Task;
 use crate::options::{Options, option_setters};
 use crate::owner::Owner;
 use crate::owner::cell::Source;
 use crate::promise::Promise;
-use crate::scope::{SCOPE, Scope};
 use crate::service::owner_of;
-use crate::stats::{Phase, Progress};
 
 /// A task with its arguments, made by [`TasksNode::run`](crate::TasksNode::run).
 ///
@@ -80,22 +79,8 @@ impl<A: Parameters, T: Wire> Run<'_, A, T> {
     }
 
     fn direct(self, owner: Option<Arc<Owner>>) -> Promise<T> {
-        let Self { node, task, arguments, .. } = self;
-        let waits = !A::are_values(&arguments);
-        let phase = if waits { Phase::Arguments } else { Phase::Running };
-        let mut progress = owner.map(|owner| Progress::new(owner.stats.of(task.name()), phase));
-        Promise::direct(SCOPE.scope(Scope::nested(node.downgrade()), async move {
-            let arguments = A::wait(arguments).await;
-            if let Some(progress) = progress.as_mut().filter(|_| waits) {
-                progress.enter(Phase::Running);
-            }
-            let began = Instant::now();
-            let result = async move { task.call(arguments?).await }.await;
-            if let Some(progress) = progress {
-                progress.finish(&result, began.elapsed());
-            }
-            result
-        }))
+        let stats = owner.map(|owner| owner.stats.of(self.task.name()));
+        direct::start(self.node, self.task, self.arguments, stats)
     }
 }
 

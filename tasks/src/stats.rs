@@ -47,7 +47,9 @@ pub struct TaskStatus {
 #[derive(Debug, Default)]
 pub(crate) struct StatsTable(RwLock<BTreeMap<String, Arc<Stats>>>);
 
+/// `phases` comes first, so that it shares a cache line with the count of the `Arc`.
 #[derive(Debug)]
+#[repr(C)]
 pub(crate) struct Stats {
     phases: [AtomicU64; 3],
     failed: AtomicU64,
