@@ -3,7 +3,9 @@
 import json
 import os
 import sys
+import tempfile
 from importlib import import_module
+from pathlib import Path
 from time import perf_counter
 from typing import Any
 
@@ -66,5 +68,12 @@ def python_task_128MiB(side: str) -> tuple[float, str]:
 if __name__ == "__main__":
     # Ray logs to standard output, which is reserved for the samples.
     samples, sys.stdout = sys.stdout, sys.stderr
-    value, unit = globals()[sys.argv[2]](sys.argv[1])
+    with tempfile.TemporaryDirectory() as home:
+        # Without this file, Ray asks the metadata services of clouds even with its telemetry off.
+        Path(home, "ray_bootstrap_config.yaml").write_text("{}")
+        os.environ["HOME"] = home
+        value, unit = globals()[sys.argv[2]](sys.argv[1])
+        # Ray reads the file in the background, so it has to end first.
+        if sys.argv[1] == "ray":
+            import_module("ray").shutdown()
     json.dump([{"value": value, "unit": unit}], samples)
