@@ -124,13 +124,13 @@ class Cluster(TestCase):
         self.start("a")
         self.start("b")
         self.join()
-        victim = list(self.nodes)[1]
 
         def train(me):
             if me.restarts:
                 return me.size
-            if me.rank == 2:
-                os.kill(victim, signal.SIGKILL)
+            if me.rank == 0:
+                node = Path(f"/proc/{os.getppid()}/stat").read_text().rpartition(")")[2].split()[1]
+                os.kill(int(node), signal.SIGKILL)
             signal.pause()
 
         self.assertEqual(mobula.train.run(train, workers=(2, 4)).values, [2, 2])
