@@ -28,18 +28,19 @@ async fn after_a_crash_a_standby_continues_with_the_updated_version_and_the_open
     assert_eq!(standby.update(near(&scene, 2)).await, Err(ServiceError::NotOwner));
     soon(controller.update(near(&scene, 2))).await.unwrap();
     let found = Service::<Msg>::find(&scene.node, "shared").await.unwrap();
-    let (answer, adopted) = tokio::join!(found.call(|reply| Msg::Hold(0, reply)), async {
+    let (answer, ()) = tokio::join!(found.call(|reply| Msg::Hold(0, reply)), async {
         let held = scene.held().await;
+        let (sender, end) = tokio::sync::oneshot::channel();
+        held.replica.on_down(Box::new(move |down| drop(sender.send(down))));
         drop(first);
         // The old replica is busy, so this is answered by its replacement.
         assert_eq!(found.call(Msg::Version).await, Ok(2));
         held.reply.send(7);
-        held.replica
+        soon(end).await.unwrap();
     });
     assert_eq!(answer, Ok(7));
     soon(standby.update(near(&scene, 3))).await.unwrap();
     assert_eq!(found.call(Msg::Version).await, Ok(3));
-    eventually(async || scene.node.inspect(&adopted).is_none()).await;
 }
 
 #[tokio::test]
