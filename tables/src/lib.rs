@@ -34,6 +34,7 @@ mod encoding;
 mod error;
 mod hints;
 mod layout;
+mod lines;
 mod number;
 mod records;
 mod table;
@@ -44,6 +45,7 @@ pub use column::Column;
 pub use encoding::Encoding;
 pub use error::TableError;
 pub use layout::Layout;
+pub use lines::Lines;
 pub use table::{Row, Table};
 pub use time::Time;
 

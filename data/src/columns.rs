@@ -1,0 +1,99 @@
+//! Compares schemas, and converts batches to the schema that was planned.
+
+use arrow::array::{ArrayRef, RecordBatch};
+use arrow::compute::{CastOptions, cast_with_options};
+use arrow::datatypes::{DataType, FieldRef, Fields, Schema, SchemaRef};
+
+pub(crate) fn index_of(schema: &Schema, name: &str) -> Result<usize, String> {
+    schema.fields().find(name).map(|(index, _)| index).ok_or_else(|| {
+        let names: Vec<_> = schema.fields().iter().map(|field| field.name().as_str()).collect();
+        format!("there is no column `{name}`; the columns are {}", names.join(", "))
+    })
+}
+
+/// The schema for all batches like this one, any of which may have nulls.
+pub(crate) fn planned(schema: &Schema) -> Result<SchemaRef, String> {
+    if schema.fields().is_empty() {
+        return Err("there are no columns".into());
+    }
+    for (index, field) in schema.fields().iter().enumerate() {
+        if index_of(schema, field.name())? != index {
+            return Err(format!("two columns are named `{}`; rename one", field.name()));
+        }
+    }
+    let fields = schema.fields().iter().map(|field| field.as_ref().clone().with_nullable(true));
+    Ok(Schema::new(fields.collect::<Fields>()).into())
+}
+
+/// The schema to which both can be converted.
+pub(crate) fn merged(first: &Schema, other: &Schema) -> Result<SchemaRef, String> {
+    check_names(other, first)?;
+    let wider = |field: &FieldRef| {
+        let found = other.field(index_of(other, field.name())?);
+        match check_type(field.name(), found.data_type(), field.data_type()) {
+            Err(_) if converts(field.data_type(), found.data_type()) => Ok(found.clone().into()),
+            checked => checked.map(|()| field.clone()),
+        }
+    };
+    planned(&Schema::new(first.fields().iter().map(wider).collect::<Result<Fields, _>>()?))
+}
+
+pub(crate) fn conform(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch, String> {
+    if rows.schema_ref() == schema {
+        return Ok(rows.clone());
+    }
+    check_names(rows.schema_ref(), schema)?;
+    let strict = CastOptions { safe: false, ..CastOptions::default() };
+    let convert = |field: &FieldRef| -> Result<ArrayRef, String> {
+        let column = rows.column(index_of(rows.schema_ref(), field.name())?);
+        check_type(field.name(), column.data_type(), field.data_type())?;
+        cast_with_options(column, field.data_type(), &strict)
+            .map_err(|cause| format!("column `{}`: {cause}", field.name()))
+    };
+    let columns = schema.fields().iter().map(convert).collect::<Result<_, _>>()?;
+    RecordBatch::try_new(schema.clone(), columns).map_err(|cause| cause.to_string())
+}
+
+pub(crate) fn check_type(name: &str, found: &DataType, wanted: &DataType) -> Result<(), String> {
+    if converts(found, wanted) {
+        return Ok(());
+    }
+    Err(format!("the column `{name}` has the type {found}, expected {wanted}"))
+}
+
+/// Whether a type was inferred from values that were all null.
+pub(crate) fn is_unknown(kind: &DataType) -> bool {
+    match kind {
+        DataType::List(item) | DataType::LargeList(item) => is_unknown(item.data_type()),
+        DataType::Struct(fields) => fields.iter().any(|field| is_unknown(field.data_type())),
+        kind => kind.is_null(),
+    }
+}
+
+fn check_names(found: &Schema, wanted: &Schema) -> Result<(), String> {
+    match found.fields().iter().find(|field| wanted.fields().find(field.name()).is_none()) {
+        Some(extra) => Err(format!("the column `{}` is unexpected", extra.name())),
+        None => Ok(()),
+    }
+}
+
+/// Whether `to` is another layout of the same values, or a wider kind of number.
+fn converts(from: &DataType, to: &DataType) -> bool {
+    use DataType::*;
+    match (from, to) {
+        _ if from == to => true,
+        (Null, _) | (Utf8 | LargeUtf8 | Utf8View, Utf8 | LargeUtf8) => true,
+        (Binary | LargeBinary | BinaryView | FixedSizeBinary(_), Binary | LargeBinary) => true,
+        (Dictionary(_, values), _) => converts(values, to),
+        (List(from), List(to)) => converts(from.data_type(), to.data_type()),
+        (Struct(from), Struct(to)) => {
+            let fits = |(a, b): (&FieldRef, &FieldRef)| {
+                a.name() == b.name() && converts(a.data_type(), b.data_type())
+            };
+            from.len() == to.len() && from.iter().zip(to).all(fits)
+        }
+        (_, Int64) => from.is_integer() && *from != UInt64,
+        (_, Float64) => from.is_integer() || from.is_floating(),
+        _ => false,
+    }
+}

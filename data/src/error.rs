@@ -1,0 +1,86 @@
+//! Why a job ends early.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+
+/// Why a job did not finish. The pieces that it has written remain, and the next run continues.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DataError {
+    /// A setting of the pipeline is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The input is missing or damaged.
+    #[error("cannot read {path}: {cause}")]
+    Input {
+        /// The file or pattern.
+        path: PathBuf,
+        /// What is wrong with it.
+        cause: String,
+    },
+    /// The output cannot be written.
+    #[error("cannot write to {path}: {cause}")]
+    Output {
+        /// The folder.
+        path: PathBuf,
+        /// What is wrong with it.
+        cause: String,
+    },
+    /// The output folder belongs to a job with other input, stages or columns.
+    #[error(
+        "{path} holds the output of another job: {difference}; remove it or name another folder"
+    )]
+    Changed {
+        /// The folder.
+        path: PathBuf,
+        /// The first difference.
+        difference: String,
+    },
+    /// A stage does not fit its input, or its actors cannot run.
+    #[error("stage {stage}: {cause}")]
+    Stage {
+        /// Its number, from 1, and its name.
+        stage: String,
+        /// What went wrong.
+        cause: String,
+    },
+    /// Too many rows are bad.
+    #[error(
+        "too many bad rows, {bad} so far of {rows}; fix them or raise `bad_rows_max`. The first causes:\n  {}",
+        causes.join("\n  ")
+    )]
+    BadRows {
+        /// The bad rows that were found.
+        bad: u64,
+        /// All rows of the input.
+        rows: u64,
+        /// The first causes.
+        causes: Vec<String>,
+    },
+    /// The query is invalid or failed.
+    #[error("the query failed: {0}")]
+    Query(String),
+    /// The node has stopped, or the job was cancelled.
+    #[error("the job was stopped; run it again to continue")]
+    Stopped,
+    /// A thread of the job could not be started, or panicked.
+    #[error("a thread of the job failed: {0}")]
+    Thread(String),
+}
+
+impl DataError {
+    pub(crate) fn input(path: &Path, cause: impl Display) -> Self {
+        Self::Input { path: path.to_owned(), cause: cause.to_string() }
+    }
+}
+
+pub(crate) type Result<T, E = DataError> = std::result::Result<T, E>;
+
+/// Runs code of the user, or a decoder of untrusted bytes, and returns the message if it panics.
+pub(crate) fn catch_panic<T>(body: impl FnOnce() -> T) -> Result<T, String> {
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(body)).map_err(|panic| {
+        let owned = panic.downcast_ref::<String>().map(String::as_str);
+        let text = owned.or_else(|| panic.downcast_ref::<&str>().copied());
+        format!("panicked: {}", text.unwrap_or("no message"))
+    })
+}

@@ -1,0 +1,73 @@
+//! Writes Parquet with a bounded buffer.
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
+use parquet::basic::{Compression, ConvertedType, Encoding, Type};
+use parquet::errors::Result;
+use parquet::file::metadata::KeyValue;
+use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
+use parquet::schema::types::ColumnDescPtr;
+use tempfile::NamedTempFile;
+
+const ROW_GROUP_BYTES_MAX: usize = 32 << 20;
+
+pub(crate) struct ParquetWriter {
+    writer: ArrowWriter<NamedTempFile>,
+    buffer_bytes: usize,
+}
+
+impl ParquetWriter {
+    pub(crate) fn new(
+        file: NamedTempFile,
+        schema: &SchemaRef,
+        buffer_bytes: usize,
+    ) -> Result<Self> {
+        let defaults = WriterProperties::builder()
+            .set_compression(Compression::SNAPPY)
+            .set_dictionary_enabled(false);
+        let properties =
+            ArrowSchemaConverter::new().convert(schema)?.columns().iter().fold(defaults, tune);
+        let writer = ArrowWriter::try_new(file, schema.clone(), Some(properties.build()))?;
+        Ok(Self { writer, buffer_bytes: buffer_bytes.min(ROW_GROUP_BYTES_MAX) })
+    }
+
+    pub(crate) fn write(&mut self, rows: &RecordBatch) -> Result<()> {
+        self.writer.write(rows)?;
+        if self.buffered_bytes() >= self.buffer_bytes { self.writer.flush() } else { Ok(()) }
+    }
+
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.writer.memory_size()
+    }
+
+    pub(crate) fn finish(mut self, metadata: Option<KeyValue>) -> Result<NamedTempFile> {
+        if let Some(metadata) = metadata {
+            self.writer.append_key_value_metadata(metadata);
+        }
+        self.writer.into_inner()
+    }
+}
+
+/// By default the writer hashes every value into a dictionary, which is most of its time and pays only
+/// for text. Media and vectors hardly compress, and nobody filters by their minimum.
+fn tune(properties: WriterPropertiesBuilder, column: &ColumnDescPtr) -> WriterPropertiesBuilder {
+    let path = || column.path().clone();
+    let is_opaque = match column.physical_type() {
+        Type::BYTE_ARRAY if column.converted_type() == ConvertedType::UTF8 => {
+            return properties.set_column_dictionary_enabled(path(), true);
+        }
+        Type::INT32 | Type::INT64 => {
+            return properties.set_column_encoding(path(), Encoding::DELTA_BINARY_PACKED);
+        }
+        Type::BYTE_ARRAY => true,
+        Type::FLOAT => column.max_rep_level() > 0,
+        _ => false,
+    };
+    if !is_opaque {
+        return properties;
+    }
+    properties
+        .set_column_compression(path(), Compression::UNCOMPRESSED)
+        .set_column_statistics_enabled(path(), EnabledStatistics::None)
+}

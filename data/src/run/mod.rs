@@ -1,0 +1,179 @@
+//! One run of a job on one node: plans it, processes the missing pieces, and reports.
+
+mod claims;
+mod cuts;
+mod execution;
+mod isolate;
+mod meter;
+mod types;
+mod worker;
+
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::time::Instant;
+
+use mobula_node::{Node, STOP_TIMEOUT};
+use mobula_supervision::{Strategy, Supervisor, Tree};
+use tokio::sync::oneshot;
+
+use self::claims::Claims;
+use self::execution::{Execution, Prepared, Totals};
+use crate::control::Control;
+use crate::error::{DataError, Result, catch_panic};
+use crate::output::{BAD, Identity, Output, Plan, Summary};
+use crate::progress::{self, Observer, Report};
+use crate::source::{Input, ReadOptions};
+use crate::stage::{self, StageSpec};
+
+/// As much as a main thread has: planning a query recurses deeply.
+const STACK_BYTES: usize = 8 << 20;
+
+/// All settings of a pipeline.
+pub(crate) struct Definition {
+    pub(crate) input: Input,
+    pub(crate) options: ReadOptions,
+    pub(crate) stages: Vec<StageSpec>,
+    pub(crate) piece_rows: Option<u64>,
+    pub(crate) samples_types: bool,
+    pub(crate) observer: Option<Observer>,
+}
+
+pub(crate) async fn run(definition: Definition, folder: PathBuf, node: &Node) -> Result<Report> {
+    let (began, control) = (Instant::now(), Control::new());
+    let output = Output::open(&folder, &definition.options.s3)?;
+    let tree = node
+        .supervise(Supervisor::spec(Strategy::OneForOne))
+        .await
+        .map_err(|_| DataError::Stopped)?;
+    let stop = StopOnDrop(control.clone(), tree.clone());
+    let run = Run {
+        definition,
+        output,
+        node: node.clone(),
+        tree,
+        control,
+        began,
+        identity: OnceLock::new(),
+    };
+    let (sender, result) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("mobula-job".into()).stack_size(STACK_BYTES);
+    // Nobody receives the result of a run that was cancelled.
+    let body = move || drop(sender.send(catch_panic(move || run.complete())));
+    thread.spawn(body).map_err(|cause| DataError::Thread(cause.to_string()))?;
+    let result = tokio::select! {
+        result = result => result.map_err(|_| DataError::Stopped)?,
+        _ = stop.1.wait() => return Err(DataError::Stopped),
+    };
+    stop.0.fail(DataError::Stopped);
+    stop.1.stop(STOP_TIMEOUT).await;
+    result.map_err(DataError::Thread)?
+}
+
+struct StopOnDrop(Control, Tree);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.fail(DataError::Stopped);
+        let tree = self.1.clone();
+        self.0.runtime.spawn(async move { tree.stop(STOP_TIMEOUT).await });
+    }
+}
+
+struct Run {
+    definition: Definition,
+    output: Output,
+    node: Node,
+    tree: Tree,
+    control: Control,
+    began: Instant,
+    identity: OnceLock<Identity>,
+}
+
+impl Run {
+    fn complete(&self) -> Result<Report> {
+        let _context = self.control.runtime.enter();
+        let mut totals = Totals::default();
+        let executed =
+            self.prepare().and_then(|it| it.map_or(Ok(()), |it| self.execute(it, &mut totals)));
+        let plan = match executed {
+            Ok(()) => self
+                .finished_plan()?
+                .ok_or_else(|| self.output.error("files were removed from it"))?,
+            // A node that finishes the job removes the drafts of slower ones.
+            Err(error @ (DataError::Input { .. } | DataError::Output { .. })) => {
+                self.finished_plan().ok().flatten().ok_or(error)?
+            }
+            Err(error) => return Err(error),
+        };
+        self.report(&plan, &totals)
+    }
+
+    /// Checks all that can be checked before a row is written. `None` if the job is already finished.
+    fn prepare(&self) -> Result<Option<Prepared>> {
+        let Self { definition, output, control, .. } = self;
+        let opened = definition.input.open(&definition.options, control)?;
+        let (outline, names) =
+            (opened.outline(), definition.stages.iter().map(|it| it.name.clone()));
+        let identity = self
+            .identity
+            .get_or_init(|| Identity::new(&outline.description, &outline.files, names.collect()));
+        let finished = self.finished_plan()?;
+        let stages = stage::start(&definition.stages, &self.tree, control)?;
+        let known = (!definition.samples_types)
+            .then(|| types::derive(&stages, vec![outline.schema.clone()]))
+            .transpose()?;
+        if let Some(plan) = finished {
+            let checked =
+                known.map_or(Ok(()), |schemas| plan.check_columns(&schemas[stages.len()]));
+            return checked.map(|()| None).map_err(|difference| output.changed(difference));
+        }
+        let (source, skipped) = opened.into_source(output, control)?;
+        let schemas = known.map_or_else(|| types::sample(&stages, &*source), Ok)?;
+        let piece_rows = definition
+            .piece_rows
+            .unwrap_or_else(|| cuts::piece_rows(&definition.input, &stages, source.outline()));
+        let cuts = cuts::of(&source.outline().blocks, piece_rows);
+        let plan = output.agree_on(&Plan::new(identity.clone(), &schemas[stages.len()], cuts))?;
+        Ok(Some(Prepared { source, skipped, stages, schemas, plan }))
+    }
+
+    fn execute(&self, job: Prepared, totals: &mut Totals) -> Result<()> {
+        let claims =
+            self.control.block_on(Claims::join(&self.node, &self.tree, &job.plan.id))??;
+        let execution = Execution::new(job, &self.definition.options, &self.output, &self.control);
+        let display = progress::display();
+        let result = execution.run(
+            &claims,
+            worker::process,
+            self.definition.observer.as_ref().unwrap_or(&display),
+        );
+        *totals = execution.totals();
+        result
+    }
+
+    /// The stored plan if all its pieces are done. Fails if it is that of another job.
+    fn finished_plan(&self) -> Result<Option<Plan>> {
+        let (Some(plan), Some(identity)) = (self.output.plan()?, self.identity.get()) else {
+            return Ok(None);
+        };
+        plan.job.check(identity).map_err(|difference| self.output.changed(difference))?;
+        Ok(self.output.missing(&plan)?.is_empty().then_some(plan))
+    }
+
+    fn report(&self, plan: &Plan, totals: &Totals) -> Result<Report> {
+        let parts =
+            (0..plan.pieces()).filter_map(|piece| Summary::of(&self.output, piece).transpose());
+        let parts = parts.collect::<Result<Vec<_>>>()?;
+        self.output.finish(&parts)?;
+        Ok(Report {
+            rows: parts.iter().map(|part| part.rows).sum(),
+            input_rows: plan.rows(),
+            bad_rows: parts.iter().map(|part| part.bad_rows).sum(),
+            bad_folder: self.output.folder.join(BAD),
+            pieces: plan.pieces(),
+            pieces_written: totals.pieces_written,
+            memory_peak_bytes: totals.memory_peak_bytes,
+            seconds: self.began.elapsed().as_secs_f64(),
+        })
+    }
+}

@@ -1,0 +1,118 @@
+//! Opens the input that a pipeline names.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::listing::{Format, Listing};
+use super::{Outline, Source, batches, csv, files, json, parquet, text};
+use crate::bad::BadRow;
+use crate::batch::Batch;
+use crate::control::Control;
+use crate::error::{DataError, Result};
+use crate::output::Output;
+
+#[derive(Debug)]
+pub(crate) enum Input {
+    Files {
+        format: Format,
+        pattern: PathBuf,
+        text_columns: Vec<String>,
+    },
+    Batches(Vec<Batch>),
+    #[cfg(feature = "sql")]
+    Query(String, Vec<(String, Self)>),
+}
+
+#[derive(Clone)]
+pub(crate) struct ReadOptions {
+    pub(crate) memory_bytes: u64,
+    pub(crate) bad_share: f64,
+    pub(crate) s3: Vec<(String, String)>,
+    /// The output folder, which is never part of the input.
+    pub(crate) excluded: Option<PathBuf>,
+}
+
+/// An input whose columns are known.
+pub(crate) enum Opened {
+    Source(Arc<dyn Source>),
+    #[cfg(feature = "sql")]
+    Query(Box<super::query::Query>),
+}
+
+impl Input {
+    pub(crate) fn open(&self, options: &ReadOptions, control: &Control) -> Result<Opened> {
+        #[cfg(feature = "sql")]
+        if let Self::Query(text, inputs) = self {
+            let open = |(name, input): &(String, Self)| {
+                Ok((name.clone(), input.source(options, control)?))
+            };
+            let tables = inputs.iter().map(open).collect::<Result<_>>()?;
+            let query =
+                super::query::Query::plan(text, tables, options.memory_bytes, options.bad_share);
+            return Ok(Opened::Query(Box::new(query?)));
+        }
+        self.source(options, control).map(Opened::Source)
+    }
+
+    pub(crate) fn source(
+        &self,
+        options: &ReadOptions,
+        control: &Control,
+    ) -> Result<Arc<dyn Source>> {
+        match self {
+            Self::Files { format, pattern, text_columns } => {
+                let listing = Listing::of(
+                    pattern,
+                    *format,
+                    &options.s3,
+                    options.excluded.as_deref(),
+                    control,
+                )?;
+                match format {
+                    Format::Parquet => parquet::open(listing),
+                    Format::Csv => csv::open(listing, text_columns),
+                    Format::JsonLines => json::open(listing),
+                    Format::Text => text::open(listing),
+                    Format::Files | Format::Images => files::open(listing, options.memory_bytes),
+                }
+            }
+            Self::Batches(all) => batches::open(all)
+                .map_err(|cause| DataError::input(Path::new("the batches"), cause)),
+            #[cfg(feature = "sql")]
+            Self::Query(..) => Err(DataError::Invalid(
+                "a table cannot be a query; use `with` or a subquery".into(),
+            )),
+        }
+    }
+
+    pub(crate) fn has_row_per_file(&self) -> bool {
+        matches!(self, Self::Files { format: Format::Files | Format::Images, .. })
+    }
+}
+
+impl Opened {
+    pub(crate) fn outline(&self) -> &Outline {
+        match self {
+            Self::Source(source) => source.outline(),
+            #[cfg(feature = "sql")]
+            Self::Query(query) => &query.outline,
+        }
+    }
+
+    /// Runs the query, if this is one. Also returns the bad rows of its tables.
+    #[cfg_attr(not(feature = "sql"), expect(unused_variables))]
+    pub(crate) fn into_source(
+        self,
+        output: &Output,
+        control: &Control,
+    ) -> Result<(Arc<dyn Source>, Vec<BadRow>)> {
+        match self {
+            Self::Source(source) => Ok((source, Vec::new())),
+            #[cfg(feature = "sql")]
+            Self::Query(query) => {
+                let bad = query.bad_rows()?;
+                Ok((query.result(output, control)?, bad))
+            }
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The input of a pipeline: a numbered sequence of rows, of which any range can be read.
+
+mod batches;
+mod cells;
+mod csv;
+mod files;
+mod input;
+mod json;
+mod listing;
+mod parquet;
+#[cfg(feature = "sql")]
+mod query;
+#[cfg(feature = "sql")]
+mod table;
+mod text;
+
+use std::ops::Range;
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+
+pub(crate) use self::input::{Input, ReadOptions};
+pub(crate) use self::listing::Format;
+use crate::bad::BadRow;
+use crate::error::Result;
+use crate::memory::bytes_of;
+use crate::storage::Entry;
+
+pub(crate) trait Source: Send + Sync {
+    fn outline(&self) -> &Outline;
+
+    /// A reader whose chunks have about `chunk_bytes`.
+    fn reader(&self, chunk_bytes: usize) -> Box<dyn Reader + '_>;
+}
+
+pub(crate) trait Reader {
+    /// Reads the start of `rows`, at least one row. Ascending ranges are fastest.
+    fn read(&mut self, rows: Range<u64>) -> Result<Chunk>;
+
+    /// The size of a chunk that starts at this row, if it is known in advance.
+    fn chunk_bytes(&self, _row: u64) -> Option<usize> {
+        None
+    }
+}
+
+/// What is known about a source before its rows are read.
+#[derive(Clone)]
+pub(crate) struct Outline {
+    /// With the files, this tells one input from another.
+    pub(crate) description: String,
+    pub(crate) files: Vec<Entry>,
+    pub(crate) schema: SchemaRef,
+    pub(crate) blocks: Vec<Block>,
+}
+
+/// Rows that are best read together: a row group, or a file.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Block {
+    pub(crate) rows: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Outline {
+    pub(crate) fn rows(&self) -> u64 {
+        self.blocks.iter().map(|block| block.rows).sum()
+    }
+}
+
+pub(crate) struct Chunk {
+    pub(crate) rows: RecordBatch,
+    /// The memory of `rows`.
+    pub(crate) bytes: usize,
+    pub(crate) bad: Vec<BadRow>,
+    /// The file of each of `rows`, and its row or line there.
+    pub(crate) place: Box<dyn Fn(usize) -> (String, u64)>,
+    /// Memory that decoders need in addition to `rows`.
+    pub(crate) scratch_bytes: usize,
+}
+
+impl Chunk {
+    fn new(rows: RecordBatch, place: impl Fn(usize) -> (String, u64) + 'static) -> Self {
+        Self {
+            bytes: bytes_of(&rows),
+            rows,
+            bad: Vec::new(),
+            place: Box::new(place),
+            scratch_bytes: 0,
+        }
+    }
+
+    /// How many rows of the input this covers.
+    pub(crate) fn input_rows(&self) -> u64 {
+        (self.rows.num_rows() + self.bad.len()) as u64
+    }
+}
+
+/// Finds the block of a row.
+struct BlockIndex(Vec<u64>);
+
+impl BlockIndex {
+    fn of(blocks: &[Block]) -> Self {
+        let mut starts = vec![0];
+        for block in blocks {
+            starts.push(starts[starts.len() - 1] + block.rows);
+        }
+        Self(starts)
+    }
+
+    /// The block in which `rows` start, and those of them that it has, counted from its start.
+    fn locate(&self, rows: &Range<u64>) -> (usize, Range<u64>) {
+        let block = self.0.partition_point(|start| *start <= rows.start) - 1;
+        (block, rows.start - self.0[block]..rows.end.min(self.0[block + 1]) - self.0[block])
+    }
+}
+
+/// Reads all rows of a source in order, up to the first error.
+pub(crate) fn chunks(source: &dyn Source) -> impl Iterator<Item = Result<Chunk>> {
+    let (mut reader, mut rows) = (source.reader(1 << 20), 0..source.outline().rows());
+    std::iter::from_fn(move || {
+        let chunk = (!rows.is_empty()).then(|| reader.read(rows.clone()))?;
+        rows.start = chunk.as_ref().map_or(rows.end, |chunk| rows.start + chunk.input_rows());
+        Some(chunk)
+    })
+}

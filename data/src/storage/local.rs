@@ -1,0 +1,105 @@
+//! The file system of this host, including what is mounted from others.
+
+use std::fs::{self, File, Metadata, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use tempfile::NamedTempFile;
+
+use super::{DRAFT_PREFIX, Entry, OpenFile, ReadAt, Storage};
+
+pub(super) struct Local;
+
+impl Storage for Local {
+    fn list(&self, folder: &Path, depth: usize) -> io::Result<Vec<Entry>> {
+        let mut files = Vec::new();
+        if or_current(folder).is_dir() {
+            walk(folder, depth, &[], &mut files)?;
+        }
+        Ok(files)
+    }
+
+    fn find(&self, path: &Path) -> io::Result<Option<Entry>> {
+        match fs::metadata(path) {
+            Ok(found) => Ok(found.is_file().then(|| entry(path.to_owned(), &found))),
+            Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(None),
+            Err(cause) => Err(cause),
+        }
+    }
+
+    fn open(&self, file: &Entry) -> io::Result<OpenFile> {
+        let opened = File::open(&file.path)?;
+        let now = entry(PathBuf::new(), &opened.metadata()?);
+        if (now.bytes, now.modified_us) != (file.bytes, file.modified_us) {
+            return Err(io::Error::other("the file has changed while the job was running"));
+        }
+        Ok(OpenFile::new(opened, file.bytes))
+    }
+
+    fn draft(&self, folder: &Path) -> io::Result<NamedTempFile> {
+        fs::create_dir_all(folder)?;
+        // The umask applies, as for any new file.
+        let usual = Permissions::from_mode(0o666);
+        tempfile::Builder::new().prefix(DRAFT_PREFIX).permissions(usual).tempfile_in(folder)
+    }
+
+    fn publish(&self, draft: NamedTempFile, path: &Path) -> io::Result<bool> {
+        let folder = or_current(path.parent().unwrap_or(path));
+        fs::create_dir_all(folder)?;
+        draft.as_file().sync_data()?;
+        match draft.persist_noclobber(path) {
+            Ok(_) => File::open(folder)?.sync_all().map(|()| true),
+            Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => Ok(false),
+            Err(refused) => Err(refused.error),
+        }
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        fs::remove_file(path)
+    }
+}
+
+impl ReadAt for File {
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        FileExt::read_exact_at(self, buffer, offset)
+    }
+}
+
+/// Follows symbolic links, except for those back to one of the `ancestors`. Skips hidden folders.
+fn walk(
+    folder: &Path,
+    depth: usize,
+    ancestors: &[&Path],
+    files: &mut Vec<Entry>,
+) -> io::Result<()> {
+    let real = or_current(folder).canonicalize()?;
+    if depth == 0 || ancestors.contains(&real.as_path()) {
+        return Ok(());
+    }
+    let named = |cause| io::Error::other(format!("{}: {cause}", folder.display()));
+    for child in fs::read_dir(&real).map_err(named)? {
+        let name = child?.file_name();
+        let path = folder.join(&name);
+        match fs::metadata(&path) {
+            Ok(found) if found.is_file() => files.push(entry(path, &found)),
+            Ok(found) if found.is_dir() && !name.as_encoded_bytes().starts_with(b".") => {
+                walk(&path, depth - 1, &[ancestors, &[&real]].concat(), files)?;
+            }
+            Ok(_) => {}
+            // A broken link is reported when it is read.
+            Err(_) => files.push(Entry { path, bytes: 0, modified_us: 0 }),
+        }
+    }
+    Ok(())
+}
+
+fn entry(path: PathBuf, file: &Metadata) -> Entry {
+    let modified_us =
+        file.mtime().saturating_mul(1_000_000).saturating_add(file.mtime_nsec() / 1_000);
+    Entry { path, bytes: file.len(), modified_us }
+}
+
+fn or_current(folder: &Path) -> &Path {
+    if folder.as_os_str().is_empty() { Path::new(".") } else { folder }
+}

@@ -1,0 +1,115 @@
+//! Files on a disk or in S3, behind one blocking interface.
+
+mod local;
+#[cfg(feature = "s3")]
+mod s3;
+
+use std::io::{self, BufReader, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parquet::errors::ParquetError;
+use parquet::file::reader::{ChunkReader, Length};
+use tempfile::NamedTempFile;
+
+/// The start of the name of a file that is still being written.
+pub(crate) const DRAFT_PREFIX: &str = ".draft-";
+
+pub(crate) trait Storage: Send + Sync {
+    /// The files up to `depth` levels below a folder; none if it does not exist.
+    fn list(&self, folder: &Path, depth: usize) -> io::Result<Vec<Entry>>;
+
+    /// `None` if there is no such file.
+    fn find(&self, path: &Path) -> io::Result<Option<Entry>>;
+
+    fn open(&self, file: &Entry) -> io::Result<OpenFile>;
+
+    /// A local file that can later be published in `folder`.
+    fn draft(&self, folder: &Path) -> io::Result<NamedTempFile>;
+
+    /// Makes a draft appear atomically and durably. Returns false if `path` already exists.
+    fn publish(&self, draft: NamedTempFile, path: &Path) -> io::Result<bool>;
+
+    fn remove(&self, path: &Path) -> io::Result<()>;
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub(crate) path: PathBuf,
+    pub(crate) bytes: u64,
+    pub(crate) modified_us: i64,
+}
+
+impl Entry {
+    pub(crate) fn name(&self) -> String {
+        self.path.display().to_string()
+    }
+}
+
+pub(crate) fn is_s3(path: &Path) -> bool {
+    path.to_string_lossy().starts_with("s3://")
+}
+
+/// The storage that holds `path`. Call it within the context of a runtime.
+#[cfg_attr(not(feature = "s3"), expect(unused_variables))]
+pub(crate) fn of(path: &Path, s3_options: &[(String, String)]) -> io::Result<Arc<dyn Storage>> {
+    match path.to_string_lossy().split_once("://") {
+        None => Ok(Arc::new(local::Local)),
+        #[cfg(feature = "s3")]
+        Some(("s3", rest)) => Ok(Arc::new(s3::Bucket::connect(rest, s3_options)?)),
+        Some(_) => Err(io::Error::other("expected a local path or, with the feature `s3`, s3://")),
+    }
+}
+
+trait ReadAt: Send + Sync {
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+}
+
+/// A file with a position of its own.
+#[derive(Clone)]
+pub(crate) struct OpenFile {
+    content: Arc<dyn ReadAt>,
+    bytes: u64,
+    position: u64,
+}
+
+impl OpenFile {
+    fn new(content: impl ReadAt + 'static, bytes: u64) -> Self {
+        Self { content: Arc::new(content), bytes, position: 0 }
+    }
+}
+
+impl Read for OpenFile {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.bytes.saturating_sub(self.position).min(buffer.len() as u64) as usize;
+        if length > 0 {
+            self.content.read_exact_at(&mut buffer[..length], self.position)?;
+        }
+        self.position += length as u64;
+        Ok(length)
+    }
+}
+
+impl Length for OpenFile {
+    fn len(&self) -> u64 {
+        self.bytes
+    }
+}
+
+impl ChunkReader for OpenFile {
+    type T = BufReader<Self>;
+
+    fn get_read(&self, position: u64) -> Result<Self::T, ParquetError> {
+        Ok(BufReader::new(Self { position, ..self.clone() }))
+    }
+
+    fn get_bytes(&self, position: u64, length: usize) -> Result<Bytes, ParquetError> {
+        if position.saturating_add(length as u64) > self.bytes {
+            return Err(ParquetError::EOF("a page lies beyond the end of the file".into()));
+        }
+        let mut bytes = vec![0; length];
+        Self { position, ..self.clone() }.read_exact(&mut bytes)?;
+        Ok(bytes.into())
+    }
+}

@@ -1,0 +1,167 @@
+//! A bucket of S3, or of a compatible store that supports conditional writes.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, S3CopyIfNotExists};
+use object_store::path::Path as Key;
+use object_store::{Error, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
+use parking_lot::Mutex;
+use tempfile::NamedTempFile;
+use tokio::runtime::Handle;
+
+use super::{DRAFT_PREFIX, Entry, OpenFile, ReadAt, Storage};
+
+const UPLOAD_PART_BYTES: u64 = 8 << 20;
+const READ_AHEAD_BYTES: u64 = 2 << 20;
+
+#[derive(Clone)]
+pub(super) struct Bucket {
+    /// `s3://` and the name.
+    root: String,
+    client: AmazonS3,
+    runtime: Handle,
+}
+
+impl Bucket {
+    /// `path` starts with the name of the bucket.
+    pub(super) fn connect(path: &str, options: &[(String, String)]) -> io::Result<Self> {
+        crate::tls::ensure_provider();
+        let name = path.split('/').next().unwrap_or_default();
+        let mut builder = AmazonS3Builder::from_env().with_bucket_name(name);
+        for (option, value) in options {
+            builder = builder.with_config(option.parse()?, value);
+        }
+        let builder = with_static_credentials(builder)?;
+        let client = builder.with_copy_if_not_exists(S3CopyIfNotExists::Multipart).build()?;
+        Ok(Self { root: format!("s3://{name}"), client, runtime: Handle::current() })
+    }
+
+    fn key(&self, path: &Path) -> io::Result<Key> {
+        let key = path.strip_prefix(&self.root).map_err(io::Error::other)?;
+        Key::parse(key.to_string_lossy()).map_err(io::Error::other)
+    }
+
+    fn entry(&self, object: &ObjectMeta) -> Entry {
+        let path = format!("{}/{}", self.root, object.location).into();
+        Entry { path, bytes: object.size, modified_us: object.last_modified.timestamp_micros() }
+    }
+
+    /// The client cannot complete an upload in parts conditionally, but it can copy conditionally.
+    async fn publish_large(&self, file: File, path: &Path) -> io::Result<bool> {
+        let draft =
+            self.key(&path.with_file_name(format!("{DRAFT_PREFIX}{:x}", fastrand::u64(..))))?;
+        let mut upload = self.client.put_multipart(&draft).await?;
+        if let Err(cause) = upload_parts(&file, upload.as_mut()).await {
+            // The first error says more than a failure to clean up.
+            let _ = upload.abort().await;
+            return Err(cause);
+        }
+        let copied = self.client.copy_if_not_exists(&draft, &self.key(path)?).await;
+        self.client.delete(&draft).await?;
+        is_created(copied)
+    }
+}
+
+impl Storage for Bucket {
+    fn list(&self, folder: &Path, depth: usize) -> io::Result<Vec<Entry>> {
+        let prefix = self.key(folder)?;
+        let objects: Vec<_> = match depth {
+            1 => self.runtime.block_on(self.client.list_with_delimiter(Some(&prefix)))?.objects,
+            _ => self.runtime.block_on(self.client.list(Some(&prefix)).try_collect())?,
+        };
+        Ok(objects.iter().map(|object| self.entry(object)).collect())
+    }
+
+    fn find(&self, path: &Path) -> io::Result<Option<Entry>> {
+        if path == Path::new(&self.root) {
+            return Ok(None);
+        }
+        match self.runtime.block_on(self.client.head(&self.key(path)?)) {
+            Err(Error::NotFound { .. }) => Ok(None),
+            found => Ok(Some(self.entry(&found?))),
+        }
+    }
+
+    fn open(&self, file: &Entry) -> io::Result<OpenFile> {
+        let (key, bytes) = (self.key(&file.path)?, file.bytes);
+        Ok(OpenFile::new(
+            Object { bucket: self.clone(), key, bytes, last: Mutex::default() },
+            bytes,
+        ))
+    }
+
+    fn draft(&self, _: &Path) -> io::Result<NamedTempFile> {
+        NamedTempFile::with_prefix("mobula-upload-")
+    }
+
+    fn publish(&self, draft: NamedTempFile, path: &Path) -> io::Result<bool> {
+        if draft.as_file().metadata()?.len() > UPLOAD_PART_BYTES {
+            return self.runtime.block_on(self.publish_large(draft.reopen()?, path));
+        }
+        let (key, content) = (self.key(path)?, std::fs::read(&draft)?);
+        is_created(self.runtime.block_on(self.client.put_opts(
+            &key,
+            content.into(),
+            PutMode::Create.into(),
+        )))
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        Ok(self.runtime.block_on(self.client.delete(&self.key(path)?))?)
+    }
+}
+
+struct Object {
+    bucket: Bucket,
+    key: Key,
+    bytes: u64,
+    /// The offset and content of the last response.
+    last: Mutex<(u64, Bytes)>,
+}
+
+impl ReadAt for Object {
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let (mut last, end) = (self.last.lock(), offset + buffer.len() as u64);
+        if offset < last.0 || end > last.0 + last.1.len() as u64 {
+            let range = offset..end.max(offset + READ_AHEAD_BYTES).min(self.bytes);
+            let request = self.bucket.client.get_range(&self.key, range);
+            *last = (offset, self.bucket.runtime.block_on(request)?);
+        }
+        (&last.1[(offset - last.0) as usize..]).read_exact(buffer)
+    }
+}
+
+/// Without a key, the client would ask the metadata service of the instance for one.
+fn with_static_credentials(builder: AmazonS3Builder) -> io::Result<AmazonS3Builder> {
+    if builder.get_config_value(&AmazonS3ConfigKey::AccessKeyId).is_some() {
+        return Ok(builder);
+    }
+    if builder.get_config_value(&AmazonS3ConfigKey::SkipSignature).is_some_and(|it| it == "true") {
+        return Ok(builder.with_access_key_id("").with_secret_access_key(""));
+    }
+    Err(io::Error::other(
+        "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_SKIP_SIGNATURE=true for a public bucket",
+    ))
+}
+
+async fn upload_parts(file: &File, upload: &mut dyn MultipartUpload) -> io::Result<()> {
+    loop {
+        let mut part = Vec::with_capacity(UPLOAD_PART_BYTES as usize);
+        if file.take(UPLOAD_PART_BYTES).read_to_end(&mut part)? == 0 {
+            return Ok(upload.complete().await.map(drop)?);
+        }
+        upload.put_part(part.into()).await?;
+    }
+}
+
+fn is_created<T>(result: Result<T, Error>) -> io::Result<bool> {
+    match result {
+        Ok(_) => Ok(true),
+        Err(Error::AlreadyExists { .. }) => Ok(false),
+        Err(cause) => Err(cause.into()),
+    }
+}

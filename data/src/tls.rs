@@ -1,0 +1,7 @@
+//! TLS for the clients of S3 and of the model hub.
+
+/// `reqwest` panics unless the process has a provider of cryptography.
+pub(crate) fn ensure_provider() {
+    // A provider that the program has already installed is just as good.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+}

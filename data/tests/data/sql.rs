@@ -1,0 +1,62 @@
+//! Queries as a source.
+
+use mobula_data::Pipeline;
+
+use crate::support::{Folder, fail_on, inflate, numbers};
+
+#[tokio::test]
+async fn tables_of_different_formats_are_joined_grouped_and_sorted() {
+    let folder = Folder::new();
+    let sales = Pipeline::csv(folder.write("a.csv", "shop;Amount\n1;2,5\n2;4\n1;1,25\n2\n"));
+    let shops =
+        folder.write("b.jsonl", "{\"id\": 1, \"city\": \"Rome\"}\n{\"id\": 2, \"city\": \"Oslo\"}");
+    let query = "select UPPER(city), SUM(Amount) from sales join shops on shop = id group by city order by 1";
+    let tables = [("sales", sales), ("shops", Pipeline::json_lines(shops))];
+    folder.run(Pipeline::sql(query, tables).bad_rows_max(0.25)).await.unwrap();
+    assert_eq!(folder.lines().await, ["OSLO|4.0", "ROME|3.75"]);
+    assert_eq!(folder.bad_places(), [5]);
+}
+
+#[tokio::test]
+async fn tables_larger_than_the_budget_are_joined() {
+    let (input, folder) = (Folder::new(), Folder::new());
+    input.run(numbers(0..20_000).map(inflate(4_000)).piece_rows(5_000)).await.unwrap();
+    let query =
+        "select count(a.blob), count(b.blob), sum(a.id) from t a join t b on a.id = b.id + 1";
+    folder
+        .run(Pipeline::sql(query, [("t", Pipeline::parquet(input.path("out")))]).memory(64 << 20))
+        .await
+        .unwrap();
+    assert_eq!(folder.lines().await, ["19999|19999|199990000"]);
+}
+
+#[tokio::test]
+async fn a_job_continues_with_the_same_result_of_its_query() {
+    let folder = Folder::new();
+    let shuffled = |is_bad| {
+        let query =
+            Pipeline::sql("select id from t order by id = 0, random()", [("t", numbers(0..500))]);
+        query.map(fail_on(is_bad)).piece_rows(100).bad_rows_max(0.0).memory(32 << 20)
+    };
+    folder.assert_refused(shuffled(|id| id == 0), "0 is unlucky").await;
+    for pieces_written in [1, 0] {
+        assert_eq!(folder.run(shuffled(|_| false)).await.unwrap().pieces_written, pieces_written);
+    }
+    let mut ids = crate::support::ids(&folder.output().await);
+    ids.sort_unstable();
+    assert!(ids.into_iter().eq(0..500) && folder.files("out/_query*").is_empty());
+}
+
+#[tokio::test]
+async fn wrong_queries_are_refused() {
+    let (folder, sql) = (Folder::new(), |query| Pipeline::sql(query, [("t", numbers(0..5))]));
+    folder.assert_refused(sql("select name from t"), "No field named name").await;
+    folder.assert_refused(sql("drop table t"), "DDL not supported").await;
+    folder.assert_refused(sql("select 1 / id from t"), "Divide by zero").await;
+    folder
+        .assert_refused(
+            Pipeline::sql("select 1", [("t", numbers(0..5).map(Ok))]),
+            "cannot have stages",
+        )
+        .await;
+}
