@@ -3,6 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
+use parking_lot::{Mutex, MutexGuard};
+
 use crate::progress::Activity;
 
 #[derive(Default)]
@@ -14,6 +16,8 @@ pub(super) struct Meter {
     pub(super) waiting_for_memory: Gauge,
     /// New bytes of output for each row of input: the recent maximum.
     row_bytes: AtomicUsize,
+    measured_rows: Counter,
+    first_call: Mutex<()>,
 }
 
 impl Meter {
@@ -23,11 +27,17 @@ impl Meter {
 
     pub(super) fn record(&self, rows: usize, bytes: usize) {
         self.row_bytes.store((bytes / rows).max(self.row_bytes() / 4 * 3), Relaxed);
+        self.measured_rows.add(rows as u64);
+    }
+
+    /// Nothing can be reserved for the first call, so one worker makes it while the others wait.
+    pub(super) fn lock_first_call(&self) -> Option<MutexGuard<'_, ()>> {
+        Some(self.first_call.lock()).filter(|_| self.measured_rows.get() == 0)
     }
 
     /// How many rows yield about `bytes`. It starts with one, as long as nothing is known.
     pub(super) fn rows_for(&self, bytes: usize) -> usize {
-        (bytes / self.row_bytes().max(1)).min(self.good.get() as usize * 4).max(1)
+        (bytes / self.row_bytes().max(1)).min(self.measured_rows.get() as usize * 4).max(1)
     }
 
     pub(super) fn activity(&self) -> Option<Activity> {

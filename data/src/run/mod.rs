@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Instant;
 
+use futures::future::BoxFuture;
 use mobula_node::{Node, STOP_TIMEOUT};
 use mobula_supervision::{Strategy, Supervisor, Tree};
 use tokio::sync::oneshot;
@@ -38,7 +39,17 @@ pub(crate) struct Definition {
     pub(crate) observer: Option<Observer>,
 }
 
-pub(crate) async fn run(definition: Definition, folder: PathBuf, node: &Node) -> Result<Report> {
+/// Boxed, so that it is not compiled again in each crate that awaits it.
+#[inline(never)]
+pub(crate) fn run(
+    definition: Definition,
+    folder: PathBuf,
+    node: &Node,
+) -> BoxFuture<'_, Result<Report>> {
+    Box::pin(supervise(definition, folder, node))
+}
+
+async fn supervise(definition: Definition, folder: PathBuf, node: &Node) -> Result<Report> {
     let (began, control) = (Instant::now(), Control::new());
     let output = Output::open(&folder, &definition.options.s3)?;
     let tree = node

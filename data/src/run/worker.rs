@@ -91,11 +91,15 @@ impl<'a> Worker<'a> {
         let (run, meter) = (self.run, &self.run.meters[index + 1]);
         // The answers of a pool are copied into one batch.
         let copies = if run.job.stages[index].pool().is_some() { 2 } else { 1 };
-        self.reserve(meter, held + copies * input.num_rows() * meter.row_bytes());
+        let first_call = meter.lock_first_call();
+        if first_call.is_none() {
+            self.reserve(meter, held + copies * input.num_rows() * meter.row_bytes());
+        }
         let (applied, output) = meter.working.during(|| Applied::new(run, index, input))?;
         let bytes = added_bytes(input, &output);
         meter.record(input.num_rows(), bytes);
         self.hold(held + bytes);
+        drop(first_call);
         let later = self.push(index + 1, &output, held + bytes)?;
         drop(output);
         applied.into_bad(later)

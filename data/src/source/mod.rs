@@ -11,6 +11,8 @@ mod parquet;
 #[cfg(feature = "sql")]
 mod query;
 #[cfg(feature = "sql")]
+mod query_memory;
+#[cfg(feature = "sql")]
 mod table;
 mod text;
 

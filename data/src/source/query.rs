@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use datafusion::common::TableReference;
 use datafusion::error::DataFusionError;
-use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::prelude::{DataFrame, SQLOptions, SessionConfig, SessionContext};
 use futures::TryStreamExt;
@@ -16,6 +15,7 @@ use tempfile::NamedTempFile;
 use tokio::runtime::{Builder, Runtime};
 
 use super::listing::{Format, Listing};
+use super::query_memory::QueryMemory;
 use super::{Outline, Source, chunks, parquet, table};
 use crate::bad::{BadRow, Tolerance};
 use crate::columns;
@@ -142,7 +142,10 @@ impl Query {
 impl Statement {
     async fn plan(&self, join: Join) -> Result<DataFrame, DataFusionError> {
         // DataFusion counts only the state of its operators, not readers and batches in flight.
-        let pool = Arc::new(FairSpillPool::new(self.memory_bytes / 2));
+        let pool = Arc::new(QueryMemory::new(
+            self.memory_bytes / 3,
+            self.memory_bytes / self.partitions() / 8,
+        ));
         let resources = RuntimeEnvBuilder::new().with_memory_pool(pool).build_arc()?;
         let session = SessionContext::new_with_config_rt(self.config(join), resources);
         for (name, source) in &self.tables {
@@ -158,10 +161,13 @@ impl Statement {
         Box::pin(session.sql_with_options(&self.text, read_only)).await
     }
 
+    /// With a single partition, DataFusion would plan a hash join whatever is preferred.
+    fn partitions(&self) -> usize {
+        (self.memory_bytes / PARTITION_BYTES_MIN).min(cores()).max(2)
+    }
+
     fn config(&self, join: Join) -> SessionConfig {
-        let partitions = (self.memory_bytes / PARTITION_BYTES_MIN).min(cores());
-        // With a single partition, DataFusion plans a hash join whatever is preferred.
-        let partitions = partitions.max(2);
+        let partitions = self.partitions();
         let partition_bytes = self.memory_bytes / partitions;
         let blocks = self.tables.iter().flat_map(|(_, table)| &table.outline().blocks);
         let row_bytes =

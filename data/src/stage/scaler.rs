@@ -88,8 +88,7 @@ impl Scaler {
             return Ok(());
         };
         self.pools[index].failed(&error)?;
-        let is_full = matches!(error, TreeError::Start(SpawnError::NoCapacity(_)));
-        if is_full && self.pools[index].starting == 0 {
+        if is_full(&error) && self.pools[index].starting == 0 {
             self.rebalance(index);
         }
         Ok(())
@@ -146,7 +145,7 @@ impl Scaled {
         self.failures += 1;
         self.paused_until = Instant::now() + PAUSE_MAX.min(PAUSE * self.failures);
         let is_hopeless = match error {
-            TreeError::Start(SpawnError::NoCapacity(_) | SpawnError::Node(_)) => {
+            _ if is_full(error) || matches!(error, TreeError::Start(SpawnError::Node(_))) => {
                 self.last_served.elapsed() > self.pool.spec.timeout
             }
             _ => {
@@ -157,4 +156,9 @@ impl Scaled {
         let is_empty = self.pool.load().replicas + self.starting == 0;
         if is_hopeless && is_empty { Err(self.pool.error(error)) } else { Ok(()) }
     }
+}
+
+/// For an actor that must stay on this node, a lack of room is reported as a refusal.
+fn is_full(error: &TreeError) -> bool {
+    matches!(error, TreeError::Start(SpawnError::NoCapacity(_) | SpawnError::Refused(_)))
 }

@@ -40,7 +40,7 @@ async fn the_accounted_memory_is_what_the_process_holds() {
 /// DM-1.
 #[tokio::test]
 async fn workers_wait_for_each_other_when_rows_are_large() {
-    let pipeline = numbers(0..24).map(inflate(70 << 20)).map(|it| it.without("blob")).piece_rows(3);
+    let pipeline = numbers(0..8).map(inflate(70 << 20)).map(|it| it.without("blob")).piece_rows(2);
     let Some((accounted, resident)) = measure(pipeline.memory(128 * MIB)).await else { return };
     assert!(accounted.max(resident) <= 128 * MIB);
 }

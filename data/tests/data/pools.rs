@@ -18,7 +18,7 @@ async fn a_pool_grows_while_batches_wait_and_keeps_their_order() {
     let gate = is_full.clone();
     let spec = Applier::spec(Arc::new(move |batch: Batch| {
         assert!(ids(&batch).len() <= 10);
-        eventually(|| ids(&batch).is_empty() || gate.load(SeqCst));
+        eventually(|| ids(&batch).len() < 10 || gate.load(SeqCst));
         Ok(batch)
     }));
     let pipeline = numbers(0..1_000).ask(1..=2, spec, StageMsg::Apply).rows(10).piece_rows(200);

@@ -10,7 +10,7 @@ async fn tables_of_different_formats_are_joined_grouped_and_sorted() {
     let sales = Pipeline::csv(folder.write("a.csv", "shop;Amount\n1;2,5\n2;4\n1;1,25\n2\n"));
     let shops =
         folder.write("b.jsonl", "{\"id\": 1, \"city\": \"Rome\"}\n{\"id\": 2, \"city\": \"Oslo\"}");
-    let query = "select UPPER(city), SUM(Amount) from sales join shops on shop = id group by city order by 1";
+    let query = "select UPPER(city) as name, SUM(Amount) from sales join shops on shop = id group by name order by name";
     let tables = [("sales", sales), ("shops", Pipeline::json_lines(shops))];
     folder.run(Pipeline::sql(query, tables).bad_rows_max(0.25)).await.unwrap();
     assert_eq!(folder.lines().await, ["OSLO|4.0", "ROME|3.75"]);
