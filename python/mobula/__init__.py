@@ -45,6 +45,7 @@ from .values import CallError, Err, Ok, Rejected, Unknown
 
 if TYPE_CHECKING:
     from .api import *  # noqa: F403
+    from .data import *  # noqa: F403
 
     actor: Any
 
@@ -63,19 +64,24 @@ __all__ = [
     "serve",
 ]
 
+# The modules whose public names are also names of this package.
+_LAZY = ("api", "data")
+
 
 def __getattr__(name: str) -> Any:
     """Imports the rest at its first use, so that actors of Rust programs need no cloudpickle."""
     if name.isidentifier() and not name.startswith("_"):
         if _find_spec(f"{__name__}.{name}"):
             return _import_module(f"{__name__}.{name}")
-        if name in (api := _import_module(f"{__name__}.api")).__all__:
-            return globals().setdefault(name, getattr(api, name))
+        for module in map(__getattr__, _LAZY):
+            if name in module.__all__:
+                return globals().setdefault(name, getattr(module, name))
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
 def __dir__() -> list[str]:
-    return [*globals(), *(__getattr__("api").__all__ if _find_spec("cloudpickle") else ())]
+    modules = _LAZY if _find_spec("cloudpickle") else ()
+    return [*globals(), *(name for module in modules for name in __getattr__(module).__all__)]
 
 
 class _ActorModule(_ModuleType):

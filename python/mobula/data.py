@@ -1,0 +1,253 @@
+"""Data pipelines. `docs/data.md` of Mobula describes their use.
+
+import mobula
+
+reviews = mobula.read_parquet("reviews/*.parquet")
+print(reviews.map(clean).ask(Embedder, replicas=(1, 4)).write_parquet("vectors/"))
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import pickle
+import subprocess
+import sys
+import tempfile
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
+from importlib.util import find_spec
+from typing import Any, Callable, Union
+
+import cloudpickle
+
+from .tasks.driver import OWN_GROUP, find_binary
+from .tasks.errors import MobulaError
+from .tasks.options import parse_bytes
+
+__all__ = [
+    "Pipeline",
+    "PipelineError",
+    "read_csv",
+    "read_files",
+    "read_images",
+    "read_json_lines",
+    "read_parquet",
+    "read_text",
+    "sql",
+]
+
+Path = Union[str, "os.PathLike[str]"]
+Function = Callable[[Any], Any]
+
+
+class PipelineError(MobulaError):
+    """A job did not finish. The pieces that it has written remain, and the next run continues."""
+
+
+@dataclass(frozen=True)
+class Report:
+    """The result of a job. Rows and pieces include those of earlier runs and of other nodes."""
+
+    rows: int
+    input_rows: int
+    bad_rows: int
+    bad_folder: str
+    pieces: int
+    pieces_written: int
+    memory_peak_bytes: int
+    seconds: float
+    text: str = field(repr=False)
+
+    def __str__(self) -> str:
+        return self.text
+
+
+def read_parquet(path: Path) -> Pipeline:
+    """Reads a Parquet file, a folder of them, or those that match a pattern."""
+    return _read("Parquet", path)
+
+
+def read_csv(path: Path, *, keep_text: str | Sequence[str] = ()) -> Pipeline:
+    """Reads tables of text. The types of the columns are detected, except for those in `keep_text`."""
+    return _read("Csv", path, keep_text)
+
+
+def read_json_lines(path: Path) -> Pipeline:
+    """Reads files with a JSON object in each line."""
+    return _read("JsonLines", path)
+
+
+def read_text(path: Path) -> Pipeline:
+    """Reads each line that is not blank as a row with the columns `path` and `text`."""
+    return _read("Text", path)
+
+
+def read_files(path: Path) -> Pipeline:
+    """Reads each file as a row with the columns `path` and `bytes`."""
+    return _read("Files", path)
+
+
+def read_images(path: Path, *, size: tuple[int, int] | None = None) -> Pipeline:
+    """Reads images as `path` and `bytes`, or with `size=(width, height)` as `path` and RGB `pixels`."""
+    return replace(_read("Images", path), stages=({"Resize": size},) if size else ())
+
+
+def sql(query: str, /, **tables: Pipeline) -> Pipeline:
+    """Reads the result of a query over tables such as `reviews=mobula.read_csv("reviews.csv")`."""
+    for name, table in tables.items():
+        if not isinstance(table, Pipeline) or table.stages:
+            raise TypeError(f"the table `{name}` must be a source without stages, such as `read_csv(...)`")
+    described = [(name, {"source": table.source, "stages": []}) for name, table in tables.items()]
+    return Pipeline({"Sql": {"query": query, "tables": described}})
+
+
+@dataclass(frozen=True)
+class Pipeline:
+    """A source and its stages. Nothing runs before `write_parquet`."""
+
+    source: dict[str, Any]
+    stages: tuple[_Stage | dict[str, Any], ...] = ()
+
+    def map(
+        self, function: Function, *, rows: int = 16_384, name: str | None = None, timeout: float = 600
+    ) -> Pipeline:
+        """Adds a function from table to table, which runs in up to one process for each core.
+
+        It gets at most `rows` rows at a time, and has `timeout` seconds for them. Consecutive functions
+        with the same limits share their processes.
+        """
+        if isinstance(function, type) or not callable(function):
+            raise TypeError("`map` takes a function; use `ask` for a class")
+        new = _Stage(name or _name_of(function), (lambda: function,), (1, None), rows, 0, timeout)
+        last = self.stages[-1] if self.stages else None
+        if isinstance(last, _Stage) and replace(last, name=new.name, makers=new.makers) == new:
+            fused = replace(new, name=f"{last.name}, {new.name}", makers=last.makers + new.makers)
+            return replace(self, stages=(*self.stages[:-1], fused))
+        return replace(self, stages=(*self.stages, new))
+
+    def ask(
+        self,
+        cls: type,
+        *,
+        args: Sequence[Any] = (),
+        kwargs: Mapping[str, Any] | None = None,
+        replicas: int | tuple[int, int] = 1,
+        rows: int = 256,
+        gpus: float = 0,
+        name: str | None = None,
+        timeout: float = 600,
+    ) -> Pipeline:
+        """Adds a pool of processes, each of which makes `cls(*args, **kwargs)` and calls it with tables.
+
+        `replicas` is a number, or the least and the most. `gpus` is the share of a GPU for each.
+        """
+        if not isinstance(cls, type) or "__call__" not in dir(cls):
+            raise TypeError("`ask` takes a class with `__call__(self, table)`; use `map` for a function")
+        bounds = (replicas, replicas) if isinstance(replicas, int) else replicas
+        new = _Stage(
+            name or _name_of(cls), (partial(cls, *args, **(kwargs or {})),), bounds, rows, gpus, timeout
+        )
+        return replace(self, stages=(*self.stages, new))
+
+    def write_parquet(
+        self,
+        folder: Path,
+        *,
+        memory: int | str = "1GiB",
+        bad_rows_max: float = 0.01,
+        piece_rows: int | None = None,
+        gpus: int = 0,
+        address: str | Sequence[str] = (),
+        listen: str | None = None,
+        key: Path | None = None,
+        certificate: Path | None = None,
+    ) -> Report:
+        """Runs the job, or continues it if the folder has a part of it. Raises `PipelineError` if it fails.
+
+        The job has a node of its own, which offers `gpus` GPUs. With the last four arguments it joins a
+        cluster, and shares the work with the nodes that run the same job.
+        """
+        if (address or listen) and not (key and certificate):
+            raise ValueError("a cluster needs `key` and `certificate`: see `mobula admit --help`")
+        node = {
+            "gpus": gpus,
+            "address": _listed(address),
+            "listen": listen,
+            "key": key,
+            "certificate": certificate,
+        }
+        limits = {"memory": parse_bytes(memory), "bad_rows_max": bad_rows_max, "piece_rows": piece_rows}
+        with tempfile.TemporaryDirectory(prefix="mobula-stages-") as code:
+            stages = [it.describe(code) if isinstance(it, _Stage) else it for it in self.stages]
+            pipeline = {"source": self.source, "stages": stages}
+            return _run({"pipeline": pipeline, "folder": os.path.expanduser(folder), "node": node, **limits})
+
+
+@dataclass(frozen=True)
+class _Stage:
+    name: str
+    # Each is called once in a process, and returns a function for tables.
+    makers: tuple[Callable[[], Function], ...]
+    replicas: tuple[int, int | None]
+    rows: int
+    gpus: float
+    timeout: float
+
+    def describe(self, folder: str) -> dict[str, Any]:
+        """Writes the code to a file in `folder`."""
+        if not find_spec("pyarrow"):
+            raise PipelineError("stages in Python need pyarrow: run `pip install pyarrow`")
+        with tempfile.NamedTemporaryFile(dir=folder, delete=False) as file:
+            pickle.dump([os.path.abspath(entry) for entry in sys.path], file)
+            file.write(self._pickled())
+        limits = {
+            "replicas": self.replicas,
+            "rows": self.rows,
+            "gpus": self.gpus,
+            "timeout_ms": round(self.timeout * 1000),
+        }
+        return {"Python": {"name": self.name, "interpreter": sys.executable, "code": file.name, **limits}}
+
+    def _pickled(self) -> bytes:
+        makers = self.makers
+        try:
+            return bytes(cloudpickle.dumps(lambda: [make() for make in makers]))
+        except Exception as error:
+            remedy = "create that value in the `__init__` of a class, and use `ask`"
+            raise PipelineError(f"cannot send `{self.name}` to a process: {error}; {remedy}") from error
+
+
+def _read(kind: str, path: Path, keep_text: str | Sequence[str] = ()) -> Pipeline:
+    return Pipeline(
+        {"Files": {"format": kind, "path": os.path.expanduser(path), "keep_text": _listed(keep_text)}}
+    )
+
+
+def _listed(texts: str | Sequence[str]) -> list[str]:
+    return [texts] if isinstance(texts, str) else list(texts)
+
+
+def _name_of(function: Any) -> str:
+    return str(getattr(function, "__name__", type(function).__name__))
+
+
+def _run(request: dict[str, Any]) -> Report:
+    """The node stops when its standard input closes, so it never outlives this program."""
+    line = json.dumps(request, default=os.fspath)
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8", **OWN_GROUP}
+    output = ""
+    with suppress(BrokenPipeError), subprocess.Popen([find_binary(), "pipeline"], **pipes) as node:
+        assert node.stdin and node.stdout
+        print(line, file=node.stdin, flush=True)
+        output = node.stdout.read()
+    if not output:
+        raise PipelineError(
+            f"`mobula pipeline` ended with status {node.returncode}; run the job again to continue"
+        )
+    answer = json.loads(output)
+    if "error" in answer:
+        raise PipelineError(answer["error"])
+    return Report(text=answer["text"], **answer["report"])
