@@ -192,6 +192,17 @@ pub trait ExportedActor: Send + Sync + 'static {
         inbox: InboundMessage<'_>,
         extra: usize,
     ) -> Result<(), Why>;
+    /// Like [`deliver`](Self::deliver), as if the message had been sent within the given span.
+    #[doc(hidden)]
+    fn deliver_in(
+        &self,
+        _span: Option<tracing::Span>,
+        carrier: &Arc<dyn Carrier>,
+        inbox: InboundMessage<'_>,
+        extra: usize,
+    ) -> Result<(), Why> {
+        self.deliver(carrier, inbox, extra)
+    }
     /// Closes an actor that is between two runs, and returns its waiting messages in order. Does
     /// nothing while the actor has a run.
     fn vacate(&self, carrier: &Arc<dyn Carrier>) -> Vec<Forwarded>;

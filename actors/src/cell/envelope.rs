@@ -26,6 +26,10 @@ const LOCAL: u32 = 1 << 31;
 const FOR_ONE_RUN: u32 = LOCAL | 1 << 30;
 /// The tag for "no span".
 const NO_SPAN: u32 = !FOR_ONE_RUN;
+/// Set in the tag of a message from another node, whose credit is stored with its span.
+const REMOTE: u32 = 1 << 29;
+/// The number of tags of either kind.
+const TAGS: u32 = 1 << 28;
 
 impl<M> Envelope<M> {
     pub(crate) fn new(message: M, deadline_ms: u32) -> Self {
@@ -61,10 +65,18 @@ impl<M> Envelope<M> {
     /// Returns the credit of a message that has left the mailbox.
     #[inline]
     pub(crate) fn return_credit(&mut self, engine: &Engine) {
+        // This restores the credit that a tag has replaced.
+        drop(self.origin(engine));
         if self.credit < LOCAL {
             engine.return_credit(self.credit);
-        } else {
-            drop(self.origin(engine));
+        }
+    }
+
+    /// Attaches a span to a message from another node.
+    #[cold]
+    pub(crate) fn attach_remote_span(&mut self, span: Span, engine: &Engine) {
+        if let Some(tag) = engine.core().span_store.put_remote(span, self.credit, TAGS) {
+            self.credit = LOCAL | REMOTE | tag;
         }
     }
 
@@ -88,7 +100,7 @@ impl<M> Envelope<M> {
         };
         let span = Span::current();
         if !span.is_none() {
-            self.credit = above | engine.core().span_store.put(span, NO_SPAN);
+            self.credit = above | engine.core().span_store.put(span, TAGS);
         }
     }
 
@@ -98,10 +110,21 @@ impl<M> Envelope<M> {
         if self.credit < LOCAL || self.credit & NO_SPAN == NO_SPAN {
             return None;
         }
-        let span = engine.core().span_store.take(self.credit & NO_SPAN);
-        self.credit |= NO_SPAN;
+        let span = self.take_span(engine);
         let is_call = self.credit < FOR_ONE_RUN && self.deadline_ms != 0;
         Some(Origin { span: span?, is_call })
+    }
+
+    #[cold]
+    fn take_span(&mut self, engine: &Engine) -> Option<Span> {
+        let (store, tag) = (&engine.core().span_store, self.credit & NO_SPAN);
+        self.credit |= NO_SPAN;
+        if tag < REMOTE {
+            return store.take(tag);
+        }
+        let (span, credit) = store.take_remote(tag - REMOTE)?;
+        self.credit = credit;
+        Some(span)
     }
 
     /// Returns the message of an envelope that was not delivered.

@@ -24,7 +24,7 @@
 //! A message that is sent within an enabled span is handled in a span `handle` of level INFO with
 //! the fields `actor` and `kind`. For a call it is a child of the sender's span; for other messages
 //! it follows from it, also through a port. Messages from timers, pipes and streams have no such
-//! span, and spans are not sent to other nodes.
+//! span. Spans continue on other nodes only with the feature `otlp` of `mobula`.
 //!
 //! Invariants:
 //! - **OB-1** The metrics are complete: every turn and every run is counted exactly once.
@@ -44,9 +44,9 @@ pub(crate) const IS_OBSERVED: bool = !cfg!(mobula_unobserved);
 
 pub use handles::{Counter, Gauge, Histogram};
 pub(crate) use kind::{KindInfo, KindTable};
-pub(crate) use probe::ProbedTurn;
 #[doc(hidden)]
 pub use probe::{KindProbe, Probe, current_actor};
+pub(crate) use probe::{ProbedTurn, profiled_turn};
 pub use trace::SPANS_MAX;
 pub(crate) use trace::{Origin, SpanStore, is_on as is_traced};
 pub(crate) use turn_timer::TurnTimer;

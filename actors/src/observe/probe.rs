@@ -30,6 +30,10 @@ pub trait KindProbe: Send + Sync + 'static {
     fn run_ended(&self, actor: ActorId, names: &[String], exit: &Exit);
     /// Whether the next turn is to be timed.
     fn is_timing(&self) -> bool;
+    /// Whether the next turn of this actor is to have a frame `profiled_turn` on its stack.
+    fn is_profiled(&self, _actor: ActorId) -> bool {
+        false
+    }
     /// Called after each turn, with the number of handled messages.
     fn turn_ended(&self, actor: ActorId, messages: u64, busy: Option<Duration>);
 }
@@ -71,6 +75,10 @@ impl<'a> ProbedTurn<'a> {
         Some(Self::new(probe, cell.id(), cell.handled()))
     }
 
+    pub(crate) fn is_profiled(&self) -> bool {
+        self.probe.is_profiled(self.actor)
+    }
+
     #[cold]
     pub(crate) fn end(self, handled: u64) {
         CURRENT.set(self.outer);
@@ -83,4 +91,12 @@ impl<'a> ProbedTurn<'a> {
         let outer = CURRENT.replace(Some(actor));
         Self { probe, actor, outer, handled, since: probe.is_timing().then(Instant::now) }
     }
+}
+
+/// Runs `turn` below a stack frame of this name, by which a profiler selects its samples.
+#[cold]
+#[inline(never)]
+pub(crate) fn profiled_turn<T>(turn: impl FnOnce() -> T) -> T {
+    // A tail call would remove the frame.
+    std::hint::black_box(turn())
 }

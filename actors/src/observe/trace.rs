@@ -12,12 +12,14 @@
 //!   it only follows from it: a parent stays open as long as its children, and actors can pass
 //!   messages on forever.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tracing::level_filters::LevelFilter;
 use tracing::{Dispatch, Span, info_span};
 
 use crate::cell::{Cell, Control};
+use crate::engine::Engine;
 use crate::observe::IS_OBSERVED;
 
 /// The maximum number of messages of one engine with a span.
@@ -29,15 +31,41 @@ pub(crate) fn is_on() -> bool {
     IS_OBSERVED && LevelFilter::current() != LevelFilter::OFF
 }
 
+/// Returns the W3C `traceparent` of the current span, if that is part of a trace.
+type Propagator = OnceLock<fn() -> Option<String>>;
+
+impl Engine {
+    /// Makes messages to other nodes carry the `traceparent` that `current` returns. Only the first
+    /// call has an effect.
+    #[doc(hidden)]
+    pub fn propagate_traces(&self, current: fn() -> Option<String>) {
+        self.core().span_store.propagator.get_or_init(|| current);
+    }
+
+    /// Returns the `traceparent` for a message that is sent now.
+    #[doc(hidden)]
+    #[inline]
+    pub fn traceparent(&self) -> Option<String> {
+        self.core().span_store.propagator.get()?()
+    }
+}
+
 /// The spans of messages that are waiting.
 #[derive(Default)]
-pub(crate) struct SpanStore(Mutex<Ring>);
+pub(crate) struct SpanStore {
+    ring: Mutex<Ring>,
+    propagator: Propagator,
+}
 
 #[derive(Default)]
 struct Ring {
     next: u32,
     /// By tag, modulo [`SPANS_MAX`].
     spans: Vec<Option<(u32, Span)>>,
+    /// The spans of messages from other nodes, by tag. They are never overwritten, because the
+    /// credit of the message is stored with them.
+    remote: BTreeMap<u32, (Span, u32)>,
+    next_remote: u32,
 }
 
 impl SpanStore {
@@ -63,9 +91,25 @@ impl SpanStore {
         place.take_if(|(waits, _)| *waits == tag).map(|(_, span)| span)
     }
 
+    /// Stores `span` with `credit` and returns a tag below `tags`, or `None` if there is no room.
+    pub(crate) fn put_remote(&self, span: Span, credit: u32, tags: u32) -> Option<u32> {
+        let mut ring = self.ring();
+        let tag = ring.next_remote;
+        ring.next_remote = (tag + 1) % tags;
+        if ring.remote.len() >= SPANS_MAX || ring.remote.contains_key(&tag) {
+            return None;
+        }
+        ring.remote.insert(tag, (span, credit));
+        Some(tag)
+    }
+
+    pub(crate) fn take_remote(&self, tag: u32) -> Option<(Span, u32)> {
+        self.ring().remote.remove(&tag)
+    }
+
     fn ring(&self) -> MutexGuard<'_, Ring> {
         // No user code runs under this lock, so the data is consistent even if it is poisoned.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

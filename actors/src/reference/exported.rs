@@ -19,13 +19,27 @@ impl<M: Protocol> ExportedActor for ExportedCell<M> {
         inbox: InboundMessage<'_>,
         extra: usize,
     ) -> Result<(), Why> {
+        self.deliver_in(None, carrier, inbox, extra)
+    }
+
+    fn deliver_in(
+        &self,
+        span: Option<tracing::Span>,
+        carrier: &Arc<dyn Carrier>,
+        inbox: InboundMessage<'_>,
+        extra: usize,
+    ) -> Result<(), Why> {
         let InboundMessage { from, head, payloads, deadline, credit } = inbox;
         let message = decode_for::<M>(Some(self.0.id()), carrier, from, head, payloads)
             .map_err(|text| Why::Incompatible(format!("{}: {text}", M::NAME)))?;
         let deadline_ms = deadline
             .map_or(0, |deadline| self.0.engine().deadline_ms(deadline.min(now() + DEADLINE_MAX)));
-        let envelope = Envelope { message, deadline_ms, credit };
-        self.0.push_beyond(envelope, extra).map_err(|(envelope, why)| {
+        let mut envelope = Envelope { message, deadline_ms, credit };
+        if let Some(span) = span {
+            envelope.attach_remote_span(span, self.0.engine());
+        }
+        self.0.push_beyond(envelope, extra).map_err(|(mut envelope, why)| {
+            envelope.release_span(&self.0);
             self.0.discard(envelope, if why == Why::Full { || Why::Full } else { || Why::Stopped });
             why
         })

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use crate::cell::Cell;
 use crate::exit::Exit;
-use crate::observe::{ProbedTurn, TurnTimer};
+use crate::observe::{ProbedTurn, TurnTimer, profiled_turn};
 use crate::runtime::alarm::{OwnAlarm, in_turn};
 use crate::runtime::panics::panic_text;
 
@@ -35,7 +35,10 @@ impl<F: Future<Output = Box<Exit>>, M: Send + 'static> Future for Guarded<'_, F,
         let turn = this.turns.begin(cell);
         let probed = ProbedTurn::begin(cell);
         let polled = in_turn(&mut this.alarm, cell.engine().alarms(), cx, |cx| {
-            catch_unwind(AssertUnwindSafe(|| run.poll(cx)))
+            catch_unwind(AssertUnwindSafe(|| match &probed {
+                Some(probed) if probed.is_profiled() => profiled_turn(|| run.poll(cx)),
+                _ => run.poll(cx),
+            }))
         });
         if let Some(probed) = probed {
             probed.end(cell.handled());

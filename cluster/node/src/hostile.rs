@@ -476,7 +476,7 @@ async fn a_kind_of_a_later_version_is_skipped_if_it_may_be_and_ends_the_connecti
     let frame = |kind| Message { kind, target: 0, head: vec![9; 40].into(), payload: Bytes::new() };
     scene.give(stranger(1), frame(0x80 | FITS));
     assert_eq!(scene.node.counts().violations, 0);
-    scene.give(stranger(1), frame(CHUNK + 1));
+    scene.give(stranger(1), frame(0x7f));
     assert_eq!(scene.node.counts().violations, 1);
     scene.lives().await;
 }

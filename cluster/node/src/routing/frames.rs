@@ -11,6 +11,7 @@
 //! SHAPE     call     number and name of a protocol         –                its shape
 //! FITS      control  number of a protocol, why not         –                –
 //! CHUNK     bulk     –                                     –                the next part of an object
+//! TRACED    call     a W3C `traceparent`, then the same as in `MESSAGE`
 //! CANCEL    call     call number                           –                –
 //! ```
 //!
@@ -37,12 +38,15 @@ pub(crate) const HANDED: u8 = 6;
 pub(crate) const SHAPE: u8 = 7;
 pub(crate) const FITS: u8 = 8;
 pub(crate) const CHUNK: u8 = 9;
+pub(crate) const TRACED: u8 = 10;
 /// It only saves work, so it is a kind that may be skipped.
 pub(crate) const CANCEL: u8 = 0x90;
 
 /// An encoded message up to this size is part of the frame's head. A larger one is the first part of the
 /// payload.
 const BODY_IN_HEAD_BYTES_MAX: usize = 8 << 10;
+
+const TRACEPARENT_BYTES: usize = 55;
 
 /// Most heads fit into this size, and are encoded without another allocation.
 const HEAD_BYTES_USUAL: usize = 128;
@@ -240,6 +244,13 @@ pub(crate) fn whole<T: DeserializeOwned>(message: &Message) -> Option<T> {
 /// Decodes the head of a frame, and returns it with the data behind it.
 pub(crate) fn split<T: DeserializeOwned>(head: &[u8]) -> Option<(T, &[u8])> {
     postcard::take_from_bytes(head).ok()
+}
+
+/// Splits a `TRACED` frame into its `traceparent` and a `MESSAGE`.
+pub(crate) fn untrace(message: Message) -> Option<(String, Message)> {
+    let (traceparent, rest) = split::<String>(&message.head)?;
+    let plain = Message { kind: MESSAGE, head: message.head.slice_ref(rest), ..message };
+    (traceparent.len() == TRACEPARENT_BYTES).then_some((traceparent, plain))
 }
 
 /// Encodes a head, with capacity for `more` bytes behind it.

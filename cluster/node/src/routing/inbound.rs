@@ -13,6 +13,7 @@ use mobula_actors::carrier::{Carrier, ExportedActor, InboundMessage};
 use mobula_actors::id::{ActorId, NodeId, PeerKey};
 use mobula_actors::wire::{INSTEAD, REPLIES_PER_MESSAGE_MAX, Schema};
 use mobula_actors::{Control, Engine, Why};
+use tracing::{Span, info_span};
 
 use crate::access::authority::{Violation, plausible};
 use crate::access::rights::denied;
@@ -21,7 +22,7 @@ use crate::observe::status::is_status_query;
 use crate::routing::Routing;
 use crate::routing::frames::{
     self, CANCEL, CHUNK, CREDIT, CreditHead, FITS, GONE, GOSSIP, GoneHead, HANDED, HandedHead,
-    MESSAGE, MessageHead, REPLY, ReplyHead, SHAPE,
+    MESSAGE, MessageHead, REPLY, ReplyHead, SHAPE, TRACED,
 };
 use mobula_decisions::gossip::Input;
 use mobula_net::{DialOutcome, Inbound, Link, Message, Verb, may_skip};
@@ -155,7 +156,8 @@ impl NetworkHandler {
                 routing.peers.accuse(from, &Violation::Meddles);
                 Some(())
             }
-            MESSAGE => routing.deliver(sender, message),
+            MESSAGE => routing.deliver(sender, message, None),
+            TRACED => routing.deliver_traced(sender, message),
             REPLY => routing.answered(from, message),
             CREDIT => routing.credit_received(from, &message),
             GONE => routing.not_there(from, &message),
@@ -190,7 +192,7 @@ impl NetworkHandler {
 
 impl Routing {
     /// Puts a message into the mailbox of its actor. Returns `None` if the message is malformed.
-    fn deliver(&self, sender: &mut Sender<'_>, message: Message) -> Option<()> {
+    fn deliver(&self, sender: &mut Sender<'_>, message: Message, span: Option<Span>) -> Option<()> {
         let Sender { node: from, link, carrier, last } = sender;
         let from = *from;
         let (head, behind) = frames::split::<MessageHead>(&message.head)?;
@@ -235,7 +237,7 @@ impl Routing {
         };
         let inbox = InboundMessage { from, head: body, payloads, deadline, credit };
         let extra = Self::extra(target.control.capacity());
-        if let Err(mut why) = target.inbound.deliver(carrier, inbox, extra) {
+        if let Err(mut why) = target.inbound.deliver_in(span, carrier, inbox, extra) {
             if let Why::Incompatible(text) = &mut why {
                 self.explain(from, target.inbound.schema(), text);
             }
@@ -244,6 +246,13 @@ impl Routing {
             self.return_credit(credit);
         }
         Some(())
+    }
+
+    /// Delivers a message in a span that continues the trace of its sender.
+    fn deliver_traced(&self, sender: &mut Sender<'_>, message: Message) -> Option<()> {
+        let (traceparent, message) = frames::untrace(message)?;
+        let span = info_span!(target: "mobula::node", parent: None, "receive", traceparent);
+        self.deliver(sender, message, (!span.is_none()).then_some(span))
     }
 
     /// Adds what is known about a protocol of which a message from `from` could not be decoded.
@@ -335,9 +344,12 @@ impl Routing {
 
     /// Refuses the calls of a message that was still queued when the connection ended (I-3).
     pub(super) fn refuse_unsent(&self, message: Message) {
-        if message.kind != MESSAGE {
-            return;
-        }
+        let message = match message.kind {
+            MESSAGE => Some(message),
+            TRACED => frames::untrace(message).map(|(_, message)| message),
+            _ => None,
+        };
+        let Some(message) = message else { return };
         let Some((head, _)) = frames::split::<MessageHead>(&message.head) else { return };
         if head.calls.is_empty() {
             tracing::debug!(target: "mobula::node", actor = %head.actor, "lost a cast because its connection ended");

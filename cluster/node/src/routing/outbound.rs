@@ -18,7 +18,7 @@ use crate::hosting::protocol::HostingMsg;
 use crate::routing::Routing;
 use crate::routing::end;
 use crate::routing::frames::{
-    self, HANDED, HandedHead, MESSAGE, MessageHead, Parts, REPLY, ReplyHead,
+    self, HANDED, HandedHead, MESSAGE, MessageHead, Parts, REPLY, ReplyHead, TRACED,
 };
 use crate::routing::route_cache::ResolvedRoute;
 use crate::routing::routes::Route;
@@ -286,7 +286,12 @@ impl Routing {
             u64::try_from(rest).unwrap_or(u64::MAX)
         });
         let head = MessageHead::new(actor, *epoch, rest_us, self.peers.id, &outgoing.calls, parts);
-        frames::push(link, lane, (MESSAGE, number), &head, outgoing).map_err(why_of)?;
+        // Messages between the modules of nodes are not part of any trace.
+        let pushed = match self.peers.engine.traceparent().filter(|_| actor.number != 0) {
+            Some(parent) => frames::push(link, lane, (TRACED, number), &(parent, head), outgoing),
+            None => frames::push(link, lane, (MESSAGE, number), &head, outgoing),
+        };
+        pushed.map_err(why_of)?;
         outgoing.sent();
         self.handed_on(&outgoing.calls, *node);
         Ok(())
