@@ -5,7 +5,9 @@ import os
 import signal
 import statistics
 import sys
+import tempfile
 import time
+from pathlib import Path
 
 import numpy
 import ray
@@ -62,6 +64,10 @@ def per_second(run, count):
     return run(echo, count) / (time.perf_counter() - began)
 
 
+# Without this file, Ray asks the metadata services of clouds even with its telemetry off.
+home = tempfile.TemporaryDirectory()
+Path(home.name, "ray_bootstrap_config.yaml").write_text("{}")
+os.environ.update(HOME=home.name, RAY_USAGE_STATS_ENABLED="0")
 ray.init(num_cpus=os.cpu_count(), include_dashboard=False, log_to_driver=False, logging_level="ERROR")
 echo = Echo.remote()
 ray.get(echo.process.remote())
