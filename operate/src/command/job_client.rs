@@ -13,6 +13,8 @@ use crate::jobs::{Jobs, Submission};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPLICAS: usize = 3;
+/// How much longer to wait for an overloaded member to say what it hosts.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct JobClient<'a> {
     node: &'a Node,
@@ -23,7 +25,13 @@ pub(super) struct JobClient<'a> {
 impl<'a> JobClient<'a> {
     /// Waits until it is known which nodes accept jobs.
     pub(super) async fn connect(node: &'a Node) -> Result<Self> {
-        if !node.until(CONNECT_TIMEOUT, |members| !hosts(members).is_empty()).await {
+        let has_host = |members: &[Member]| !hosts(members).is_empty();
+        let lacks_record = |member: &Member| member.cpu_milli.0 == 0;
+        let mut is_found = node.until(CONNECT_TIMEOUT, has_host).await;
+        if !is_found && node.members().iter().skip(1).any(lacks_record) {
+            is_found = node.until(RECORD_TIMEOUT, has_host).await;
+        }
+        if !is_found {
             return Err(OperateError::new(match node.members().len() {
                 1 => "cannot reach the cluster: check that it is running",
                 _ => "no node accepts jobs: build the nodes with `.accept_jobs()`",
