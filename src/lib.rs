@@ -85,6 +85,7 @@
 //! | `tasks` | no | functions that run anywhere in the cluster |
 //! | `serve` | no | actors as HTTP services |
 //! | `operate` | no | `Node::from_env`, the dashboard and the autoscaler |
+//! | `otlp`, `profiling` | no | traces across nodes; flame graphs of actors |
 //! | `cli` | no | the command `mobula` |
 //! | `full` | no | the command with every subcommand |
 //!
@@ -220,6 +221,8 @@ mod manual {
     #[cfg(feature = "operate")]
     #[doc = include_str!("../docs/dashboard.md")]
     struct Dashboard;
+    #[doc = include_str!("../docs/traces.md")]
+    struct Traces;
     #[cfg(feature = "operate")]
     #[doc = include_str!("../docs/autoscaling.md")]
     struct Autoscaling;
