@@ -59,7 +59,7 @@ impl Default for Limits {
 pub(super) const FRAME_BYTES_MAX: usize = 64 << 10;
 /// The read buffer of a lane with little traffic.
 pub(super) const READ_BYTES_MIN: usize = 1 << 10;
-/// Interval of the heartbeat of an unused link in a large cluster.
+/// Interval of the heartbeat of an unused link; see `Net::slow_heartbeats`.
 pub(super) const SLOW_HEARTBEAT: Duration = Duration::from_secs(120);
 /// A payload that travels in one frame, when its message has no head.
 pub const CHUNK_BYTES_MAX: usize = FRAME_BYTES_MAX - 20;

@@ -43,5 +43,5 @@ async fn workflows_have_a_page_of_their_own() {
     let journal = Journal::open(dir.path().join("shop.db").to_str().unwrap()).await.unwrap();
     let (node, url) = start(alone().durable(Durable::new(journal).workflow::<Refund>())).await;
     node.workflow::<Refund>("order-7").start(()).await.unwrap();
-    eventually("Journal", || get(&url, "/api/workflows"));
+    eventually("order-7", || get(&url, "/api/workflows"));
 }

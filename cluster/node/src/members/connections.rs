@@ -22,6 +22,8 @@ use crate::members::protocol::MemberMsg;
 
 /// How often a node dials members without a connection and seeds that it has not met yet.
 pub const REDIAL_INTERVAL: Duration = Duration::from_millis(250);
+/// In a cluster of more members, the heartbeats of unused links would be most of an idle node's work.
+const FAST_HEARTBEATS_MAX: usize = 32;
 
 /// The connections that were requested and do not exist yet.
 #[derive(Default)]
@@ -86,7 +88,8 @@ impl Peers {
         loop {
             let changed = self.changed.notified();
             let is_large = self.membership.is_large();
-            self.net(|net| net.slow_heartbeats(is_large));
+            let members = self.membership.driven().gossip.living_count();
+            self.net(|net| net.slow_heartbeats(is_large || members > FAST_HEARTBEATS_MAX));
             let mut missing = self.missing_links(listens);
             missing.extend(self.requested_links());
             for (key, address) in &missing {
