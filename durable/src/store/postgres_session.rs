@@ -11,21 +11,23 @@ use tokio_postgres::{Client, Error};
 
 use super::{Batch, Commit, Row, Statement, Value, Written, sql};
 
-/// Appends a group of records. The row lock orders each commit before or after a takeover.
+/// Appends a group of records. The row lock orders each commit before or after a takeover. A repeat that
+/// overlaps with its original fails on the primary key, and the next one finds the record.
 const APPEND: &str = "
-    WITH accepted AS (
-        SELECT c.* FROM unnest($1::bigint[], $2::bigint[], $3::bigint[], $4::bytea[]) AS c(actor, run, sequence, body),
+    WITH owned AS (
+        SELECT c.*, coalesce((
+            SELECT r.sequence FROM mobula_record r
+            WHERE r.actor = c.actor AND r.sequence >= c.sequence - 1 ORDER BY 1 DESC LIMIT 1
+        ), 0) AS latest
+        FROM unnest($1::bigint[], $2::bigint[], $3::bigint[], $4::bytea[]) AS c(actor, run, sequence, body),
         LATERAL (SELECT 1 FROM mobula_actor a WHERE a.id = c.actor AND a.run = c.run FOR SHARE) AS locked
-        WHERE c.sequence = 1
-           OR (SELECT true FROM mobula_record r WHERE r.actor = c.actor AND r.sequence >= c.sequence - 1 LIMIT 1)
     ), added AS (
-        INSERT INTO mobula_record SELECT actor, sequence, body FROM accepted
-        ON CONFLICT DO NOTHING RETURNING actor
+        INSERT INTO mobula_record SELECT actor, sequence, body FROM owned WHERE latest = sequence - 1
     ), counted AS (
         INSERT INTO mobula_progress AS p VALUES ($5::text, $6::bigint)
         ON CONFLICT (name) DO UPDATE SET reached = greatest(p.reached, $6)
     )
-    SELECT run, actor IN (SELECT actor FROM added) FROM accepted";
+    SELECT run, latest = sequence - 1 FROM owned WHERE latest >= sequence - 1";
 
 /// The name of this process in `mobula_progress`, and the number of its transaction.
 type Progress<'a> = (&'a str, i64);

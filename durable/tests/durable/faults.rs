@@ -89,6 +89,18 @@ async fn a_slow_database_is_reported_and_delays_the_reply() {
 }
 
 #[tokio::test]
+async fn a_commit_whose_answer_is_lost_takes_effect_once() {
+    let Some(database) = Database::postgres() else { return };
+    let proxy = Proxy::to(&database).await;
+    let node = start(bank(Durable::new(Journal::open(&proxy.location).await.unwrap()))).await;
+    deposit(&node, "anna", 5).await.unwrap();
+    proxy.lose_an_answer();
+    node.entity::<Account>("anna").send(AccountMsg::Credit(1)).await.unwrap();
+    assert_eq!(balance(&node, "anna").await, Ok(6));
+    assert_eq!(database.query("SELECT count(*) FROM mobula_message"), 1);
+}
+
+#[tokio::test]
 async fn an_old_backup_is_refused_until_it_is_accepted() {
     let (database, backup) = (Database::sqlite(), Database::sqlite());
     let node = database.node(bank).await;
