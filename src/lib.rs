@@ -209,6 +209,9 @@ mod manual {
     #[cfg(feature = "crash-test")]
     #[doc = include_str!("../docs/durable.md")]
     struct Durable;
+    #[cfg(feature = "durable")]
+    #[doc = include_str!("../docs/durable-trees.md")]
+    struct DurableTrees;
     #[cfg(feature = "tasks")]
     #[doc = include_str!("../docs/tasks.md")]
     struct Tasks;
@@ -241,7 +244,7 @@ pub mod prelude {
     pub use serde::{Deserialize, Serialize};
 
     #[cfg(feature = "durable")]
-    pub use crate::durable::{DurableBuilder as _, DurableNode as _};
+    pub use crate::durable::{DurableBuilder as _, DurableNode as _, DurableTrees as _};
     #[cfg(feature = "keyed")]
     pub use crate::keyed::{KeyedBuilder as _, KeyedNode as _};
     #[cfg(feature = "net")]
