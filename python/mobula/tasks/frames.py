@@ -14,7 +14,7 @@ from typing import Callable, Union
 VERSION = 1
 # Larger data becomes an object in shared memory.
 INLINE_BYTES_MAX = 64 << 10
-SPLICE_BYTES_MIN = 2 << 20
+SPLICE_BYTES_MIN = 4 << 20
 # Ids from here on are chosen by the node.
 FIRST_NODE_ID = 1 << 63
 

@@ -14,7 +14,7 @@ from .errors import MobulaError, from_node
 from .frames import Buffer, Notice, Writer, frame, notices, values_in
 from .memory import SharedMemory
 
-SEND_BUFFER_BYTES = 256 << 10
+SEND_BUFFER_BYTES = 1 << 20
 
 # A pickle, and the results and actors that it refers to.
 Value = tuple[Buffer, Sequence["Handle"]]
