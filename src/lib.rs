@@ -174,7 +174,8 @@ pub mod cluster {
         Allowlist, Caps, Certificate, ClusterKey, Identity, Membership, Revocations, Rights, Verb,
     };
     pub use mobula_node::{
-        Drained, Member, NodeBuilder, NodeError, Observer, Service, ServiceStatus, Standing,
+        Drained, Gang, GangMsg, Member, NodeBuilder, NodeError, Observer, Service, ServiceStatus,
+        Standing,
     };
 }
 
