@@ -188,8 +188,7 @@ impl PythonStage {
         }
         let demand =
             if self.gpus > 0.0 { Demand::gpu(self.gpus).vram(1) } else { Demand::default() };
-        let spec =
-            python.spec::<StageMsg, _>((self.code,)).needs(demand).start_within(START_TIMEOUT);
+        let spec = python.spec::<StageMsg, _>(self.code).needs(demand).start_within(START_TIMEOUT);
         pipeline
             .ask(replicas, spec, StageMsg::Apply)
             .named(self.name)
