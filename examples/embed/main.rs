@@ -3,7 +3,7 @@
 //! Readers count the 3-grams of texts on the processor, an embedder takes many texts at a time through two
 //! layers on a device. At most so many files are under way as the window has room for. What is done stands
 //! in the results, and is not done again by the next run. The layers come from a seed: this is no learned
-//! model, and shows only how one is served.
+//! model, and shows only how one is served. With `--model`, a pipeline makes real embeddings instead.
 
 // An example exports nothing: `pub` marks what a module offers to the others.
 #![allow(unreachable_pub)]
@@ -11,10 +11,15 @@
 mod embedder;
 mod failure;
 mod layers;
+#[cfg(feature = "data")]
+mod model;
 #[path = "../common/outcome.rs"]
 mod outcome;
 #[path = "../common/output.rs"]
 mod output;
+#[cfg(feature = "data")]
+#[path = "../common/pipelines.rs"]
+mod pipelines;
 mod reader;
 mod report;
 mod results;
@@ -24,6 +29,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use clap::builder::ArgPredicate;
 use indicatif::{ProgressBar, ProgressStyle};
 use mobula::prelude::*;
 use tokio::task::JoinSet;
@@ -44,14 +50,20 @@ const DONE_WITHIN: Duration = Duration::from_secs(120);
 const RESTARTS_MAX: u32 = 5;
 
 /// Makes a vector of 256 numbers of every text file of a folder. The layers come from a seed: the
-/// vectors mean nothing.
+/// vectors mean nothing, unless --model names a real model.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "embed")]
 struct Flags {
     /// The folder; those within it are looked through as well
-    folder: PathBuf,
+    #[arg(required_unless_present = "model")]
+    folder: Option<PathBuf>,
+    /// Embed each line of the .txt, .md and .log files with this model, such as all-MiniLM-L6-v2, and
+    /// write Parquet to the folder --out, by default `embeddings`. Needs the feature `data`
+    #[arg(long, value_name = "NAME")]
+    model: Option<String>,
     /// Where the vectors go, a JSON object a line; those that are there are not made again
     #[arg(long, value_name = "FILE", default_value = "embeddings.jsonl")]
+    #[arg(default_value_if("model", ArgPredicate::IsPresent, "embeddings"))]
     out: PathBuf,
     /// Print the result as one JSON object on the last line
     #[arg(long)]
@@ -71,6 +83,13 @@ type Done = (PathBuf, Result<Vec<f32>, Skip>, bool);
 #[tokio::main]
 async fn main() -> ExitCode {
     let flags = Flags::parse();
+    if let Some(name) = &flags.model {
+        #[cfg(feature = "data")]
+        let result = model::run(&flags, name).await;
+        #[cfg(not(feature = "data"))]
+        let result = Err::<Report, _>(format!("to run {name}, build with `--features data`"));
+        return outcome::end(result, flags.json, |_| true, "");
+    }
     let result = run(&flags).await;
     outcome::end(
         result,
@@ -81,8 +100,9 @@ async fn main() -> ExitCode {
 }
 
 async fn run(flags: &Flags) -> Result<Report, Failure> {
-    let (all, closed) = reader::files(&flags.folder, &flags.out)
-        .map_err(|error| Failure::Folder(flags.folder.clone(), error))?;
+    let folder = flags.folder.clone().unwrap_or_default();
+    let (all, closed) =
+        reader::files(&folder, &flags.out).map_err(|error| Failure::Folder(folder, error))?;
     let mut results = Results::open(&flags.out)?;
     let files = all.len();
     let left: Vec<PathBuf> = all.into_iter().filter(|file| !results.has(file)).collect();
@@ -197,7 +217,12 @@ mod tests {
         // Not every file system takes such a name.
         let nameless =
             std::fs::write(folder.join(OsStr::from_bytes(b"no\xfftext")), "text").is_ok();
-        let flags = Flags { folder: folder.clone(), out: folder.join("out.jsonl"), json: false };
+        let flags = Flags {
+            folder: Some(folder.clone()),
+            model: None,
+            out: folder.join("out.jsonl"),
+            json: false,
+        };
         let first = run(&flags).await.unwrap();
         assert!(first.exact, "{first}");
         assert_eq!(

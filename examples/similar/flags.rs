@@ -18,6 +18,15 @@ pub struct Flags {
     /// A file of numpy with the table, of f4 or f8, in place of rows from a seed
     #[arg(long, value_name = "FILE.npy", conflicts_with_all = ["rows", "dim"])]
     pub input: Option<PathBuf>,
+    /// Print the texts that are most like this one, from the folder --input that `embed --model` has
+    /// written, by default `embeddings`
+    #[cfg(feature = "data")]
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["rows", "dim"])]
+    pub query: Option<String>,
+    /// The model that has made those embeddings
+    #[cfg(feature = "data")]
+    #[arg(long, value_name = "NAME", default_value = "all-MiniLM-L6-v2", requires = "query")]
+    pub model: String,
     /// Rows that are found for each query, at most all
     #[arg(short, long, value_name = "N", default_value_t = 10, value_parser = value_parser!(u16).range(1..=1_000))]
     pub k: u16,

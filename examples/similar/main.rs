@@ -21,6 +21,8 @@ mod report;
 mod search;
 mod shard;
 mod table;
+#[cfg(feature = "data")]
+mod texts;
 
 use std::process::ExitCode;
 
@@ -41,6 +43,10 @@ const SEARCHES_WITH_KILL: usize = 30;
 #[tokio::main]
 async fn main() -> ExitCode {
     let flags = Flags::parse();
+    #[cfg(feature = "data")]
+    if let Some(query) = &flags.query {
+        return outcome::end(texts::run(&flags, query).await, flags.json, |_| true, "");
+    }
     let result = run(&flags).await;
     outcome::end(
         result,

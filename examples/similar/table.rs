@@ -56,6 +56,12 @@ impl Table {
         Ok(Self { rows, columns, source: Source::File { path: path.to_owned(), width, offset } })
     }
 
+    /// A file with nothing but `f32` values.
+    #[cfg(feature = "data")]
+    pub fn raw(path: &Path, rows: usize, columns: usize) -> Self {
+        Self { rows, columns, source: Source::File { path: path.to_owned(), width: 4, offset: 0 } }
+    }
+
     /// Whether the order of a sum cannot matter.
     pub fn is_exact(&self) -> bool {
         matches!(self.source, Source::Seeded { .. })

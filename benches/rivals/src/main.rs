@@ -37,6 +37,8 @@ enum Command {
     Wire(Wanted<wire::Bench, wire::Who>),
     /// Actors in processes of their own, and objects too large for a message.
     Heavy(Wanted<heavy::Bench, heavy::Who>),
+    /// Data pipelines, beside plain loops, Polars, Daft, Ray Data and DataFusion.
+    Data(Suite),
     /// Tasks in Rust and Python, beside tokio and Ray.
     Tasks(Suite),
     /// HTTP services, beside axum, Ray Serve and LitServe.
@@ -109,6 +111,7 @@ fn run(command: Command) -> Outcome<()> {
         Command::Actors(wanted) => actors(wanted, false),
         Command::Wire(wanted) => between(wanted, false),
         Command::Heavy(wanted) => heavy(wanted, false),
+        Command::Data(suite) => suite.run("rivals-data"),
         Command::Tasks(suite) => suite.run("rivals-tasks"),
         Command::Serve(suite) => suite.run("rivals-serve"),
         Command::Durable(suite) => suite.run("rivals-durable"),

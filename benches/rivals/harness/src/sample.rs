@@ -40,6 +40,8 @@ pub enum Unit {
     CallsPerSecond,
     #[serde(rename = "put/s")]
     PutsPerSecond,
+    #[serde(rename = "row/s")]
+    RowsPerSecond,
     #[serde(rename = "task/s")]
     TasksPerSecond,
     #[serde(rename = "req/s")]

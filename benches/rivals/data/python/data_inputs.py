@@ -1,0 +1,84 @@
+"""Writes the seeded input of the bench that a folder is named after, unless it is there."""
+
+import os
+import sys
+from importlib import import_module
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+FILE_ROWS = 1_000_000
+PROSE = (
+    "the parcel came late and its box was wet , but inside every cup had survived . my daughter uses "
+    "this lamp for reading ; after two weeks one switch broke , so we asked them to send another"
+)
+WORDS = PROSE.split()
+
+random = np.random.default_rng(7)
+
+
+def rows(folder: Path) -> int:
+    for file in range(20):
+        columns = {
+            "id": np.arange(FILE_ROWS) + file * FILE_ROWS,
+            "user": random.integers(100_000, size=FILE_ROWS, dtype=np.int32),
+            "amount": random.integers(10_000, size=FILE_ROWS) / 100,
+            "place": pa.array(WORDS).take(random.integers(12, size=FILE_ROWS)),
+        }
+        pq.write_table(pa.table(columns), folder / f"{file:02}.parquet", row_group_size=FILE_ROWS // 8)
+    return 20 * FILE_ROWS
+
+
+def images(folder: Path) -> int:
+    cv2 = import_module("cv2")
+    for number in range(2_000):
+        shapes, grain = (
+            cv2.resize(random.integers(top, size=(side, side, 3), dtype=np.uint8), (512, 512))
+            for top, side in [(204, 12), (51, 128)]
+        )
+        cv2.imwrite(str(folder / f"{number:04}.jpg"), shapes + grain, [cv2.IMWRITE_JPEG_QUALITY, 90])
+    return 2_000
+
+
+def embeddings(folder: Path) -> int:
+    texts = [" ".join(random.choice(WORDS, random.integers(8, 33))) for _ in range(5_000)]
+    (folder / "texts.txt").write_text("\n".join(texts))
+    return len(texts)
+
+
+def join_group(folder: Path) -> int:
+    """Two tables of 1,280 MiB each, with rows of 2 KiB."""
+    count, note_bytes = 640 << 10, 2_020
+    for name in ("orders", "parcels"):
+        (folder / name).mkdir(exist_ok=True)
+        for file, ids in enumerate(np.split(random.permutation(count), 40)):
+            letters = random.integers(64, 128, size=len(ids) * note_bytes, dtype=np.uint8)
+            notes = pa.array(letters.view(f"S{note_bytes}")).cast(pa.string())
+            table = pa.table({"id": ids, "region": ids % 50, "cents": ids % 9_973, "note": notes})
+            pq.write_table(table, folder / name / f"{file:02}.parquet", row_group_size=2_048)
+    return 2 * count
+
+
+def repeated(folder: Path, size: int) -> int:
+    """Links to the files of `rows`, as many as have this size together."""
+    files = sorted(ensure(folder.with_name("rows")).iterdir())
+    count = size // files[0].stat().st_size + 1
+    for number in range(count):
+        (folder / f"{number:04}.parquet").symlink_to(files[number % len(files)])
+    return count * FILE_ROWS
+
+
+def ensure(folder: Path) -> Path:
+    marker = folder.with_suffix(".rows")
+    if not marker.exists():
+        folder.mkdir(parents=True, exist_ok=True)
+        size = {"memory_1GB": 10**9, "memory_10GB": 10**10}.get(folder.name)
+        marker.write_text(str(repeated(folder, size) if size else globals()[folder.name](folder)))
+        os.sync()
+    return folder
+
+
+if __name__ == "__main__":
+    ensure(Path(sys.argv[1]))

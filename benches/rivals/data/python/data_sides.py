@@ -1,0 +1,157 @@
+"""The turn of a side in Python: data_sides.py SIDE BENCH INPUT OUTPUT. Start-up is not measured."""
+
+import atexit
+import json
+import os
+import shutil
+import statistics
+import sys
+import tempfile
+import time
+from importlib import import_module
+from pathlib import Path
+from typing import Any, Callable
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+REPEAT_S = 3
+CORES = len(os.sched_getaffinity(0))
+MEAN = np.array([0.485, 0.456, 0.406], "f4").reshape(3, 1, 1) * 255
+SCALE = 1 / (np.array([0.229, 0.224, 0.225], "f4").reshape(3, 1, 1) * 255)
+# No side reports its use, and Ray listens on loopback only.
+PRIVATE = {
+    "DAFT_ANALYTICS_ENABLED": "0",
+    "DO_NOT_TRACK": "true",
+    "HF_HUB_DISABLE_TELEMETRY": "1",
+    "ORT_DISABLE_TELEMETRY": "1",
+    "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
+    "RAY_USAGE_STATS_ENABLED": "0",
+    "SCARF_NO_ANALYTICS": "true",
+}
+
+Encoder = Callable[[list[str]], Any]
+
+
+def polars_rows(source: str, out: str) -> None:
+    pl = import_module("polars")
+    large = pl.scan_parquet(source).filter(pl.col("amount") >= 20)
+    result = large.with_columns(cents=(pl.col("amount") * 100).round().cast(pl.Int64))
+    result.sink_parquet(f"{out}/all.parquet", compression="snappy", engine="streaming")
+
+
+def daft_rows(source: str, out: str) -> None:
+    daft = import_module("daft")
+    amount = daft.col("amount")
+    large = daft.read_parquet(f"{source}/*.parquet").where(amount >= 20)
+    large.with_column("cents", (amount * 100).round().cast(daft.DataType.int64())).write_parquet(out)
+
+
+def ray_rows(source: str, out: str) -> None:
+    def cents(table: Any) -> Any:
+        return table.append_column("cents", pc.round(pc.multiply(table["amount"], 100)).cast(pa.int64()))
+
+    large = ray_data().read_parquet(source).filter(expr="amount >= 20")
+    large.map_batches(cents, batch_format="pyarrow", batch_size=None).write_parquet(out)
+
+
+def tensors(files: Any) -> list[bytes]:
+    """OpenCV is faster than the decoders of Daft and Ray."""
+    cv2, results = import_module("cv2"), []
+    for file in files.to_pylist():
+        image = cv2.resize(cv2.imdecode(np.frombuffer(file, "u1"), cv2.IMREAD_COLOR_RGB), (224, 224))
+        planes = image.transpose(2, 0, 1).astype("f4", order="C")
+        planes -= MEAN
+        planes *= SCALE
+        results.append(planes.tobytes())
+    return results
+
+
+def daft_images(source: str, out: str) -> None:
+    daft = import_module("daft")
+    function = daft.func.batch(return_dtype=daft.DataType.binary(), batch_size=64)(tensors)
+    column = function(daft.functions.download(daft.col("path"))).alias("tensor")
+    daft.from_glob_path(f"{source}/*.jpg").select("path", column).write_parquet(out, compression="none")
+
+
+def ray_images(source: str, out: str) -> None:
+    def convert(table: Any) -> Any:
+        return pa.table({"path": table["path"], "tensor": tensors(table["bytes"])})
+
+    files = ray_data().read_binary_files(source, include_paths=True)
+    files.map_batches(convert, batch_format="pyarrow", batch_size=64).write_parquet(out, compression="none")
+
+
+def ray_data() -> Any:
+    ray = import_module("ray")
+    if not ray.is_initialized():
+        # Without this file, Ray asks the metadata services of clouds even if it reports nothing.
+        os.environ["HOME"] = home = tempfile.mkdtemp()
+        atexit.register(shutil.rmtree, home)
+        Path(home, "ray_bootstrap_config.yaml").write_text("{}")
+        ray.init("local", num_cpus=CORES, include_dashboard=False, _node_ip_address="127.0.0.1")
+        ray.data.DataContext.get_current().enable_progress_bars = False
+    return ray.data
+
+
+def sentence_transformers() -> Encoder:
+    model = import_module("sentence_transformers").SentenceTransformer("all-MiniLM-L6-v2", device="cpu")
+    import_module("torch").set_num_threads(CORES)
+    return lambda texts: model.encode(texts, batch_size=32)
+
+
+def onnxruntime() -> Encoder:
+    ort, download = import_module("onnxruntime"), import_module("huggingface_hub").hf_hub_download
+    ort.disable_telemetry_events()
+    weights, tokens = (
+        download("Xenova/all-MiniLM-L6-v2", it) for it in ("onnx/model.onnx", "tokenizer.json")
+    )
+    options = ort.SessionOptions()
+    options.intra_op_num_threads = CORES
+    session = ort.InferenceSession(weights, options, providers=["CPUExecutionProvider"])
+    tokenizer = import_module("tokenizers").Tokenizer.from_file(tokens)
+    tokenizer.no_padding()
+    return lambda texts: encode_sorted(session, [it.ids for it in tokenizer.encode_batch(texts)])
+
+
+def encode_sorted(session: Any, texts: list[list[int]]) -> Any:
+    order, vectors = np.argsort([-len(text) for text in texts]), np.empty((len(texts), 384), "f4")
+    for start in range(0, len(texts), 32):
+        rows = order[start : start + 32]
+        ids = np.array([texts[row] + [0] * (len(texts[rows[0]]) - len(texts[row])) for row in rows])
+        inputs = {"input_ids": ids, "attention_mask": np.sign(ids), "token_type_ids": ids * 0}
+        vectors[rows] = (session.run(None, inputs)[0] * (ids > 0)[:, :, None]).sum(axis=1)
+    return vectors / np.linalg.norm(vectors, axis=1, keepdims=True)
+
+
+def warmed_up(side: str, bench: str, source: str, out: str) -> Callable[[], Any]:
+    if bench != "embeddings":
+        work = globals()[f"{side}_{bench}"]
+        work(source, out)
+        return lambda: work(source, out)
+    encode, texts = globals()[side](), Path(source, "texts.txt").read_text().splitlines()
+    encode(texts[:64])
+    return lambda: pq.write_table(pa.table({"embedding": list(encode(texts))}), f"{out}/all.parquet")
+
+
+def main(side: str, bench: str, source: str, out: str) -> None:
+    os.environ.update(PRIVATE, DAFT_PROGRESS_BAR="0")
+    # Engines log to standard output, which is reserved for the samples.
+    samples = os.dup(1)
+    os.dup2(2, 1)
+    work = warmed_up(side, bench, source, out)
+    seconds: list[float] = []
+    while sum(seconds) < REPEAT_S:
+        shutil.rmtree(out)
+        os.mkdir(out)
+        began = time.perf_counter()
+        work()
+        seconds.append(time.perf_counter() - began)
+    rate = int(Path(source).with_suffix(".rows").read_text()) / statistics.median(seconds)
+    os.write(samples, json.dumps([{"value": rate, "unit": "row/s"}]).encode())
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

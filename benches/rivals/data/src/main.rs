@@ -1,0 +1,159 @@
+//! Pipelines beside plain loops and other engines. All sides must write the same result.
+
+mod kills;
+mod ours;
+mod plain;
+mod turn;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use clap::{Parser, Subcommand, ValueEnum};
+use rivals_harness::{
+    Outcome, Rounds, Sample, Wanted, all_unless_named, name, python_with, samples_of,
+};
+
+const PACKAGES: [&str; 8] = [
+    "daft",
+    "huggingface_hub",
+    "onnxruntime",
+    "opencv-python-headless",
+    "polars",
+    "pyarrow",
+    "ray[data]>=2,<3",
+    "tokenizers",
+];
+
+/// Measures pipelines, and prints one JSON object for each bench and side.
+#[derive(Parser)]
+struct Cli {
+    #[command(flatten)]
+    wanted: Wanted<Bench, Who>,
+    /// The folder for inputs, which are kept, and outputs. It needs 20 GB. By default beside this program.
+    #[arg(long, value_name = "FOLDER")]
+    folder: Option<PathBuf>,
+    /// A Python with the other engines. By default they are installed.
+    #[arg(long, value_name = "FILE")]
+    interpreter: Option<PathBuf>,
+    /// A Python with sentence-transformers and pyarrow. By default they are installed.
+    #[arg(long, value_name = "FILE")]
+    torch_interpreter: Option<PathBuf>,
+    #[command(subcommand)]
+    role: Option<Role>,
+}
+
+#[derive(Subcommand)]
+enum Role {
+    /// Runs jobs on four nodes that are killed, and compares their output with an undisturbed run.
+    Kills {
+        #[arg(long, default_value_t = 20)]
+        jobs: usize,
+    },
+    #[command(hide = true)]
+    Node { folder: PathBuf, number: usize },
+    #[command(hide = true)]
+    Turn { who: Who, bench: Bench, input: PathBuf, output: PathBuf },
+}
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+#[value(rename_all = "snake_case")]
+enum Bench {
+    Rows,
+    Images,
+    Embeddings,
+    JoinGroup,
+    #[value(name = "memory_1GB")]
+    Memory1Gb,
+    #[value(name = "memory_10GB")]
+    Memory10Gb,
+}
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+#[value(rename_all = "snake_case")]
+enum Who {
+    Mobula,
+    Loop,
+    Polars,
+    Daft,
+    Ray,
+    SentenceTransformers,
+    Onnxruntime,
+    Datafusion,
+}
+
+impl Who {
+    fn runs(self, bench: Bench) -> bool {
+        match self {
+            Self::Mobula => true,
+            Self::Loop | Self::Daft | Self::Ray => matches!(bench, Bench::Rows | Bench::Images),
+            Self::Polars => bench == Bench::Rows,
+            Self::SentenceTransformers | Self::Onnxruntime => bench == Bench::Embeddings,
+            Self::Datafusion => bench == Bench::JoinGroup,
+        }
+    }
+}
+
+fn main() -> Outcome<()> {
+    let cli = Cli::parse();
+    match &cli.role {
+        Some(Role::Kills { jobs }) => kills::run(*jobs),
+        Some(Role::Node { folder, number }) => kills::node(folder, *number),
+        Some(Role::Turn { who, bench, input, output }) => turn::run(*who, *bench, input, output),
+        None => measure(&cli),
+    }
+}
+
+fn measure(cli: &Cli) -> Outcome<()> {
+    let python = cli.interpreter.clone().map_or_else(|| python_with("data", &PACKAGES), Ok)?;
+    let beside = std::env::current_exe()?.with_file_name("data");
+    let folder = std::path::absolute(cli.folder.as_ref().unwrap_or(&beside))?;
+    fs::create_dir_all(&folder)?;
+    let digests = tempfile::tempdir_in(&folder)?;
+    let (benches, sides) =
+        (all_unless_named(cli.wanted.only.clone()), all_unless_named(cli.wanted.who.clone()));
+    let rounds = Rounds { benches, sides, ours: &[Who::Mobula], rounds: cli.wanted.rounds.into() };
+    rounds.run(|who, bench| -> Outcome<Vec<Sample>> {
+        if !who.runs(bench) {
+            return Ok(Vec::new());
+        }
+        let (input, output) = (folder.join(name(bench)), tempfile::tempdir_in(&folder)?);
+        succeed(script(&python, "data_inputs.py").arg(&input))?;
+        let mut side = side(cli, &python, who)?;
+        side.args([name(who), name(bench)]).args([&input, output.path()]);
+        let samples = samples_of(side)?;
+        succeed(
+            script(&python, "data_results.py")
+                .arg(output.path())
+                .arg(digests.path().join(name(bench))),
+        )?;
+        Ok(samples)
+    })
+}
+
+fn side(cli: &Cli, python: &Path, who: Who) -> Outcome<Command> {
+    Ok(match who {
+        Who::Mobula | Who::Loop | Who::Datafusion => {
+            let mut command = Command::new(std::env::current_exe()?);
+            // The embedder then finds the same library of ONNX Runtime as its rival.
+            command.arg("turn").env("PATH", python.with_file_name(""));
+            command.env("ORT_DISABLE_TELEMETRY", "1");
+            command
+        }
+        Who::SentenceTransformers => {
+            let install = || python_with("data-torch", &["pyarrow", "sentence-transformers"]);
+            script(&cli.torch_interpreter.clone().map_or_else(install, Ok)?, "data_sides.py")
+        }
+        _ => script(python, "data_sides.py"),
+    })
+}
+
+fn script(python: &Path, name: &str) -> Command {
+    let mut command = Command::new(python);
+    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("python").join(name));
+    command
+}
+
+fn succeed(command: &mut Command) -> Outcome<()> {
+    if command.status()?.success() { Ok(()) } else { Err(format!("{command:?} failed").into()) }
+}
