@@ -83,6 +83,8 @@
 //! | `postgres` | no | journals in PostgreSQL |
 //! | `crash-test` | no | `durable::CrashTest`, for tests of workflows |
 //! | `tasks` | no | functions that run anywhere in the cluster |
+//! | `data` | no | data pipelines and sentence embeddings |
+//! | `images`, `sql`, `s3` | no | pipelines with images, queries, and paths in S3 |
 //! | `serve` | no | actors as HTTP services |
 //! | `operate` | no | `Node::from_env`, the dashboard and the autoscaler |
 //! | `otlp`, `profiling` | no | traces across nodes; flame graphs of actors |
@@ -112,6 +114,8 @@ pub use mobula_decisions::placement;
 /// Internals: no promise of stability.
 #[doc(hidden)]
 pub use mobula_decisions::{council, gossip, machine, sim};
+#[cfg(feature = "data")]
+pub use mobula_data as data;
 #[cfg(feature = "durable")]
 pub use mobula_durable as durable;
 #[cfg(feature = "keyed")]
@@ -216,6 +220,9 @@ mod manual {
     #[cfg(feature = "tasks")]
     #[doc = include_str!("../docs/tasks.md")]
     struct Tasks;
+    #[cfg(all(feature = "images", feature = "sql"))]
+    #[doc = include_str!("../docs/data.md")]
+    struct Data;
     #[cfg(feature = "serve")]
     #[doc = include_str!("../docs/serving.md")]
     struct Serving;

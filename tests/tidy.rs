@@ -67,12 +67,13 @@ const UNSAFE: [&str; 10] = [
 ];
 
 /// The folders of the crates.
-const CRATES: [&str; 11] = [
+const CRATES: [&str; 12] = [
     "src",
     "actors",
     "supervision",
     "cluster",
     "command",
+    "data",
     "durable",
     "http",
     "operate",

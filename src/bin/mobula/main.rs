@@ -102,6 +102,10 @@ enum Command {
     /// Runs a node for the Python tasks and actors of members, and prints its addresses.
     #[cfg(feature = "tasks")]
     Python(mobula::tasks::command::PythonArgs),
+    /// Runs a pipeline for the Python package.
+    #[cfg(feature = "data")]
+    #[command(hide = true)]
+    Pipeline,
     /// Serves a Python class over HTTP, in as many processes as the load needs.
     #[cfg(feature = "serve")]
     #[command(after_help = mobula::serve::command::SERVE_HELP)]
@@ -253,6 +257,8 @@ fn main() -> ExitCode {
         Command::Tasks(flags) => mobula::tasks::command::tasks(&flags),
         #[cfg(feature = "tasks")]
         Command::Python(flags) => mobula::tasks::command::python(&flags),
+        #[cfg(feature = "data")]
+        Command::Pipeline => mobula::data::command::pipeline(),
         #[cfg(feature = "serve")]
         Command::Serve(flags) => mobula::serve::command::serve(&flags).map(|()| String::new()),
         #[cfg(feature = "durable")]

@@ -4,7 +4,8 @@ use clap::Error;
 use clap::error::{ContextKind, ErrorKind};
 
 /// The subcommands of each addition.
-const ADDITIONS: [(&str, &[&str]); 4] = [
+const ADDITIONS: [(&str, &[&str]); 5] = [
+    ("data", &["pipeline"]),
     ("durable", &["flows", "journal"]),
     ("operate", &["run", "up", "down", "manifest", "submit", "dash", "top", "logs", "why"]),
     ("serve", &["serve"]),
