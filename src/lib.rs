@@ -109,13 +109,13 @@ pub use mobula_actors::guest;
 /// [`actors::observe`].
 pub use mobula_actors::metrics;
 pub use mobula_actors::{kind, protocol};
+#[cfg(feature = "data")]
+pub use mobula_data as data;
 #[doc(inline)]
 pub use mobula_decisions::placement;
 /// Internals: no promise of stability.
 #[doc(hidden)]
 pub use mobula_decisions::{council, gossip, machine, sim};
-#[cfg(feature = "data")]
-pub use mobula_data as data;
 #[cfg(feature = "durable")]
 pub use mobula_durable as durable;
 #[cfg(feature = "keyed")]

@@ -78,7 +78,7 @@ fn labels_and_draining_are_known_in_every_section() {
     });
 }
 
-// GR-1
+// GH-1
 #[test]
 fn no_node_of_the_larger_side_ends_when_a_partition_heals() {
     with_seed("no_node_of_the_larger_side_ends_when_a_partition_heals", first_seed(), |seed| {

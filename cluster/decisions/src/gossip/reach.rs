@@ -4,7 +4,7 @@
 //! smaller side would end healthy nodes once the partition heals. So the node contacts random
 //! members, and the fewer of them answer, the longer its verdicts wait.
 //!
-//! Invariant **GR-1**: the larger side of a partition declares the smaller one dead first, and
+//! Invariant **GH-1**: the larger side of a partition declares the smaller one dead first, and
 //! counts as larger when they meet again, unless their sizes are close.
 
 use std::collections::BTreeSet;
