@@ -22,7 +22,7 @@ const PACKAGES: [&str; 8] = [
     "polars",
     "pyarrow",
     "ray[data]>=2,<3",
-    "tokenizers",
+    "tokenizers<1",
 ];
 
 /// Measures pipelines, and prints one JSON object for each bench and side.
