@@ -121,7 +121,11 @@ fn measure(cli: &Cli) -> Outcome<()> {
         succeed(script(&python, "data_inputs.py").arg(&input))?;
         let mut side = side(cli, &python, who)?;
         side.args([name(who), name(bench)]).args([&input, output.path()]);
-        let samples = samples_of(side)?;
+        let samples = match samples_of(side) {
+            // It can run out of memory at this limit, which it has then printed.
+            Err(_) if who == Who::Datafusion => return Ok(Vec::new()),
+            samples => samples?,
+        };
         succeed(
             script(&python, "data_results.py")
                 .arg(output.path())

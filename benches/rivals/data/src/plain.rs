@@ -42,7 +42,7 @@ pub(crate) fn images(input: &Path, output: &Path) -> Outcome<()> {
     })
 }
 
-/// The settings are those without which the join exceeds the limit.
+/// With the same kind of join and size of batches as the pipeline.
 pub(crate) async fn join_group(input: &Path, output: &Path) -> Outcome<()> {
     let config = SessionConfig::new()
         .with_target_partitions(2)
