@@ -157,10 +157,10 @@ mod tests {
     fn a_rumor_is_told_so_often_to_each_side_and_no_more() {
         let mut broadcasts = Broadcasts::new();
         broadcasts.add(dead(1), &[Near, Far]);
-        assert_eq!(broadcasts.take(Near, 2), [dead(1)]);
-        assert_eq!(broadcasts.take(Near, 2), [dead(1)]);
-        assert!(broadcasts.take(Near, 2).is_empty() && !broadcasts.is_empty());
-        assert_eq!(broadcasts.take(Far, 1), [dead(1)]);
+        assert_eq!(broadcasts.take(Near, 2, UPDATE_BYTES_MAX), [dead(1)]);
+        assert_eq!(broadcasts.take(Near, 2, UPDATE_BYTES_MAX), [dead(1)]);
+        assert!(broadcasts.take(Near, 2, UPDATE_BYTES_MAX).is_empty() && !broadcasts.is_empty());
+        assert_eq!(broadcasts.take(Far, 1, UPDATE_BYTES_MAX), [dead(1)]);
         assert!(broadcasts.is_empty());
     }
 
@@ -170,7 +170,7 @@ mod tests {
         let status = Status::Suspect { incarnation: 0, accuser: 2 };
         broadcasts.add(Update { key: 1, boot: 1, status }, &[Near]);
         broadcasts.add(dead(1), &[]);
-        assert!(broadcasts.is_empty() && broadcasts.take(Near, 2).is_empty());
+        assert!(broadcasts.is_empty() && broadcasts.take(Near, 2, UPDATE_BYTES_MAX).is_empty());
     }
 
     #[test]
@@ -180,8 +180,8 @@ mod tests {
             let status = Status::alive(0, "a".repeat(250));
             broadcasts.add(Update { key, boot: 1, status }, &[Near]);
         }
-        let first = broadcasts.take(Near, 9);
-        let second = broadcasts.take(Near, 9);
+        let first = broadcasts.take(Near, 9, UPDATE_BYTES_MAX);
+        let second = broadcasts.take(Near, 9, UPDATE_BYTES_MAX);
         assert!(first.iter().map(Update::size).sum::<usize>() <= UPDATE_BYTES_MAX);
         assert_eq!((first.len(), second.len()), (5, 5));
         assert!(first.iter().all(|update| !second.contains(update)));
