@@ -1,7 +1,7 @@
 //! Compares schemas, and converts batches to the schema that was planned.
 
 use arrow::array::{ArrayRef, RecordBatch};
-use arrow::compute::{CastOptions, cast_with_options};
+use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{DataType, FieldRef, Fields, Schema, SchemaRef};
 
 pub(crate) fn index_of(schema: &Schema, name: &str) -> Result<usize, String> {
@@ -47,6 +47,7 @@ pub(crate) fn conform(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBa
     let convert = |field: &FieldRef| -> Result<ArrayRef, String> {
         let column = rows.column(index_of(rows.schema_ref(), field.name())?);
         check_type(field.name(), column.data_type(), field.data_type())?;
+        check_exact(field, column)?;
         cast_with_options(column, field.data_type(), &strict)
             .map_err(|cause| format!("column `{}`: {cause}", field.name()))
     };
@@ -59,6 +60,22 @@ pub(crate) fn check_type(name: &str, found: &DataType, wanted: &DataType) -> Res
         return Ok(());
     }
     Err(format!("the column `{name}` has the type {found}, expected {wanted}"))
+}
+
+/// Refuses integers that would be rounded in a column of floats.
+fn check_exact(field: &FieldRef, column: &ArrayRef) -> Result<(), String> {
+    if *field.data_type() != DataType::Float64 || !column.data_type().is_integer() {
+        return Ok(());
+    }
+    let back =
+        cast(column, &DataType::Float64).and_then(|floats| cast(&floats, column.data_type()));
+    if back.is_ok_and(|back| back.as_ref() == column.as_ref()) {
+        return Ok(());
+    }
+    let name = field.name();
+    Err(format!(
+        "the column `{name}` has floats, and integers too large for a float; give it one type"
+    ))
 }
 
 /// Whether a type was inferred from values that were all null.

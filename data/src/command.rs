@@ -179,6 +179,7 @@ impl PythonStage {
         let threads = (cores / replicas.end().max(&1)).max(1);
         let mut python = Program::new(self.interpreter)
             .args(["-u", "-m", "mobula.data_stage"])
+            .env("PYTHONSAFEPATH", "1")
             .env("OMP_NUM_THREADS", threads.to_string());
         // The code gets the environment of its script, except that placement chooses its GPU.
         for (name, value) in

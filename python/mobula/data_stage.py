@@ -63,7 +63,8 @@ def as_table(value: Any) -> pa.Table:
     if isinstance(value, Mapping):
         return pa.table({name: as_column(column) for name, column in value.items()})
     if type(value).__module__.partition(".")[0] == "pandas":
-        return pa.Table.from_pandas(value, preserve_index=False)
+        is_data = any(name is not None and name not in value.columns for name in value.index.names)
+        return pa.Table.from_pandas(value, preserve_index=is_data)
     if hasattr(value, "__arrow_c_stream__"):
         return pa.table(value)
     raise TypeError(f"return a table or a dictionary of columns, not {type(value).__name__}")

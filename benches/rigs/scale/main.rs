@@ -36,7 +36,7 @@ struct Flags {
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u16).range(40..=10_000))]
     nodes: u16,
     /// Nodes started per second.
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
     /// Runs nodes for another process, with the cluster key in this file.
     #[arg(long, hide = true)]

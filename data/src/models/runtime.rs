@@ -61,6 +61,8 @@ fn library_of_python() -> Option<PathBuf> {
     let script = "import importlib.util as util; print(util.find_spec('onnxruntime').origin)";
     let output = Command::new("python3")
         .args(["-c", script])
+        // Python would search the working directory first, which may hold untrusted data.
+        .current_dir("/")
         .output()
         .ok()
         .filter(|it| it.status.success())?;

@@ -11,7 +11,7 @@ use mobula_tables::{Cell, TableError, Time};
 
 const DAY_S: f64 = 86_400.0;
 /// Larger whole numbers lose digits as floats.
-const EXACT_MAX: u64 = 1 << 53;
+pub(super) const EXACT_MAX: u64 = 1 << 53;
 
 /// The narrowest type that holds some cells without loss.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,6 +64,7 @@ impl Kind {
     pub(super) fn merge(self, other: Self) -> Self {
         match (self.min(other), self.max(other)) {
             (narrow, wide) if narrow == wide => wide,
+            (Self::Date | Self::LocalTime, Self::ZonedTime) => Self::Text,
             (Self::Missing | Self::Date | Self::LocalTime, wide) => wide,
             (Self::Integer, wide @ (Self::LongInteger | Self::Float)) => wide,
             _ => Self::Text,

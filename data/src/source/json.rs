@@ -10,6 +10,7 @@ use mobula_actors::Fault;
 use serde_json::{Map, Value};
 
 use super::Source;
+use super::cells::EXACT_MAX;
 use super::listing::Listing;
 use super::text::{self, NumberedLines, Parsed, Parser};
 use crate::error::{DataError, Result};
@@ -52,6 +53,8 @@ enum Kind {
     Null,
     Boolean,
     Integer,
+    /// Too large to be a float without rounding.
+    LongInteger,
     Float,
     Text,
     List(Box<Self>),
@@ -63,7 +66,12 @@ impl Kind {
         match value {
             Value::Null => Self::Null,
             Value::Bool(_) => Self::Boolean,
-            Value::Number(number) if number.is_i64() => Self::Integer,
+            Value::Number(number)
+                if number.as_i64().is_some_and(|it| it.unsigned_abs() <= EXACT_MAX) =>
+            {
+                Self::Integer
+            }
+            Value::Number(number) if number.is_i64() => Self::LongInteger,
             Value::Number(number) if number.is_f64() => Self::Float,
             Value::Number(_) | Value::String(_) => Self::Text,
             Value::Array(items) => {
@@ -80,6 +88,9 @@ impl Kind {
             (Self::Null, kind) | (kind, Self::Null) => kind,
             (Self::Boolean, Self::Boolean) => Self::Boolean,
             (Self::Integer, Self::Integer) => Self::Integer,
+            (Self::Integer | Self::LongInteger, Self::Integer | Self::LongInteger) => {
+                Self::LongInteger
+            }
             (Self::Integer | Self::Float, Self::Integer | Self::Float) => Self::Float,
             (Self::List(a), Self::List(b)) => Self::List(Box::new(a.merge(*b))),
             (Self::Object(mut fields), Self::Object(more)) if fields.len() <= FIELDS_MAX => {
@@ -96,7 +107,7 @@ impl Kind {
     fn data_type(&self) -> DataType {
         match self {
             Self::Boolean => DataType::Boolean,
-            Self::Integer => DataType::Int64,
+            Self::Integer | Self::LongInteger => DataType::Int64,
             Self::Float => DataType::Float64,
             Self::List(item) => DataType::new_list(item.data_type(), true),
             // Parquet has no empty structs.

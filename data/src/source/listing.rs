@@ -86,8 +86,8 @@ impl Listing {
         if files.is_empty() {
             return Err(DataError::input(pattern, nothing_found(format)));
         }
-        if let Some(excluded) = excluded.and_then(|folder| absolute(folder).ok()) {
-            files.retain(|file| !absolute(&file.path).is_ok_and(|it| it.starts_with(&excluded)));
+        if let Some(excluded) = excluded.and_then(|folder| resolved(folder).ok()) {
+            files.retain(|file| !resolved(&file.path).is_ok_and(|it| it.starts_with(&excluded)));
         }
         if files.is_empty() {
             return Err(DataError::input(
@@ -172,4 +172,9 @@ fn nothing_found(format: Format) -> String {
         extensions => format!(" with files that end in .{}", extensions.join(", .")),
     };
     format!("no file matches; name a file, a pattern with `*`, or a folder{kinds}")
+}
+
+/// The path without `..` and symbolic links, if it exists on this host.
+fn resolved(path: impl AsRef<Path>) -> std::io::Result<PathBuf> {
+    path.as_ref().canonicalize().or_else(|_| absolute(path))
 }

@@ -58,10 +58,8 @@ impl Query {
     ) -> Result<Self> {
         let runtime = Builder::new_multi_thread().enable_all().build().map_err(failed)?;
         let files = tables.iter().flat_map(|(_, table)| table.outline().files.clone()).collect();
-        let names: Vec<_> = tables
-            .iter()
-            .map(|(name, it)| format!("{name} ({})", it.outline().description))
-            .collect();
+        let names: Vec<_> =
+            tables.iter().map(|(name, table)| describe_table(name, table.outline())).collect();
         let description = format!("the query `{text}` over {}", names.join(", "));
         let statement =
             Statement { text: text.into(), tables, memory_bytes: memory_bytes as usize };
@@ -203,4 +201,11 @@ fn explain(error: &DataFusionError) -> DataError {
 
 fn failed(cause: impl Display) -> DataError {
     DataError::Query(cause.to_string())
+}
+
+/// Names the files of a table too, so that a job with two tables swapped counts as another job.
+fn describe_table(name: &str, outline: &Outline) -> String {
+    let files: Vec<String> = outline.files.iter().map(|file| file.name()).collect();
+    let digest = blake3::hash(files.join("\n").as_bytes()).to_hex();
+    format!("{name} ({}, files {})", outline.description, &digest[..8])
 }

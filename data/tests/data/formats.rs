@@ -169,3 +169,12 @@ async fn a_stage_runs_ffmpeg_on_video_and_sound() {
     assert_eq!(folder.lines().await, ["10", "20"]);
     assert!(folder.bad()[0].file.ends_with("c.mp4"));
 }
+
+#[tokio::test]
+async fn columns_that_no_one_type_holds_exactly_stay_text() {
+    let json = "{\"a\": 9007199254740993}\n{\"a\": 0.5}";
+    assert_all_read_as(Pipeline::json_lines, &[json], &["9007199254740993", "0.5"]).await;
+    let csv = "id,at\n1,2020-01-01 10:00\n2,2020-01-01T10:00:00+02:00\n";
+    let rows = ["1|2020-01-01 10:00", "2|2020-01-01T10:00:00+02:00"];
+    assert_all_read_as(Pipeline::csv, &[csv], &rows).await;
+}
