@@ -7,7 +7,10 @@ use clap::error::{ContextKind, ErrorKind};
 const ADDITIONS: [(&str, &[&str]); 5] = [
     ("data", &["pipeline"]),
     ("durable", &["flows", "journal"]),
-    ("operate", &["run", "up", "down", "manifest", "submit", "dash", "top", "logs", "why"]),
+    (
+        "operate",
+        &["run", "up", "down", "manifest", "submit", "dash", "top", "logs", "why", "profile"],
+    ),
     ("serve", &["serve"]),
     ("tasks", &["tasks", "python"]),
 ];
