@@ -192,10 +192,10 @@ async fn other_protocol_versions_are_refused_with_both_named() {
     let mut b = Node::start(config(&second, &[&first])).await;
     b.dial(&a);
     let DialOutcome::Other(why) = b.outcome().await else { panic!("a reason") };
-    assert!(why.contains("7-9") && why.contains("2-2"), "{why}");
+    assert!(why.contains("7-9") && why.contains("3-3"), "{why}");
     a.dial(&b);
     let DialOutcome::Other(why) = a.outcome().await else { panic!("a reason") };
-    assert!(why.contains("7-9") && why.contains("2-2"), "{why}");
+    assert!(why.contains("7-9") && why.contains("3-3"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
