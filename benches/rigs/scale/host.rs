@@ -1,4 +1,4 @@
-//! Runs nodes with their default settings, as the parent process requests on standard input.
+//! Runs nodes as the parent process requests on standard input.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -13,6 +13,8 @@ use crate::Outcome;
 
 const AGREE_WITHIN: Duration = Duration::from_secs(90);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// On the way to the default of 128, one machine would have to open 8,000 connections and close them again.
+const FULL_MESH: usize = 16;
 const DAY: Duration = Duration::from_secs(86_400);
 
 #[derive(Serialize, Deserialize)]
@@ -50,7 +52,7 @@ pub async fn serve(cluster: &ClusterKey) -> Outcome<()> {
 async fn start(cluster: &ClusterKey, seed: Option<String>) -> Outcome<Node> {
     let key = Identity::generate();
     let builder = Node::builder().members(cluster.admit(key.peer_key(), DAY)).key(key);
-    Ok(builder.listen("127.0.0.1:0").join(seed).start().await?)
+    Ok(builder.full_mesh_up_to(FULL_MESH).listen("127.0.0.1:0").join(seed).start().await?)
 }
 
 async fn await_view(nodes: &[Node], alive: usize, gone: usize) -> Outcome<()> {
