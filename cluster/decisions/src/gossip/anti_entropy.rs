@@ -20,6 +20,8 @@ const ANSWER_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 const ANSWER_UPDATES_MAX: usize = UPDATES_MAX / 2;
 /// In a large cluster, a node compares in one of this many periods, except after a change.
 const QUIET_PERIODS: u32 = 10;
+/// The same while the table keeps changing: many buckets differ then, and all would be sent.
+const CHANGING_PERIODS: u32 = 60;
 /// The number of periods in a row in which it compares after a change.
 const REPAIR_PERIODS: u32 = 3;
 
@@ -33,13 +35,18 @@ pub(super) struct ComparisonPace {
 }
 
 impl ComparisonPace {
-    fn is_due(&mut self, sums: &[u32], is_broadcasting: bool) -> bool {
+    fn is_due(&mut self, sums: &[u32], is_broadcasting: bool, is_wave: bool) -> bool {
         let checksum = sums.iter().fold(0, |all, sum| all ^ sum);
-        if std::mem::replace(&mut self.checksum, checksum) != checksum {
+        let has_changed = std::mem::replace(&mut self.checksum, checksum) != checksum;
+        if has_changed {
             self.repairs_left = REPAIR_PERIODS;
         }
         self.skipped += 1;
-        let is_due = self.skipped >= QUIET_PERIODS || (self.repairs_left > 0 && !is_broadcasting);
+        let is_due = if has_changed || is_wave {
+            self.skipped >= CHANGING_PERIODS
+        } else {
+            self.skipped >= QUIET_PERIODS || (self.repairs_left > 0 && !is_broadcasting)
+        };
         if is_due {
             (self.skipped, self.repairs_left) = (0, self.repairs_left.saturating_sub(1));
         }
@@ -53,7 +60,9 @@ impl<P: Peer> Swim<P> {
         if self.is_smaller_side(now) {
             return;
         }
-        if self.is_large() && !self.pace.is_due(self.table.sums(), !self.broadcasts.is_empty()) {
+        let (is_broadcasting, is_wave) = (!self.broadcasts.is_empty(), self.wave.is_active(now));
+        let is_paced = self.is_large() && self.complete;
+        if is_paced && !self.pace.is_due(self.table.sums(), is_broadcasting, is_wave) {
             return;
         }
         let near = self.sample_near(1);

@@ -196,7 +196,7 @@ impl<P: Peer> Swim<P> {
 
     /// Broadcasts new and dead members to everyone. Without responsive neighbours they are dropped:
     /// this node is more likely in error, and tables are compared later anyway.
-    pub(super) fn broadcast_unsent(&mut self) {
+    pub(super) fn broadcast_unsent(&mut self, now: Time) {
         if self.unsent.is_empty() {
             return;
         }
@@ -204,6 +204,9 @@ impl<P: Peer> Swim<P> {
             return self.unsent.clear();
         }
         for update in std::mem::take(&mut self.unsent) {
+            if self.is_large() && update.is_join() {
+                self.wave.count_join(now);
+            }
             self.spread(update, true);
         }
     }
@@ -226,9 +229,11 @@ impl<P: Peer> Swim<P> {
         ACCUSERS_WANTED.min(1 + usize::from(any))
     }
 
-    pub(super) fn has_confirmed_suspicion(&self) -> bool {
+    /// Whether a member has used up half of its time to refute a confirmed suspicion.
+    pub(super) fn expects_verdict(&self, now: Time) -> bool {
         let wanted = self.accusers_wanted();
-        self.suspicions.values().any(|suspicion| suspicion.accusers_count() >= wanted)
+        let is_serious = |each: &Suspicion<P>| each.accusers_count() >= wanted && each.is_old(now);
+        self.suspicions.values().any(is_serious)
     }
 
     /// Moves every suspicion whose accusers or time suffice.

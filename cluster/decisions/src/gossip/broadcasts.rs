@@ -12,8 +12,6 @@ use super::message::{Status, Update};
 pub(super) const UPDATE_BYTES_MAX: usize = 1_400;
 /// The same in a large cluster, where many members join or die at a time.
 pub(super) const LARGE_UPDATE_BYTES_MAX: usize = 16 << 10;
-/// More joins than this at a time count as a wave.
-const WAVE_MIN: usize = 8;
 /// Most updates that are considered for one message.
 const LOOKED_AT_MAX: usize = 256;
 
@@ -88,10 +86,8 @@ impl<P: Peer> Broadcasts<P> {
         !self.order[side as usize].is_empty()
     }
 
-    /// Whether there are many updates, and none of them is about a failure.
-    pub(super) fn is_wave_of_joins(&self) -> bool {
-        let is_join = |each: &Broadcast<P>| matches!(each.update.status, Status::Alive { .. });
-        self.broadcasts.len() > WAVE_MIN && self.broadcasts.values().all(is_join)
+    pub(super) fn has_only_joins(&self) -> bool {
+        self.broadcasts.values().all(|each| each.update.is_join())
     }
 
     /// Stops sending to a side on which there are no neighbours.

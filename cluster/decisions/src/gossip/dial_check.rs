@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::member::State;
 use super::message::{Body, Frame, Outcome, Status, Update, plain};
 use super::swim::Swim;
-use super::{Output, Peer};
+use super::{LARGE_SECTION_MAX, Output, Peer};
 use crate::machine::Time;
 
 /// A check without a decision ends after this time. Probes then detect a silent member.
@@ -24,6 +24,8 @@ const DIAL_AGAIN: Duration = Duration::from_millis(20);
 const EAGER_MEMBERS_MAX: usize = 8;
 /// By how much requests are spread, per member.
 const SPREAD_PER_MEMBER: Duration = Duration::from_micros(500);
+/// The same in a large cluster, where a failed host may take many members with it.
+const LARGE_SPREAD_PER_MEMBER: Duration = Duration::from_millis(40);
 
 /// A check whether a member still accepts connections.
 #[derive(Clone, Debug)]
@@ -69,7 +71,12 @@ impl<P: Peer> Swim<P> {
         // The failure of other members is detected by their own neighbours (GS-2).
         if !bye && lives && self.neighbours.contains(key) {
             self.start_dial_check(now, key, boot, None);
-            self.probe(now, key, true, out);
+            if self.is_large() {
+                // Indirect probes by all neighbours would cost more than the check. Regular ones follow.
+                self.dial(now, key, out);
+            } else {
+                self.probe(now, key, true, out);
+            }
         }
         self.confirm_all_refused(out);
     }
@@ -97,8 +104,11 @@ impl<P: Peer> Swim<P> {
     /// Starts a check, unless one is running.
     fn start_dial_check(&mut self, now: Time, key: P, boot: u64, own: Option<Outcome>) {
         let members = self.group_size(key);
-        let spread = SPREAD_PER_MEMBER * members as u32;
-        let spread = if members <= EAGER_MEMBERS_MAX { Duration::ZERO } else { spread };
+        let spread = match members {
+            _ if self.is_large() => LARGE_SPREAD_PER_MEMBER * members.min(LARGE_SECTION_MAX) as u32,
+            ..=EAGER_MEMBERS_MAX => Duration::ZERO,
+            _ => SPREAD_PER_MEMBER * members as u32,
+        };
         let at = now.after(spread.mul_f64(self.rng.unit()));
         let dial_check = self.dial_checks.entry(key).or_insert_with(|| DialCheck::new(now, boot));
         if dial_check.own != Some(Outcome::Refused) {
@@ -159,8 +169,12 @@ impl<P: Peer> Swim<P> {
             let frame = Frame { updates: self.updates_about(key), body: Body::Updates };
             return out.push(Output::Send { to: from, bytes: frame.encode() });
         }
-        let connected = self.is_connected(key);
+        let (connected, is_large) = (self.is_connected(key), self.is_large());
         let dial_check = self.dial_checks.entry(key).or_insert_with(|| DialCheck::new(now, boot));
+        if is_large && dial_check.askers.is_empty() {
+            // The member that asks will probably decide, and announce the result.
+            dial_check.ask_at = dial_check.ask_at.map(|at| at.after(DIAL_CHECK_TIMEOUT / 2));
+        }
         dial_check.askers.insert(from);
         let known = if connected { Some(Outcome::Reached) } else { dial_check.own };
         if let Some(outcome) = known {

@@ -6,13 +6,17 @@ use super::swim::Swim;
 use super::{Output, Peer};
 use crate::machine::Time;
 
-/// A wave of joins in a large cluster is sent in fewer, larger messages: one round in this many.
-const WAVE_PERIODS: u32 = 5;
+/// How often an update is sent within a small section: two rounds with the default fanout.
+const SECTION_SENDS: u32 = 6;
 
 impl<P: Peer> Swim<P> {
     /// Broadcasts an update. New and dead members are announced everywhere, other updates only to
     /// the neighbours of the member (GS-3).
     pub(super) fn spread(&mut self, update: Update<P>, everywhere: bool) {
+        // Only joins may wait for the next probe (see `wave`).
+        if !update.is_join() && self.gossip_at == self.probes.at {
+            self.gossip_at = Time(0);
+        }
         let speaker = !self.neighbours.far().is_empty();
         let key = update.key;
         let near = everywhere || key == self.me || self.neighbours.contains(key);
@@ -32,7 +36,10 @@ impl<P: Peer> Swim<P> {
             return Vec::new();
         }
         let side = if self.neighbours.is_far(to) { Side::Far } else { Side::Near };
-        let told_max = 4 * ((self.group_size(to) + 1) as f64).log10().ceil() as u32;
+        let told_max = match side {
+            Side::Near if self.is_large() => SECTION_SENDS,
+            _ => 4 * ((self.group_size(to) + 1) as f64).log10().ceil() as u32,
+        };
         let bytes_max = if self.is_large() { LARGE_UPDATE_BYTES_MAX } else { UPDATE_BYTES_MAX };
         self.broadcasts.take(side, told_max, bytes_max)
     }
@@ -49,14 +56,16 @@ impl<P: Peer> Swim<P> {
         if self.is_large() && self.broadcasts.is_empty() {
             return;
         }
-        let is_wave = self.is_large() && self.broadcasts.is_wave_of_joins();
-        let periods = if is_wave { WAVE_PERIODS } else { 1 };
-        self.gossip_at = now.after(self.config.gossip_period * periods);
-        self.gossip_to(Side::Near, out);
-        self.gossip_to(Side::Far, out);
+        if self.wave.is_active(now) && self.broadcasts.has_only_joins() {
+            self.gossip_at = self.probes.at;
+            return self.gossip_to(Side::Far, 1, out);
+        }
+        self.gossip_at = now.after(self.config.gossip_period);
+        self.gossip_to(Side::Near, self.config.fanout, out);
+        self.gossip_to(Side::Far, self.config.fanout, out);
     }
 
-    fn gossip_to(&mut self, side: Side, out: &mut Vec<Output<P>>) {
+    fn gossip_to(&mut self, side: Side, fanout: usize, out: &mut Vec<Output<P>>) {
         if !self.broadcasts.has_updates_for(side) {
             return;
         }
@@ -65,7 +74,7 @@ impl<P: Peer> Swim<P> {
             return self.broadcasts.skip(side);
         }
         let connected = all.iter().copied().filter(|key| self.is_connected(*key)).collect();
-        for to in self.sample(connected, self.config.fanout) {
+        for to in self.sample(connected, fanout) {
             if self.broadcasts.has_updates_for(side) {
                 self.send(to, Body::Updates, out);
             }

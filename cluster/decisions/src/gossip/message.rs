@@ -169,6 +169,11 @@ impl<P: Peer> Frame<P> {
 }
 
 impl<P: Peer> Update<P> {
+    /// Whether it announces a member or its profile, as opposed to a failure or its refutation.
+    pub(super) fn is_join(&self) -> bool {
+        matches!(self.status, Status::Alive { incarnation: 0, .. })
+    }
+
     pub(super) fn size(&self) -> usize {
         encoded_bytes(self)
     }

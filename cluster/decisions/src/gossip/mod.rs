@@ -37,6 +37,7 @@ use crate::machine::{Machine, Time};
 mod anti_entropy;
 mod apply;
 mod broadcasts;
+mod clock;
 mod config;
 mod connection;
 mod declared_dead;
@@ -65,6 +66,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod view;
+mod wave;
 
 pub use config::Config;
 pub use flapping::{FLAPS_MAX, FLAPS_WITHIN, QUARANTINE_MAX, QUARANTINE_MIN, Trust};
@@ -78,6 +80,7 @@ pub use record::{
 pub use section::{LARGE_SECTION_MAX, SPEAKERS};
 pub use view::Row;
 
+use clock::Clock;
 use flapping::Flapping;
 use message::{Body, Frame, Status, Update};
 use swim::Swim;
@@ -94,7 +97,8 @@ pub struct Gossip<P> {
     silent: bool,
     started: bool,
     publishes_profile: bool,
-    /// When it needs to be called next.
+    clock: Clock,
+    /// When it needs to be called next, by `clock`.
     due: Time,
 }
 
@@ -114,6 +118,7 @@ impl<P: Peer> Gossip<P> {
             silent: false,
             started: false,
             publishes_profile: true,
+            clock: Clock::new(),
             due: Time(0),
         }
     }
@@ -183,7 +188,7 @@ impl<P: Peer> Gossip<P> {
 
     /// Like [`rows`](Self::rows), but includes suspected members.
     pub fn all_rows(&self, now: Time) -> impl Iterator<Item = Row<'_, P>> {
-        self.view.rows(now).map(|row| {
+        self.view.rows(self.clock.read(now)).map(|row| {
             // Such a member would have sent a change directly.
             let is_current = self.is_large() && self.swim.is_responsive(row.key);
             if is_current { Row { age: Duration::ZERO, ..row } } else { row }
@@ -202,14 +207,6 @@ impl<P: Peer> Gossip<P> {
     #[must_use]
     pub fn is_large(&self) -> bool {
         self.swim.is_large()
-    }
-
-    /// The members to which connections must be kept. A node that joins a large cluster has none
-    /// until it has received the whole table.
-    pub fn neighbours(&self) -> impl Iterator<Item = MemberView<'_, P>> {
-        let are_known = self.swim.complete || !self.is_large();
-        let all = self.swim.neighbours.near().iter().chain(self.swim.neighbours.far());
-        all.filter(move |_| are_known).filter_map(|key| self.member(*key))
     }
 
     /// Whether actors should be placed on a member, depending on how often it has failed (FL-1).
@@ -314,7 +311,7 @@ impl<P: Peer> Gossip<P> {
         let members = &mut self.swim;
         let better =
             if answer { members.updates_missing_in(&updates, buckets) } else { Vec::new() };
-        members.broadcast_unsent();
+        members.broadcast_unsent(now);
         let doubted = members.distrusts(now, &updates);
         for update in updates {
             // In a large cluster, those who declared a neighbour dead may have no connection to tell it.
@@ -333,7 +330,7 @@ impl<P: Peer> Gossip<P> {
 
     /// Brings the view to the neighbours of now.
     fn follow(&mut self, now: Time, out: &mut Vec<Output<P>>) {
-        self.swim.broadcast_unsent();
+        self.swim.broadcast_unsent(now);
         self.swim.follow_table(now, out);
         let neighbours = &self.swim.neighbours;
         if self.view.version() != neighbours.near_version() {
@@ -346,11 +343,11 @@ impl<P: Peer> Machine for Gossip<P> {
     type Input = Input<P>;
     type Output = Output<P>;
 
-    fn handle(&mut self, now: Time, input: Input<P>, out: &mut Vec<Output<P>>) {
+    fn handle(&mut self, real: Time, input: Input<P>, out: &mut Vec<Output<P>>) {
         if self.silent {
             return;
         }
-        let first = out.len();
+        let (now, first) = (self.clock.read(real), out.len());
         let leaving = matches!(input, Input::Leave);
         if !self.started {
             self.started = true;
@@ -359,10 +356,13 @@ impl<P: Peer> Machine for Gossip<P> {
             self.due = now;
         }
         self.swim.compensate_pause(now, now.since(self.due));
+        if self.is_large() {
+            self.swim.count_halt(self.clock.slow_down(now, now.since(self.due)));
+        }
         self.dispatch(now, input, out);
         self.swim.run_timers(now, out);
         self.follow(now, out);
-        self.flapping.learn(now, &out[first..]);
+        self.flapping.learn(real, &out[first..]);
         let is_large = self.is_large();
         self.view.run_timers(now, is_large, |count| self.swim.sample_near(count), out);
         // A timer that was not needed for a while is overdue, which must not count as a pause.
@@ -383,7 +383,7 @@ impl<P: Peer> Machine for Gossip<P> {
         } else if !self.started {
             Some(Time(0))
         } else {
-            Some(self.due)
+            Some(self.clock.real(self.due))
         }
     }
 }

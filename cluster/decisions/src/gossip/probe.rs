@@ -118,7 +118,7 @@ impl<P: Peer> Swim<P> {
             return;
         };
         let incarnation = member.incarnation;
-        if self.connections.get(&key).is_some_and(|c| c.heard > probe.started) {
+        if self.connections.get(&key).is_some_and(|c| c.heard >= probe.started) {
             self.probes.open.remove(&key);
             self.health.better();
         } else if now >= probe.ends {

@@ -31,6 +31,8 @@ const FENCED_WITHIN: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Reach<P> {
     started: Time,
+    /// How long the clock has been halted since then.
+    halted: Duration,
     kept_until: Time,
     /// The size of the cluster at the start.
     living: usize,
@@ -58,7 +60,8 @@ impl<P: Peer> Swim<P> {
         if let Some(reach) = &mut self.reach {
             let kept = if has_waited && reach.is_minority() { KEPT_IN_MINORITY } else { KEPT };
             reach.kept_until = now.after(kept);
-        } else if self.is_large() && self.has_confirmed_suspicion() {
+        } else if self.is_large() && self.expects_verdict(now) {
+            // Not earlier: if the cause is overload, these connections would add to it.
             self.contact_random_members(now, out);
         }
     }
@@ -72,11 +75,18 @@ impl<P: Peer> Swim<P> {
         }
     }
 
+    /// Verdicts wait in real time, or an overloaded majority could decide after the minority (GH-1).
+    pub(super) fn count_halt(&mut self, halt: Duration) {
+        if let Some(reach) = &mut self.reach {
+            reach.halted += halt;
+        }
+    }
+
     /// The earliest time at which a silent member may be declared dead.
     pub(super) fn verdicts_from(&self) -> Time {
         self.reach.as_ref().map_or(Time(0), |reach| {
             let missing = (1.0 - reach.share() / CLEAR_MAJORITY).max(0.0);
-            reach.started.after(DELAY_MAX.mul_f64(missing))
+            reach.started.after(DELAY_MAX.mul_f64(missing).saturating_sub(reach.halted))
         })
     }
 
@@ -113,7 +123,7 @@ impl<P: Peer> Swim<P> {
             silent.insert(key);
         }
         let (living, asked) = (self.living_count(), silent.len());
-        self.reach =
-            Some(Reach { started: now, kept_until: now.after(KEPT), living, asked, silent });
+        let (halted, kept_until) = (Duration::ZERO, now.after(KEPT));
+        self.reach = Some(Reach { started: now, halted, kept_until, living, asked, silent });
     }
 }

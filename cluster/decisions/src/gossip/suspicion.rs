@@ -67,6 +67,11 @@ impl<P: Peer> Suspicion<P> {
         self.since.after(self.lasts)
     }
 
+    /// Whether half of the shortest time to refute it has passed.
+    pub(super) fn is_old(&self, now: Time) -> bool {
+        now >= self.since.after(self.shortest / 2)
+    }
+
     fn lasts(&self) -> Duration {
         if self.confirmations_wanted == 0 {
             return self.shortest;

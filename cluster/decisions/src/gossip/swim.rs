@@ -18,6 +18,7 @@ use super::reach::Reach;
 use super::section::Neighbours;
 use super::suspicion::Suspicion;
 use super::table::Table;
+use super::wave::Wave;
 use super::{ADDRESS_BYTES_MAX, Config, Output, Peer, earliest};
 use crate::machine::{Rng, Time};
 
@@ -59,6 +60,7 @@ pub(super) struct Swim<P> {
     pub(super) profiles_at: Time,
     pub(super) reach: Option<Reach<P>>,
     pub(super) pace: ComparisonPace,
+    pub(super) wave: Wave,
     compare_at: Time,
     redial_at: Time,
 }
@@ -91,6 +93,7 @@ impl<P: Peer> Swim<P> {
             profiles_at: Time(0),
             reach: None,
             pace: ComparisonPace::default(),
+            wave: Wave::new(),
             compare_at: Time(0),
             redial_at: Time(0),
         }
@@ -189,6 +192,7 @@ impl<P: Peer> Swim<P> {
             return;
         }
         self.health.worse(1);
+        self.gossip_at = self.gossip_at.min(now.after(self.config.gossip_period));
         self.probes.open.clear();
         self.probes.at = now.after(self.health.stretch(self.config.probe_period));
         self.suspicions.values_mut().for_each(|suspicion| suspicion.postpone(late));
@@ -231,15 +235,18 @@ impl<P: Peer> Swim<P> {
     /// Finds the neighbours anew when the table says so, and dials those that are new. Of two
     /// nodes the one with the smaller key dials.
     pub(super) fn follow_table(&mut self, now: Time, out: &mut Vec<Output<P>>) {
-        let new = self.neighbours.follow(self.me, &self.table, self.config.section_members_max);
+        let mut new = self.neighbours.follow(self.me, &self.table, self.config.section_members_max);
         if self.complete {
+            new.retain(|key| self.me < *key);
             self.dial_all(now, new, out);
         }
     }
 
+    /// Connects a node that has joined. In a large cluster, its neighbours do not know it yet.
     pub(super) fn dial_neighbours(&mut self, now: Time, out: &mut Vec<Output<P>>) {
         let neighbours = self.neighbours.near().iter().chain(self.neighbours.far());
-        let neighbours = neighbours.copied().collect();
+        let neighbours =
+            neighbours.copied().filter(|key| self.is_large() || self.me < *key).collect();
         self.dial_all(now, neighbours, out);
     }
 
@@ -247,7 +254,7 @@ impl<P: Peer> Swim<P> {
         for key in keys {
             let boot = self.table.get(key).map_or(0, Member::boot);
             let connected = self.connections.get(&key).is_some_and(|c| c.boot >= boot);
-            if !connected && self.me < key {
+            if !connected {
                 self.dial(now, key, out);
             }
         }

@@ -27,6 +27,8 @@ pub(super) struct Table<P> {
     sums: [u32; BUCKETS],
     /// How many of each bucket live.
     livings: [u32; BUCKETS],
+    /// The index at which each bucket begins, followed by the length of the table.
+    starts: [u32; BUCKETS + 1],
     version: u64,
 }
 
@@ -67,6 +69,7 @@ impl<P: Peer> Table<P> {
             living: 0,
             sums: [0; BUCKETS],
             livings: [0; BUCKETS],
+            starts: [0; BUCKETS + 1],
             version: 0,
         }
     }
@@ -119,6 +122,7 @@ impl<P: Peer> Table<P> {
             Err(at) => {
                 self.reserve();
                 self.keys.insert(at, key);
+                self.starts[bucket_of(key) + 1..].iter_mut().for_each(|start| *start += 1);
                 self.members.insert(at, member);
                 self.put_in(at);
                 self.version += u64::from(!state.is_gone());
@@ -150,6 +154,7 @@ impl<P: Peer> Table<P> {
         if let Ok(at) = self.position(key) {
             self.take_out(at);
             self.keys.remove(at);
+            self.starts[bucket_of(key) + 1..].iter_mut().for_each(|start| *start -= 1);
             let member = self.members.remove(at);
             self.waste_bytes += self.address(&member).len() + 2;
             self.version += u64::from(!member.state.is_gone());
@@ -158,11 +163,7 @@ impl<P: Peer> Table<P> {
 
     /// The members whose places fall into a bucket.
     pub(super) fn bucket(&self, bucket: usize) -> &[P] {
-        let first = (bucket as u64) << (u64::BITS - BUCKET_BITS);
-        let last = first | (u64::MAX >> BUCKET_BITS);
-        let start = self.keys.partition_point(|key| key.place() < first);
-        let end = self.keys.partition_point(|key| key.place() <= last);
-        self.keys.get(start..end).unwrap_or_default()
+        &self.keys[self.starts[bucket] as usize..self.starts[bucket + 1] as usize]
     }
 
     /// The first member that is dead or has left and has a known address, beginning at the entry that
@@ -213,7 +214,12 @@ impl<P: Peer> Table<P> {
 
     fn position(&self, key: P) -> Result<usize, usize> {
         let place = (key.place(), key);
-        self.keys.binary_search_by(|other| (other.place(), *other).cmp(&place))
+        // Searching only its bucket touches far fewer cache lines.
+        let bucket = bucket_of(key);
+        let start = self.starts[bucket] as usize;
+        let found =
+            self.bucket(bucket).binary_search_by(|other| (other.place(), *other).cmp(&place));
+        found.map(|at| start + at).map_err(|at| start + at)
     }
 
     fn replace(&mut self, at: usize, member: Member) {
