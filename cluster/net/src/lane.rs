@@ -270,6 +270,8 @@ pub(super) struct Reader {
     filled: usize,
     /// The largest read into this buffer, which determines the size of the next.
     largest_read: usize,
+    /// How many such reads the next buffer holds. A node has many control lanes, all nearly idle.
+    reads_ahead: usize,
     assembler: Assembler,
     /// Set when the peer is admitted: before, a message is a violation and is not decoded.
     pub(super) admitted: bool,
@@ -283,6 +285,7 @@ impl Reader {
             buffer: BytesMut::new(),
             filled: 0,
             largest_read: 0,
+            reads_ahead: if lane == Lane::Control { 0 } else { 4 },
             assembler: Assembler::new(lane.wire(), message_bytes_max),
             admitted: false,
             frames: 0,
@@ -342,7 +345,7 @@ impl Reader {
 
     /// Takes a fresh buffer and moves the begun frame to its front.
     fn renew(&mut self, wanted: usize) {
-        let expected = std::mem::take(&mut self.largest_read).saturating_mul(4);
+        let expected = std::mem::take(&mut self.largest_read).saturating_mul(self.reads_ahead);
         let needed = wanted.max(self.filled.saturating_add(1));
         let mut fresh =
             BytesMut::zeroed(expected.max(needed).clamp(READ_BYTES_MIN, FRAME_BYTES_MAX));

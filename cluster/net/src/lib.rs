@@ -34,6 +34,7 @@
 mod access;
 mod admission;
 mod clock;
+mod cork;
 #[cfg(any(test, feature = "fuzz"))]
 #[doc(hidden)]
 pub mod corpus;

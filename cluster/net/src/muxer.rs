@@ -19,6 +19,7 @@ use libp2p::core::{
 };
 use yamux::{Config, Connection, ConnectionError, Mode, Stream};
 
+use super::cork::{Cork, Corked, cork};
 use super::limits::{MUXER_FRAME_BYTES, RECEIVE_WINDOW_BYTES_MAX, STREAMS_PER_CONNECTION_MAX};
 
 /// Makes a connection one of substreams.
@@ -32,7 +33,8 @@ impl Yamux {
         config.set_max_num_streams(STREAMS_PER_CONNECTION_MAX);
         config.set_max_connection_receive_window(Some(RECEIVE_WINDOW_BYTES_MAX));
         config.set_split_send_size(MUXER_FRAME_BYTES);
-        Muxer { connection: Connection::new(socket, config, mode), opened: VecDeque::new() }
+        let (socket, cork) = cork(socket);
+        Muxer { connection: Connection::new(socket, config, mode), cork, opened: VecDeque::new() }
     }
 }
 
@@ -68,7 +70,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> OutboundConnectionUpgrade<S> for Yamux {
 /// A connection of substreams. Only `poll` drives it.
 #[derive(Debug)]
 pub(super) struct Muxer<S> {
-    connection: Connection<S>,
+    connection: Connection<Corked<S>>,
+    cork: Cork<S>,
     /// Substreams that the peer opened and that are not taken yet.
     opened: VecDeque<Stream>,
 }
@@ -102,7 +105,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Muxer<S> {
     ) -> Poll<Result<StreamMuxerEvent, io::Error>> {
         loop {
             match self.connection.poll_next_inbound(cx) {
-                Poll::Pending => return Poll::Pending,
+                Poll::Pending => {
+                    std::task::ready!(self.cork.poll_flush(cx))?;
+                    return Poll::Pending;
+                }
                 Poll::Ready(None) => return Poll::Ready(Err(broken(ConnectionError::Closed))),
                 Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(broken(error))),
                 // Dropping a stream resets it.
