@@ -125,7 +125,7 @@ pub mod limits {
     pub use crate::hosting::checkpoints::CHECKPOINT_TIMEOUT;
     pub use crate::hosting::drain::MOVING_MAX;
     pub use crate::hosting::forwarding::WAITED_BYTES_MAX;
-    pub use crate::members::connections::REDIAL_INTERVAL;
+    pub use crate::members::dials::REDIAL_INTERVAL;
     pub use crate::monitors::outgoing::WATCHES_MAX;
     pub use crate::names::directory::{NAME_COPIES, NAMES_MAX};
     pub use crate::objects::pulls::{PULL_STALL_TIMEOUT, PULLS_PER_NODE_MAX};

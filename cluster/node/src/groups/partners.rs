@@ -36,7 +36,9 @@ impl Groups {
                 self.rendezvous.lock().expire(renewed);
             }
             let is_done = self.register_all(&mut registered).await;
-            sleep(ASK_AGAIN).await;
+            if !is_done || !registered.is_empty() {
+                sleep(ASK_AGAIN).await;
+            }
             let pause = if is_done { RENEW_INTERVAL } else { RETRY };
             // Either way, the next round begins.
             let _ = timeout(pause, self.uses_changed.notified()).await;

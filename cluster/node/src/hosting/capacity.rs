@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use mobula_actors::demand::Demand;
 use mobula_actors::id::{ActorId, Epoch, PeerKey};
@@ -115,9 +114,8 @@ impl Hosting {
 
     /// Releases reservations that were not used in time.
     pub(crate) async fn keep_books(self: Arc<Self>) {
-        let mut interval = tokio::time::interval(Duration::from_secs(1));
         loop {
-            interval.tick().await;
+            self.peers.each_second.notified().await;
             let now = self.peers.membership.now();
             let expired = self.books().ledger.expire(now);
             if expired > 0 {

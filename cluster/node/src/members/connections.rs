@@ -6,47 +6,21 @@
 //! Invariant **CN-1**: a connection that was requested, or that broke, is dialled until it exists or
 //! its node is gone. Modules rely on this to repeat what they may have lost.
 
-use std::collections::hash_map::{Entry, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mobula_actors::id::{NodeId, PeerKey};
 use mobula_decisions::gossip::MemberView;
 use mobula_net::Link;
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
+use crate::members::dials::{REDIAL_INTERVAL, Requested};
 use crate::members::peers::Peers;
 use crate::members::protocol::MemberMsg;
 
-/// How often a node dials members without a connection and seeds that it has not met yet.
-pub const REDIAL_INTERVAL: Duration = Duration::from_millis(250);
 /// In a cluster of more members, the heartbeats of unused links would be most of an idle node's work.
 const FAST_HEARTBEATS_MAX: usize = 32;
-
-/// The connections that were requested and do not exist yet.
-#[derive(Default)]
-pub(crate) struct Dials {
-    /// Whether the connection has broken or a dial has failed.
-    has_failed: Mutex<HashMap<PeerKey, bool>>,
-    requested: Notify,
-}
-
-impl Dials {
-    pub(crate) fn failed(&self, key: PeerKey) {
-        self.has_failed.lock().entry(key).and_modify(|failed| *failed = true);
-    }
-
-    pub(crate) fn broke(&self, key: PeerKey) {
-        self.has_failed.lock().insert(key, true);
-        self.requested.notify_one();
-    }
-
-    pub(crate) fn forget(&self, key: PeerKey) {
-        self.has_failed.lock().remove(&key);
-    }
-}
 
 impl Peers {
     /// Requests a connection to a living member (CN-1). Returns false if there is a reason to doubt
@@ -57,14 +31,12 @@ impl Peers {
         }
         let address = self.membership.driven().gossip.member(node.key).and_then(address_of);
         let Some((key, address)) = address else { return false };
-        match self.dials.has_failed.lock().entry(node.key) {
-            Entry::Occupied(has_failed) => return !has_failed.get(),
-            Entry::Vacant(entry) => entry.insert(false),
-        };
-        self.dials.requested.notify_one();
-        // If this dial fails, `keep_connected` tries again.
-        let _ = self.dial(key, &address);
-        true
+        let requested = self.dials.request(key, Instant::now());
+        if requested == Requested::New {
+            // If this dial fails, `keep_connected` tries again.
+            let _ = self.dial(key, &address);
+        }
+        requested != Requested::Failed
     }
 
     /// Returns the link to a node, after opening it if that is done on demand.
@@ -82,25 +54,26 @@ impl Peers {
         timeout(within, opened).await.ok().flatten()
     }
 
-    /// Dials neighbours, requested members and seeds, until the node stops.
+    /// Dials neighbours, requested members and seeds, until the node stops or is fenced.
     pub(crate) async fn keep_connected(self: Arc<Self>) {
         let listens = self.listens();
-        loop {
-            let changed = self.changed.notified();
+        while !self.membership.is_fenced() {
             let is_large = self.membership.is_large();
             let members = self.membership.driven().gossip.living_count();
             self.net(|net| net.slow_heartbeats(is_large || members > FAST_HEARTBEATS_MAX));
-            let mut missing = self.missing_links(listens);
-            missing.extend(self.requested_links());
+            // A node that does not listen cannot be dialled on demand. For the others of a large
+            // cluster, gossip dials the neighbours.
+            let needs_all = !is_large || !listens;
+            let mut missing = self.requested_links();
+            if needs_all {
+                missing.extend(self.missing_links());
+            }
             for (key, address) in &missing {
-                // A dial that cannot start now is repeated in the next round.
+                // A dial that cannot start now is repeated in a later round.
                 let _ = self.dial(*key, address);
             }
-            if is_large && missing.is_empty() {
-                tokio::select! {
-                    () = changed => {}
-                    () = self.dials.requested.notified() => {}
-                }
+            if !needs_all && self.dials.is_empty() {
+                self.dials.changed.notified().await;
             }
             sleep(REDIAL_INTERVAL).await;
         }
@@ -149,14 +122,11 @@ impl Peers {
         self.net(|net| !net.addresses().is_empty()).unwrap_or(false)
     }
 
-    /// The permanent connections that are missing. A node that does not listen cannot be dialled on
-    /// demand, so it connects to all members.
-    fn missing_links(&self, listens: bool) -> Vec<(PeerKey, String)> {
+    /// All members and seeds without a connection.
+    fn missing_links(&self) -> Vec<(PeerKey, String)> {
         let driven = self.membership.driven();
         let gossip = &driven.gossip;
-        let members: Vec<_> =
-            if listens { gossip.neighbours().collect() } else { gossip.members().collect() };
-        let members = members.into_iter().filter(|member| !member.connected).filter_map(address_of);
+        let members = gossip.members().filter(|member| !member.connected).filter_map(address_of);
         // A seed that is gone may be started again at its address without knowing any other node. In a
         // large cluster, the dials of gossip to dead members are enough.
         let absent = |key| {
@@ -165,18 +135,16 @@ impl Peers {
         members.chain(driven.seeds.keyed.iter().filter(|(key, _)| absent(*key)).cloned()).collect()
     }
 
-    /// The requested connections that are still missing; the other requests are dropped.
-    fn requested_links(&self) -> Vec<(PeerKey, String)> {
-        let (driven, mut missing) = (self.membership.driven(), Vec::new());
-        self.dials.has_failed.lock().retain(|&key, _| {
-            let is_missing = |member: &MemberView<'_, _>| {
+    /// The requested connections that are due for another dial.
+    fn requested_links(&self) -> BTreeMap<PeerKey, String> {
+        let gossip = &self.membership.driven().gossip;
+        let is_missing = |key| {
+            gossip.member(key).is_some_and(|member| {
                 !member.state.is_gone() && self.link(NodeId { key, boot: member.boot }).is_none()
-            };
-            let member = driven.gossip.member(key).filter(is_missing);
-            missing.extend(member.and_then(address_of));
-            member.is_some()
-        });
-        missing
+            })
+        };
+        let due = self.dials.take_due(Instant::now(), is_missing);
+        due.into_iter().filter_map(|key| address_of(gossip.member(key)?)).collect()
     }
 }
 

@@ -6,7 +6,6 @@
 //!   effect in the order in which they were decided.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -68,10 +67,10 @@ pub enum Standing {
 
 pub(crate) struct Membership {
     pub(super) me: NodeId,
-    born: Instant,
+    pub(super) born: Instant,
     machine: Mutex<Driven>,
     /// The machine must be stepped at a different time than before.
-    rescheduled: Notify,
+    pub(super) rescheduled: Notify,
     is_large: AtomicBool,
     was_large: AtomicBool,
 }
@@ -309,6 +308,7 @@ impl Peers {
         if self.membership.is_large() != is_large {
             self.membership.is_large.store(is_large, Ordering::Relaxed);
             self.membership.was_large.store(true, Ordering::Relaxed);
+            self.dials.changed.notify_one();
         }
     }
 
@@ -376,22 +376,6 @@ impl Peers {
             _ => {}
         }
         self.changed.notify_waiters();
-    }
-
-    /// Steps the machine whenever a timeout is due, until the node stops.
-    pub(crate) async fn keep_time(self: Arc<Self>) {
-        loop {
-            let next = self.membership.driven().gossip.poll_timeout();
-            let rescheduled = self.membership.rescheduled.notified();
-            let due = match next {
-                Some(time) => self.membership.born + Duration::from_micros(time.0),
-                None => return rescheduled.await,
-            };
-            tokio::select! {
-                () = tokio::time::sleep_until(due.into()) => self.gossip(Input::Tick),
-                () = rescheduled => {}
-            }
-        }
     }
 }
 

@@ -9,6 +9,7 @@
 pub(crate) mod boot;
 pub(crate) mod candidates;
 pub(crate) mod connections;
+pub(crate) mod dials;
 pub(crate) mod membership;
 pub(crate) mod peer_events;
 pub(crate) mod peers;
@@ -18,3 +19,4 @@ pub(crate) mod records;
 pub(crate) mod revocations;
 pub(crate) mod samples;
 pub(crate) mod seeds;
+mod timers;

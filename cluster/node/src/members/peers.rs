@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 
 use crate::access::authority::Violation;
 use crate::access::rate_limit::RequestLimiter;
-use crate::members::connections::Dials;
+use crate::members::dials::Dials;
 use crate::members::membership::Membership;
 use crate::members::peer_events::PeerEvents;
 use crate::members::quorum::Quorum;
@@ -59,6 +59,8 @@ pub(crate) struct Peers {
     /// Notified when something changes that a waiting send, or a caller waiting for members, may
     /// depend on.
     pub(crate) changed: Notify,
+    /// Notified about once a second, for periodic checks.
+    pub(crate) each_second: Notify,
     net: RwLock<Option<Net>>,
     links: RwLock<Table<NodeId, Link>>,
     /// Retired links and since when. They hold the rights for messages that are not handled yet.
@@ -96,6 +98,7 @@ impl Peers {
             retired: Mutex::default(),
             limiter: RequestLimiter::default(),
             changed: Notify::new(),
+            each_second: Notify::new(),
             net: RwLock::default(),
             links: RwLock::default(),
             changes,

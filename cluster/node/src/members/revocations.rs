@@ -7,23 +7,19 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::id::NodeId;
 use mobula_actors::{Payload, protocol};
 use parking_lot::{Mutex, MutexGuard};
-
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use crate::access::authority::Violation;
 use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Peers;
 use crate::protocol::NodeProtocol;
 use mobula_net::{Revocations, Verb};
-
-/// How often a node checks whether its own list has changed.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The messages with which two nodes compare their lists of revocations.
 #[derive(Serialize, Deserialize)]
@@ -60,6 +56,7 @@ impl NodeProtocol for RevocationMsg {
 pub(crate) struct RevocationSync {
     peers: Arc<Peers>,
     sent: SentVersions,
+    learned: Notify,
 }
 
 /// The version that was last sent to each connected node.
@@ -78,7 +75,7 @@ impl PeerEvents for RevocationSync {
 
 impl RevocationSync {
     pub(crate) fn new(peers: Arc<Peers>) -> Self {
-        Self { peers, sent: SentVersions::default() }
+        Self { peers, sent: SentVersions::default(), learned: Notify::new() }
     }
 }
 
@@ -126,7 +123,8 @@ impl RevocationSync {
     pub(crate) fn learn_revocations(&self, from: NodeId, list: &[u8]) {
         match self.peers.net(|net| net.learn_revocations(list)) {
             Some(Ok(true)) => {
-                tracing::info!(target: "mobula::node", %from, "applied a newer list of revocations")
+                tracing::info!(target: "mobula::node", %from, "applied a newer list of revocations");
+                self.learned.notify_one();
             }
             Some(Err(_)) => self.peers.accuse(from, &Violation::Forged),
             _ => {}
@@ -135,10 +133,12 @@ impl RevocationSync {
 
     /// Announces each newer list to all connected nodes, until the node stops.
     pub(crate) async fn spread_revocations(self: Arc<Self>) {
-        let mut interval = tokio::time::interval(LOOK_INTERVAL);
         let mut announced = 0;
         loop {
-            interval.tick().await;
+            tokio::select! {
+                () = self.peers.each_second.notified() => {}
+                () = self.learned.notified() => {}
+            }
             let version = self.revocations().map_or(0, |list| list.version());
             if version > announced {
                 announced = version;

@@ -104,7 +104,7 @@ impl Peers {
         let (seeds, mut warned) = (self.membership.unnamed_seeds(), false);
         while !seeds.is_empty() {
             let changed = self.changed.notified();
-            if self.membership.living().len() > 1 {
+            if self.membership.driven().gossip.living_count() > 1 {
                 changed.await;
                 continue;
             }

@@ -23,8 +23,6 @@ pub const COUNCILS_MAX: usize = 1_024;
 /// The bytes that a council stores for one tree: its spec, the arguments, and the newest checkpoint
 /// of each child.
 pub const COUNCIL_BYTES_MAX: usize = 16 << 20;
-/// How often a root looks for nodes that could join its council, if it is not notified of any.
-const LOOK_FOR_MEMBERS: Duration = Duration::from_secs(1);
 
 /// How long a root waits for its council to store a change.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -346,15 +344,18 @@ impl Trees {
 
     /// Advances the state machines when they are due, until the node stops.
     pub(crate) async fn keep_councils(self: Arc<Self>) {
-        let mut look = tokio::time::interval(LOOK_FOR_MEMBERS);
+        let mut second = std::pin::pin!(self.peers.each_second.notified());
         loop {
             let rescheduled = self.councils.rescheduled.notified();
             let now = self.peers.membership.now();
-            let rest = self.councils.due().map_or(LOOK_FOR_MEMBERS, |due| due.since(now));
+            let rest = self.councils.due().map(|due| due.since(now));
             tokio::select! {
-                _ = look.tick() => self.look_for_members(),
+                () = &mut second => {
+                    second.set(self.peers.each_second.notified());
+                    self.look_for_members();
+                }
                 () = self.councils.candidates.notified() => self.look_for_members(),
-                () = tokio::time::sleep(rest) => {}
+                () = tokio::time::sleep(rest.unwrap_or_default()), if rest.is_some() => {}
                 () = rescheduled => continue,
             }
             let now = self.peers.membership.now();
