@@ -102,7 +102,7 @@ pub enum Run {
 }
 
 /// The part of a [`Spec`](crate::Spec) that does not depend on the type of the actor.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Settings {
     /// The capacity of the mailbox; `usize::MAX` for no limit.
     pub mailbox_messages: usize,

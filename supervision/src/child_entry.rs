@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Child, Order, Request, Spawner, TreePath};
-use mobula_actors::{Exit, Reply, Restart, Shutdown, SpawnError};
+use mobula_actors::{Exit, Reply, Restart, Settings, Shutdown, SpawnError};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
@@ -33,7 +33,7 @@ pub(crate) struct ChildEntry {
     pub(crate) shutdown: Shutdown,
     pub(crate) is_supervisor: bool,
     /// `None` for a temporary child that has started (ME-1).
-    recipe: Option<Box<Recipe>>,
+    recipe: Option<Recipe>,
     /// The latest run that was ordered.
     pub(crate) epoch: Epoch,
     /// The current run, or the last one, whose mailbox is kept for the next.
@@ -90,7 +90,7 @@ impl ChildEntry {
             kind: recipe.seed.kind(),
             shutdown: recipe.settings.shutdown,
             is_supervisor,
-            recipe: Some(Box::new(recipe)),
+            recipe: Some(recipe),
             epoch: Epoch::default(),
             handle: None,
             on_start: None,
@@ -102,6 +102,16 @@ impl ChildEntry {
             start: None,
             timer: None,
             waiting: Vec::new(),
+        }
+    }
+
+    /// Uses one copy of the settings for both children if they are equal. They are as large as an
+    /// idle actor.
+    pub(crate) fn share_settings(&mut self, sibling: &Self) {
+        if let (Some(own), Some(other)) = (&mut self.recipe, &sibling.recipe)
+            && own.settings == other.settings
+        {
+            own.settings = other.settings.clone();
         }
     }
 
@@ -118,8 +128,8 @@ impl ChildEntry {
             self.leave_cell();
         }
         // Missing only for a temporary child, which is started once.
-        let Some(recipe) = self.recipe.as_deref() else { return };
-        let Recipe { seed, settings } = recipe.clone();
+        let Some(recipe) = &self.recipe else { return };
+        let (seed, settings) = (recipe.seed.clone(), Settings::clone(&recipe.settings));
         let mut adopted_from = None;
         if let Some(PreviousChild { run: goes_on, state, .. }) = run.previous {
             if let Some(state) = state {

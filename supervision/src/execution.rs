@@ -186,6 +186,9 @@ impl Supervisor {
         }
         let mut entry = Box::new(ChildEntry::new(key, id, actor, prepared, &self.reports));
         entry.on_start = Some(on_start);
+        if let Some((_, sibling)) = self.entries.last_key_value() {
+            entry.share_settings(sibling);
+        }
         self.entries.insert(key, entry);
         key
     }

@@ -20,10 +20,9 @@ pub struct ChildSpec {
 }
 
 /// The start of a child and its settings.
-#[derive(Clone)]
 pub(crate) struct Recipe {
     pub(crate) seed: Arc<dyn Seed>,
-    pub(crate) settings: Settings,
+    pub(crate) settings: Arc<Settings>,
 }
 
 /// A child that is about to be added.
@@ -83,15 +82,16 @@ impl ChildSpec {
     /// Creates the start of the child under the supervisor `parent`.
     pub(crate) fn prepare(self, parent: &SupervisorArgs) -> PreparedChild {
         match self.body {
-            Body::Actor(seed, settings) => {
-                PreparedChild { recipe: Recipe { seed, settings: *settings }, is_supervisor: false }
-            }
+            Body::Actor(seed, settings) => PreparedChild {
+                recipe: Recipe { seed, settings: settings.into() },
+                is_supervisor: false,
+            },
             Body::Supervisor(spec) => {
                 let (restart, significant) = (spec.restart, spec.significant);
                 let below = parent.below(&self.id, spec);
                 let (seed, settings) = Supervisor::actor(below).into_seed();
                 let shutdown = Shutdown::Infinity;
-                let settings = Settings { restart, significant, shutdown, ..settings };
+                let settings = Arc::new(Settings { restart, significant, shutdown, ..settings });
                 PreparedChild { recipe: Recipe { seed, settings }, is_supervisor: true }
             }
         }
