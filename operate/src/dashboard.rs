@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use axum::extract::{Path, Query, Request, State};
+use axum::extract::{Path, Query, State};
 use axum::http::uri::Authority;
 use axum::http::{StatusCode, header};
 use axum::routing::get;
-use axum::{Json, Router, middleware};
+use axum::{Json, Router};
 use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, protocol};
 use mobula_http::{HttpError, Listener, Metrics, Server};
@@ -90,11 +90,7 @@ impl Dashboard {
                 self.address
             )));
         }
-        let mut router = router(source);
-        if self.tokens.is_none() {
-            router = router.layer(middleware::map_request(require_local_host));
-        }
-        self.listener().start(router).await.map_err(OperateError::new)
+        self.listener().start(router(source)).await.map_err(OperateError::new)
     }
 
     fn listener(&self) -> Listener {
@@ -165,16 +161,6 @@ async fn page(
 ) -> Result<Json<Page>, HttpError> {
     let page = pages::build(&source, name, &params).await;
     page.map(Json).map_err(|error| HttpError::new(StatusCode::BAD_GATEWAY, error.to_string()))
-}
-
-/// Prevents DNS rebinding, by which any web site could read a dashboard on loopback.
-async fn require_local_host(request: Request) -> Result<Request, HttpError> {
-    let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
-    if host.is_some_and(is_loopback) {
-        return Ok(request);
-    }
-    let message = "without tokens, open the dashboard as localhost or 127.0.0.1";
-    Err(HttpError::new(StatusCode::FORBIDDEN, message))
 }
 
 fn is_loopback(authority: &str) -> bool {
