@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::Outcome;
 
 const AGREE_WITHIN: Duration = Duration::from_secs(90);
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// On the way to the default of 128, one machine would have to open 8,000 connections and close them again.
 const FULL_MESH: usize = 16;
 const DAY: Duration = Duration::from_secs(86_400);

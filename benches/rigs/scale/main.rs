@@ -27,6 +27,13 @@ type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
 /// One of them has 5 % of the nodes.
 const PROCESSES: usize = 20;
+const PROGRESS_EVERY: usize = 200;
+/// No nodes are started while more than this share of the machine is in use.
+const LOAD_MAX: f64 = 0.85;
+const LOAD_WINDOW: Duration = Duration::from_millis(500);
+/// By then, the load that an event causes has begun.
+const NEWS_SPREADS: Duration = Duration::from_secs(2);
+const OVERLOADED_AFTER: Duration = Duration::from_secs(30);
 const IDLE: Duration = Duration::from_secs(15);
 
 #[derive(Parser)]
@@ -35,8 +42,8 @@ struct Flags {
     /// The number of nodes, rounded up to a multiple of 20.
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u16).range(40..=10_000))]
     nodes: u16,
-    /// Nodes started per second.
-    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
+    /// Nodes started per second, unless the machine is too busy.
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
     /// Runs nodes for another process, with the cluster key in this file.
     #[arg(long, hide = true)]
@@ -54,34 +61,62 @@ fn main() -> Outcome<()> {
     let mut processes =
         (0..PROCESSES).map(|_| Process::start(&key)).collect::<Outcome<Vec<_>>>()?;
     let nodes = usize::from(flags.nodes).next_multiple_of(PROCESSES);
-    report(&join(&mut processes, nodes, flags.rate)?)?;
-    report(&idle(&mut processes, nodes)?)?;
+    let outcome = measure(&mut processes, nodes, flags.rate);
+    // All at once, or the others would react to each death.
+    processes.iter_mut().try_for_each(Process::kill).and(outcome)
+}
+
+fn measure(processes: &mut [Process], nodes: usize, rate: u32) -> Outcome<()> {
+    report(&join(processes, nodes, rate)?)?;
+    report(&idle(processes, nodes)?)?;
     report(&processes[0].ask(&Request::Call)?)?;
-    processes.pop();
-    let killed = nodes / PROCESSES;
-    let agreed_s = agree(&mut processes, nodes - killed, killed)?;
-    report(&json!({ "phase": "kill", "killed": killed, "agreed_s": agreed_s }))
+    report(&kill(processes, nodes)?)
 }
 
 /// Starts the nodes. The first node of each process is a seed for the later ones.
 fn join(processes: &mut [Process], nodes: usize, rate: u32) -> Outcome<Value> {
     let (began, mut addresses) = (Instant::now(), Vec::<String>::new());
-    for number in 0..nodes {
-        let seed = addresses.get(number % PROCESSES).or_else(|| addresses.first()).cloned();
-        addresses.push(processes[number % PROCESSES].ask(&Request::Start { seed })?);
-        sleep(Duration::from_secs(1) / rate);
+    while addresses.len() < nodes {
+        await_spare_capacity(processes)?;
+        for (number, process) in processes.iter_mut().enumerate() {
+            let seed = addresses.get(number).or_else(|| addresses.first()).cloned();
+            addresses.push(process.ask(&Request::Start { seed })?);
+            sleep(Duration::from_secs(1) / rate);
+        }
+        if addresses.len().is_multiple_of(PROGRESS_EVERY) {
+            eprintln!("{} nodes after {:.0?}", addresses.len(), began.elapsed());
+        }
     }
     let started_s = began.elapsed().as_secs_f64();
     let agreed_s = agree(processes, nodes, 0)?;
     Ok(json!({ "phase": "join", "nodes": nodes, "started_s": started_s, "agreed_s": agreed_s }))
 }
 
+fn await_spare_capacity(processes: &[Process]) -> Outcome<()> {
+    let (began, cores) = (Instant::now(), std::thread::available_parallelism()?.get() as f64);
+    while cores_used(processes, LOAD_WINDOW)? > LOAD_MAX * cores {
+        if began.elapsed() > OVERLOADED_AFTER {
+            return Err("this machine cannot run so many nodes: lower --nodes".into());
+        }
+    }
+    Ok(())
+}
+
+fn cores_used(processes: &[Process], during: Duration) -> Outcome<f64> {
+    let cpu_s = || processes.iter().map(Process::cpu_s).sum::<Outcome<f64>>();
+    let (began, before) = (Instant::now(), cpu_s()?);
+    sleep(during);
+    Ok((cpu_s()? - before) / began.elapsed().as_secs_f64())
+}
+
 /// Returns the seconds until every node was seen with this view, including the time for looking.
 fn agree(processes: &mut [Process], alive: usize, gone: usize) -> Outcome<f64> {
     let began = Instant::now();
-    for process in processes {
-        process.ask::<()>(&Request::Await { alive, gone })?;
-    }
+    // Listing the members holds up a node, and for seconds while the machine is saturated.
+    sleep(NEWS_SPREADS);
+    await_spare_capacity(processes)?;
+    processes.iter_mut().try_for_each(|process| process.send(&Request::Await { alive, gone }))?;
+    processes.iter_mut().try_for_each(Process::receive::<()>)?;
     Ok(began.elapsed().as_secs_f64())
 }
 
@@ -89,9 +124,7 @@ fn idle(processes: &mut [Process], nodes: usize) -> Outcome<Value> {
     // The connections of the join are closed in this time.
     sleep(2 * Limits::default().idle_timeout);
     let total = |of: fn(&Process) -> Outcome<f64>| processes.iter().map(of).sum::<Outcome<f64>>();
-    let before = total(Process::cpu_s)?;
-    sleep(IDLE);
-    let cores = (total(Process::cpu_s)? - before) / IDLE.as_secs_f64();
+    let cores = cores_used(processes, IDLE)?;
     let (memory_mib, files) = (total(Process::memory_mib)?, total(Process::open_files)?);
     let counts = processes.iter_mut().map(|process| process.ask(&Request::Connections));
     let connections: Vec<usize> = counts.collect::<Outcome<Vec<Vec<_>>>>()?.concat();
@@ -104,6 +137,17 @@ fn idle(processes: &mut [Process], nodes: usize) -> Outcome<Value> {
         "connections_mean": connections.iter().sum::<usize>() as f64 / nodes,
         "connections_max": connections.iter().max(),
     }))
+}
+
+fn kill(processes: &mut [Process], nodes: usize) -> Outcome<Value> {
+    let (victim, survivors) = processes.split_last_mut().ok_or("no processes")?;
+    let killed = nodes / PROCESSES;
+    victim.kill()?;
+    let agreed_s = agree(survivors, nodes - killed, killed)?;
+    // A false verdict would come later than the true ones.
+    sleep(IDLE);
+    agree(survivors, nodes - killed, killed)?;
+    Ok(json!({ "phase": "kill", "killed": killed, "agreed_s": agreed_s }))
 }
 
 fn report(line: &Value) -> Outcome<()> {

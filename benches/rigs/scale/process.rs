@@ -30,9 +30,22 @@ impl Process {
     }
 
     pub fn ask<T: DeserializeOwned>(&mut self, request: &Request) -> Outcome<T> {
-        writeln!(self.requests, "{}", serde_json::to_string(request)?)?;
+        self.send(request)?;
+        self.receive()
+    }
+
+    pub fn send(&mut self, request: &Request) -> Outcome<()> {
+        Ok(writeln!(self.requests, "{}", serde_json::to_string(request)?)?)
+    }
+
+    pub fn receive<T: DeserializeOwned>(&mut self) -> Outcome<T> {
         let answer = self.answers.next().ok_or("a process has ended: see its message above")??;
         Ok(serde_json::from_str(&answer)?)
+    }
+
+    /// Does not wait for the end, which takes seconds on a busy machine.
+    pub fn kill(&mut self) -> Outcome<()> {
+        Ok(self.child.kill()?)
     }
 
     /// Processor time so far, in the program and in the kernel.
