@@ -1,5 +1,7 @@
 //! GS-1 to GS-3: a cluster of several sections.
 
+use std::time::Duration;
+
 use mobula::gossip::{Config, Event, Record};
 use mobula::sim::World;
 
@@ -100,4 +102,49 @@ fn no_node_of_the_larger_side_ends_when_a_partition_heals() {
             );
         }
     });
+}
+
+#[test]
+fn a_wave_of_joins_does_not_delay_the_news_of_a_crash() {
+    with_seed("a_wave_of_joins_does_not_delay_the_news_of_a_crash", first_seed(), |seed| {
+        let config = Config { section_members_max: 16, ..Config::default() };
+        let mut world = World::new(seed, 260, config);
+        for node in 0..260 {
+            if node == 220 {
+                world.crash(7);
+            }
+            world.start(node);
+            world.run_for(Duration::from_millis(50));
+        }
+        let knows = |node: &u32| {
+            let view = world.gossip(*node).and_then(|gossip| gossip.member(7));
+            view.is_some_and(|crashed| crashed.state.is_gone())
+        };
+        // Gossip can miss a member, which then learns it from a comparison.
+        assert!((0..200).filter(knows).count() >= 195);
+        assert!(world.run_until(seconds(30), all_agree), "the wave did not reach all members");
+        assert_eq!(declared_dead(&world).len(), 1);
+    });
+}
+
+// G-3
+#[test]
+fn on_overloaded_hosts_only_the_silent_member_is_declared_dead() {
+    with_seed(
+        "on_overloaded_hosts_only_the_silent_member_is_declared_dead",
+        first_seed(),
+        |seed| {
+            let mut world = sectioned(seed);
+            (0..NODES).for_each(|node| world.starve(node, seconds(1)));
+            world.isolate(23);
+            world.run_for(seconds(600));
+            for gossip in
+                (0..NODES).filter(|node| *node != 23).map(|node| world.gossip(node).unwrap())
+            {
+                let ended =
+                    gossip.members().filter(|member| member.state.is_gone() || member.boot > 1);
+                assert_eq!(ended.map(|member| member.key).collect::<Vec<_>>(), [23]);
+            }
+        },
+    );
 }
