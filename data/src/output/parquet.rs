@@ -11,6 +11,8 @@ use parquet::schema::types::ColumnDescPtr;
 use tempfile::NamedTempFile;
 
 const ROW_GROUP_BYTES_MAX: usize = 32 << 20;
+/// A column of measurements exceeds this soon, and is then written without a dictionary.
+const FLOAT_DICTIONARY_BYTES: usize = 128 << 10;
 
 pub(crate) struct ParquetWriter {
     writer: ArrowWriter<NamedTempFile>,
@@ -50,7 +52,8 @@ impl ParquetWriter {
 }
 
 /// By default the writer hashes every value into a dictionary, which is most of its time and pays only
-/// for text. Media and vectors hardly compress, and nobody filters by their minimum.
+/// for text and for floats that repeat, such as prices. Media and vectors hardly compress, and nobody
+/// filters by their minimum.
 fn tune(properties: WriterPropertiesBuilder, column: &ColumnDescPtr) -> WriterPropertiesBuilder {
     let path = || column.path().clone();
     let is_opaque = match column.physical_type() {
@@ -59,6 +62,11 @@ fn tune(properties: WriterPropertiesBuilder, column: &ColumnDescPtr) -> WriterPr
         }
         Type::INT32 | Type::INT64 => {
             return properties.set_column_encoding(path(), Encoding::DELTA_BINARY_PACKED);
+        }
+        Type::DOUBLE if column.max_rep_level() == 0 => {
+            return properties
+                .set_column_dictionary_enabled(path(), true)
+                .set_column_dictionary_page_size_limit(path(), FLOAT_DICTIONARY_BYTES);
         }
         Type::BYTE_ARRAY => true,
         Type::FLOAT => column.max_rep_level() > 0,

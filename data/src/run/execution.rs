@@ -15,7 +15,7 @@ use crate::bad::{BadRow, Tolerance};
 use crate::control::{Control, cores};
 use crate::error::{DataError, Result, catch_panic};
 use crate::limits::{BAD_SHARE_DEFAULT, FIRST_FAILURES_MAX, MEMORY_BYTES_MIN};
-use crate::memory::Budget;
+use crate::memory::{Budget, reuse_freed_memory};
 use crate::output::{Output, Plan, Summary};
 use crate::progress::{Activity, Observer, Progress, StageProgress};
 use crate::source::{ReadOptions, Reader, Source};
@@ -101,6 +101,7 @@ impl<'a> Execution<'a> {
 
     /// Returns when all pieces are done, here or elsewhere.
     pub(super) fn run(&self, claims: &Claims, process: Process, observer: &Observer) -> Result<()> {
+        reuse_freed_memory(self.buffer_bytes);
         self.enqueue_missing()?;
         let (began, rows_before) = (Instant::now(), self.counts.rows_done.get());
         let (running, ended) = mpsc::channel::<Infallible>();

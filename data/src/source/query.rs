@@ -141,7 +141,7 @@ impl Statement {
     async fn plan(&self, join: Join) -> Result<DataFrame, DataFusionError> {
         // DataFusion counts only the state of its operators, not readers and batches in flight.
         let pool = Arc::new(QueryMemory::new(
-            self.memory_bytes / 3,
+            self.memory_bytes / 4,
             self.memory_bytes / self.partitions() / 8,
         ));
         let resources = RuntimeEnvBuilder::new().with_memory_pool(pool).build_arc()?;
