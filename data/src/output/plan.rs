@@ -27,6 +27,8 @@ pub(crate) struct Identity {
     /// The size of each file, and when it was modified in microseconds since 1970.
     files: BTreeMap<String, (u64, i64)>,
     stages: Vec<String>,
+    /// Missing in the plans of earlier versions.
+    input_columns: Option<Vec<String>>,
 }
 
 impl Plan {
@@ -66,10 +68,10 @@ impl Plan {
 }
 
 impl Identity {
-    pub(crate) fn new(input: &str, files: &[Entry], stages: Vec<String>) -> Self {
+    pub(crate) fn new(input: &str, files: &[Entry], schema: &Schema, stages: Vec<String>) -> Self {
         let files =
             files.iter().map(|file| (file.name(), (file.bytes, file.modified_us))).collect();
-        Self { input: input.into(), files, stages }
+        Self { input: input.into(), files, stages, input_columns: Some(describe(schema)) }
     }
 
     /// The error is the first difference.
@@ -84,6 +86,9 @@ impl Identity {
                 (before, after) if before != after => return Err(format!("{name} has changed")),
                 _ => {}
             }
+        }
+        if let (Some(before), Some(now)) = (&self.input_columns, &now.input_columns) {
+            compare("input columns", before, now)?;
         }
         compare("stages", &self.stages, &now.stages)
     }

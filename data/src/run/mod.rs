@@ -125,9 +125,9 @@ impl Run {
         let opened = definition.input.open(&definition.options, control)?;
         let (outline, names) =
             (opened.outline(), definition.stages.iter().map(|it| it.name.clone()));
-        let identity = self
-            .identity
-            .get_or_init(|| Identity::new(&outline.description, &outline.files, names.collect()));
+        let identity = self.identity.get_or_init(|| {
+            Identity::new(&outline.description, &outline.files, &outline.schema, names.collect())
+        });
         let finished = self.finished_plan()?;
         let stages = stage::start(&definition.stages, &self.tree, control)?;
         let known = (!definition.samples_types)

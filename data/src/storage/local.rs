@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
 
-use super::{DRAFT_PREFIX, Entry, OpenFile, ReadAt, Storage};
+use super::{CHANGED, DRAFT_PREFIX, Entry, OpenFile, ReadAt, Storage};
 
 pub(super) struct Local;
 
@@ -32,7 +32,7 @@ impl Storage for Local {
         let opened = File::open(&file.path)?;
         let now = entry(PathBuf::new(), &opened.metadata()?);
         if (now.bytes, now.modified_us) != (file.bytes, file.modified_us) {
-            return Err(io::Error::other("the file has changed while the job was running"));
+            return Err(io::Error::other(CHANGED));
         }
         Ok(OpenFile::new(opened, file.bytes))
     }
@@ -88,7 +88,7 @@ fn walk(
             }
             Ok(_) => {}
             // A broken link is reported when it is read.
-            Err(_) => files.push(Entry { path, bytes: 0, modified_us: 0 }),
+            Err(_) => files.push(Entry { path, bytes: 0, modified_us: 0, e_tag: None }),
         }
     }
     Ok(())
@@ -97,7 +97,7 @@ fn walk(
 fn entry(path: PathBuf, file: &Metadata) -> Entry {
     let modified_us =
         file.mtime().saturating_mul(1_000_000).saturating_add(file.mtime_nsec() / 1_000);
-    Entry { path, bytes: file.len(), modified_us }
+    Entry { path, bytes: file.len(), modified_us, e_tag: None }
 }
 
 fn or_current(folder: &Path) -> &Path {

@@ -15,6 +15,7 @@ use tempfile::NamedTempFile;
 
 /// The start of the name of a file that is still being written.
 pub(crate) const DRAFT_PREFIX: &str = ".draft-";
+const CHANGED: &str = "the file has changed while the job was running";
 
 pub(crate) trait Storage: Send + Sync {
     /// The files up to `depth` levels below a folder; none if it does not exist.
@@ -39,6 +40,9 @@ pub(crate) struct Entry {
     pub(crate) path: PathBuf,
     pub(crate) bytes: u64,
     pub(crate) modified_us: i64,
+    /// Identifies the content of an object in S3.
+    #[cfg_attr(not(feature = "s3"), expect(dead_code))]
+    e_tag: Option<String>,
 }
 
 impl Entry {

@@ -2,18 +2,21 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, S3CopyIfNotExists};
 use object_store::path::Path as Key;
-use object_store::{Error, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{
+    Error, GetOptions, MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode,
+};
 use parking_lot::Mutex;
 use tempfile::NamedTempFile;
 use tokio::runtime::Handle;
 
-use super::{DRAFT_PREFIX, Entry, OpenFile, ReadAt, Storage};
+use super::{CHANGED, DRAFT_PREFIX, Entry, OpenFile, ReadAt, Storage};
 
 const UPLOAD_PART_BYTES: u64 = 8 << 20;
 const READ_AHEAD_BYTES: u64 = 2 << 20;
@@ -47,7 +50,8 @@ impl Bucket {
 
     fn entry(&self, object: &ObjectMeta) -> Entry {
         let path = format!("{}/{}", self.root, object.location).into();
-        Entry { path, bytes: object.size, modified_us: object.last_modified.timestamp_micros() }
+        let modified_us = object.last_modified.timestamp_micros();
+        Entry { path, bytes: object.size, modified_us, e_tag: object.e_tag.clone() }
     }
 
     /// The client cannot complete an upload in parts conditionally, but it can copy conditionally.
@@ -87,9 +91,9 @@ impl Storage for Bucket {
     }
 
     fn open(&self, file: &Entry) -> io::Result<OpenFile> {
-        let (key, bytes) = (self.key(&file.path)?, file.bytes);
+        let (key, bytes, e_tag) = (self.key(&file.path)?, file.bytes, file.e_tag.clone());
         Ok(OpenFile::new(
-            Object { bucket: self.clone(), key, bytes, last: Mutex::default() },
+            Object { bucket: self.clone(), key, bytes, e_tag, last: Mutex::default() },
             bytes,
         ))
     }
@@ -119,8 +123,19 @@ struct Object {
     bucket: Bucket,
     key: Key,
     bytes: u64,
+    e_tag: Option<String>,
     /// The offset and content of the last response.
     last: Mutex<(u64, Bytes)>,
+}
+
+impl Object {
+    async fn get(&self, range: Range<u64>) -> io::Result<Bytes> {
+        let options = GetOptions::new().with_range(Some(range)).with_if_match(self.e_tag.clone());
+        match self.bucket.client.get_opts(&self.key, options).await {
+            Err(Error::Precondition { .. }) => Err(io::Error::other(CHANGED)),
+            response => Ok(response?.bytes().await?),
+        }
+    }
 }
 
 impl ReadAt for Object {
@@ -128,8 +143,7 @@ impl ReadAt for Object {
         let (mut last, end) = (self.last.lock(), offset + buffer.len() as u64);
         if offset < last.0 || end > last.0 + last.1.len() as u64 {
             let range = offset..end.max(offset + READ_AHEAD_BYTES).min(self.bytes);
-            let request = self.bucket.client.get_range(&self.key, range);
-            *last = (offset, self.bucket.runtime.block_on(request)?);
+            *last = (offset, self.bucket.runtime.block_on(self.get(range))?);
         }
         (&last.1[(offset - last.0) as usize..]).read_exact(buffer)
     }

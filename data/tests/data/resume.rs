@@ -141,3 +141,24 @@ async fn a_job_ends_with_its_node() {
     eventually(|| Arc::strong_count(&gates) == 1);
     assert_eq!(folder.files("out/*"), [folder.path("out/_plan.json")]);
 }
+
+#[tokio::test]
+async fn a_finished_job_is_refused_if_its_input_is_read_with_other_types() {
+    let folder = Folder::new();
+    let file = folder.write("a.csv", "id,code\n1,123");
+    let codes = || Pipeline::csv(&file).sample_types();
+    folder.run(codes()).await.unwrap();
+    folder.assert_refused(codes().keep_text("code"), "its input columns were").await;
+}
+
+#[tokio::test]
+async fn the_output_is_no_input_even_under_another_name() {
+    let folder = Folder::new();
+    folder.write("in/a.txt", "one");
+    fs::create_dir(folder.path("in/results")).unwrap();
+    std::os::unix::fs::symlink(folder.path("in/results"), folder.path("out")).unwrap();
+    for pieces_written in [1, 0] {
+        let report = folder.run(Pipeline::files(folder.path("in"))).await.unwrap();
+        assert_eq!((report.rows, report.pieces_written), (1, pieces_written));
+    }
+}

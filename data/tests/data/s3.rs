@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 use mobula_data::Pipeline;
 use mobula_node::Node;
@@ -21,35 +22,67 @@ print(port, flush=True)
 sys.stdin.read()
 ";
 
-fn start_moto() -> (Killed, String) {
-    let mut python = Command::new("python3");
-    python.args(["-c", SERVER]).env("AWS_EC2_METADATA_DISABLED", "true");
-    let mut server = Killed(
-        python.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap(),
-    );
-    let port = BufReader::new(server.0.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
-    (server, format!("http://127.0.0.1:{port}"))
+const PUT: &str = "
+import http.client, sys
+connection = http.client.HTTPConnection('127.0.0.1', int(sys.argv[1]))
+connection.request('PUT', '/shop/note.txt', sys.argv[2], {'x-amz-acl': 'public-read-write'})
+assert connection.getresponse().status == 200
+";
+
+struct Moto {
+    _process: Killed,
+    port: String,
+}
+
+impl Moto {
+    fn start() -> Option<Self> {
+        let check = "import flask_cors, importlib.util as it; assert it.find_spec('moto')";
+        has("python3", &["-c", check]).then_some(())?;
+        let mut python = Command::new("python3");
+        python.args(["-c", SERVER]).env("AWS_EC2_METADATA_DISABLED", "true");
+        python.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut process = Killed(python.spawn().unwrap());
+        let port =
+            BufReader::new(process.0.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
+        Some(Self { _process: process, port })
+    }
+
+    fn connect(&self, pipeline: Pipeline) -> Pipeline {
+        let endpoint = format!("http://127.0.0.1:{}", self.port);
+        let options = [
+            ("aws_endpoint_url_s3", &*endpoint),
+            ("endpoint", &endpoint),
+            ("allow_http", "true"),
+            ("access_key_id", "a"),
+            ("secret_access_key", "b"),
+        ];
+        options.iter().fold(pipeline, |it, (name, value)| it.s3_option(*name, *value))
+    }
+
+    fn put_note(&self, text: &str) {
+        assert!(
+            Command::new("python3").args(["-c", PUT, &self.port, text]).status().unwrap().success()
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_object_that_is_replaced_during_a_run_ends_the_job() {
+    let Some(moto) = Moto::start().map(Arc::new) else { return };
+    moto.put_note("old");
+    let (notes, writer) = (moto.connect(Pipeline::text("s3://shop/note.txt")), moto.clone());
+    // The first call checks the types, after the input has been listed.
+    let replace = move |batch| {
+        writer.put_note("new");
+        Ok(batch)
+    };
+    Folder::new().assert_refused(notes.map(replace), "has changed while the job was running").await;
 }
 
 #[tokio::test]
 async fn a_job_writes_to_a_bucket_and_another_reads_from_it() {
-    if !has(
-        "python3",
-        &["-c", "import flask_cors, importlib.util as it; assert it.find_spec('moto')"],
-    ) {
-        return;
-    }
-    let ((_server, endpoint), node, folder) = (start_moto(), Node::local(), Folder::new());
-    let options = [
-        ("aws_endpoint_url_s3", &*endpoint),
-        ("endpoint", &endpoint),
-        ("allow_http", "true"),
-        ("access_key_id", "a"),
-        ("secret_access_key", "b"),
-    ];
-    let in_moto = |pipeline| {
-        options.iter().fold(pipeline, |it: Pipeline, (name, value)| it.s3_option(*name, *value))
-    };
+    let Some(moto) = Moto::start() else { return };
+    let (node, folder, in_moto) = (Node::local(), Folder::new(), |pipeline| moto.connect(pipeline));
     // Each piece is large enough to be uploaded in parts.
     let rows =
         || in_moto(numbers(0..200).map(fail_on(|id| id == 9)).map(inflate(90_000)).piece_rows(100));

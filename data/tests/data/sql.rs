@@ -60,3 +60,14 @@ async fn wrong_queries_are_refused() {
         )
         .await;
 }
+
+#[tokio::test]
+async fn a_query_with_swapped_tables_is_another_job() {
+    let folder = Folder::new();
+    let (one, two) = (folder.write("one.csv", "id,n\n1,1"), folder.write("two.csv", "id,n\n2,2"));
+    let query = |a, b| {
+        Pipeline::sql("select id from a", [("a", Pipeline::csv(a)), ("b", Pipeline::csv(b))])
+    };
+    folder.run(query(&one, &two)).await.unwrap();
+    folder.assert_refused(query(&two, &one), "its input was the query").await;
+}

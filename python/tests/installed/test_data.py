@@ -63,6 +63,17 @@ class Pipelines(TestCase):
                 self.rows.map(function).write_parquet(self.out)
             self.assertFalse(self.out.exists())
 
+    def test_an_integer_that_a_column_of_floats_would_round_is_refused(self):
+        pq.write_table(pa.table({"n": [0.5]}), self.folder / "in.parquet")
+        pq.write_table(pa.table({"n": [2**53 + 1]}), self.folder / "more.parquet")
+        with self.assertRaisesRegex(mobula.PipelineError, "too large for a float"):
+            self.rows.write_parquet(self.out)
+
+    @unittest.skipUnless(find_spec("pandas"), "needs pandas")
+    def test_a_named_index_becomes_a_column(self):
+        self.rows.map(lambda table: table.to_pandas().set_index("id")).write_parquet(self.out)
+        self.assertEqual(pq.read_table(self.out)["id"].to_pylist(), list(range(300)))
+
     def test_a_query_is_a_source(self):
         (self.folder / "prices.csv").write_bytes(b"id;price\r\n7;1,5\r\n")
         query = "select text, price from texts join prices using (id)"
