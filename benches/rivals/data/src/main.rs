@@ -3,6 +3,8 @@
 mod kills;
 mod ours;
 mod plain;
+#[path = "../../../../data/src/source/query_memory.rs"]
+mod query_memory;
 mod turn;
 
 use std::fs;
@@ -121,11 +123,7 @@ fn measure(cli: &Cli) -> Outcome<()> {
         succeed(script(&python, "data_inputs.py").arg(&input))?;
         let mut side = side(cli, &python, who)?;
         side.args([name(who), name(bench)]).args([&input, output.path()]);
-        let samples = match samples_of(side) {
-            // It can run out of memory at this limit, which it has then printed.
-            Err(_) if who == Who::Datafusion => return Ok(Vec::new()),
-            samples => samples?,
-        };
+        let samples = samples_of(side)?;
         succeed(
             script(&python, "data_results.py")
                 .arg(output.path())

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use datafusion::dataframe::DataFrameWriteOptions;
-use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::parquet::arrow::ArrowWriter;
 use datafusion::parquet::arrow::arrow_reader::ParquetRecordBatchReader;
@@ -18,6 +17,7 @@ use mobula_data::arrow::array::{LargeBinaryArray, StringArray};
 use rivals_harness::Outcome;
 
 use crate::ours::{BUDGET_BYTES, QUERY, TABLES, cents, tensors};
+use crate::query_memory::QueryMemory;
 
 pub(crate) fn rows(input: &Path, output: &Path) -> Outcome<()> {
     on_all_cores(input, |files| {
@@ -42,15 +42,17 @@ pub(crate) fn images(input: &Path, output: &Path) -> Outcome<()> {
     })
 }
 
-/// With the same kind of join and size of batches as the pipeline.
+/// With the same kind of join and size of batches as the pipeline. It also has the same memory pool,
+/// but with the whole budget, because it runs out of memory with its own.
 pub(crate) async fn join_group(input: &Path, output: &Path) -> Outcome<()> {
     let config = SessionConfig::new()
         .with_target_partitions(2)
         .with_batch_size(256)
+        .with_sort_spill_reservation_bytes(BUDGET_BYTES / 64)
         .set_bool("datafusion.execution.parquet.schema_force_view_types", false)
         .set_bool("datafusion.optimizer.prefer_hash_join", false);
-    let limited =
-        RuntimeEnvBuilder::new().with_memory_pool(Arc::new(FairSpillPool::new(BUDGET_BYTES)));
+    let limited = RuntimeEnvBuilder::new()
+        .with_memory_pool(Arc::new(QueryMemory::new(BUDGET_BYTES, BUDGET_BYTES / 16)));
     let session = SessionContext::new_with_config_rt(config, limited.build_arc()?);
     for name in TABLES {
         session
