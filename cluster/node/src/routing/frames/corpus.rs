@@ -73,7 +73,9 @@ fn messages() -> Vec<(&'static str, Lane, Message)> {
     let pattern = |bytes: usize| (0..bytes).map(|at| at as u8).collect::<Vec<u8>>();
     let whole = message(&head(true, &[10_000]), 0, b"", pattern(10_000));
     let cut = message(&head(false, &[70_000]), 0, b"body", pattern(70_000));
+    let parent = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01";
     vec![
+        ("message-traced", Lane::Call, bare(TRACED, &(parent, head(false, &[])))),
         ("message-cast", Lane::Call, message(&head(false, &[]), 0, b"body", vec![])),
         ("message-call", Lane::Call, message(&call, 5, b"body", b"abcde".to_vec())),
         ("message-large-body", Lane::Call, whole),
@@ -137,6 +139,7 @@ fn again(message: &Message) -> Option<Message> {
     }
     let head = match message.kind {
         MESSAGE => head::<MessageHead>(message),
+        TRACED => untrace(message.clone()).and_then(|_| head::<(String, MessageHead)>(message)),
         REPLY => head::<ReplyHead>(message),
         CREDIT => whole::<CreditHead>(message).and_then(|_| head::<CreditHead>(message)),
         GONE => whole::<GoneHead>(message).and_then(|_| head::<GoneHead>(message)),
