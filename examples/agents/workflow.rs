@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Stopped in reverse: the steps first, the latest before the others, the tool last. A planner that
-//! crashes takes the steps with it, and goes on from its checkpoint.
+//! crashes takes the steps with it, and continues from its checkpoint.
 
 use std::future::Future;
 use std::time::{Duration, Instant};

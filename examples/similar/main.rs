@@ -2,7 +2,7 @@
 //!
 //! The table is cut into shards, one for each node of a small cluster in this process. Each shard owns
 //! its rows on a device, and searches for many callers at a time. A node is killed on the way: its
-//! shard goes on elsewhere. Every answer is compared with a plain loop over all rows.
+//! shard continues elsewhere. Every answer is compared with a plain loop over all rows.
 
 // An example exports nothing: `pub` marks what a module offers to the others.
 #![allow(unreachable_pub)]

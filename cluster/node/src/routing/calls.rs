@@ -26,10 +26,10 @@ pub(crate) struct Calls {
 #[derive(Default)]
 struct Table {
     next: u64,
-    pending: crate::members::peers::Table<u64, Pending>,
+    pending: crate::members::peers::Table<u64, PendingCall>,
 }
 
-struct Pending {
+struct PendingCall {
     answer: Arc<dyn Answer>,
     /// The node that has the right to answer, once the call has been sent.
     sent_to: Option<NodeId>,
@@ -49,7 +49,7 @@ impl Calls {
                 break number;
             }
         };
-        table.pending.insert(number, Pending { answer, sent_to: None, is_cancelled: false });
+        table.pending.insert(number, PendingCall { answer, sent_to: None, is_cancelled: false });
         Ok(number)
     }
 
@@ -94,7 +94,7 @@ impl Calls {
     pub(crate) fn fail_all(&self, node: NodeId) {
         let lost: Vec<_> = {
             let mut table = self.table();
-            let gone = |pending: &Pending| pending.sent_to == Some(node);
+            let gone = |pending: &PendingCall| pending.sent_to == Some(node);
             table.pending.extract_if(|_, pending| gone(pending)).collect()
         };
         for (_, pending) in lost {

@@ -151,7 +151,7 @@ struct Line {
 
 /// Credit to send to a node.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Grant {
+pub(crate) struct CreditGrant {
     pub(crate) node: NodeId,
     pub(crate) actor: ActorId,
     pub(crate) messages: u32,
@@ -186,7 +186,7 @@ impl ReceiveCredit {
         &self,
         number: u32,
         capacity: impl FnOnce(ActorId) -> usize,
-    ) -> Option<Grant> {
+    ) -> Option<CreditGrant> {
         let mut lines = self.lines();
         let line = lines.line(number)?;
         line.held = line.held.saturating_sub(1);
@@ -203,7 +203,7 @@ impl ReceiveCredit {
         let (node, actor, mut messages) = (line.node, line.actor, line.taken);
         line.taken = 0;
         messages += lines.widen(number, actor, capacity(actor));
-        Some(Grant { node, actor, messages })
+        Some(CreditGrant { node, actor, messages })
     }
 
     /// The nodes that have sent messages to an actor over current or retired connections.
@@ -322,7 +322,7 @@ mod tests {
         let receive_credit = ReceiveCredit::default();
         let numbers: Vec<u32> =
             (0..32).map(|_| receive_credit.received(NODE, ACTOR, 0).unwrap()).collect();
-        let grants: Vec<Grant> =
+        let grants: Vec<CreditGrant> =
             numbers.iter().filter_map(|&number| receive_credit.taken(number, |_| 1_024)).collect();
         assert_eq!(grants[0].messages, 8 + 32);
     }
@@ -335,7 +335,7 @@ mod tests {
             receive_credit.received(NODE, ACTOR, 0).unwrap();
         }
         let last = (0..16).filter_map(|_| receive_credit.taken(1, |_| 40)).last();
-        assert_eq!(last, Some(Grant { node: NODE, actor: ACTOR, messages: 8 }));
+        assert_eq!(last, Some(CreditGrant { node: NODE, actor: ACTOR, messages: 8 }));
     }
 
     /// only granted and returned credit can be spent.

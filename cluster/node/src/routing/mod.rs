@@ -38,7 +38,7 @@ use self::backlog::Backlog;
 use self::calls::Calls;
 use self::cancel::Cancellations;
 use self::children::Children;
-use self::credit::{CREDIT_START, Grant, ReceiveCredit, SendCredit};
+use self::credit::{CREDIT_START, CreditGrant, ReceiveCredit, SendCredit};
 use self::frames::{CREDIT, CreditHead};
 use self::outbox::Outbox;
 use self::route_cache::RouteCache;
@@ -186,7 +186,7 @@ impl Routing {
         }
     }
 
-    fn grant(&self, grant: &Grant) {
+    fn grant(&self, grant: &CreditGrant) {
         let head = CreditHead { actor: grant.actor, messages: grant.messages };
         self.push_control(grant.node, frames::bare(CREDIT, &head));
     }
