@@ -104,7 +104,7 @@ fn allocations(rows: &RecordBatch) -> BTreeMap<usize, usize> {
 }
 
 /// Makes glibc keep the memory of a written row group for the next one. It keeps twice the size of the
-/// largest block that was freed so far; without this, page faults take a third of the time for images.
+/// largest block that was freed so far; without this, page faults take a sixth of the time for images.
 pub(crate) fn reuse_freed_memory(buffer_bytes: usize) {
     /// Larger blocks do not count.
     const BYTES_MAX: usize = 31 << 20;
