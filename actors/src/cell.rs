@@ -30,7 +30,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 pub use crate::cell::control::Control;
-pub(crate) use crate::cell::envelope::Envelope;
+pub(crate) use crate::cell::envelope::{Envelope, Metadata};
 use crate::engine::Engine;
 use crate::error::Why;
 use crate::exit::Exit;
@@ -74,18 +74,16 @@ pub(crate) struct Cell<M> {
     handled: AtomicU64,
     busy_ns: AtomicU64,
     inner: Mutex<Inner<M>>,
+    flags: AtomicU32,
     epoch: AtomicU64,
     kind_info: Arc<KindInfo>,
     id: ActorId,
-    flags: AtomicU32,
 }
 
 struct Inner<M> {
     phase: Phase,
     /// Whether the start of the run has succeeded.
     alive: bool,
-    /// Reports the result of the start.
-    start_sender: Option<StartSender>,
     /// The supervisor and the parent; `None` if there is neither.
     owner: Option<Box<Owner>>,
     /// `None` for idle actors without monitors.
@@ -101,6 +99,8 @@ struct Owner {
 pub(crate) type StartSender = oneshot::Sender<Result<(), Exit>>;
 
 struct ColdState<M> {
+    /// Reports the result of the start.
+    start_sender: Option<StartSender>,
     signals: VecDeque<Signal<M>>,
     monitors: Vec<Monitor>,
     names: Vec<String>,
@@ -115,6 +115,7 @@ struct ColdState<M> {
 impl<M> Default for ColdState<M> {
     fn default() -> Self {
         Self {
+            start_sender: None,
             signals: VecDeque::new(),
             monitors: Vec::new(),
             names: Vec::new(),
@@ -123,6 +124,15 @@ impl<M> Default for ColdState<M> {
             pipes: Vec::new(),
             exported: false,
         }
+    }
+}
+
+impl<M> ColdState<M> {
+    fn is_empty(&self) -> bool {
+        let Self { start_sender, signals, monitors, names, kill, last_exit, pipes, exported } =
+            self;
+        matches!((start_sender, kill, last_exit, exported), (None, None, None, false))
+            && signals.len() + monitors.len() + names.len() + pipes.len() == 0
     }
 }
 
@@ -182,13 +192,7 @@ impl<M: Send + 'static> Cell<M> {
             busy_ns: AtomicU64::new(0),
             flags: AtomicU32::new(0),
             epoch: AtomicU64::new(0),
-            inner: Mutex::new(Inner {
-                phase: Phase::Starting,
-                alive: false,
-                start_sender: None,
-                owner,
-                cold: None,
-            }),
+            inner: Mutex::new(Inner { phase: Phase::Starting, alive: false, owner, cold: None }),
         }
     }
 
@@ -342,10 +346,13 @@ impl<M: Send + 'static> Cell<M> {
         }
     }
 
+    #[inline]
     pub(crate) fn take_signal(&self) -> Option<Signal<M>> {
-        if self.flags.load(Ordering::Acquire) & SIGNALLED == 0 {
-            return None;
-        }
+        if self.flags.load(Ordering::Acquire) & SIGNALLED == 0 { None } else { self.pop_signal() }
+    }
+
+    #[cold]
+    fn pop_signal(&self) -> Option<Signal<M>> {
         let mut inner = self.inner();
         let signals = &mut inner.cold().signals;
         let signal = signals.pop_front();
@@ -373,7 +380,7 @@ impl<M: Send + 'static> Cell<M> {
         self.epoch.store(epoch.0, Ordering::Release);
         inner.phase = Phase::Running;
         inner.alive = false;
-        inner.start_sender = Some(start_sender);
+        inner.cold().start_sender = Some(start_sender);
         drop(inner);
         if let Some(probe) = &self.kind_info.probe {
             probe.run_began(self.id, epoch);
@@ -385,14 +392,17 @@ impl<M: Send + 'static> Cell<M> {
 
     /// Reports that the run has started; returns `false` if the spawner has given up.
     pub(crate) fn report_started(&self) -> bool {
-        let start_sender = self.inner().start_sender.take();
+        let start_sender = self.inner().take(|cold| &mut cold.start_sender);
         let alive = start_sender.is_some_and(|start_sender| start_sender.send(Ok(())).is_ok());
-        self.inner().alive = alive;
+        let mut inner = self.inner();
+        inner.alive = alive;
+        inner.cold.take_if(|cold| cold.is_empty());
         alive
     }
 
-    pub(crate) fn kill_exit(&self) -> Exit {
-        self.inner().cold().kill.clone().unwrap_or(Exit::Killed)
+    #[cold]
+    pub(crate) fn kill_exit(&self) -> Box<Exit> {
+        Box::new(self.inner().cold().kill.clone().unwrap_or(Exit::Killed))
     }
 
     /// Marks the cell as exported; returns `true` the first time.

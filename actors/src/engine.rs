@@ -283,13 +283,13 @@ impl Engine {
     /// Converts `deadline` to the millisecond clock of the engine. Never 0, which stands for no
     /// deadline.
     pub(crate) fn deadline_ms(&self, deadline: Instant) -> u32 {
-        millis(deadline.saturating_duration_since(self.0.core.created.0))
+        wrapped(deadline.saturating_duration_since(self.0.core.created.0).as_millis() as u64)
     }
 
     /// Like `deadline_ms`, for the coarse clock.
     #[inline]
     pub(crate) fn expiry_ms(&self, end: Moment) -> u32 {
-        millis(end.since(self.0.core.created.1))
+        wrapped(end.millis_since(self.0.core.created.1))
     }
 
     #[inline]
@@ -305,7 +305,7 @@ impl Engine {
 
     #[inline]
     fn passed_since_ms(&self, deadline_ms: u32) -> i32 {
-        let passed = Moment::now().since(self.0.core.created.1).as_millis() as u32;
+        let passed = Moment::now().millis_since(self.0.core.created.1) as u32;
         passed.wrapping_sub(deadline_ms) as i32
     }
 
@@ -384,8 +384,8 @@ impl fmt::Debug for Engine {
 
 /// The clock wraps after 49 days, so `has_passed` compares differences.
 #[inline]
-fn millis(elapsed: Duration) -> u32 {
-    (elapsed.as_millis() as u32).max(1)
+fn wrapped(elapsed_ms: u64) -> u32 {
+    (elapsed_ms as u32).max(1)
 }
 
 /// Kills an actor whose spawn was cancelled.

@@ -249,7 +249,7 @@ impl<M: Send + 'static> Group<M> {
     /// member, or of an actor that forwards messages.
     #[must_use]
     pub fn balance(&self, how: impl Balance<M>) -> ActorRef<M> {
-        ActorRef(Route::Routed(balance::router(self, how)))
+        ActorRef(Route::Routed(Arc::new(balance::router(self, how))))
     }
 }
 

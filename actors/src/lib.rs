@@ -107,7 +107,7 @@ pub mod limits {
     pub use crate::messages::deadline::{DEADLINE_DEFAULT, DEADLINE_MAX};
     pub use crate::messages::stream::STREAM_ITEMS;
     pub use crate::observe::SPANS_MAX;
-    pub use crate::runtime::run::MESSAGES_PER_TURN;
+    pub use crate::runtime::message_loop::MESSAGES_PER_TURN;
     pub use crate::runtime::watchdog::HANDLER_LIMIT_MIN;
     pub use crate::settings::{MAILBOX_MESSAGES_DEFAULT, SHUTDOWN_DEFAULT, START_TIMEOUT_DEFAULT};
     pub use crate::wire::{PAYLOADS_PER_MESSAGE_MAX, REPLIES_PER_MESSAGE_MAX, SHAPE_BYTES_MAX};

@@ -37,8 +37,8 @@ pub struct ActorRef<M>(pub(crate) Route<M>);
 pub(crate) enum Route<M> {
     Local(Arc<Cell<M>>),
     Remote(Arc<RemoteActor<M>>),
-    /// One of several actors, selected for each message.
-    Routed(Arc<dyn Router<M>>),
+    /// One of several actors, selected for each message. The box keeps a reference at two words.
+    Routed(Arc<Box<dyn Router<M>>>),
 }
 
 /// Selects the target of each message.

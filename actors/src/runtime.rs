@@ -3,6 +3,7 @@
 pub(crate) mod alarm;
 pub(crate) mod clock;
 mod guarded;
+pub(crate) mod message_loop;
 pub(crate) mod panics;
 pub(crate) mod run;
 pub(crate) mod scheduler;

@@ -50,7 +50,7 @@ impl<M: Send + 'static> Cell<M> {
             let signals = inner.take(|cold| &mut cold.signals);
             let monitors = inner.take(|cold| &mut cold.monitors);
             let names = inner.take(|cold| &mut cold.names);
-            let start_sender = inner.start_sender.take();
+            let start_sender = inner.take(|cold| &mut cold.start_sender);
             (signals, monitors, names, supervision, restarting, inner.alive, began, start_sender)
         };
         self.discard(signals, || Why::Stopped);
@@ -108,8 +108,7 @@ impl<M: Send + 'static> Cell<M> {
         self.take_waiting(&mut consumer, usize::MAX, |envelope| {
             match envelope.refusal(next, self.engine()) {
                 None => waiting.push(envelope),
-                Some(Why::Expired) => self.discard(envelope, || Why::Expired),
-                Some(_) => self.discard(envelope, || Why::Stopped),
+                Some(why) => self.discard(envelope, why),
             }
         });
         drop(consumer);
@@ -156,6 +155,7 @@ impl<M: Send + 'static> Cell<M> {
     }
 
     /// Drops unhandled messages. A panicking destructor does not affect the runtime (K-6).
+    #[cold]
     pub(crate) fn discard<T>(&self, dropped: T, why: fn() -> Why) {
         let drop_it = || discarding_by(Some(self.id), why, || drop(dropped));
         if catch_unwind(AssertUnwindSafe(drop_it)).is_err() {

@@ -19,6 +19,10 @@ pub(crate) struct Envelope<M> {
     pub(crate) credit: u32,
 }
 
+/// An envelope without its message. Functions that are not inlined take this: if they borrowed the
+/// envelope, every message would be copied through the stack, which takes longer than the queue.
+pub(crate) type Metadata = Envelope<()>;
+
 /// Local messages have no credit. This bit is set instead, above the tag of the span that belongs
 /// to the message.
 const LOCAL: u32 = 1 << 31;
@@ -41,6 +45,12 @@ impl<M> Envelope<M> {
         Self { message, deadline_ms: epoch.0 as u32, credit: FOR_ONE_RUN | NO_SPAN }
     }
 
+    #[inline(always)]
+    pub(crate) fn split(self) -> (M, Metadata) {
+        let Self { message, deadline_ms, credit } = self;
+        (message, Envelope { message: (), deadline_ms, credit })
+    }
+
     /// Whether the message has no metadata.
     #[inline]
     pub(crate) fn is_plain(&self) -> bool {
@@ -49,11 +59,11 @@ impl<M> Envelope<M> {
 
     /// Returns why the run `epoch` must not handle the message, if there is a reason.
     #[inline]
-    pub(crate) fn refusal(&self, epoch: Epoch, engine: &Engine) -> Option<Why> {
+    pub(crate) fn refusal(&self, epoch: Epoch, engine: &Engine) -> Option<fn() -> Why> {
         if self.credit >= FOR_ONE_RUN {
-            return (self.deadline_ms != epoch.0 as u32).then_some(Why::Stopped);
+            return (self.deadline_ms != epoch.0 as u32).then_some(|| Why::Stopped);
         }
-        engine.has_passed(self.deadline_ms).then_some(Why::Expired)
+        engine.has_passed(self.deadline_ms).then_some(|| Why::Expired)
     }
 
     /// Returns the deadline on the clock of the engine; 0 for none.
@@ -81,26 +91,13 @@ impl<M> Envelope<M> {
     }
 
     /// Attaches the current span to the message.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn attach_span(&mut self, cell: &Cell<M>)
     where
         M: Send + 'static,
     {
         if is_traced() {
-            self.follow(cell.engine());
-        }
-    }
-
-    #[cold]
-    fn follow(&mut self, engine: &Engine) {
-        let above = match self.credit {
-            0 => LOCAL,
-            credit if credit == FOR_ONE_RUN | NO_SPAN => FOR_ONE_RUN,
-            _ => return,
-        };
-        let span = Span::current();
-        if !span.is_none() {
-            self.credit = above | engine.core().span_store.put(span, TAGS);
+            self.credit = with_current_span(self.credit, cell.engine());
         }
     }
 
@@ -128,12 +125,14 @@ impl<M> Envelope<M> {
     }
 
     /// Returns the message of an envelope that was not delivered.
-    pub(crate) fn into_message(mut self, cell: &Cell<M>) -> M
+    #[inline(always)]
+    pub(crate) fn into_message(self, cell: &Cell<M>) -> M
     where
         M: Send + 'static,
     {
-        self.release_span(cell);
-        self.message
+        let (message, mut metadata) = self.split();
+        drop(metadata.origin(cell.engine()));
+        message
     }
 
     #[inline]
@@ -145,4 +144,16 @@ impl<M> Envelope<M> {
             drop(self.origin(cell.engine()));
         }
     }
+}
+
+/// Stores the current span, and returns `credit` with its tag.
+#[cold]
+fn with_current_span(credit: u32, engine: &Engine) -> u32 {
+    let above = match credit {
+        0 => LOCAL,
+        credit if credit == FOR_ONE_RUN | NO_SPAN => FOR_ONE_RUN,
+        _ => return credit,
+    };
+    let span = Span::current();
+    if span.is_none() { credit } else { above | engine.core().span_store.put(span, TAGS) }
 }

@@ -77,6 +77,5 @@ mod tests {
             assert!(!(holds(counted) && holds(read)), "the line at {line}");
         }
         assert!(offset_of!(Cell<u64>, id) > read);
-        assert!(offset_of!(Cell<u64>, flags) > read);
     }
 }

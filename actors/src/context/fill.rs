@@ -17,7 +17,7 @@ use crate::actor::Actor;
 use crate::context::Context;
 use crate::mailbox::Pop;
 use crate::observe::Histogram;
-use crate::runtime::run::admit;
+use crate::runtime::message_loop::admit;
 
 impl<A: Actor> Context<A> {
     /// Takes a batch of up to `most` messages: `first`, the current one, and those waiting behind

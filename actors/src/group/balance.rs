@@ -116,8 +116,8 @@ struct Balanced<M, B> {
 pub(super) fn router<M: Send + 'static>(
     group: &Group<M>,
     how: impl Balance<M>,
-) -> Arc<dyn Router<M>> {
-    Arc::new(Balanced { group: group.clone(), how, turns: AtomicUsize::new(0) })
+) -> Box<dyn Router<M>> {
+    Box::new(Balanced { group: group.clone(), how, turns: AtomicUsize::new(0) })
 }
 
 impl<M: Send + 'static, B: Balance<M>> Router<M> for Balanced<M, B> {

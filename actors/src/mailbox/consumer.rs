@@ -178,7 +178,8 @@ impl<'a, T> Consumer<'a, T> {
             return false;
         }
         head.slot.store(first as u32, Ordering::Relaxed);
-        let left = head.first.swap(first as u8, Ordering::Relaxed);
+        let left = head.first.load(Ordering::Relaxed);
+        head.first.store(first as u8, Ordering::Relaxed);
         // SAFETY: popped to the last claim, and no later claim can reach it: claims have ended, or
         // continue in another block.
         drop(unsafe { OwnedBlock::from_raw(block, left.into()) });

@@ -152,14 +152,24 @@ impl<T> Queue<T> {
     /// to 32 values.
     #[inline(always)]
     pub fn push(&self, value: T) -> Result<Pushed, PushError<T>> {
-        match self.claim_inside() {
-            Some((block, slot)) => {
-                // SAFETY: the claim is ours, and the block lives until the slot was popped.
-                unsafe { Block::write(block, slot, value) };
-                Ok(Pushed::Awake)
-            }
-            None => self.push_beyond(value, 0),
-        }
+        self.push_beyond(value, 0)
+    }
+
+    /// [`Queue::push`] with `extra` room on top of the capacity, for values whose room was promised
+    /// beforehand.
+    #[inline(always)]
+    pub fn push_beyond(&self, value: T, extra: usize) -> Result<Pushed, PushError<T>> {
+        let (block, slot, pushed) = match self.claim_inside() {
+            Some((block, slot)) => (block, slot, Pushed::Awake),
+            None => match self.claim_next(extra) {
+                Ok(claimed) => claimed,
+                Err(PushError::Full(())) => return Err(PushError::Full(value)),
+                Err(PushError::Closed(())) => return Err(PushError::Closed(value)),
+            },
+        };
+        // SAFETY: the claim is ours, and the block lives until the slot was popped.
+        unsafe { Block::write(block, slot, value) };
+        Ok(pushed)
     }
 
     /// Claims the next index in the common case: the consumer is awake, nobody else is claiming,
@@ -180,26 +190,23 @@ impl<T> Queue<T> {
         claimed.is_ok().then_some((block, slot))
     }
 
-    /// [`Queue::push`] with `extra` room on top of the capacity, for values whose room was promised
-    /// beforehand.
+    /// Claims the next index in all other cases.
     #[inline(never)]
-    pub fn push_beyond(&self, value: T, extra: usize) -> Result<Pushed, PushError<T>> {
+    fn claim_next(&self, extra: usize) -> Result<(*mut Block<T>, usize, Pushed), PushError<()>> {
         let room = self.tail.capacity.saturating_add(extra as u64);
         let mut fresh = None;
         let mut state = self.settled();
         loop {
             if state & CLOSED != 0 {
-                return Err(PushError::Closed(value));
+                return Err(PushError::Closed(()));
             }
             if state & ASLEEP == 0 && !self.has_room(state >> INDEX_SHIFT, room) {
-                return Err(PushError::Full(value));
+                return Err(PushError::Full(()));
             }
             match self.claim(state, &mut fresh) {
                 Ok((block, slot)) => {
                     self.keep_spare(fresh);
-                    // SAFETY: as in `push`.
-                    unsafe { Block::write(block, slot, value) };
-                    return Ok(Pushed::from_state(state));
+                    return Ok((block, slot, Pushed::from_state(state)));
                 }
                 Err(now) if now & INSTALLING == 0 => state = now,
                 Err(_) => state = self.settled(),

@@ -41,6 +41,7 @@ pub struct Waiting<T, X = ()>(Arc<Slot<T, X>>);
 
 impl<T, X> Slot<T, X> {
     /// Creates an empty slot with shared data, and its waiting side.
+    #[inline(always)]
     pub fn pair(about: X) -> (Arc<Self>, Waiting<T, X>) {
         let slot = Arc::new(Self {
             state: AtomicU8::new(0),
@@ -59,6 +60,7 @@ impl<T, X> Slot<T, X> {
     /// Stores the value and wakes the waiting side. Only the first completion succeeds. The value
     /// is returned, and nothing changes, if the slot has a value, is being completed, or was
     /// abandoned.
+    #[inline]
     pub fn complete(&self, value: T) -> Result<(), T> {
         if !self.claim() {
             return Err(value);

@@ -83,6 +83,7 @@ struct Relayed<T> {
 
 impl<T: Send + 'static> Reply<T> {
     /// Creates a reply and the side that waits for it.
+    #[inline(always)]
     pub(crate) fn pair(target: ActorId) -> (Self, PendingAnswer<T>) {
         let (slot, waiting) = Slot::pair(CallState {
             sent: AtomicU64::new(0),

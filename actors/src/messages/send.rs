@@ -94,6 +94,7 @@ impl<M: Send + 'static> Future for SendMessage<M> {
 impl<M: Send + 'static> Unpin for SendMessage<M> {}
 
 impl<M: Send + 'static> WaitingSend<M> {
+    #[inline(never)]
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Rejected<M>>> {
         if let Some(message) = self.message.take() {
             self.delivery = Delivery::new(self.target.clone(), message, self.deadline.timeout);

@@ -1,7 +1,7 @@
 //! Data shared by all cells of one kind on one engine.
 
 use std::any::TypeId;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crate::engine::Engine;
@@ -27,7 +27,7 @@ impl KindInfo {
 /// The kinds of an engine that have cells, by actor type. Their number is bounded by the actor
 /// types of the program.
 #[derive(Default)]
-pub(crate) struct KindTable(Mutex<HashMap<TypeId, Weak<KindInfo>>>);
+pub(crate) struct KindTable(Mutex<BTreeMap<TypeId, Weak<KindInfo>>>);
 
 impl KindTable {
     pub(crate) fn of<A: 'static>(&self, engine: &Engine) -> Arc<KindInfo> {
@@ -53,7 +53,7 @@ impl KindTable {
         kind_info
     }
 
-    fn kind_table(&self) -> MutexGuard<'_, HashMap<TypeId, Weak<KindInfo>>> {
+    fn kind_table(&self) -> MutexGuard<'_, BTreeMap<TypeId, Weak<KindInfo>>> {
         // No user code runs under this lock, so the data is consistent even if it is poisoned.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -36,7 +36,7 @@ impl<M: Protocol> ActorRef<M> {
     #[must_use]
     pub fn to_key(engine: &Engine, key: KeyAddress, (carrier, address): KeyRoute) -> Self {
         let target = Self::at(engine, carrier, address);
-        Self(Route::Routed(Arc::new(KeyRouter { key, target, engine: engine.clone() })))
+        Self(Route::Routed(Arc::new(Box::new(KeyRouter { key, target, engine: engine.clone() }))))
     }
 
     pub(super) fn from_received_key(engine: &Engine, key: KeyAddress) -> Option<Self> {

@@ -78,7 +78,7 @@ impl Alarms {
     /// Converts a time into milliseconds. Never 0, which stands for "not listed".
     #[inline]
     fn ms(&self, at: Moment) -> u64 {
-        at.since(self.created).as_millis() as u64 + 1
+        at.millis_since(self.created) + 1
     }
 
     fn insert(self: &Arc<Self>, alarm: &Arc<Alarm>, at: Moment) {

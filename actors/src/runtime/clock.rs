@@ -25,7 +25,13 @@ impl Moment {
     /// Returns the time since `earlier`, or zero if `earlier` is later.
     #[inline]
     pub(crate) fn since(self, earlier: Self) -> Duration {
-        reading::between(earlier.0, self.0)
+        Duration::from_nanos(reading::nanos_between(earlier.0, self.0))
+    }
+
+    /// Like [`Moment::since`], in whole milliseconds.
+    #[inline]
+    pub(crate) fn millis_since(self, earlier: Self) -> u64 {
+        reading::nanos_between(earlier.0, self.0) / 1_000_000
     }
 }
 
@@ -34,7 +40,7 @@ impl Add<Duration> for Moment {
 
     #[inline]
     fn add(self, after: Duration) -> Self {
-        Self(self.0 + after)
+        Self(reading::add(self.0, after))
     }
 }
 
@@ -55,8 +61,8 @@ mod coarse {
 
     use rustix::time::{ClockId, clock_gettime};
 
-    /// The time since the machine was started.
-    pub(super) type Reading = Duration;
+    /// Nanoseconds since the machine was started.
+    pub(super) type Reading = u64;
 
     /// One tick of a kernel with 100 ticks per second; most have more.
     pub(crate) const LAG_MAX: Duration = Duration::from_millis(10);
@@ -67,15 +73,20 @@ mod coarse {
     }
 
     #[inline]
-    pub(super) fn read(clock: ClockId) -> Duration {
+    pub(super) fn read(clock: ClockId) -> Reading {
         let now = clock_gettime(clock);
         // Neither is negative, since the clock starts at zero.
-        Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
+        now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
+    }
+
+    #[inline]
+    pub(super) fn add(reading: Reading, after: Duration) -> Reading {
+        reading.saturating_add(u64::try_from(after.as_nanos()).unwrap_or(u64::MAX))
     }
 
     #[cfg_attr(test, expect(dead_code, reason = "tests pause the exact clock"))]
     #[inline]
-    pub(super) fn between(earlier: Reading, later: Reading) -> Duration {
+    pub(super) fn nanos_between(earlier: Reading, later: Reading) -> u64 {
         later.saturating_sub(earlier)
     }
 }
@@ -92,8 +103,12 @@ mod exact {
         Reading::now()
     }
 
-    pub(super) fn between(earlier: Reading, later: Reading) -> Duration {
-        later.saturating_duration_since(earlier)
+    pub(super) fn nanos_between(earlier: Reading, later: Reading) -> u64 {
+        u64::try_from(later.saturating_duration_since(earlier).as_nanos()).unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn add(reading: Reading, after: Duration) -> Reading {
+        reading + after
     }
 }
 
@@ -103,7 +118,7 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn the_coarse_clock_is_never_ahead_and_lags_by_a_tick_at_most() {
-        use super::coarse::{LAG_MAX, now, read};
+        use super::coarse::{LAG_MAX, add, now, read};
         use rustix::time::ClockId;
 
         let begun = read(ClockId::Monotonic);
@@ -111,8 +126,8 @@ mod tests {
             let before = read(ClockId::Monotonic);
             let coarse = now();
             assert!(coarse <= read(ClockId::Monotonic));
-            assert!(before.saturating_sub(coarse) <= LAG_MAX, "{before:?} {coarse:?}");
-            if before - begun > LAG_MAX * 3 {
+            assert!(before <= add(coarse, LAG_MAX), "{before:?} {coarse:?}");
+            if before > add(begun, LAG_MAX * 3) {
                 return;
             }
         }

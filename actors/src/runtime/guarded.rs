@@ -11,16 +11,17 @@ use crate::observe::{ProbedTurn, TurnTimer, profiled_turn};
 use crate::runtime::alarm::{OwnAlarm, in_turn};
 use crate::runtime::panics::panic_text;
 
-/// A run that ends if it panics. The future is dropped before the exit is returned.
+/// A run that ends if it panics. It is an `async` block, which drops its state within its last
+/// poll, before the exit is returned.
 pub(crate) struct Guarded<'a, F, M> {
-    run: Pin<&'a mut Option<F>>,
+    run: Pin<&'a mut F>,
     cell: &'a Cell<M>,
     turns: TurnTimer,
     alarm: OwnAlarm,
 }
 
 impl<'a, F, M> Guarded<'a, F, M> {
-    pub(crate) fn new(run: Pin<&'a mut Option<F>>, cell: &'a Cell<M>) -> Self {
+    pub(crate) fn new(run: Pin<&'a mut F>, cell: &'a Cell<M>) -> Self {
         Self { run, cell, turns: TurnTimer::new(), alarm: OwnAlarm::default() }
     }
 }
@@ -31,7 +32,7 @@ impl<F: Future<Output = Box<Exit>>, M: Send + 'static> Future for Guarded<'_, F,
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Box<Exit>> {
         let cell = self.cell;
         let this = &mut *self;
-        let Some(run) = this.run.as_mut().as_pin_mut() else { return Poll::Pending };
+        let run = this.run.as_mut();
         let turn = this.turns.begin(cell);
         let probed = ProbedTurn::begin(cell);
         let polled = in_turn(&mut this.alarm, cell.engine().alarms(), cx, |cx| {
@@ -46,16 +47,6 @@ impl<F: Future<Output = Box<Exit>>, M: Send + 'static> Future for Guarded<'_, F,
         if let Some(turn) = turn {
             turn.end(cell);
         }
-        let exit = match polled {
-            Ok(Poll::Pending) => return Poll::Pending,
-            Ok(Poll::Ready(exit)) => exit,
-            Err(panic) => Box::new(Exit::Panicked(panic_text(&*panic))),
-        };
-        // The rest of the state may panic again when it is dropped.
-        let dropped = catch_unwind(AssertUnwindSafe(|| self.run.set(None)));
-        Poll::Ready(match dropped {
-            Ok(()) => exit,
-            Err(panic) => Box::new(Exit::Panicked(panic_text(&*panic))),
-        })
+        polled.unwrap_or_else(|panic| Poll::Ready(Box::new(Exit::Panicked(panic_text(&*panic)))))
     }
 }

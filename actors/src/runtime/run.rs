@@ -3,40 +3,31 @@
 //! Invariants:
 //! - **X-1** A panic only ends the run. It is caught, and the run is dropped before anything is
 //!   notified.
-//! - **X-2** An actor yields after [`MESSAGES_PER_TURN`] messages.
-//! - **X-3** Expired calls are dropped and not handled.
-//! - **X-4** A kill takes effect at the next await point of the handler, which is dropped and never
-//!   continues.
 
 use std::future::{Future, poll_fn};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context as TaskContext, Poll};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use tracing::{Span, debug};
+use tracing::debug;
 
 use crate::actor::Actor;
-
-use crate::cell::{Cell, Control, Envelope, Signal, StartSender};
+use crate::cell::{Cell, Control, StartSender};
 use crate::context::Context;
-use crate::context::checkpoint::{after_message, checkpoint_if_due, take_checkpoint};
+use crate::context::checkpoint::take_checkpoint;
 use crate::demand::{DeviceShare, Share};
 use crate::engine::Engine;
-use crate::error::{SpawnError, Why};
+use crate::error::SpawnError;
 use crate::exit::{Exit, Fault};
 use crate::id::Epoch;
-use crate::mailbox::{Consumer, Rest};
 use crate::runtime::guarded::Guarded;
+use crate::runtime::message_loop::{Running, message_loop};
 use crate::runtime::threads::spawn_on;
 use crate::settings::{OnRestart, Run};
 use crate::spawner::{Notice, Order};
-
-/// The number of messages that an actor handles before it yields.
-pub const MESSAGES_PER_TURN: u32 = 128;
 
 /// The start of one run.
 pub(crate) struct Start<A: Actor> {
@@ -76,7 +67,7 @@ pub(crate) fn launch<A: Actor>(
         Start::<A> { args, epoch, checkpoint, device, share, start_sender: None, on_restart };
     let start = Box::new(start);
     cell.begin_run(epoch, told);
-    spawn_on(engine, run, &cell, run_actor(CloseOnDrop(cell.clone()), Some(start)))?;
+    spawn_on(engine, run, &cell, run_actor(CloseOnDrop(cell.clone()), start))?;
     Ok((cell, started))
 }
 
@@ -104,29 +95,24 @@ pub(crate) async fn await_start(mut started: Started, timeout: Duration) -> Resu
 #[expect(clippy::manual_async_fn, reason = "its arguments must not be kept twice, see `run_actor`")]
 fn run_actor<A: Actor>(
     guard: CloseOnDrop<A::Msg>,
-    mut next: Option<Box<Start<A>>>,
+    mut start: Box<Start<A>>,
 ) -> impl Future<Output = ()> + Send {
     async move {
-        while let Some(start) = next.take() {
-            let exit = {
-                let running = pin!(Some(run(&guard.0, start)));
-                Guarded::new(running, &guard.0).await
-            };
-            guard.0.pipes_gone().await;
-            finish_run(&guard.0, exit);
-            next = next_run(&guard.0).await;
+        loop {
+            let exit = Guarded::new(pin!(run(&guard.0, start)), &guard.0).await;
+            match next_run(&guard.0, exit).await {
+                Some(next) => start = next,
+                None => return guard.0.close(),
+            }
         }
-        guard.0.close();
     }
 }
 
-fn finish_run<M: Send + 'static>(cell: &Cell<M>, exit: Box<Exit>) {
+/// Reports the end of a run, and waits for the decision of the supervisor if there is one.
+async fn next_run<A: Actor>(cell: &Cell<A::Msg>, exit: Box<Exit>) -> Option<Box<Start<A>>> {
+    cell.pipes_gone().await;
     debug!(actor = %cell.id(), kind = cell.kind(), epoch = %cell.epoch(), %exit, "run ended");
     cell.end_run(&exit);
-}
-
-/// Waits for the decision of the supervisor; returns `None` immediately if there is no supervisor.
-async fn next_run<A: Actor>(cell: &Cell<A::Msg>) -> Option<Box<Start<A>>> {
     let start = poll_fn(|cx| cell.poll_start(cx)).await?;
     // Only the seed that created this cell restarts it, with the same type.
     let mut start = start.downcast::<Start<A>>().ok()?;
@@ -153,30 +139,24 @@ fn run<A: Actor>(
     start: Box<Start<A>>,
 ) -> impl Future<Output = Box<Exit>> + Send {
     async move {
-        let (mut ctx, args) = prepare(cell, start);
-        let start_result = {
-            let starting = pin!(A::start(args, &mut ctx));
-            until_killed(cell, starting).await
-        };
-        let mut state = match check_start(start_result, &mut ctx) {
-            Ok(state) => state,
+        let mut running = match start_run(cell, start).await {
+            Ok(running) => running,
             Err(exit) => return exit,
         };
-        let Some(actor) = &mut state.0 else { return Box::new(Exit::Killed) };
-        let exit = message_loop(actor, &mut ctx, cell).await;
-        if exit.is_abnormal() {
-            return exit;
-        }
-        if *exit == Exit::Drained {
-            // The next run, on another node, starts from this state.
-            take_checkpoint(actor, &mut ctx);
-        }
-        let Some(actor) = state.0.take() else { return exit };
-        let stopped = {
-            let stopping = pin!(actor.stop(&exit));
-            until_killed(cell, stopping).await
-        };
-        stopped.map_or_else(Box::new, |()| exit)
+        let exit = message_loop(&mut running, cell).await;
+        stop_run(&mut running, exit).await
+    }
+}
+
+#[expect(clippy::manual_async_fn, reason = "its arguments must not be kept twice, see `run_actor`")]
+fn start_run<A: Actor>(
+    cell: &Arc<Cell<A::Msg>>,
+    start: Box<Start<A>>,
+) -> impl Future<Output = Result<Running<A>, Box<Exit>>> + Send {
+    async move {
+        let (mut ctx, args) = prepare(cell, start);
+        let started = until_killed(cell, pin!(A::start(args, &mut ctx))).await?;
+        check_start(started, ctx)
     }
 }
 
@@ -188,221 +168,43 @@ fn prepare<A: Actor>(cell: &Arc<Cell<A::Msg>>, start: Box<Start<A>>) -> (Context
 
 /// Checks the result of a start, and returns the state or the exit of the run.
 fn check_start<A: Actor>(
-    start_result: Result<Result<A, Fault>, Exit>,
-    ctx: &mut Context<A>,
-) -> Result<State<A>, Box<Exit>> {
-    let actor = match start_result.map_err(Box::new)? {
-        Ok(actor) => actor,
+    started: Result<A, Fault>,
+    ctx: Context<A>,
+) -> Result<Running<A>, Box<Exit>> {
+    let mut running = match started {
+        Ok(actor) => Running { actor: Some(actor), ctx },
         Err(_) if ctx.stop.as_deref() == Some(&Exit::Ignored) => {
             return Err(Box::new(Exit::Ignored));
         }
         Err(fault) => return Err(Box::new(Exit::InitFailed(fault))),
     };
-    let state = State(Some(actor));
-    if !ctx.cell.report_started() {
+    if !running.ctx.cell.report_started() {
         return Err(Box::new(Exit::Killed));
     }
-    if let (true, Some(actor)) = (ctx.checkpoint.wanted, &state.0) {
-        take_checkpoint(actor, ctx);
+    if let (true, Some(actor)) = (running.ctx.checkpoint.wanted, &running.actor) {
+        take_checkpoint(actor, &mut running.ctx);
     }
-    Ok(state)
+    Ok(running)
 }
 
-/// The state of a run. A panic in its destructor, even during another panic, neither ends the node
-/// nor hides why the run ended.
-struct State<A>(Option<A>);
-
-impl<A> Drop for State<A> {
-    fn drop(&mut self) {
-        let actor = self.0.take();
-        if catch_unwind(AssertUnwindSafe(|| drop(actor))).is_err() {
-            debug!(actor = std::any::type_name::<A>(), "the state panicked while it was dropped");
-        }
+/// Calls `stop` unless the exit is abnormal, and returns how the run has ended.
+async fn stop_run<A: Actor>(running: &mut Running<A>, exit: Box<Exit>) -> Box<Exit> {
+    if exit.is_abnormal() {
+        return exit;
     }
-}
-
-#[expect(clippy::manual_async_fn, reason = "its arguments must not be kept twice, see `run_actor`")]
-fn message_loop<A: Actor>(
-    actor: &mut A,
-    ctx: &mut Context<A>,
-    cell: &Cell<A::Msg>,
-) -> impl Future<Output = Box<Exit>> + Send {
-    async move {
-        // This fails only while another run uses the queue, which is impossible.
-        let mut claim = cell.queue().consumer();
-        let mut turn = 0;
-        loop {
-            let Some(consumer) = &mut claim else { return Box::new(Exit::Killed) };
-            let message = match next_message(ctx, cell, consumer, &mut turn) {
-                Some(message) => message,
-                None => {
-                    let idle = poll_fn(|cx| poll_idle(actor, ctx, cell, consumer, &mut turn, cx));
-                    match idle.await {
-                        Ok(Some(notice)) => notice,
-                        Ok(None) => continue,
-                        Err(exit) => return exit,
-                    }
-                }
-            };
-            cell.count_handled(1);
-            let span = ctx.take_origin().map(|origin| origin.handling(cell));
-            let handled = {
-                let handler = pin!(actor.handle(message, ctx));
-                handle(cell, &mut claim, span, handler).await
-            };
-            if claim.is_none() {
-                claim = cell.queue().consumer();
-            }
-            match handled {
-                Ok(Ok(())) => {}
-                Ok(Err(fault)) => return Box::new(fault.exit()),
-                Err(kill) => return Box::new(kill),
-            }
-            if ctx.checkpoint.kept {
-                after_message(actor, ctx);
-            }
-        }
+    if let (Exit::Drained, Some(actor)) = (&*exit, &running.actor) {
+        // The next run, on another node, starts from this state.
+        take_checkpoint(actor, &mut running.ctx);
     }
-}
-
-/// Returns the next message if no other work is pending.
-#[inline(always)]
-fn next_message<A: Actor>(
-    ctx: &mut Context<A>,
-    cell: &Cell<A::Msg>,
-    consumer: &mut Consumer<'_, Envelope<A::Msg>>,
-    turn: &mut u32,
-) -> Option<A::Msg> {
-    if *turn >= MESSAGES_PER_TURN || ctx.stop.is_some() {
-        return None;
-    }
-    let envelope = cell.next_message(consumer)?;
-    *turn += 1;
-    admit(ctx, envelope)
-}
-
-/// Handles everything except messages, and waits for a message. Returns `Ok(None)` to check for
-/// messages again, `Ok(Some)` if a signal resulted in a message, and `Err` when the run ends.
-fn poll_idle<A: Actor>(
-    actor: &mut A,
-    ctx: &mut Context<A>,
-    cell: &Cell<A::Msg>,
-    consumer: &mut Consumer<'_, Envelope<A::Msg>>,
-    turn: &mut u32,
-    cx: &TaskContext<'_>,
-) -> Poll<Result<Option<A::Msg>, Box<Exit>>> {
-    cell.register_waker(cx);
-    loop {
-        if let Some(exit) = ctx.stop.take() {
-            return Poll::Ready(Err(exit));
-        }
-        if ctx.checkpoint.due_ms != 0 {
-            checkpoint_if_due(actor, ctx);
-        }
-        if *turn >= MESSAGES_PER_TURN {
-            *turn = 0;
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        if cell.is_killed() {
-            return Poll::Ready(Err(Box::new(cell.kill_exit())));
-        }
-        if let Some(signal) = cell.take_signal() {
-            *turn += 1;
-            match signal {
-                Signal::Stop(exit) => return Poll::Ready(Err(Box::new(exit))),
-                signal => match handle_signal(ctx, signal) {
-                    Some(message) => return Poll::Ready(Ok(Some(message))),
-                    None => continue,
-                },
-            }
-        }
-        match consumer.rest() {
-            Rest::Awake => return Poll::Ready(Ok(None)),
-            Rest::Asleep => return Poll::Pending,
-            Rest::Busy => {
-                cx.waker().wake_by_ref();
-                return Poll::Pending;
-            }
-        }
-    }
-}
-
-/// Handles a signal, which can result in a message.
-fn handle_signal<A: Actor>(ctx: &mut Context<A>, signal: Signal<A::Msg>) -> Option<A::Msg> {
-    match signal {
-        Signal::Notice(notice) => Some(notice()),
-        Signal::Stored(sequence) => {
-            let message = ctx.cold().on_stored.as_mut().map(|notice| notice(sequence));
-            // This message must not cause another checkpoint, or there would be no end.
-            ctx.checkpoint.skipped |= message.is_some();
-            message
-        }
-        // A stop is handled by the caller, and a start never arrives during a run.
-        Signal::Stop(_) | Signal::Start(_) => None,
-    }
-}
-
-/// Returns the credit of a message, and drops the message if it has expired or was for
-/// another run (K-5).
-#[inline(always)]
-pub(crate) fn admit<A: Actor>(
-    ctx: &mut Context<A>,
-    mut envelope: Envelope<A::Msg>,
-) -> Option<A::Msg> {
-    if !envelope.is_plain()
-        && let Some(why) = refusal(ctx, &mut envelope)
-    {
-        refuse(ctx, envelope, why);
-        return None;
-    }
-    Some(envelope.message)
-}
-
-fn refusal<A: Actor>(ctx: &mut Context<A>, envelope: &mut Envelope<A::Msg>) -> Option<Why> {
-    let engine = ctx.cell.engine();
-    let origin = envelope.origin(engine);
-    envelope.return_credit(engine);
-    let why = envelope.refusal(ctx.epoch(), engine);
-    ctx.deadline_ms = envelope.expiry_ms();
-    if let (None, Some(origin)) = (&why, origin) {
-        ctx.keep_origin(origin);
-    }
-    why
-}
-
-#[cold]
-fn refuse<A: Actor>(ctx: &Context<A>, envelope: Envelope<A::Msg>, why: Why) {
-    ctx.cell.discard(envelope, if why == Why::Expired { || Why::Expired } else { || Why::Stopped });
-}
-
-/// Polls a handler until it completes or is killed. When it waits, the run releases its
-/// queue, so that senders see free capacity and the handler can take more messages
-/// (`Context::fill`).
-fn handle<M: Send + 'static, F: Future>(
-    cell: &Cell<M>,
-    claim: &mut Option<Consumer<'_, Envelope<M>>>,
-    span: Option<Box<Span>>,
-    mut handler: Pin<&mut F>,
-) -> impl Future<Output = Result<F::Output, Exit>> {
-    poll_fn(move |cx| {
-        if cell.is_killed() {
-            return Poll::Ready(Err(cell.kill_exit()));
-        }
-        let inside = span.as_deref().map(Span::enter);
-        let polled = handler.as_mut().poll(cx).map(Ok);
-        drop(inside);
-        if polled.is_pending() {
-            *claim = None;
-        }
-        polled
-    })
+    let Some(actor) = running.actor.take() else { return exit };
+    let stopped = until_killed(&running.ctx.cell, pin!(actor.stop(&exit))).await;
+    stopped.err().unwrap_or(exit)
 }
 
 fn until_killed<M: Send + 'static, F: Future>(
     cell: &Cell<M>,
     mut future: Pin<&mut F>,
-) -> impl Future<Output = Result<F::Output, Exit>> {
+) -> impl Future<Output = Result<F::Output, Box<Exit>>> {
     poll_fn(move |cx| {
         cell.register_waker(cx);
         if cell.is_killed() {
@@ -453,14 +255,13 @@ mod tests {
         size_of::<T>()
     }
 
-    // Measured with glibc: 618 B of resident memory per idle actor.
     #[tokio::test]
     async fn an_idle_actor_is_small() {
         /// The state, the waker of the awaiting task, the vtable and the schedule function.
         const TASK_HEAD: usize = 40;
         const ARC_HEAD: usize = 16;
-        assert!(size_of_made(run_actor::<Small>) + TASK_HEAD <= 328);
-        assert!(size_of::<Cell<Ask>>() + ARC_HEAD <= 232);
+        assert!(size_of_made(run_actor::<Small>) + TASK_HEAD <= 280);
+        assert!(size_of::<Cell<Ask>>() + ARC_HEAD <= 216);
         // It also works as an actor.
         let engine = Engine::new(1, tokio::runtime::Handle::current());
         let small = engine.spawn(Small::spec(1)).await.unwrap();
