@@ -246,11 +246,18 @@ impl Assembler {
         if header.lane != self.lane {
             return Err(Violation::Lane { lane: header.lane });
         }
-        match (self.partial.take(), header.flags & FIRST != 0) {
-            (None, true) => self.begin(header, body),
-            (Some(partial), false) => self.resume(partial, header, &body),
-            _ => Err(Violation::PartOutOfPlace),
+        if self.continues(header) {
+            return self.resume(header, &body);
         }
+        if self.partial.is_some() {
+            return Err(Violation::PartOutOfPlace);
+        }
+        self.begin(header, body)
+    }
+
+    /// Whether the frame is a later part of a message on this lane.
+    pub(super) fn continues(&self, header: &Header) -> bool {
+        header.lane == self.lane && header.flags & FIRST == 0
     }
 
     fn begin(&mut self, header: &Header, mut body: Bytes) -> Result<Option<Message>, Violation> {
@@ -281,12 +288,9 @@ impl Assembler {
         Ok(None)
     }
 
-    fn resume(
-        &mut self,
-        mut partial: Partial,
-        header: &Header,
-        part: &Bytes,
-    ) -> Result<Option<Message>, Violation> {
+    /// Takes a frame that [continues](Self::continues) a message.
+    pub(super) fn resume(&mut self, header: &Header, part: &[u8]) -> Result<Option<Message>, Violation> {
+        let mut partial = self.partial.take().ok_or(Violation::PartOutOfPlace)?;
         if header.kind != partial.kind || header.target != partial.target || part.is_empty() {
             return Err(Violation::PartOutOfPlace);
         }

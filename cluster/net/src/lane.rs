@@ -310,18 +310,28 @@ impl Reader {
             if bytes > self.filled {
                 return Ok(None);
             }
-            let mut body = self.buffer.split_to(bytes).freeze();
-            body.advance(frame::HEADER);
-            self.filled = self.filled.saturating_sub(bytes);
-            self.frames = self.frames.saturating_add(1);
-            if header.lane == frame::OWN {
-                return Ok(Some(Incoming::Own(header, body)));
-            }
-            if let Some(message) = self.assembler.frame(&header, body)? {
-                return Ok(Some(Incoming::Message(message)));
+            if let Some(incoming) = self.take_frame(header, bytes)? {
+                return Ok(Some(incoming));
             }
         }
         Ok(None)
+    }
+
+    /// Takes the first frame, which has `bytes`, out of the buffer.
+    fn take_frame(&mut self, header: Header, bytes: usize) -> Result<Option<Incoming>, Violation> {
+        self.filled = self.filled.saturating_sub(bytes);
+        self.frames = self.frames.saturating_add(1);
+        if self.filled == 0 && self.assembler.continues(&header) {
+            // The part is copied, so the buffer is used again while it is still in the cache.
+            let part = self.buffer.get(frame::HEADER..bytes).unwrap_or_default();
+            return Ok(self.assembler.resume(&header, part)?.map(Incoming::Message));
+        }
+        let mut body = self.buffer.split_to(bytes).freeze();
+        body.advance(frame::HEADER);
+        if header.lane == frame::OWN {
+            return Ok(Some(Incoming::Own(header, body)));
+        }
+        Ok(self.assembler.frame(&header, body)?.map(Incoming::Message))
     }
 
     /// Reads what the socket has; 0 is the end of the stream. Call it when `next` has no more.
