@@ -27,7 +27,7 @@ use tokio::runtime::Handle;
 use crate::actor::Actor;
 use crate::runtime::clock::now;
 
-use crate::carrier::ExportedActor;
+use crate::carrier::{BoxFuture, ExportedActor};
 use crate::cell::{Cell, Control};
 use crate::engine::table::Table;
 use crate::error::SpawnError;
@@ -41,7 +41,7 @@ use crate::reference::{ActorRef, Route};
 use crate::runtime::alarm::Alarms;
 use crate::runtime::clock::Moment;
 use crate::runtime::run::{await_start, launch};
-use crate::runtime::scheduler::Scheduler;
+use crate::runtime::scheduler::{Scheduler, TaskHandle};
 use crate::runtime::watchdog::Watchdog;
 use crate::spawner::{Arrivals, Order};
 use crate::spec::Spec;
@@ -307,6 +307,13 @@ impl Engine {
     fn passed_since_ms(&self, deadline_ms: u32) -> i32 {
         let passed = Moment::now().millis_since(self.0.core.created.1) as u32;
         passed.wrapping_sub(deadline_ms) as i32
+    }
+
+    /// Runs a future on the workers of the actors. Unlike a task of the runtime, it passes work to and
+    /// from actors without waking another thread. Internal: no promise of stability.
+    #[doc(hidden)]
+    pub fn spawn_task(&self, work: BoxFuture<'static, ()>) -> TaskHandle {
+        self.0.scheduler.enqueue(work)
     }
 
     pub(crate) fn scheduler(&self) -> &Arc<Scheduler> {

@@ -25,6 +25,8 @@ use crate::runtime::run::await_start;
 use crate::settings::{OnRestart, Restart, Settings};
 use crate::wire::Outgoing;
 
+#[doc(hidden)]
+pub use crate::runtime::scheduler::TaskHandle;
 pub use seed::{Hosted, IntoSeed};
 
 /// A notice about a child for its supervisor.

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::spawner::{Child, Order, Request, Spawner, TreePath};
-use mobula_actors::{Exit, Reply, Restart, Settings, Shutdown, SpawnError};
-use tokio::runtime::Handle;
+use mobula_actors::spawner::{Child, Order, Request, Spawner, TaskHandle, TreePath};
+use mobula_actors::{Engine, Exit, Reply, Restart, Settings, Shutdown, SpawnError};
 use tokio::task::AbortHandle;
 
 use crate::directory::Reference;
@@ -49,14 +48,14 @@ pub(crate) struct ChildEntry {
     /// What the start is waiting for.
     pub(crate) waits: Option<Box<str>>,
     watch: Arc<ChildWatch>,
-    start: Option<AbortHandle>,
+    start: Option<TaskHandle>,
     timer: Option<AbortHandle>,
     waiting: Vec<Reply<Result<(), TreeError>>>,
 }
 
 /// The parts of a supervisor that an entry needs to act.
 pub(crate) struct Resources<'a> {
-    pub(crate) runtime: &'a Handle,
+    pub(crate) engine: &'a Engine,
     pub(crate) spawner: &'a Arc<dyn Spawner>,
     pub(crate) reports: &'a Arc<ReportSender>,
 }
@@ -158,14 +157,13 @@ impl ChildEntry {
         };
         let (spawner, reports) = (resources.spawner.clone(), resources.reports.clone());
         let outcome = StartReport { reports, child: self.key, epoch, start: None };
-        let task = resources.runtime.spawn(async move {
+        self.start = Some(resources.engine.spawn_task(Box::pin(async move {
             if !run.after.is_zero() {
                 tokio::time::sleep(run.after).await;
             }
             let start = spawner.start(request).await;
             outcome.send(start);
-        });
-        self.start = Some(task.abort_handle());
+        })));
     }
 
     /// Ends the start in progress: its result has arrived.
@@ -189,7 +187,7 @@ impl ChildEntry {
 
     /// Cancels the start, or asks the run to end and kills it after its timeout.
     pub(crate) fn stop(&mut self, resources: &Resources<'_>) {
-        if let Some(start) = &self.start {
+        if let Some(start) = &mut self.start {
             start.abort();
             return;
         }
@@ -207,7 +205,7 @@ impl ChildEntry {
     /// Asks the run to end without a timer of its own: the caller handles the timeout. A child that
     /// is already stopping keeps its timer.
     pub(crate) fn ask_to_stop(&mut self) {
-        if let Some(start) = &self.start {
+        if let Some(start) = &mut self.start {
             start.abort();
         } else if let (Some(handle), None) = (&self.handle, &self.timer) {
             match self.shutdown {
@@ -231,7 +229,7 @@ impl ChildEntry {
     fn arm(&mut self, after: Duration, what: ChildReport, resources: &Resources<'_>) {
         self.disarm();
         let (reports, child, epoch) = (resources.reports.clone(), self.key, self.epoch);
-        let timer = resources.runtime.spawn(async move {
+        let timer = resources.engine.runtime().spawn(async move {
             tokio::time::sleep(after).await;
             reports.report(child, epoch, what);
         });
@@ -277,9 +275,7 @@ impl Drop for ChildEntry {
     /// Kills the child of a supervisor that was killed or panicked.
     fn drop(&mut self) {
         self.disarm();
-        if let Some(start) = self.start.take() {
-            start.abort();
-        }
+        self.start = None;
         if let Some(handle) = self.handle.take() {
             handle.kill();
             handle.retire();

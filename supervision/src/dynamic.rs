@@ -176,7 +176,7 @@ impl Supervisor {
 
     fn arm_all(&mut self, after: Duration, report: Report) {
         let reports = self.reports.clone();
-        let timer = self.runtime.spawn(async move {
+        let timer = self.engine.runtime().spawn(async move {
             tokio::time::sleep(after).await;
             reports.send(report);
         });

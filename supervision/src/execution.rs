@@ -20,7 +20,7 @@ impl Supervisor {
     pub(crate) fn execute(&mut self, decisions: Vec<Decision>) {
         for decision in decisions {
             let resources = Resources {
-                runtime: &self.runtime,
+                engine: &self.engine,
                 spawner: &self.args.spawner,
                 reports: &self.reports,
             };
@@ -75,11 +75,8 @@ impl Supervisor {
             Report::AllOverdue => return self.all_overdue(),
             Report::AllStillThere => return self.all_still_there(),
         };
-        let resources = Resources {
-            runtime: &self.runtime,
-            spawner: &self.args.spawner,
-            reports: &self.reports,
-        };
+        let resources =
+            Resources { engine: &self.engine, spawner: &self.args.spawner, reports: &self.reports };
         let Some(entry) = self.entries.get_mut(&child).filter(|entry| entry.epoch == epoch) else {
             return;
         };

@@ -14,8 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::id::ActorId;
-use mobula_actors::{Actor, Context, Exit, Fault, Reply, SpawnError, Spec};
-use tokio::runtime::Handle;
+use mobula_actors::{Actor, Context, Engine, Exit, Fault, Reply, SpawnError, Spec};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::task::AbortHandle;
@@ -67,7 +66,7 @@ pub enum Msg {
 /// [`Supervisor::spec`] describes a supervisor, and [`supervise`](crate::supervise) starts it.
 pub struct Supervisor {
     pub(crate) args: SupervisorArgs,
-    pub(crate) runtime: Handle,
+    pub(crate) engine: Engine,
     pub(crate) reports: Arc<ReportSender>,
     received: UnboundedReceiver<Report>,
     pub(crate) plan: Plan,
@@ -157,7 +156,7 @@ impl Supervisor {
             plan: Plan::new(args.spec.strategy, Intensity::new(max, period), infra_budget)
                 .auto_shutdown(args.spec.auto_shutdown),
             args,
-            runtime: ctx.engine().runtime().clone(),
+            engine: ctx.engine().clone(),
             reports,
             received,
             entries: BTreeMap::new(),

@@ -53,6 +53,7 @@ impl<M: Send + 'static> Cell<M> {
             let start_sender = inner.take(|cold| &mut cold.start_sender);
             (signals, monitors, names, supervision, restarting, inner.alive, began, start_sender)
         };
+        tracing::debug!(actor = %self.id, kind = self.kind(), %epoch, %exit, "run ended");
         self.discard(signals, || Why::Stopped);
         if let (Some(meter), true) = (&self.kind_info.meter, began) {
             meter.run_ended(exit);

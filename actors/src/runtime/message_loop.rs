@@ -52,14 +52,16 @@ pub(super) fn message_loop<A: Actor>(
         let mut claim = cell.queue().consumer();
         let mut turn = 0;
         while let Some(consumer) = &mut claim {
-            let message = match next_message(&mut run.ctx, cell, consumer, &mut turn) {
-                Some(message) => message,
-                None => match poll_fn(|cx| poll_idle(run, cell, consumer, &mut turn, cx)).await {
-                    Ok(Some(notice)) => notice,
-                    Ok(None) => continue,
-                    Err(exit) => return exit,
-                },
-            };
+            let message =
+                if let Some(message) = next_message(&mut run.ctx, cell, consumer, &mut turn) {
+                    message
+                } else {
+                    match poll_fn(|cx| poll_idle(run, cell, consumer, &mut turn, cx)).await {
+                        Ok(Some(notice)) => notice,
+                        Ok(None) => continue,
+                        Err(exit) => return exit,
+                    }
+                };
             cell.count_handled(1);
             let Running { actor: Some(actor), ctx } = run else { break };
             let span = ctx.take_origin().map(|origin| origin.handling(cell));
@@ -96,6 +98,7 @@ fn next_message<A: Actor>(
 
 /// Handles everything except messages, and waits for a message. Returns `Ok(None)` to check for
 /// messages again, `Ok(Some)` if a signal resulted in a message, and `Err` when the run ends.
+#[inline(never)]
 fn poll_idle<A: Actor>(
     Running { actor, ctx }: &mut Running<A>,
     cell: &Cell<A::Msg>,
@@ -164,7 +167,7 @@ pub(crate) fn admit<A: Actor>(ctx: &mut Context<A>, envelope: Envelope<A::Msg>) 
     if !metadata.is_plain()
         && let Some(why) = refusal(ctx, metadata)
     {
-        ctx.cell.discard(message, why);
+        ctx.cell.discard(Envelope::new(message, 0), why);
         return None;
     }
     Some(message)

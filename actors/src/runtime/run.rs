@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use tracing::debug;
 
 use crate::actor::Actor;
 use crate::cell::{Cell, Control, StartSender};
@@ -111,7 +110,6 @@ fn run_actor<A: Actor>(
 /// Reports the end of a run, and waits for the decision of the supervisor if there is one.
 async fn next_run<A: Actor>(cell: &Cell<A::Msg>, exit: Box<Exit>) -> Option<Box<Start<A>>> {
     cell.pipes_gone().await;
-    debug!(actor = %cell.id(), kind = cell.kind(), epoch = %cell.epoch(), %exit, "run ended");
     cell.end_run(&exit);
     let start = poll_fn(|cx| cell.poll_start(cx)).await?;
     // Only the seed that created this cell restarts it, with the same type.
@@ -161,12 +159,14 @@ fn start_run<A: Actor>(
 }
 
 #[expect(clippy::boxed_local, reason = "unpacked here, it has no place in the coroutine")]
+#[inline(never)]
 fn prepare<A: Actor>(cell: &Arc<Cell<A::Msg>>, start: Box<Start<A>>) -> (Context<A>, A::Args) {
     let Start { args, checkpoint, device, share, .. } = *start;
     (Context::new(cell.clone(), checkpoint, device, share), args)
 }
 
 /// Checks the result of a start, and returns the state or the exit of the run.
+#[inline(never)]
 fn check_start<A: Actor>(
     started: Result<A, Fault>,
     ctx: Context<A>,
