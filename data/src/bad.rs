@@ -59,6 +59,9 @@ fn shown(column: &ArrayRef) -> Option<String> {
     if matches!(column.data_type(), Binary | BinaryView | FixedSizeBinary(_) | LargeBinary) {
         return None;
     }
+    if column.is_null(0) {
+        return Some("null".into());
+    }
     Some(array_value_to_string(column, 0).ok()?.chars().take(VALUE_CHARS_MAX).collect())
 }
 

@@ -22,6 +22,7 @@ use crate::{Batch, DataError, Pipeline, Report};
 
 /// The constructor of a stage may download a model.
 const START_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Stages share a GPU by its compute, so its memory is only nominal.
 const NOMINAL_VRAM_BYTES: u64 = 1 << 30;
 
@@ -54,6 +55,9 @@ async fn run(line: &str) -> Result<Report, Fault> {
         Fault::new(format!("invalid pipeline: {cause}; check its arguments, and that `mobula` has the feature `full`"))
     })?;
     let node = request.node.builder().start().await?;
+    if !request.node.address.is_empty() {
+        tokio::spawn(warn_if_alone(node.clone()));
+    }
     let (sender, closed) = oneshot::channel();
     std::thread::spawn(move || sender.send(io::copy(&mut io::stdin(), &mut io::sink())));
     let pipeline = request
@@ -73,6 +77,15 @@ async fn run(line: &str) -> Result<Report, Fault> {
     };
     node.stop().await;
     Ok(result?)
+}
+
+async fn warn_if_alone(node: Node) {
+    if !node.until(JOIN_TIMEOUT, |members| members.len() > 1).await {
+        tracing::warn!(
+            target: "mobula::data",
+            "no other node shares this job yet: check `address`, and give each script its own key"
+        );
+    }
 }
 
 #[derive(Deserialize)]

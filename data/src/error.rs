@@ -46,7 +46,7 @@ pub enum DataError {
     },
     /// Too many rows are bad.
     #[error(
-        "too many bad rows, {bad} so far of {rows}; fix them or raise `bad_rows_max`. The first causes:\n  {}",
+        "too many bad rows, {bad} so far of {rows}; raise `bad_rows_max` to set them aside, or fix them and remove the output folder. The first causes:\n  {}",
         causes.join("\n  ")
     )]
     BadRows {

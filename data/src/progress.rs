@@ -111,6 +111,9 @@ impl fmt::Display for Report {
         write!(f, ", {:.*} s", usize::from(self.seconds < 10.0), self.seconds)?;
         match self.pieces - self.pieces_written {
             0 => Ok(()),
+            others if others == self.pieces => {
+                f.write_str(" (all from other runs; remove the folder to repeat the job)")
+            }
             others => write!(f, " ({others} of {} pieces are from other runs)", self.pieces),
         }
     }
@@ -152,7 +155,7 @@ pub(crate) type Observer = Box<dyn Fn(&Progress) + Send + Sync>;
 /// Shows a bar if standard error is a terminal. Otherwise writes lines to the program's `tracing`
 /// subscriber, or to standard error if that is a file.
 pub(crate) fn display() -> Observer {
-    let style = ProgressStyle::with_template("{bar:24} {msg}")
+    let style = ProgressStyle::with_template("{wide_bar}\n{msg}")
         .unwrap_or_else(|_| ProgressStyle::default_bar());
     let bar = ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear);
     let next_line = Mutex::new(Duration::ZERO);

@@ -90,8 +90,9 @@ def read_files(path: Path) -> Pipeline:
     return _read("Files", path)
 
 
-def read_images(path: Path, *, size: tuple[int, int] | None = None) -> Pipeline:
+def read_images(path: Path, *, size: int | tuple[int, int] | None = None) -> Pipeline:
     """Reads images as `path` and `bytes`, or with `size=(width, height)` as `path` and RGB `pixels`."""
+    size = (size, size) if isinstance(size, int) else size
     return replace(_read("Images", path), stages=({"Resize": size},) if size else ())
 
 
@@ -172,6 +173,8 @@ class Pipeline:
         """
         if (address or listen) and not (key and certificate):
             raise ValueError("a cluster needs `key` and `certificate`: see `mobula admit --help`")
+        if not gpus and any(isinstance(stage, _Stage) and stage.gpus for stage in self.stages):
+            raise PipelineError("a stage needs a GPU: pass the number on this host, `write_parquet(gpus=1)`")
         node = {
             "gpus": gpus,
             "address": _listed(address),
@@ -221,6 +224,8 @@ class _Stage:
 
 
 def _read(kind: str, path: Path, keep_text: str | Sequence[str] = ()) -> Pipeline:
+    if not isinstance(path, (str, os.PathLike)):
+        raise TypeError("expected one path: a file, a folder, or a pattern such as `sales/*.csv`")
     return Pipeline(
         {"Files": {"format": kind, "path": os.path.expanduser(path), "keep_text": _listed(keep_text)}}
     )

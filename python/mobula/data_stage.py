@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import pickle
 import sys
 import traceback
@@ -43,6 +44,8 @@ class Pickled(Actor):
     """Runs the functions or the class that `mobula.data` has written to a file."""
 
     def __init__(self, path: str) -> None:
+        # As in a script. Actors log from INFO on, at which libraries report every batch.
+        logging.getLogger().setLevel(logging.WARNING)
         with open(path, "rb") as file:
             sys.path[:] = pickle.load(file)
             self.functions = pickle.load(file)()
@@ -61,7 +64,7 @@ def as_table(value: Any) -> pa.Table:
     if isinstance(value, pa.Table):
         return value
     if isinstance(value, Mapping):
-        return pa.table({name: as_column(column) for name, column in value.items()})
+        return pa.table({name: as_column(name, column) for name, column in value.items()})
     if type(value).__module__.partition(".")[0] == "pandas":
         is_data = any(name is not None and name not in value.columns for name in value.index.names)
         return pa.Table.from_pandas(value, preserve_index=is_data)
@@ -70,8 +73,10 @@ def as_table(value: Any) -> pa.Table:
     raise TypeError(f"return a table or a dictionary of columns, not {type(value).__name__}")
 
 
-def as_column(values: Any) -> Any:
+def as_column(name: str, values: Any) -> Any:
     """A numpy matrix becomes a column of vectors."""
+    if isinstance(values, (str, bytes, int, float)):
+        raise TypeError(f"`{name}` is a single value; a stage gets many rows, so return a list for them")
     if getattr(values, "ndim", 1) == 2:
         return pa.FixedSizeListArray.from_arrays(pa.array(values.reshape(-1)), values.shape[1])
     return values

@@ -34,6 +34,11 @@ impl<'a> Cell<'a> {
         self.text().is_empty()
     }
 
+    /// Whether it is empty or a usual marker of a missing value, such as `NA` or `NULL`.
+    pub fn is_missing(&self) -> bool {
+        is_missing(self.raw)
+    }
+
     /// The number in the notation of the table, such as `1289.5`, `1.289,5` or `1 289,5`.
     ///
     /// # Errors
@@ -98,4 +103,8 @@ pub(crate) fn bare(raw: &str) -> &str {
     let text = raw.trim();
     let inner = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     inner.filter(|_| raw.starts_with(' ')).map_or(text, str::trim)
+}
+
+pub(crate) fn is_missing(raw: &str) -> bool {
+    matches!(bare(raw), "" | "NA" | "N/A" | "n/a" | "#N/A" | "NaN" | "NULL" | "null" | "\\N")
 }

@@ -8,11 +8,11 @@ use crate::cell::bare;
 use crate::column::Column;
 use crate::encoding::Encoding;
 use crate::error::TableError;
+use crate::header::{is_header, is_value};
 use crate::hints::Hints;
 use crate::limits::HEAD_BYTES_MAX;
-use crate::number::{self, Decimals, NoNumber};
+use crate::number::Decimals;
 use crate::records::{Records, shown};
-use crate::time;
 
 /// Where several would do, the last one is taken: commas occur in text and numbers, tabs hardly.
 const SEPARATORS: [u8; 4] = *b",|;\t";
@@ -42,10 +42,16 @@ impl Shape {
         let Some(sample) = samples.into_iter().max_by_key(|sample| sample.rank(wanted)) else {
             return Err(TableError::at(1, "a table", "nothing"));
         };
-        match sample.header(wanted) {
-            Some(at) => sample.below(at, wanted),
-            None => sample.without_header(wanted),
+        let mut shape = match sample.header(wanted) {
+            Some(at) => sample.below(at, wanted)?,
+            None => sample.without_header(wanted)?,
+        };
+        // Semicolons are usual where `1.250` means 1250, so in an unknown table it is ambiguous.
+        if wanted.is_empty() && shape.separator == b';' && shape.hints.decimals == Decimals::Unknown
+        {
+            shape.hints.decimals = Decimals::Mixed;
         }
+        Ok(shape)
     }
 }
 
@@ -95,7 +101,7 @@ impl Sample {
     }
 
     /// The first row with all wanted columns. If none are wanted, the first row that is no title, unless
-    /// it has values or another width than most.
+    /// it looks like data or has another width than most.
     fn header(&self, wanted: &[Column]) -> Option<usize> {
         let mut rows = self.rows.iter().map(|(_, cells)| cells);
         if !wanted.is_empty() {
@@ -103,7 +109,13 @@ impl Sample {
         }
         let at = rows.position(|row| !self.is_title(row))?;
         let row = &self.rows[at].1;
-        (row.len() == self.width && !row.iter().any(is_value)).then_some(at)
+        let below = self.rows[at + 1..].iter().map(|(_, cells)| cells);
+        if row.len() == self.width && is_header(row, &below.collect::<Vec<_>>()) {
+            return Some(at);
+        }
+        // pandas writes one column under an unnamed index, which looks like a title.
+        let above = &self.rows[at.checked_sub(1)?].1;
+        (self.width == 2 && above.len() == 2 && above[0].is_empty()).then_some(at - 1)
     }
 
     /// The table below the header in row `at`.
@@ -198,9 +210,4 @@ fn name(header: &str, place: usize) -> String {
         "" => format!("column {}", place + 1),
         name => name.to_owned(),
     }
-}
-
-/// A cell that is hardly the name of a column.
-fn is_value(cell: &str) -> bool {
-    number::plain(cell, Decimals::Unknown) != Err(NoNumber::Text) || time::is_date(cell)
 }

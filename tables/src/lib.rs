@@ -32,6 +32,7 @@ mod column;
 mod detect;
 mod encoding;
 mod error;
+mod header;
 mod hints;
 mod layout;
 mod lines;

@@ -31,7 +31,7 @@ impl<R: Read> Table<R> {
     /// The `wanted` columns are those that the program needs, in the order in which it counts them. All
     /// others follow in the order of the file. If the table has no header but as many columns as are
     /// wanted, they are taken in that order. Without any wanted columns, the first row that is no title
-    /// is the header, unless it has numbers or dates; a title has one cell, and most rows have more.
+    /// is the header, unless it looks like data; a title has one cell, and most rows have more.
     ///
     /// # Errors
     ///

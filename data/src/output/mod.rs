@@ -54,12 +54,16 @@ impl Output {
 
     /// Stores the plan unless another run was first, and returns the one that counts.
     pub(crate) fn agree_on(&self, proposed: &Plan) -> Result<Plan> {
-        let is_used = self.names()?.iter().any(|name| name.starts_with("part-"));
+        let is_data = |name: &String| {
+            name.ends_with(".parquet") && !name.starts_with(['_', '.']) && !name.contains('/')
+        };
+        let is_used = self.names()?.iter().any(is_data);
         if !is_used {
             self.write(PLAN, &serde_json::to_vec(proposed).map_err(|cause| self.error(cause))?)?;
         }
-        let plan =
-            self.plan()?.ok_or_else(|| self.changed(format!("it has parts but no {PLAN}")))?;
+        let plan = self
+            .plan()?
+            .ok_or_else(|| self.changed(format!("it has Parquet files but no {PLAN}")))?;
         plan.check(proposed).map_err(|difference| self.changed(difference))?;
         Ok(plan)
     }

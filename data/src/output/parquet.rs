@@ -10,6 +10,8 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPrope
 use parquet::schema::types::ColumnDescPtr;
 use tempfile::NamedTempFile;
 
+use crate::storage::evict;
+
 const ROW_GROUP_BYTES_MAX: usize = 32 << 20;
 /// A column of measurements exceeds this soon, and is then written without a dictionary.
 const FLOAT_DICTIONARY_BYTES: usize = 128 << 10;
@@ -36,7 +38,11 @@ impl ParquetWriter {
 
     pub(crate) fn write(&mut self, rows: &RecordBatch) -> Result<()> {
         self.writer.write(rows)?;
-        if self.buffered_bytes() >= self.buffer_bytes { self.writer.flush() } else { Ok(()) }
+        if self.buffered_bytes() >= self.buffer_bytes {
+            self.writer.flush()?;
+            evict(self.writer.inner().as_file());
+        }
+        Ok(())
     }
 
     pub(crate) fn buffered_bytes(&self) -> usize {

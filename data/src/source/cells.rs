@@ -29,7 +29,7 @@ pub(super) enum Kind {
 
 impl Kind {
     pub(super) fn of(cell: &Cell<'_>) -> Self {
-        if is_missing(cell) {
+        if cell.is_missing() {
             return Self::Missing;
         }
         if ["true", "false"].iter().any(|word| cell.text().eq_ignore_ascii_case(word)) {
@@ -84,10 +84,6 @@ impl Kind {
     }
 }
 
-fn is_missing(cell: &Cell<'_>) -> bool {
-    matches!(cell.text(), "" | "NA" | "N/A" | "n/a" | "#N/A" | "NaN" | "NULL" | "null" | "\\N")
-}
-
 pub(super) enum Builder {
     Boolean(BooleanBuilder),
     Integer(Int64Builder),
@@ -112,7 +108,7 @@ impl Builder {
     }
 
     pub(super) fn append(&mut self, cell: &Cell<'_>) -> Result<(), TableError> {
-        let value = (!is_missing(cell)).then_some(cell);
+        let value = (!cell.is_missing()).then_some(cell);
         let seconds = || value.map(|cell| cell.time().map(Time::unix_s)).transpose();
         match self {
             Self::Boolean(to) => {

@@ -138,7 +138,11 @@ impl Parser for JsonParser {
         let mut object = match serde_json::from_str(&text) {
             Ok(object) => object,
             Err(cause) => {
-                return Ok(Parsed::Bad { line, reason: format!("not a JSON object: {cause}") });
+                let remedy = if text.contains("NaN") { "; write null instead of NaN" } else { "" };
+                return Ok(Parsed::Bad {
+                    line,
+                    reason: format!("not a JSON object: {cause}{remedy}"),
+                });
             }
         };
         if quote_fields(&mut object, self.schema.fields()) > 0 {

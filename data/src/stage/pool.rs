@@ -86,7 +86,8 @@ impl Pool {
     }
 
     pub(super) async fn grow(&self) -> Result<(), TreeError> {
-        let id = format!("stage {} {:08x}", self.label, fastrand::u32(..));
+        // Names of models have slashes, which separate the ids in a tree.
+        let id = format!("stage {} {:08x}", self.label.replace('/', "-"), fastrand::u32(..));
         let replica = self.spec.starter.start(&self.tree, id).await?;
         self.load.lock().replicas += 1;
         self.put(replica);
@@ -124,6 +125,7 @@ impl Pool {
             CallError::Rejected(Why::Incompatible(_) | Why::Denied(_) | Why::TooLarge { .. })
             | CallError::Unknown(Lost::Undecodable(_)) => return Err(self.error(error)),
             CallError::Unknown(Lost::Deadline) => {
+                (replica.kill)();
                 Attempt::Crashed(format!("no answer within {:?}", self.spec.timeout))
             }
             CallError::Unknown(ref lost) => {

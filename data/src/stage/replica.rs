@@ -16,6 +16,7 @@ pub(super) struct Replica {
     /// Its id in the tree of the job.
     pub(super) id: String,
     pub(super) exit: Arc<SetOnce<Exit>>,
+    pub(super) kill: Box<dyn Fn() + Send + Sync>,
     pub(super) call:
         Box<dyn Fn(Batch, Duration) -> BoxFuture<'static, Result<Batch, CallError>> + Send + Sync>,
 }
@@ -48,13 +49,13 @@ impl Starter {
 impl Replica {
     fn new<M: Send + 'static>(actor: ActorRef<M>, id: String, request: Request<M>) -> Self {
         let exit = Arc::new(SetOnce::new());
-        let ended = exit.clone();
+        let (ended, killed) = (exit.clone(), actor.clone());
         // A monitor fires once, so the cell is still empty.
         actor.on_down(Box::new(move |down| drop(ended.set(down.exit))));
         let call = move |batch, timeout| -> BoxFuture<'static, _> {
             Box::pin(actor.call(|reply| request(batch, reply)).within(timeout))
         };
-        Self { id, exit, call: Box::new(call) }
+        Self { id, exit, kill: Box::new(move || killed.kill()), call: Box::new(call) }
     }
 }
 

@@ -48,6 +48,7 @@ impl Storage for Local {
         let folder = or_current(path.parent().unwrap_or(path));
         fs::create_dir_all(folder)?;
         draft.as_file().sync_data()?;
+        evict(draft.as_file());
         match draft.persist_noclobber(path) {
             Ok(_) => File::open(folder)?.sync_all().map(|()| true),
             Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => Ok(false),
@@ -102,4 +103,11 @@ fn entry(path: PathBuf, file: &Metadata) -> Entry {
 
 fn or_current(folder: &Path) -> &Path {
     if folder.as_os_str().is_empty() { Path::new(".") } else { folder }
+}
+
+/// Starts writing a file to the disk, and removes what is already there from the page cache. The
+/// final sync is then short, and the same pages are used again instead of displacing the input.
+pub(crate) fn evict(file: &File) {
+    // It is only advice.
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
 }

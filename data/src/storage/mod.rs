@@ -13,6 +13,8 @@ use parquet::errors::ParquetError;
 use parquet::file::reader::{ChunkReader, Length};
 use tempfile::NamedTempFile;
 
+pub(crate) use self::local::evict;
+
 /// The start of the name of a file that is still being written.
 pub(crate) const DRAFT_PREFIX: &str = ".draft-";
 const CHANGED: &str = "the file has changed while the job was running";

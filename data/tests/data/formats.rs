@@ -178,3 +178,24 @@ async fn columns_that_no_one_type_holds_exactly_stay_text() {
     let rows = ["1|2020-01-01 10:00", "2|2020-01-01T10:00:00+02:00"];
     assert_all_read_as(Pipeline::csv, &[csv], &rows).await;
 }
+
+#[tokio::test]
+async fn a_header_may_have_years_or_an_unnamed_index() {
+    for (text, last_column, first_row) in [
+        ("id,name,2024\n1,a,2.5\n2,b,3.5", "2024", "1|a|2.5"),
+        ("country,2023,2024\nPeru,5,6\nChad,7,8", "2024", "Peru|5|6"),
+        (",text\n0,x\n1,y", "text", "0|x"),
+        ("desk,NA,1999\nlamp,4,25", "column 3", "desk||1999"),
+        ("Ada,1950,2001\nBo,1960,2011", "column 3", "Ada|1950|2001"),
+    ] {
+        let folder = Folder::new();
+        folder.run(Pipeline::csv(folder.write("a.csv", text))).await.unwrap();
+        folder.output().await.column(last_column).unwrap();
+        assert_eq!(folder.lines().await[0], first_row);
+    }
+}
+
+#[tokio::test]
+async fn a_point_that_may_separate_thousands_stays_text() {
+    assert_all_read_as(Pipeline::csv, &["a;b\nx;1.250\ny;900"], &["x|1.250", "y|900"]).await;
+}

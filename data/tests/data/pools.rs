@@ -76,6 +76,13 @@ async fn only_a_row_that_crashes_its_actor_again_is_bad() {
     folder.assert_ids((0..300).filter(|id| *id != 77)).await;
 }
 
+#[tokio::test]
+async fn a_pool_may_be_named_after_a_model_of_the_hub() {
+    let (folder, spec) = (Folder::new(), Applier::spec(Arc::new(Ok)));
+    folder.run(numbers(0..9).ask(1..=1, spec, StageMsg::Apply).named("owner/model")).await.unwrap();
+    folder.assert_ids(0..9).await;
+}
+
 /// Fails to start, or else never answers.
 struct Broken(Vec<StageMsg>);
 

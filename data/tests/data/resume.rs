@@ -74,7 +74,7 @@ async fn the_folder_of_another_job_is_refused_with_the_difference() {
     folder.write("out/_plan.json", "{");
     folder.assert_refused(text(), "_plan.json is damaged").await;
     fs::remove_file(folder.path("out/_plan.json")).unwrap();
-    folder.assert_refused(text(), "has parts but no _plan.json").await;
+    folder.assert_refused(text(), "has Parquet files but no _plan.json").await;
 }
 
 #[tokio::test]
@@ -161,4 +161,23 @@ async fn the_output_is_no_input_even_under_another_name() {
         let report = folder.run(Pipeline::files(folder.path("in"))).await.unwrap();
         assert_eq!((report.rows, report.pieces_written), (1, pieces_written));
     }
+}
+
+#[tokio::test]
+async fn another_spelling_of_the_input_is_the_same_job() {
+    let folder = Folder::new();
+    folder.write("a.txt", "one");
+    for (name, written) in [("a.txt", 1), ("./a.txt", 0)] {
+        assert_eq!(
+            folder.run(Pipeline::text(folder.path(name))).await.unwrap().pieces_written,
+            written
+        );
+    }
+}
+
+#[tokio::test]
+async fn no_parts_are_added_to_another_dataset() {
+    let folder = Folder::new();
+    folder.write("out/sales.parquet", "");
+    folder.assert_refused(numbers(0..9), "has Parquet files but no _plan.json").await;
 }

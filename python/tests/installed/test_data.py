@@ -57,6 +57,7 @@ class Pipelines(TestCase):
         for function, message in [
             (lambda table: table.select(["title"]), "title"),
             (lambda table: None, "not NoneType"),
+            (lambda table: {"label": "abc"}, "`label` is a single value"),
             (lambda table: lock, "cannot send"),
         ]:
             with self.assertRaisesRegex(mobula.PipelineError, message):
