@@ -12,13 +12,15 @@ pub(crate) fn is_header(row: &StringRecord, below: &[&StringRecord]) -> bool {
     let mostly =
         |at, is: fn(&str) -> bool| 2 * column(at).filter(|it| is(it)).count() > column(at).count();
     let (values, words): (Vec<_>, Vec<_>) = (0..row.len()).partition(|&at| is_value(&row[at]));
-    let are_periods = values.iter().all(|&at| is_period(&row[at]) && !mostly(at, is_period));
-    let names_values = |&at: &usize| !is_missing(&row[at]) && mostly(at, is_value);
+    if values.is_empty() {
+        return true;
+    }
+    let are_periods = values.iter().all(|&at| is_period(&row[at]) && !mostly(at, is_period))
+        && values.iter().any(|&at| mostly(at, is_value))
+        && values.windows(2).all(|pair| are_successive(&row[pair[0]], &row[pair[1]]));
     // A single year could also be an amount.
-    values.is_empty()
-        || (are_periods
-            && !below.is_empty()
-            && (values.len() > 1 || words.iter().any(names_values)))
+    let names_values = |&at: &usize| is_word(&row[at]) && mostly(at, is_value);
+    are_periods && (values.len() > 1 || words.iter().any(names_values))
 }
 
 /// A cell that is hardly the name of a column.
@@ -26,7 +28,19 @@ pub(crate) fn is_value(cell: &str) -> bool {
     number::plain(cell, Decimals::Unknown) != Err(NoNumber::Text) || time::is_date(cell)
 }
 
-/// A year or a date.
+fn is_word(cell: &str) -> bool {
+    cell.contains(char::is_alphabetic) && !is_missing(cell) && cell != "None"
+}
+
 fn is_period(cell: &str) -> bool {
-    matches!(cell.trim().parse(), Ok(1900..=2100_u16)) || time::is_date(cell)
+    year(cell).is_some() || time::is_date(cell)
+}
+
+/// Years may be up to a decade apart.
+fn are_successive(first: &str, second: &str) -> bool {
+    first != second && year(first).zip(year(second)).is_none_or(|(a, b)| a.abs_diff(b) <= 10)
+}
+
+fn year(cell: &str) -> Option<u16> {
+    cell.trim().parse().ok().filter(|year| (1900..=2100).contains(year))
 }

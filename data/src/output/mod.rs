@@ -55,7 +55,8 @@ impl Output {
     /// Stores the plan unless another run was first, and returns the one that counts.
     pub(crate) fn agree_on(&self, proposed: &Plan) -> Result<Plan> {
         let is_data = |name: &String| {
-            name.ends_with(".parquet") && !name.starts_with(['_', '.']) && !name.contains('/')
+            name.starts_with("part-")
+                || (name.ends_with(".parquet") && !name.starts_with(['_', '.']))
         };
         let is_used = self.names()?.iter().any(is_data);
         if !is_used {

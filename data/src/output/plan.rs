@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::PathBuf;
 
 use arrow::datatypes::Schema;
 use serde::{Deserialize, Serialize};
@@ -80,9 +79,8 @@ impl Identity {
         if self.input != now.input {
             return Err(format!("its input was {}, not {}", self.input, now.input));
         }
-        let (files_before, files_now) = (self.absolute_files(), now.absolute_files());
         for name in now.files.keys().chain(self.files.keys()) {
-            match (files_before.get(&absolute(name)), files_now.get(&absolute(name))) {
+            match (self.files.get(name), now.files.get(name)) {
                 (None, _) => return Err(format!("{name} was not part of its input")),
                 (_, None) => return Err(format!("{name} is no longer part of the input")),
                 (before, after) if before != after => return Err(format!("{name} has changed")),
@@ -94,15 +92,6 @@ impl Identity {
         }
         compare("stages", &self.stages, &now.stages)
     }
-
-    fn absolute_files(&self) -> BTreeMap<PathBuf, (u64, i64)> {
-        self.files.iter().map(|(name, version)| (absolute(name), *version)).collect()
-    }
-}
-
-/// Makes `a.csv`, `./a.csv` and the full path equal.
-fn absolute(name: &str) -> PathBuf {
-    std::path::absolute(name).unwrap_or_else(|_| name.into())
 }
 
 fn describe(schema: &Schema) -> Vec<String> {

@@ -186,6 +186,9 @@ async fn a_header_may_have_years_or_an_unnamed_index() {
         ("country,2023,2024\nPeru,5,6\nChad,7,8", "2024", "Peru|5|6"),
         (",text\n0,x\n1,y", "text", "0|x"),
         ("desk,NA,1999\nlamp,4,25", "column 3", "desk||1999"),
+        ("desk,-,1999\nlamp,4,25", "column 3", "desk|-|1999"),
+        ("rent,2000,2000\nfood,300,280", "column 3", "rent|2000|2000"),
+        ("Ada,2020-01-01,2021-03-04\nBo,,", "column 3", "Ada|2020-01-01|2021-03-04"),
         ("Ada,1950,2001\nBo,1960,2011", "column 3", "Ada|1950|2001"),
     ] {
         let folder = Folder::new();

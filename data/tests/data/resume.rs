@@ -164,18 +164,6 @@ async fn the_output_is_no_input_even_under_another_name() {
 }
 
 #[tokio::test]
-async fn another_spelling_of_the_input_is_the_same_job() {
-    let folder = Folder::new();
-    folder.write("a.txt", "one");
-    for (name, written) in [("a.txt", 1), ("./a.txt", 0)] {
-        assert_eq!(
-            folder.run(Pipeline::text(folder.path(name))).await.unwrap().pieces_written,
-            written
-        );
-    }
-}
-
-#[tokio::test]
 async fn no_parts_are_added_to_another_dataset() {
     let folder = Folder::new();
     folder.write("out/sales.parquet", "");
