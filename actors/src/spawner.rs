@@ -9,6 +9,7 @@ mod seed;
 use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,7 @@ use crate::engine::Engine;
 use crate::error::{SpawnError, Why};
 use crate::exit::Exit;
 use crate::id::{ActorId, Epoch, NodeId};
+use crate::monitor::Monitor;
 use crate::runtime::run::await_start;
 use crate::settings::{OnRestart, Restart, Settings};
 use crate::wire::Outgoing;
@@ -296,7 +298,8 @@ pub trait Spawner: Send + Sync + 'static {
     fn next_id(&self) -> ActorId;
 
     /// Starts a run and waits until its `start` has returned. A failed start leaves nothing running
-    /// and is not reported to the watch.
+    /// and is not reported to the watch. The future shares a thread with the supervisor, and should not
+    /// block.
     fn start(&self, request: Request) -> BoxFuture<'static, Result<Started, SpawnError>>;
 
     /// Called when a child of a named tree has stopped and is not restarted, while the tree continues.
@@ -331,14 +334,24 @@ pub async fn start_here(
     request: &Request,
 ) -> Result<Arc<dyn Control>, SpawnError> {
     let cell = request.previous.as_ref().and_then(|child| child.control());
+    let timeout = request.settings.start_timeout;
+    if let Some(cell) = cell.as_ref().filter(|cell| cell.epoch() < request.order.epoch) {
+        await_end(&**cell, timeout).await?;
+    }
     let (planted, fresh) = match cell.filter(|cell| !cell.has_ended()) {
         Some(cell) => (request.seed.replant(&cell, request.order.clone())?, false),
         None => (request.seed.plant(engine, request.order.clone())?, true),
     };
-    let timeout = request.settings.start_timeout;
     let unfinished = Unfinished { control: planted.control, fresh, kept: false };
     await_start(planted.started, timeout).await?;
     Ok(unfinished.keep())
+}
+
+/// Waits until the cell has no run. A start that was given up has been killed, but may not have ended.
+async fn await_end(cell: &dyn Control, timeout: Duration) -> Result<(), SpawnError> {
+    let (sender, ended) = oneshot::channel();
+    cell.monitor(Monitor::new(move |_| drop(sender.send(Ok(())))));
+    await_start(ended, timeout).await
 }
 
 /// The handle of a child on this node.

@@ -226,6 +226,7 @@ impl Outgoing {
     }
 
     /// Marks the message as sent, which keeps its calls registered.
+    #[inline]
     pub fn sent(&mut self) {
         self.rollbacks.0.clear();
     }
@@ -316,6 +317,7 @@ pub(crate) fn encode_message<M: Protocol>(
     encode_as(false, Some(Schema::of::<M>()), carrier, message)
 }
 
+#[inline]
 fn encode_as<T: Serialize + ?Sized>(
     is_forwarded: bool,
     schema: Option<&'static Schema>,
@@ -369,6 +371,7 @@ pub fn engine() -> Option<Engine> {
 }
 
 /// Like [`decode`], for a message to the actor `to`.
+#[inline]
 pub(crate) fn decode_for<T: DeserializeOwned>(
     to: Option<ActorId>,
     carrier: &Arc<dyn Carrier>,

@@ -63,7 +63,7 @@ impl Supervisor {
             return reply.send(Err(error));
         }
         if let Some(entry) = self.entries.get_mut(&key) {
-            entry.on_start = Some(answer(id.into(), reply));
+            entry.starting().on_start = Some(answer(id.into(), reply));
         }
         let decisions = self.plan.start(key);
         self.execute(decisions);

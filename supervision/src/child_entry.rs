@@ -37,20 +37,27 @@ pub(crate) struct ChildEntry {
     pub(crate) epoch: Epoch,
     /// The current run, or the last one, whose mailbox is kept for the next.
     pub(crate) handle: Option<Arc<dyn Child>>,
-    /// Reports the start in progress to the caller that requested it.
-    pub(crate) on_start: Option<OnStart>,
     /// A child that fails its first start is removed.
     pub(crate) is_new: bool,
-    /// The run ended before its start was reported.
-    pub(crate) early_end: Option<Box<Exit>>,
     /// How the last run, or the last attempt to start, ended.
     pub(crate) last_exit: Option<Box<Exit>>,
-    /// What the start is waiting for.
-    pub(crate) waits: Option<Box<str>>,
+    /// Boxed, since few children are starting at any time.
+    pub(crate) start: Option<Box<Starting>>,
     watch: Arc<ChildWatch>,
-    start: Option<TaskHandle>,
     timer: Option<AbortHandle>,
     waiting: Vec<Reply<Result<(), TreeError>>>,
+}
+
+/// A start that was requested or is in progress.
+#[derive(Default)]
+pub(crate) struct Starting {
+    task: Option<TaskHandle>,
+    /// Reports the result to the caller that requested the start.
+    pub(crate) on_start: Option<OnStart>,
+    /// The run ended before its start was reported.
+    pub(crate) early_end: Option<Exit>,
+    /// What the start is waiting for.
+    pub(crate) waits: Option<String>,
 }
 
 /// The parts of a supervisor that an entry needs to act.
@@ -92,11 +99,8 @@ impl ChildEntry {
             recipe: Some(recipe),
             epoch: Epoch::default(),
             handle: None,
-            on_start: None,
             is_new: true,
-            early_end: None,
             last_exit: None,
-            waits: None,
             watch: Arc::new(keeper),
             start: None,
             timer: None,
@@ -116,13 +120,20 @@ impl ChildEntry {
 
     /// Whether a start is in progress.
     pub(crate) fn is_starting(&self) -> bool {
-        self.start.is_some()
+        self.start.as_ref().is_some_and(|start| start.task.is_some())
+    }
+
+    pub(crate) fn starting(&mut self) -> &mut Starting {
+        self.start.get_or_insert_default()
+    }
+
+    fn start_task(&mut self) -> Option<&mut TaskHandle> {
+        self.start.as_mut()?.task.as_mut()
     }
 
     /// Starts a run in a task, so that a slow start blocks nothing else.
     pub(crate) fn start(&mut self, run: Run, resources: &Resources<'_>) {
         self.epoch = run.epoch;
-        self.early_end = None;
         if !run.keep {
             self.leave_cell();
         }
@@ -157,7 +168,7 @@ impl ChildEntry {
         };
         let (spawner, reports) = (resources.spawner.clone(), resources.reports.clone());
         let outcome = StartReport { reports, child: self.key, epoch, start: None };
-        self.start = Some(resources.engine.spawn_task(Box::pin(async move {
+        self.starting().task = Some(resources.engine.spawn_task(Box::pin(async move {
             if !run.after.is_zero() {
                 tokio::time::sleep(run.after).await;
             }
@@ -167,8 +178,8 @@ impl ChildEntry {
     }
 
     /// Ends the start in progress: its result has arrived.
-    pub(crate) fn start_is_over(&mut self) {
-        (self.start, self.waits) = (None, None);
+    pub(crate) fn start_is_over(&mut self) -> Starting {
+        *self.start.take().unwrap_or_default()
     }
 
     /// Stores the handle of a child that is now running.
@@ -187,7 +198,7 @@ impl ChildEntry {
 
     /// Cancels the start, or asks the run to end and kills it after its timeout.
     pub(crate) fn stop(&mut self, resources: &Resources<'_>) {
-        if let Some(start) = &mut self.start {
+        if let Some(start) = self.start_task() {
             start.abort();
             return;
         }
@@ -205,7 +216,7 @@ impl ChildEntry {
     /// Asks the run to end without a timer of its own: the caller handles the timeout. A child that
     /// is already stopping keeps its timer.
     pub(crate) fn ask_to_stop(&mut self) {
-        if let Some(start) = &mut self.start {
+        if let Some(start) = self.start_task() {
             start.abort();
         } else if let (Some(handle), None) = (&self.handle, &self.timer) {
             match self.shutdown {

@@ -8,7 +8,7 @@ use mobula_actors::spawner::Started;
 use mobula_actors::{Exit, Fault, Restart, Settings, SpawnError};
 
 use crate::backoff::Backoff;
-use crate::child_entry::{ChildEntry, OnStart, Resources, Run};
+use crate::child_entry::{ChildEntry, OnStart, Resources, Run, Starting};
 use crate::directory::Reference;
 use crate::event::Event;
 use crate::reports::{ChildReport, Report};
@@ -85,14 +85,14 @@ impl Supervisor {
             ChildReport::Start(Some(Err(error))) => self.start_failed(child, Some(error)),
             ChildReport::Start(None) => self.start_failed(child, None),
             ChildReport::Ended(exit) if entry.is_starting() => {
-                entry.early_end = Some(Box::new(exit));
+                entry.starting().early_end = Some(exit);
             }
             ChildReport::Ended(exit) => self.ended(child, exit),
             ChildReport::Dropped(messages) => {
                 let id = self.args.name(entry);
                 self.args.emit(&Event::Dropped { id, epoch, messages });
             }
-            ChildReport::Waits(why) if entry.is_starting() => entry.waits = Some(why.into()),
+            ChildReport::Waits(why) if entry.is_starting() => entry.starting().waits = Some(why),
             ChildReport::Waits(_) => {}
             // The timer may expire while the run ends.
             _ if self.plan.state(child) != Some(ChildState::Stopping) => {}
@@ -104,7 +104,7 @@ impl Supervisor {
     fn started(&mut self, child: Key, started: Started) {
         let is_dynamic = self.is_dynamic();
         let Some(entry) = self.entries.get_mut(&child) else { return };
-        entry.start_is_over();
+        let Starting { on_start, early_end, .. } = entry.start_is_over();
         let id = self.args.name(entry);
         let (actor, epoch, node) = (entry.actor, entry.epoch, started.child.node());
         entry.is_up(started.child);
@@ -112,7 +112,6 @@ impl Supervisor {
         if let Some(reference) = reference.as_ref().filter(|_| !is_dynamic) {
             self.args.directory.insert(&id, reference.clone());
         }
-        let (on_start, early_end) = (entry.on_start.take(), entry.early_end.take());
         self.args.emit(&Event::Started { id, actor, epoch, node });
         let decisions = self.plan.started(child);
         self.execute(decisions);
@@ -120,17 +119,16 @@ impl Supervisor {
             on_start(Ok(reference));
         }
         if let Some(exit) = early_end {
-            self.ended(child, *exit);
+            self.ended(child, exit);
         }
     }
 
     fn start_failed(&mut self, child: Key, error: Option<SpawnError>) {
         let Some(entry) = self.entries.get_mut(&child) else { return };
-        entry.start_is_over();
+        let on_start = entry.start_is_over().on_start;
         let exit = error.as_ref().map_or(Exit::Killed, exit_of);
         // A child that is not needed now may be needed later.
         let is_new = std::mem::replace(&mut entry.is_new, false) && exit != Exit::Ignored;
-        let on_start = entry.on_start.take();
         if error.is_some() {
             let (id, epoch) = (self.args.name(entry), entry.epoch);
             entry.last_exit = Some(Box::new(exit.clone()));
@@ -182,7 +180,7 @@ impl Supervisor {
             self.ids.insert(id.clone(), key);
         }
         let mut entry = Box::new(ChildEntry::new(key, id, actor, prepared, &self.reports));
-        entry.on_start = Some(on_start);
+        entry.starting().on_start = Some(on_start);
         if let Some((_, sibling)) = self.entries.last_key_value() {
             entry.share_settings(sibling);
         }

@@ -83,7 +83,7 @@ impl Supervisor {
             state: self.plan.state(entry.key).unwrap_or(ChildState::Stopped),
             restarts,
             last_exit: entry.last_exit.as_deref().cloned(),
-            waits: entry.waits.as_deref().map(Into::into),
+            waits: entry.start.as_ref().and_then(|start| start.waits.clone()),
             restart: rules.map_or(Restart::Temporary, |rules| rules.restart),
             shutdown: entry.shutdown,
             significant: rules.is_some_and(|rules| rules.significant),

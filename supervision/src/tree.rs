@@ -333,7 +333,9 @@ impl Tree {
         self.ended().await.unwrap_or(mobula_actors::Exit::NoProc)
     }
 
-    pub(crate) fn actor(&self) -> ActorId {
+    /// Returns the actor id of the supervisor.
+    #[must_use]
+    pub fn actor(&self) -> ActorId {
         self.supervisor.id()
     }
 

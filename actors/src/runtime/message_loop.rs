@@ -1,9 +1,9 @@
 //! Passes messages and signals to an actor that has started.
 //!
 //! Invariants:
-//! - **X-2** An actor yields after [`MESSAGES_PER_TURN`] messages.
-//! - **X-3** Expired calls are dropped and not handled.
-//! - **X-4** A kill takes effect at the next await point of the handler, which is dropped and never
+//! - **ML-1** An actor yields after [`MESSAGES_PER_TURN`] messages.
+//! - **ML-2** Expired calls are dropped and not handled.
+//! - **ML-3** A kill takes effect at the next await point of the handler, which is dropped and never
 //!   continues.
 
 use std::future::{Future, poll_fn};
@@ -159,7 +159,7 @@ fn handle_signal<A: Actor>(ctx: &mut Context<A>, signal: Signal<A::Msg>) -> Opti
     }
 }
 
-/// Returns the credit of a message, and drops the message if it has expired or was for
+/// Returns the credit of a message, and drops the message if it has expired (ML-2) or was for
 /// another run (K-5).
 #[inline(always)]
 pub(crate) fn admit<A: Actor>(ctx: &mut Context<A>, envelope: Envelope<A::Msg>) -> Option<A::Msg> {
@@ -185,7 +185,7 @@ fn refusal<A: Actor>(ctx: &mut Context<A>, mut metadata: Metadata) -> Option<fn(
     why
 }
 
-/// Polls a handler until it completes or is killed, and returns the exit if the run ends. When
+/// Polls a handler until it completes or is killed (ML-3), and returns the exit if the run ends. When
 /// it waits, the run releases its queue, so that senders see free capacity and the handler can take
 /// more messages (`Context::fill`).
 fn handle<M: Send + 'static>(

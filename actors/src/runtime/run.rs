@@ -11,7 +11,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::actor::Actor;
 use crate::cell::{Cell, Control, StartSender};
@@ -74,8 +74,10 @@ pub(crate) fn launch<A: Actor>(
 pub(crate) async fn await_start(mut started: Started, timeout: Duration) -> Result<(), SpawnError> {
     // Most starts complete in their first poll, which the spawner has done. Then no clock has to be
     // read.
-    if let Ok(told) = started.try_recv() {
-        return told.map_err(SpawnError::Start);
+    match started.try_recv() {
+        Ok(told) => return told.map_err(SpawnError::Start),
+        Err(TryRecvError::Closed) => return Err(SpawnError::Stopping),
+        Err(TryRecvError::Empty) => {}
     }
     match tokio::time::timeout(timeout, started).await {
         Ok(Ok(told)) => told.map_err(SpawnError::Start),

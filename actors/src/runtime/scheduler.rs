@@ -31,21 +31,22 @@ mod idle;
 mod poll_count;
 mod run_queue;
 mod stalls;
+mod task;
 mod worker;
 
 use std::fmt;
 use std::future::Future;
 use std::sync::{Arc, Mutex, TryLockError, Weak};
 
-use async_task::{Builder, Runnable, ScheduleInfo, Task, WithInfo};
+use async_task::{Builder, Runnable, ScheduleInfo, WithInfo};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use self::idle::Idle;
 use self::poll_count::PollCount;
 use self::run_queue::RunQueue;
 use self::stalls::StallMonitor;
+pub use self::task::TaskHandle;
 use self::worker::{Worker, poll_first_here, schedule_here};
-use crate::carrier::BoxFuture;
 use crate::engine::Core;
 use crate::engine::inspect::Actors;
 use crate::mailbox::sync::{AtomicBool, AtomicUsize, Ordering};
@@ -68,17 +69,6 @@ pub(crate) struct Scheduler {
     sweeper: Mutex<()>,
     /// For waking the sleeping actors at the end.
     core: Weak<Core>,
-}
-
-/// A future that runs between the actors. It is aborted when this is dropped.
-#[derive(Debug)]
-pub struct TaskHandle(Option<Task<()>>);
-
-impl TaskHandle {
-    /// Has the future dropped instead of polled again.
-    pub fn abort(&mut self) {
-        self.0 = None;
-    }
 }
 
 impl Scheduler {
@@ -118,15 +108,6 @@ impl Scheduler {
         if let Some(ready) = poll_first_here(self, ready) {
             self.schedule(ready, false);
         }
-    }
-
-    /// Polls `work` on the workers, after the current turn. When it is woken, it is queued like an
-    /// actor that yields: waking another worker would take longer than its short steps.
-    pub(crate) fn enqueue(self: &Arc<Self>, work: BoxFuture<'static, ()>) -> TaskHandle {
-        let scheduler = self.clone();
-        let (ready, task) = async_task::spawn(work, move |ready| scheduler.schedule(ready, true));
-        self.schedule(ready, false);
-        TaskHandle(Some(task))
     }
 
     /// Ends the workers. No actors are left at this point.

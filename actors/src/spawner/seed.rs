@@ -24,7 +24,7 @@ struct SpecSeed<A: Actor> {
     /// Arguments are `Send` but need not be `Sync`.
     args: Mutex<Option<A::Args>>,
     clone: Option<fn(&A::Args) -> A::Args>,
-    portable: Option<crate::spec::Portable<A>>,
+    portable: Option<Box<crate::spec::Portable<A>>>,
     run: Run,
 }
 
@@ -136,7 +136,7 @@ fn seed_of<A: Actor, R>(
     let seed = SpecSeed::<A> {
         args: Mutex::new(Some(spec.args)),
         clone,
-        portable: spec.portable,
+        portable: spec.portable.map(Box::new),
         run: spec.settings.run,
     };
     (Arc::new(seed), spec.settings)

@@ -31,6 +31,7 @@ enum EncodedPayload {
 }
 
 impl EncodeContext<'_> {
+    #[inline]
     fn carry(&mut self, payload: &Bytes) -> Result<EncodedPayload, Why> {
         if let Some(interchange) = self.carrier.interchange() {
             let Some(segment) = interchange.share(payload) else { return Ok(EncodedPayload::Here) };

@@ -123,7 +123,7 @@ async fn a_batch_waits_for_its_least_and_no_longer() {
     assert!(begun.elapsed() >= Duration::from_secs(1));
 }
 
-// MB-1, X-3
+// MB-1, ML-2
 #[tokio::test(start_paused = true)]
 async fn a_batch_leaves_out_what_expired() {
     let (target, mut batches) = batcher(64, None).await;

@@ -78,7 +78,7 @@ async fn a_call_whose_callee_ends_while_it_holds_the_reply_is_unknown() {
     assert_eq!(soon(call).await, Err(DROPPED));
 }
 
-//
+// ML-2
 #[tokio::test(start_paused = true)]
 async fn an_expired_call_is_dropped_before_it_runs() {
     let (target, mut events) = puppet(&engine(), 4).await;

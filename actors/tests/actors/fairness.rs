@@ -1,4 +1,4 @@
-//! No actor blocks the others on its thread.
+//! No actor blocks the others on its thread (ML-1).
 
 use std::future::{Future, IntoFuture};
 use std::task::{Context as TaskContext, Waker};

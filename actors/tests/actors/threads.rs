@@ -122,7 +122,7 @@ async fn exits_are_the_same_wherever_an_actor_runs() {
     }
 }
 
-// more messages than one turn has.
+// ML-1: more messages than one turn has.
 #[tokio::test]
 async fn an_actor_off_the_tasks_handles_long_queues() {
     for on_thread in [true, false] {
