@@ -238,6 +238,7 @@ impl Assembler {
     }
 
     /// Takes the next frame of the lane. `Some` with the last frame of a message.
+    #[inline]
     pub(super) fn frame(
         &mut self,
         header: &Header,
@@ -289,7 +290,11 @@ impl Assembler {
     }
 
     /// Takes a frame that [continues](Self::continues) a message.
-    pub(super) fn resume(&mut self, header: &Header, part: &[u8]) -> Result<Option<Message>, Violation> {
+    pub(super) fn resume(
+        &mut self,
+        header: &Header,
+        part: &[u8],
+    ) -> Result<Option<Message>, Violation> {
         let mut partial = self.partial.take().ok_or(Violation::PartOutOfPlace)?;
         if header.kind != partial.kind || header.target != partial.target || part.is_empty() {
             return Err(Violation::PartOutOfPlace);

@@ -70,7 +70,7 @@ fn cut(parts: &Parts, behind: &[u8], payload: Bytes) {
 /// Returns one head of each kind.
 pub fn heads() -> Vec<Vec<u8>> {
     let (actor, epoch) = (ActorId { origin: 1, number: 2 }, Epoch(1));
-    let (calls, parts) = (vec![(None, 1), (Some(PEER), 2)].into(), Parts::default());
+    let (calls, parts) = (vec![(None, 1), (Some(Box::new(PEER)), 2)].into(), Parts::default());
     let message = MessageHead { actor, epoch, rest_us: Some(5_000_000), calls, parts };
     let mut all = frames::samples(actor, PEER);
     all.push(frames::bare(MESSAGE, &message));

@@ -216,7 +216,11 @@ impl Node {
     /// stopped.
     pub async fn supervise(&self, spec: SupervisorSpec) -> Result<Tree, SuperviseError> {
         let tree = self.start_tree(spec).await?;
-        self.0.trees.lock().push(tree.clone());
+        let mut trees = self.0.trees.lock();
+        if trees.len() == trees.capacity() {
+            trees.retain(|tree| self.inspect(tree.actor()).is_some());
+        }
+        trees.push(tree.clone());
         Ok(tree)
     }
 
@@ -431,6 +435,18 @@ mod tests {
         fragile.cast(None).unwrap();
         assert_eq!(fragile.call(Some).within(pause * 6).await, Ok(()));
         assert!(began.elapsed() >= pause / 2);
+    }
+
+    #[tokio::test]
+    async fn trees_that_have_ended_are_not_kept() {
+        let node = Node::local();
+        let start = async || node.supervise(Supervisor::spec(Strategy::OneForOne)).await.unwrap();
+        let running = start().await;
+        for _ in 0..100 {
+            start().await.stop(STOP_TIMEOUT).await;
+        }
+        let trees = node.0.trees.lock();
+        assert!(trees.len() < 10 && trees[0].actor() == running.actor());
     }
 
     #[tokio::test]

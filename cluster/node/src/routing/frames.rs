@@ -60,7 +60,7 @@ pub(crate) struct MessageHead {
     /// The remaining time of a call when it was written, in microseconds; `None` for casts.
     pub(crate) rest_us: Option<u64>,
     /// The calls that this message must answer: `None` stands for the sender's own node.
-    pub(crate) calls: SmallVec<[(Option<NodeId>, u64); 1]>,
+    pub(crate) calls: SmallVec<[(Option<Box<NodeId>>, u64); 1]>,
     pub(crate) parts: Parts,
 }
 
@@ -122,6 +122,7 @@ pub(crate) struct CreditHead {
 }
 
 impl MessageHead {
+    #[inline(always)]
     pub(crate) fn new(
         actor: ActorId,
         epoch: Epoch,
@@ -130,19 +131,22 @@ impl MessageHead {
         calls: &[CallId],
         parts: Parts,
     ) -> Self {
-        let near = |call: &CallId| ((call.origin != here).then_some(call.origin), call.number);
+        let near =
+            |call: &CallId| ((call.origin != here).then(|| Box::new(call.origin)), call.number);
         Self { actor, epoch, rest_us, calls: calls.iter().map(near).collect(), parts }
     }
 
     /// Returns the calls, with the sender filled in for its own.
     pub(crate) fn calls(&self, from: NodeId) -> impl Iterator<Item = CallId> + '_ {
-        self.calls
-            .iter()
-            .map(move |&(origin, number)| CallId { origin: origin.unwrap_or(from), number })
+        self.calls.iter().map(move |(origin, number)| CallId {
+            origin: *origin.as_deref().unwrap_or(&from),
+            number: *number,
+        })
     }
 }
 
 impl Parts {
+    #[inline(always)]
     pub(crate) fn of(outgoing: &Outgoing) -> Self {
         let body_behind = outgoing.head.len() > BODY_IN_HEAD_BYTES_MAX;
         let sizes = outgoing.payloads.iter().map(Bytes::len);
@@ -158,6 +162,7 @@ impl Parts {
 
     /// Splits the data of a frame into the encoded value, unless that is `behind` its head, and the
     /// payloads. Returns `None` if the sizes do not match the data.
+    #[inline(always)]
     pub(crate) fn cut(
         &self,
         behind: &[u8],
@@ -242,6 +247,7 @@ pub(crate) fn whole<T: DeserializeOwned>(message: &Message) -> Option<T> {
 }
 
 /// Decodes the head of a frame, and returns it with the data behind it.
+#[inline(always)]
 pub(crate) fn split<T: DeserializeOwned>(head: &[u8]) -> Option<(T, &[u8])> {
     postcard::take_from_bytes(head).ok()
 }

@@ -67,7 +67,7 @@ fn messages() -> Vec<(&'static str, Lane, Message)> {
     };
     let call = MessageHead {
         rest_us: Some(4_999_000),
-        calls: vec![(None, 7), (Some(node(9)), 8)].into(),
+        calls: vec![(None, 7), (Some(node(9).into()), 8)].into(),
         ..head(false, &[3, 2])
     };
     let pattern = |bytes: usize| (0..bytes).map(|at| at as u8).collect::<Vec<u8>>();
