@@ -9,7 +9,8 @@ use mobula::prelude::*;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
 
-use crate::Outcome;
+use crate::deaths::Deaths;
+use crate::{Outcome, handshake};
 
 const AGREE_WITHIN: Duration = Duration::from_secs(90);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -27,6 +28,8 @@ pub enum Request {
     Connections,
     /// Measures calls between nodes that have no connection.
     Call,
+    /// Answers with the time at which the last node learned of the last death.
+    LastDeath,
 }
 
 #[tokio::main]
@@ -42,7 +45,8 @@ pub async fn serve(cluster: &ClusterKey) -> Outcome<()> {
             }
             Request::Await { alive, gone } => await_view(&nodes, alive, gone).await?.into(),
             Request::Connections => nodes.iter().map(|node| node.connections().len()).collect(),
-            Request::Call => first_calls(&nodes).await?,
+            Request::Call => first_calls(&nodes, cluster).await?,
+            Request::LastDeath => json!(nodes.iter().filter_map(Deaths::latest).max()),
         };
         writeln!(std::io::stdout(), "{answer}")?;
     }
@@ -51,7 +55,10 @@ pub async fn serve(cluster: &ClusterKey) -> Outcome<()> {
 
 async fn start(cluster: &ClusterKey, seed: Option<String>) -> Outcome<Node> {
     let key = Identity::generate();
-    let builder = Node::builder().members(cluster.admit(key.peer_key(), DAY)).key(key);
+    let builder = Node::builder()
+        .members(cluster.admit(key.peer_key(), DAY))
+        .key(key)
+        .with(Deaths::default());
     Ok(builder.full_mesh_up_to(FULL_MESH).listen("127.0.0.1:0").join(seed).start().await?)
 }
 
@@ -78,9 +85,9 @@ async fn await_view(nodes: &[Node], alive: usize, gone: usize) -> Outcome<()> {
     Ok(())
 }
 
-/// Reports the medians of a call that opens its connection and of the call after it.
-async fn first_calls(nodes: &[Node]) -> Outcome<Value> {
-    let (mut first, mut warm) = (Vec::new(), Vec::new());
+/// Reports the medians of a call that opens its connection, of the call after it, and of a handshake.
+async fn first_calls(nodes: &[Node], cluster: &ClusterKey) -> Outcome<Value> {
+    let (mut first, mut warm, mut handshakes) = (Vec::new(), Vec::new(), Vec::new());
     for (number, (caller, callee)) in nodes.iter().zip(&nodes[1..]).enumerate() {
         let name = format!("echo-{number}");
         let _registration = callee.register(&name, &callee.spawn(Echo::spec(())).await?).await?;
@@ -91,13 +98,16 @@ async fn first_calls(nodes: &[Node]) -> Outcome<Value> {
                 echo.call(Ping).await?;
                 times.push(began.elapsed().as_micros());
             }
+            handshakes.push(handshake::time(cluster).await?.as_micros());
         }
     }
-    let [first_us, warm_us] = [first, warm].map(|mut times| {
+    let [first_us, warm_us, handshake_us] = [first, warm, handshakes].map(|mut times| {
         times.sort_unstable();
         times.get(times.len() / 2).copied()
     });
-    Ok(json!({ "phase": "call", "first_us": first_us, "warm_us": warm_us }))
+    Ok(
+        json!({ "phase": "call", "first_us": first_us, "warm_us": warm_us, "handshake_us": handshake_us }),
+    )
 }
 
 #[derive(Serialize, Deserialize)]

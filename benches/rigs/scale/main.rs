@@ -8,13 +8,15 @@
 // A program exports nothing: `pub` marks what a module offers to the others.
 #![allow(unreachable_pub)]
 
+mod deaths;
+mod handshake;
 mod host;
 mod process;
 
 use std::io::Write;
 use std::path::PathBuf;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use clap::Parser;
 use mobula::net::{ClusterKey, Limits};
@@ -142,11 +144,16 @@ fn idle(processes: &mut [Process], nodes: usize) -> Outcome<Value> {
 fn kill(processes: &mut [Process], nodes: usize) -> Outcome<Value> {
     let (victim, survivors) = processes.split_last_mut().ok_or("no processes")?;
     let killed = nodes / PROCESSES;
+    let began = SystemTime::now();
     victim.kill()?;
-    let agreed_s = agree(survivors, nodes - killed, killed)?;
+    sleep(IDLE);
+    agree(survivors, nodes - killed, killed)?;
     // A false verdict would come later than the true ones.
     sleep(IDLE);
     agree(survivors, nodes - killed, killed)?;
+    let times = survivors.iter_mut().map(|process| process.ask::<SystemTime>(&Request::LastDeath));
+    let last = times.collect::<Outcome<Vec<_>>>()?.into_iter().fold(began, SystemTime::max);
+    let agreed_s = last.duration_since(began)?.as_secs_f64();
     Ok(json!({ "phase": "kill", "killed": killed, "agreed_s": agreed_s }))
 }
 

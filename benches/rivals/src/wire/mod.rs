@@ -1,6 +1,7 @@
 //! Two processes on loopback: what a message between nodes costs, layer by layer and beside rivals.
 
 mod bench;
+mod cipher;
 mod erlang;
 mod lanes;
 mod layers;
@@ -28,4 +29,5 @@ pub(crate) enum Who {
     Libp2pStream,
     Erlang,
     RactorCluster,
+    AesGcm,
 }
