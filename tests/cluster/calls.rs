@@ -58,7 +58,7 @@ async fn a_payload_of_one_mebibyte_passes_and_one_byte_more_is_refused() {
     assert_eq!(notes(&there).await, Vec::<u64>::new());
 }
 
-/// X-3 of actors, across nodes: the deadline travels.
+/// ML-2 of actors, across nodes: the deadline travels.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_whose_deadline_passes_in_the_queue_is_not_run() {
     let (nodes, there) = two().await;
