@@ -11,7 +11,7 @@ use std::{
     error::Error,
     io,
     net::{IpAddr, Ipv4Addr},
-    sync::Arc,
+    sync::{Arc, Weak},
     task::{Context, Poll},
     time::Instant,
 };
@@ -32,7 +32,7 @@ use tokio::sync::mpsc;
 use super::{
     DialOutcome, NetError,
     access::identity::{peer_id, peer_key},
-    handler::{HandlerEvent, LaneHandler, Origin},
+    handler::{DialInProgress, HandlerEvent, LaneHandler, Origin},
     hello::Class,
     hub::{Command, Hub, count},
     slots::{InboundSlots, SlotDenied},
@@ -46,6 +46,8 @@ pub(super) struct Admission {
     /// Established connections of each peer.
     held: BTreeMap<PeerKey, usize>,
     dials: BTreeMap<ConnectionId, Dial>,
+    /// Dials whose connection is established, and whose handler has yet to report the outcome.
+    joining: BTreeMap<PeerKey, Weak<DialInProgress>>,
     out: VecDeque<ToSwarm<std::convert::Infallible, std::convert::Infallible>>,
 }
 
@@ -77,6 +79,7 @@ impl Admission {
             slots,
             held: BTreeMap::new(),
             dials: BTreeMap::new(),
+            joining: BTreeMap::new(),
             out: VecDeque::new(),
         }
     }
@@ -109,8 +112,8 @@ impl Admission {
             Command::DialBulk(key, address) => (key, Class::Bulk, address),
             Command::DialAddress(address) => return self.dial_address(address),
         };
-        if self.dials.values().any(|dial| (dial.key, dial.class) == (Some(key), class)) {
-            return; // Its outcome is the answer to this one too.
+        if self.is_redundant(key, class) {
+            return;
         }
         let (Some(peer), Ok(to)) = (peer_id(&key), parse_address(&address, &key)) else {
             return self.dial_ended(
@@ -126,6 +129,13 @@ impl Admission {
             .build();
         self.dials.insert(opts.connection_id(), Dial { key: Some(key), class, address });
         self.out.push_back(ToSwarm::Dial { opts });
+    }
+
+    /// Whether the outcome of an earlier dial, or a link that has just opened, answers this dial too.
+    fn is_redundant(&self, key: PeerKey, class: Class) -> bool {
+        let is_joining = || self.joining.get(&key).is_some_and(|dial| dial.strong_count() > 0);
+        self.dials.values().any(|dial| (dial.key, dial.class) == (Some(key), class))
+            || class == Class::Control && (is_joining() || self.hub.open_link(&key).is_some())
     }
 
     fn dial_address(&mut self, address: String) {
@@ -205,7 +215,13 @@ impl NetworkBehaviour for Admission {
         let dial = self.dials.remove(&id);
         let Dial { class, address, .. } =
             dial.ok_or_else(|| ConnectionDenied::new(DenyReason::NotMember))?;
-        Ok(LaneHandler::new(Arc::clone(&self.hub), key, Origin::Dialed { class, address }))
+        let mut handler =
+            LaneHandler::new(Arc::clone(&self.hub), key, Origin::Dialed { class, address });
+        if class == Class::Control {
+            self.joining.retain(|_, dial| dial.strong_count() > 0);
+            self.joining.insert(key, handler.track_dial());
+        }
+        Ok(handler)
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {

@@ -199,6 +199,11 @@ impl Hub {
         self.links().map.get(peer).cloned()
     }
 
+    /// The open link with a node. Observers are not nodes.
+    pub(super) fn open_link(&self, peer: &PeerKey) -> Option<Link> {
+        self.link(peer).filter(|link| link.is_open() && !link.terms().observer)
+    }
+
     pub(super) fn all_links(&self) -> Vec<Link> {
         self.links().map.values().cloned().collect()
     }

@@ -351,7 +351,7 @@ impl Net {
     /// The open link with a node. Observers are not nodes.
     #[must_use]
     pub fn link(&self, peer: &PeerKey) -> Option<Link> {
-        self.hub.link(peer).filter(|link| link.is_open() && !link.terms().observer)
+        self.hub.open_link(peer)
     }
 
     /// Closes the link with a peer; `disconnected` follows. With `bye`, waiting messages are

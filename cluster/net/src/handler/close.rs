@@ -62,6 +62,7 @@ impl LaneHandler {
 
     pub(super) fn linger(&mut self, link: Option<Link>) {
         self.clock.deadline(self.hub.limits.close_timeout);
+        self.dial = None;
         self.phase = Phase::Lingering(link);
     }
 
@@ -127,7 +128,8 @@ impl LaneHandler {
         }
     }
 
-    pub(super) fn not_joined(&self, reason: &CloseReason) {
+    pub(super) fn not_joined(&mut self, reason: &CloseReason) {
+        self.dial = None;
         if let CloseReason::Refused(why) = reason {
             tracing::warn!(target: "mobula::net", peer = %self.peer, why, "connection refused");
         }

@@ -47,6 +47,7 @@ impl LaneHandler {
                 Ok(())
             }
             (kind::SPARE, Lane::Control, Phase::Choosing(_)) => {
+                self.dial = None;
                 self.phase = Phase::Superseded;
                 Ok(())
             }
@@ -158,6 +159,7 @@ impl LaneHandler {
     }
 
     pub(super) fn carry(&mut self, link: Link, node: NodeId, address: String) {
+        self.dial = None;
         self.phase = Phase::Carrying(link.clone());
         self.lanes.each().for_each(|io| io.reader.admitted = true);
         if self.class == Some(Class::Bulk) {

@@ -19,7 +19,7 @@ mod traffic;
 use std::{
     collections::VecDeque,
     convert::Infallible,
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, Weak, atomic::Ordering},
     task::{Context, Poll},
 };
 
@@ -53,6 +53,9 @@ pub(super) enum Origin {
     Accepted,
 }
 
+/// Dropped before the outcome of a dial is reported, so that the receiver can dial again at once.
+pub(super) struct DialInProgress;
+
 /// What the handler reports to the admission control.
 #[derive(Debug)]
 pub(super) enum HandlerEvent {
@@ -66,6 +69,7 @@ pub(super) struct LaneHandler {
     hub: Arc<Hub>,
     peer: PeerKey,
     origin: Origin,
+    dial: Option<Arc<DialInProgress>>,
     class: Option<Class>,
     to_open: Vec<Lane>,
     lanes: Lanes,
@@ -152,6 +156,7 @@ impl LaneHandler {
             hub,
             peer,
             origin,
+            dial: None,
             class,
             to_open,
             lanes: Lanes::default(),
@@ -168,6 +173,11 @@ impl LaneHandler {
             credentials: 0,
             events: VecDeque::new(),
         }
+    }
+
+    /// Returns a reference that is valid for as long as this connection may still become the link.
+    pub(super) fn track_dial(&mut self) -> Weak<DialInProgress> {
+        Arc::downgrade(self.dial.insert(Arc::new(DialInProgress)))
     }
 
     /// A substream is negotiated. The first of each class is the one that greets.

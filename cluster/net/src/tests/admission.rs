@@ -332,3 +332,22 @@ async fn an_open_door_needs_an_allowlist() {
     let refused = Net::start(config, Arc::new(Recorder(sender))).await;
     assert!(matches!(refused, Err(NetError::Limit { name: "heartbeat in ms", .. })));
 }
+
+#[tokio::test]
+async fn dials_during_a_handshake_open_no_further_connection() {
+    let (mut a, b) = pair().await;
+    let port: u16 = b.address().split('/').nth(4).unwrap().parse().unwrap();
+    let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("/ip4/127.0.0.1/tcp/{}", proxy.local_addr().unwrap().port());
+    a.net.dial(b.key(), &address).unwrap();
+    let (mut from, _) = proxy.accept().await.unwrap();
+    let mut to = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut from, &mut to).await });
+    while a.events.is_empty() {
+        a.net.dial(b.key(), &address).unwrap();
+        tokio::task::yield_now().await;
+    }
+    a.up().await;
+    let second = proxy.into_std().unwrap().accept();
+    assert_eq!(second.unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}
