@@ -23,6 +23,7 @@ pub(crate) use self::plan::{Identity, Plan};
 use crate::error::{DataError, Result};
 use crate::storage::{self, DRAFT_PREFIX, Entry, Storage};
 
+pub(crate) const PARQUET_EXTENSIONS: &[&str] = &["parquet", "pq"];
 pub(crate) const BAD: &str = "bad";
 pub(crate) const QUERY_PREFIX: &str = "_query-";
 const PLAN: &str = "_plan.json";
@@ -54,11 +55,7 @@ impl Output {
 
     /// Stores the plan unless another run was first, and returns the one that counts.
     pub(crate) fn agree_on(&self, proposed: &Plan) -> Result<Plan> {
-        let is_data = |name: &String| {
-            name.starts_with("part-")
-                || (name.ends_with(".parquet") && !name.starts_with(['_', '.']))
-        };
-        let is_used = self.names()?.iter().any(is_data);
+        let is_used = self.names()?.iter().any(|name| is_data(name));
         if !is_used {
             self.write(PLAN, &serde_json::to_vec(proposed).map_err(|cause| self.error(cause))?)?;
         }
@@ -128,4 +125,11 @@ impl Output {
         let relative = files.iter().filter_map(|file| file.path.strip_prefix(&self.folder).ok());
         Ok(relative.map(|path| path.display().to_string()).collect())
     }
+}
+
+/// Whether a reader of the folder would take this file for a part of the dataset.
+fn is_data(name: &str) -> bool {
+    let extension = Path::new(name).extension().unwrap_or_default();
+    let is_parquet = PARQUET_EXTENSIONS.iter().any(|it| extension.eq_ignore_ascii_case(it));
+    name.starts_with("part-") || (is_parquet && !name.starts_with(['_', '.']))
 }

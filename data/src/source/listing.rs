@@ -12,6 +12,7 @@ use serde::Deserialize;
 use super::{Block, Outline};
 use crate::control::{Control, cores};
 use crate::error::{DataError, Result};
+use crate::output::PARQUET_EXTENSIONS;
 use crate::storage::{self, Entry, OpenFile, Storage};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -41,7 +42,7 @@ impl Format {
     /// are not left out silently.
     fn extensions(self) -> &'static [&'static str] {
         match self {
-            Self::Parquet => &["parquet", "pq"],
+            Self::Parquet => PARQUET_EXTENSIONS,
             Self::Csv => &["csv", "tsv"],
             Self::JsonLines => &["jsonl", "ndjson", "json"],
             Self::Text => &["txt", "md", "log"],
