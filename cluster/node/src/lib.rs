@@ -47,6 +47,7 @@ pub mod journal_hooks;
 #[cfg(feature = "net")]
 #[doc(hidden)]
 pub mod keys;
+mod local_trees;
 #[cfg(feature = "net")]
 mod member;
 #[cfg(feature = "net")]
@@ -157,7 +158,7 @@ struct Inner {
     engine: Engine,
     system: Engine,
     spawner: Arc<dyn Spawner>,
-    trees: Arc<Mutex<Vec<Tree>>>,
+    trees: Arc<local_trees::LocalTrees>,
     store: Store,
     #[cfg(feature = "net")]
     cluster: Option<builder::Clustered>,
@@ -216,11 +217,7 @@ impl Node {
     /// stopped.
     pub async fn supervise(&self, spec: SupervisorSpec) -> Result<Tree, SuperviseError> {
         let tree = self.start_tree(spec).await?;
-        let mut trees = self.0.trees.lock();
-        if trees.len() == trees.capacity() {
-            trees.retain(|tree| self.inspect(tree.actor()).is_some());
-        }
-        trees.push(tree.clone());
+        self.0.trees.add(tree.clone(), &self.0.engine);
         Ok(tree)
     }
 
@@ -316,7 +313,7 @@ impl Node {
             clustered.cluster.trees.hand_over().await;
             clustered.cluster.trees.release_trees();
         }
-        let trees = std::mem::take(&mut *self.0.trees.lock());
+        let trees = self.0.trees.take();
         for tree in trees.iter().rev() {
             tree.stop(STOP_TIMEOUT).await;
         }
@@ -445,7 +442,7 @@ mod tests {
         for _ in 0..100 {
             start().await.stop(STOP_TIMEOUT).await;
         }
-        let trees = node.0.trees.lock();
+        let trees = node.0.trees.take();
         assert!(trees.len() < 10 && trees[0].actor() == running.actor());
     }
 

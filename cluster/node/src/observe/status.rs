@@ -145,7 +145,7 @@ impl NodeProtocol for StatusQuery {
 
 async fn tree_lines(cluster: &Cluster) -> Vec<TreeLine> {
     let here = cluster.peers.id;
-    let trees = cluster.trees.started().clone();
+    let trees = cluster.trees.started.all();
     let deadline = Instant::now() + TREE_LOOK_TIMEOUT;
     let mut lines: Vec<TreeLine> = Vec::new();
     for tree in trees {

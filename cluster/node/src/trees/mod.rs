@@ -23,12 +23,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 
 use mobula_actors::id::NodeId;
-use mobula_supervision::Tree;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use self::claims::Claims;
 use self::councils::Councils;
 use crate::hosting::Hosting;
+use crate::local_trees::LocalTrees;
 use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Peers;
 use crate::placing::Placer;
@@ -45,7 +45,7 @@ pub(crate) struct Trees {
     /// The names of the trees that have a [`stored_root`] here.
     stored: Mutex<BTreeSet<String>>,
     /// The trees that were started or taken over by this node.
-    pub(crate) started: Arc<Mutex<Vec<Tree>>>,
+    pub(crate) started: Arc<LocalTrees>,
     /// Starts the trees that this node takes over.
     placer: OnceLock<Weak<Placer>>,
 }
@@ -68,10 +68,6 @@ impl Trees {
     pub(crate) fn start_with(&self, placer: Weak<Placer>) {
         // This is set only once, when the node has begun to listen.
         let _ = self.placer.set(placer);
-    }
-
-    pub(crate) fn started(&self) -> MutexGuard<'_, Vec<Tree>> {
-        self.started.lock()
     }
 }
 

@@ -266,7 +266,7 @@ impl Placer {
         while self.trees.councils.rules(&id) {
             match self.succeed(&id, term, &mut inherited).await {
                 Ok(tree) => {
-                    self.trees.started().push(tree);
+                    self.trees.started.add(tree, &self.trees.peers.engine);
                     break;
                 }
                 Err(why) => {

@@ -83,7 +83,7 @@ impl StoredRoot {
         trees.routing.children.drop_inherited(inherited);
         let tree = tree?;
         trees.end_others(orphans);
-        trees.started().push(tree.clone());
+        trees.started.add(tree.clone(), &trees.peers.engine);
         Ok(tree)
     }
 }
