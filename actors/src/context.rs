@@ -40,7 +40,6 @@ pub const OWED_MESSAGES_MAX: usize = 256;
 /// Gives an actor access to the runtime.
 pub struct Context<A: Actor> {
     pub(crate) cell: Arc<Cell<A::Msg>>,
-    pub(crate) stop: Option<Box<Exit>>,
     pub(crate) checkpoint: Checkpointing,
     /// The deadline of the current call, until it is taken.
     pub(crate) deadline_ms: u32,
@@ -49,6 +48,8 @@ pub struct Context<A: Actor> {
 }
 
 pub(crate) struct ColdState<M> {
+    /// The exit that the actor has asked for.
+    stop: Option<Box<Exit>>,
     pub(crate) restored: Option<Bytes>,
     device: Option<DeviceShare>,
     pub(crate) share: Share,
@@ -70,6 +71,7 @@ pub(crate) struct ColdState<M> {
 impl<M> Default for ColdState<M> {
     fn default() -> Self {
         Self {
+            stop: None,
             restored: None,
             device: None,
             share: Share::default(),
@@ -94,7 +96,7 @@ impl<A: Actor> Context<A> {
     ) -> Self {
         // Without a supervisor, checkpoints are not stored.
         let checkpoint = Checkpointing::new(cell.is_supervised());
-        let mut ctx = Self { cell, stop: None, checkpoint, deadline_ms: 0, cold: None };
+        let mut ctx = Self { cell, checkpoint, deadline_ms: 0, cold: None };
         if restored.is_some() {
             ctx.cold().restored = restored;
         }
@@ -114,6 +116,20 @@ impl<A: Actor> Context<A> {
     /// Returns the cold state, if it was allocated.
     pub(crate) fn cold_ref(&self) -> Option<&ColdState<A::Msg>> {
         self.cold.as_deref()
+    }
+
+    #[inline]
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.cold_ref().is_some_and(|cold| cold.stop.is_some())
+    }
+
+    pub(crate) fn take_stop(&mut self) -> Option<Box<Exit>> {
+        self.cold.as_mut()?.stop.take()
+    }
+
+    #[inline]
+    pub(crate) fn has_origin(&self) -> bool {
+        IS_OBSERVED && self.cold_ref().is_some_and(|cold| cold.origin.is_some())
     }
 
     /// Stores the span from which the current message was sent.
@@ -160,14 +176,14 @@ impl<A: Actor> Context<A> {
 
     /// Ends the run with `exit` after the current message.
     pub fn stop_with(&mut self, exit: Exit) {
-        self.stop.get_or_insert_with(|| Box::new(exit));
+        self.cold().stop.get_or_insert_with(|| Box::new(exit));
     }
 
     /// Reports from `start` that the actor is not needed. This is not a failure: the start ends
     /// with [`Exit::Ignored`], and a supervisor continues without the actor.
     #[must_use = "return it from `start`"]
     pub fn ignore(&mut self) -> Fault {
-        self.stop = Some(Box::new(Exit::Ignored));
+        self.cold().stop = Some(Box::new(Exit::Ignored));
         Fault::new("the actor is not needed")
     }
 

@@ -40,7 +40,7 @@ use crate::reference::exported::ExportedCell;
 use crate::reference::{ActorRef, Route};
 use crate::runtime::alarm::Alarms;
 use crate::runtime::clock::Moment;
-use crate::runtime::run::{await_start, launch};
+use crate::runtime::launch::{await_start, launch};
 use crate::runtime::scheduler::{Scheduler, TaskHandle};
 use crate::runtime::watchdog::Watchdog;
 use crate::spawner::{Arrivals, Order};

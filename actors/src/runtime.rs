@@ -1,8 +1,9 @@
 //! Executes actors: their tasks and threads, the scheduler, alarms and the watchdog.
 
+mod actor_task;
 pub(crate) mod alarm;
 pub(crate) mod clock;
-mod guarded;
+pub(crate) mod launch;
 pub(crate) mod message_loop;
 pub(crate) mod panics;
 pub(crate) mod run;

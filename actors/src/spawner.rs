@@ -23,7 +23,7 @@ use crate::error::{SpawnError, Why};
 use crate::exit::Exit;
 use crate::id::{ActorId, Epoch, NodeId};
 use crate::monitor::Monitor;
-use crate::runtime::run::await_start;
+use crate::runtime::launch::await_start;
 use crate::settings::{OnRestart, Restart, Settings};
 use crate::wire::Outgoing;
 

@@ -16,8 +16,8 @@ use crate::id::Epoch;
 use crate::messages::delivery::LocalSend;
 use crate::observe::KindInfo;
 use crate::reference::{ActorRef, Route};
+use crate::runtime::launch::launch;
 use crate::runtime::panics::panic_text;
-use crate::runtime::run::launch;
 use crate::settings::{Run, Shutdown};
 use crate::spawner::Order;
 

@@ -19,7 +19,7 @@ use crate::exit::{Exit, Fault};
 use crate::interchange::delivered;
 use crate::reference::{ActorRef, Route};
 use crate::runtime::clock::now;
-use crate::runtime::run::launch;
+use crate::runtime::launch::launch;
 use crate::settings::Run;
 use crate::spawner::{Notice, Order};
 use crate::spec::Spec;

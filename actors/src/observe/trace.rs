@@ -122,7 +122,7 @@ pub(crate) struct Origin {
 impl Origin {
     /// Creates the span for the handler of the message (TR-2).
     #[cold]
-    pub(crate) fn handling<M: Send + 'static>(self, cell: &Cell<M>) -> Box<Span> {
+    pub(crate) fn handling<M: Send + 'static>(self, cell: &Cell<M>) -> Span {
         let (actor, kind, sender) = (cell.id(), cell.kind(), self.span);
         // Created by the subscriber that owns the span of the sender.
         let span = sender.with_subscriber(|(id, dispatch): (_, &Dispatch)| {
@@ -135,7 +135,7 @@ impl Origin {
                 span
             })
         });
-        Box::new(span.unwrap_or_else(Span::none))
+        span.unwrap_or_else(Span::none)
     }
 
     /// Connects the message to the current span, in which it is handled together with others.

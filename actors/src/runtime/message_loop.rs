@@ -3,80 +3,67 @@
 //! Invariants:
 //! - **ML-1** An actor yields after [`MESSAGES_PER_TURN`] messages.
 //! - **ML-2** Expired calls are dropped and not handled.
-//! - **ML-3** A kill takes effect at the next await point of the handler, which is dropped and never
-//!   continues.
 
 use std::future::{Future, poll_fn};
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
 
-use tracing::{Span, debug};
+use pin_project_lite::pin_project;
+use tracing::{Instrument, Span};
 
 use crate::actor::Actor;
+use crate::carrier::BoxFuture;
 use crate::cell::{Cell, Envelope, Metadata, Signal};
 use crate::context::Context;
 use crate::context::checkpoint::{after_message, checkpoint_if_due};
 use crate::error::Why;
 use crate::exit::{Exit, Fault};
 use crate::mailbox::{Consumer, Rest};
+use crate::runtime::run::{Running, stop_run};
 
 /// The number of messages that an actor handles before it yields.
 pub const MESSAGES_PER_TURN: u32 = 128;
 
-/// The state of a run. A panic in the actor's destructor, even during another panic, neither ends the
-/// node nor hides why the run ended.
-pub(super) struct Running<A: Actor> {
-    /// `None` once it was passed to `stop`.
-    pub(super) actor: Option<A>,
-    pub(super) ctx: Context<A>,
-}
-
-impl<A: Actor> Drop for Running<A> {
-    fn drop(&mut self) {
-        let actor = self.actor.take();
-        if catch_unwind(AssertUnwindSafe(|| drop(actor))).is_err() {
-            debug!(actor = std::any::type_name::<A>(), "the state panicked while it was dropped");
-        }
-    }
-}
-
-/// Handles messages until the run ends.
-#[expect(clippy::manual_async_fn, reason = "its arguments must not be kept twice, see `run_actor`")]
+/// Handles messages until the run ends, and then stops the actor.
+#[expect(clippy::manual_async_fn, reason = "an `async fn` would store its argument twice")]
 pub(super) fn message_loop<A: Actor>(
-    run: &mut Running<A>,
-    cell: &Cell<A::Msg>,
+    mut run: Running<A>,
 ) -> impl Future<Output = Box<Exit>> + Send {
     async move {
-        // This fails only while another run uses the queue, which is impossible.
-        let mut claim = cell.queue().consumer();
-        let mut turn = 0;
-        while let Some(consumer) = &mut claim {
+        let cell = run.ctx.cell.clone();
+        let (mut claim, mut turn) = (None, 0);
+        let exit = loop {
+            claim = claim.or_else(|| cell.queue().consumer());
+            // This fails only while another run uses the queue, which is impossible.
+            let Some(consumer) = &mut claim else { break Box::new(Exit::Killed) };
             let message =
-                if let Some(message) = next_message(&mut run.ctx, cell, consumer, &mut turn) {
+                if let Some(message) = next_message(&mut run.ctx, &cell, consumer, &mut turn) {
                     message
                 } else {
-                    match poll_fn(|cx| poll_idle(run, cell, consumer, &mut turn, cx)).await {
+                    match poll_fn(|cx| poll_idle(&mut run, &cell, consumer, &mut turn, cx)).await {
                         Ok(Some(notice)) => notice,
                         Ok(None) => continue,
-                        Err(exit) => return exit,
+                        Err(exit) => break exit,
                     }
                 };
             cell.count_handled(1);
-            let Running { actor: Some(actor), ctx } = run else { break };
-            let span = ctx.take_origin().map(|origin| origin.handling(cell));
-            let exit = handle(cell, &mut claim, span, pin!(actor.handle(message, ctx))).await;
+            let Running { actor: Some(actor), ctx } = &mut run else {
+                break Box::new(Exit::Killed);
+            };
+            let exit = if ctx.has_origin() {
+                Handling { handler: handle_traced(actor, message, ctx), claim: &mut claim }.await
+            } else {
+                Handling { handler: actor.handle(message, ctx), claim: &mut claim }.await
+            };
             if let Some(exit) = exit {
-                return exit;
-            }
-            if claim.is_none() {
-                claim = cell.queue().consumer();
+                break exit;
             }
             if let (true, Some(actor)) = (run.ctx.checkpoint.kept, &run.actor) {
                 after_message(actor, &mut run.ctx);
             }
-        }
-        Box::new(Exit::Killed)
+        };
+        drop(claim.take());
+        stop_run(&mut run, exit).await
     }
 }
 
@@ -88,7 +75,7 @@ fn next_message<A: Actor>(
     consumer: &mut Consumer<'_, Envelope<A::Msg>>,
     turn: &mut u32,
 ) -> Option<A::Msg> {
-    if *turn >= MESSAGES_PER_TURN || ctx.stop.is_some() {
+    if *turn >= MESSAGES_PER_TURN || ctx.is_stopping() {
         return None;
     }
     let envelope = cell.next_message(consumer)?;
@@ -106,9 +93,8 @@ fn poll_idle<A: Actor>(
     turn: &mut u32,
     cx: &TaskContext<'_>,
 ) -> Poll<Result<Option<A::Msg>, Box<Exit>>> {
-    cell.register_waker(cx);
     loop {
-        if let Some(exit) = ctx.stop.take() {
+        if let Some(exit) = ctx.take_stop() {
             return Poll::Ready(Err(exit));
         }
         if let (1.., Some(actor)) = (ctx.checkpoint.due_ms, &*actor) {
@@ -185,27 +171,37 @@ fn refusal<A: Actor>(ctx: &mut Context<A>, mut metadata: Metadata) -> Option<fn(
     why
 }
 
-/// Polls a handler until it completes or is killed (ML-3), and returns the exit if the run ends. When
-/// it waits, the run releases its queue, so that senders see free capacity and the handler can take
-/// more messages (`Context::fill`).
-fn handle<M: Send + 'static>(
-    cell: &Cell<M>,
-    claim: &mut Option<Consumer<'_, Envelope<M>>>,
-    span: Option<Box<Span>>,
-    mut handler: Pin<&mut impl Future<Output = Result<(), Fault>>>,
-) -> impl Future<Output = Option<Box<Exit>>> {
-    poll_fn(move |cx| {
-        if cell.is_killed() {
-            return Poll::Ready(Some(cell.kill_exit()));
+/// Handles a message in a span that continues the trace of its sender.
+#[cold]
+fn handle_traced<'a, A: Actor>(
+    actor: &'a mut A,
+    message: A::Msg,
+    ctx: &'a mut Context<A>,
+) -> BoxFuture<'a, Result<(), Fault>> {
+    let span = ctx.take_origin().map_or_else(Span::none, |origin| origin.handling(&ctx.cell));
+    Box::pin(actor.handle(message, ctx).instrument(span))
+}
+
+pin_project! {
+    /// Polls a handler, and returns the exit if it fails. While it waits, the run releases its queue,
+    /// so that senders see free capacity and the handler can take more messages (`Context::fill`).
+    struct Handling<'a, C, H> {
+        #[pin]
+        handler: H,
+        claim: &'a mut Option<C>,
+    }
+}
+
+impl<C, H: Future<Output = Result<(), Fault>>> Future for Handling<'_, C, H> {
+    type Output = Option<Box<Exit>>;
+
+    #[inline(always)]
+    fn poll(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Self::Output> {
+        let this = self.project();
+        let polled = this.handler.poll(cx);
+        if polled.is_pending() {
+            **this.claim = None;
         }
-        let _inside = span.as_deref().map(Span::enter);
-        match handler.as_mut().poll(cx) {
-            Poll::Ready(Ok(())) => Poll::Ready(None),
-            Poll::Ready(Err(fault)) => Poll::Ready(Some(Box::new(fault.exit()))),
-            Poll::Pending => {
-                *claim = None;
-                Poll::Pending
-            }
-        }
-    })
+        polled.map(|result| result.err().map(|fault| Box::new(fault.exit())))
+    }
 }

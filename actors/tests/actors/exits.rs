@@ -152,7 +152,7 @@ async fn a_stop_overtakes_a_full_mailbox() {
     ends(&target, &mut events, downs, Exit::Shutdown).await;
 }
 
-// ML-3
+//
 #[tokio::test]
 async fn a_kill_ends_a_handler_that_waits_for_ever() {
     let (target, mut events) = puppet(&engine(), 4).await;
