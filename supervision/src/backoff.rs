@@ -19,7 +19,7 @@ pub const JITTER: f64 = 0.2;
 pub const RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// The restart delays of one child.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backoff {
     min: Duration,
     max: Duration,

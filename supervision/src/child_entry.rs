@@ -41,9 +41,15 @@ pub(crate) struct ChildEntry {
     pub(crate) is_new: bool,
     /// How the last run, or the last attempt to start, ended.
     pub(crate) last_exit: Option<Box<Exit>>,
-    /// Boxed, since few children are starting at any time.
-    pub(crate) start: Option<Box<Starting>>,
     watch: Arc<ChildWatch>,
+    /// Boxed, since few children are starting or stopping at any time.
+    pub(crate) start: Option<Box<Starting>>,
+    stop: Option<Box<Stopping>>,
+}
+
+/// A stop that was requested or is in progress.
+#[derive(Default)]
+struct Stopping {
     timer: Option<AbortHandle>,
     waiting: Vec<Reply<Result<(), TreeError>>>,
 }
@@ -103,8 +109,7 @@ impl ChildEntry {
             last_exit: None,
             watch: Arc::new(keeper),
             start: None,
-            timer: None,
-            waiting: Vec::new(),
+            stop: None,
         }
     }
 
@@ -218,7 +223,9 @@ impl ChildEntry {
     pub(crate) fn ask_to_stop(&mut self) {
         if let Some(start) = self.start_task() {
             start.abort();
-        } else if let (Some(handle), None) = (&self.handle, &self.timer) {
+        } else if let Some(handle) = &self.handle
+            && self.stop.as_ref().is_none_or(|stop| stop.timer.is_none())
+        {
             match self.shutdown {
                 Shutdown::Brutal => handle.kill(),
                 Shutdown::After(_) | Shutdown::Infinity => handle.stop(Exit::Shutdown),
@@ -244,12 +251,12 @@ impl ChildEntry {
             tokio::time::sleep(after).await;
             reports.report(child, epoch, what);
         });
-        self.timer = Some(timer.abort_handle());
+        self.stop.get_or_insert_default().timer = Some(timer.abort_handle());
     }
 
     /// Cancels the timer of a run that has ended.
     pub(crate) fn disarm(&mut self) {
-        if let Some(timer) = self.timer.take() {
+        if let Some(timer) = self.stop.as_mut().and_then(|stop| stop.timer.take()) {
             timer.abort();
         }
     }
@@ -271,12 +278,12 @@ impl ChildEntry {
 
     /// Answers `reply` once the child has stopped.
     pub(crate) fn answer_when_stopped(&mut self, reply: Reply<Result<(), TreeError>>) {
-        self.waiting.push(reply);
+        self.stop.get_or_insert_default().waiting.push(reply);
     }
 
     /// Answers all callers that wait for the child to stop.
     pub(crate) fn has_stopped(&mut self) {
-        for reply in self.waiting.drain(..) {
+        for reply in self.stop.iter_mut().flat_map(|stop| stop.waiting.drain(..)) {
             reply.send(Ok(()));
         }
     }

@@ -211,7 +211,9 @@ impl Plan {
 
     /// Adds a stopped child. The key must be larger than all keys before it.
     pub fn add(&mut self, key: Key, rules: Rules) {
-        self.children.insert(key, Box::new(Child::new(rules)));
+        let sibling = self.children.last_key_value().map(|(_, sibling)| &sibling.rules);
+        let shared = sibling.filter(|sibling| ***sibling == rules).cloned();
+        self.children.insert(key, Box::new(Child::new(shared.unwrap_or_else(|| rules.into()))));
     }
 
     /// Sets the epoch of the last run of a new child that the previous incarnation of the tree had.
@@ -237,7 +239,7 @@ impl Plan {
     /// Returns the rules of a child.
     #[must_use]
     pub fn rules(&self, key: Key) -> Option<&Rules> {
-        self.children.get(&key).map(|child| &child.rules)
+        self.children.get(&key).map(|child| &*child.rules)
     }
 
     /// Returns the latest run of the child and the number of its restarts.

@@ -1,6 +1,7 @@
 //! The state of one child in the plan.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::id::{Epoch, NodeId};
@@ -26,7 +27,7 @@ pub enum ChildState {
 }
 
 /// The restart rules of one child.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// When the child is restarted.
     pub restart: Restart,
@@ -40,7 +41,8 @@ pub struct Rules {
 
 #[derive(Debug)]
 pub(super) struct Child {
-    pub(super) rules: Rules,
+    /// Shared with siblings until a restart changes its back-off.
+    pub(super) rules: Arc<Rules>,
     pub(super) state: ChildState,
     pub(super) epoch: Epoch,
     pub(super) restarts: u64,
@@ -68,7 +70,7 @@ impl Next {
 }
 
 impl Child {
-    pub(super) fn new(rules: Rules) -> Self {
+    pub(super) fn new(rules: Arc<Rules>) -> Self {
         Self {
             rules,
             state: ChildState::Stopped,
@@ -85,8 +87,8 @@ impl Child {
     }
 
     pub(super) fn wait_after(&mut self, exit: &Exit, now: Duration, chance: f64) -> Duration {
-        let lost = exit.is_infrastructure();
-        let backoff = if lost { &mut self.rules.infra } else { &mut self.rules.code };
+        let (lost, rules) = (exit.is_infrastructure(), Arc::make_mut(&mut self.rules));
+        let backoff = if lost { &mut rules.infra } else { &mut rules.code };
         let backoff = backoff.as_mut();
         backoff.map_or(Duration::ZERO, |backoff| backoff.wait(now, chance))
     }
