@@ -12,10 +12,13 @@
 //! - **F-1** Every length is checked against its bound before anything is reserved for it.
 //! - **F-2** Whatever bytes arrive, the answer is a message, a wait for more, or a `Violation`.
 
+use std::sync::Arc;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
 use super::{
+    buffers::BufferPool,
     limits::{CHUNK_BYTES_MAX, FRAME_BYTES_MAX, HEAD_BYTES_MAX},
     message::{Message, Pieces},
 };
@@ -221,6 +224,7 @@ pub(super) struct Assembler {
     lane: u16,
     message_bytes_max: usize,
     partial: Option<Partial>,
+    pub(super) buffers: Arc<BufferPool>,
 }
 
 #[derive(Debug)]
@@ -228,13 +232,13 @@ struct Partial {
     kind: u8,
     target: u64,
     head: Bytes,
-    body: BytesMut,
+    body: Vec<u8>,
     total: usize,
 }
 
 impl Assembler {
     pub(super) fn new(lane: u16, message_bytes_max: usize) -> Self {
-        Self { lane, message_bytes_max, partial: None }
+        Self { lane, message_bytes_max, partial: None, buffers: Arc::default() }
     }
 
     /// Takes the next frame of the lane. `Some` with the last frame of a message.
@@ -283,8 +287,8 @@ impl Assembler {
         if body.is_empty() || body.len() >= total {
             return Err(Violation::Total { bytes: body.len(), total });
         }
-        let mut joined = BytesMut::with_capacity(total);
-        joined.put_slice(&body);
+        let mut joined = self.buffers.take(total);
+        joined.extend_from_slice(&body);
         self.partial = Some(Partial { kind, target, head, body: joined, total });
         Ok(None)
     }
@@ -304,13 +308,13 @@ impl Assembler {
         if bytes > total || last != (bytes == total) {
             return Err(Violation::Total { bytes, total });
         }
-        partial.body.put_slice(part);
+        partial.body.extend_from_slice(part);
         if !last {
             self.partial = Some(partial);
             return Ok(None);
         }
         let Partial { kind, target, head, body, .. } = partial;
-        Ok(Some(Message { kind, target, head, payload: body.freeze() }))
+        Ok(Some(Message { kind, target, head, payload: self.buffers.lend(body) }))
     }
 }
 

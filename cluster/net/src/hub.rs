@@ -20,6 +20,7 @@ use tokio::sync::{Notify, mpsc};
 use super::{
     Inbound,
     access::membership::Membership,
+    buffers::BufferPool,
     hello::{Class, Hello, Terms},
     limits::Limits,
     link::{End, Link},
@@ -48,7 +49,8 @@ pub(super) struct Hub {
     pub(super) inbound: Arc<dyn Inbound>,
     pub(super) commands: mpsc::Sender<Command>,
     /// Unused links slow down their heartbeat.
-    pub(super) slow_heartbeats: AtomicBool,
+    pub(super) slow_heartbeats: Arc<AtomicBool>,
+    pub(super) buffers: Arc<BufferPool>,
     pub(super) counters: Counters,
     pub(super) links: Mutex<Links>,
     pub(super) strikes: Mutex<Strikes>,

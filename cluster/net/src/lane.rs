@@ -4,6 +4,7 @@ use std::{
     collections::VecDeque,
     io,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, Waker, ready},
 };
 
@@ -11,6 +12,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures::{AsyncRead, AsyncWrite};
 
 use super::{
+    buffers::BufferPool,
     frame::{self, Assembler, Header, Violation},
     limits::{
         BATCH_BYTES_MAX, DIRECT_BYTES_MIN, FRAME_BYTES_MAX, GREETING_BYTES_MAX, MUXER_FRAME_BYTES,
@@ -290,6 +292,12 @@ impl Reader {
             admitted: false,
             frames: 0,
         }
+    }
+
+    /// Shares the buffers for large messages with other lanes.
+    pub(super) fn with_buffers(mut self, buffers: Arc<BufferPool>) -> Self {
+        self.assembler.buffers = buffers;
+        self
     }
 
     /// Whether all that has arrived was taken.

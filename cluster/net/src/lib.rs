@@ -33,6 +33,7 @@
 
 mod access;
 mod admission;
+mod buffers;
 mod clock;
 mod cork;
 #[cfg(any(test, feature = "fuzz"))]
@@ -363,7 +364,8 @@ impl Net {
         }
     }
 
-    /// Sets whether links that carry no calls send their heartbeat only every two minutes.
+    /// Sets whether links that carry no calls send their heartbeat only every two minutes, and the
+    /// pings of the muxer only along with other frames.
     pub fn slow_heartbeats(&self, slow: bool) {
         self.hub.slow_heartbeats.store(slow, Ordering::Relaxed);
     }

@@ -70,6 +70,8 @@ pub(super) const BATCH_BYTES_MAX: usize = 64 << 10;
 /// Bytes that may wait in the call lane ahead of a message of several frames, so that a call waits
 /// for no more than this and one such message.
 pub(super) const BEFORE_LARGE_BYTES_MAX: usize = 3 << 19;
+/// Unused buffers for messages of several frames that a node keeps.
+pub(super) const IDLE_BUFFER_BYTES_MAX: usize = 8 << 20;
 /// A message up to this size, with its header, is made a frame by its sender.
 pub const FRAMED_BYTES_MAX: usize = 4 << 10;
 /// Bytes that one poll of a connection writes, and reads, before it yields.

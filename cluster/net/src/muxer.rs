@@ -8,6 +8,10 @@ use std::{
     future::{Ready, ready},
     io,
     pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll},
 };
 
@@ -23,8 +27,10 @@ use super::cork::{Cork, Corked, cork};
 use super::limits::{MUXER_FRAME_BYTES, RECEIVE_WINDOW_BYTES_MAX, STREAMS_PER_CONNECTION_MAX};
 
 /// Makes a connection one of substreams.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Yamux;
+#[derive(Clone, Debug)]
+pub(super) struct Yamux {
+    pub(super) slow_heartbeats: Arc<AtomicBool>,
+}
 
 impl Yamux {
     fn over<S: AsyncRead + AsyncWrite + Unpin>(self, socket: S, mode: Mode) -> Muxer<S> {
@@ -34,7 +40,12 @@ impl Yamux {
         config.set_max_connection_receive_window(Some(RECEIVE_WINDOW_BYTES_MAX));
         config.set_split_send_size(MUXER_FRAME_BYTES);
         let (socket, cork) = cork(socket);
-        Muxer { connection: Connection::new(socket, config, mode), cork, opened: VecDeque::new() }
+        Muxer {
+            connection: Connection::new(socket, config, mode),
+            cork,
+            slow_heartbeats: self.slow_heartbeats,
+            opened: VecDeque::new(),
+        }
     }
 }
 
@@ -72,6 +83,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> OutboundConnectionUpgrade<S> for Yamux {
 pub(super) struct Muxer<S> {
     connection: Connection<Corked<S>>,
     cork: Cork<S>,
+    slow_heartbeats: Arc<AtomicBool>,
     /// Substreams that the peer opened and that are not taken yet.
     opened: VecDeque<Stream>,
 }
@@ -106,7 +118,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Muxer<S> {
         loop {
             match self.connection.poll_next_inbound(cx) {
                 Poll::Pending => {
-                    std::task::ready!(self.cork.poll_flush(cx))?;
+                    let hold_pings = self.slow_heartbeats.load(Ordering::Relaxed);
+                    std::task::ready!(self.cork.poll_flush(hold_pings, cx))?;
                     return Poll::Pending;
                 }
                 Poll::Ready(None) => return Poll::Ready(Err(broken(ConnectionError::Closed))),

@@ -54,7 +54,9 @@ async fn start_swarm(config: NetConfig, inbound: Arc<dyn Inbound>) -> Result<Net
     let announced = config.announce.as_deref();
     let announced = announced.map(|address| announce(address, &config.identity)).transpose()?;
     let me = config.identity.keypair().public().to_peer_id();
-    let transport = transport(config.identity.clone(), &config.limits);
+    let slow_heartbeats = Arc::default();
+    let muxer = Yamux { slow_heartbeats: Arc::clone(&slow_heartbeats) };
+    let transport = transport(muxer, config.identity.clone(), &config.limits);
     let (commands, queue) = mpsc::channel(COMMANDS_MAX);
     let hub = Arc::new(Hub {
         me: NodeId { key: config.identity.peer_key(), boot: config.boot },
@@ -66,7 +68,8 @@ async fn start_swarm(config: NetConfig, inbound: Arc<dyn Inbound>) -> Result<Net
         membership: config.membership,
         inbound,
         commands,
-        slow_heartbeats: false.into(),
+        slow_heartbeats,
+        buffers: Arc::default(),
         counters: Counters::default(),
         links: parking_lot::Mutex::default(),
         strikes: parking_lot::Mutex::default(),
@@ -155,13 +158,13 @@ fn check(config: &NetConfig) -> Result<(), NetError> {
 }
 
 /// TCP without Nagle, sealed, yamux. All errors are I/O errors, timeouts of kind `TimedOut`.
-fn transport(identity: Identity, limits: &Limits) -> Boxed<(PeerId, StreamMuxerBox)> {
+fn transport(muxer: Yamux, identity: Identity, limits: &Limits) -> Boxed<(PeerId, StreamMuxerBox)> {
     let tcp = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
     let tcp = TransportTimeout::with_outgoing_timeout(tcp, limits.dial_timeout)
         .map_err(|error| SocketError(timed_out(error)))
         .map(|socket, _| Paced::new(socket));
     let secure =
-        tcp.upgrade(upgrade::Version::V1).authenticate(Noise(identity)).multiplex(Yamux).boxed();
+        tcp.upgrade(upgrade::Version::V1).authenticate(Noise(identity)).multiplex(muxer).boxed();
     TransportTimeout::new(secure, limits.handshake_timeout).map_err(timed_out).boxed()
 }
 

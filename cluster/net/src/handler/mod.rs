@@ -186,7 +186,8 @@ impl LaneHandler {
         if *self.class.get_or_insert(class) != class || self.lanes.slot(lane).is_some() {
             return Err(Violation::Unexpected.into());
         }
-        let reader = Reader::new(lane, self.hub.message_bytes_max(lane));
+        let reader = Reader::new(lane, self.hub.message_bytes_max(lane))
+            .with_buffers(self.hub.buffers.clone());
         *self.lanes.slot(lane) = Some(Io { stream, reader, writer: Writer::new(lane) });
         // A peer that is not admitted learns nothing about this node that it did not know before.
         let waits = matches!(self.origin, Origin::Accepted)
