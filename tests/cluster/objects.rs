@@ -1,6 +1,7 @@
 //! Objects that are put on one node and read on another.
 
 use bytes::Bytes;
+use futures::FutureExt;
 use mobula::node::{NodeBuilder, Standing};
 use mobula::prelude::*;
 use mobula::store::{ObjectInfo, StoreUsage};
@@ -63,6 +64,23 @@ async fn an_object_is_read_elsewhere_and_ends_when_nobody_anywhere_holds_it() {
             .await;
         assert!(nodes.iter().all(|node| node.counts().violations == 0));
     }
+}
+
+/// OI-1, OI-2, NB-1.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn objects_on_the_same_host_are_read_without_waiting_and_outlast_their_references() {
+    let nodes = cluster(2, |_, builder| builder.host::<Puppet>()).await;
+    let owner = puppet(&nodes[0], &nodes[1]).await;
+    let put =
+        async |bytes| owner.call(|reply| Msg::Put(bytes, 0, reply)).within(PATIENCE).await.unwrap();
+    let first = put(MIB as u32).await.get().await.unwrap();
+    let second = put(MIB as u32).await.get().into_future().now_or_never().unwrap().unwrap();
+    eventually("the references are gone", || objects(&nodes[1]) == 0).await;
+    drop(nodes[1].put(pattern(MIB)).await.unwrap());
+    assert!(first == second && second != pattern(MIB));
+    assert_eq!(nodes[1].store().usage().memory_bytes, 2 * MIB as u64);
+    drop((first, second));
+    eventually("all is free", || nodes[1].store().usage().memory_bytes == 0).await;
 }
 
 /// NB-3: the owner plays a node of another host.

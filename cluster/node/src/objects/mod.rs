@@ -8,7 +8,8 @@
 //! - **LE-1** An object is kept for as long as a reachable node holds it.
 //! - **LE-2** An object that no node holds is removed: at once if its holders report that they released it,
 //!   otherwise when their leases expire.
-//! - **LE-3** A member without the right to objects receives no information about them and changes nothing.
+//! - **LE-3** A member without the right to objects receives no information about them and changes nothing;
+//!   NB-2 has the exception for a member on the same host that has just lost it.
 
 pub(crate) mod protocol;
 pub(crate) mod pulls;
@@ -121,6 +122,12 @@ impl Elsewhere for Objects {
 
     fn release(&self, object: &Address) {
         self.note(object, 0);
+    }
+
+    fn map_now(&self, object: &Address) -> Option<Content> {
+        // A member without a connection has no rights.
+        self.peers.link(object.id.owner)?;
+        self.shared_memory.map_now(object)
     }
 
     fn bring(self: Arc<Self>, object: Address) -> BoxFuture<'static, Result<Content, ObjectError>> {

@@ -1,12 +1,13 @@
 //! The content of an object in memory.
 
 use std::os::fd::BorrowedFd;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
 use super::budget::MemoryPermit;
+use super::index::{Index, Indexed};
 use super::pool::Pool;
 use super::segment::Slot;
 
@@ -29,6 +30,7 @@ pub struct Block {
     bytes: usize,
     /// The number of other processes that map it.
     shared: AtomicUsize,
+    indexed: OnceLock<Option<Indexed>>,
     pool: Arc<Pool>,
     permit: MemoryPermit,
 }
@@ -61,7 +63,7 @@ impl Content {
         match self {
             // A reader that still has a small one keeps its memory.
             Self::Small(..) => true,
-            Self::Large(block) => Arc::strong_count(block) == 1,
+            Self::Large(block) => Arc::strong_count(block) == 1 && !block.is_locked(),
             Self::External(_) => false,
         }
     }
@@ -78,7 +80,19 @@ impl Content {
 
 impl Block {
     pub(super) fn new(slot: Slot, bytes: usize, pool: Arc<Pool>, permit: MemoryPermit) -> Self {
-        Self { slot: Some(slot), bytes, shared: AtomicUsize::new(0), pool, permit }
+        let (shared, indexed) = (AtomicUsize::new(0), OnceLock::new());
+        Self { slot: Some(slot), bytes, shared, indexed, pool, permit }
+    }
+
+    /// Lets other processes find it under this number, for as long as it exists.
+    pub(super) fn add_to(&self, index: &Arc<Index>, number: u64) {
+        self.indexed.get_or_init(|| index.insert(number, self.slot.as_ref()?, self.bytes as u64));
+    }
+
+    /// Whether another process has mapped it through the index.
+    fn is_locked(&self) -> bool {
+        matches!(self.indexed.get(), Some(Some(_)))
+            && self.slot.as_ref().is_some_and(Slot::is_locked)
     }
 }
 
@@ -113,8 +127,11 @@ impl Drop for Block {
         // The reserved memory is returned after the slot. If another process still maps the slot,
         // it is unmapped only here.
         let is_seen = self.shared.load(Ordering::Acquire) > 0;
-        if let Some(slot) = self.slot.take().filter(|_| !is_seen) {
-            self.pool.give_back(slot);
+        match (self.slot.take().filter(|_| !is_seen), self.indexed.take().flatten()) {
+            (Some(slot), Some(indexed)) => indexed.free(slot, self.permit.take()),
+            (Some(slot), None) => self.pool.give_back(slot),
+            // A slot that is never written again may keep its entry.
+            (None, _) => {}
         }
     }
 }

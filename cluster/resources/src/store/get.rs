@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::content::Content;
-use super::object::Address;
+use super::object::{Address, ObjectId};
 use super::spill::OnDisk;
 use super::{OBJECT_TIMEOUT_DEFAULT, ObjectError, ObjectRef, Store, child_process};
 
@@ -84,16 +84,27 @@ impl Store {
         let (told, loading) = watch::channel(None);
         state.loading.insert(id, loading.clone());
         drop(state);
-        self.0.runtime.spawn(self.clone().fetch(address.clone(), told));
+        match self.peers().and_then(|peers| peers.map_now(address)) {
+            Some(content) => self.loaded(id, Ok(content), &told),
+            None => drop(self.0.runtime.spawn(self.clone().fetch(address.clone(), told))),
+        }
         Err(loading)
     }
 
     async fn fetch(self, address: Address, told: watch::Sender<Loaded>) {
-        let fetched = self.load(&address).await;
+        self.loaded(address.id, self.load(&address).await, &told);
+    }
+
+    fn loaded(
+        &self,
+        id: ObjectId,
+        fetched: Result<Content, ObjectError>,
+        told: &watch::Sender<Loaded>,
+    ) {
         let mut state = self.state();
-        state.loading.remove(&address.id);
+        state.loading.remove(&id);
         let (loaded, late) = match fetched {
-            Ok(content) => (Ok(content.view()), state.catalog.fill(address.id, content)),
+            Ok(content) => (Ok(content.view()), state.catalog.fill(id, content)),
             Err(why) => (Err(why), None),
         };
         drop(state);

@@ -11,7 +11,7 @@
 //!
 //! `catalog` decides what is kept; `segment`, `pool` and `budget` manage memory, `spill` the disk,
 //! and `eviction` and `exchange` move objects between the two. `put` and `get` are the operations for users.
-//! `peers` is the interface to other nodes, and `socket` passes shared memory between processes of
+//! `peers` is the interface to other nodes, and `socket` and `index` share memory between processes of
 //! one host.
 //!
 //! Invariant OJ-1: an object is fetched once, however many callers wait for it, and a caller that
@@ -29,6 +29,7 @@ mod error;
 mod eviction;
 mod exchange;
 mod get;
+mod index;
 mod limits;
 mod object;
 mod peers;
@@ -59,6 +60,7 @@ use self::budget::Budget;
 use self::catalog::{Catalog, Entry};
 pub(crate) use self::child_process::StoreMsg;
 use self::get::Loading;
+use self::index::Index;
 use self::pool::Pool;
 #[cfg(all(feature = "process", target_os = "linux"))]
 pub(crate) use self::segment::create_memory;
@@ -75,6 +77,7 @@ pub use self::put::Put;
 #[doc(hidden)]
 pub use self::{
     content::{Content, SharedBlock, WriteBuffer},
+    index::ForeignIndex,
     object::{Address, HostId},
     peers::Peers,
     segment::Window,
@@ -147,6 +150,8 @@ struct Shared {
     created_at: Instant,
     budget: Arc<Budget>,
     pool: Arc<Pool>,
+    /// Created when the first other process connects.
+    index: OnceLock<Option<Arc<Index>>>,
     state: Mutex<State>,
     spill: Option<Spill>,
     /// The error of the last attempt to write to disk.
@@ -273,6 +278,7 @@ impl Store {
             spill,
             spill_error: watch::Sender::new(None),
             runtime,
+            index: OnceLock::new(),
             peers: OnceLock::new(),
             parent: OnceLock::new(),
         });
@@ -336,7 +342,13 @@ impl Store {
     /// Notes that a reference leaves in a message.
     pub(super) fn sent(&self, id: ObjectId) {
         let until = self.now().after(LEASE);
-        self.state().catalog.sent(id, until);
+        let mut state = self.state();
+        state.catalog.sent(id, until);
+        if let Some(Some(index)) = self.0.index.get().filter(|_| id.owner == self.0.node)
+            && let Some(Entry { content: Some(Content::Large(block)), .. }) = state.catalog.get(id)
+        {
+            block.add_to(index, id.number);
+        }
     }
 
     /// Notes that a reference was dropped, with all its clones.

@@ -1,11 +1,14 @@
 //! The interface between the stores of different nodes.
 
+use std::ops::RangeBounds;
+use std::os::fd::OwnedFd;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::NodeId;
 
+use super::index::Index;
 use super::object::{Address, HostId, ObjectId};
 use super::{Content, LEASE, ObjectError, ObjectRef, SharedBlock, Store};
 
@@ -17,6 +20,11 @@ pub trait Peers: Send + Sync {
 
     /// An object that other nodes keep is no longer referenced here.
     fn release(&self, object: &Address);
+
+    /// Maps an object from the memory of its owner, if that is possible without waiting.
+    fn map_now(&self, _object: &Address) -> Option<Content> {
+        None
+    }
 
     /// Fetches an object from one of the nodes that keep it.
     fn bring(self: Arc<Self>, object: Address) -> BoxFuture<'static, Result<Content, ObjectError>>;
@@ -66,6 +74,7 @@ impl Store {
         let now = self.now();
         let ended = self.state().catalog.expire(now, gone);
         self.ended(ended);
+        self.unmapped(..);
     }
 
     /// Keeps a copy of another node's object for that node.
@@ -121,6 +130,21 @@ impl Store {
         match self.state().catalog.touch(id)?.content.as_ref()? {
             Content::Large(block) => Some(SharedBlock::new(block.clone())),
             Content::Small(..) | Content::External(_) => None,
+        }
+    }
+
+    /// The index in which another process finds the objects whose references are sent from now on.
+    #[doc(hidden)]
+    pub fn share_index(&self) -> Option<OwnedFd> {
+        self.0.index.get_or_init(|| Index::new(self.0.pool.clone())).as_ref()?.share().ok()
+    }
+
+    /// Another process may have unmapped the objects with these numbers, which it had found in the index.
+    #[doc(hidden)]
+    pub fn unmapped(&self, numbers: impl RangeBounds<u64>) {
+        if let Some(Some(index)) = self.0.index.get() {
+            index.release(numbers);
+            self.0.budget.eased();
         }
     }
 

@@ -11,9 +11,9 @@
 //! - **SE-3** Of what another process offers only sealed segments are mapped.
 #![allow(unsafe_code)]
 
-use std::ffi::{CStr, c_void};
+use std::ffi::{CStr, c_int, c_short, c_void};
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::ptr::{self, NonNull};
 use std::slice;
 use std::sync::Arc;
@@ -34,6 +34,23 @@ pub(crate) fn create_memory(name: &CStr) -> io::Result<OwnedFd> {
     let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
     let created = memfd_create(name, flags | MemfdFlags::NOEXEC_SEAL);
     Ok(created.or_else(|_| memfd_create(name, flags))?)
+}
+
+/// Locks the slot that begins at `at`, until `fd` is closed and everything mapped from it is unmapped.
+pub(super) fn lock_slot(fd: BorrowedFd<'_>, at: u64) -> io::Result<()> {
+    file_lock(fd, at, libc::F_OFD_SETLK, libc::F_RDLCK).map(drop)
+}
+
+/// Sets or tests an open file description lock on one byte, and returns the type of lock found there.
+fn file_lock(fd: BorrowedFd<'_>, at: u64, command: c_int, kind: c_int) -> io::Result<c_int> {
+    let l_start = at.try_into().map_err(|_| io::ErrorKind::InvalidInput)?;
+    let (l_type, l_whence) = (kind as c_short, libc::SEEK_SET as c_short);
+    let mut lock = libc::flock { l_type, l_whence, l_start, l_len: 1, l_pid: 0 };
+    // SAFETY: both commands take a pointer to a `flock`, and use it only during the call.
+    match unsafe { libc::fcntl(fd.as_raw_fd(), command, &raw mut lock) } {
+        -1 => Err(io::Error::last_os_error()),
+        _ => Ok(lock.l_type.into()),
+    }
 }
 
 /// A memfd and its one writable map.
@@ -95,6 +112,13 @@ impl Slot {
     /// The descriptor of its segment, and where in that it begins.
     pub(super) fn place(&self) -> (BorrowedFd<'_>, u64) {
         (self.segment.fd.as_fd(), self.at as u64)
+    }
+
+    /// Whether a reader has locked it with [`lock_slot`].
+    pub(super) fn is_locked(&self) -> bool {
+        let (fd, at) = self.place();
+        file_lock(fd, at, libc::F_OFD_GETLK, libc::F_WRLCK)
+            .is_ok_and(|found| found != libc::F_UNLCK)
     }
 
     fn start(&self) -> *mut u8 {

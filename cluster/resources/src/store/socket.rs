@@ -89,6 +89,11 @@ impl SocketStream {
         Ok(Self(socket))
     }
 
+    /// The id of the process at the other end.
+    pub fn peer_process(&self) -> Option<i32> {
+        self.0.peer_cred().ok()?.pid()
+    }
+
     /// Sends a packet, with an optional file descriptor. Cancel safe.
     pub async fn send(&self, packet: &[u8], shown: Option<BorrowedFd<'_>>) -> io::Result<()> {
         self.0.async_io(Interest::WRITABLE, || send(&self.0, packet, shown)).await
