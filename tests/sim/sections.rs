@@ -5,7 +5,7 @@ use std::time::Duration;
 use mobula::gossip::{Config, Event, Record};
 use mobula::sim::World;
 
-use crate::support::{all_agree, declared_dead, first_seed, seconds, with_seed};
+use crate::support::{all_agree, death_known, declared_dead, first_seed, seconds, with_seed};
 
 const NODES: u32 = 60;
 
@@ -58,6 +58,48 @@ fn a_whole_section_that_crashes_is_found_by_the_others() {
         section.iter().for_each(|&node| world.crash(node));
         assert!(world.run_until(seconds(60), all_agree), "the dead section is still alive to some");
         assert_eq!(declared_dead(&world).len(), section.len());
+    });
+}
+
+// GS-3
+#[test]
+fn many_crashes_at_once_are_known_everywhere_within_five_seconds() {
+    with_seed(
+        "many_crashes_at_once_are_known_everywhere_within_five_seconds",
+        first_seed(),
+        |seed| {
+            let mut world = World::new(seed, 400, Config::default());
+            world.start_acquainted();
+            world.run_for(seconds(12));
+            let (crashed, at) = ((0..400).step_by(20), world.now());
+            crashed.clone().for_each(|node| world.crash(node));
+            world.run_for(seconds(8));
+            let last = crashed.flat_map(|node| death_known(&world, node, 1)).max().unwrap();
+            assert!(last.since(at) < seconds(5), "{:?}", last.since(at));
+            assert_eq!(declared_dead(&world).len(), 20);
+        },
+    );
+}
+
+// G-3
+#[test]
+fn shared_probes_suspect_a_silent_member_within_a_few_periods() {
+    with_seed("shared_probes_suspect_a_silent_member_within_a_few_periods", first_seed(), |seed| {
+        let mut world = sectioned(seed);
+        let mut delays = Duration::ZERO;
+        for silent in 0..10 {
+            // Probes are shared only while there is no news.
+            world.run_for(seconds(40));
+            let (at, _) = (world.now(), world.take_seen());
+            world.isolate(silent);
+            let suspects =
+                |event: &Event<u32>| matches!(event, Event::Suspect { key, .. } if *key == silent);
+            assert!(world.run_until(seconds(15), |world| {
+                world.seen().iter().any(|seen| suspects(&seen.event))
+            }));
+            delays += world.now().since(at);
+        }
+        assert!(delays / 10 < seconds(3), "{delays:?}");
     });
 }
 

@@ -207,7 +207,11 @@ impl<P: Peer> Swim<P> {
             if self.is_large() && update.is_join() {
                 self.wave.count_join(now);
             }
-            self.spread(update, true);
+            if self.is_large() && update.is_death() {
+                self.flood(update);
+            } else {
+                self.spread(update, true);
+            }
         }
     }
 
@@ -229,11 +233,11 @@ impl<P: Peer> Swim<P> {
         ACCUSERS_WANTED.min(1 + usize::from(any))
     }
 
-    /// Whether a member has used up half of its time to refute a confirmed suspicion.
+    /// Whether a silent member has used up half of its time to refute a confirmed suspicion.
     pub(super) fn expects_verdict(&self, now: Time) -> bool {
         let wanted = self.accusers_wanted();
         let is_serious = |each: &Suspicion<P>| each.accusers_count() >= wanted && each.is_old(now);
-        self.suspicions.values().any(is_serious)
+        self.suspicions.values().filter(|each| !each.was_refused).any(is_serious)
     }
 
     /// Moves every suspicion whose accusers or time suffice.

@@ -20,6 +20,8 @@ pub(super) struct Connection {
     pub(super) opened: Time,
     /// When a frame last came, or when it opened.
     pub(super) heard: Time,
+    /// When one of the two sides probes the other (see `probe_schedule`).
+    pub(super) probe_due: Time,
     /// The version of the table in which this boot was last found to be alive. Until the next
     /// version, no lookup is needed.
     lives_at: Option<u64>,
@@ -105,7 +107,14 @@ impl<P: Peer> Swim<P> {
         }
         self.connections.insert(
             key,
-            Connection { boot, opened: now, heard: now, lives_at: None, fenced: None },
+            Connection {
+                boot,
+                opened: now,
+                heard: now,
+                probe_due: now,
+                lives_at: None,
+                fenced: None,
+            },
         );
         let address = if address.len() > ADDRESS_BYTES_MAX { String::new() } else { address };
         let known = self.table.get(key).filter(|member| member.boot() == boot);
@@ -191,8 +200,7 @@ impl<P: Peer> Swim<P> {
     pub(super) fn send_to_neighbours(&self, update: Update<P>, out: &mut Vec<Output<P>>) {
         let about = update.key;
         let bytes = Frame { updates: vec![update], body: Body::Updates }.encode();
-        let neighbours = self.neighbours.near().iter().chain(self.neighbours.far());
-        for &to in neighbours.filter(|key| **key != about && self.is_connected(**key)) {
+        for to in self.neighbours.all().filter(|key| *key != about && self.is_connected(*key)) {
             out.push(Output::Send { to, bytes: bytes.clone() });
         }
     }

@@ -19,6 +19,8 @@ const DIAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a dial is repeated that was neither refused nor answered: a process that is being
 /// killed still accepts connections for a moment, and resets them.
 const DIAL_AGAIN: Duration = Duration::from_millis(20);
+/// The same in a large cluster.
+const LARGE_DIAL_AGAIN: Duration = Duration::from_millis(200);
 /// With more members than this, requests are spread over time. If all members notice a crash at
 /// once, the first decision then reaches most of them before they ask.
 const EAGER_MEMBERS_MAX: usize = 8;
@@ -91,6 +93,7 @@ impl<P: Peer> Swim<P> {
 
     pub(super) fn dial_refused(&mut self, now: Time, key: P, out: &mut Vec<Output<P>>) {
         let Some(boot) = self.dialled(now, key, out) else { return };
+        self.suspicions.entry(key).and_modify(|suspicion| suspicion.was_refused = true);
         self.reached(now, key);
         self.start_dial_check(now, key, boot, Some(Outcome::Refused));
         self.own_dial_ended(now, key, boot, Outcome::Refused, out);
@@ -109,14 +112,17 @@ impl<P: Peer> Swim<P> {
             ..=EAGER_MEMBERS_MAX => Duration::ZERO,
             _ => SPREAD_PER_MEMBER * members as u32,
         };
-        let at = now.after(spread.mul_f64(self.rng.unit()));
+        // The member's own section will probably decide before the many adjacent ones ask.
+        let wait =
+            if self.neighbours.is_far(key) { DIAL_CHECK_TIMEOUT / 2 } else { Duration::ZERO };
+        let at = now.after(wait + spread.mul_f64(self.rng.unit()));
         let dial_check = self.dial_checks.entry(key).or_insert_with(|| DialCheck::new(now, boot));
         if dial_check.own != Some(Outcome::Refused) {
             dial_check.own = own;
         }
         if dial_check.asked.is_empty() && dial_check.ask_at.is_none() {
             dial_check.ask_at = Some(at);
-            dial_check.ends = now.after(DIAL_CHECK_TIMEOUT);
+            dial_check.ends = now.after(wait + DIAL_CHECK_TIMEOUT);
         }
     }
 
@@ -193,9 +199,10 @@ impl<P: Peer> Swim<P> {
         outcome: Outcome,
         out: &mut Vec<Output<P>>,
     ) {
+        let pause = if self.is_large() { LARGE_DIAL_AGAIN } else { DIAL_AGAIN };
         let Some(dial_check) = self.dial_checks.get_mut(&key) else { return };
         dial_check.own = Some(outcome);
-        dial_check.dial_at = (outcome == Outcome::Failed).then(|| now.after(DIAL_AGAIN));
+        dial_check.dial_at = (outcome == Outcome::Failed).then(|| now.after(pause));
         for &to in &dial_check.askers {
             if self.connections.contains_key(&to) {
                 out.push(plain(to, Body::Dialled { key, boot, outcome }));
@@ -211,7 +218,6 @@ impl<P: Peer> Swim<P> {
     /// Handles the outcome of a dial by another member.
     pub(super) fn peer_dial_ended(
         &mut self,
-
         from: P,
         key: P,
         boot: u64,

@@ -14,7 +14,7 @@ impl<P: Peer> Swim<P> {
     /// the neighbours of the member (GS-3).
     pub(super) fn spread(&mut self, update: Update<P>, everywhere: bool) {
         // Only joins may wait for the next probe (see `wave`).
-        if !update.is_join() && self.gossip_at == self.probes.at {
+        if !update.is_join() && std::mem::take(&mut self.is_gossip_postponed) {
             self.gossip_at = Time(0);
         }
         let speaker = !self.neighbours.far().is_empty();
@@ -41,7 +41,13 @@ impl<P: Peer> Swim<P> {
             _ => 4 * ((self.group_size(to) + 1) as f64).log10().ceil() as u32,
         };
         let bytes_max = if self.is_large() { LARGE_UPDATE_BYTES_MAX } else { UPDATE_BYTES_MAX };
-        self.broadcasts.take(side, told_max, bytes_max)
+        let mut updates = self.broadcasts.take(side, told_max, bytes_max);
+        self.flood.piggyback(&mut updates);
+        updates
+    }
+
+    pub(super) fn has_news(&self) -> bool {
+        !self.broadcasts.is_empty() || self.flood.has_repeats()
     }
 
     /// Sends `body`, with updates to pass on, over the open connection.
@@ -56,7 +62,8 @@ impl<P: Peer> Swim<P> {
         if self.is_large() && self.broadcasts.is_empty() {
             return;
         }
-        if self.wave.is_active(now) && self.broadcasts.has_only_joins() {
+        self.is_gossip_postponed = self.wave.is_active(now) && self.broadcasts.has_only_joins();
+        if self.is_gossip_postponed {
             self.gossip_at = self.probes.at;
             return self.gossip_to(Side::Far, 1, out);
         }

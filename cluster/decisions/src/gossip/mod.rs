@@ -45,6 +45,7 @@ mod dial_check;
 mod digest;
 mod dissemination;
 mod flapping;
+mod flood;
 #[cfg(feature = "fuzz")]
 #[doc(hidden)]
 pub mod fuzz;
@@ -55,6 +56,7 @@ mod interface;
 mod member;
 mod message;
 mod probe;
+mod probe_schedule;
 mod profile;
 mod profile_exchange;
 mod reach;
@@ -229,7 +231,9 @@ impl<P: Peer> Gossip<P> {
                 self.swim.request_new_profiles(from, out);
             }
             Input::Connected { key, boot, address } => {
-                if self.swim.connected(now, key, boot, address, out) {
+                if self.swim.connected(now, key, boot, address, out)
+                    && self.swim.may_be_neighbour(key)
+                {
                     self.view.send_own_record(key, self.swim.updates_about(self.swim.me), out);
                 }
             }
@@ -274,7 +278,10 @@ impl<P: Peer> Gossip<P> {
             self.swim.receive_update(now, from, update, out);
         }
         match body {
-            Body::Ping { nonce } => self.swim.send(from, Body::Ack { nonce }, out),
+            Body::Ping { nonce } => {
+                self.swim.pinged(now, from, nonce);
+                self.swim.send(from, Body::Ack { nonce }, out);
+            }
             Body::Ack { nonce } => self.swim.acknowledged(nonce, out),
             Body::Nack { nonce } => self.swim.not_reached(nonce),
             Body::PingFor { nonce, target } => {
@@ -320,7 +327,7 @@ impl<P: Peer> Gossip<P> {
                 members.receive_update(now, from, update, out);
             }
         }
-        members.unsent.clear();
+        members.flood_compared_deaths();
         members.follow_table(now, out);
         if doubted && more {
             return; // The peer would send the same again. A later comparison continues.
@@ -362,6 +369,7 @@ impl<P: Peer> Machine for Gossip<P> {
         self.dispatch(now, input, out);
         self.swim.run_timers(now, out);
         self.follow(now, out);
+        self.swim.run_flood(now, out);
         self.flapping.learn(real, &out[first..]);
         let is_large = self.is_large();
         self.view.run_timers(now, is_large, |count| self.swim.sample_near(count), out);

@@ -19,7 +19,7 @@ const RELAYS_MAX: usize = 1_024;
 pub(super) struct Probes<P> {
     pub(super) open: BTreeMap<P, Probe>,
     relays: BTreeMap<u64, Relay<P>>,
-    order: Vec<P>,
+    pub(super) order: Vec<P>,
     nonce: u64,
     pub(super) at: Time,
 }
@@ -77,14 +77,15 @@ impl<P: Peer> Swim<P> {
         let probe = Probe { boot, nonce, started: now, ask_at, owing: 0, helped: false, ends };
         self.probes.open.insert(key, probe);
         if direct {
-            self.ping(key, nonce, out);
+            self.ping(now, key, nonce, out);
         } else {
             self.dial(now, key, out);
         }
     }
 
     /// A ping to a suspected member includes the suspicion, so that it can refute it at once.
-    fn ping(&mut self, to: P, nonce: u64, out: &mut Vec<Output<P>>) {
+    fn ping(&mut self, now: Time, to: P, nonce: u64, out: &mut Vec<Output<P>>) {
+        self.pinged(now, to, nonce);
         let mut updates = self.updates_for(to);
         if self.suspicions.contains_key(&to) {
             updates.extend(self.updates_about(to));
@@ -98,7 +99,7 @@ impl<P: Peer> Swim<P> {
     pub(super) fn run_probes(&mut self, now: Time, out: &mut Vec<Output<P>>) {
         if now >= self.probes.at {
             self.probes.at = now.after(self.health.stretch(self.config.probe_period));
-            if let Some(key) = self.next_target() {
+            if let Some(key) = self.next_target(now) {
                 self.probe(now, key, false, out);
             }
         }
@@ -144,22 +145,6 @@ impl<P: Peer> Swim<P> {
         }
     }
 
-    /// The next neighbour to probe: all in random order, then again in a new one.
-    fn next_target(&mut self) -> Option<P> {
-        for _ in 0..2 {
-            while let Some(key) = self.probes.order.pop() {
-                if self.neighbours.contains(key) && !self.probes.open.contains_key(&key) {
-                    return Some(key);
-                }
-            }
-            let neighbours = self.neighbours.near().iter().chain(self.neighbours.far());
-            let neighbours: Vec<P> = neighbours.copied().collect();
-            let count = neighbours.len();
-            self.probes.order = self.sample(neighbours, count);
-        }
-        None
-    }
-
     pub(super) fn acknowledged(&mut self, nonce: u64, out: &mut Vec<Output<P>>) {
         let before = self.probes.open.len();
         self.probes.open.retain(|_, probe| probe.nonce != nonce);
@@ -193,7 +178,7 @@ impl<P: Peer> Swim<P> {
         // The negative acknowledgement must arrive before the requester's timeout.
         let ends = now.after(self.config.probe_timeout.mul_f64(0.8));
         self.probes.relays.insert(own, Relay { asker, nonce, ends });
-        self.ping(target, own, out);
+        self.ping(now, target, own, out);
     }
 
     fn run_relays(&mut self, now: Time, out: &mut Vec<Output<P>>) {

@@ -64,6 +64,14 @@ impl<P: Peer> Neighbours<P> {
         &self.far
     }
 
+    pub(super) fn all(&self) -> impl Iterator<Item = P> {
+        self.near.iter().chain(&self.far).copied()
+    }
+
+    pub(super) fn adjacent(&self) -> &[Vec<P>] {
+        &self.adjacent
+    }
+
     pub(super) fn speakers(&self) -> &[P] {
         &self.speakers
     }

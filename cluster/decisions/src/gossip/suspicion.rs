@@ -18,6 +18,8 @@ pub(super) struct Suspicion<P> {
     since: Time,
     /// When the suspected member was last notified, so that it can refute the suspicion.
     pub(super) notified_at: Option<Time>,
+    /// Its host has refused a connection, so the cause is not a partition.
+    pub(super) was_refused: bool,
     accusers: BTreeSet<P>,
     confirmations_wanted: usize,
     shortest: Duration,
@@ -35,6 +37,7 @@ impl<P: Peer> Suspicion<P> {
         let mut suspicion = Self {
             since: now,
             notified_at: None,
+            was_refused: false,
             accusers: BTreeSet::new(),
             confirmations_wanted: if members.saturating_sub(2) < wanted { 0 } else { wanted },
             shortest,

@@ -9,6 +9,7 @@ use super::broadcasts::Broadcasts;
 use super::connection::{Connection, PendingDial};
 use super::declared_dead::DeathReport;
 use super::dial_check::DialCheck;
+use super::flood::Flood;
 use super::health::Health;
 use super::member::{Member, MemberView, State};
 use super::message::{Status, Update};
@@ -39,6 +40,7 @@ pub(super) struct Swim<P> {
     pub(super) suspicions: BTreeMap<P, Suspicion<P>>,
     pub(super) connections: BTreeMap<P, Connection>,
     pub(super) broadcasts: Broadcasts<P>,
+    pub(super) flood: Flood<P>,
     /// Updates about new and dead members that are not broadcast yet.
     pub(super) unsent: Vec<Update<P>>,
     pub(super) probes: Probes<P>,
@@ -56,6 +58,8 @@ pub(super) struct Swim<P> {
     /// When this node started.
     pub(super) born: Time,
     pub(super) gossip_at: Time,
+    /// Whether `gossip_at` was postponed because only joins are waiting (see `wave`).
+    pub(super) is_gossip_postponed: bool,
     pub(super) profiles: Profiles,
     pub(super) profiles_at: Time,
     pub(super) reach: Option<Reach<P>>,
@@ -79,6 +83,7 @@ impl<P: Peer> Swim<P> {
             suspicions: BTreeMap::new(),
             connections: BTreeMap::new(),
             broadcasts: Broadcasts::new(),
+            flood: Flood::new(),
             unsent: Vec::new(),
             probes: Probes::new(),
             health: Health::default(),
@@ -89,6 +94,7 @@ impl<P: Peer> Swim<P> {
             complete: false,
             born: Time(0),
             gossip_at: Time(0),
+            is_gossip_postponed: false,
             profiles: Profiles::default(),
             profiles_at: Time(0),
             reach: None,
@@ -173,6 +179,11 @@ impl<P: Peer> Swim<P> {
         self.living_count() > self.config.section_members_max
     }
 
+    /// Whether `key` is a neighbour, or the neighbours are not known yet.
+    pub(super) fn may_be_neighbour(&self, key: P) -> bool {
+        !self.complete || self.neighbours.contains(key)
+    }
+
     /// The responsive neighbours that are also neighbours of `key`.
     pub(super) fn responsive_peers_of(&self, key: P) -> Vec<P> {
         let mut peers = self.neighbours.shared_with(key);
@@ -222,6 +233,7 @@ impl<P: Peer> Swim<P> {
     pub(super) fn next_timer(&self) -> Time {
         let timers = [
             self.probes.next_timer(),
+            self.flood.next_timer(),
             if self.broadcasts.is_empty() { Time(u64::MAX) } else { self.gossip_at },
             if self.profiles.is_complete() { Time(u64::MAX) } else { self.profiles_at },
             // In a large cluster these wait for the next probe, so that an idle node wakes less often.
@@ -244,9 +256,8 @@ impl<P: Peer> Swim<P> {
 
     /// Connects a node that has joined. In a large cluster, its neighbours do not know it yet.
     pub(super) fn dial_neighbours(&mut self, now: Time, out: &mut Vec<Output<P>>) {
-        let neighbours = self.neighbours.near().iter().chain(self.neighbours.far());
         let neighbours =
-            neighbours.copied().filter(|key| self.is_large() || self.me < *key).collect();
+            self.neighbours.all().filter(|key| self.is_large() || self.me < *key).collect();
         self.dial_all(now, neighbours, out);
     }
 
@@ -263,9 +274,8 @@ impl<P: Peer> Swim<P> {
     /// Dials a disconnected neighbour, or a dead member, to detect the end of a partition.
     fn redial(&mut self, now: Time, out: &mut Vec<Output<P>>) {
         self.forget_dials(now);
-        let neighbours = self.neighbours.near().iter().chain(self.neighbours.far());
         let mut apart: Vec<P> =
-            neighbours.copied().filter(|key| !self.is_connected(*key)).collect();
+            self.neighbours.all().filter(|key| !self.is_connected(*key)).collect();
         let turn = self.rng.next_u64() as usize;
         // All members of a large cluster together dial each dead one about once per period.
         let (living, gone) = (self.living_count(), self.table.len() - self.living_count());

@@ -1,0 +1,54 @@
+//! Chooses the neighbour to probe.
+//!
+//! In SWIM, each member checks each neighbour once per round. A ping and its acknowledgement check
+//! both sides, so in a large cluster without news, a pair shares one probe: both derive the time of
+//! the next one from the last, and the first to reach that time sends it. A silent member is
+//! probed as soon as before, with little more than half of the frames.
+
+use super::Peer;
+use super::swim::Swim;
+use crate::machine::{Rng, Time};
+
+impl<P: Peer> Swim<P> {
+    pub(super) fn next_target(&mut self, now: Time) -> Option<P> {
+        match self.next_shared_probe() {
+            Some((due, key)) => (due <= now).then_some(key),
+            None => self.next_in_round(),
+        }
+    }
+
+    /// Schedules the next shared probe, after a ping to or from `key`.
+    pub(super) fn pinged(&mut self, now: Time, key: P, nonce: u64) {
+        let round = self.config.probe_period * self.neighbours.all().count() as u32;
+        if let Some(connection) = self.connections.get_mut(&key) {
+            // Random intervals keep the probes of one member from coinciding.
+            let mut shared = Rng::new(nonce ^ key.place() ^ self.me.place());
+            connection.probe_due = now.after(round.mul_f64(2.0 * shared.unit()));
+        }
+    }
+
+    /// The earliest shared probe, unless probes are needed to carry news or to find a failure.
+    fn next_shared_probe(&self) -> Option<(Time, P)> {
+        let is_in_doubt = !self.suspicions.is_empty() || !self.probes.open.is_empty();
+        if !self.is_large() || self.has_news() || is_in_doubt {
+            return None;
+        }
+        // A neighbour without a connection gives `None`, which is the minimum.
+        self.neighbours.all().map(|key| Some((self.connections.get(&key)?.probe_due, key))).min()?
+    }
+
+    /// All neighbours in random order, then again in a new one.
+    fn next_in_round(&mut self) -> Option<P> {
+        for _ in 0..2 {
+            while let Some(key) = self.probes.order.pop() {
+                if self.neighbours.contains(key) && !self.probes.open.contains_key(&key) {
+                    return Some(key);
+                }
+            }
+            let neighbours: Vec<P> = self.neighbours.all().collect();
+            let count = neighbours.len();
+            self.probes.order = self.sample(neighbours, count);
+        }
+        None
+    }
+}
