@@ -144,8 +144,13 @@ fn idle(processes: &mut [Process], nodes: usize) -> Outcome<Value> {
 fn kill(processes: &mut [Process], nodes: usize) -> Outcome<Value> {
     let (victim, survivors) = processes.split_last_mut().ok_or("no processes")?;
     let killed = nodes / PROCESSES;
+    // A host fails at once. Here the kernel closes one socket after the other, which takes eight
+    // seconds if it has to compete with the survivors that it wakes.
+    survivors.iter_mut().try_for_each(Process::lower_priority)?;
     let began = SystemTime::now();
     victim.kill()?;
+    victim.wait()?;
+    let ended_s = began.elapsed()?.as_secs_f64();
     sleep(IDLE);
     agree(survivors, nodes - killed, killed)?;
     // A false verdict would come later than the true ones.
@@ -154,7 +159,7 @@ fn kill(processes: &mut [Process], nodes: usize) -> Outcome<Value> {
     let times = survivors.iter_mut().map(|process| process.ask::<SystemTime>(&Request::LastDeath));
     let last = times.collect::<Outcome<Vec<_>>>()?.into_iter().fold(began, SystemTime::max);
     let agreed_s = last.duration_since(began)?.as_secs_f64();
-    Ok(json!({ "phase": "kill", "killed": killed, "agreed_s": agreed_s }))
+    Ok(json!({ "phase": "kill", "killed": killed, "ended_s": ended_s, "agreed_s": agreed_s }))
 }
 
 fn report(line: &Value) -> Outcome<()> {

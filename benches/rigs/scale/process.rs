@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
+use rustix::process::{Pid, setpriority_process};
 use serde::de::DeserializeOwned;
 
 use crate::Outcome;
@@ -12,6 +13,8 @@ use crate::host::Request;
 
 /// The unit of processor time in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
+
+const LOWEST_PRIORITY: i32 = 19;
 
 /// The process is killed when this is dropped.
 pub struct Process {
@@ -46,6 +49,20 @@ impl Process {
     /// Does not wait for the end, which takes seconds on a busy machine.
     pub fn kill(&mut self) -> Outcome<()> {
         Ok(self.child.kill()?)
+    }
+
+    pub fn wait(&mut self) -> Outcome<()> {
+        Ok(self.child.wait().map(drop)?)
+    }
+
+    /// Lets other processes run first. On Linux, each thread has a priority of its own.
+    pub fn lower_priority(&mut self) -> Outcome<()> {
+        for thread in fs::read_dir(self.file("task"))? {
+            let id = thread?.file_name().to_string_lossy().parse()?;
+            // This fails for a thread that has just ended.
+            let _ = setpriority_process(Pid::from_raw(id), LOWEST_PRIORITY);
+        }
+        Ok(())
     }
 
     /// Processor time so far, in the program and in the kernel.
