@@ -2,12 +2,16 @@
 //!
 //! In SWIM, each member checks each neighbour once per round. A ping and its acknowledgement check
 //! both sides, so in a large cluster without news, a pair shares one probe: both derive the time of
-//! the next one from the last, and the first to reach that time sends it. A silent member is
-//! probed as soon as before, with little more than half of the frames.
+//! the next one from the last, and the first to reach that time sends it. This saves about a third
+//! of the probes, and a silent member is suspected a fifth of a period later.
 
 use super::Peer;
 use super::swim::Swim;
 use crate::machine::{Rng, Time};
+
+/// The longest interval between two shared probes, in rounds. With 2, half of the probes would be
+/// saved, but a silent member would be suspected half a period later.
+const INTERVAL_ROUNDS_MAX: f64 = 1.6;
 
 impl<P: Peer> Swim<P> {
     pub(super) fn next_target(&mut self, now: Time) -> Option<P> {
@@ -23,7 +27,7 @@ impl<P: Peer> Swim<P> {
         if let Some(connection) = self.connections.get_mut(&key) {
             // Random intervals keep the probes of one member from coinciding.
             let mut shared = Rng::new(nonce ^ key.place() ^ self.me.place());
-            connection.probe_due = now.after(round.mul_f64(2.0 * shared.unit()));
+            connection.probe_due = now.after(round.mul_f64(INTERVAL_ROUNDS_MAX * shared.unit()));
         }
     }
 
