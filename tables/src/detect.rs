@@ -12,7 +12,8 @@ use crate::header::{is_header, is_value};
 use crate::hints::Hints;
 use crate::limits::HEAD_BYTES_MAX;
 use crate::number::Decimals;
-use crate::records::{Records, shown};
+use crate::preamble::{self, NumberedRow};
+use crate::records::{Records, filled, shown};
 
 /// Where several would do, the last one is taken: commas occur in text and numbers, tabs hardly.
 const SEPARATORS: [u8; 4] = *b",|;\t";
@@ -38,10 +39,7 @@ impl Shape {
         encoding: Option<Encoding>,
         wanted: &[Column],
     ) -> Result<Self, TableError> {
-        let samples = SEPARATORS.map(|separator| Sample::of(head, separator, encoding));
-        let Some(sample) = samples.into_iter().max_by_key(|sample| sample.rank(wanted)) else {
-            return Err(TableError::at(1, "a table", "nothing"));
-        };
+        let sample = Sample::best(head, encoding, wanted)?;
         let mut shape = match sample.header(wanted) {
             Some(at) => sample.below(at, wanted)?,
             None => sample.without_header(wanted)?,
@@ -58,8 +56,7 @@ impl Shape {
 /// The first rows, if `separator` is the right one.
 struct Sample {
     separator: u8,
-    /// Each with its line.
-    rows: Vec<(u64, StringRecord)>,
+    rows: Vec<NumberedRow>,
     /// What ended them early.
     fault: Option<TableError>,
     /// How many cells most rows have.
@@ -69,6 +66,29 @@ struct Sample {
 }
 
 impl Sample {
+    /// The first rows, split at the separator that fits best.
+    fn best(
+        head: &[u8],
+        encoding: Option<Encoding>,
+        wanted: &[Column],
+    ) -> Result<Self, TableError> {
+        let samples = SEPARATORS.map(|separator| Self::of(head, separator, encoding));
+        let best = samples.into_iter().max_by_key(|sample| sample.rank(wanted));
+        let best = best.ok_or_else(|| TableError::at(1, "a table", "nothing"))?;
+        if !wanted.is_empty() || best.separator != b',' {
+            return Ok(best);
+        }
+        if preamble::is_column_of_decimals(&best.rows) {
+            return Ok(Self::of(head, b';', encoding));
+        }
+        if preamble::may_be_column_of_sentences(&best.rows) {
+            let expected =
+                "quotes around text with commas, or an empty line if a title is above it";
+            return Err(TableError::at(best.rows[1].0, expected, shown(&best.rows[1].1, b',')));
+        }
+        Ok(best)
+    }
+
     fn of(head: &[u8], separator: u8, encoding: Option<Encoding>) -> Self {
         let mut records = Records::new(head, separator, encoding);
         let mut rows = Vec::new();
@@ -100,7 +120,7 @@ impl Sample {
         (header.is_some(), cells == self.width, self.even_rows)
     }
 
-    /// The first row with all wanted columns. If none are wanted, the first row that is no title, unless
+    /// The first row with all wanted columns. If none are wanted, the first row below title and preamble, unless
     /// it looks like data or has another width than most.
     fn header(&self, wanted: &[Column]) -> Option<usize> {
         let mut rows = self.rows.iter().map(|(_, cells)| cells);
@@ -108,6 +128,9 @@ impl Sample {
             return rows.position(|row| wanted.iter().all(|column| column.is_in(row)));
         }
         let at = rows.position(|row| !self.is_title(row))?;
+        if let Some(below) = preamble::header_below_preamble(&self.rows[at..]) {
+            return Some(at + below);
+        }
         let row = &self.rows[at].1;
         let below = self.rows[at + 1..].iter().map(|(_, cells)| cells);
         if row.len() == self.width && is_header(row, &below.collect::<Vec<_>>()) {
@@ -121,7 +144,7 @@ impl Sample {
     /// The table below the header in row `at`.
     fn below(&self, at: usize, wanted: &[Column]) -> Result<Shape, TableError> {
         let (line, header) = &self.rows[at];
-        let width = filled(header);
+        let width = self.width_from(at);
         let is_data = |row: &StringRecord| filled(row) == width && row.iter().any(is_value);
         if let Some((above, row)) = self.rows[..at].iter().find(|(_, row)| is_data(row)) {
             let expected = format!("nothing but a title above the header in line {line}");
@@ -141,10 +164,20 @@ impl Sample {
         Ok(self.shape(at + 1, Some(*line), places, names))
     }
 
+    /// The number of columns under the header in row `at`. The last ones may have values but no names.
+    fn width_from(&self, at: usize) -> usize {
+        let header = &self.rows[at].1;
+        if header.len() != self.width {
+            return filled(header);
+        }
+        let rows = self.rows[at..].iter().filter(|(_, row)| row.len() == self.width);
+        rows.map(|(_, row)| filled(row)).max().unwrap_or(0)
+    }
+
     /// Without names, as many values as there are wanted columns are in their order.
     fn without_header(self, wanted: &[Column]) -> Result<Shape, TableError> {
         let titles = self.rows.iter().take_while(|(_, row)| self.is_title(row)).count();
-        let named = |(_, row): &&(u64, StringRecord)| wanted.iter().any(|c| c.is_in(row));
+        let named = |(_, row): &&NumberedRow| wanted.iter().any(|c| c.is_in(row));
         let first = self.rows.get(titles).map(|(_, row)| row);
         let width = first.filter(|row| row.iter().any(is_value)).map_or(0, filled);
         let clear = wanted.is_empty()
@@ -161,7 +194,7 @@ impl Sample {
     }
 
     /// What to say without a header, or with one, in `near`, that lacks columns.
-    fn refusal(self, near: Option<(u64, StringRecord)>, wanted: &[Column]) -> TableError {
+    fn refusal(self, near: Option<NumberedRow>, wanted: &[Column]) -> TableError {
         let Some((line, row)) = near else {
             let empty = || TableError::at(1, "a table with a header", "no text at all");
             return self.fault.unwrap_or_else(empty);
@@ -197,11 +230,6 @@ impl Sample {
         let mut cells = row.iter().filter(|cell| !cell.trim().is_empty());
         self.width > 1 && cells.next().is_some_and(|cell| !is_value(cell)) && cells.next().is_none()
     }
-}
-
-/// The cells of a row without the empty ones at its end.
-pub(crate) fn filled(row: &StringRecord) -> usize {
-    (0..row.len()).rfind(|at| !row[*at].trim().is_empty()).map_or(0, |last| last + 1)
 }
 
 /// What a column is called, also if its header is empty.

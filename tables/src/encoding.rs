@@ -44,7 +44,7 @@ const NOT_TEXT: [(&[u8], &str, &str); 8] = [
     (b"PK\x03\x04", "a workbook or a zip archive", AS_CSV),
     (b"\xd0\xcf\x11\xe0", "an old workbook", AS_CSV),
     (b"%PDF", "a PDF", AS_CSV),
-    (b"PAR1", "a Parquet file", AS_CSV),
+    (b"PAR1", "a Parquet file", "read it as Parquet, or save the table as CSV"),
     (b"\x1f\x8b", "a gzip archive", UNPACK),
     (b"\x28\xb5\x2f\xfd", "a zstd archive", UNPACK),
     (b"\xff\xfe\0\0", "UTF-32", AS_UTF_8),

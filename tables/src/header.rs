@@ -8,24 +8,31 @@ use crate::time;
 
 /// A header has no numbers or dates, except for periods as in `country,2023,2024`.
 pub(crate) fn is_header(row: &StringRecord, below: &[&StringRecord]) -> bool {
-    let column = |at| below.iter().filter_map(move |row| row.get(at)).filter(|it| !is_missing(it));
-    let mostly =
-        |at, is: fn(&str) -> bool| 2 * column(at).filter(|it| is(it)).count() > column(at).count();
-    let (values, words): (Vec<_>, Vec<_>) = (0..row.len()).partition(|&at| is_value(&row[at]));
+    let values: Vec<_> = (0..row.len()).filter(|&at| is_value(&row[at])).collect();
     if values.is_empty() {
         return true;
     }
-    let are_periods = values.iter().all(|&at| is_period(&row[at]) && !mostly(at, is_period))
-        && values.iter().any(|&at| mostly(at, is_value))
+    let are_periods = values.iter().all(|&at| is_period(&row[at]) && !mostly(below, at, is_period))
+        && values.iter().any(|&at| mostly(below, at, is_value))
         && values.windows(2).all(|pair| are_successive(&row[pair[0]], &row[pair[1]]));
     // A single year could also be an amount.
-    let names_values = |&at: &usize| is_word(&row[at]) && mostly(at, is_value);
-    are_periods && (values.len() > 1 || words.iter().any(names_values))
+    are_periods && (values.len() > 1 || names_values(row, below))
+}
+
+/// Whether a row has a word above a column of numbers or dates.
+pub(crate) fn names_values(row: &StringRecord, below: &[&StringRecord]) -> bool {
+    let is_name = |cell| is_word(cell) && !is_value(cell);
+    row.iter().enumerate().any(|(at, cell)| is_name(cell) && mostly(below, at, is_value))
 }
 
 /// A cell that is hardly the name of a column.
 pub(crate) fn is_value(cell: &str) -> bool {
     number::plain(cell, Decimals::Unknown) != Err(NoNumber::Text) || time::is_date(cell)
+}
+
+fn mostly(rows: &[&StringRecord], at: usize, is: fn(&str) -> bool) -> bool {
+    let column = || rows.iter().filter_map(|row| row.get(at)).filter(|cell| !is_missing(cell));
+    2 * column().filter(|cell| is(cell)).count() > column().count()
 }
 
 fn is_word(cell: &str) -> bool {

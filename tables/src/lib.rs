@@ -37,6 +37,7 @@ mod hints;
 mod layout;
 mod lines;
 mod number;
+mod preamble;
 mod records;
 mod table;
 mod time;

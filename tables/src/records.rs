@@ -121,6 +121,11 @@ fn from_windows_1252(row: &ByteRecord) -> StringRecord {
     row.iter().map(|cell| WINDOWS_1252.decode_without_bom_handling(cell).0).collect()
 }
 
+/// The cells of a row without the empty ones at its end.
+pub(crate) fn filled(row: &StringRecord) -> usize {
+    (0..row.len()).rfind(|at| !row[*at].trim().is_empty()).map_or(0, |last| last + 1)
+}
+
 /// What an error shows of a row.
 pub(crate) fn shown(cells: &StringRecord, separator: u8) -> String {
     let separator = char::from(separator).to_string();

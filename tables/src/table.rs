@@ -7,12 +7,12 @@ use csv::StringRecord;
 
 use crate::cell::Cell;
 use crate::column::Column;
-use crate::detect::{Shape, filled};
+use crate::detect::Shape;
 use crate::encoding::Text;
 use crate::error::TableError;
 use crate::layout::Layout;
 use crate::limits::HEAD_BYTES_MAX;
-use crate::records::{Records, damaged, shown};
+use crate::records::{Records, damaged, filled, shown};
 
 /// A table that is read row by row.
 pub struct Table<R> {
@@ -31,7 +31,8 @@ impl<R: Read> Table<R> {
     /// The `wanted` columns are those that the program needs, in the order in which it counts them. All
     /// others follow in the order of the file. If the table has no header but as many columns as are
     /// wanted, they are taken in that order. Without any wanted columns, the first row that is no title
-    /// is the header, unless it looks like data; a title has one cell, and most rows have more.
+    /// is the header, unless it looks like data; a title has one cell, and most rows have more. Rows of
+    /// several cells are skipped as well if the header below them is evident.
     ///
     /// # Errors
     ///
