@@ -146,7 +146,8 @@ class Pipeline:
         `replicas` is a number, or the least and the most. `gpus` is the share of a GPU for each.
         """
         if not isinstance(cls, type) or "__call__" not in dir(cls):
-            raise TypeError("`ask` takes a class with `__call__(self, table)`; use `map` for a function")
+            remedy = "pass its arguments as `args=`, or use `map` for a function"
+            raise TypeError(f"`ask` takes a class with `__call__(self, table)`, not an instance; {remedy}")
         bounds = (replicas, replicas) if isinstance(replicas, int) else replicas
         new = _Stage(
             name or _name_of(cls), (partial(cls, *args, **(kwargs or {})),), bounds, rows, gpus, timeout

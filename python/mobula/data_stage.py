@@ -93,11 +93,18 @@ def describe(error: Exception) -> str:
     """The exception with its innermost line outside of installed libraries."""
     frames = traceback.extract_tb(error.__traceback__)
     own = [
-        f" at {frame.filename}:{frame.lineno}"
+        f" {place(frame)}"
         for frame in frames
         if "-packages" not in frame.filename and not frame.filename.endswith((__file__, ".pxi", ".pyx"))
     ]
     return readable(f"{type(error).__name__}: {error}{own[-1] if own else ''}")
+
+
+def place(frame: traceback.FrameSummary) -> str:
+    # cloudpickle replaces the name of the script.
+    if frame.filename == "<dynamic-code>":
+        return f"in `{frame.name}`, line {frame.lineno}"
+    return f"at {frame.filename}:{frame.lineno}"
 
 
 if __name__ == "__main__":

@@ -138,10 +138,14 @@ impl Parser for JsonParser {
         let mut object = match serde_json::from_str(&text) {
             Ok(object) => object,
             Err(cause) => {
-                let remedy = if text.contains("NaN") { "; write null instead of NaN" } else { "" };
+                let remedy = if text.contains("NaN") {
+                    "write null instead of NaN"
+                } else {
+                    "write one object in each line, as `jq -c '.[]'` does for an array"
+                };
                 return Ok(Parsed::Bad {
                     line,
-                    reason: format!("not a JSON object: {cause}{remedy}"),
+                    reason: format!("not a JSON object: {cause}; {remedy}"),
                 });
             }
         };

@@ -63,7 +63,9 @@ impl Query {
         let description = format!("the query `{text}` over {}", names.join(", "));
         let statement =
             Statement { text: text.into(), tables, memory_bytes: memory_bytes as usize };
-        let frame = runtime.block_on(statement.plan(Join::SortMerge)).map_err(failed)?;
+        let frame = runtime
+            .block_on(statement.plan(Join::SortMerge))
+            .map_err(|cause| statement.refusal(&cause))?;
         let schema = columns::planned(frame.schema().as_arrow()).map_err(failed)?;
         Ok(Self {
             outline: Outline { description, files, schema, blocks: Vec::new() },
@@ -157,6 +159,14 @@ impl Statement {
             .with_allow_dml(false)
             .with_allow_statements(false);
         Box::pin(session.sql_with_options(&self.text, read_only)).await
+    }
+
+    /// Adds the names of the tables, and leaves out advice about a setting that users cannot change.
+    fn refusal(&self, error: &DataFusionError) -> DataError {
+        const SETTING: &str =
+            " or disable the datafusion.sql_parser.enable_ident_normalization configuration";
+        let names: Vec<_> = self.tables.iter().map(|(name, _)| name.as_str()).collect();
+        failed(format!("{} (tables: {})", error.to_string().replace(SETTING, ""), names.join(", ")))
     }
 
     /// With a single partition, DataFusion would plan a hash join whatever is preferred.

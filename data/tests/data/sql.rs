@@ -51,6 +51,8 @@ async fn a_job_continues_with_the_same_result_of_its_query() {
 async fn wrong_queries_are_refused() {
     let (folder, sql) = (Folder::new(), |query| Pipeline::sql(query, [("t", numbers(0..5))]));
     folder.assert_refused(sql("select name from t"), "No field named name").await;
+    folder.assert_refused(sql("select id from u"), "not found (tables: t)").await;
+    folder.assert_refused(sql("select ID from t"), "to refer to the t.id column.").await;
     folder.assert_refused(sql("drop table t"), "DDL not supported").await;
     folder.assert_refused(sql("select 1 / id from t"), "Divide by zero").await;
     folder
