@@ -60,7 +60,7 @@ impl<P: Peer> Swim<P> {
         if self.is_smaller_side(now) {
             return;
         }
-        let (is_broadcasting, is_wave) = (self.has_news(), self.wave.is_active(now));
+        let (is_broadcasting, is_wave) = (!self.broadcasts.is_empty(), self.wave.is_active(now));
         let is_paced = self.is_large() && self.complete;
         if is_paced && !self.pace.is_due(self.table.sums(), is_broadcasting, is_wave) {
             return;

@@ -207,11 +207,7 @@ impl<P: Peer> Swim<P> {
             if self.is_large() && update.is_join() {
                 self.wave.count_join(now);
             }
-            if self.is_large() && update.is_death() {
-                self.flood(update);
-            } else {
-                self.spread(update, true);
-            }
+            self.spread(update, true);
         }
     }
 

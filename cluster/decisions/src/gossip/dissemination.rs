@@ -41,13 +41,7 @@ impl<P: Peer> Swim<P> {
             _ => 4 * ((self.group_size(to) + 1) as f64).log10().ceil() as u32,
         };
         let bytes_max = if self.is_large() { LARGE_UPDATE_BYTES_MAX } else { UPDATE_BYTES_MAX };
-        let mut updates = self.broadcasts.take(side, told_max, bytes_max);
-        self.flood.piggyback(&mut updates);
-        updates
-    }
-
-    pub(super) fn has_news(&self) -> bool {
-        !self.broadcasts.is_empty() || self.flood.has_repeats()
+        self.broadcasts.take(side, told_max, bytes_max)
     }
 
     /// Sends `body`, with updates to pass on, over the open connection.

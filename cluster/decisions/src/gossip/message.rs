@@ -174,10 +174,6 @@ impl<P: Peer> Update<P> {
         matches!(self.status, Status::Alive { incarnation: 0, .. })
     }
 
-    pub(super) fn is_death(&self) -> bool {
-        matches!(self.status, Status::Dead | Status::Left)
-    }
-
     pub(super) fn size(&self) -> usize {
         encoded_bytes(self)
     }

@@ -45,7 +45,6 @@ mod dial_check;
 mod digest;
 mod dissemination;
 mod flapping;
-mod flood;
 #[cfg(feature = "fuzz")]
 #[doc(hidden)]
 pub mod fuzz;
@@ -327,7 +326,7 @@ impl<P: Peer> Gossip<P> {
                 members.receive_update(now, from, update, out);
             }
         }
-        members.flood_compared_deaths();
+        members.unsent.clear();
         members.follow_table(now, out);
         if doubted && more {
             return; // The peer would send the same again. A later comparison continues.
@@ -369,7 +368,6 @@ impl<P: Peer> Machine for Gossip<P> {
         self.dispatch(now, input, out);
         self.swim.run_timers(now, out);
         self.follow(now, out);
-        self.swim.run_flood(now, out);
         self.flapping.learn(real, &out[first..]);
         let is_large = self.is_large();
         self.view.run_timers(now, is_large, |count| self.swim.sample_near(count), out);

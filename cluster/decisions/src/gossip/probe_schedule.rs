@@ -34,7 +34,7 @@ impl<P: Peer> Swim<P> {
     /// The earliest shared probe, unless probes are needed to carry news or to find a failure.
     fn next_shared_probe(&self) -> Option<(Time, P)> {
         let is_in_doubt = !self.suspicions.is_empty() || !self.probes.open.is_empty();
-        if !self.is_large() || self.has_news() || is_in_doubt {
+        if !self.is_large() || !self.broadcasts.is_empty() || is_in_doubt {
             return None;
         }
         // A neighbour without a connection gives `None`, which is the minimum.

@@ -68,10 +68,6 @@ impl<P: Peer> Neighbours<P> {
         self.near.iter().chain(&self.far).copied()
     }
 
-    pub(super) fn adjacent(&self) -> &[Vec<P>] {
-        &self.adjacent
-    }
-
     pub(super) fn speakers(&self) -> &[P] {
         &self.speakers
     }

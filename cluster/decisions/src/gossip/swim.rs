@@ -9,7 +9,6 @@ use super::broadcasts::Broadcasts;
 use super::connection::{Connection, PendingDial};
 use super::declared_dead::DeathReport;
 use super::dial_check::DialCheck;
-use super::flood::Flood;
 use super::health::Health;
 use super::member::{Member, MemberView, State};
 use super::message::{Status, Update};
@@ -40,7 +39,6 @@ pub(super) struct Swim<P> {
     pub(super) suspicions: BTreeMap<P, Suspicion<P>>,
     pub(super) connections: BTreeMap<P, Connection>,
     pub(super) broadcasts: Broadcasts<P>,
-    pub(super) flood: Flood<P>,
     /// Updates about new and dead members that are not broadcast yet.
     pub(super) unsent: Vec<Update<P>>,
     pub(super) probes: Probes<P>,
@@ -83,7 +81,6 @@ impl<P: Peer> Swim<P> {
             suspicions: BTreeMap::new(),
             connections: BTreeMap::new(),
             broadcasts: Broadcasts::new(),
-            flood: Flood::new(),
             unsent: Vec::new(),
             probes: Probes::new(),
             health: Health::default(),
@@ -233,7 +230,6 @@ impl<P: Peer> Swim<P> {
     pub(super) fn next_timer(&self) -> Time {
         let timers = [
             self.probes.next_timer(),
-            self.flood.next_timer(),
             if self.broadcasts.is_empty() { Time(u64::MAX) } else { self.gossip_at },
             if self.profiles.is_complete() { Time(u64::MAX) } else { self.profiles_at },
             // In a large cluster these wait for the next probe, so that an idle node wakes less often.
