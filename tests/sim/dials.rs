@@ -71,6 +71,22 @@ fn refused_dial_that_nobody_asked_for_and_a_failed_one_prove_nothing() {
 }
 
 #[test]
+fn a_failed_dial_is_repeated_soon_and_then_less_often() {
+    let (mut gossip, mut now) = (node(&[2]), Time(1_000));
+    step(&mut gossip, Input::ConnectionClosed { key: 2, bye: false });
+    let pauses_us = [(); 7].map(|()| {
+        let (failed, mut out) = (now, Vec::new());
+        gossip.handle(now, Input::DialFailed { key: 2 }, &mut out);
+        while dials(&out).is_empty() {
+            now = now.max(gossip.poll_timeout().unwrap());
+            gossip.handle(now, Input::Tick, &mut out);
+        }
+        now.0 - failed.0
+    });
+    assert_eq!(pauses_us, [1_000, 2_000, 4_000, 8_000, 16_000, 20_000, 20_000]);
+}
+
+#[test]
 fn refused_dial_to_an_old_life_is_no_word_against_the_new_one() {
     let mut gossip = node(&[2]);
     step(&mut gossip, Input::ConnectionClosed { key: 2, bye: false });

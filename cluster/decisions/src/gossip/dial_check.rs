@@ -17,9 +17,10 @@ use crate::machine::Time;
 /// A check without a decision ends after this time. Probes then detect a silent member.
 const DIAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a dial is repeated that was neither refused nor answered: a process that is being
-/// killed still accepts connections for a moment, and resets them.
-const DIAL_AGAIN: Duration = Duration::from_millis(20);
-/// The same in a large cluster.
+/// killed still accepts connections for a moment, and resets them. It doubles each time.
+const DIAL_AGAIN_MIN: Duration = Duration::from_millis(1);
+const DIAL_AGAIN_MAX: Duration = Duration::from_millis(20);
+/// The same in a large cluster, where it is constant.
 const LARGE_DIAL_AGAIN: Duration = Duration::from_millis(200);
 /// With more members than this, requests are spread over time. If all members notice a crash at
 /// once, the first decision then reaches most of them before they ask.
@@ -37,6 +38,8 @@ pub(super) struct DialCheck<P> {
     own: Option<Outcome>,
     /// When this node dials again.
     dial_at: Option<Time>,
+    /// The delay after the next dial that fails.
+    pause: Duration,
     /// When this node asks the others; nothing when it did, or only was asked.
     ask_at: Option<Time>,
     /// The members that this node asked, with their last answers.
@@ -49,8 +52,8 @@ pub(super) struct DialCheck<P> {
 impl<P: Peer> DialCheck<P> {
     fn new(now: Time, boot: u64) -> Self {
         let (asked, askers) = (BTreeMap::new(), BTreeSet::new());
-        let ends = now.after(DIAL_CHECK_TIMEOUT);
-        Self { boot, own: None, dial_at: None, ask_at: None, asked, askers, ends }
+        let (pause, ends) = (DIAL_AGAIN_MIN, now.after(DIAL_CHECK_TIMEOUT));
+        Self { boot, own: None, dial_at: None, pause, ask_at: None, asked, askers, ends }
     }
 
     pub(super) fn due(&self) -> Time {
@@ -199,8 +202,10 @@ impl<P: Peer> Swim<P> {
         outcome: Outcome,
         out: &mut Vec<Output<P>>,
     ) {
-        let pause = if self.is_large() { LARGE_DIAL_AGAIN } else { DIAL_AGAIN };
+        let is_large = self.is_large();
         let Some(dial_check) = self.dial_checks.get_mut(&key) else { return };
+        let pause = if is_large { LARGE_DIAL_AGAIN } else { dial_check.pause };
+        dial_check.pause = (pause * 2).min(DIAL_AGAIN_MAX);
         dial_check.own = Some(outcome);
         dial_check.dial_at = (outcome == Outcome::Failed).then(|| now.after(pause));
         for &to in &dial_check.askers {

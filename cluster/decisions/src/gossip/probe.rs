@@ -19,7 +19,7 @@ const RELAYS_MAX: usize = 1_024;
 pub(super) struct Probes<P> {
     pub(super) open: BTreeMap<P, Probe>,
     relays: BTreeMap<u64, Relay<P>>,
-    pub(super) order: Vec<P>,
+    order: Vec<P>,
     nonce: u64,
     pub(super) at: Time,
 }
@@ -64,6 +64,21 @@ impl<P: Peer> Probes<P> {
 }
 
 impl<P: Peer> Swim<P> {
+    /// All neighbours in random order, then again in a new one.
+    pub(super) fn next_in_round(&mut self) -> Option<P> {
+        for _ in 0..2 {
+            while let Some(key) = self.probes.order.pop() {
+                if self.neighbours.contains(key) && !self.probes.open.contains_key(&key) {
+                    return Some(key);
+                }
+            }
+            let neighbours: Vec<P> = self.neighbours.all().collect();
+            let count = neighbours.len();
+            self.probes.order = self.sample(neighbours, count);
+        }
+        None
+    }
+
     /// Starts probing `key`; `hint` says that something already speaks against it, so that others
     /// are asked at once and the answer is due within the probe timeout.
     pub(super) fn probe(&mut self, now: Time, key: P, hint: bool, out: &mut Vec<Output<P>>) {

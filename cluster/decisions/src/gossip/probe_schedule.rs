@@ -23,6 +23,9 @@ impl<P: Peer> Swim<P> {
 
     /// Schedules the next shared probe, after a ping to or from `key`.
     pub(super) fn pinged(&mut self, now: Time, key: P, nonce: u64) {
+        if !self.is_large() {
+            return;
+        }
         let round = self.config.probe_period * self.neighbours.all().count() as u32;
         if let Some(connection) = self.connections.get_mut(&key) {
             // Random intervals keep the probes of one member from coinciding.
@@ -39,20 +42,5 @@ impl<P: Peer> Swim<P> {
         }
         // A neighbour without a connection gives `None`, which is the minimum.
         self.neighbours.all().map(|key| Some((self.connections.get(&key)?.probe_due, key))).min()?
-    }
-
-    /// All neighbours in random order, then again in a new one.
-    fn next_in_round(&mut self) -> Option<P> {
-        for _ in 0..2 {
-            while let Some(key) = self.probes.order.pop() {
-                if self.neighbours.contains(key) && !self.probes.open.contains_key(&key) {
-                    return Some(key);
-                }
-            }
-            let neighbours: Vec<P> = self.neighbours.all().collect();
-            let count = neighbours.len();
-            self.probes.order = self.sample(neighbours, count);
-        }
-        None
     }
 }
