@@ -20,17 +20,18 @@ mod ending;
 mod envelope;
 mod inspect;
 mod links;
+mod starting;
 
 use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
-use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 pub use crate::cell::control::Control;
 pub(crate) use crate::cell::envelope::{Envelope, Metadata};
+pub(crate) use crate::cell::starting::{StartReceiver, StartSender};
 use crate::engine::Engine;
 use crate::error::Why;
 use crate::exit::Exit;
@@ -95,12 +96,11 @@ struct Owner {
     parent: Option<ActorId>,
 }
 
-/// Reports that a run has started, or how it ended before.
-pub(crate) type StartSender = oneshot::Sender<Result<(), Exit>>;
-
 struct ColdState<M> {
     /// Reports the result of the start.
     start_sender: Option<StartSender>,
+    /// How the start failed, if there was no sender yet.
+    start_failure: Option<Box<Exit>>,
     signals: VecDeque<Signal<M>>,
     monitors: Vec<Monitor>,
     names: Vec<String>,
@@ -116,6 +116,7 @@ impl<M> Default for ColdState<M> {
     fn default() -> Self {
         Self {
             start_sender: None,
+            start_failure: None,
             signals: VecDeque::new(),
             monitors: Vec::new(),
             names: Vec::new(),
@@ -129,9 +130,10 @@ impl<M> Default for ColdState<M> {
 
 impl<M> ColdState<M> {
     fn is_empty(&self) -> bool {
-        let Self { start_sender, signals, monitors, names, kill, last_exit, pipes, exported } =
-            self;
-        matches!((start_sender, kill, last_exit, exported), (None, None, None, false))
+        let Self { signals, monitors, names, pipes, .. } = self;
+        let options = (&self.start_sender, &self.start_failure, &self.kill, &self.last_exit);
+        matches!(options, (None, None, None, None))
+            && !self.exported
             && signals.len() + monitors.len() + names.len() + pipes.len() == 0
     }
 }
@@ -372,32 +374,6 @@ impl<M: Send + 'static> Cell<M> {
             return None;
         }
         consumer.take()
-    }
-
-    /// Begins the run `epoch`. `start_sender` reports whether it has started.
-    pub(crate) fn begin_run(&self, epoch: Epoch, start_sender: StartSender) {
-        let mut inner = self.inner();
-        self.epoch.store(epoch.0, Ordering::Release);
-        inner.phase = Phase::Running;
-        inner.alive = false;
-        inner.cold().start_sender = Some(start_sender);
-        drop(inner);
-        if let Some(probe) = &self.kind_info.probe {
-            probe.run_began(self.id, epoch);
-        }
-        if let Some(meter) = &self.kind_info.meter {
-            meter.run_began(epoch == Epoch(1));
-        }
-    }
-
-    /// Reports that the run has started; returns `false` if the spawner has given up.
-    pub(crate) fn report_started(&self) -> bool {
-        let start_sender = self.inner().take(|cold| &mut cold.start_sender);
-        let alive = start_sender.is_some_and(|start_sender| start_sender.send(Ok(())).is_ok());
-        let mut inner = self.inner();
-        inner.alive = alive;
-        inner.cold.take_if(|cold| cold.is_empty());
-        alive
     }
 
     #[cold]

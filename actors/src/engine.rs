@@ -34,7 +34,7 @@ use crate::error::SpawnError;
 use crate::exit::Exit;
 use crate::group::Groups;
 use crate::id::ActorId;
-use crate::mailbox::sync::{AtomicU64, Ordering};
+use crate::mailbox::sync::{AtomicBool, AtomicU64, Ordering};
 use crate::observe::{KindInfo, KindTable, SpanStore};
 use crate::reference::exported::ExportedCell;
 use crate::reference::{ActorRef, Route};
@@ -66,6 +66,8 @@ pub(crate) struct Core {
     next: AtomicU64,
     created: (Instant, Moment),
     tables: Mutex<Tables>,
+    /// Set under the lock of `tables`.
+    stopping: AtomicBool,
     /// The number of changes to the export table.
     exports_changes: AtomicU64,
     pub(crate) actors: Table,
@@ -79,7 +81,6 @@ pub(crate) struct Core {
 
 #[derive(Default)]
 struct Tables {
-    stopping: bool,
     exports: HashMap<ActorId, Export>,
     names: HashMap<String, Named>,
 }
@@ -107,6 +108,7 @@ impl Engine {
             next: AtomicU64::new(1),
             created: (now(), Moment::now()),
             tables: Mutex::default(),
+            stopping: AtomicBool::new(false),
             exports_changes: AtomicU64::new(0),
             actors: Table::default(),
             span_store: SpanStore::default(),
@@ -160,10 +162,12 @@ impl Engine {
     ) -> Result<ActorRef<A::Msg>, SpawnError> {
         let order = Order { id: self.next_id(), parent, ..Order::new(&spec.settings) };
         let timeout = spec.settings.start_timeout;
-        let (cell, started) = launch::<A>(self, spec.args, order, spec.settings.run)?;
-        let unfinished = StopOnDrop(Some(cell.clone()));
-        await_start(started, timeout).await?;
-        unfinished.keep();
+        let cell = launch::<A>(self, spec.args, order, spec.settings.run)?;
+        if !cell.has_started() {
+            let unfinished = StopOnDrop(Some(cell.clone()));
+            await_start(cell.watch_start(), timeout).await?;
+            unfinished.keep();
+        }
         Ok(ActorRef(Route::Local(cell)))
     }
 
@@ -206,7 +210,7 @@ impl Engine {
     fn list<M: Protocol>(&self, cell: &Arc<Cell<M>>, movable: bool) {
         let inbound: Arc<dyn ExportedActor> = Arc::new(ExportedCell(cell.clone()));
         let mut tables = self.tables();
-        if tables.stopping {
+        if self.is_stopping() {
             return;
         }
         let before = tables.exports.insert(cell.id(), Export { inbound, movable });
@@ -330,7 +334,7 @@ impl Engine {
     pub fn stop(&self) {
         let (exports, names) = {
             let mut tables = self.tables();
-            tables.stopping = true;
+            self.0.core.stopping.store(true, Ordering::SeqCst);
             self.exports_change();
             (std::mem::take(&mut tables.exports), std::mem::take(&mut tables.names))
         };
@@ -368,7 +372,7 @@ impl Engine {
     /// Whether [`stop`](Self::stop) has been called.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        self.tables().stopping
+        self.0.core.stopping.load(Ordering::SeqCst)
     }
 
     fn tables(&self) -> MutexGuard<'_, Tables> {

@@ -51,6 +51,9 @@ impl<M: Send + 'static> Cell<M> {
             let monitors = inner.take(|cold| &mut cold.monitors);
             let names = inner.take(|cold| &mut cold.names);
             let start_sender = inner.take(|cold| &mut cold.start_sender);
+            if start_sender.is_none() && !inner.alive {
+                inner.cold().start_failure = Some(Box::new(exit.clone()));
+            }
             (signals, monitors, names, supervision, restarting, inner.alive, began, start_sender)
         };
         tracing::debug!(actor = %self.id, kind = self.kind(), %epoch, %exit, "run ended");

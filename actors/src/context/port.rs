@@ -47,8 +47,8 @@ impl<A: Actor> Context<A> {
         let order = Order { id: engine.next_id(), parent, ..Order::new(&spec.settings) };
         let id = order.id;
         match launch::<Port<O, A::Msg, _>>(&engine, spec.args, order, Run::Task) {
-            Ok((cell, started)) => {
-                self.adopt(cell.clone(), Shutdown::Brutal, Some(started));
+            Ok(cell) => {
+                self.adopt(cell.clone(), Shutdown::Brutal);
                 ActorRef(Route::Local(cell))
             }
             Err(_) => ActorRef(Route::Local(Cell::ended(engine, id))),

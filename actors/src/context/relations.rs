@@ -32,8 +32,6 @@ pub(crate) struct Relations {
 struct ChildHandle {
     control: Arc<dyn Control>,
     shutdown: Shutdown,
-    /// Kept if nothing else waits for the start, which would be cancelled otherwise.
-    _started: Option<oneshot::Receiver<Result<(), Exit>>>,
 }
 
 impl<A: Actor> Context<A> {
@@ -56,22 +54,17 @@ impl<A: Actor> Context<A> {
         let engine = self.engine().clone();
         let child = engine.spawn_for(spec, Some(self.id())).await?;
         if let Ok(cell) = child.locate() {
-            self.adopt(cell.into_owned(), shutdown, None);
+            self.adopt(cell.into_owned(), shutdown);
         }
         Ok(child)
     }
 
-    pub(crate) fn adopt(
-        &mut self,
-        control: Arc<dyn Control>,
-        shutdown: Shutdown,
-        started: Option<oneshot::Receiver<Result<(), Exit>>>,
-    ) {
+    pub(crate) fn adopt(&mut self, control: Arc<dyn Control>, shutdown: Shutdown) {
         let children = &mut self.relations().children;
         if children.len() == children.capacity() {
             children.retain(|child| !child.control.has_ended());
         }
-        children.push(ChildHandle { control, shutdown, _started: started });
+        children.push(ChildHandle { control, shutdown });
     }
 
     /// Links this run to the current run of `other`, on any node. When one of them ends with an

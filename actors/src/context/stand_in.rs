@@ -125,11 +125,7 @@ impl<M: Protocol> ActorRef<M> {
         let order = Order { id: engine.next_id(), ..Order::new(&spec.settings) };
         let id = order.id;
         match launch::<StandIn<M>>(engine, spec.args, order, Run::Task) {
-            Ok((cell, started)) => {
-                // A start that nothing waits for would be cancelled.
-                engine.runtime().spawn(started);
-                Self(Route::Local(cell))
-            }
+            Ok(cell) => Self(Route::Local(cell)),
             Err(_) => Self(Route::Local(Cell::ended(engine.clone(), id))),
         }
     }

@@ -57,10 +57,14 @@ impl Table {
     pub(crate) fn insert(&self, id: ActorId, cell: Weak<dyn Control>) {
         let Place { shard, block, entry } = Place::of(id);
         let mut blocks = self.blocks(shard);
-        let listed = blocks.entry(block).or_insert_with(|| {
-            make_room();
-            Box::new(std::array::from_fn(|_| None))
-        });
+        let listed = match blocks.last_entry() {
+            // New actors have the highest ids.
+            Some(last) if *last.key() == block => last.into_mut(),
+            _ => blocks.entry(block).or_insert_with(|| {
+                make_room();
+                Box::new(std::array::from_fn(|_| None))
+            }),
+        };
         listed[entry] = Some(cell);
     }
 

@@ -3,20 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::actor::Actor;
-use crate::cell::Cell;
+use crate::cell::{Cell, StartReceiver};
 use crate::engine::Engine;
 use crate::error::SpawnError;
-use crate::exit::Exit;
 use crate::runtime::actor_task::actor_task;
 use crate::runtime::run::{Start, start_run};
 use crate::runtime::threads::spawn_on;
 use crate::settings::Run;
 use crate::spawner::Order;
-
-pub(crate) type Started = oneshot::Receiver<Result<(), Exit>>;
 
 /// Creates a cell and the task that runs it.
 pub(crate) fn launch<A: Actor>(
@@ -24,7 +21,7 @@ pub(crate) fn launch<A: Actor>(
     args: A::Args,
     order: Order,
     run: Run,
-) -> Result<(Arc<Cell<A::Msg>>, Started), SpawnError> {
+) -> Result<Arc<Cell<A::Msg>>, SpawnError> {
     let (id, messages, supervision) = (order.id, order.mailbox_messages, order.supervision());
     let cell = Cell::new(engine.kind_info::<A>(), id, messages, supervision, order.parent);
     let cell = Arc::new(if run == Run::Task { cell } else { cell.prompt() });
@@ -35,17 +32,19 @@ pub(crate) fn launch<A: Actor>(
         cell.close();
         return Err(SpawnError::Stopping);
     }
-    let (told, started) = oneshot::channel();
     let Order { epoch, checkpoint, device, share, on_restart, .. } = order;
     let start =
         Start::<A> { args, epoch, checkpoint, device, share, start_sender: None, on_restart };
-    cell.begin_run(epoch, told);
+    cell.begin_run(epoch, None);
     spawn_on(engine, run, &cell, actor_task(cell.clone(), start_run(cell.clone(), start)))?;
-    Ok((cell, started))
+    Ok(cell)
 }
 
 /// Waits for the result of a start, up to `timeout`.
-pub(crate) async fn await_start(mut started: Started, timeout: Duration) -> Result<(), SpawnError> {
+pub(crate) async fn await_start(
+    mut started: StartReceiver,
+    timeout: Duration,
+) -> Result<(), SpawnError> {
     // Most starts complete in their first poll, which the spawner has done. Then no clock has to be
     // read.
     match started.try_recv() {

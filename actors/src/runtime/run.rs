@@ -112,7 +112,7 @@ pub(super) async fn next_run<A: Actor>(
     if start.on_restart == OnRestart::Drop {
         drop_waiting(&cell, start.epoch);
     }
-    cell.begin_run(start.epoch, start.start_sender.take()?);
+    cell.begin_run(start.epoch, start.start_sender.take());
     Some(start_run(cell, *start))
 }
 

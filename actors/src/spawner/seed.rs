@@ -50,11 +50,11 @@ impl<A: Actor> Seed for SpecSeed<A> {
 
     fn plant(&self, engine: &Engine, order: Order) -> Result<Planted, SpawnError> {
         let arrivals = order.arrivals.clone();
-        let (cell, started) = launch::<A>(engine, self.args()?, order, self.run)?;
+        let cell = launch::<A>(engine, self.args()?, order, self.run)?;
         if let Some(portable) = &self.portable {
             (portable.export)(engine, &cell, arrivals.as_ref());
         }
-        Ok(Planted { control: cell, started })
+        Ok(Planted { started: cell.watch_start(), control: cell })
     }
 
     fn replant(&self, control: &Arc<dyn Control>, order: Order) -> Result<Planted, SpawnError> {
