@@ -5,6 +5,7 @@
 //! - **ML-2** Expired calls are dropped and not handled.
 
 use std::future::{Future, poll_fn};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
 
@@ -19,6 +20,7 @@ use crate::context::checkpoint::{after_message, checkpoint_if_due};
 use crate::error::Why;
 use crate::exit::{Exit, Fault};
 use crate::mailbox::{Consumer, Rest};
+use crate::runtime::panics::panic_text;
 use crate::runtime::run::{Running, stop_run};
 
 /// The number of messages that an actor handles before it yields.
@@ -198,7 +200,11 @@ impl<C, H: Future<Output = Result<(), Fault>>> Future for Handling<'_, C, H> {
     #[inline(always)]
     fn poll(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Self::Output> {
         let this = self.project();
-        let polled = this.handler.poll(cx);
+        // The task would catch the panic too, but each frame that is unwound takes a microsecond.
+        let polled = match catch_unwind(AssertUnwindSafe(|| this.handler.poll(cx))) {
+            Ok(polled) => polled,
+            Err(panic) => return Poll::Ready(Some(Box::new(Exit::Panicked(panic_text(&*panic))))),
+        };
         if polled.is_pending() {
             **this.claim = None;
         }
