@@ -248,6 +248,7 @@ impl Serialize for RawBytes<'_> {
 }
 
 /// Whether the current value is being decoded from a connection with an [`Interchange`].
+#[inline]
 #[must_use]
 pub fn is_reading() -> bool {
     let is_one =

@@ -28,7 +28,7 @@ use crate::messages::reply::Reply;
 use crate::messages::send::SendMessage;
 use crate::monitor::{Monitor, OnDown};
 use crate::reference::exported::ExportedCell;
-use crate::wire::{Outgoing, Protocol, encode_message};
+use crate::wire::{Outgoing, Protocol, encode_message, push_message};
 
 /// The address of an actor that takes messages of type `M`. It is cheap to clone, and has the same
 /// type wherever the actor runs.
@@ -63,7 +63,10 @@ pub(crate) struct RemoteActor<M> {
     /// node.
     absent_at: AtomicU64,
     pub(crate) encode: fn(&Arc<dyn Carrier>, &M) -> Result<Outgoing, Why>,
+    push: Push<M>,
 }
+
+type Push<M> = fn(&Arc<dyn Carrier>, &Address, &M, Option<Instant>) -> Result<(), Why>;
 
 impl<M: Send + 'static> ActorRef<M> {
     /// Returns the id of the actor.
@@ -293,6 +296,7 @@ impl<M: Protocol> ActorRef<M> {
             engine,
             absent_at: AtomicU64::new(u64::MAX),
             encode: encode_message::<M>,
+            push: push_message::<M>,
         })))
     }
 
@@ -328,8 +332,7 @@ impl<M: Send + 'static> RemoteActor<M> {
 
     fn try_send(&self, message: M, deadline: Option<Instant>) -> Result<(), Rejected<M>> {
         // A refused message is first dropped in its encoded form, which takes back its replies.
-        let pushed = (self.encode)(&self.carrier, &message)
-            .and_then(|mut outgoing| self.carrier.push(&self.address, &mut outgoing, deadline));
+        let pushed = (self.push)(&self.carrier, &self.address, &message, deadline);
         pushed.map_err(|why| Rejected { message, why })
     }
 }

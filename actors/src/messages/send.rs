@@ -3,8 +3,9 @@
 //! Invariants:
 //! - **SD-1** A send that is dropped while it waits has not sent the message.
 //! - **SD-2** A task that continuously sends to another node, or is continuously refused, yields to
-//!   other tasks, including the connection, as often as tokio requires.
+//!   other tasks, including the connection.
 
+use std::cell::Cell;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -18,6 +19,15 @@ use crate::error::{Rejected, Why};
 use crate::messages::deadline::{DEADLINE_DEFAULT, DEADLINE_MAX, Deadline};
 use crate::messages::delivery::Delivery;
 use crate::reference::{ActorRef, Route};
+
+/// Tokio's budget is meant for system calls, and these sends make none. Each yield leads to a write to
+/// the socket, which takes as long as a hundred of them.
+const SENDS_PER_BUDGET_UNIT: u8 = 4;
+
+thread_local! {
+    /// Counts the sends to other nodes that did not wait.
+    static SENT: Cell<u8> = const { Cell::new(0) };
+}
 
 /// A message that was sent or waits for capacity. It must be awaited.
 #[must_use = "the message is lost if the mailbox is full and this is not awaited"]
@@ -53,7 +63,11 @@ impl<M: Send + 'static> SendMessage<M> {
         };
         match target.cast(message) {
             Ok(()) => {
-                budget.made_progress();
+                let sent = SENT.get().wrapping_add(1);
+                SENT.set(sent);
+                if sent.is_multiple_of(SENDS_PER_BUDGET_UNIT) {
+                    budget.made_progress();
+                }
                 Self(None)
             }
             Err(refused) => Self::waiting(target.clone(), refused.message),

@@ -1,0 +1,151 @@
+//! Encodes values, with a context for the references, replies and payloads in them.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::time::Instant;
+
+use scoped_tls::scoped_thread_local;
+use serde::{Serialize, ser};
+use smallvec::SmallVec;
+
+use super::outgoing::Rollbacks;
+use super::trace::described;
+use super::{CARRIER, CallId, OUTSIDE, Outgoing, Payloads, Protocol, Schema};
+use crate::carrier::{Address, Carrier};
+use crate::error::Why;
+use crate::interchange;
+
+/// Sufficient for most messages, which are then encoded without reallocation.
+const BYTES_USUAL: usize = 64;
+/// The largest buffer that a thread keeps for its next message.
+const SPARE_BYTES_MAX: usize = 4 << 10;
+
+/// The context of a value that is being encoded.
+pub(crate) struct EncodeContext<'a> {
+    pub(crate) carrier: &'a Arc<dyn Carrier>,
+    pub(crate) calls: &'a mut SmallVec<[CallId; 1]>,
+    pub(crate) rollbacks: &'a mut Rollbacks,
+    /// The message was not handled on this node, but only forwarded.
+    pub(crate) is_forwarded: bool,
+    pub(super) payloads: &'a mut Payloads,
+}
+
+/// The state of a message that is being encoded.
+#[derive(Default)]
+struct EncodeState {
+    /// Without its head, which the serializer holds.
+    outgoing: Outgoing,
+    is_forwarded: bool,
+    /// The reason of a failure, since postcard does not keep the text of errors.
+    refusal: Option<Why>,
+}
+
+scoped_thread_local!(static ENCODING: RefCell<EncodeState>);
+
+thread_local! {
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+/// Encodes `value` for the connection of `carrier`.
+///
+/// # Errors
+/// Returns [`Why::TooManyCalls`] or [`Why::Incompatible`]; nothing stays registered.
+pub fn encode<T: Serialize + ?Sized>(
+    carrier: &Arc<dyn Carrier>,
+    value: &T,
+) -> Result<Outgoing, Why> {
+    encode_as(false, None, carrier, value)
+}
+
+/// Like [`encode`], for a message that is forwarded without being handled on this node. If it is
+/// refused, its calls are answered `Rejected` (W-3).
+///
+/// # Errors
+/// As for [`encode`].
+pub fn pass_on<M: Protocol>(carrier: &Arc<dyn Carrier>, message: &M) -> Result<Outgoing, Why> {
+    encode_as(true, None, carrier, message)
+}
+
+/// Like [`encode`], for a message to an actor.
+pub(crate) fn encode_message<M: Protocol>(
+    carrier: &Arc<dyn Carrier>,
+    message: &M,
+) -> Result<Outgoing, Why> {
+    encode_as(false, Some(Schema::of::<M>()), carrier, message)
+}
+
+/// Encodes a message and [pushes](Carrier::push) it. This is faster than the two steps, because the
+/// encoded message is not moved, and its buffer is reused.
+pub(crate) fn push_message<M: Protocol>(
+    carrier: &Arc<dyn Carrier>,
+    to: &Address,
+    message: &M,
+    deadline: Option<Instant>,
+) -> Result<(), Why> {
+    let mut state = RefCell::<EncodeState>::default();
+    // Fails only during thread shutdown.
+    let mut head = SPARE.try_with(Cell::take).unwrap_or_default();
+    write(carrier, message, &state, &mut head)?;
+    let outgoing = &mut state.get_mut().outgoing;
+    (outgoing.head, outgoing.schema) = (head, Some(Schema::of::<M>()));
+    carrier.push(to, outgoing, deadline)?;
+    if outgoing.head.capacity() <= SPARE_BYTES_MAX {
+        let _ = SPARE.try_with(|spare| spare.set(std::mem::take(&mut outgoing.head)));
+    }
+    Ok(())
+}
+
+#[inline]
+fn encode_as<T: Serialize + ?Sized>(
+    is_forwarded: bool,
+    schema: Option<&'static Schema>,
+    carrier: &Arc<dyn Carrier>,
+    value: &T,
+) -> Result<Outgoing, Why> {
+    let state = RefCell::new(EncodeState { is_forwarded, ..EncodeState::default() });
+    let mut head = Vec::with_capacity(BYTES_USUAL);
+    write(carrier, value, &state, &mut head)?;
+    Ok(Outgoing { head, schema, ..state.into_inner().outgoing })
+}
+
+/// Replaces the content of `head` with the encoded value.
+fn write<T: Serialize + ?Sized>(
+    carrier: &Arc<dyn Carrier>,
+    value: &T,
+    state: &RefCell<EncodeState>,
+    head: &mut Vec<u8>,
+) -> Result<(), Why> {
+    head.clear();
+    let mut write = || match carrier.interchange() {
+        None => postcard::to_extend(value, Append(head)).map(drop).map_err(described::<T>),
+        Some(_) => interchange::write(value, std::mem::take(head)).map(|bytes| *head = bytes),
+    };
+    let written = CARRIER.set(carrier, || ENCODING.set(state, &mut write));
+    written.map_err(|text| state.borrow_mut().refusal.take().unwrap_or(Why::Incompatible(text)))
+}
+
+struct Append<'a>(&'a mut Vec<u8>);
+
+impl Extend<u8> for Append<'_> {
+    #[inline]
+    fn extend<I: IntoIterator<Item = u8>>(&mut self, bytes: I) {
+        self.0.extend(bytes);
+    }
+}
+
+#[inline]
+pub(crate) fn with_encoding<R, E: ser::Error>(
+    body: impl FnOnce(&mut EncodeContext<'_>) -> Result<R, Why>,
+) -> Result<R, E> {
+    if !ENCODING.is_set() {
+        return Err(E::custom(OUTSIDE));
+    }
+    ENCODING.with(|state| {
+        let EncodeState { outgoing, is_forwarded, refusal } = &mut *state.borrow_mut();
+        let (Outgoing { payloads, calls, rollbacks, .. }, is_forwarded) = (outgoing, *is_forwarded);
+        let result = CARRIER.with(|carrier| {
+            body(&mut EncodeContext { carrier, calls, rollbacks, is_forwarded, payloads })
+        });
+        result.map_err(|why| E::custom(refusal.insert(why)))
+    })
+}

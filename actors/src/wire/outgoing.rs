@@ -1,0 +1,80 @@
+//! An encoded message, with the registrations that are undone unless it is sent (W-1).
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::{CallId, Payloads, Schema};
+
+/// A registration that encoding has made.
+pub(crate) trait Rollback: Send + Sync {
+    /// Undoes the registration, because the message was not sent.
+    fn roll_back(&self);
+}
+
+/// An encoded message that was not sent yet. Dropping it undoes the registrations of the encoding.
+#[derive(Default)]
+pub struct Outgoing {
+    /// The message, encoded with postcard, or with MessagePack if the carrier has an
+    /// [`Interchange`].
+    ///
+    /// [`Interchange`]: crate::interchange::Interchange
+    pub head: Vec<u8>,
+    /// The payloads of the message.
+    pub payloads: Payloads,
+    /// The calls that wait for an answer to this message. If it is refused, calls from the sending
+    /// node must be answered `Rejected`, and those from other nodes `Unknown`, because they were
+    /// forwarded (W-3).
+    pub calls: SmallVec<[CallId; 1]>,
+    /// The protocol of a message to an actor; `None` for answers and arguments.
+    pub schema: Option<&'static Schema>,
+    pub(super) rollbacks: Rollbacks,
+}
+
+/// The registrations of an encoded message, which are undone when this is dropped (W-1).
+#[derive(Default)]
+pub(crate) struct Rollbacks(SmallVec<[Arc<dyn Rollback>; 1]>);
+
+impl Rollbacks {
+    pub(crate) fn push(&mut self, rollbacks: Arc<dyn Rollback>) {
+        self.0.push(rollbacks);
+    }
+}
+
+impl Drop for Rollbacks {
+    #[inline]
+    fn drop(&mut self) {
+        for rollbacks in &self.0 {
+            rollbacks.roll_back();
+        }
+    }
+}
+
+impl Outgoing {
+    /// Returns the total size of the message and its payloads in bytes.
+    #[inline]
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.head.len() + self.payloads.iter().map(Bytes::len).sum::<usize>()
+    }
+
+    /// Whether the message is empty.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Marks the message as sent, which keeps its calls registered.
+    #[inline]
+    pub fn sent(&mut self) {
+        self.rollbacks.0.clear();
+    }
+}
+
+impl fmt::Debug for Outgoing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Outgoing").field("bytes", &self.len()).field("calls", &self.calls).finish()
+    }
+}
