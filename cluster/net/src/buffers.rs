@@ -3,12 +3,20 @@
 //! An allocator returns memory of this size to the system, and faulting it in again takes longer
 //! than decrypting the message.
 
+use std::hint::black_box;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::limits::IDLE_BUFFER_BYTES_MAX;
+
+/// Keeps glibc from shrinking its heap whenever the muxer frees a few frames, which would then be
+/// faulted in again: that costs a quarter of the throughput of large messages. glibc tolerates twice
+/// as much free memory as the largest block that was ever freed.
+pub(super) fn keep_freed_frames() {
+    drop(black_box(Vec::<u8>::with_capacity(2 << 20)));
+}
 
 /// The unused buffers of a node, the most recently used one last.
 #[derive(Debug, Default)]

@@ -28,6 +28,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use super::{
     Identity, Inbound, Membership, Net, NetConfig, NetError,
     admission::{Admission, host, is_loopback, parse_address},
+    buffers::keep_freed_frames,
     hub::{Counters, Hub},
     limits::{COMMANDS_MAX, Limits, NEGOTIATING_STREAMS_MAX, REREAD_INTERVAL},
     muxer::Yamux,
@@ -57,6 +58,7 @@ async fn start_swarm(config: NetConfig, inbound: Arc<dyn Inbound>) -> Result<Net
     let slow_heartbeats = Arc::default();
     let muxer = Yamux { slow_heartbeats: Arc::clone(&slow_heartbeats) };
     let transport = transport(muxer, config.identity.clone(), &config.limits);
+    keep_freed_frames();
     let (commands, queue) = mpsc::channel(COMMANDS_MAX);
     let hub = Arc::new(Hub {
         me: NodeId { key: config.identity.peer_key(), boot: config.boot },
