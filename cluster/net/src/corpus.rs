@@ -48,7 +48,8 @@ pub fn take(mut bytes: &[u8]) -> Option<(Lane, Message)> {
         return None;
     }
     let lane = Lane::ALL.into_iter().find(|lane| lane.wire() == first.lane).unwrap();
-    let mut assembler = Assembler::new(first.lane, Limits::default().bulk_message_bytes_max);
+    let mut assembler =
+        Assembler::new(first.lane, Limits::default().bulk_message_bytes_max, Default::default());
     loop {
         let header = Header::peek(bytes).unwrap();
         let end = header.frame_bytes().unwrap();

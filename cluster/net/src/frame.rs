@@ -48,6 +48,7 @@ pub(super) struct Header {
 
 impl Header {
     /// Reads a header, `None` while fewer than 16 bytes are there.
+    #[inline]
     pub(super) fn peek(bytes: &[u8]) -> Option<Self> {
         let bits = u128::from_le_bytes(*bytes.first_chunk::<HEADER>()?);
         Some(Self {
@@ -60,6 +61,7 @@ impl Header {
     }
 
     /// Bytes of the whole frame, or the violation that its header alone proves.
+    #[inline]
     pub(super) fn frame_bytes(&self) -> Result<usize, Violation> {
         let bytes = usize::try_from(self.len).unwrap_or(usize::MAX).saturating_add(HEADER);
         if bytes > FRAME_BYTES_MAX {
@@ -78,6 +80,28 @@ impl Header {
             | u128::from(self.lane) << 48
             | u128::from(self.target) << 64;
         out.put_u128_le(bits);
+    }
+}
+
+/// A frame that contains a whole message.
+pub(super) struct WholeFrame<'a> {
+    pub(super) header: Header,
+    pub(super) head: &'a [u8],
+    pub(super) payload: &'a [u8],
+    /// The bytes that follow the frame.
+    pub(super) behind: &'a [u8],
+}
+
+impl<'a> WholeFrame<'a> {
+    /// Returns the frame at the start of `bytes`, if it is complete, valid, and a whole message.
+    #[inline]
+    pub(super) fn first(bytes: &'a [u8]) -> Option<Self> {
+        let header = Header::peek(bytes).filter(|header| header.flags == FIRST | LAST)?;
+        let (frame, behind) = bytes.split_at_checked(header.frame_bytes().ok()?)?;
+        let (head_bytes, parts) = frame.get(HEADER..)?.split_first_chunk::<HEAD_LEN>()?;
+        let head_bytes = usize::try_from(u32::from_le_bytes(*head_bytes)).ok()?;
+        let (head, payload) = parts.split_at_checked(head_bytes)?;
+        (head_bytes <= HEAD_BYTES_MAX).then_some(Self { header, head, payload, behind })
     }
 }
 
@@ -152,6 +176,7 @@ pub fn may_skip(kind: u8) -> bool {
 }
 
 /// Appends a message that fits into one frame.
+#[inline]
 pub(super) fn whole(out: &mut BytesMut, lane: u16, message: &Pieces<'_>) {
     let head = message.head_bytes();
     let len = HEAD_LEN.saturating_add(head).saturating_add(message.payload_bytes());
@@ -192,20 +217,6 @@ pub(super) fn begin(out: &mut BytesMut, lane: u16, message: &Message, offset: us
     part
 }
 
-/// The messages in whole frames that this side made, each of one frame.
-pub(super) fn messages(mut frames: Bytes, lane: u16) -> Vec<Message> {
-    let mut assembler = Assembler::new(lane, FRAME_BYTES_MAX);
-    let mut messages = Vec::new();
-    while let Some(header) = Header::peek(&frames) {
-        let Some(bytes) = header.frame_bytes().ok().filter(|bytes| *bytes <= frames.len()) else {
-            break;
-        };
-        let body = frames.split_to(bytes).slice(HEADER..);
-        messages.extend(assembler.frame(&header, body).ok().flatten());
-    }
-    messages
-}
-
 /// Appends one of the link's own frames.
 pub(super) fn own(out: &mut BytesMut, kind: u8, target: u64, body: &[u8]) {
     let flags = FIRST | LAST;
@@ -224,7 +235,7 @@ pub(super) struct Assembler {
     lane: u16,
     message_bytes_max: usize,
     partial: Option<Partial>,
-    pub(super) buffers: Arc<BufferPool>,
+    buffers: Arc<BufferPool>,
 }
 
 #[derive(Debug)]
@@ -237,8 +248,16 @@ struct Partial {
 }
 
 impl Assembler {
-    pub(super) fn new(lane: u16, message_bytes_max: usize) -> Self {
-        Self { lane, message_bytes_max, partial: None, buffers: Arc::default() }
+    pub(super) fn new(lane: u16, message_bytes_max: usize, buffers: Arc<BufferPool>) -> Self {
+        Self { lane, message_bytes_max, partial: None, buffers }
+    }
+
+    /// Whether [`frame`](Self::frame) would return the message of this frame.
+    #[inline]
+    pub(super) fn accepts(&self, frame: &WholeFrame<'_>) -> bool {
+        self.partial.is_none()
+            && frame.header.lane == self.lane
+            && frame.payload.len() <= self.message_bytes_max
     }
 
     /// Takes the next frame of the lane. `Some` with the last frame of a message.

@@ -16,7 +16,7 @@ use super::{
     frame::{self, Violation},
     hello::{Class, Hello, VERSIONS, kind},
     lane::{Incoming, Reader},
-    limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX, HANDSHAKE_BYTES_MAX},
+    limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX, HANDSHAKE_BYTES_MAX, POLL_MESSAGES_MAX},
     noise::{Noise, begin, prove, verify_proof},
     parse_key, split_address,
 };
@@ -65,10 +65,13 @@ fn read(
     admitted: bool,
     mut each: impl FnMut(Incoming),
 ) -> Result<(), Violation> {
-    let mut reader = Reader::new(lane, MESSAGE_BYTES_MAX);
+    let mut reader = Reader::new(lane, MESSAGE_BYTES_MAX, Default::default());
     reader.admitted = admitted;
     let mut context = Context::from_waker(Waker::noop());
     loop {
+        if let Some(batch) = reader.next_batch(&mut { POLL_MESSAGES_MAX }) {
+            batch.shared().map(Incoming::Message).for_each(&mut each);
+        }
         while let Some(incoming) = reader.next()? {
             each(incoming);
         }

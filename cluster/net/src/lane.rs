@@ -13,13 +13,14 @@ use futures::{AsyncRead, AsyncWrite};
 
 use super::{
     buffers::BufferPool,
-    frame::{self, Assembler, Header, Violation},
+    frame::{self, Assembler, Header, Violation, WholeFrame},
     limits::{
         BATCH_BYTES_MAX, DIRECT_BYTES_MIN, FRAME_BYTES_MAX, GREETING_BYTES_MAX, MUXER_FRAME_BYTES,
         OWN_BYTES_MAX, READ_BYTES_MIN,
     },
     message::{Lane, Message},
     queue::{Batch, Queue, Waiting},
+    received::MessageBatch,
 };
 
 impl Lane {
@@ -219,11 +220,10 @@ impl Writer {
 
     /// The messages of which no byte was handed to the socket, in order.
     pub(super) fn into_unwritten(self) -> Vec<Message> {
-        let Self { lane, out, at, unwritten, taken, .. } = self;
+        let Self { out, at, unwritten, taken, .. } = self;
         let out = out.freeze();
-        let begun =
-            unwritten.into_iter().flat_map(|unwritten| unwritten.into_messages(&out, at, lane));
-        begun.chain(taken.into_iter().flat_map(|waiting| waiting.into_messages(lane))).collect()
+        let begun = unwritten.into_iter().flat_map(|unwritten| unwritten.into_messages(&out, at));
+        begun.chain(taken.into_iter().flat_map(Waiting::into_messages)).collect()
     }
 }
 
@@ -239,7 +239,7 @@ impl Unwritten {
     }
 
     /// Those of which no byte was handed to the socket: none that begins before `at`.
-    fn into_messages(self, out: &Bytes, at: usize, lane: u16) -> Vec<Message> {
+    fn into_messages(self, out: &Bytes, at: usize) -> Vec<Message> {
         let (mut start, end) = match self {
             Self::Message { message, .. } => return vec![message],
             Self::Frames { start, end, .. } => (start, end),
@@ -251,7 +251,7 @@ impl Unwritten {
             };
             start = start.saturating_add(bytes);
         }
-        if start >= end { Vec::new() } else { frame::messages(out.slice(start..end), lane) }
+        MessageBatch::new(out.slice(start.min(end)..end)).shared().collect()
     }
 }
 
@@ -282,27 +282,37 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(lane: Lane, message_bytes_max: usize) -> Self {
+    pub(super) fn new(lane: Lane, message_bytes_max: usize, buffers: Arc<BufferPool>) -> Self {
         Self {
             buffer: BytesMut::new(),
             filled: 0,
             largest_read: 0,
             reads_ahead: if lane == Lane::Control { 0 } else { 4 },
-            assembler: Assembler::new(lane.wire(), message_bytes_max),
+            assembler: Assembler::new(lane.wire(), message_bytes_max, buffers),
             admitted: false,
             frames: 0,
         }
     }
 
-    /// Shares the buffers for large messages with other lanes.
-    pub(super) fn with_buffers(mut self, buffers: Arc<BufferPool>) -> Self {
-        self.assembler.buffers = buffers;
-        self
-    }
-
     /// Whether all that has arrived was taken.
     pub(super) fn is_empty(&self) -> bool {
         self.filled == 0
+    }
+
+    /// Takes the messages of one frame each that come next, and subtracts them from `limit`. All
+    /// other frames, including invalid ones, are left to [`next`](Self::next).
+    pub(super) fn next_batch(&mut self, limit: &mut usize) -> Option<MessageBatch> {
+        let mut rest = self.buffer.get(..self.filled).filter(|_| self.admitted)?;
+        while let Some(left) = limit.checked_sub(1)
+            && let Some(frame) = WholeFrame::first(rest)
+            && self.assembler.accepts(&frame)
+        {
+            (rest, *limit) = (frame.behind, left);
+            self.frames = self.frames.saturating_add(1);
+        }
+        let bytes = self.filled.saturating_sub(rest.len());
+        self.filled = rest.len();
+        (bytes > 0).then(|| MessageBatch::new(self.buffer.split_to(bytes).freeze()))
     }
 
     /// The next whole frame or message of what has arrived.

@@ -55,6 +55,7 @@ mod noise;
 mod pace;
 mod queue;
 mod rate;
+mod received;
 mod record;
 mod slots;
 mod start;
@@ -75,6 +76,8 @@ use tokio::{sync::oneshot, task::JoinHandle, time::timeout};
 use hub::{Command, Hub};
 use link::End;
 
+#[doc(hidden)]
+pub use self::received::{MessageBatch, MessageRef};
 pub use self::{
     frame::{Violation, may_skip},
     hello::Terms,
@@ -183,6 +186,12 @@ pub trait Inbound: Send + Sync + 'static {
     /// left in `messages` are dropped.
     fn messages(&self, from: NodeId, link: &Link, messages: &mut dyn Iterator<Item = Message>) {
         messages.for_each(|message| self.message(from, link, message));
+    }
+
+    /// Like [`messages`](Self::messages), for implementations that can read messages in place.
+    #[doc(hidden)]
+    fn batch(&self, from: NodeId, link: &Link, batch: &MessageBatch) {
+        self.messages(from, link, &mut batch.shared());
     }
 }
 

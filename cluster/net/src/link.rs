@@ -103,6 +103,7 @@ impl Link {
     }
 
     /// The protocol version and features that both sides agreed on.
+    #[inline]
     #[must_use]
     pub fn terms(&self) -> Terms {
         self.0.terms
@@ -149,6 +150,7 @@ impl Link {
     }
 
     /// Whether the link still accepts messages.
+    #[inline]
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.end() == End::Open

@@ -45,16 +45,19 @@ impl<'a> Pieces<'a> {
         Self { kind: *kind, target: *target, head: [head, &[]], payload }
     }
 
+    #[inline]
     pub(super) fn head_bytes(&self) -> usize {
         let [front, back] = self.head;
         front.len().saturating_add(back.len())
     }
 
+    #[inline]
     pub(super) fn payload_bytes(&self) -> usize {
         self.payload.iter().map(Bytes::len).fold(0, usize::saturating_add)
     }
 
     /// As [`Message::bytes`].
+    #[inline]
     pub fn bytes(&self) -> usize {
         let parts = self.head_bytes().saturating_add(self.payload_bytes());
         parts.saturating_add(super::frame::HEADER)

@@ -10,6 +10,7 @@ use super::{
     frame,
     limits::{BATCH_BYTES_MAX, BEFORE_LARGE_BYTES_MAX, FRAME_BYTES_MAX, FRAMED_BYTES_MAX},
     message::{Lane, Message, Pieces, Why},
+    received::MessageBatch,
 };
 
 /// A bounded queue with many senders and one reader, the task of the lane's connection.
@@ -59,9 +60,9 @@ pub(super) struct Batch {
 
 impl Waiting {
     /// The messages, as they were pushed.
-    pub(super) fn into_messages(self, lane: u16) -> Vec<Message> {
+    pub(super) fn into_messages(self) -> Vec<Message> {
         match self {
-            Self::Batch(batch) => frame::messages(batch.frames.freeze(), lane),
+            Self::Batch(batch) => MessageBatch::new(batch.frames.freeze()).shared().collect(),
             Self::Message(message) => vec![message],
         }
     }
@@ -92,6 +93,7 @@ impl Queue {
     }
 
     /// Takes a message of at most [`FRAMED_BYTES_MAX`].
+    #[inline]
     pub(super) fn push_pieces(&self, message: &Pieces<'_>) -> Result<(), Why> {
         let bytes = message.bytes();
         let mut inner = self.enter(bytes)?;
@@ -172,7 +174,7 @@ impl Queue {
     /// What still waits; the queue is left empty.
     pub(super) fn drain(&self) -> Vec<Message> {
         let waiting = std::mem::take(&mut self.lock().waiting);
-        waiting.into_iter().flat_map(|waiting| waiting.into_messages(self.lane)).collect()
+        waiting.into_iter().flat_map(Waiting::into_messages).collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {

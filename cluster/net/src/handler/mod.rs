@@ -78,6 +78,8 @@ pub(super) struct LaneHandler {
     task_waker: Arc<AtomicWaker>,
     /// Bytes read and written since this gave way.
     moved: usize,
+    /// Bytes read since the last write to the call lane.
+    unanswered: usize,
     /// The lanes on which the peer said goodbye.
     byes: usize,
     retirement: retire::Retirement,
@@ -164,6 +166,7 @@ impl LaneHandler {
             clock,
             task_waker: Arc::default(),
             moved: 0,
+            unanswered: 0,
             byes: 0,
             retirement: retire::Retirement::default(),
             certificate: None,
@@ -186,8 +189,7 @@ impl LaneHandler {
         if *self.class.get_or_insert(class) != class || self.lanes.slot(lane).is_some() {
             return Err(Violation::Unexpected.into());
         }
-        let reader = Reader::new(lane, self.hub.message_bytes_max(lane))
-            .with_buffers(self.hub.buffers.clone());
+        let reader = Reader::new(lane, self.hub.message_bytes_max(lane), self.hub.buffers.clone());
         *self.lanes.slot(lane) = Some(Io { stream, reader, writer: Writer::new(lane) });
         // A peer that is not admitted learns nothing about this node that it did not know before.
         let waits = matches!(self.origin, Origin::Accepted)

@@ -11,7 +11,7 @@ use crate::{
     hello::{Class, kind},
     hub::count,
     lane::Incoming,
-    limits::{POLL_BYTES_MAX, POLL_PARTS_MAX, TURN_BYTES_MAX},
+    limits::{POLL_BYTES_MAX, POLL_PARTS_MAX, POLL_PARTS_TWO_WAY, TURN_BYTES_MAX, TWO_WAY_BYTES},
     link::End,
     message::Lane,
 };
@@ -34,7 +34,7 @@ impl LaneHandler {
                 if matches!(self.phase, Phase::Joining { .. }) {
                     break;
                 }
-                if messages == 0 && parts < POLL_PARTS_MAX && self.may_read_on() {
+                if messages == 0 && parts < self.parts_max() && self.may_read_on() {
                     parts = parts.saturating_add(1);
                     messages = messages_max;
                     continue;
@@ -49,6 +49,7 @@ impl LaneHandler {
                     Poll::Ready(Ok(bytes)) if bytes > 0 => {
                         budget = budget.saturating_sub(bytes);
                         self.moved = self.moved.saturating_add(bytes);
+                        self.unanswered = self.unanswered.saturating_add(bytes);
                         self.note_traffic(lane, cx);
                         self.clock.heard();
                     }
@@ -63,6 +64,10 @@ impl LaneHandler {
             cx.waker().wake_by_ref();
         }
         if ended && !more { Err(CloseReason::Lost) } else { Ok(()) }
+    }
+
+    fn parts_max(&self) -> usize {
+        if self.unanswered < TWO_WAY_BYTES { POLL_PARTS_TWO_WAY } else { POLL_PARTS_MAX }
     }
 
     /// Whether the link is open, and nothing is waiting to be written.
@@ -84,7 +89,7 @@ impl LaneHandler {
         Ok(())
     }
 
-    /// The next that is no message to hand over: those before it are handed over, `rest` at most.
+    /// Delivers up to `rest` messages, and returns the first frame that is for the connection itself.
     fn next(&mut self, lane: Lane, rest: &mut usize) -> Result<Option<Incoming>, CloseReason> {
         let Some(io) = self.lanes.slot(lane).as_mut().filter(|io| !io.reader.is_empty()) else {
             return Ok(None);
@@ -94,21 +99,20 @@ impl LaneHandler {
         if sends_only {
             return Ok(io.reader.next()?);
         }
-        let mut other = None;
-        let mut messages = iter::from_fn(|| {
-            *rest = rest.checked_sub(1)?;
-            match io.reader.next() {
-                Ok(Some(Incoming::Message(message))) => Some(message),
-                next => {
-                    other = Some(next);
-                    None
-                }
+        let inbound = &self.hub.inbound;
+        loop {
+            if let Some(batch) = io.reader.next_batch(rest) {
+                inbound.batch(link.node(), link, &batch);
             }
-        })
-        .fuse();
-        self.hub.inbound.messages(link.node(), link, &mut messages);
-        messages.for_each(drop);
-        Ok(other.transpose()?.flatten())
+            let Some(left) = rest.checked_sub(1) else { return Ok(None) };
+            *rest = left;
+            match io.reader.next()? {
+                Some(Incoming::Message(message)) => {
+                    inbound.messages(link.node(), link, &mut iter::once(message));
+                }
+                other => return Ok(other),
+            }
+        }
     }
 
     pub(super) fn incoming(&mut self, lane: Lane, incoming: Incoming) -> Result<(), CloseReason> {
@@ -146,6 +150,9 @@ impl LaneHandler {
             }
             if budget < before {
                 self.note_traffic(lane, cx);
+                if lane == Lane::Call {
+                    self.unanswered = 0;
+                }
             }
         }
         self.moved = self.moved.saturating_add(POLL_BYTES_MAX.saturating_sub(budget));

@@ -54,14 +54,27 @@ impl AsyncRead for Pipe {
     }
 }
 
-/// Everything the bytes decode to, up to the first violation.
+/// Everything the bytes decode to, up to the first violation. Batches must not change that.
 fn decode(bytes: Vec<u8>, step: usize) -> Result<Vec<Message>, Violation> {
-    let mut reader = Reader::new(Lane::Call, MESSAGE_BYTES_MAX);
+    let decoded = decode_in_batches(bytes.clone(), step, 3);
+    assert!(decoded == decode_in_batches(bytes, step, 0));
+    decoded
+}
+
+fn decode_in_batches(
+    bytes: Vec<u8>,
+    step: usize,
+    batch_max: usize,
+) -> Result<Vec<Message>, Violation> {
+    let mut reader = Reader::new(Lane::Call, MESSAGE_BYTES_MAX, Default::default());
     reader.admitted = true;
     let mut pipe = Pipe { bytes, step };
     let mut context = Context::from_waker(Waker::noop());
     let mut messages = Vec::new();
     loop {
+        if let Some(batch) = reader.next_batch(&mut { batch_max }) {
+            messages.extend(batch.shared());
+        }
         match reader.next()? {
             Some(Incoming::Message(message)) => messages.push(message),
             Some(Incoming::Own(..)) => {}
@@ -215,11 +228,14 @@ fn hostile_frames_are_violations_and_nothing_else() {
 #[test]
 fn a_message_before_admission_is_not_decoded() {
     // N-1, N-2: even the header alone is enough to refuse it.
-    let mut reader = Reader::new(Lane::Call, MESSAGE_BYTES_MAX);
+    let mut reader = Reader::new(Lane::Call, MESSAGE_BYTES_MAX, Default::default());
     let mut pipe = Pipe { bytes: whole(0, b"")[..16].to_vec(), step: usize::MAX };
     let mut context = Context::from_waker(Waker::noop());
     assert!(matches!(reader.poll_fill(&mut pipe, &mut context), Poll::Ready(Ok(16))));
     assert_eq!(reader.next().unwrap_err(), Violation::Hello);
+    pipe.bytes = whole(0, b"")[16..].to_vec();
+    assert!(matches!(reader.poll_fill(&mut pipe, &mut context), Poll::Ready(Ok(4))));
+    assert!(reader.next_batch(&mut 1).is_none());
     assert_eq!(reader.frames, 0);
 }
 

@@ -169,14 +169,14 @@ fn hellos_that_are_none_are_violations() {
 #[test]
 fn a_stranger_gets_no_buffer_for_a_long_frame() {
     // N-6: the header alone is refused.
-    let mut reader = Reader::new(Lane::Control, 1 << 20);
+    let mut reader = Reader::new(Lane::Control, 1 << 20, Default::default());
     for (len, refused) in [(1_008_u32, false), (1_009, true), (60_000, true)] {
         let header = [&len.to_le_bytes()[..], &[1, 3, 0, 0], &[0; 8]].concat();
         let mut pipe = frames::Pipe { bytes: header, step: usize::MAX };
         let mut context = Context::from_waker(Waker::noop());
         assert!(reader.poll_fill(&mut pipe, &mut context).is_ready());
         assert_eq!(reader.next().is_err(), refused, "{len}");
-        reader = Reader::new(Lane::Control, 1 << 20);
+        reader = Reader::new(Lane::Control, 1 << 20, Default::default());
     }
 }
 
@@ -222,7 +222,7 @@ fn of_damaged_greetings_no_message_is_ever_decoded() {
                 _ => bytes.truncate(at + 1),
             }
         }
-        let mut reader = Reader::new(Lane::Control, 1 << 20);
+        let mut reader = Reader::new(Lane::Control, 1 << 20, Default::default());
         let mut pipe = frames::Pipe { bytes, step: usize::MAX };
         let mut context = Context::from_waker(Waker::noop());
         assert!(reader.poll_fill(&mut pipe, &mut context).is_ready());
