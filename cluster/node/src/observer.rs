@@ -451,7 +451,7 @@ impl Inbound for Window {
 
     fn message(&self, from: NodeId, _: &Link, message: Message) {
         let Some(cluster) = self.cluster.upgrade() else { return };
-        if message.kind == REPLY && cluster.routing.answered(from, message).is_none() {
+        if message.kind == REPLY && cluster.routing.answered(from, &(&message).into()).is_none() {
             cluster.peers.net(|net| net.accuse(&from.key));
         }
     }

@@ -249,10 +249,7 @@ mod tests {
         scene.violates(2, "another run").await;
         assert_eq!(scene.cluster.hosting.running()[&actor].epoch, Epoch(7));
         for (n, epoch) in [(2, EPOCH_LEAP_MAX), (3, 2 + EPOCH_LEAP_MAX)] {
-            let outgoing =
-                mobula_actors::wire::encode(&scene.cluster.peers.carrier().unwrap(), &());
-            let parts = frames::Parts::of(&outgoing.unwrap());
-            let head = MessageHead::new(target, Epoch(epoch), None, there, &[], parts);
+            let head = MessageHead::to(target, Epoch(epoch));
             scene.give(there, frames::bare(MESSAGE, &head));
             assert_eq!(scene.node.counts().violations, n, "epoch {epoch}");
         }

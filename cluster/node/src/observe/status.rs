@@ -213,8 +213,8 @@ mod tests {
 
     /// A query as an observer sends it, with the reply going to `call`.
     fn question(from: NodeId, actor: ActorId, call: CallId) -> Message {
-        let parts = frames::Parts::default();
-        let head = MessageHead::new(actor, Epoch(1), None, from, &[call], parts);
+        let mut head = MessageHead::to(actor, Epoch(1));
+        head.calls.push(((call.origin != from).then(|| Box::new(call.origin)), call.number));
         frames::bare(MESSAGE, &head)
     }
 

@@ -161,15 +161,15 @@ impl ReceiveCredit {
     /// Records a message from `node` that is about to enter the mailbox of `actor`. Returns its credit
     /// line, or `None` if `node` had no credit for it, which violates the protocol. `likely` is the
     /// line of the previous message, which can save a lookup.
-    pub(crate) fn received(&self, node: NodeId, actor: ActorId, likely: u32) -> Option<u32> {
+    pub(crate) fn received(&self, node: &NodeId, actor: ActorId, likely: u32) -> Option<u32> {
         let mut lines = self.lines();
-        let is_it = |line: &mut Line| !line.ended && line.actor == actor && line.node == node;
+        let is_it = |line: &mut Line| !line.ended && line.actor == actor && line.node == *node;
         let number = if lines.line(likely).is_some_and(is_it) {
             likely
         } else {
-            match lines.by_node.get(&node).and_then(|actors| actors.get(&actor)) {
+            match lines.by_node.get(node).and_then(|actors| actors.get(&actor)) {
                 Some(&number) => number,
-                None => lines.open(node, actor)?,
+                None => lines.open(*node, actor)?,
             }
         };
         let line = lines.line(number)?;
@@ -321,7 +321,7 @@ mod tests {
     fn credit_comes_back_in_quarter_windows_and_widens_while_the_mailbox_has_capacity() {
         let receive_credit = ReceiveCredit::default();
         let numbers: Vec<u32> =
-            (0..32).map(|_| receive_credit.received(NODE, ACTOR, 0).unwrap()).collect();
+            (0..32).map(|_| receive_credit.received(&NODE, ACTOR, 0).unwrap()).collect();
         let grants: Vec<CreditGrant> =
             numbers.iter().filter_map(|&number| receive_credit.taken(number, |_| 1_024)).collect();
         assert_eq!(grants[0].messages, 8 + 32);
@@ -332,7 +332,7 @@ mod tests {
     fn windows_stay_within_the_mailbox() {
         let receive_credit = ReceiveCredit::default();
         for _ in 0..16 {
-            receive_credit.received(NODE, ACTOR, 0).unwrap();
+            receive_credit.received(&NODE, ACTOR, 0).unwrap();
         }
         let last = (0..16).filter_map(|_| receive_credit.taken(1, |_| 40)).last();
         assert_eq!(last, Some(CreditGrant { node: NODE, actor: ACTOR, messages: 8 }));
@@ -342,19 +342,19 @@ mod tests {
     #[test]
     fn a_message_beyond_the_window_is_rejected() {
         let receive_credit = ReceiveCredit::default();
-        let line = receive_credit.received(NODE, ACTOR, 0).unwrap();
+        let line = receive_credit.received(&NODE, ACTOR, 0).unwrap();
         for _ in 1..CREDIT_START {
-            receive_credit.received(NODE, ACTOR, 0).unwrap();
+            receive_credit.received(&NODE, ACTOR, 0).unwrap();
         }
-        assert_eq!(receive_credit.received(NODE, ACTOR, 0), None);
+        assert_eq!(receive_credit.received(&NODE, ACTOR, 0), None);
         // Credit is returned when the actor has taken a quarter of a window.
         for n in 1..CREDIT_START / 4 {
             assert_eq!(receive_credit.taken(line, |_| 0), None);
-            assert_eq!(receive_credit.received(NODE, ACTOR, 0), None, "{n}");
+            assert_eq!(receive_credit.received(&NODE, ACTOR, 0), None, "{n}");
         }
         let grant = receive_credit.taken(line, |_| 0).unwrap();
         assert_eq!(grant.messages, CREDIT_START / 4);
-        let more = (0..CREDIT_START).filter(|_| receive_credit.received(NODE, ACTOR, 0).is_some());
+        let more = (0..CREDIT_START).filter(|_| receive_credit.received(&NODE, ACTOR, 0).is_some());
         assert_eq!(more.count(), grant.messages as usize);
     }
 
@@ -362,12 +362,12 @@ mod tests {
     #[test]
     fn an_ended_line_is_reused_only_when_its_messages_are_gone() {
         let receive_credit = ReceiveCredit::default();
-        let old = receive_credit.received(NODE, ACTOR, 0).unwrap();
+        let old = receive_credit.received(&NODE, ACTOR, 0).unwrap();
         receive_credit.end(NODE);
-        let new = receive_credit.received(NODE, ACTOR, old).unwrap();
+        let new = receive_credit.received(&NODE, ACTOR, old).unwrap();
         assert_ne!(old, new);
         assert_eq!(receive_credit.taken(old, |_| 1_024), None);
-        assert_eq!(receive_credit.received(NodeId { boot: 2, ..NODE }, ACTOR, 0), Some(old));
+        assert_eq!(receive_credit.received(&NodeId { boot: 2, ..NODE }, ACTOR, 0), Some(old));
     }
 
     #[test]

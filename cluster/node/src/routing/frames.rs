@@ -122,18 +122,19 @@ pub(crate) struct CreditHead {
 }
 
 impl MessageHead {
-    #[inline(always)]
-    pub(crate) fn new(
-        actor: ActorId,
-        epoch: Epoch,
-        rest_us: Option<u64>,
-        here: NodeId,
-        calls: &[CallId],
-        parts: Parts,
-    ) -> Self {
-        let near =
-            |call: &CallId| ((call.origin != here).then(|| Box::new(call.origin)), call.number);
-        Self { actor, epoch, rest_us, calls: calls.iter().map(near).collect(), parts }
+    /// Returns the head of an empty cast.
+    #[inline]
+    pub(crate) fn to(actor: ActorId, epoch: Epoch) -> Self {
+        Self { actor, epoch, rest_us: None, calls: SmallVec::new(), parts: Parts::default() }
+    }
+
+    /// Adds the calls and parts of a message that the node `here` sends.
+    #[inline]
+    pub(crate) fn describe(&mut self, outgoing: &Outgoing, here: &NodeId) {
+        for call in &outgoing.calls {
+            self.calls.push(((call.origin != *here).then(|| Box::new(call.origin)), call.number));
+        }
+        self.parts.describe(outgoing);
     }
 
     /// Returns the calls, with the sender filled in for its own.
@@ -146,18 +147,28 @@ impl MessageHead {
 }
 
 impl Parts {
-    #[inline(always)]
+    #[inline]
     pub(crate) fn of(outgoing: &Outgoing) -> Self {
-        let body_behind = outgoing.head.len() > BODY_IN_HEAD_BYTES_MAX;
-        let sizes = outgoing.payloads.iter().map(Bytes::len);
-        let sizes = body_behind.then_some(outgoing.head.len()).into_iter().chain(sizes);
-        let sizes = sizes.map(|size| u32::try_from(size).unwrap_or(u32::MAX)).collect();
-        Self { body_behind, sizes }
+        let mut parts = Self::default();
+        parts.describe(outgoing);
+        parts
+    }
+
+    #[inline]
+    fn describe(&mut self, outgoing: &Outgoing) {
+        self.body_behind = outgoing.head.len() > BODY_IN_HEAD_BYTES_MAX;
+        let mut push = |size| self.sizes.push(u32::try_from(size).unwrap_or(u32::MAX));
+        if self.body_behind {
+            push(outgoing.head.len());
+        }
+        outgoing.payloads.iter().for_each(|payload| push(payload.len()));
     }
 
     /// The size of the data behind the head, which counts as the size of a message.
-    pub(crate) fn bytes(&self) -> usize {
-        self.sizes.iter().map(|&size| size as usize).sum()
+    #[inline]
+    pub(crate) fn bytes_of(outgoing: &Outgoing) -> usize {
+        let body = outgoing.head.len();
+        outgoing.len() - if body > BODY_IN_HEAD_BYTES_MAX { 0 } else { body }
     }
 
     /// Splits the data of a frame into the encoded value, unless that is `behind` its head, and the
@@ -171,7 +182,7 @@ impl Parts {
         if self.sizes.len() > PAYLOADS_PER_MESSAGE_MAX + 1 {
             return None;
         }
-        let mut parts = Payloads::with_capacity(self.sizes.len());
+        let mut parts = Payloads::new();
         for &size in &self.sizes {
             let size = size as usize;
             if size > joined.len() {
@@ -252,11 +263,9 @@ pub(crate) fn split<T: DeserializeOwned>(head: &[u8]) -> Option<(T, &[u8])> {
     postcard::take_from_bytes(head).ok()
 }
 
-/// Splits a `TRACED` frame into its `traceparent` and a `MESSAGE`.
-pub(crate) fn untrace(message: Message) -> Option<(String, Message)> {
-    let (traceparent, rest) = split::<String>(&message.head)?;
-    let plain = Message { kind: MESSAGE, head: message.head.slice_ref(rest), ..message };
-    (traceparent.len() == TRACEPARENT_BYTES).then_some((traceparent, plain))
+/// Splits the head of a `TRACED` frame into its `traceparent` and the head of a `MESSAGE`.
+pub(crate) fn untrace(head: &[u8]) -> Option<(String, &[u8])> {
+    split::<String>(head).filter(|(traceparent, _)| traceparent.len() == TRACEPARENT_BYTES)
 }
 
 /// Encodes a head, with capacity for `more` bytes behind it.

@@ -1,9 +1,9 @@
 //! Routes messages to actors on this node and on others, and their answers back to the callers.
 //!
 //! [`outbound`] sends: it looks up the location of the actor ([`children`], [`routes`], [`route_cache`]),
-//! spends [`credit`] and queues the message on a connection as one of the [`frames`]. [`inbound`] receives.
-//! [`calls`] stores the calls that wait for an answer, [`backlog`] counts the frames that wait for a full
-//! connection, and [`shapes`] checks that both nodes have compatible versions of a protocol
+//! spends [`credit`] and queues the message on a connection as one of the [`frames`]. [`inbound`] receives,
+//! and [`dispatch`] fills the mailboxes. [`calls`] stores the calls that wait for an answer, [`backlog`] counts
+//! the frames that wait for a full connection, and [`shapes`] checks that both nodes have compatible versions of a protocol
 //! ([`shape_exchange`]). [`answers`] sends what cannot be refused, and [`outbox`] holds frames while a connection
 //! is being opened.
 
@@ -13,6 +13,7 @@ pub(crate) mod calls;
 pub(crate) mod cancel;
 pub(crate) mod children;
 pub(crate) mod credit;
+mod dispatch;
 pub(crate) mod frames;
 pub(crate) mod inbound;
 pub(crate) mod outbound;

@@ -84,7 +84,8 @@ impl Carrier for Routing {
                 self.locate(*to);
                 Err(Why::Moving)
             }
-            pushed => pushed,
+            Err(why) => Err(why),
+            Ok(()) => Ok(()),
         }
     }
 
@@ -101,7 +102,7 @@ impl Carrier for Routing {
 
     fn reply(&self, call: CallId, answer: Result<Outgoing, CallError>) {
         let mut answer = answer.and_then(|outgoing| {
-            let bytes = Parts::of(&outgoing).bytes();
+            let bytes = Parts::bytes_of(&outgoing);
             if bytes <= self.message_bytes_max || call.origin == self.peers.id {
                 return Ok(outgoing);
             }
@@ -213,6 +214,7 @@ impl Routing {
 
     /// Queues a message on its connection, or requests that connection. In the meantime a cast is
     /// held, whereas a call waits with its caller, so that it can still be sent elsewhere.
+    #[inline]
     fn push_on(
         &self,
         lane: Lane,
@@ -220,13 +222,24 @@ impl Routing {
         outgoing: &mut Outgoing,
         deadline: Option<Instant>,
     ) -> Result<(), Why> {
-        let pushed = self.push_linked(lane, to, outgoing, deadline);
-        if !matches!(pushed, Err(Why::Unreachable)) {
-            return pushed;
+        match self.push_linked(lane, to, outgoing, deadline) {
+            Ok(()) => Ok(()),
+            Err(Why::Unreachable) => self.push_unlinked(lane, to, outgoing, deadline),
+            Err(why) => Err(why),
         }
+    }
+
+    #[cold]
+    fn push_unlinked(
+        &self,
+        lane: Lane,
+        to: &Address,
+        outgoing: &mut Outgoing,
+        deadline: Option<Instant>,
+    ) -> Result<(), Why> {
         let (node, epoch) = self.find(to)?;
         if !self.peers.request_link(node) || deadline.is_some() {
-            return pushed;
+            return Err(Why::Unreachable);
         }
         if self.hold_cast((node, epoch), to.actor, lane, outgoing)? {
             return Ok(());
@@ -241,30 +254,27 @@ impl Routing {
         outgoing: &mut Outgoing,
         deadline: Option<Instant>,
     ) -> Result<(), Why> {
-        let parts = Parts::of(outgoing);
-        let too_large = (lane == Lane::Call && parts.bytes() > self.message_bytes_max).then(|| {
-            let (bytes, max) = (outgoing.len() as u64, self.message_bytes_max as u64);
-            Why::TooLarge { bytes, max }
-        });
-        let resolved = match self.route_cache.get(to, ResolvedRoute::is_open, || self.resolved(to))
-        {
-            Ok(resolved) => resolved,
+        let resolved = self.route_cache.get(to, ResolvedRoute::is_open, || self.resolved(to));
+        let is_too_large = lane == Lane::Call && Parts::bytes_of(outgoing) > self.message_bytes_max;
+        let resolved = match resolved {
             Err(NoRoute::Here) => return self.push_here(to.actor, outgoing, deadline),
             // A message that is too large could not use any route.
-            Err(NoRoute::Not(why)) => return Err(too_large.unwrap_or(why)),
+            _ if is_too_large => {
+                let (bytes, max) = (outgoing.len() as u64, self.message_bytes_max as u64);
+                return Err(Why::TooLarge { bytes, max });
+            }
+            Err(NoRoute::Not(why)) => return Err(why),
+            Ok(resolved) => resolved,
         };
-        if let Some(why) = too_large {
-            return Err(why);
-        }
         let window = resolved.window.as_deref();
         if window.is_some_and(|window| !window.spend()) {
             return Err(Why::NoCredit);
         }
-        let pushed = self.push_along(&resolved, lane, to.actor, parts, outgoing, deadline);
-        if let (Err(_), Some(window)) = (&pushed, window) {
-            window.add(1);
+        if let Err(why) = self.push_along(&resolved, lane, to.actor, outgoing, deadline) {
+            window.inspect(|window| window.add(1));
+            return Err(why);
         }
-        pushed
+        Ok(())
     }
 
     /// Sends a message that has its credit along a resolved route.
@@ -273,7 +283,6 @@ impl Routing {
         resolved: &ResolvedRoute,
         lane: Lane,
         actor: ActorId,
-        parts: Parts,
         outgoing: &mut Outgoing,
         deadline: Option<Instant>,
     ) -> Result<(), Why> {
@@ -285,10 +294,11 @@ impl Routing {
             let rest = deadline.saturating_duration_since(Instant::now()).as_micros();
             u64::try_from(rest).unwrap_or(u64::MAX)
         });
-        let head = MessageHead::new(actor, *epoch, rest_us, self.peers.id, &outgoing.calls, parts);
+        let mut head = MessageHead { rest_us, ..MessageHead::to(actor, *epoch) };
+        head.describe(outgoing, &self.peers.id);
         // Messages between the modules of nodes are not part of any trace.
         let pushed = match self.peers.engine.traceparent().filter(|_| actor.number != 0) {
-            Some(parent) => frames::push(link, lane, (TRACED, number), &(parent, head), outgoing),
+            Some(parent) => frames::push(link, lane, (TRACED, number), &(parent, &head), outgoing),
             None => frames::push(link, lane, (MESSAGE, number), &head, outgoing),
         };
         pushed.map_err(why_of)?;

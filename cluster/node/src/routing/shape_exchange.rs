@@ -14,6 +14,7 @@ use mobula_net::{self, Lane, Link, Message};
 impl Routing {
     /// Returns the number under which a message of `schema` is sent over `link`, and sends the shape first
     /// if the peer does not have it yet. `window` caches that the shape fits.
+    #[inline]
     pub(crate) fn introduce(
         &self,
         link: &Link,
@@ -25,6 +26,16 @@ impl Routing {
         if window.is_some_and(SendWindow::is_understood) || link.terms().features & SHAPES == 0 {
             return Ok(0);
         }
+        self.send_shape(link, lane, schema, window)
+    }
+
+    fn send_shape(
+        &self,
+        link: &Link,
+        lane: Lane,
+        schema: &Schema,
+        window: Option<&SendWindow>,
+    ) -> Result<u64, Why> {
         let own = self.shapes.own(schema, &self.peers.system);
         // Only a shape on the same lane as the message is certain to arrive before it.
         let say = || link.push(lane, shape_frame(&own)).map_err(|refused| refused.why);
@@ -49,15 +60,17 @@ impl Routing {
     }
 
     /// Returns an error if `inbound` must not decode what `from` sends under `number` (SP-1).
+    #[inline]
     pub(crate) fn understands(
         &self,
         from: NodeId,
         number: u64,
         inbound: &dyn ExportedActor,
     ) -> Result<(), String> {
-        if number == 0 {
-            return Ok(());
-        }
+        if number == 0 { Ok(()) } else { self.judge(from, number, inbound) }
+    }
+
+    fn judge(&self, from: NodeId, number: u64, inbound: &dyn ExportedActor) -> Result<(), String> {
         let number = u32::try_from(number).unwrap_or(0);
         let own = self.shapes.own(inbound.schema(), &self.peers.system);
         let judged = self.shapes.judge(from, number, &own);

@@ -139,7 +139,7 @@ fn again(message: &Message) -> Option<Message> {
     }
     let head = match message.kind {
         MESSAGE => head::<MessageHead>(message),
-        TRACED => untrace(message.clone()).and_then(|_| head::<(String, MessageHead)>(message)),
+        TRACED => untrace(&message.head).and_then(|_| head::<(String, MessageHead)>(message)),
         REPLY => head::<ReplyHead>(message),
         CREDIT => whole::<CreditHead>(message).and_then(|_| head::<CreditHead>(message)),
         GONE => whole::<GoneHead>(message).and_then(|_| head::<GoneHead>(message)),
