@@ -5,7 +5,6 @@
 //! - **ML-2** Expired calls are dropped and not handled.
 
 use std::future::{Future, poll_fn};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
 
@@ -20,7 +19,6 @@ use crate::context::checkpoint::{after_message, checkpoint_if_due};
 use crate::error::Why;
 use crate::exit::{Exit, Fault};
 use crate::mailbox::{Consumer, Rest};
-use crate::runtime::panics::panic_text;
 use crate::runtime::run::{Running, stop_run};
 
 /// The number of messages that an actor handles before it yields.
@@ -31,6 +29,8 @@ pub const MESSAGES_PER_TURN: u32 = 128;
 pub(super) fn message_loop<A: Actor>(
     mut run: Running<A>,
 ) -> impl Future<Output = Box<Exit>> + Send {
+    // Inlined into the function that catches panics: unwinding each stack frame takes a microsecond.
+    #[inline(always)]
     async move {
         let cell = run.ctx.cell.clone();
         let (mut claim, mut turn) = (None, 0);
@@ -200,11 +200,7 @@ impl<C, H: Future<Output = Result<(), Fault>>> Future for Handling<'_, C, H> {
     #[inline(always)]
     fn poll(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Self::Output> {
         let this = self.project();
-        // The task would catch the panic too, but each frame that is unwound takes a microsecond.
-        let polled = match catch_unwind(AssertUnwindSafe(|| this.handler.poll(cx))) {
-            Ok(polled) => polled,
-            Err(panic) => return Poll::Ready(Some(Box::new(Exit::Panicked(panic_text(&*panic))))),
-        };
+        let polled = this.handler.poll(cx);
         if polled.is_pending() {
             **this.claim = None;
         }

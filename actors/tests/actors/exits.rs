@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mobula_actors::{Actor, ActorRef, Down, Engine, Exit, Fault, SpawnError, Why};
+use mobula_actors::{Actor, ActorRef, Context, Down, Engine, Exit, Fault, SpawnError, Why};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::mpsc;
 
@@ -284,4 +284,27 @@ async fn a_message_that_panics_when_it_is_dropped_keeps_nobody_from_hearing_the_
     target.stop();
     drop(over);
     ends(&target, &mut events, downs, Exit::Shutdown).await;
+}
+
+#[tokio::test]
+async fn the_destructor_of_the_state_can_tell_that_its_handler_has_panicked() {
+    struct Guard(mpsc::UnboundedSender<bool>);
+    impl Drop for Guard {
+        fn drop(&mut self) {
+            self.0.send(std::thread::panicking()).unwrap();
+        }
+    }
+    impl Actor for Guard {
+        type Args = mpsc::UnboundedSender<bool>;
+        type Msg = ();
+        async fn start(dropped: Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
+            Ok(Self(dropped))
+        }
+        async fn handle(&mut self, (): (), _: &mut Context<Self>) -> Result<(), Fault> {
+            panic!("a test")
+        }
+    }
+    let (sender, mut dropped) = mpsc::unbounded_channel();
+    engine().spawn(Guard::spec(sender)).await.unwrap().cast(()).unwrap();
+    assert!(next(&mut dropped).await);
 }
