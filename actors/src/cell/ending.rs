@@ -33,7 +33,7 @@ impl<M: Send + 'static> Cell<M> {
     /// the spawner is notified instead of the supervisor.
     pub(crate) fn end_run(&self, exit: &Exit) {
         let epoch = self.epoch();
-        let (signals, monitors, names, supervision, restarting, alive, began, start_sender) = {
+        let (signals, monitors, names, supervision, restarting, alive, began) = {
             let mut inner = self.inner();
             if !matches!(inner.phase, Phase::Running | Phase::Starting) {
                 return;
@@ -50,11 +50,7 @@ impl<M: Send + 'static> Cell<M> {
             let signals = inner.take(|cold| &mut cold.signals);
             let monitors = inner.take(|cold| &mut cold.monitors);
             let names = inner.take(|cold| &mut cold.names);
-            let start_sender = inner.take(|cold| &mut cold.start_sender);
-            if start_sender.is_none() && !inner.alive {
-                inner.cold().start_failure = Some(Box::new(exit.clone()));
-            }
-            (signals, monitors, names, supervision, restarting, inner.alive, began, start_sender)
+            (signals, monitors, names, supervision, restarting, inner.alive, began)
         };
         tracing::debug!(actor = %self.id, kind = self.kind(), %epoch, %exit, "run ended");
         self.discard(signals, || Why::Stopped);
@@ -74,9 +70,8 @@ impl<M: Send + 'static> Cell<M> {
         if let (Some(supervision), true) = (supervision, alive) {
             supervision.watch.notice(Notice::Ended { actor: self.id, epoch, exit: exit.clone() });
         }
-        if let Some(start_sender) = start_sender {
-            // If this fails, the spawner is gone; the end has been reported anyway.
-            let _ = start_sender.send(Err(exit.clone()));
+        if !alive {
+            self.report_failed_start(exit);
         }
     }
 

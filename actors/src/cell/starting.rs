@@ -37,7 +37,8 @@ impl<M: Send + 'static> Cell<M> {
         self.inner().alive
     }
 
-    /// Returns the result of the first start, which is cancelled if the receiver is dropped before.
+    /// Returns the result of the first start. Dropping the receiver cancels the start. Call it at
+    /// most once.
     pub(crate) fn watch_start(&self) -> StartReceiver {
         let (sender, receiver) = oneshot::channel();
         let mut inner = self.inner();
@@ -62,5 +63,47 @@ impl<M: Send + 'static> Cell<M> {
         inner.alive = alive;
         inner.cold.take_if(|cold| cold.is_empty());
         alive
+    }
+
+    /// Reports that the run has ended before it had started. Call it after everything else was
+    /// cleaned up, since the spawner may try again at once.
+    pub(super) fn report_failed_start(&self, exit: &Exit) {
+        let mut inner = self.inner();
+        let Some(start_sender) = inner.take(|cold| &mut cold.start_sender) else {
+            inner.cold().start_failure = Some(Box::new(exit.clone()));
+            return;
+        };
+        drop(inner);
+        // If this fails, the spawner is gone; the end has been reported anyway.
+        let _ = start_sender.send(Err(exit.clone()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, mpsc};
+
+    use tokio::runtime::Handle;
+
+    use super::*;
+    use crate::engine::Engine;
+    use crate::monitor::Monitor;
+    use crate::observe::KindInfo;
+
+    #[tokio::test]
+    async fn a_failed_start_is_reported_after_the_monitors_were_notified() {
+        let engine = Engine::new(1, Handle::current());
+        let kind = KindInfo::silent("test", engine.clone());
+        let cell = Arc::new(Cell::<()>::new(kind, engine.next_id(), 1, None, None));
+        cell.begin_run(Epoch(1), None);
+        // The spawner asks in the middle of the end, as it may on another thread.
+        let ((sender, asked), spawned) = (mpsc::channel(), cell.clone());
+        cell.watch(Monitor::new(move |_| {
+            let mut start = spawned.watch_start();
+            sender.send((start.try_recv().is_ok(), start)).unwrap();
+        }));
+        cell.end_run(&Exit::Killed);
+        let (was_early, start) = asked.recv().unwrap();
+        assert_eq!((was_early, start.await.unwrap()), (false, Err(Exit::Killed)));
     }
 }
