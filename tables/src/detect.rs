@@ -120,8 +120,8 @@ impl Sample {
         (header.is_some(), cells == self.width, self.even_rows)
     }
 
-    /// The first row with all wanted columns. If none are wanted, the first row below title and preamble, unless
-    /// it looks like data or has another width than most.
+    /// The first row with all wanted columns. If none are wanted, the first row below title and
+    /// preamble, unless it looks like data or has another width than most.
     fn header(&self, wanted: &[Column]) -> Option<usize> {
         let mut rows = self.rows.iter().map(|(_, cells)| cells);
         if !wanted.is_empty() {

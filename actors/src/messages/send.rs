@@ -20,8 +20,8 @@ use crate::messages::deadline::{DEADLINE_DEFAULT, DEADLINE_MAX, Deadline};
 use crate::messages::delivery::Delivery;
 use crate::reference::{ActorRef, Route};
 
-/// Tokio's budget is meant for system calls, and these sends make none. Each yield leads to a write to
-/// the socket, which takes as long as a hundred of them.
+/// Tokio's budget is sized for system calls, and a send makes none. Each yield leads to a write to the
+/// socket, which takes as long as a hundred sends.
 const SENDS_PER_BUDGET_UNIT: u8 = 4;
 
 thread_local! {

@@ -182,7 +182,7 @@ pub trait Inbound: Send + Sync + 'static {
     /// A message arrived. Messages of a lane arrive in order.
     fn message(&self, from: NodeId, link: &Link, message: Message);
 
-    /// All messages of one read, for implementations that can process several at once. Messages
+    /// Consecutive messages of a lane, for implementations that can process several at once. Messages
     /// left in `messages` are dropped.
     fn messages(&self, from: NodeId, link: &Link, messages: &mut dyn Iterator<Item = Message>) {
         messages.for_each(|message| self.message(from, link, message));

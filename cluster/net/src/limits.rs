@@ -82,7 +82,8 @@ pub(super) const POLL_MESSAGES_MAX: usize = 16;
 /// One poll delivers up to this many times as many messages while there are no replies to write.
 /// Their receivers may be waiting for the connection's thread.
 pub(super) const POLL_PARTS_MAX: usize = 8;
-/// The same while messages flow in both directions, since the peer is then waiting for answers.
+/// Replaces `POLL_PARTS_MAX` while messages flow in both directions, since the peer is then waiting
+/// for answers.
 pub(super) const POLL_PARTS_TWO_WAY: usize = 2;
 /// Traffic counts as two-way until this many bytes have arrived without a message in return.
 pub(super) const TWO_WAY_BYTES: usize = 64 << 10;

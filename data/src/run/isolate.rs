@@ -81,7 +81,10 @@ impl<'a> Applied<'a> {
                 if output.num_rows() > 0 {
                     let output = columns::conform(&output, &self.run.job.schemas[self.index + 1]);
                     let varies = |cause| {
-                        stage.error(format!("{cause}; return the same types for every batch, by stating them if they are inferred from values"))
+                        stage.error(format!(
+                            "{cause}; return the same types for every batch, by stating them if \
+                             they are inferred from values"
+                        ))
                     };
                     self.outputs.push(output.map_err(varies)?);
                 }

@@ -17,10 +17,11 @@ use crate::machine::Time;
 /// A check without a decision ends after this time. Probes then detect a silent member.
 const DIAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a dial is repeated that was neither refused nor answered: a process that is being
-/// killed still accepts connections for a moment, and resets them. It doubles each time.
+/// killed still accepts connections for a moment, and resets them.
 const DIAL_AGAIN_MIN: Duration = Duration::from_millis(1);
+/// The delay doubles up to this limit.
 const DIAL_AGAIN_MAX: Duration = Duration::from_millis(20);
-/// The same in a large cluster, where it is constant.
+/// The constant delay in a large cluster.
 const LARGE_DIAL_AGAIN: Duration = Duration::from_millis(200);
 /// With more members than this, requests are spread over time. If all members notice a crash at
 /// once, the first decision then reaches most of them before they ask.

@@ -62,7 +62,7 @@ impl Reader {
         self.filled == 0
     }
 
-    /// Takes the messages of one frame each that come next, and subtracts them from `limit`. All
+    /// Takes up to `limit` consecutive single-frame messages, and reduces `limit` by their number. All
     /// other frames, including invalid ones, are left to [`next`](Self::next).
     pub(crate) fn next_batch(&mut self, limit: &mut usize) -> Option<MessageBatch> {
         let mut rest = self.buffer.get(..self.filled).filter(|_| self.admitted)?;

@@ -112,8 +112,8 @@ fn split_head<'a, 'h>(
 }
 
 impl Sender<'_> {
-    /// Checks that the sender may send this message of the protocol number `shape`, and charges its
-    /// credit line.
+    /// Checks that the sender may send this message, and charges its credit line. `shape` is the
+    /// sender's number for the protocol, or 0 once that is known to fit.
     #[inline]
     fn admit<'t>(
         &self,

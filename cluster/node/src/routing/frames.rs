@@ -122,7 +122,7 @@ pub(crate) struct CreditHead {
 }
 
 impl MessageHead {
-    /// Returns the head of an empty cast.
+    /// Returns a head without a deadline, calls or parts.
     #[inline]
     pub(crate) fn to(actor: ActorId, epoch: Epoch) -> Self {
         Self { actor, epoch, rest_us: None, calls: SmallVec::new(), parts: Parts::default() }

@@ -222,6 +222,7 @@ impl Routing {
         outgoing: &mut Outgoing,
         deadline: Option<Instant>,
     ) -> Result<(), Why> {
+        // Results are rebuilt and not passed on, here and in `push`: copying an `Ok` stalls the processor.
         match self.push_linked(lane, to, outgoing, deadline) {
             Ok(()) => Ok(()),
             Err(Why::Unreachable) => self.push_unlinked(lane, to, outgoing, deadline),
@@ -271,7 +272,9 @@ impl Routing {
             return Err(Why::NoCredit);
         }
         if let Err(why) = self.push_along(&resolved, lane, to.actor, outgoing, deadline) {
-            window.inspect(|window| window.add(1));
+            if let Some(window) = window {
+                window.add(1);
+            }
             return Err(why);
         }
         Ok(())
