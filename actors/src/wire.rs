@@ -180,6 +180,7 @@ pub type Payloads = SmallVec<[Bytes; 1]>;
 
 // The carrier of the innermost message that is being encoded or decoded.
 scoped_thread_local!(static CARRIER: Arc<dyn Carrier>);
+
 /// Returns the engine of the current encoding or decoding; `None` outside of it. Types that belong
 /// to a node can use it.
 #[must_use]

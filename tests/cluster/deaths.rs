@@ -21,7 +21,7 @@ async fn node_and_process() -> (Node, Process) {
     (node, process)
 }
 
-/// I-3.
+/// UW-1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_to_a_killed_process_is_unknown_if_it_had_left_and_rejected_if_not() {
     let (node, mut process) = node_and_process().await;
@@ -51,7 +51,7 @@ async fn a_call_to_a_killed_process_is_unknown_if_it_had_left_and_rejected_if_no
     assert!(killed.elapsed() < AT_ONCE, "{:?}", killed.elapsed());
 }
 
-/// I-3, N-5 of net: what is queued when the process dies has certainly not run.
+/// UW-1, N-5 of net: what is queued when the process dies has certainly not run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_calls_to_a_frozen_process_those_not_written_are_rejected_when_it_dies() {
     let (node, mut process) = node_and_process().await;

@@ -1,6 +1,6 @@
 //! Receives frames from the network. Runs in the tasks of connections, so nothing here may block.
 //!
-//! Invariant **I-3**: when a connection ends, calls in messages that were queued and never written fail
+//! Invariant **UW-1**: when a connection ends, calls in messages that were queued and never written fail
 //! with `Rejected`, and those that were written with `Unknown`.
 
 use std::sync::{Arc, Weak};
@@ -116,7 +116,7 @@ impl NetworkHandler {
                 }
                 TRACED => dispatcher.deliver_traced(frame),
                 REPLY => routing.answered(from, &frame),
-                _ => self.handle_frame(&routing, link, frame.to_message()),
+                _ => self.handle_frame(&routing, from, link, frame.to_message()),
             };
             if understood.is_none() {
                 routing.peers.accuse(from, &Violation::Malformed);
@@ -125,8 +125,13 @@ impl NetworkHandler {
     }
 
     /// Handles a frame that is neither a message nor an answer. Returns `None` if it is malformed.
-    fn handle_frame(&self, routing: &Routing, link: &Link, message: Message) -> Option<()> {
-        let from = link.node();
+    fn handle_frame(
+        &self,
+        routing: &Routing,
+        from: NodeId,
+        link: &Link,
+        message: Message,
+    ) -> Option<()> {
         match message.kind {
             CREDIT => routing.credit_received(from, &message),
             GONE => routing.not_there(from, &message),
@@ -198,7 +203,7 @@ impl Routing {
         Some(())
     }
 
-    /// Refuses the calls of a message that was still queued when the connection ended (I-3).
+    /// Refuses the calls of a message that was still queued when the connection ended (UW-1).
     pub(super) fn refuse_unsent(&self, message: Message) {
         let head = match message.kind {
             MESSAGE => Some(&message.head[..]),
