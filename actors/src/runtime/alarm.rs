@@ -13,6 +13,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ptr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context as TaskContext, Waker};
 use std::time::Duration;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
+use crate::engine::Engine;
 use crate::mailbox::sync::{AtomicU64, Ordering};
 use crate::runtime::clock::{LAG_MAX, Moment};
 
@@ -32,14 +34,15 @@ pub(crate) struct Alarm {
 }
 
 impl Alarm {
-    fn new(waker: &Waker, list: &Arc<Alarms>) -> Self {
+    #[cold]
+    fn new(waker: &Waker, list: &Arc<Alarms>) -> Arc<Self> {
         let (waker, list) = (waker.clone(), list.clone());
-        Self { waker, list, listed_ms: AtomicU64::new(0) }
+        Arc::new(Self { waker, list, listed_ms: AtomicU64::new(0) })
     }
 
     /// Sets the alarm, unless it already fires early enough.
     #[inline]
-    pub(crate) fn set(self: &Arc<Self>, at: Moment) {
+    fn set(self: &Arc<Self>, at: Moment) {
         let listed_ms = self.listed_ms.load(Ordering::Acquire);
         if listed_ms == 0 || listed_ms > self.list.ms(at) {
             self.list.insert(self, at);
@@ -175,100 +178,55 @@ impl Drop for OwnAlarm {
     }
 }
 
-/// The alarm of the actor that the current thread is polling.
-struct CurrentTurn {
-    alarm: Cell<Option<Arc<Alarm>>>,
-    /// Whether the thread is polling an actor.
-    is_taken: Cell<bool>,
-    /// The time for which the actor wanted an alarm before it had one.
-    wanted: Cell<Option<Moment>>,
-}
-
-impl CurrentTurn {
-    /// Replaces the state and returns the previous one. Turns can be nested: a new actor is first
-    /// polled inside the turn of its spawner.
-    #[inline]
-    fn swap(
-        &self,
-        (alarm, is_taken, wanted): (Option<Arc<Alarm>>, bool, Option<Moment>),
-    ) -> (Option<Arc<Alarm>>, bool, Option<Moment>) {
-        (self.alarm.replace(alarm), self.is_taken.replace(is_taken), self.wanted.replace(wanted))
-    }
+/// The turn of the actor that the current thread is polling.
+#[derive(Clone, Copy)]
+struct Turn {
+    /// The address of the waker with which the actor is polled; 0 outside of turns.
+    waker: usize,
+    /// The earliest time at which the actor has to be woken.
+    wake_by: Option<Moment>,
 }
 
 thread_local! {
-    static TURN: CurrentTurn = const {
-        CurrentTurn { alarm: Cell::new(None), is_taken: Cell::new(false), wanted: Cell::new(None) }
-    };
+    static TURN: Cell<Turn> = const { Cell::new(Turn { waker: 0, wake_by: None }) };
 }
 
-/// Polls an actor with access to its alarm. `poll` must not unwind. The alarm is created after the
-/// first turn that needed it, since only this function has the waker of the actor.
-#[inline]
+/// Polls an actor, and then sets its alarm for the earliest deadline of the turn. `poll` must not
+/// unwind.
+#[inline(always)]
 pub(crate) fn in_turn<R>(
     own: &mut OwnAlarm,
-    list: &Arc<Alarms>,
+    engine: &Engine,
     cx: &mut TaskContext<'_>,
     poll: impl FnOnce(&mut TaskContext<'_>) -> R,
 ) -> R {
-    let begin = |turn: &CurrentTurn| turn.swap((own.0.take(), true, None));
-    // Fails only during thread shutdown.
-    let Ok(outer) = TURN.try_with(begin) else { return poll(cx) };
+    // Turns can be nested: a new actor is first polled inside the turn of its spawner.
+    let outer = TURN.replace(Turn { waker: ptr::from_ref(cx.waker()).addr(), wake_by: None });
     let polled = poll(cx);
-    if let Ok((alarm, _, wanted)) = TURN.try_with(|turn| turn.swap(outer)) {
-        own.0 = alarm;
-        if let Some(at) = wanted {
-            first_set(own, list, cx, at);
-        }
+    if let Some(at) = TURN.replace(outer).wake_by {
+        own.0.get_or_insert_with(|| Alarm::new(cx.waker(), engine.alarms())).set(at);
     }
     polled
 }
 
-#[cold]
-fn first_set(own: &mut OwnAlarm, list: &Arc<Alarms>, cx: &TaskContext<'_>, at: Moment) {
-    own.0.get_or_insert_with(|| Arc::new(Alarm::new(cx.waker(), list))).set(at);
-}
-
 /// Wakes the current actor at `at` at the latest.
+#[inline]
 pub(crate) fn wake_by(at: Moment) {
-    in_this_turn(at, |alarm| {
-        alarm.set(at);
-        true
-    });
+    let turn = TURN.get();
+    if turn.wake_by.is_none_or(|earlier| at < earlier) {
+        TURN.set(Turn { wake_by: Some(at), ..turn });
+    }
 }
 
-/// Wakes the current actor at `at` at the latest if `waker` belongs to it, and returns whether it
-/// does.
+/// Wakes the current actor at `at` at the latest if it is polled with `waker`, and returns whether
+/// it is.
 #[inline]
 pub(crate) fn wakes_by(waker: &Waker, at: Moment) -> bool {
-    in_this_turn(at, |alarm| {
-        let wakes = alarm.waker.will_wake(waker);
-        if wakes {
-            alarm.set(at);
-        }
-        wakes
-    })
-}
-
-#[inline]
-fn in_this_turn(at: Moment, act: impl FnOnce(&Arc<Alarm>) -> bool) -> bool {
-    let with = |turn: &CurrentTurn| {
-        let alarm = turn.alarm.take();
-        let done = alarm.as_ref().map(act);
-        turn.alarm.set(alarm);
-        done.unwrap_or_else(|| want(turn, at))
-    };
-    TURN.try_with(with).unwrap_or(false)
-}
-
-/// Remembers the time for the next turn; this wait needs a timer of its own.
-#[cold]
-fn want(turn: &CurrentTurn, at: Moment) -> bool {
-    if turn.is_taken.get() {
-        let sooner = turn.wanted.get().map_or(at, |other| other.min(at));
-        turn.wanted.set(Some(sooner));
+    let is_own = TURN.get().waker == ptr::from_ref(waker).addr();
+    if is_own {
+        wake_by(at);
     }
-    false
+    is_own
 }
 
 #[cfg(test)]
@@ -277,7 +235,6 @@ mod tests {
 
     use crate::actor::Actor;
     use crate::context::Context;
-    use crate::engine::Engine;
     use crate::exit::Fault;
     use crate::messages::reply::Reply;
     use crate::reference::ActorRef;
