@@ -38,7 +38,8 @@ use std::fmt;
 use std::future::Future;
 use std::sync::{Arc, Mutex, TryLockError, Weak};
 
-use async_task::{Builder, Runnable, ScheduleInfo, WithInfo};
+use async_task::{Builder, ScheduleInfo, WithInfo};
+use crossbeam_utils::CachePadded;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use self::idle::Idle;
@@ -51,13 +52,17 @@ use crate::engine::Core;
 use crate::engine::inspect::Actors;
 use crate::mailbox::sync::{AtomicBool, AtomicUsize, Ordering};
 
+/// An actor that is ready. Its scheduler is metadata of the task: if the schedule function captured it,
+/// every wake-up would take three more atomic operations.
+type Runnable = async_task::Runnable<Arc<Scheduler>>;
+
 /// Distributes the actors of an engine over the threads of a runtime.
 pub(crate) struct Scheduler {
     runtime: Handle,
     /// One queue per worker, followed by one for actors that were woken outside the workers.
-    queues: Box<[RunQueue]>,
+    queues: Box<[CachePadded<RunQueue>]>,
     /// One per queue.
-    poll_counts: Box<[PollCount]>,
+    poll_counts: Box<[CachePadded<PollCount>]>,
     idle: Idle,
     stalls: StallMonitor,
     /// The number of workers that have not ended.
@@ -75,8 +80,8 @@ impl Scheduler {
     pub(crate) fn new(runtime: Handle, core: Weak<Core>) -> Arc<Self> {
         let workers = runtime.metrics().num_workers().max(1);
         let scheduler = Arc::new(Self {
-            queues: (0..=workers).map(|_| RunQueue::default()).collect(),
-            poll_counts: (0..=workers).map(|_| PollCount::default()).collect(),
+            queues: (0..=workers).map(|_| CachePadded::default()).collect(),
+            poll_counts: (0..=workers).map(|_| CachePadded::default()).collect(),
             idle: Idle::default(),
             stalls: StallMonitor::default(),
             alive: AtomicUsize::new(workers),
@@ -99,14 +104,12 @@ impl Scheduler {
 
     /// Polls `life` on the workers until it completes or they end.
     pub(crate) fn spawn(self: &Arc<Self>, life: impl Future<Output = ()> + Send + 'static) {
-        let scheduler = self.clone();
-        let schedule = move |ready, info: ScheduleInfo| {
-            scheduler.schedule(ready, info.woken_while_running);
-        };
-        let (ready, task) = Builder::new().spawn(|()| life, WithInfo(schedule));
+        let on_wake = |ready, info: ScheduleInfo| schedule(ready, info.woken_while_running);
+        let builder = Builder::new().metadata(self.clone());
+        let (ready, task) = builder.spawn(|_| life, WithInfo(on_wake));
         task.detach();
         if let Some(ready) = poll_first_here(self, ready) {
-            self.schedule(ready, false);
+            schedule(ready, false);
         }
     }
 
@@ -117,9 +120,8 @@ impl Scheduler {
         self.stalls.call();
     }
 
-    #[inline]
-    fn schedule(&self, ready: Runnable, yields: bool) {
-        let Some(ready) = schedule_here(self, ready, yields) else { return };
+    /// Enqueues an actor that was woken outside the workers.
+    fn inject(&self, ready: Runnable) {
         self.injected().push_back(ready);
         if self.over.load(Ordering::SeqCst) {
             self.sweep();
@@ -185,6 +187,14 @@ impl Scheduler {
                 drop(ready);
             }
         }
+    }
+}
+
+/// Enqueues an actor that was woken, or that `yields`.
+#[inline]
+fn schedule(ready: Runnable, yields: bool) {
+    if let Some(ready) = schedule_here(ready, yields) {
+        ready.metadata().clone().inject(ready);
     }
 }
 

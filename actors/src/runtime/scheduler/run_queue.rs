@@ -3,16 +3,18 @@
 use std::collections::VecDeque;
 use std::sync::PoisonError;
 
-use async_task::Runnable;
 use crossbeam_utils::atomic::AtomicCell;
 
-use crate::mailbox::sync::{AtomicUsize, Mutex, MutexGuard, Ordering};
+use super::Runnable;
+use crate::mailbox::sync::{AtomicBool, AtomicUsize, Mutex, MutexGuard, Ordering};
 
 /// Actors that wait for a worker: first the one that was woken by the current actor, then the
 /// others in order.
 #[derive(Default)]
 pub(super) struct RunQueue {
     next: AtomicCell<Option<Runnable>>,
+    /// `false` if `next` is certainly empty, which saves an exchange. Only the worker uses it.
+    may_have_next: AtomicBool,
     others: Mutex<VecDeque<Runnable>>,
     /// The number of others, readable without the lock.
     len: AtomicUsize,
@@ -22,11 +24,16 @@ impl RunQueue {
     /// Puts an actor in front of all others, and returns the one that was there.
     #[inline]
     pub(super) fn put_next(&self, ready: Runnable) -> Option<Runnable> {
+        self.may_have_next.store(true, Ordering::Relaxed);
         self.next.swap(Some(ready))
     }
 
     #[inline]
     pub(super) fn take_next(&self) -> Option<Runnable> {
+        if !self.may_have_next.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.may_have_next.store(false, Ordering::Relaxed);
         self.next.take()
     }
 
@@ -68,7 +75,7 @@ impl RunQueue {
 
     /// Moves all actors to the end of another queue.
     pub(super) fn move_to(&self, other: &Self) {
-        let mut all: VecDeque<Runnable> = self.take_next().into_iter().collect();
+        let mut all: VecDeque<Runnable> = self.next.take().into_iter().collect();
         self.change(|others| all.append(others));
         if !all.is_empty() {
             other.change(|others| others.append(&mut all));

@@ -3,14 +3,14 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use async_task::Task;
+use async_task::{Builder, Task};
 
-use super::Scheduler;
+use super::{Scheduler, schedule};
 use crate::carrier::BoxFuture;
 
 /// A future that runs between the actors. It is aborted when this is dropped.
 #[derive(Debug)]
-pub struct TaskHandle(Option<Task<()>>);
+pub struct TaskHandle(Option<Task<(), Arc<Scheduler>>>);
 
 impl TaskHandle {
     /// Aborts the future: a worker drops it instead of polling it again.
@@ -23,15 +23,15 @@ impl Scheduler {
     /// Polls `work` on the workers, after the current turn. When it is woken, it is queued like an
     /// actor that yields: waking another worker would take longer than its short steps.
     pub(crate) fn enqueue(self: &Arc<Self>, work: BoxFuture<'static, ()>) -> TaskHandle {
-        let scheduler = self.clone();
         let mut guarded = PanicGuard(Some(work));
         let work = async move {
             if let Some(work) = &mut guarded.0 {
                 work.await;
             }
         };
-        let (ready, task) = async_task::spawn(work, move |ready| scheduler.schedule(ready, true));
-        self.schedule(ready, false);
+        let builder = Builder::new().metadata(self.clone());
+        let (ready, task) = builder.spawn(|_| work, |ready| schedule(ready, true));
+        schedule(ready, false);
         TaskHandle(Some(task))
     }
 }

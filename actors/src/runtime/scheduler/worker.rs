@@ -1,6 +1,6 @@
 //! A worker: a task that polls ready actors.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,13 +8,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use async_task::Runnable;
 use tokio::runtime::Handle;
 use tokio::task::coop::has_budget_remaining;
 use tokio::task::yield_now;
 
-use super::Scheduler;
 use super::run_queue::RunQueue;
+use super::{Runnable, Scheduler};
 use crate::mailbox::sync::Ordering;
 
 /// The maximum number of consecutive polls of actors that were woken by the one before.
@@ -38,48 +37,50 @@ pub(super) struct Worker {
 }
 
 /// The worker that is polling actors on this thread.
-struct ThreadSlot {
-    /// The address of the scheduler; 0 if there is no worker.
-    scheduler: Cell<usize>,
-    number: Cell<usize>,
-    /// An actor was woken and may be polled next.
-    has_next: Cell<bool>,
+struct CurrentWorker {
+    scheduler: Arc<Scheduler>,
+    number: usize,
 }
 
 thread_local! {
-    static THREAD_SLOT: ThreadSlot = const {
-        ThreadSlot { scheduler: Cell::new(0), number: Cell::new(0), has_next: Cell::new(false) }
-    };
+    static CURRENT: RefCell<Option<CurrentWorker>> = const { RefCell::new(None) };
 }
 
 /// Enqueues an actor for the worker of this thread. Returns the actor if there is none.
 #[inline]
-pub(super) fn schedule_here(
-    scheduler: &Scheduler,
-    ready: Runnable,
-    yields: bool,
-) -> Option<Runnable> {
-    let address = std::ptr::from_ref(scheduler).addr();
+pub(super) fn schedule_here(ready: Runnable, yields: bool) -> Option<Runnable> {
+    let mut ready = Some(ready);
     // Fails only during thread shutdown.
-    let number = THREAD_SLOT.try_with(|slot| {
-        let is_mine = slot.scheduler.get() == address;
-        slot.has_next.set(slot.has_next.get() | (is_mine && !yields));
-        is_mine.then(|| slot.number.get())
+    let _ = CURRENT.try_with(|current| {
+        if let Some(worker) = &*current.borrow()
+            && let Some(ready) = ready.take_if(|ready| worker.runs(ready))
+        {
+            worker.enqueue(ready, yields);
+        }
     });
-    let Ok(Some(number)) = number else { return Some(ready) };
-    let queue = &scheduler.queues[number];
-    if yields {
-        // This worker gets to it soon.
-        queue.push_back(ready);
-    } else if number == scheduler.workers() {
-        // Spare workers use the shared queue, which has no next actor.
-        queue.push_back(ready);
-        scheduler.wake_another();
-    } else if let Some(displaced) = queue.put_next(ready) {
-        queue.push_back(displaced);
-        scheduler.wake_another();
+    ready
+}
+
+impl CurrentWorker {
+    #[inline]
+    fn runs(&self, ready: &Runnable) -> bool {
+        Arc::ptr_eq(&self.scheduler, ready.metadata())
     }
-    None
+
+    #[inline]
+    fn enqueue(&self, ready: Runnable, yields: bool) {
+        let queue = &self.scheduler.queues[self.number];
+        if yields {
+            // This worker gets to it soon.
+            return queue.push_back(ready);
+        }
+        // Spare workers use the shared queue, which has no next actor.
+        let is_spare = self.number == self.scheduler.workers();
+        if let Some(displaced) = if is_spare { Some(ready) } else { queue.put_next(ready) } {
+            queue.push_back(displaced);
+            self.scheduler.wake_another();
+        }
+    }
 }
 
 thread_local! {
@@ -127,9 +128,10 @@ impl Worker {
             self.searching = !self.scheduler.idle.remove(self.number);
             self.scheduler.stalls.call();
         }
-        let before = occupy_thread(&self.scheduler, self.number);
+        let current = CurrentWorker { scheduler: self.scheduler.clone(), number: self.number };
+        let outer = CURRENT.replace(Some(current));
         let nothing_left = self.run_slice(cx);
-        release_thread(before);
+        CURRENT.set(outer);
         match nothing_left {
             true if self.is_spare => Poll::Ready(ControlFlow::Break(())),
             true => Poll::Pending,
@@ -169,20 +171,15 @@ impl Worker {
             return Some(ready);
         }
         if self.nexts < NEXT_MAX
-            && let Some(next) = self.take_next()
+            && let Some(next) = self.queue().take_next()
         {
             self.nexts += 1;
             return Some(next);
         }
         self.nexts = 0;
         // If another worker has just emptied the queue, the next actor may be polled after all.
-        self.queue().pop_front().or_else(|| self.take_next()).or_else(|| self.search())
-    }
-
-    #[inline]
-    fn take_next(&self) -> Option<Runnable> {
-        let has_next = THREAD_SLOT.with(|slot| slot.has_next.replace(false));
-        if has_next { self.queue().take_next() } else { None }
+        let queue = self.queue();
+        queue.pop_front().or_else(|| queue.take_next()).or_else(|| self.search())
     }
 
     #[cold]
@@ -238,25 +235,6 @@ impl Drop for Worker {
     }
 }
 
-/// The previous content of the slot.
-type PreviousSlot = (usize, usize, bool);
-
-fn occupy_thread(scheduler: &Scheduler, number: usize) -> PreviousSlot {
-    let address = std::ptr::from_ref(scheduler).addr();
-    THREAD_SLOT.with(|slot| {
-        // There may be a next actor from the last time slice.
-        (slot.scheduler.replace(address), slot.number.replace(number), slot.has_next.replace(true))
-    })
-}
-
-fn release_thread((scheduler, number, has_next): PreviousSlot) {
-    THREAD_SLOT.with(|slot| {
-        slot.scheduler.set(scheduler);
-        slot.number.set(number);
-        slot.has_next.set(has_next);
-    });
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Weak;
@@ -270,12 +248,10 @@ mod tests {
         let scheduler = Scheduler::new(runtime.handle().clone(), Weak::new());
         let mut worker = Worker::new(scheduler.clone(), 0);
         worker.nexts = NEXT_MAX;
-        let before = occupy_thread(&scheduler, 0);
-        let (ready, _task) = async_task::spawn(async {}, |_| {});
-        assert!(schedule_here(&scheduler, ready, false).is_none());
+        let builder = async_task::Builder::new().metadata(scheduler.clone());
+        let (ready, _task) = builder.spawn(|_| async {}, |_| {});
+        assert!(scheduler.queues[0].put_next(ready).is_none());
         scheduler.queues[0].seems_to_hold_one();
-        let next = worker.next(false);
-        release_thread(before);
-        assert!(next.is_some());
+        assert!(worker.next(false).is_some());
     }
 }
