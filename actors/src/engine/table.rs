@@ -75,7 +75,8 @@ impl Table {
         let Some(entries) = blocks.get_mut(&block) else { return };
         let is_it = |listed: &mut Weak<_>| std::ptr::addr_eq(listed.as_ptr(), cell);
         entries[entry].take_if(is_it);
-        if entries.iter().all(Option::is_none) {
+        // Actors often end in the order of their starts, so the later entries are checked first.
+        if entries[entry..].iter().chain(&entries[..entry]).all(Option::is_none) {
             blocks.remove(&block);
         }
     }
