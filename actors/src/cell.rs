@@ -40,7 +40,7 @@ use crate::mailbox::sync::{AtomicU32, AtomicU64, Ordering, fence};
 use crate::mailbox::wakes;
 use crate::mailbox::{Consumer, PushError, Pushed, Queue};
 use crate::monitor::Monitor;
-use crate::observe::KindInfo;
+use crate::observe::{KindInfo, is_traced};
 use crate::settings::Restart;
 use crate::spawner::Watch;
 
@@ -130,11 +130,8 @@ impl<M> Default for ColdState<M> {
 
 impl<M> ColdState<M> {
     fn is_empty(&self) -> bool {
-        let Self { signals, monitors, names, pipes, .. } = self;
-        let options = (&self.start_sender, &self.start_failure, &self.kill, &self.last_exit);
-        matches!(options, (None, None, None, None))
-            && !self.exported
-            && signals.len() + monitors.len() + names.len() + pipes.len() == 0
+        matches!(self, Self { start_sender: None, start_failure: None, signals, monitors, names, kill: None, last_exit: None, pipes, exported: false }
+            if signals.is_empty() && monitors.is_empty() && names.is_empty() && pipes.is_empty())
     }
 }
 
@@ -247,6 +244,17 @@ impl<M: Send + 'static> Cell<M> {
             }
             Err(PushError::Full(envelope) | PushError::Closed(envelope)) => Err(envelope),
         }
+    }
+
+    /// Enqueues `message` in the common case: it has no span, there is capacity, and nobody waits for
+    /// it. Returns whether it did.
+    #[inline(always)]
+    pub(crate) fn push_from(&self, message: &mut Option<M>, deadline_ms: u32) -> bool {
+        if is_traced() || self.queue.is_awaited() {
+            return false;
+        }
+        let pushed = self.queue.push_from(message, |message| Envelope::new(message, deadline_ms));
+        pushed.map(|pushed| self.after_push(pushed)).is_some()
     }
 
     /// Enqueues a message beyond the capacity, by up to `extra` messages: for messages with credit,

@@ -24,7 +24,7 @@ use crate::error::{Rejected, Why};
 use crate::exit::Exit;
 use crate::id::ActorId;
 use crate::messages::call::Call;
-use crate::messages::reply::Reply;
+use crate::messages::reply::{PendingAnswer, Reply};
 use crate::messages::send::SendMessage;
 use crate::monitor::{Monitor, OnDown};
 use crate::reference::exported::ExportedCell;
@@ -175,11 +175,11 @@ impl<M: Send + 'static> ActorRef<M> {
     /// ```
     #[inline(always)]
     pub fn call<T: Send + 'static>(&self, request: impl FnOnce(Reply<T>) -> M) -> Call<M, T> {
+        let mut target = self.clone();
         let (reply, slot) = Reply::pair(self.id());
-        let message = request(reply);
-        let target = self.resolve(&message);
+        let mut message = request(reply);
         if let Route::Routed(_) = self.0 {
-            slot.set_target(target.id());
+            (target, message) = resolve_call((target, message), &slot);
         }
         Call::new(target, message, slot)
     }
@@ -284,6 +284,18 @@ impl<M: Send + 'static> ActorRef<M> {
     }
 }
 
+/// Replaces a router with the actor that it chooses. The message is moved in and out: if it were
+/// borrowed, every call would copy it through the stack.
+#[cold]
+fn resolve_call<M: Send + 'static, T>(
+    (router, message): (ActorRef<M>, M),
+    answer: &PendingAnswer<T>,
+) -> (ActorRef<M>, M) {
+    let target = router.resolve(&message);
+    answer.set_target(target.id());
+    (target, message)
+}
+
 impl<M: Protocol> ActorRef<M> {
     /// Creates a reference to an actor that can move between nodes. Used by supervisors and
     /// directories.
@@ -330,7 +342,11 @@ impl<M: Send + 'static> RemoteActor<M> {
         inbound.as_any().downcast_ref::<ExportedCell<M>>().map(|exported| exported.0.clone())
     }
 
-    fn try_send(&self, message: M, deadline: Option<Instant>) -> Result<(), Rejected<M>> {
+    pub(crate) fn try_send(
+        &self,
+        message: M,
+        deadline: Option<Instant>,
+    ) -> Result<(), Rejected<M>> {
         // A refused message is first dropped in its encoded form, which takes back its replies.
         let pushed = (self.push)(&self.carrier, &self.address, &message, deadline);
         pushed.map_err(|why| Rejected { message, why })

@@ -101,10 +101,15 @@ impl<M> Envelope<M> {
         }
     }
 
+    #[inline]
+    pub(crate) fn has_span(&self) -> bool {
+        self.credit >= LOCAL && self.credit & NO_SPAN != NO_SPAN
+    }
+
     /// Takes the span that belongs to the message.
     #[inline]
     pub(crate) fn origin(&mut self, engine: &Engine) -> Option<Origin> {
-        if self.credit < LOCAL || self.credit & NO_SPAN == NO_SPAN {
+        if !self.has_span() {
             return None;
         }
         let span = self.take_span(engine);

@@ -95,9 +95,7 @@ impl<'a, T> Consumer<'a, T> {
         let first = head.first.load(Ordering::Relaxed);
         head.first.store(0, Ordering::Relaxed);
         // SAFETY: all slots were popped and the successor is linked, so no producer needs it.
-        let mut used = unsafe { OwnedBlock::from_raw(block, first.into()) };
-        used.iter_mut().for_each(OwnedBlock::reset);
-        self.queue.keep_spare(used);
+        self.queue.keep_spare(unsafe { OwnedBlock::from_raw(block, first.into()) });
         Some(next)
     }
 

@@ -45,13 +45,16 @@ pub(super) struct Tail<T> {
 /// The fields that the consumer writes. Only the owner of `claimed` touches `position`, `slot`,
 /// `first` and `owed`.
 ///
-/// The order matters: fields that change with every message lie 64 bytes from those that producers
-/// touch with every message, so that they never share a cache line. Aligned lines would cost an
+/// The order matters: what one side writes with every message lies 64 bytes from what the other side
+/// reads with every message, so that the two never share a cache line. Aligned lines would cost an
 /// idle queue twice the memory.
 #[repr(C)]
 pub(super) struct Head<T> {
-    /// An empty block kept for the next installer; null while asleep.
+    /// A used block kept for the next installer; null while asleep.
     pub(super) spare: AtomicPtr<Block<T>>,
+    /// The waker of the consumer. The queue does not use it, but storing it here separates the two
+    /// ends.
+    waker: OnceLock<Waker>,
     /// The position as producers may know it.
     pub(super) published: AtomicU64,
     /// The block of the position; null while asleep.
@@ -65,9 +68,6 @@ pub(super) struct Head<T> {
     pub(super) owed: AtomicBool,
     /// The first slot that `block` has, or will have when a push wakes the consumer.
     pub(super) first: AtomicU8,
-    /// The waker of the consumer. The queue does not use it, but storing it here separates the two
-    /// ends.
-    waker: OnceLock<Waker>,
     /// The index of the next value to pop.
     pub(super) position: AtomicU64,
     /// The slot of the position in `block`.
@@ -93,12 +93,14 @@ unsafe impl<T: Send> Send for Queue<T> {}
 unsafe impl<T: Send> Sync for Queue<T> {}
 
 impl<T> Queue<T> {
-    /// Bytes from the last word that every push touches to the first that every pop changes; 64
-    /// keep two words off the same cache line, wherever it begins.
+    /// Bytes from the last word that every push reads to the first that every pop writes, and from the
+    /// word that every push writes to the first that every pop reads. 64 keep two words off the same
+    /// cache line, wherever it begins.
     #[cfg(all(test, not(mobula_loom)))]
-    pub(super) const ENDS_APART: usize = std::mem::offset_of!(Self, head)
-        + std::mem::offset_of!(Head<T>, position)
-        - std::mem::offset_of!(Tail<T>, waiters);
+    pub(super) const ENDS_APART: [usize; 2] = [
+        std::mem::offset_of!(Self, head.position) - std::mem::offset_of!(Self, tail.waiters),
+        std::mem::offset_of!(Self, head.published) - std::mem::offset_of!(Self, tail.state),
+    ];
 
     /// Creates a queue with room for `capacity` values, at least 1.
     pub fn bounded(capacity: usize) -> Self {
@@ -170,6 +172,22 @@ impl<T> Queue<T> {
         // SAFETY: the claim is ours, and the block lives until the slot was popped.
         unsafe { Block::write(block, slot, value) };
         Ok(pushed)
+    }
+
+    /// Like [`Queue::push`], but takes the value only after its slot is claimed, so that it is not
+    /// copied through the stack. `wrap` must not panic: the consumer would wait for the slot forever.
+    /// Returns `None` if the value was not pushed.
+    #[inline(always)]
+    pub(crate) fn push_from<V>(
+        &self,
+        value: &mut Option<V>,
+        wrap: impl FnOnce(V) -> T,
+    ) -> Option<Pushed> {
+        value.as_ref()?;
+        let (block, slot, pushed) = self.claim_next(0).ok()?;
+        // SAFETY: as in `push_beyond`.
+        unsafe { Block::write(block, slot, wrap(value.take()?)) };
+        Some(pushed)
     }
 
     /// Claims the next index in the common case: the consumer is awake, nobody else is claiming,
@@ -274,7 +292,13 @@ impl<T> Queue<T> {
             _ => spare.swap(ptr::null_mut(), Ordering::AcqRel),
         };
         // SAFETY: the code that swaps a spare block out owns it.
-        unsafe { OwnedBlock::from_raw(block, 0) }.unwrap_or_else(|| OwnedBlock::new(0))
+        let Some(mut block) = (unsafe { OwnedBlock::from_raw(block, 0) }) else {
+            return OwnedBlock::new(0);
+        };
+        // Done here and not by the consumer, so that this core fetches all cache lines of the block at
+        // once instead of one for every other push.
+        block.reset();
+        block
     }
 
     /// Keeps an empty block for the next installer, if it is a whole one. Called only while a claimed

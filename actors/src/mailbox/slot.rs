@@ -12,7 +12,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use crate::mailbox::sync::{AtomicU8, Ordering, UnsafeCell};
 use crate::mailbox::wakes::wake;
@@ -43,12 +43,21 @@ impl<T, X> Slot<T, X> {
     /// Creates an empty slot with shared data, and its waiting side.
     #[inline(always)]
     pub fn pair(about: X) -> (Arc<Self>, Waiting<T, X>) {
-        let slot = Arc::new(Self {
-            state: AtomicU8::new(0),
-            value: UnsafeCell::new(None),
-            waker: UnsafeCell::new(None),
-            about,
-        });
+        Self::pair_with(|| about)
+    }
+
+    /// Like [`Slot::pair`], but builds the slot in place: copying it right after it was written
+    /// stalls the processor.
+    #[inline(always)]
+    pub(crate) fn pair_with(about: impl FnOnce() -> X) -> (Arc<Self>, Waiting<T, X>) {
+        let memory = Arc::<Self>::new_uninit();
+        let (value, waker) = (UnsafeCell::new(None), UnsafeCell::new(None));
+        let slot = Self { state: AtomicU8::new(0), value, waker, about: about() };
+        // SAFETY: the allocation is new and not shared, and it is initialised before it is used.
+        let slot = unsafe {
+            Arc::as_ptr(&memory).cast::<Self>().cast_mut().write(slot);
+            memory.assume_init()
+        };
         (slot.clone(), Waiting(slot))
     }
 
@@ -114,11 +123,24 @@ impl<T, X> Waiting<T, X> {
     /// was taken or the slot was abandoned. Cancel safe.
     #[inline]
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<T> {
-        let state = self.0.state.load(Ordering::Acquire);
-        if state & (VALUE | ABANDONED) == 0 && !self.wait(state, cx.waker()) {
-            return Poll::Pending;
-        }
+        ready!(self.poll_ready(cx));
         self.take().map_or(Poll::Pending, Poll::Ready)
+    }
+
+    /// Like [`Waiting::poll`], but leaves the value in the slot.
+    #[inline]
+    pub(crate) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let state = self.0.state.load(Ordering::Acquire);
+        if state & ABANDONED == 0 && (state & VALUE != 0 || self.wait(state, cx.waker())) {
+            return Poll::Ready(());
+        }
+        Poll::Pending
+    }
+
+    /// Whether the value has arrived, and was not abandoned.
+    #[inline]
+    pub(crate) fn is_ready(&self) -> bool {
+        self.0.state.load(Ordering::Acquire) & (VALUE | ABANDONED) == VALUE
     }
 
     /// Stores a waker; returns whether the value has arrived in the meantime.
@@ -146,8 +168,8 @@ impl<T, X> Waiting<T, X> {
 
     /// Takes the value if it is there.
     #[inline]
-    fn take(&mut self) -> Option<T> {
-        if self.0.state.load(Ordering::Acquire) & (VALUE | ABANDONED) != VALUE {
+    pub(crate) fn take(&mut self) -> Option<T> {
+        if !self.is_ready() {
             return None;
         }
         // SAFETY: `VALUE` is set and the slot was not abandoned before, so the value is ours.

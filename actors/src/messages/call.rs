@@ -7,15 +7,18 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
+
+use tokio::task::coop::poll_proceed;
 
 use crate::cell::Envelope;
 use crate::error::{CallError, Lost, Why};
 use crate::messages::deadline::{DEADLINE_DEFAULT, DEADLINE_MAX, Deadline};
 use crate::messages::delivery::{Delivery, Expiry, LocalSend};
 use crate::messages::reply::PendingAnswer;
-use crate::reference::ActorRef;
+use crate::reference::{ActorRef, Route};
+use crate::runtime::clock::now;
 
 /// A request with a pending answer. It must be awaited.
 #[must_use = "nothing is sent until it is awaited"]
@@ -57,23 +60,54 @@ impl<M: Send + 'static, T: Send + 'static> Call<M, T> {
         self.answer.cancel();
     }
 
+    /// Sends the message and waits, until the call has an answer or fails without one.
+    #[inline(never)]
+    fn poll_answered(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Box<CallError>>> {
+        if self.message.is_some() {
+            self.send(cx);
+        }
+        if self.waiting.is_some()
+            && let Some(error) = self.poll_delivery(cx)
+        {
+            return Poll::Ready(Err(Box::new(error)));
+        }
+        if self.answer.poll_ready(cx).is_ready() {
+            return Poll::Ready(Ok(()));
+        }
+        if !self.deadline.has_passed(cx) {
+            return Poll::Pending;
+        }
+        Poll::Ready(Err(Box::new(self.give_up())))
+    }
+
     /// Sends the message, or queues it if the mailbox is full.
     #[inline]
-    fn send(&mut self, message: M) {
-        let Ok(cell) = self.target.locate() else { return self.send_remote(message) };
+    fn send(&mut self, cx: &mut Context<'_>) {
+        let Ok(cell) = self.target.locate() else { return self.send_remote(cx) };
         self.answer.set_local();
-        let envelope = Envelope::new(message, cell.engine().expiry_ms(self.deadline.begin()));
-        if let Err(envelope) = cell.push_in_order(envelope) {
+        let deadline_ms = cell.engine().expiry_ms(self.deadline.begin());
+        if cell.push_from(&mut self.message, deadline_ms) {
+            return;
+        }
+        let Some(message) = self.message.take() else { return };
+        if let Err(envelope) = cell.push_in_order(Envelope::new(message, deadline_ms)) {
             let send = LocalSend::new(cell.into_owned(), envelope);
             self.waiting = Some(Box::new(Delivery::Local(send)));
         }
     }
 
-    #[cold]
-    fn send_remote(&mut self, message: M) {
+    #[inline(never)]
+    fn send_remote(&mut self, cx: &mut Context<'_>) {
+        let Some(mut message) = self.message.take() else { return };
         let timeout = self.deadline.timeout;
-        let target = self.target.clone();
-        let delivery = Delivery::remote(target, message, Expiry::AtDeadline, timeout);
+        // Without budget the message is sent later, so that other tasks can run.
+        if let (Route::Remote(remote), Poll::Ready(budget)) = (&self.target.0, poll_proceed(cx)) {
+            match remote.try_send(message, Some(now() + timeout)) {
+                Ok(()) => return budget.made_progress(),
+                Err(refused) => message = refused.message,
+            }
+        }
+        let delivery = Delivery::remote(self.target.clone(), message, Expiry::AtDeadline, timeout);
         self.waiting = Some(Box::new(delivery));
     }
 
@@ -107,27 +141,20 @@ impl<M: Send + 'static, T: Send + 'static> Unpin for Call<M, T> {}
 impl<M: Send + 'static, T: Send + 'static> Future for Call<M, T> {
     type Output = Result<T, CallError>;
 
-    #[inline]
+    // Inlined, so that the answer is not copied through the stack.
+    #[inline(always)]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
-        if let Some(message) = this.message.take() {
-            this.send(message);
-        }
-        if this.waiting.is_some()
-            && let Some(error) = this.poll_delivery(cx)
-        {
-            this.done = true;
-            return Poll::Ready(Err(error));
-        }
-        if let Poll::Ready(answer) = this.answer.poll(cx) {
-            this.done = true;
-            return Poll::Ready(answer);
-        }
-        if !this.deadline.has_passed(cx) {
-            return Poll::Pending;
-        }
+        let is_sent = this.message.is_none() && this.waiting.is_none();
+        let answered = match is_sent && this.answer.is_ready() {
+            true => Ok(()),
+            false => ready!(this.poll_answered(cx)),
+        };
         this.done = true;
-        Poll::Ready(Err(this.give_up()))
+        match answered {
+            Ok(()) => this.answer.take().map_or(Poll::Pending, Poll::Ready),
+            Err(error) => Poll::Ready(Err(*error)),
+        }
     }
 }
 

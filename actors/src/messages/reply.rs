@@ -85,7 +85,7 @@ impl<T: Send + 'static> Reply<T> {
     /// Creates a reply and the side that waits for it.
     #[inline(always)]
     pub(crate) fn pair(target: ActorId) -> (Self, PendingAnswer<T>) {
-        let (slot, waiting) = Slot::pair(CallState {
+        let (slot, waiting) = Slot::pair_with(|| CallState {
             sent: AtomicU64::new(0),
             carrier: OnceLock::new(),
             target: (AtomicU64::new(target.origin), AtomicU64::new(target.number)),
@@ -140,6 +140,21 @@ impl<T> PendingAnswer<T> {
     #[inline]
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, CallError>> {
         self.0.poll(cx)
+    }
+
+    #[inline]
+    pub(crate) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.0.poll_ready(cx)
+    }
+
+    #[inline]
+    pub(crate) fn is_ready(&self) -> bool {
+        self.0.is_ready()
+    }
+
+    #[inline]
+    pub(crate) fn take(&mut self) -> Option<Result<T, CallError>> {
+        self.0.take()
     }
 
     /// Changes the called actor.

@@ -5,6 +5,7 @@
 //! - **ML-2** Expired calls are dropped and not handled.
 
 use std::future::{Future, poll_fn};
+use std::mem::ManuallyDrop;
 use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
 
@@ -38,24 +39,36 @@ pub(super) fn message_loop<A: Actor>(
             claim = claim.or_else(|| cell.queue().consumer());
             // This fails only while another run uses the queue, which is impossible.
             let Some(consumer) = &mut claim else { break Box::new(Exit::Killed) };
+            // Every branch moves the message. If it could also be dropped in place, it would be copied
+            // through the stack, which takes a fifth of the time of a cast.
             let message =
-                if let Some(message) = next_message(&mut run.ctx, &cell, consumer, &mut turn) {
-                    message
-                } else {
-                    match poll_fn(|cx| poll_idle(&mut run, &cell, consumer, &mut turn, cx)).await {
+                ManuallyDrop::new(match next_message(&mut run.ctx, &cell, consumer, &mut turn) {
+                    Some(message) => message,
+                    None => match poll_fn(|cx| poll_idle(&mut run, &cell, consumer, &mut turn, cx))
+                        .await
+                    {
                         Ok(Some(notice)) => notice,
                         Ok(None) => continue,
                         Err(exit) => break exit,
-                    }
-                };
+                    },
+                });
             cell.count_handled(1);
             let Running { actor: Some(actor), ctx } = &mut run else {
+                drop(ManuallyDrop::into_inner(message));
                 break Box::new(Exit::Killed);
             };
             let exit = if ctx.has_origin() {
-                Handling { handler: handle_traced(actor, message, ctx), claim: &mut claim }.await
+                Handling {
+                    handler: handle_traced(actor, (ManuallyDrop::into_inner(message),), ctx),
+                    claim: &mut claim,
+                }
+                .await
             } else {
-                Handling { handler: actor.handle(message, ctx), claim: &mut claim }.await
+                Handling {
+                    handler: actor.handle(ManuallyDrop::into_inner(message), ctx),
+                    claim: &mut claim,
+                }
+                .await
             };
             if let Some(exit) = exit {
                 break exit;
@@ -162,22 +175,31 @@ pub(crate) fn admit<A: Actor>(ctx: &mut Context<A>, envelope: Envelope<A::Msg>) 
 }
 
 fn refusal<A: Actor>(ctx: &mut Context<A>, mut metadata: Metadata) -> Option<fn() -> Why> {
+    if metadata.has_span() {
+        return refusal_traced(ctx, metadata);
+    }
     let engine = ctx.cell.engine();
-    let origin = metadata.origin(engine);
     metadata.return_credit(engine);
-    let why = metadata.refusal(ctx.epoch(), engine);
     ctx.deadline_ms = metadata.expiry_ms();
+    metadata.refusal(ctx.epoch(), engine)
+}
+
+#[cold]
+fn refusal_traced<A: Actor>(ctx: &mut Context<A>, mut metadata: Metadata) -> Option<fn() -> Why> {
+    let origin = metadata.origin(ctx.cell.engine());
+    let why = refusal(ctx, metadata);
     if let (None, Some(origin)) = (why, origin) {
         ctx.keep_origin(origin);
     }
     why
 }
 
-/// Handles a message in a span that continues the trace of its sender.
+/// Handles a message in a span that continues the trace of its sender. The tuple makes the caller copy
+/// the message only in this case.
 #[cold]
 fn handle_traced<'a, A: Actor>(
     actor: &'a mut A,
-    message: A::Msg,
+    (message,): (A::Msg,),
     ctx: &'a mut Context<A>,
 ) -> BoxFuture<'a, Result<(), Fault>> {
     let span = ctx.take_origin().map_or_else(Span::none, |origin| origin.handling(&ctx.cell));
