@@ -90,7 +90,7 @@ impl Supervisor {
 
     fn find(&mut self, id: &str) -> Option<(Key, &mut ChildEntry)> {
         let key = *self.ids.get(id)?;
-        Some((key, &mut **self.entries.get_mut(&key)?))
+        Some((key, self.entries.get_mut(&key)?))
     }
 }
 

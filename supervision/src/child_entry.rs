@@ -25,26 +25,29 @@ pub const KILL_GRACE: Duration = Duration::from_secs(5);
 pub(crate) type OnStart = Box<dyn FnOnce(Result<Option<Reference>, SpawnError>) + Send>;
 
 pub(crate) struct ChildEntry {
-    pub(crate) key: Key,
     pub(crate) id: Box<str>,
     pub(crate) actor: ActorId,
-    pub(crate) kind: &'static str,
-    pub(crate) shutdown: Shutdown,
-    pub(crate) is_supervisor: bool,
+    pub(crate) profile: Arc<Profile>,
     /// `None` for a temporary child that has started (ME-1).
     recipe: Option<Recipe>,
     /// The latest run that was ordered.
     pub(crate) epoch: Epoch,
     /// The current run, or the last one, whose mailbox is kept for the next.
     pub(crate) handle: Option<Arc<dyn Child>>,
-    /// A child that fails its first start is removed.
-    pub(crate) is_new: bool,
     /// How the last run, or the last attempt to start, ended.
     pub(crate) last_exit: Option<Box<Exit>>,
     watch: Arc<ChildWatch>,
     /// Boxed, since few children are starting or stopping at any time.
     pub(crate) start: Option<Box<Starting>>,
     stop: Option<Box<Stopping>>,
+}
+
+/// What most children have in common with their siblings.
+#[derive(PartialEq)]
+pub(crate) struct Profile {
+    pub(crate) kind: &'static str,
+    pub(crate) shutdown: Shutdown,
+    pub(crate) is_supervisor: bool,
 }
 
 /// A stop that was requested or is in progress.
@@ -60,6 +63,8 @@ pub(crate) struct Starting {
     task: Option<TaskHandle>,
     /// Reports the result to the caller that requested the start.
     pub(crate) on_start: Option<OnStart>,
+    /// This is the first start of the child, which is removed if it fails.
+    pub(crate) is_first: bool,
     /// The run ended before its start was reported.
     pub(crate) early_end: Option<Exit>,
     /// What the start is waiting for.
@@ -95,17 +100,14 @@ impl ChildEntry {
     ) -> Self {
         let kept = recipe.settings.restart != Restart::Temporary;
         let keeper = ChildWatch::new(reports.clone(), key, kept);
+        let (kind, shutdown) = (recipe.seed.kind(), recipe.settings.shutdown);
         Self {
-            key,
             id: id.into(),
             actor,
-            kind: recipe.seed.kind(),
-            shutdown: recipe.settings.shutdown,
-            is_supervisor,
+            profile: Arc::new(Profile { kind, shutdown, is_supervisor }),
             recipe: Some(recipe),
             epoch: Epoch::default(),
             handle: None,
-            is_new: true,
             last_exit: None,
             watch: Arc::new(keeper),
             start: None,
@@ -113,9 +115,16 @@ impl ChildEntry {
         }
     }
 
-    /// Uses one copy of the settings for both children if they are equal. They are as large as an
-    /// idle actor.
-    pub(crate) fn share_settings(&mut self, sibling: &Self) {
+    pub(crate) fn key(&self) -> Key {
+        self.watch.child
+    }
+
+    /// Uses one copy of the profile and of the settings for both children if they are equal. Settings
+    /// are as large as an idle actor.
+    pub(crate) fn share_with(&mut self, sibling: &Self) {
+        if self.profile == sibling.profile {
+            self.profile = sibling.profile.clone();
+        }
         if let (Some(own), Some(other)) = (&mut self.recipe, &sibling.recipe)
             && own.settings == other.settings
         {
@@ -172,7 +181,7 @@ impl ChildEntry {
             avoid: run.avoid.into_iter().collect(),
         };
         let (spawner, reports) = (resources.spawner.clone(), resources.reports.clone());
-        let outcome = StartReport { reports, child: self.key, epoch, start: None };
+        let outcome = StartReport { reports, child: self.key(), epoch, start: None };
         self.starting().task = Some(resources.engine.spawn_task(Box::pin(async move {
             if !run.after.is_zero() {
                 tokio::time::sleep(run.after).await;
@@ -190,7 +199,6 @@ impl ChildEntry {
     /// Stores the handle of a child that is now running.
     pub(crate) fn is_up(&mut self, child: Arc<dyn Child>) {
         self.handle = Some(child);
-        self.is_new = false;
         if self.is_temporary() {
             self.recipe = None;
         }
@@ -208,7 +216,7 @@ impl ChildEntry {
             return;
         }
         let Some(handle) = &self.handle else { return };
-        match self.shutdown {
+        match self.profile.shutdown {
             Shutdown::Brutal => self.kill(resources),
             Shutdown::After(timeout) => {
                 handle.stop(Exit::Shutdown);
@@ -226,7 +234,7 @@ impl ChildEntry {
         } else if let Some(handle) = &self.handle
             && self.stop.as_ref().is_none_or(|stop| stop.timer.is_none())
         {
-            match self.shutdown {
+            match self.profile.shutdown {
                 Shutdown::Brutal => handle.kill(),
                 Shutdown::After(_) | Shutdown::Infinity => handle.stop(Exit::Shutdown),
             }
@@ -246,7 +254,7 @@ impl ChildEntry {
 
     fn arm(&mut self, after: Duration, what: ChildReport, resources: &Resources<'_>) {
         self.disarm();
-        let (reports, child, epoch) = (resources.reports.clone(), self.key, self.epoch);
+        let (reports, child, epoch) = (resources.reports.clone(), self.key(), self.epoch);
         let timer = resources.engine.runtime().spawn(async move {
             tokio::time::sleep(after).await;
             reports.report(child, epoch, what);

@@ -146,9 +146,9 @@ impl Supervisor {
     /// Asks all children to end, with one timer for all of them (DY-2).
     pub(crate) fn stop_all(&mut self) {
         let mut longest = Duration::ZERO;
-        for entry in self.entries.values_mut() {
+        for (_, entry) in self.entries.iter_mut() {
             entry.ask_to_stop();
-            if let Shutdown::After(timeout) = entry.shutdown {
+            if let Shutdown::After(timeout) = entry.profile.shutdown {
                 longest = longest.max(timeout);
             }
         }
@@ -157,7 +157,7 @@ impl Supervisor {
 
     pub(crate) fn all_overdue(&mut self) {
         let overdue = |shutdown| shutdown != Shutdown::Infinity;
-        for entry in self.entries.values().filter(|entry| overdue(entry.shutdown)) {
+        for entry in self.entries.values().filter(|entry| overdue(entry.profile.shutdown)) {
             entry.kill_now();
         }
         self.arm_all(KILL_GRACE, Report::AllStillThere);
@@ -165,10 +165,10 @@ impl Supervisor {
 
     pub(crate) fn all_still_there(&mut self) {
         let killed = self.entries.values().filter(|entry| {
-            entry.shutdown != Shutdown::Infinity
-                && self.plan.state(entry.key) == Some(ChildState::Stopping)
+            entry.profile.shutdown != Shutdown::Infinity
+                && self.plan.state(entry.key()) == Some(ChildState::Stopping)
         });
-        let killed: Vec<Key> = killed.map(|entry| entry.key).collect();
+        let killed: Vec<Key> = killed.map(|entry| entry.key()).collect();
         for key in killed {
             self.zombie(key);
         }

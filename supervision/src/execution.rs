@@ -27,7 +27,7 @@ impl Supervisor {
             match decision {
                 Decision::Start { child, epoch, after, keep, avoid } => {
                     let Some(entry) = self.entries.get_mut(&child) else { continue };
-                    if !entry.is_new {
+                    if !entry.starting().is_first {
                         let id = self.args.name(entry);
                         self.args.emit(&Event::Restarting { id, epoch, after });
                     }
@@ -125,10 +125,10 @@ impl Supervisor {
 
     fn start_failed(&mut self, child: Key, error: Option<SpawnError>) {
         let Some(entry) = self.entries.get_mut(&child) else { return };
-        let on_start = entry.start_is_over().on_start;
+        let Starting { on_start, is_first, .. } = entry.start_is_over();
         let exit = error.as_ref().map_or(Exit::Killed, exit_of);
         // A child that is not needed now may be needed later.
-        let is_new = std::mem::replace(&mut entry.is_new, false) && exit != Exit::Ignored;
+        let is_removed = is_first && exit != Exit::Ignored;
         if error.is_some() {
             let (id, epoch) = (self.args.name(entry), entry.epoch);
             entry.last_exit = Some(Box::new(exit.clone()));
@@ -137,7 +137,7 @@ impl Supervisor {
         let end = self.end_of(exit);
         let decisions = self.decide(|plan| plan.start_failed(child, end));
         self.execute(decisions);
-        if is_new {
+        if is_removed {
             self.plan.remove(child);
             self.execute(vec![Decision::Forget { child }]);
         }
@@ -179,10 +179,11 @@ impl Supervisor {
         if !self.is_dynamic() {
             self.ids.insert(id.clone(), key);
         }
-        let mut entry = Box::new(ChildEntry::new(key, id, actor, prepared, &self.reports));
+        let mut entry = ChildEntry::new(key, id, actor, prepared, &self.reports);
         entry.starting().on_start = Some(on_start);
-        if let Some((_, sibling)) = self.entries.last_key_value() {
-            entry.share_settings(sibling);
+        entry.starting().is_first = true;
+        if let Some(sibling) = self.entries.values().next_back() {
+            entry.share_with(sibling);
         }
         self.entries.insert(key, entry);
         key

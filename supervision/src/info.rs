@@ -71,21 +71,21 @@ impl Supervisor {
     }
 
     fn info(&self, entry: &ChildEntry) -> ChildInfo {
-        let (_, restarts) = self.plan.runs(entry.key);
-        let rules = self.plan.rules(entry.key);
+        let (_, restarts) = self.plan.runs(entry.key());
+        let rules = self.plan.rules(entry.key());
         ChildInfo {
             id: self.args.name(entry),
-            is_supervisor: entry.is_supervisor,
-            kind: entry.kind,
+            is_supervisor: entry.profile.is_supervisor,
+            kind: entry.profile.kind,
             actor: entry.actor,
             epoch: entry.epoch,
             node: entry.handle.as_ref().and_then(|handle| handle.node()),
-            state: self.plan.state(entry.key).unwrap_or(ChildState::Stopped),
+            state: self.plan.state(entry.key()).unwrap_or(ChildState::Stopped),
             restarts,
             last_exit: entry.last_exit.as_deref().cloned(),
             waits: entry.start.as_ref().and_then(|start| start.waits.clone()),
             restart: rules.map_or(Restart::Temporary, |rules| rules.restart),
-            shutdown: entry.shutdown,
+            shutdown: entry.profile.shutdown,
             significant: rules.is_some_and(|rules| rules.significant),
         }
     }
@@ -93,12 +93,12 @@ impl Supervisor {
     pub(crate) fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for entry in self.entries.values() {
-            match self.plan.state(entry.key) {
+            match self.plan.state(entry.key()) {
                 Some(ChildState::Running) => counts.active += 1,
                 Some(ChildState::Restarting) => counts.restarting += 1,
                 _ => {}
             }
-            counts.supervisors += usize::from(entry.is_supervisor);
+            counts.supervisors += usize::from(entry.profile.is_supervisor);
         }
         counts.workers = self.entries.len() - counts.supervisors;
         counts.specs = if self.is_dynamic() { 1 } else { self.entries.len() };

@@ -36,6 +36,7 @@ mod administration;
 pub mod backoff;
 pub mod checkpoint;
 mod child_entry;
+mod child_map;
 mod directory;
 mod dynamic;
 mod error;

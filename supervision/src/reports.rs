@@ -115,7 +115,7 @@ impl Drop for StartReport {
 /// Observes one child over all its runs.
 pub(crate) struct ChildWatch {
     reports: Arc<ReportSender>,
-    child: Key,
+    pub(crate) child: Key,
     /// Whether checkpoints are stored for later runs.
     keeps: bool,
     /// Most children take no checkpoints and start without one.

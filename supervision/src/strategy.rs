@@ -17,7 +17,7 @@
 //! - **S-8** A child whose node was drained continues at once. This does not count as a restart and
 //!   affects no other child.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use mobula_actors::Exit;
 use mobula_actors::id::{Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 
+use crate::child_map::ChildMap;
 use crate::intensity::Intensity;
 
 mod child;
@@ -33,7 +34,7 @@ mod group;
 
 pub use child::{ChildState, Rules};
 
-use child::{Child, Next};
+use child::Child;
 
 /// The number of dead nodes that are remembered, so that each counts once.
 pub const DEAD_NODES_MAX: usize = 256;
@@ -155,8 +156,7 @@ pub struct Plan {
     pub(crate) intensity: Intensity,
     infra_budget: Intensity,
     dead: VecDeque<NodeId>,
-    /// Boxed, because a tree of small entries that grows at its end wastes less memory.
-    children: BTreeMap<Key, Box<Child>>,
+    children: ChildMap<Key, Child>,
     auto_shutdown: AutoShutdown,
     /// All static children have been started.
     is_up: bool,
@@ -186,7 +186,7 @@ impl Plan {
             intensity,
             infra_budget,
             dead: VecDeque::new(),
-            children: BTreeMap::new(),
+            children: ChildMap::new(),
             auto_shutdown: AutoShutdown::Never,
             is_up: false,
             shuts_down: false,
@@ -211,9 +211,9 @@ impl Plan {
 
     /// Adds a stopped child. The key must be larger than all keys before it.
     pub fn add(&mut self, key: Key, rules: Rules) {
-        let sibling = self.children.last_key_value().map(|(_, sibling)| &sibling.rules);
+        let sibling = self.children.values().next_back().map(|sibling| &sibling.rules);
         let shared = sibling.filter(|sibling| ***sibling == rules).cloned();
-        self.children.insert(key, Box::new(Child::new(shared.unwrap_or_else(|| rules.into()))));
+        self.children.insert(key, Child::new(shared.unwrap_or_else(|| rules.into())));
     }
 
     /// Sets the epoch of the last run of a new child that the previous incarnation of the tree had.
@@ -355,14 +355,14 @@ impl Plan {
     /// Starts the next run on another node (S-8).
     fn go_on(&mut self, key: Key) -> Vec<Decision> {
         let Some(child) = self.children.get_mut(&key) else { return Vec::new() };
-        child.next = Next::after(&Exit::Drained);
+        child.prepare_after(&Exit::Drained);
         child.state = ChildState::Restarting;
         vec![child.order(key, Duration::ZERO)]
     }
 
     fn restart_one(&mut self, key: Key, exit: &Exit, now: Duration, chance: f64) -> Vec<Decision> {
         let Some(child) = self.children.get_mut(&key) else { return Vec::new() };
-        child.next = Next::after(exit);
+        child.prepare_after(exit);
         let after = child.wait_after(exit, now, chance);
         vec![child.order_again(key, after)]
     }

@@ -8,7 +8,7 @@
 //!   its next run waits until they have ended (OR-1).
 //! - **SV-3** A child keeps its actor id and its references over all its runs.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::child_entry::ChildEntry;
+use crate::child_map::ChildMap;
 use crate::directory::{Directory, Reference};
 use crate::dynamic::Template;
 use crate::error::{SuperviseError, TreeError};
@@ -70,7 +71,7 @@ pub struct Supervisor {
     pub(crate) reports: Arc<ReportSender>,
     received: UnboundedReceiver<Report>,
     pub(crate) plan: Plan,
-    pub(crate) entries: BTreeMap<Key, Box<ChildEntry>>,
+    pub(crate) entries: ChildMap<Key, ChildEntry>,
     pub(crate) ids: HashMap<String, Key>,
     /// For stopping all children together.
     pub(crate) timer: Option<AbortHandle>,
@@ -159,7 +160,7 @@ impl Supervisor {
             engine: ctx.engine().clone(),
             reports,
             received,
-            entries: BTreeMap::new(),
+            entries: ChildMap::new(),
             ids: HashMap::new(),
             timer: None,
             keys: 0,
@@ -249,7 +250,7 @@ impl Drop for Supervisor {
             }
         }
         // The last child that was started is killed first (SV-2).
-        while let Some((_, entry)) = self.entries.pop_last() {
+        while let Some(entry) = self.entries.pop_last() {
             if let Some(handle) = &entry.handle {
                 self.args.directory.orphans.add(handle);
             }

@@ -19,7 +19,7 @@ MUTANTS: list[tuple[str, str, str, str]] = [
      "if exit != Exit::Killed { "
      "self.reports.report(self.child, epoch, ChildReport::Ended(exit)); }"),
     ("wrong_stop_order", SRC + "strategy/ending.rs",
-     "self.children.last_entry()", "self.children.first_entry()"),
+     "self.children.iter_mut().next_back()", "self.children.iter_mut().next()"),
     ("transient_restarted_after_a_normal_exit", SRC + "strategy.rs",
      "child.rules.restart.after(&end.exit)",
      "child.rules.restart != mobula_actors::Restart::Temporary"),

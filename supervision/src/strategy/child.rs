@@ -50,23 +50,10 @@ pub(super) struct Child {
     pub(super) ordered: bool,
     /// It is stopped by a group restart and started again with its group.
     pub(super) again: bool,
-    /// How the end of the last run affects the next one.
-    pub(super) next: Next,
-}
-
-/// The options for the next run.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Next {
-    pub(super) keep: bool,
-    pub(super) avoid: Option<Box<NodeId>>,
-}
-
-impl Next {
-    pub(super) fn after(exit: &Exit) -> Self {
-        let avoid = if let Exit::NodeDead(node) = exit { Some(Box::new(*node)) } else { None };
-        // The mailbox is kept if only the capacity was missing.
-        Self { keep: !matches!(exit, Exit::NodeDead(_) | Exit::Fenced(_)), avoid }
-    }
+    /// The next run takes over the mailbox of the last one.
+    keep: bool,
+    /// The node on which the last run was lost.
+    avoid: Option<Box<NodeId>>,
 }
 
 impl Child {
@@ -78,12 +65,20 @@ impl Child {
             restarts: 0,
             ordered: false,
             again: false,
-            next: Next::default(),
+            keep: false,
+            avoid: None,
         }
     }
 
     pub(super) fn is_starting(&self) -> bool {
         matches!(self.state, ChildState::Starting | ChildState::Restarting)
+    }
+
+    /// Records how the end of a run affects the next one.
+    pub(super) fn prepare_after(&mut self, exit: &Exit) {
+        self.avoid = if let Exit::NodeDead(node) = exit { Some(Box::new(*node)) } else { None };
+        // The mailbox is kept if only the capacity was missing.
+        self.keep = !matches!(exit, Exit::NodeDead(_) | Exit::Fenced(_));
     }
 
     pub(super) fn wait_after(&mut self, exit: &Exit, now: Duration, chance: f64) -> Duration {
@@ -97,8 +92,7 @@ impl Child {
     pub(super) fn order(&mut self, child: Key, after: Duration) -> Decision {
         self.epoch = self.epoch.next();
         self.ordered = true;
-        let Next { keep, avoid } = std::mem::take(&mut self.next);
-        let avoid = avoid.map(|node| *node);
+        let (keep, avoid) = (std::mem::take(&mut self.keep), self.avoid.take().map(|node| *node));
         Decision::Start { child, epoch: self.epoch, after, keep, avoid }
     }
 

@@ -60,8 +60,8 @@ impl Plan {
 
     /// Stops all children at once. Those that are already stopping continue to do so (S-7).
     fn stop_all(&mut self) -> Vec<Decision> {
-        self.children.retain(|_, child| child.state != ChildState::Stopped);
-        for child in self.children.values_mut() {
+        self.children.retain(|child| child.state != ChildState::Stopped);
+        for (_, child) in self.children.iter_mut() {
             child.state = ChildState::Stopping;
         }
         if self.children.is_empty() { self.wind_down() } else { vec![Decision::StopAll] }
@@ -74,7 +74,7 @@ impl Plan {
             .map(|(key, child)| {
                 let stop = child.ordered;
                 child.state = if stop { ChildState::Stopping } else { ChildState::Stopped };
-                let child = *key;
+                let child = key;
                 if stop { Decision::Stop { child } } else { Decision::Release { child } }
             })
             .collect()
@@ -85,13 +85,14 @@ impl Plan {
             return Vec::new();
         }
         // Children that are being terminated individually are awaited as well.
-        while let Some(mut last) = self.children.last_entry() {
-            match last.get().state {
-                ChildState::Stopped => drop(last.remove()),
+        loop {
+            let Some((key, last)) = self.children.iter_mut().next_back() else { break };
+            match last.state {
+                ChildState::Stopped => drop(self.children.remove(&key)),
                 ChildState::Stopping => return Vec::new(),
                 _ => {
-                    last.get_mut().state = ChildState::Stopping;
-                    return vec![Decision::Stop { child: *last.key() }];
+                    last.state = ChildState::Stopping;
+                    return vec![Decision::Stop { child: key }];
                 }
             }
         }

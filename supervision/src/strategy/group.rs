@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use mobula_actors::{Exit, Restart};
 
-use super::{ChildState, Decision, Key, Next, Plan};
+use super::{ChildState, Decision, Key, Plan};
 
 #[derive(Debug, Default)]
 pub(super) struct Group {
@@ -52,23 +52,23 @@ impl Plan {
         let Some(child) = self.children.get_mut(&cause) else { return Vec::new() };
         // The unfinished work of a previous group becomes part of this one.
         let from = self.group.as_ref().and_then(Group::first).map_or(from, |first| first.min(from));
-        child.next = Next::after(exit);
+        child.prepare_after(exit);
         child.state = ChildState::Restarting;
         let mut group = Group { after: child.wait_after(exit, now, chance), ..Group::default() };
-        for (key, child) in self.children.range_mut(from..) {
+        for (key, child) in self.children.iter_mut_from(from) {
             let runs = child.state == ChildState::Running || child.ordered;
             match child.state {
                 // A requested start continues on its own; a terminated child stays stopped.
                 ChildState::Starting => continue,
                 ChildState::Stopping if !child.again => continue,
                 // It is still being stopped by a previous group.
-                ChildState::Stopping => group.current = Some(*key),
+                ChildState::Stopping => group.current = Some(key),
                 ChildState::Running | ChildState::Restarting if runs => {
-                    group.to_stop.insert(*key);
+                    group.to_stop.insert(key);
                 }
                 _ => child.state = ChildState::Restarting,
             }
-            group.to_start.insert(*key);
+            group.to_start.insert(key);
         }
         let waits = group.current.is_some();
         self.group = Some(group);
@@ -94,7 +94,7 @@ impl Plan {
             return self.finish(key);
         };
         child.again = false;
-        child.next = Next::after(exit);
+        child.prepare_after(exit);
         child.state = ChildState::Restarting;
         self.advance(key)
     }
