@@ -50,9 +50,7 @@ pub struct Context<A: Actor> {
 pub(crate) struct ColdState<M> {
     /// The exit that the actor has asked for.
     stop: Option<Box<Exit>>,
-    pub(crate) restored: Option<Bytes>,
-    device: Option<DeviceShare>,
-    pub(crate) share: Share,
+    given: Option<Box<Given>>,
     /// Timers and pipes, which end with the run.
     tasks: Vec<JoinHandle<()>>,
     /// Tasks that must end by themselves before the end of the run is reported.
@@ -65,16 +63,22 @@ pub(crate) struct ColdState<M> {
     receipts: Option<Arc<Receipts>>,
     pub(crate) relations: Option<Box<Relations>>,
     /// The span from which the current message was sent.
-    origin: Option<Origin>,
+    origin: Option<Box<Origin>>,
+}
+
+/// What a run gets at its start, besides its arguments.
+#[derive(Default, PartialEq)]
+pub(crate) struct Given {
+    pub(crate) restored: Option<Bytes>,
+    pub(crate) device: Option<DeviceShare>,
+    pub(crate) share: Share,
 }
 
 impl<M> Default for ColdState<M> {
     fn default() -> Self {
         Self {
             stop: None,
-            restored: None,
-            device: None,
-            share: Share::default(),
+            given: None,
             tasks: Vec::new(),
             outlasting: Vec::new(),
             watching: None,
@@ -88,23 +92,12 @@ impl<M> Default for ColdState<M> {
 }
 
 impl<A: Actor> Context<A> {
-    pub(crate) fn new(
-        cell: Arc<Cell<A::Msg>>,
-        restored: Option<Bytes>,
-        device: Option<DeviceShare>,
-        share: Share,
-    ) -> Self {
+    pub(crate) fn new(cell: Arc<Cell<A::Msg>>, given: Given) -> Self {
         // Without a supervisor, checkpoints are not stored.
         let checkpoint = Checkpointing::new(cell.is_supervised());
         let mut ctx = Self { cell, checkpoint, deadline_ms: 0, cold: None };
-        if restored.is_some() {
-            ctx.cold().restored = restored;
-        }
-        if device.is_some() {
-            ctx.cold().device = device;
-        }
-        if share != Share::default() {
-            ctx.cold().share = share;
+        if given != Given::default() {
+            ctx.cold().given = Some(Box::new(given));
         }
         ctx
     }
@@ -116,6 +109,10 @@ impl<A: Actor> Context<A> {
     /// Returns the cold state, if it was allocated.
     pub(crate) fn cold_ref(&self) -> Option<&ColdState<A::Msg>> {
         self.cold.as_deref()
+    }
+
+    fn given(&self) -> Option<&Given> {
+        self.cold_ref()?.given.as_deref()
     }
 
     #[inline]
@@ -134,7 +131,7 @@ impl<A: Actor> Context<A> {
 
     /// Stores the span from which the current message was sent.
     pub(crate) fn keep_origin(&mut self, origin: Origin) {
-        self.cold().origin = Some(origin);
+        self.cold().origin = Some(Box::new(origin));
     }
 
     #[inline]
@@ -142,7 +139,7 @@ impl<A: Actor> Context<A> {
         if !IS_OBSERVED {
             return None;
         }
-        self.cold.as_mut()?.origin.take()
+        self.cold.as_mut()?.origin.take().map(|origin| *origin)
     }
 
     /// Returns the address of this actor.
@@ -330,8 +327,7 @@ impl<A: Actor> Context<A> {
     /// Returns a fault if the bytes are not a valid `S`. Return it from `start` to let the start
     /// fail.
     pub fn restored<S: DeserializeOwned>(&mut self) -> Result<Option<S>, Fault> {
-        let restored = self.cold.as_mut().and_then(|cold| cold.restored.take());
-        let Some(bytes) = restored else { return Ok(None) };
+        let Some(bytes) = self.take_restored() else { return Ok(None) };
         match postcard::take_from_bytes(&bytes) {
             Ok((state, [])) => Ok(Some(state)),
             Ok(_) => Err(Fault::new("the checkpoint has extra bytes at the end")),
@@ -344,7 +340,7 @@ impl<A: Actor> Context<A> {
     /// and other actors may use it too.
     #[must_use]
     pub fn device(&self) -> Option<DeviceShare> {
-        self.cold.as_ref()?.device
+        self.given()?.device
     }
 }
 

@@ -39,14 +39,13 @@ impl<A: Actor> Context<A> {
     /// Returns the latest checkpoint of an earlier run without decoding it. Like
     /// [`restored`](Self::restored), this returns it once.
     pub fn take_restored(&mut self) -> Option<Bytes> {
-        self.cold_ref()?;
-        self.cold().restored.take()
+        self.cold.as_mut()?.given.as_mut()?.restored.take()
     }
 
     /// Returns the share of CPU and memory that the actor has on its node.
     #[must_use]
     pub fn share(&self) -> Share {
-        self.cold_ref().map_or_else(Share::default, |cold| cold.share)
+        self.given().map_or_else(Share::default, |given| given.share)
     }
 
     /// Returns a function that ends this run from outside. An abnormal exit ends the run at its

@@ -4,15 +4,13 @@ use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tracing::debug;
 
 use crate::actor::Actor;
 use crate::carrier::BoxFuture;
 use crate::cell::{Cell, Control, StartSender};
-use crate::context::Context;
 use crate::context::checkpoint::take_checkpoint;
-use crate::demand::{DeviceShare, Share};
+use crate::context::{Context, Given};
 use crate::exit::{Exit, Fault};
 use crate::id::Epoch;
 use crate::settings::OnRestart;
@@ -22,9 +20,7 @@ use crate::spawner::Notice;
 pub(crate) struct Start<A: Actor> {
     pub(crate) args: A::Args,
     pub(crate) epoch: Epoch,
-    pub(crate) checkpoint: Option<Bytes>,
-    pub(crate) device: Option<DeviceShare>,
-    pub(crate) share: Share,
+    pub(crate) given: Given,
     /// Reports the result of the start, unless the cell already has it.
     pub(crate) start_sender: Option<StartSender>,
     /// What happens to the waiting messages.
@@ -52,8 +48,8 @@ impl<A: Actor> Drop for Running<A> {
 }
 
 pub(super) fn start_run<A: Actor>(cell: Arc<Cell<A::Msg>>, start: Start<A>) -> Starting<A> {
-    let Start { args, checkpoint, device, share, .. } = start;
-    let mut ctx = Context::new(cell, checkpoint, device, share);
+    let Start { args, given, .. } = start;
+    let mut ctx = Context::new(cell, given);
     Box::pin(async move {
         let started = A::start(args, &mut ctx).await;
         check_start(started, ctx)
@@ -93,8 +89,9 @@ pub(super) async fn stop_run<A: Actor>(running: &mut Running<A>, exit: Box<Exit>
     if running.ctx.cell.is_killed() {
         return running.ctx.cell.kill_exit();
     }
-    if let Some(actor) = running.actor.take() {
-        actor.stop(&exit).await;
+    // Boxed, or the task of every actor would have room for more copies of its state.
+    if let Some(stopping) = running.actor.take().map(|actor| Box::pin(actor.stop(&exit))) {
+        stopping.await;
     }
     exit
 }

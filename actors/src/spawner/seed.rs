@@ -10,6 +10,7 @@ use super::{Order, Planted, Seed, Site};
 use crate::actor::{Actor, Kind};
 use crate::carrier::Carrier;
 use crate::cell::{Cell, Control};
+use crate::context::Given;
 use crate::engine::Engine;
 use crate::error::{SpawnError, Why};
 use crate::id::NodeId;
@@ -67,9 +68,7 @@ impl<A: Actor> Seed for SpecSeed<A> {
         let start = Start::<A> {
             args: self.args()?,
             epoch: order.epoch,
-            checkpoint: order.checkpoint,
-            device: order.device,
-            share: order.share,
+            given: Given { restored: order.checkpoint, device: order.device, share: order.share },
             start_sender: Some(told),
             on_restart: order.on_restart,
         };
