@@ -18,7 +18,8 @@ use crate::access::authority::{Violation, plausible};
 use crate::access::rights::denied;
 use crate::observe::status::is_status_query;
 use crate::routing::Routing;
-use crate::routing::frames::{self, CREDIT, CreditHead, GONE, GoneHead, MessageHead};
+use crate::routing::credit::CreditGrant;
+use crate::routing::frames::{self, GONE, GoneHead, MessageHead};
 
 /// Delivers consecutive messages of one connection. They usually go to the same actor, and casts
 /// often have the same head, so both are remembered.
@@ -145,10 +146,8 @@ impl Sender<'_> {
             let allowed = self.routing.peers.limiter.allows(self.node.key, Instant::now());
             return allowed.then_some(()).ok_or(Violation::Flood);
         }
-        match self.routing.receive_credit.received(&self.node, target.actor, target.line) {
-            Some(line) => target.line = line,
-            None => return Err(Violation::Overdrawn),
-        }
+        let line = self.routing.receive_credit.received(&self.node, target.actor, target.line);
+        target.line = line.ok_or(Violation::Overdrawn)?;
         Ok(())
     }
 
@@ -163,8 +162,7 @@ impl Sender<'_> {
             Refusal::Rejected(why) => {
                 routing.refuse(head.calls(from), &why);
                 if actor.number != 0 {
-                    let credit = CreditHead { actor, messages: 1 };
-                    routing.push_control(from, frames::bare(CREDIT, &credit));
+                    routing.grant(&CreditGrant { node: from, actor, messages: 1 });
                 }
             }
             Refusal::NoCredit(violation) => {

@@ -156,7 +156,7 @@ impl Parts {
 
     #[inline]
     fn describe(&mut self, outgoing: &Outgoing) {
-        self.body_behind = outgoing.head.len() > BODY_IN_HEAD_BYTES_MAX;
+        self.body_behind = is_behind(&outgoing.head);
         let mut push = |size| self.sizes.push(u32::try_from(size).unwrap_or(u32::MAX));
         if self.body_behind {
             push(outgoing.head.len());
@@ -167,8 +167,7 @@ impl Parts {
     /// The size of the data behind the head, which counts as the size of a message.
     #[inline]
     pub(crate) fn bytes_of(outgoing: &Outgoing) -> usize {
-        let body = outgoing.head.len();
-        outgoing.len() - if body > BODY_IN_HEAD_BYTES_MAX { 0 } else { body }
+        outgoing.len() - if is_behind(&outgoing.head) { 0 } else { outgoing.head.len() }
     }
 
     /// Splits the data of a frame into the encoded value, unless that is `behind` its head, and the
@@ -196,6 +195,12 @@ impl Parts {
         let body = self.body_behind.then(|| parts.remove(0));
         Some((body, parts))
     }
+}
+
+/// Whether an encoded value is too large for the head of its frame.
+#[inline]
+fn is_behind(body: &[u8]) -> bool {
+    body.len() > BODY_IN_HEAD_BYTES_MAX
 }
 
 /// Creates a frame that consists only of a head.
@@ -232,9 +237,8 @@ pub(crate) fn push(
 pub(crate) fn frame(kind: u8, head: &impl Serialize, outgoing: &mut Outgoing) -> Message {
     let mut parts = std::mem::take(&mut outgoing.payloads);
     let body = std::mem::take(&mut outgoing.head);
-    let is_behind = body.len() > BODY_IN_HEAD_BYTES_MAX;
-    let mut bytes = encode(head, if is_behind { 0 } else { body.len() });
-    if is_behind {
+    let mut bytes = encode(head, if is_behind(&body) { 0 } else { body.len() });
+    if is_behind(&body) {
         parts.insert(0, body.into());
     } else {
         bytes.extend_from_slice(&body);

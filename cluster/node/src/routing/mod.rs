@@ -1,11 +1,11 @@
 //! Routes messages to actors on this node and on others, and their answers back to the callers.
 //!
 //! [`outbound`] sends: it looks up the location of the actor ([`children`], [`routes`], [`route_cache`]),
-//! spends [`credit`] and queues the message on a connection as one of the [`frames`]. [`inbound`] receives,
-//! and [`dispatch`] fills the mailboxes. [`calls`] stores the calls that wait for an answer, [`backlog`] counts
-//! the frames that wait for a full connection, and [`shapes`] checks that both nodes have compatible versions of a protocol
-//! ([`shape_exchange`]). [`answers`] sends what cannot be refused, and [`outbox`] holds frames while a connection
-//! is being opened.
+//! spends [`credit`] and queues the message on a connection as one of the [`frames`]. [`inbound`]
+//! receives, and [`dispatch`] fills the mailboxes. [`calls`] stores the calls that wait for an answer,
+//! [`backlog`] counts the frames that wait for a full connection, and [`shapes`] checks that both nodes
+//! have compatible versions of a protocol ([`shape_exchange`]). [`answers`] sends what cannot be refused,
+//! and [`outbox`] holds frames while a connection is being opened.
 
 mod answers;
 pub(crate) mod backlog;
