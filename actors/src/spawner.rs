@@ -24,6 +24,7 @@ use crate::exit::Exit;
 use crate::id::{ActorId, Epoch, NodeId};
 use crate::monitor::Monitor;
 use crate::runtime::launch::await_start;
+use crate::runtime::scheduler::yield_turn;
 use crate::settings::{OnRestart, Restart, Settings};
 use crate::wire::Outgoing;
 
@@ -343,6 +344,10 @@ pub async fn start_here(
         None => (request.seed.plant(engine, request.order.clone())?, true),
     };
     let unfinished = Unfinished { control: planted.control, fresh, kept: false };
+    if !fresh {
+        // Most restarts are complete after one turn of the child, and then need no timer.
+        yield_turn().await;
+    }
     await_start(planted.started, timeout).await?;
     Ok(unfinished.keep())
 }

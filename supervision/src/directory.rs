@@ -40,8 +40,8 @@ impl Directory {
         Self { previous_children: PreviousChildren::new(previous), ..Self::default() }
     }
 
-    pub(crate) fn insert(&self, path: &str, reference: Reference) {
-        self.entries().insert(path.to_owned(), reference);
+    pub(crate) fn insert(&self, path: String, reference: Reference) {
+        self.entries().insert(path, reference);
     }
 
     pub(crate) fn remove(&self, path: &str) {

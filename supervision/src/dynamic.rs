@@ -190,8 +190,8 @@ impl Supervisor {
         let Some(entry) = self.entries.get(&key).filter(|entry| !entry.is_starting()) else {
             return;
         };
-        let (id, actor, epoch) = (self.args.name(entry), entry.actor, entry.epoch);
-        self.args.emit(&crate::Event::Zombie { id, actor, epoch });
+        let (actor, epoch) = (entry.actor, entry.epoch);
+        self.args.emit(|| crate::Event::Zombie { id: self.args.name(entry), actor, epoch });
         self.ended(key, Exit::Killed);
     }
 }

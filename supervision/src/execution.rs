@@ -28,8 +28,8 @@ impl Supervisor {
                 Decision::Start { child, epoch, after, keep, avoid } => {
                     let Some(entry) = self.entries.get_mut(&child) else { continue };
                     if !entry.starting().is_first {
-                        let id = self.args.name(entry);
-                        self.args.emit(&Event::Restarting { id, epoch, after });
+                        let id = || self.args.name(entry);
+                        self.args.emit(|| Event::Restarting { id: id(), epoch, after });
                     }
                     let path = || self.args.path_of(&entry.id);
                     let previous = self.args.directory.previous_children.take(path);
@@ -60,8 +60,8 @@ impl Supervisor {
                 }
                 Decision::GiveUp(exit) => {
                     if exit.is_abnormal() {
-                        let id = self.args.own_path().to_owned();
-                        self.args.emit(&Event::GaveUp { id, exit: exit.clone() });
+                        let id = self.args.own_path();
+                        self.args.emit(|| Event::GaveUp { id: id.into(), exit: exit.clone() });
                     }
                     self.exit = Some(exit);
                 }
@@ -89,8 +89,7 @@ impl Supervisor {
             }
             ChildReport::Ended(exit) => self.ended(child, exit),
             ChildReport::Dropped(messages) => {
-                let id = self.args.name(entry);
-                self.args.emit(&Event::Dropped { id, epoch, messages });
+                self.args.emit(|| Event::Dropped { id: self.args.name(entry), epoch, messages });
             }
             ChildReport::Waits(why) if entry.is_starting() => entry.starting().waits = Some(why),
             ChildReport::Waits(_) => {}
@@ -105,14 +104,13 @@ impl Supervisor {
         let is_dynamic = self.is_dynamic();
         let Some(entry) = self.entries.get_mut(&child) else { return };
         let Starting { on_start, early_end, .. } = entry.start_is_over();
-        let id = self.args.name(entry);
         let (actor, epoch, node) = (entry.actor, entry.epoch, started.child.node());
         entry.is_up(started.child);
         let reference = started.reference.map(Reference::from);
         if let Some(reference) = reference.as_ref().filter(|_| !is_dynamic) {
-            self.args.directory.insert(&id, reference.clone());
+            self.args.directory.insert(self.args.path_of(&entry.id), reference.clone());
         }
-        self.args.emit(&Event::Started { id, actor, epoch, node });
+        self.args.emit(|| Event::Started { id: self.args.name(entry), actor, epoch, node });
         let decisions = self.plan.started(child);
         self.execute(decisions);
         if let Some(on_start) = on_start {
@@ -130,9 +128,9 @@ impl Supervisor {
         // A child that is not needed now may be needed later.
         let is_removed = is_first && exit != Exit::Ignored;
         if error.is_some() {
-            let (id, epoch) = (self.args.name(entry), entry.epoch);
             entry.last_exit = Some(Box::new(exit.clone()));
-            self.args.emit(&Event::StartFailed { id, epoch, exit: exit.clone() });
+            let (id, epoch) = (|| self.args.name(entry), entry.epoch);
+            self.args.emit(|| Event::StartFailed { id: id(), epoch, exit: exit.clone() });
         }
         let end = self.end_of(exit);
         let decisions = self.decide(|plan| plan.start_failed(child, end));
@@ -155,8 +153,8 @@ impl Supervisor {
         }
         entry.disarm();
         entry.last_exit = Some(Box::new(exit.clone()));
-        let (id, actor, epoch) = (self.args.name(entry), entry.actor, entry.epoch);
-        self.args.emit(&Event::Ended { id, actor, epoch, exit: exit.clone() });
+        let (id, actor, epoch) = (|| self.args.name(entry), entry.actor, entry.epoch);
+        self.args.emit(|| Event::Ended { id: id(), actor, epoch, exit: exit.clone() });
         let end = self.end_of(exit);
         let decisions = self.decide(|plan| plan.ended(child, end));
         self.execute(decisions);

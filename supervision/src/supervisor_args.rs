@@ -94,7 +94,7 @@ impl SupervisorArgs {
     }
 
     pub(crate) fn path_of(&self, id: &str) -> String {
-        format!("{}{id}", self.path)
+        [&self.path, id].concat()
     }
 
     /// Returns the position of a child, by which a later incarnation of the tree finds it. `None`
@@ -104,10 +104,11 @@ impl SupervisorArgs {
         Some(TreePath { tree: tree.into(), child: self.path_of(id) })
     }
 
-    pub(crate) fn emit(&self, event: &Event) {
-        tracing::debug!(%event, "supervision event");
+    /// Logs an event and passes it to the hook. It is only built if someone is interested.
+    pub(crate) fn emit(&self, event: impl Fn() -> Event) {
+        tracing::debug!(event = %event(), "supervision event");
         if let Some(hook) = &self.hook {
-            hook(event);
+            hook(&event());
         }
     }
 }

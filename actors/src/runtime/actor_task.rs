@@ -108,7 +108,7 @@ impl<A: Actor, L: Future<Output = Box<Exit>>, F: Fn(Running<A>) -> L> ActorTask<
     #[cold]
     fn end_run(self: Pin<&mut Self>, exit: Box<Exit>) {
         let mut this = self.project();
-        (*this.turns, *this.alarm) = (TurnTimer::new(), OwnAlarm::default());
+        *this.turns = TurnTimer::new();
         this.stage.set(Stage::Ended { next: Box::pin(next_run(this.cell.0.clone(), exit)) });
     }
 

@@ -1,7 +1,9 @@
 //! Futures that are not actors, such as the start of a child, on the workers of the actors.
 
+use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::task::Poll;
 
 use async_task::{Builder, Task};
 
@@ -34,6 +36,19 @@ impl Scheduler {
         schedule(ready, false);
         TaskHandle(Some(task))
     }
+}
+
+/// Lets the actors that are ready on this worker run first.
+pub(crate) async fn yield_turn() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// A task aborts the process if its future panics while it is dropped, so that panic is caught.
