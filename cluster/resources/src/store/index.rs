@@ -16,8 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 
 use parking_lot::Mutex;
-use rustix::fs::{Mode, OFlags, fstat, open};
+use rustix::fs::{Dev, Mode, OFlags, fstat, open, openat};
 use rustix::io::pread;
+use rustix::path::DecInt;
 
 use super::budget::MemoryPermit;
 use super::pool::Pool;
@@ -47,7 +48,20 @@ pub(super) struct Indexed {
 #[derive(Debug)]
 pub struct ForeignIndex {
     memory: OwnedFd,
-    process: i32,
+    /// `None` if `/proc` gives no access to the process.
+    descriptors: Option<Descriptors>,
+}
+
+/// The directories in `/proc` through which segments are opened. Looking them up for each object would
+/// take longer than mapping it.
+#[derive(Debug)]
+struct Descriptors {
+    foreign: OwnedFd,
+    own: OwnedFd,
+    /// The process that `own` belongs to, which is not this one after a fork.
+    opened_by: u32,
+    /// The device of all segments.
+    device: Dev,
 }
 
 #[derive(Debug, PartialEq)]
@@ -117,7 +131,7 @@ impl Indexed {
 impl ForeignIndex {
     /// Takes the descriptor that the process with this id has shared.
     pub fn new(memory: OwnedFd, process: i32) -> Self {
-        Self { memory, process }
+        Self { descriptors: Descriptors::open(process, &memory), memory }
     }
 
     /// Maps an object, if it has an entry of this size and `/proc` gives access to the other process.
@@ -126,23 +140,11 @@ impl ForeignIndex {
     }
 
     fn map_entry(&self, entry: &Entry) -> Option<Window> {
-        let segment = self.open_segment(entry)?;
+        let segment = self.descriptors.as_ref()?.open_segment(entry)?;
         let window = Window::new(segment.as_fd(), entry.at, entry.bytes.try_into().ok()?).ok()?;
         lock_slot(segment.as_fd(), entry.at).ok()?;
         fence(Ordering::SeqCst);
         (self.entry(entry.number)? == *entry).then_some(window)
-    }
-
-    /// By now, the descriptor may belong to any other file. That one must not be opened, since closing it
-    /// would release the locks that this process has on it.
-    fn open_segment(&self, entry: &Entry) -> Option<OwnedFd> {
-        let open = |path: String, flags| open(path, flags | OFlags::CLOEXEC, Mode::empty()).ok();
-        let handle = open(format!("/proc/{}/fd/{}", self.process, entry.fd), OFlags::PATH)?;
-        let (file, index) = (fstat(&handle).ok()?, fstat(&self.memory).ok()?);
-        if (file.st_dev, file.st_ino) != (index.st_dev, entry.inode) {
-            return None;
-        }
-        open(format!("/proc/self/fd/{}", handle.as_raw_fd()), OFlags::RDONLY)
     }
 
     fn entry(&self, number: u64) -> Option<Entry> {
@@ -152,13 +154,40 @@ impl ForeignIndex {
     }
 }
 
+impl Descriptors {
+    fn open(process: i32, index: &OwnedFd) -> Option<Self> {
+        let open = |path: &str| open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok();
+        let (foreign, own) = (open(&format!("/proc/{process}/fd"))?, open("/proc/self/fd")?);
+        Some(Self {
+            foreign,
+            own,
+            opened_by: std::process::id(),
+            device: fstat(index).ok()?.st_dev,
+        })
+    }
+
+    /// By now, the descriptor may belong to any other file. That one must not be opened, since closing it
+    /// would release the locks that this process has on it.
+    fn open_segment(&self, entry: &Entry) -> Option<OwnedFd> {
+        let open = |dir, fd, flags| openat(dir, fd, flags | OFlags::CLOEXEC, Mode::empty()).ok();
+        let handle = open(&self.foreign, DecInt::new(entry.fd), OFlags::PATH)?;
+        let file = fstat(&handle).ok()?;
+        if (file.st_dev, file.st_ino) != (self.device, entry.inode)
+            || self.opened_by != std::process::id()
+        {
+            return None;
+        }
+        open(&self.own, DecInt::from_fd(&handle), OFlags::RDONLY)
+    }
+}
+
 impl Entry {
     fn encode(&self) -> [u8; ENTRY_BYTES] {
-        let words = [self.number, self.bytes, self.fd, self.inode, self.at].map(u64::to_le_bytes);
+        let words = [self.number, self.bytes, self.fd, self.inode, self.at];
         let mut bytes = [0; ENTRY_BYTES];
-        let (fields, checksum) = bytes.split_at_mut(size_of_val(&words));
-        fields.copy_from_slice(words.as_flattened());
-        checksum.copy_from_slice(&blake3::hash(fields).as_bytes()[..checksum.len()]);
+        let (fields, sum) = bytes.split_at_mut(size_of_val(&words));
+        fields.copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
+        sum.copy_from_slice(&checksum(words).to_le_bytes());
         bytes
     }
 
@@ -167,6 +196,12 @@ impl Entry {
             encoded.as_chunks().0.first_chunk()?.map(u64::from_le_bytes);
         Some(Self { number, bytes, fd, inode, at }).filter(|entry| entry.encode() == *encoded)
     }
+}
+
+/// A multiplicative hash. It only has to detect accidents, and is the same in every build.
+fn checksum(words: [u64; 5]) -> u64 {
+    const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+    words.into_iter().fold(ODD, |sum, word| (sum ^ word).wrapping_mul(ODD).rotate_left(32))
 }
 
 fn offset(number: u64) -> usize {
