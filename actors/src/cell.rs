@@ -33,7 +33,7 @@ pub use crate::cell::control::Control;
 pub(crate) use crate::cell::envelope::{Envelope, Metadata};
 pub(crate) use crate::cell::starting::{StartReceiver, StartSender};
 use crate::engine::Engine;
-use crate::error::Why;
+use crate::error::{Rejected, Why};
 use crate::exit::Exit;
 use crate::id::{ActorId, Epoch};
 use crate::mailbox::sync::{AtomicU32, AtomicU64, Ordering, fence};
@@ -224,8 +224,11 @@ impl<M: Send + 'static> Cell<M> {
 
     /// Enqueues a message without waiting.
     #[inline]
-    pub(crate) fn push(&self, envelope: Envelope<M>) -> Result<(), (Envelope<M>, Why)> {
-        self.pushed(self.queue.push(envelope))
+    pub(crate) fn cast(&self, message: M) -> Result<(), Rejected<M>> {
+        let mut envelope = Envelope::new(message, 0);
+        envelope.attach_span(self);
+        let pushed = self.pushed(self.queue.push(envelope));
+        pushed.map_err(|(envelope, why)| Rejected { message: envelope.into_message(self), why })
     }
 
     /// Enqueues a message without waiting, unless other senders are already waiting for capacity. A
@@ -246,8 +249,8 @@ impl<M: Send + 'static> Cell<M> {
         }
     }
 
-    /// Enqueues `message` in the common case: it has no span, there is capacity, and nobody waits for
-    /// it. Returns whether it did.
+    /// Enqueues `message` in the common case: it has no span, there is capacity, and no other sender
+    /// is waiting. Returns whether it did.
     #[inline(always)]
     pub(crate) fn push_from(&self, message: &mut Option<M>, deadline_ms: u32) -> bool {
         if is_traced() || self.queue.is_awaited() {

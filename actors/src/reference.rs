@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use crate::carrier::{Address, Carrier};
-use crate::cell::{Cell, Control, Envelope, Signal};
+use crate::cell::{Cell, Control, Signal};
 use crate::demand::{Near, Neighbour};
 use crate::error::{Rejected, Why};
 use crate::exit::Exit;
@@ -28,7 +28,7 @@ use crate::messages::reply::{PendingAnswer, Reply};
 use crate::messages::send::SendMessage;
 use crate::monitor::{Monitor, OnDown};
 use crate::reference::exported::ExportedCell;
-use crate::wire::{Outgoing, Protocol, encode_message, push_message};
+use crate::wire::{NotPushed, Outgoing, Protocol, encode_message, push_message};
 
 /// The address of an actor that takes messages of type `M`. It is cheap to clone, and has the same
 /// type wherever the actor runs.
@@ -66,7 +66,7 @@ pub(crate) struct RemoteActor<M> {
     push: Push<M>,
 }
 
-type Push<M> = fn(&Arc<dyn Carrier>, &Address, &M, Option<Instant>) -> Result<(), Why>;
+type Push<M> = fn(&Arc<dyn Carrier>, &Address, &M, Option<Instant>) -> Result<(), Box<NotPushed>>;
 
 impl<M: Send + 'static> ActorRef<M> {
     /// Returns the id of the actor.
@@ -104,15 +104,12 @@ impl<M: Send + 'static> ActorRef<M> {
             return router.choose(&message).cast(message);
         }
         match self.locate() {
-            Ok(cell) => {
-                let mut envelope = Envelope::new(message, 0);
-                envelope.attach_span(&cell);
-                cell.push(envelope).map_err(|(envelope, why)| {
-                    let message = envelope.into_message(&cell);
-                    Rejected { message, why }
-                })
+            Ok(cell) => cell.cast(message),
+            Err(remote) => {
+                // The encoded form is dropped first, which takes back the replies in the message.
+                let pushed = remote.push(&message, None).map_err(|refusal| refusal.why);
+                pushed.map_err(|why| Rejected { message, why })
             }
-            Err(remote) => remote.try_send(message, None),
         }
     }
 
@@ -342,14 +339,13 @@ impl<M: Send + 'static> RemoteActor<M> {
         inbound.as_any().downcast_ref::<ExportedCell<M>>().map(|exported| exported.0.clone())
     }
 
-    pub(crate) fn try_send(
+    /// Encodes a message and passes it to the carrier without waiting.
+    pub(crate) fn push(
         &self,
-        message: M,
+        message: &M,
         deadline: Option<Instant>,
-    ) -> Result<(), Rejected<M>> {
-        // A refused message is first dropped in its encoded form, which takes back its replies.
-        let pushed = (self.push)(&self.carrier, &self.address, &message, deadline);
-        pushed.map_err(|why| Rejected { message, why })
+    ) -> Result<(), Box<NotPushed>> {
+        (self.push)(&self.carrier, &self.address, message, deadline)
     }
 }
 

@@ -37,7 +37,7 @@ pub use crate::wire::decoding::{decode, sender};
 pub use crate::wire::discard::discarding;
 pub(crate) use crate::wire::discard::{discarding_by, unanswered};
 pub(crate) use crate::wire::encoding::{
-    EncodeContext, encode_message, push_message, with_encoding,
+    EncodeContext, NotPushed, encode_message, push_message, with_encoding,
 };
 pub use crate::wire::encoding::{encode, pass_on};
 pub use crate::wire::outgoing::Outgoing;

@@ -46,8 +46,8 @@ pub(super) struct Tail<T> {
 /// `first` and `owed`.
 ///
 /// The order matters: what one side writes with every message lies 64 bytes from what the other side
-/// reads with every message, so that the two never share a cache line. Aligned lines would cost an
-/// idle queue twice the memory.
+/// reads with every message, so that the two never share a cache line, unless every pop is published.
+/// Aligned lines would cost an idle queue twice the memory.
 #[repr(C)]
 pub(super) struct Head<T> {
     /// A used block kept for the next installer; null while asleep.
@@ -301,7 +301,7 @@ impl<T> Queue<T> {
         block
     }
 
-    /// Keeps an empty block for the next installer, if it is a whole one. Called only while a claimed
+    /// Keeps a whole block for the next installer, which must reset it. Called only while a claimed
     /// or popped slot keeps the queue awake, so that a sleeping queue has none.
     pub(super) fn keep_spare(&self, block: Option<OwnedBlock<T>>) {
         let Some(block) = block.filter(|block| block.begins_with(0)) else { return };

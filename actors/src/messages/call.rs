@@ -98,17 +98,17 @@ impl<M: Send + 'static, T: Send + 'static> Call<M, T> {
 
     #[inline(never)]
     fn send_remote(&mut self, cx: &mut Context<'_>) {
-        let Some(mut message) = self.message.take() else { return };
-        let timeout = self.deadline.timeout;
+        let Some(message) = self.message.take() else { return };
+        let (timeout, mut encoded) = (self.deadline.timeout, None);
         // Without budget the message is sent later, so that other tasks can run.
         if let (Route::Remote(remote), Poll::Ready(budget)) = (&self.target.0, poll_proceed(cx)) {
-            match remote.try_send(message, Some(now() + timeout)) {
+            match remote.push(&message, Some(now() + timeout)) {
                 Ok(()) => return budget.made_progress(),
-                Err(refused) => message = refused.message,
+                Err(refusal) => encoded = refusal.encoded,
             }
         }
         let delivery = Delivery::remote(self.target.clone(), message, Expiry::AtDeadline, timeout);
-        self.waiting = Some(Box::new(delivery));
+        self.waiting = Some(Box::new(delivery.reusing(encoded)));
     }
 
     #[cold]

@@ -32,8 +32,10 @@ pub(crate) enum Delivery<M: Send + 'static> {
 
 type Transfer = BoxFuture<'static, Result<(), (Outgoing, Why)>>;
 
-/// A message for another node that is not encoded yet.
+/// A message for another node that was not passed to the carrier yet.
 pub(crate) struct RemoteSend<M: Send + 'static> {
+    /// The result of an earlier attempt, which is dropped before the message.
+    encoded: Option<Outgoing>,
     target: ActorRef<M>,
     message: M,
     expiry: Expiry,
@@ -99,7 +101,15 @@ impl<M: Send + 'static> Delivery<M> {
         timeout: Duration,
     ) -> Self {
         let deadline = now() + timeout;
-        Self::Remote(Box::new(RemoteSend { target, message, expiry, deadline }))
+        Self::Remote(Box::new(RemoteSend { encoded: None, target, message, expiry, deadline }))
+    }
+
+    /// Uses the encoded form from an attempt that was refused, so that no message is encoded twice.
+    pub(crate) fn reusing(mut self, encoded: Option<Outgoing>) -> Self {
+        if let Self::Remote(send) = &mut self {
+            send.encoded = encoded;
+        }
+        self
     }
 
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), (M, Why)>> {
@@ -138,10 +148,11 @@ impl<M: Send + 'static> Delivery<M> {
         let Self::Remote(send) = std::mem::replace(self, Self::Done) else {
             return Some(Ok(()));
         };
-        let RemoteSend { target, message, expiry, deadline } = *send;
+        let RemoteSend { target, message, encoded, expiry, deadline } = *send;
         let expires = (expiry == Expiry::AtDeadline).then_some(deadline);
         let remote = match target.locate() {
             Ok(cell) => {
+                drop(encoded);
                 let deadline_ms = expires.map_or(0, |at| cell.engine().deadline_ms(at));
                 let envelope = Envelope::new(message, deadline_ms);
                 *self = Self::Local(LocalSend::new(cell.into_owned(), envelope));
@@ -149,10 +160,11 @@ impl<M: Send + 'static> Delivery<M> {
             }
             Err(remote) => remote,
         };
-        let mut outgoing = match (remote.encode)(&remote.carrier, &message) {
-            Ok(outgoing) => outgoing,
-            Err(why) => return Some(Err((message, why))),
-        };
+        let mut outgoing =
+            match encoded.map_or_else(|| (remote.encode)(&remote.carrier, &message), Ok) {
+                Ok(outgoing) => outgoing,
+                Err(why) => return Some(Err((message, why))),
+            };
         match remote.carrier.push(&remote.address, &mut outgoing, expires) {
             Ok(()) => Some(Ok(())),
             Err(why @ (Why::TooLarge { .. } | Why::Incompatible(_))) => {

@@ -19,6 +19,7 @@ use crate::error::{Rejected, Why};
 use crate::messages::deadline::{DEADLINE_DEFAULT, DEADLINE_MAX, Deadline};
 use crate::messages::delivery::Delivery;
 use crate::reference::{ActorRef, Route};
+use crate::wire::Outgoing;
 
 /// Tokio's budget is sized for system calls, and a send makes none. Each yield leads to a write to the
 /// socket, which takes as long as a hundred sends.
@@ -36,6 +37,8 @@ pub struct SendMessage<M: Send + 'static>(Option<Box<WaitingSend<M>>>);
 /// A message that waits for capacity, or for the sender to yield first.
 struct WaitingSend<M: Send + 'static> {
     target: ActorRef<M>,
+    /// The result of a first attempt, which is dropped before the message.
+    encoded: Option<Outgoing>,
     /// `None` once the delivery has started.
     message: Option<M>,
     delivery: Delivery<M>,
@@ -48,7 +51,7 @@ impl<M: Send + 'static> SendMessage<M> {
         let Route::Local(cell) = &target.0 else { return Self::send_remote(target, message) };
         match cell.push_in_order(Envelope::new(message, 0)) {
             Ok(()) => Self(None),
-            Err(envelope) => Self::waiting(target.clone(), envelope.into_message(cell)),
+            Err(envelope) => Self::waiting(target.clone(), envelope.into_message(cell), None),
         }
     }
 
@@ -59,25 +62,30 @@ impl<M: Send + 'static> SendMessage<M> {
         }
         // Without budget the message is sent later, since a sent message must not wait (SD-1).
         let Poll::Ready(budget) = poll_proceed(&mut Context::from_waker(Waker::noop())) else {
-            return Self::waiting(target.clone(), message);
+            return Self::waiting(target.clone(), message, None);
         };
-        match target.cast(message) {
-            Ok(()) => {
-                let sent = SENT.get().wrapping_add(1);
-                SENT.set(sent);
-                if sent.is_multiple_of(SENDS_PER_BUDGET_UNIT) {
-                    budget.made_progress();
-                }
-                Self(None)
+        let refused = match target.locate() {
+            Ok(cell) => cell.cast(message).err().map(|refused| (refused.message, None)),
+            Err(remote) => {
+                remote.push(&message, None).err().map(|refusal| (message, refusal.encoded))
             }
-            Err(refused) => Self::waiting(target.clone(), refused.message),
+        };
+        if let Some((message, encoded)) = refused {
+            return Self::waiting(target.clone(), message, encoded);
         }
+        let sent = SENT.get().wrapping_add(1);
+        SENT.set(sent);
+        if sent.is_multiple_of(SENDS_PER_BUDGET_UNIT) {
+            budget.made_progress();
+        }
+        Self(None)
     }
 
     #[cold]
-    fn waiting(target: ActorRef<M>, message: M) -> Self {
+    fn waiting(target: ActorRef<M>, message: M, encoded: Option<Outgoing>) -> Self {
         Self(Some(Box::new(WaitingSend {
             target,
+            encoded,
             message: Some(message),
             delivery: Delivery::Done,
             deadline: Deadline::after(DEADLINE_DEFAULT),
@@ -111,7 +119,8 @@ impl<M: Send + 'static> WaitingSend<M> {
     #[inline(never)]
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Rejected<M>>> {
         if let Some(message) = self.message.take() {
-            self.delivery = Delivery::new(self.target.clone(), message, self.deadline.timeout);
+            let delivery = Delivery::new(self.target.clone(), message, self.deadline.timeout);
+            self.delivery = delivery.reusing(self.encoded.take());
         }
         match self.delivery.poll(cx) {
             Poll::Ready(result) => {

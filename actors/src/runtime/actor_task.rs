@@ -200,7 +200,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_idle_actor_is_small() {
-        /// The state, the waker of the awaiting task, the vtable and the schedule function.
+        /// The state, the waker of the awaiting task, the vtable and the scheduler.
         const TASK_HEAD: usize = 40;
         const ARC_HEAD: usize = 16;
         assert!(size_of_made(actor_task::<Small>) + TASK_HEAD <= 200);

@@ -39,8 +39,8 @@ pub(super) fn message_loop<A: Actor>(
             claim = claim.or_else(|| cell.queue().consumer());
             // This fails only while another run uses the queue, which is impossible.
             let Some(consumer) = &mut claim else { break Box::new(Exit::Killed) };
-            // Every branch moves the message. If it could also be dropped in place, it would be copied
-            // through the stack, which takes a fifth of the time of a cast.
+            // `ManuallyDrop` keeps the message from being copied through the stack, which takes a fifth
+            // of the time of a cast. Every branch below must move it out, or it is leaked.
             let message =
                 ManuallyDrop::new(match next_message(&mut run.ctx, &cell, consumer, &mut turn) {
                     Some(message) => message,

@@ -30,6 +30,14 @@ pub(crate) struct EncodeContext<'a> {
     pub(super) payloads: &'a mut Payloads,
 }
 
+/// A message that could not be pushed.
+pub(crate) struct NotPushed {
+    pub(crate) why: Why,
+    /// For the next attempt, unless the encoding failed. Encoding may have effects that cannot be undone,
+    /// such as keeping an object for the receiver. It must be dropped before the message.
+    pub(crate) encoded: Option<Outgoing>,
+}
+
 /// The state of a message that is being encoded.
 #[derive(Default)]
 struct EncodeState {
@@ -81,14 +89,16 @@ pub(crate) fn push_message<M: Protocol>(
     to: &Address,
     message: &M,
     deadline: Option<Instant>,
-) -> Result<(), Why> {
+) -> Result<(), Box<NotPushed>> {
     let mut state = RefCell::<EncodeState>::default();
     // Fails only during thread shutdown.
     let mut head = SPARE.try_with(Cell::take).unwrap_or_default();
-    write(carrier, message, &state, &mut head)?;
+    write(carrier, message, &state, &mut head).map_err(|why| NotPushed { why, encoded: None })?;
     let outgoing = &mut state.get_mut().outgoing;
     (outgoing.head, outgoing.schema) = (head, Some(Schema::of::<M>()));
-    carrier.push(to, outgoing, deadline)?;
+    if let Err(why) = carrier.push(to, outgoing, deadline) {
+        return Err(Box::new(NotPushed { why, encoded: Some(std::mem::take(outgoing)) }));
+    }
     if outgoing.head.capacity() <= SPARE_BYTES_MAX {
         let _ = SPARE.try_with(|spare| spare.set(std::mem::take(&mut outgoing.head)));
     }

@@ -23,6 +23,7 @@ mod pipes;
 mod ports;
 mod puppet;
 mod receipts;
+mod refused;
 mod retries;
 mod runs;
 mod scheduling;

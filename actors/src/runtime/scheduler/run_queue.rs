@@ -13,7 +13,7 @@ use crate::mailbox::sync::{AtomicBool, AtomicUsize, Mutex, MutexGuard, Ordering}
 #[derive(Default)]
 pub(super) struct RunQueue {
     next: AtomicCell<Option<Runnable>>,
-    /// `false` if `next` is certainly empty, which saves an exchange. Only the worker uses it.
+    /// `false` if `next` is certainly empty, which saves an exchange. Only the worker uses this flag.
     may_have_next: AtomicBool,
     others: Mutex<VecDeque<Runnable>>,
     /// The number of others, readable without the lock.
