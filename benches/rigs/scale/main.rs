@@ -63,9 +63,20 @@ fn main() -> Outcome<()> {
     let mut processes =
         (0..PROCESSES).map(|_| Process::start(&key)).collect::<Outcome<Vec<_>>>()?;
     let nodes = usize::from(flags.nodes).next_multiple_of(PROCESSES);
-    let outcome = measure(&mut processes, nodes, flags.rate);
+    let outcome = await_keys(&mut processes).and_then(|()| {
+        // Removed before the long part, which may be interrupted.
+        drop(folder);
+        measure(&mut processes, nodes, flags.rate)
+    });
     // All at once, or the others would react to each death.
     processes.iter_mut().try_for_each(Process::kill).and(outcome)
+}
+
+/// Waits until every process has loaded the cluster key.
+fn await_keys(processes: &mut [Process]) -> Outcome<()> {
+    processes
+        .iter_mut()
+        .try_for_each(|process| process.ask::<Value>(&Request::Connections).map(drop))
 }
 
 fn measure(processes: &mut [Process], nodes: usize, rate: u32) -> Outcome<()> {
