@@ -256,7 +256,8 @@ impl<M: Send + 'static> Cell<M> {
         if is_traced() || self.queue.is_awaited() {
             return false;
         }
-        let pushed = self.queue.push_from(message, |message| Envelope::new(message, deadline_ms));
+        let pushed =
+            self.queue.push_from(message, 0, |message| Envelope::new(message, deadline_ms));
         pushed.map(|pushed| self.after_push(pushed)).is_some()
     }
 

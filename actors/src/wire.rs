@@ -32,7 +32,7 @@ use smallvec::SmallVec;
 use crate::carrier::Carrier;
 use crate::engine::Engine;
 use crate::id::NodeId;
-pub(crate) use crate::wire::decoding::{DecodeContext, decode_for, with_decoding};
+pub(crate) use crate::wire::decoding::{DecodeContext, decode_for, decode_into, with_decoding};
 pub use crate::wire::decoding::{decode, sender};
 pub use crate::wire::discard::discarding;
 pub(crate) use crate::wire::discard::{discarding_by, unanswered};

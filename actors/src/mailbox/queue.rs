@@ -174,17 +174,19 @@ impl<T> Queue<T> {
         Ok(pushed)
     }
 
-    /// Like [`Queue::push`], but takes the value only after its slot is claimed, so that it is not
+    /// Like [`Queue::push_beyond`], but takes the value only after its slot is claimed, so that it is not
     /// copied through the stack. `wrap` must not panic: the consumer would wait for the slot forever.
     /// Returns `None` if the value was not pushed.
     #[inline(always)]
     pub(crate) fn push_from<V>(
         &self,
         value: &mut Option<V>,
+        extra: usize,
         wrap: impl FnOnce(V) -> T,
     ) -> Option<Pushed> {
         value.as_ref()?;
-        let (block, slot, pushed) = self.claim_next(0).ok()?;
+        let inside = self.claim_inside().map(|(block, slot)| (block, slot, Pushed::Awake));
+        let (block, slot, pushed) = inside.or_else(|| self.claim_next(extra).ok())?;
         // SAFETY: as in `push_beyond`.
         unsafe { Block::write(block, slot, wrap(value.take()?)) };
         Some(pushed)

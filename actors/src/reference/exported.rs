@@ -7,7 +7,7 @@ use crate::cell::{Cell, Control, Envelope};
 use crate::error::Why;
 use crate::messages::deadline::DEADLINE_MAX;
 use crate::runtime::clock::now;
-use crate::wire::{Protocol, Schema, decode_for, encode_message};
+use crate::wire::{Protocol, Schema, decode_into, encode_message};
 
 /// The entry of an actor in the export table.
 pub(crate) struct ExportedCell<M>(pub(crate) Arc<Cell<M>>);
@@ -30,11 +30,18 @@ impl<M: Protocol> ExportedActor for ExportedCell<M> {
         extra: usize,
     ) -> Result<(), Why> {
         let InboundMessage { from, head, payloads, deadline, credit } = inbox;
-        let message = decode_for::<M>(Some(self.0.id()), carrier, from, head, payloads)
+        let mut message = None;
+        decode_into::<M>(&mut message, Some(self.0.id()), carrier, from, head, payloads)
             .map_err(|text| Why::Incompatible(format!("{}: {text}", M::NAME)))?;
         let deadline_ms = deadline
             .map_or(0, |deadline| self.0.engine().deadline_ms(deadline.min(now() + DEADLINE_MAX)));
-        let mut envelope = Envelope { message, deadline_ms, credit };
+        let wrap = |message| Envelope { message, deadline_ms, credit };
+        if span.is_none()
+            && let Some(pushed) = self.0.queue().push_from(&mut message, extra, wrap)
+        {
+            self.0.after_push(pushed);
+        }
+        let Some(mut envelope) = message.map(wrap) else { return Ok(()) };
         if let Some(span) = span {
             envelope.attach_remote_span(span, self.0.engine());
         }

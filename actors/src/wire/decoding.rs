@@ -57,7 +57,6 @@ pub fn sender() -> Option<NodeId> {
 }
 
 /// Like [`decode`], for a message to the actor `to`.
-#[inline]
 pub(crate) fn decode_for<T: DeserializeOwned>(
     to: Option<ActorId>,
     carrier: &Arc<dyn Carrier>,
@@ -65,35 +64,50 @@ pub(crate) fn decode_for<T: DeserializeOwned>(
     head: &[u8],
     payloads: Payloads,
 ) -> Result<T, String> {
+    let mut value = None;
+    let error = decode_into(&mut value, to, carrier, from, head, payloads).err();
+    value.ok_or_else(|| error.unwrap_or_default())
+}
+
+/// Like [`decode_for`], but stores the value, which may be large, instead of returning it.
+#[inline(always)]
+pub(crate) fn decode_into<T: DeserializeOwned>(
+    value: &mut Option<T>,
+    to: Option<ActorId>,
+    carrier: &Arc<dyn Carrier>,
+    from: NodeId,
+    head: &[u8],
+    payloads: Payloads,
+) -> Result<(), String> {
     let context = RefCell::new(DecodeState { from, to, payloads, refusal: None });
     let refused = || Why::Incompatible("the rest of the message could not be decoded".into());
-    // The value may be large, so it is not moved through all the closures below.
-    let mut value = None;
-    let read = || {
-        value = Some(match carrier.interchange() {
-            None => read_postcard(head)?,
-            Some(_) => interchange::read(head)?,
-        });
-        Ok(())
+    let read = || match carrier.interchange() {
+        None => read_postcard(head, value),
+        Some(_) => interchange::read(head).map(|read| *value = Some(read)),
     };
     let read = || CARRIER.set(carrier, || DECODING.set(&context, read));
     // Code of the type may panic on unexpected bytes, which must not end the node (W-2).
-    let outcome = discarding(refused, || catch_unwind(AssertUnwindSafe(read)));
-    value.ok_or_else(|| match outcome {
-        Ok(Err(text)) => context.borrow().refusal.map_or(text, Into::into),
-        _ => "its type panicked during decoding".into(),
-    })
-}
-
-#[inline]
-fn read_postcard<T: DeserializeOwned>(head: &[u8]) -> Result<T, String> {
-    match postcard::take_from_bytes::<T>(head) {
-        Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(format!("{} extra bytes after the message", rest.len())),
-        Err(error) => Err(described::<T>(error)),
+    match discarding(refused, || catch_unwind(AssertUnwindSafe(read))) {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(text)) => Err(context.borrow().refusal.map_or(text, Into::into)),
+        Err(_) => Err("its type panicked during decoding".into()),
     }
 }
 
+#[inline]
+fn read_postcard<T: DeserializeOwned>(head: &[u8], value: &mut Option<T>) -> Result<(), String> {
+    let mut deserializer = postcard::Deserializer::from_bytes(head);
+    *value = Some(T::deserialize(&mut deserializer).map_err(described::<T>)?);
+    match deserializer.finalize().map_or(0, <[u8]>::len) {
+        0 => Ok(()),
+        extra => {
+            *value = None;
+            Err(format!("{extra} extra bytes after the message"))
+        }
+    }
+}
+
+#[inline]
 pub(crate) fn with_decoding<R, E: serde::de::Error>(
     body: impl FnOnce(&mut DecodeContext<'_>) -> Result<R, &'static str>,
 ) -> Result<R, E> {

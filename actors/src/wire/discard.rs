@@ -18,11 +18,13 @@ struct Discarding {
 
 /// Runs `body`, which drops unhandled messages. Their replies return `Rejected(why())` instead of
 /// `Unknown`, unless they were forwarded by an actor that had handled their original message.
+#[inline(always)]
 pub fn discarding<R>(why: fn() -> Why, body: impl FnOnce() -> R) -> R {
     discarding_by(None, why, body)
 }
 
 /// Like [`discarding`], for messages to the actor `by`.
+#[inline(always)]
 pub(crate) fn discarding_by<R>(
     by: Option<ActorId>,
     why: fn() -> Why,
@@ -30,6 +32,7 @@ pub(crate) fn discarding_by<R>(
 ) -> R {
     struct Restore(Option<Discarding>);
     impl Drop for Restore {
+        #[inline]
         fn drop(&mut self) {
             DISCARDING.with(|slot| slot.set(self.0));
         }

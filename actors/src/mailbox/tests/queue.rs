@@ -28,17 +28,20 @@ fn the_first_push_alone_wakes_the_consumer() {
 /// M-1, M-6: across several blocks, including reused ones.
 #[test]
 fn push_from_takes_the_value_only_if_there_is_room() {
-    let queue = Queue::bounded(100);
+    let queue = Queue::bounded(90);
     let mut consumer = queue.consumer().unwrap();
     for _ in 0..3 {
         for number in 0..101 {
             let mut value = Some(number);
-            let is_pushed = queue.push_from(&mut value, |number| 2 * number).is_some();
+            let is_pushed = queue.push_from(&mut value, 10, |number| 2 * number).is_some();
             assert_eq!((is_pushed, value.is_none()), (number < 100, number < 100));
         }
         assert!(std::iter::from_fn(|| consumer.take()).eq((0..200).step_by(2)));
     }
-    assert_eq!((queue.push_from(&mut None, |number| number), consumer.pop()), (None, Pop::Empty));
+    assert_eq!(
+        (queue.push_from(&mut None, 0, |number| number), consumer.pop()),
+        (None, Pop::Empty)
+    );
 }
 
 /// M-2: a consumer that is polled without a push keeps sleeping.

@@ -137,8 +137,9 @@ impl Routing {
         self.peers.engine.on_credit_returned(Arc::new(move |line| {
             // Most messages cause no grant, and do not touch the reference count of the node.
             let capacity = |actor| weak.upgrade().map_or(0, |routing| routing.capacity(actor));
-            let grant = receive_credit.taken(line, capacity);
-            if let (Some(grant), Some(routing)) = (grant, weak.upgrade()) {
+            if let Some(grant) = receive_credit.taken(line, capacity)
+                && let Some(routing) = weak.upgrade()
+            {
                 routing.grant(&grant);
             }
         }));
