@@ -5,13 +5,14 @@ use mobula_actors::wire::Outgoing;
 use mobula_net::{Lane, Link, Message, Refused};
 
 use crate::routing::Routing;
-use crate::routing::frames::{self, Parts, REPLY, ReplyHead};
+use crate::routing::frames::{self, EncodedHead, REPLY};
 
 impl Routing {
     pub(super) fn reply_there(&self, node: NodeId, number: u64, answer: &mut Outgoing) {
         // An answer can contain calls, such as those for the next items of a stream.
         self.record_sent(&answer.calls, node);
-        let head = ReplyHead { number, outcome: Ok(()), parts: Parts::of(answer) };
+        let mut head = EncodedHead::default();
+        head.reply(number, answer);
         let Some(link) = self.peers.link(node) else {
             return self.hold_answer(node, frames::frame(REPLY, &head, answer));
         };

@@ -19,6 +19,8 @@
 //! fits, and 0 from then on. The target of a `CHUNK` is the number that its receiver gave to the object. A
 //! receiver may skip a frame of an unknown kind if the high bit of the kind is set.
 
+mod encoded_head;
+
 use bytes::{Bytes, BytesMut};
 use mobula_actors::CallError;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
@@ -28,6 +30,8 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use mobula_net::{self, FRAMED_BYTES_MAX, Lane, Link, Message, Pieces};
+
+pub(crate) use self::encoded_head::EncodedHead;
 
 pub(crate) const GOSSIP: u8 = 1;
 pub(crate) const MESSAGE: u8 = 2;
@@ -123,18 +127,9 @@ pub(crate) struct CreditHead {
 
 impl MessageHead {
     /// Returns a head without a deadline, calls or parts.
-    #[inline]
+    #[cfg(test)]
     pub(crate) fn to(actor: ActorId, epoch: Epoch) -> Self {
         Self { actor, epoch, rest_us: None, calls: SmallVec::new(), parts: Parts::default() }
-    }
-
-    /// Adds the calls and parts of a message that the node `here` sends.
-    #[inline]
-    pub(crate) fn describe(&mut self, outgoing: &Outgoing, here: &NodeId) {
-        for call in &outgoing.calls {
-            self.calls.push(((call.origin != *here).then(|| Box::new(call.origin)), call.number));
-        }
-        self.parts.describe(outgoing);
     }
 
     /// Returns the calls, with the sender filled in for its own.
@@ -147,21 +142,14 @@ impl MessageHead {
 }
 
 impl Parts {
-    #[inline]
     pub(crate) fn of(outgoing: &Outgoing) -> Self {
-        let mut parts = Self::default();
-        parts.describe(outgoing);
-        parts
-    }
-
-    #[inline]
-    fn describe(&mut self, outgoing: &Outgoing) {
-        self.body_behind = is_behind(&outgoing.head);
-        let mut push = |size| self.sizes.push(u32::try_from(size).unwrap_or(u32::MAX));
-        if self.body_behind {
-            push(outgoing.head.len());
+        let body_behind = is_behind(&outgoing.head);
+        let body = body_behind.then_some(outgoing.head.len());
+        let sizes = body.into_iter().chain(outgoing.payloads.iter().map(Bytes::len));
+        Self {
+            body_behind,
+            sizes: sizes.map(|size| u32::try_from(size).unwrap_or(u32::MAX)).collect(),
         }
-        outgoing.payloads.iter().for_each(|payload| push(payload.len()));
     }
 
     /// The size of the data behind the head, which counts as the size of a message.
@@ -205,25 +193,22 @@ fn is_behind(body: &[u8]) -> bool {
 
 /// Creates a frame that consists only of a head.
 pub(crate) fn bare(kind: u8, head: &impl Serialize) -> Message {
-    Message { kind, target: 0, head: encode(head, 0).into(), payload: Bytes::new() }
+    Message { kind, target: 0, head: encode(head).into(), payload: Bytes::new() }
 }
 
 /// Sends `outgoing` behind `head`, as described by `Parts::of`. If the frame is refused, `outgoing` is
 /// unchanged.
+#[inline]
 pub(crate) fn push(
     link: &Link,
     lane: Lane,
     (kind, target): (u8, u64),
-    head: &impl Serialize,
+    head: &[u8],
     outgoing: &mut Outgoing,
 ) -> Result<(), mobula_net::Why> {
-    let mut room = [0; HEAD_BYTES_USUAL];
-    if let Ok(head) = postcard::to_slice(head, &mut room) {
-        let (head, payload) = ([&*head, &outgoing.head], &outgoing.payloads);
-        let pieces = Pieces { kind, target, head, payload };
-        if pieces.bytes() <= FRAMED_BYTES_MAX {
-            return link.push_pieces(lane, &pieces);
-        }
+    let pieces = Pieces { kind, target, head: [head, &outgoing.head], payload: &outgoing.payloads };
+    if pieces.bytes() <= FRAMED_BYTES_MAX {
+        return link.push_pieces(lane, &pieces);
     }
     let (parts, body_bytes) = (Parts::of(outgoing), outgoing.head.len());
     let message = Message { target, ..frame(kind, head, outgoing) };
@@ -234,15 +219,15 @@ pub(crate) fn push(
 }
 
 /// Creates a frame that contains `outgoing`, as described by `Parts::of`.
-pub(crate) fn frame(kind: u8, head: &impl Serialize, outgoing: &mut Outgoing) -> Message {
+pub(crate) fn frame(kind: u8, head: &[u8], outgoing: &mut Outgoing) -> Message {
     let mut parts = std::mem::take(&mut outgoing.payloads);
     let body = std::mem::take(&mut outgoing.head);
-    let mut bytes = encode(head, if is_behind(&body) { 0 } else { body.len() });
-    if is_behind(&body) {
+    let bytes = if is_behind(&body) {
         parts.insert(0, body.into());
+        head.to_vec()
     } else {
-        bytes.extend_from_slice(&body);
-    }
+        [head, &body].concat()
+    };
     Message { kind, target: 0, head: bytes.into(), payload: join(parts) }
 }
 
@@ -272,9 +257,8 @@ pub(crate) fn untrace(head: &[u8]) -> Option<(String, &[u8])> {
     split::<String>(head).filter(|(traceparent, _)| traceparent.len() == TRACEPARENT_BYTES)
 }
 
-/// Encodes a head, with capacity for `more` bytes behind it.
-fn encode(head: &impl Serialize, more: usize) -> Vec<u8> {
-    let room = Vec::with_capacity(HEAD_BYTES_USUAL.saturating_add(more));
+fn encode(head: &impl Serialize) -> Vec<u8> {
+    let room = Vec::with_capacity(HEAD_BYTES_USUAL);
     // Heads are plain structs of numbers, so encoding them into memory cannot fail. An empty head would be
     // refused by the receiver as malformed, never misread.
     postcard::to_extend(head, room).unwrap_or_default()
@@ -352,7 +336,7 @@ mod tests {
                 (outgoing.head, outgoing.payloads) = (body.clone(), payloads.clone());
                 let parts = Parts::of(&outgoing);
                 let head = ReplyHead { number: 1, outcome: Ok(()), parts: Parts::of(&outgoing) };
-                let message = frame(REPLY, &head, &mut outgoing);
+                let message = frame(REPLY, &encode(&head), &mut outgoing);
                 assert!(outgoing.is_empty());
                 unframe(message, &parts, body_bytes, &mut outgoing);
                 assert_eq!((outgoing.head, outgoing.payloads), (body, payloads));

@@ -18,7 +18,7 @@ use crate::hosting::protocol::HostingMsg;
 use crate::routing::Routing;
 use crate::routing::end;
 use crate::routing::frames::{
-    self, HANDED, HandedHead, MESSAGE, MessageHead, Parts, REPLY, ReplyHead, TRACED,
+    self, EncodedHead, HANDED, HandedHead, MESSAGE, Parts, REPLY, ReplyHead, TRACED,
 };
 use crate::routing::route_cache::ResolvedRoute;
 use crate::routing::routes::Route;
@@ -289,7 +289,7 @@ impl Routing {
         outgoing: &mut Outgoing,
         deadline: Option<Instant>,
     ) -> Result<(), Why> {
-        let ResolvedRoute { node, epoch, link, window } = resolved;
+        let ResolvedRoute { node, to, link, window } = resolved;
         let number = self.introduce(link, lane, outgoing.schema, window.as_deref())?;
         // A call is recorded as sent before it is sent, so that its answer finds it.
         self.record_sent(&outgoing.calls, *node);
@@ -297,14 +297,13 @@ impl Routing {
             let rest = deadline.saturating_duration_since(Instant::now()).as_micros();
             u64::try_from(rest).unwrap_or(u64::MAX)
         });
-        let mut head = MessageHead { rest_us, ..MessageHead::to(actor, *epoch) };
-        head.describe(outgoing, &self.peers.id);
+        let (mut kind, mut head) = (MESSAGE, EncodedHead::default());
         // Messages between the modules of nodes are not part of any trace.
-        let pushed = match self.peers.engine.traceparent().filter(|_| actor.number != 0) {
-            Some(parent) => frames::push(link, lane, (TRACED, number), &(parent, &head), outgoing),
-            None => frames::push(link, lane, (MESSAGE, number), &head, outgoing),
-        };
-        pushed.map_err(why_of)?;
+        if let Some(parent) = self.peers.engine.traceparent().filter(|_| actor.number != 0) {
+            (kind, head) = (TRACED, EncodedHead::traced(&parent));
+        }
+        head.message(to, rest_us, outgoing, &self.peers.id);
+        frames::push(link, lane, (kind, number), &head, outgoing).map_err(why_of)?;
         outgoing.sent();
         self.handed_on(&outgoing.calls, *node);
         Ok(())
@@ -333,7 +332,7 @@ impl Routing {
                 self.send_credit.send_window(node, to.actor).ok_or(NoRoute::Not(Why::NoCredit))?,
             ),
         };
-        Ok(ResolvedRoute { node, epoch, link, window })
+        Ok(ResolvedRoute { node, to: EncodedHead::to(to.actor, epoch), link, window })
     }
 
     /// Delivers a message whose actor has moved to this node since the message was encoded.

@@ -17,7 +17,7 @@ use crate::members::peers::Table;
 use crate::routing::Routing;
 use crate::routing::calls::CALLS_MAX;
 use crate::routing::credit::CREDIT_START;
-use crate::routing::frames::{self, MESSAGE, MessageHead};
+use crate::routing::frames::{self, EncodedHead, MESSAGE};
 
 /// No more casts are held for a node once it has this many frames or bytes.
 const CASTS_MAX: usize = 1_024;
@@ -66,8 +66,8 @@ impl Routing {
         }
         let held = outbox.entry(node).or_default();
         held.admit_cast(actor)?;
-        let mut head = MessageHead::to(actor, epoch);
-        head.describe(outgoing, &self.peers.id);
+        let mut head = EncodedHead::default();
+        head.message(&EncodedHead::to(actor, epoch), None, outgoing, &self.peers.id);
         let message = frames::frame(MESSAGE, &head, outgoing);
         held.push(Frame { lane, message, cast: Some((actor, outgoing.schema)) });
         drop(outbox);

@@ -7,12 +7,13 @@
 use std::sync::Arc;
 
 use mobula_actors::carrier::Address;
-use mobula_actors::id::{ActorId, Epoch, NodeId};
+use mobula_actors::id::{ActorId, NodeId};
 use parking_lot::RwLock;
 
 use crate::members::peers::Changes;
 use crate::members::peers::Table;
 use crate::routing::credit::SendWindow;
+use crate::routing::frames::EncodedHead;
 use mobula_net::Link;
 
 /// Routes in the cache. One more clears it, and all routes are resolved again.
@@ -21,8 +22,8 @@ const ROUTES_CACHED_MAX: usize = 65_536;
 /// The resolved route to one actor.
 pub(crate) struct ResolvedRoute {
     pub(crate) node: NodeId,
-    /// The run at the end of the route.
-    pub(crate) epoch: Epoch,
+    /// The actor and its run at the end of the route.
+    pub(crate) to: EncodedHead,
     pub(crate) link: Link,
     /// `None` for the modules of a node, which need no credit.
     pub(crate) window: Option<Arc<SendWindow>>,
@@ -87,7 +88,7 @@ impl<W> RouteCache<W> {
 
 #[cfg(test)]
 mod tests {
-    use mobula_actors::id::PeerKey;
+    use mobula_actors::id::{Epoch, PeerKey};
 
     use super::*;
 

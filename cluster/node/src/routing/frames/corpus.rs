@@ -53,7 +53,7 @@ fn actor() -> ActorId {
 }
 
 fn message(head: &MessageHead, target: u64, behind: &[u8], payload: Vec<u8>) -> Message {
-    let head = [&encode(head, 0)[..], behind].concat().into();
+    let head = [&encode(head)[..], behind].concat().into();
     Message { kind: MESSAGE, target, head, payload: payload.into() }
 }
 
@@ -92,7 +92,7 @@ fn replies() -> Vec<(&'static str, Lane, Message)> {
         outcome: Ok(()),
         parts: Parts { body_behind: false, sizes: [3].as_slice().into() },
     };
-    let head = [&encode(&answer, 0)[..], b"answer"].concat().into();
+    let head = [&encode(&answer)[..], b"answer"].concat().into();
     let answer = Message { kind: REPLY, target: 0, head, payload: Bytes::from_static(b"abc") };
     let large = Why::TooLarge { bytes: 2 << 20, max: 1 << 20 };
     let text = || "text".to_owned();
@@ -135,7 +135,7 @@ fn samples() -> Vec<(String, Vec<u8>)> {
 fn again(message: &Message) -> Option<Message> {
     fn head<T: Serialize + DeserializeOwned>(message: &Message) -> Option<Bytes> {
         let (head, behind) = split::<T>(&message.head)?;
-        Some([&encode(&head, 0)[..], behind].concat().into())
+        Some([&encode(&head)[..], behind].concat().into())
     }
     let head = match message.kind {
         MESSAGE => head::<MessageHead>(message),
