@@ -130,8 +130,20 @@ impl<M> Default for ColdState<M> {
 
 impl<M> ColdState<M> {
     fn is_empty(&self) -> bool {
-        matches!(self, Self { start_sender: None, start_failure: None, signals, monitors, names, kill: None, last_exit: None, pipes, exported: false }
-            if signals.is_empty() && monitors.is_empty() && names.is_empty() && pipes.is_empty())
+        let Self {
+            start_sender,
+            start_failure,
+            signals,
+            monitors,
+            names,
+            kill,
+            last_exit,
+            pipes,
+            exported,
+        } = self;
+        matches!((start_sender, start_failure, kill, last_exit), (None, None, None, None))
+            && signals.len() + monitors.len() + names.len() + pipes.len() == 0
+            && !exported
     }
 }
 

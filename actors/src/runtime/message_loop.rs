@@ -39,36 +39,29 @@ pub(super) fn message_loop<A: Actor>(
             claim = claim.or_else(|| cell.queue().consumer());
             // This fails only while another run uses the queue, which is impossible.
             let Some(consumer) = &mut claim else { break Box::new(Exit::Killed) };
-            // `ManuallyDrop` keeps the message from being copied through the stack, which takes a fifth
-            // of the time of a cast. Every branch below must move it out, or it is leaked.
             let message =
-                ManuallyDrop::new(match next_message(&mut run.ctx, &cell, consumer, &mut turn) {
-                    Some(message) => message,
-                    None => match poll_fn(|cx| poll_idle(&mut run, &cell, consumer, &mut turn, cx))
-                        .await
-                    {
+                if let Some(message) = next_message(&mut run.ctx, &cell, consumer, &mut turn) {
+                    message
+                } else {
+                    match poll_fn(|cx| poll_idle(&mut run, &cell, consumer, &mut turn, cx)).await {
                         Ok(Some(notice)) => notice,
                         Ok(None) => continue,
                         Err(exit) => break exit,
-                    },
-                });
+                    }
+                };
+            // This keeps the message from being copied through the stack, which takes a fifth of the
+            // time of a cast. Every branch below must `take` it, or it is leaked.
+            let (message, take) = (ManuallyDrop::new(message), ManuallyDrop::into_inner);
             cell.count_handled(1);
             let Running { actor: Some(actor), ctx } = &mut run else {
-                drop(ManuallyDrop::into_inner(message));
+                drop(take(message));
                 break Box::new(Exit::Killed);
             };
+            let claim = &mut claim;
             let exit = if ctx.has_origin() {
-                Handling {
-                    handler: handle_traced(actor, (ManuallyDrop::into_inner(message),), ctx),
-                    claim: &mut claim,
-                }
-                .await
+                Handling { handler: handle_traced(actor, (take(message),), ctx), claim }.await
             } else {
-                Handling {
-                    handler: actor.handle(ManuallyDrop::into_inner(message), ctx),
-                    claim: &mut claim,
-                }
-                .await
+                Handling { handler: actor.handle(take(message), ctx), claim }.await
             };
             if let Some(exit) = exit {
                 break exit;
