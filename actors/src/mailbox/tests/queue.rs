@@ -8,7 +8,7 @@ use crate::mailbox::{Pop, PushError, Pushed, Queue};
 #[test]
 fn an_idle_queue_is_small_and_its_ends_lie_a_cache_line_apart() {
     assert_eq!(size_of::<Queue<u64>>(), 112);
-    assert!(Queue::<u64>::ENDS_APART.iter().all(|&bytes| bytes >= 64));
+    assert_eq!(Queue::<u64>::ENDS_APART, [64, 72]);
 }
 
 /// M-2: only the push that ends the sleep says so.

@@ -52,8 +52,8 @@ pub struct ForeignIndex {
     descriptors: Option<Descriptors>,
 }
 
-/// The directories in `/proc` through which segments are opened. Looking them up for each object would
-/// take longer than mapping it.
+/// The directories in `/proc` through which segments are opened. They stay open, so that their paths are
+/// not resolved again for each object.
 #[derive(Debug)]
 struct Descriptors {
     foreign: OwnedFd,

@@ -2,7 +2,7 @@
 //!
 //! The result equals the postcard encoding of [`MessageHead`](super::MessageHead) and
 //! [`ReplyHead`](super::ReplyHead). Building those structs and serializing them would take a quarter of the
-//! time of a cast.
+//! sender's instructions for a cast.
 
 use std::ops::Deref;
 
