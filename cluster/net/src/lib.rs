@@ -44,6 +44,7 @@ mod frame;
 #[doc(hidden)]
 pub mod fuzz;
 mod handler;
+mod hedge;
 mod hello;
 mod hub;
 mod lane;

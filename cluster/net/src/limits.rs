@@ -114,6 +114,8 @@ pub(super) const STREAMS_PER_CONNECTION_MAX: usize = 16;
 pub(super) const NEGOTIATING_STREAMS_MAX: usize = 8;
 /// The address in a hello.
 pub(super) const ADDRESS_BYTES_MAX: usize = 256;
+/// After this time without an answer to a connection request, a second one is sent.
+pub(super) const SECOND_REQUEST_AFTER: Duration = Duration::from_millis(50);
 /// Dials that wait for the connection task.
 pub(super) const COMMANDS_MAX: usize = 1024;
 /// Keys of an allowlist.

@@ -19,7 +19,6 @@ use libp2p::{
     multiaddr::Protocol,
     swarm,
     swarm::SwarmEvent,
-    tcp,
 };
 use mobula_actors::id::NodeId;
 use socket2::{Domain, Socket, Type};
@@ -29,6 +28,7 @@ use super::{
     Identity, Inbound, Membership, Net, NetConfig, NetError,
     admission::{Admission, host, is_loopback, parse_address},
     buffers::keep_freed_frames,
+    hedge::HedgedTcp,
     hub::{Counters, Hub},
     limits::{COMMANDS_MAX, Limits, NEGOTIATING_STREAMS_MAX, REREAD_INTERVAL},
     muxer::Yamux,
@@ -161,8 +161,7 @@ fn check(config: &NetConfig) -> Result<(), NetError> {
 
 /// TCP without Nagle, sealed, yamux. All errors are I/O errors, timeouts of kind `TimedOut`.
 fn transport(muxer: Yamux, identity: Identity, limits: &Limits) -> Boxed<(PeerId, StreamMuxerBox)> {
-    let tcp = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
-    let tcp = TransportTimeout::with_outgoing_timeout(tcp, limits.dial_timeout)
+    let tcp = TransportTimeout::with_outgoing_timeout(HedgedTcp::new(), limits.dial_timeout)
         .map_err(|error| SocketError(timed_out(error)))
         .map(|socket, _| Paced::new(socket));
     let secure =
