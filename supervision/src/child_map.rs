@@ -40,13 +40,19 @@ impl<K: Copy + Ord, V> ChildMap<K, V> {
 
     /// Adds an entry, or replaces the one with this key.
     pub(crate) fn insert(&mut self, key: K, value: V) {
-        self.remove(&key);
-        self.len += 1;
         let Some((_, block)) = self.blocks.range_mut(..=key).next_back() else {
+            self.len += 1;
             self.blocks.insert(key, vec![(key, value)]);
             return;
         };
-        let (Ok(index) | Err(index)) = find(block, &key);
+        let index = match find(block, &key) {
+            Ok(index) => {
+                block[index].1 = value;
+                return;
+            }
+            Err(index) => index,
+        };
+        self.len += 1;
         if block.len() < BLOCK_ENTRIES {
             return block.insert(index, (key, value));
         }

@@ -1,5 +1,6 @@
 //! The arguments of a supervisor, the same for all its runs.
 
+use std::cell::LazyCell;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -105,10 +106,11 @@ impl SupervisorArgs {
     }
 
     /// Logs an event and passes it to the hook. It is only built if someone is interested.
-    pub(crate) fn emit(&self, event: impl Fn() -> Event) {
-        tracing::debug!(event = %event(), "supervision event");
+    pub(crate) fn emit(&self, event: impl FnOnce() -> Event) {
+        let event = LazyCell::new(event);
+        tracing::debug!(event = %*event, "supervision event");
         if let Some(hook) = &self.hook {
-            hook(&event());
+            hook(&event);
         }
     }
 }

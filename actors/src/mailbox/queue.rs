@@ -161,13 +161,10 @@ impl<T> Queue<T> {
     /// beforehand.
     #[inline(always)]
     pub fn push_beyond(&self, value: T, extra: usize) -> Result<Pushed, PushError<T>> {
-        let (block, slot, pushed) = match self.claim_inside() {
-            Some((block, slot)) => (block, slot, Pushed::Awake),
-            None => match self.claim_next(extra) {
-                Ok(claimed) => claimed,
-                Err(PushError::Full(())) => return Err(PushError::Full(value)),
-                Err(PushError::Closed(())) => return Err(PushError::Closed(value)),
-            },
+        let (block, slot, pushed) = match self.claim_slot(extra) {
+            Ok(claimed) => claimed,
+            Err(PushError::Full(())) => return Err(PushError::Full(value)),
+            Err(PushError::Closed(())) => return Err(PushError::Closed(value)),
         };
         // SAFETY: the claim is ours, and the block lives until the slot was popped.
         unsafe { Block::write(block, slot, value) };
@@ -185,11 +182,19 @@ impl<T> Queue<T> {
         wrap: impl FnOnce(V) -> T,
     ) -> Option<Pushed> {
         value.as_ref()?;
-        let inside = self.claim_inside().map(|(block, slot)| (block, slot, Pushed::Awake));
-        let (block, slot, pushed) = inside.or_else(|| self.claim_next(extra).ok())?;
+        let (block, slot, pushed) = self.claim_slot(extra).ok()?;
         // SAFETY: as in `push_beyond`.
         unsafe { Block::write(block, slot, wrap(value.take()?)) };
         Some(pushed)
+    }
+
+    /// Claims the next index. The caller must write to the slot.
+    #[inline(always)]
+    fn claim_slot(&self, extra: usize) -> Result<(*mut Block<T>, usize, Pushed), PushError<()>> {
+        match self.claim_inside() {
+            Some((block, slot)) => Ok((block, slot, Pushed::Awake)),
+            None => self.claim_next(extra),
+        }
     }
 
     /// Claims the next index in the common case: the consumer is awake, nobody else is claiming,

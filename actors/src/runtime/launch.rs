@@ -7,7 +7,6 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::actor::Actor;
 use crate::cell::{Cell, StartReceiver};
-use crate::context::Given;
 use crate::engine::Engine;
 use crate::error::SpawnError;
 use crate::runtime::actor_task::actor_task;
@@ -33,10 +32,8 @@ pub(crate) fn launch<A: Actor>(
         cell.close();
         return Err(SpawnError::Stopping);
     }
-    let Order { epoch, checkpoint, device, share, on_restart, .. } = order;
-    let given = Given { restored: checkpoint, device, share };
-    let start = Start::<A> { args, epoch, given, start_sender: None, on_restart };
-    cell.begin_run(epoch, None);
+    cell.begin_run(order.epoch, None);
+    let start = Start::<A>::new(args, order, None);
     spawn_on(engine, run, &cell, actor_task(cell.clone(), start_run(cell.clone(), start)))?;
     Ok(cell)
 }

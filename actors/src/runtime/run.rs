@@ -14,7 +14,7 @@ use crate::context::{Context, Given};
 use crate::exit::{Exit, Fault};
 use crate::id::Epoch;
 use crate::settings::OnRestart;
-use crate::spawner::Notice;
+use crate::spawner::{Notice, Order};
 
 /// The start of one run.
 pub(crate) struct Start<A: Actor> {
@@ -25,6 +25,14 @@ pub(crate) struct Start<A: Actor> {
     pub(crate) start_sender: Option<StartSender>,
     /// What happens to the waiting messages.
     pub(crate) on_restart: OnRestart,
+}
+
+impl<A: Actor> Start<A> {
+    pub(crate) fn new(args: A::Args, order: Order, start_sender: Option<StartSender>) -> Self {
+        let Order { epoch, checkpoint, device, share, on_restart, .. } = order;
+        let given = Given { restored: checkpoint, device, share };
+        Self { args, epoch, given, start_sender, on_restart }
+    }
 }
 
 /// A start in progress. It is boxed, as exits are, to keep idle actors small.

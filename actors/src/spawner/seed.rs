@@ -10,7 +10,6 @@ use super::{Order, Planted, Seed, Site};
 use crate::actor::{Actor, Kind};
 use crate::carrier::Carrier;
 use crate::cell::{Cell, Control};
-use crate::context::Given;
 use crate::engine::Engine;
 use crate::error::{SpawnError, Why};
 use crate::id::NodeId;
@@ -65,14 +64,7 @@ impl<A: Actor> Seed for SpecSeed<A> {
             return Err(SpawnError::Refused(text));
         }
         let (told, started) = oneshot::channel();
-        let start = Start::<A> {
-            args: self.args()?,
-            epoch: order.epoch,
-            given: Given { restored: order.checkpoint, device: order.device, share: order.share },
-            start_sender: Some(told),
-            on_restart: order.on_restart,
-        };
-        control.start_again(Box::new(start));
+        control.start_again(Box::new(Start::<A>::new(self.args()?, order, Some(told))));
         Ok(Planted { control: control.clone(), started })
     }
 

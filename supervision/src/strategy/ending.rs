@@ -72,8 +72,7 @@ impl Plan {
             .map(|(key, child)| {
                 let stop = child.ordered;
                 child.state = if stop { ChildState::Stopping } else { ChildState::Stopped };
-                let child = key;
-                if stop { Decision::Stop { child } } else { Decision::Release { child } }
+                if stop { Decision::Stop { child: key } } else { Decision::Release { child: key } }
             })
             .collect()
     }

@@ -143,13 +143,7 @@ impl MessageHead {
 
 impl Parts {
     pub(crate) fn of(outgoing: &Outgoing) -> Self {
-        let body_behind = is_behind(&outgoing.head);
-        let body = body_behind.then_some(outgoing.head.len());
-        let sizes = body.into_iter().chain(outgoing.payloads.iter().map(Bytes::len));
-        Self {
-            body_behind,
-            sizes: sizes.map(|size| u32::try_from(size).unwrap_or(u32::MAX)).collect(),
-        }
+        Self { body_behind: is_behind(&outgoing.head), sizes: part_sizes(outgoing).collect() }
     }
 
     /// The size of the data behind the head, which counts as the size of a message.
@@ -189,6 +183,14 @@ impl Parts {
 #[inline]
 fn is_behind(body: &[u8]) -> bool {
     body.len() > BODY_IN_HEAD_BYTES_MAX
+}
+
+/// Returns the sizes of the parts behind the head.
+#[inline]
+fn part_sizes(outgoing: &Outgoing) -> impl Iterator<Item = u32> {
+    let body = is_behind(&outgoing.head).then_some(outgoing.head.len());
+    let sizes = body.into_iter().chain(outgoing.payloads.iter().map(Bytes::len));
+    sizes.map(|size| u32::try_from(size).unwrap_or(u32::MAX))
 }
 
 /// Creates a frame that consists only of a head.

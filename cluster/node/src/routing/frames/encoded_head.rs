@@ -10,7 +10,7 @@ use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::wire::Outgoing;
 use smallvec::SmallVec;
 
-use super::{encode, is_behind};
+use super::{encode, is_behind, part_sizes};
 
 /// An encoded head, or its beginning.
 #[derive(Default)]
@@ -62,19 +62,11 @@ impl EncodedHead {
     }
 
     #[inline]
-    fn parts(&mut self, Outgoing { head: body, payloads, .. }: &Outgoing) {
-        let body_behind = is_behind(body);
+    fn parts(&mut self, outgoing: &Outgoing) {
+        let body_behind = is_behind(&outgoing.head);
         self.0.push(body_behind.into());
-        self.varint(payloads.len() as u64 + u64::from(body_behind));
-        if body_behind {
-            self.size(body);
-        }
-        payloads.iter().for_each(|payload| self.size(payload));
-    }
-
-    #[inline]
-    fn size(&mut self, part: &[u8]) {
-        self.varint(u32::try_from(part.len()).unwrap_or(u32::MAX).into());
+        self.varint(outgoing.payloads.len() as u64 + u64::from(body_behind));
+        part_sizes(outgoing).for_each(|size| self.varint(size.into()));
     }
 
     #[inline]
