@@ -1,12 +1,16 @@
 """An image model of `transformers` as a stage of a pipeline in Rust."""
 
+import sys
 from typing import Any
 
-import pyarrow as pa
-import torch
-from mobula import Actor, serve
-from mobula.data_stage import stage
-from transformers import AutoModel
+try:
+    import pyarrow as pa
+    import torch
+    from mobula import Actor, serve
+    from mobula.data_stage import stage
+    from transformers import AutoModel
+except ModuleNotFoundError as error:
+    sys.exit(f"{sys.executable} has no {error.name}: install it, or name another Python with --python")
 
 
 class Features(Actor):
