@@ -1,8 +1,8 @@
 //! A TCP transport that sends a second connection request if the first one is not answered soon.
 //!
 //! TCP repeats a lost request only after a second. Linux occasionally drops one that arrives while the
-//! listener is closing, which is just when the neighbours of a crashed node dial it, and they declare it
-//! dead only after all of them were refused.
+//! listener is closing, which is exactly when a crashed node is dialled. That node is declared dead only
+//! after every neighbour has been refused.
 
 use std::{
     io,
@@ -42,7 +42,7 @@ impl Transport for HedgedTcp {
         opts: DialOpts,
     ) -> Result<Self::Dial, TransportError<io::Error>> {
         let first = self.0.dial(address.clone(), opts)?;
-        // A transport of its own, so that the second socket is created only when it is needed.
+        // With a separate transport, the second socket is created only when it is needed.
         let second = move || plain_tcp().dial(address, opts).ok();
         Ok(hedge(first, second).boxed())
     }
@@ -71,49 +71,68 @@ fn plain_tcp() -> Tcp {
     Tcp::new(tcp::Config::default().nodelay(true))
 }
 
-/// Returns the earlier result of two attempts. The second one is started only if the first takes long.
-async fn hedge<F: Future>(first: F, start_second: impl FnOnce() -> Option<F>) -> F::Output {
+/// Returns the earlier result of two attempts. The second one is started only if the first takes long,
+/// and counts only if the peer has answered it.
+async fn hedge<T, F: Future<Output = io::Result<T>>>(
+    first: F,
+    start_second: impl FnOnce() -> Option<F>,
+) -> io::Result<T> {
     let mut first = pin!(first);
     if let Ok(result) = tokio::time::timeout(SECOND_REQUEST_AFTER, &mut first).await {
         return result;
     }
-    let Some(second) = start_second() else { return first.await };
+    let second = async { Some(start_second()?.await).filter(is_answer) };
     tokio::select! {
         biased;
         result = first => result,
-        result = second => result,
+        Some(result) = second => result,
     }
+}
+
+/// Other errors, such as a lack of free ports, say nothing about the first attempt.
+fn is_answer<T>(result: &io::Result<T>) -> bool {
+    result.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::ErrorKind::{self, AddrNotAvailable, ConnectionRefused};
     use std::time::Duration;
 
     use tokio::time::{Instant, sleep};
 
     use super::*;
 
-    /// Returns the name of the attempt that won, and when.
-    async fn race(first_ms: u64, second_ms: Option<u64>) -> (&'static str, u128) {
-        let attempt = |name, ms| sleep(Duration::from_millis(ms)).map(move |()| name);
+    type Outcome = Result<&'static str, ErrorKind>;
+
+    async fn attempt((outcome, ms): (Outcome, u64)) -> io::Result<&'static str> {
+        sleep(Duration::from_millis(ms)).await;
+        Ok(outcome?)
+    }
+
+    /// Returns the outcome of a dial whose first attempt succeeds after `first_ms`, and its duration.
+    async fn dial(first_ms: u64, second: Option<(Outcome, u64)>) -> (Outcome, u128) {
         let start = Instant::now();
-        let second = || second_ms.map(|ms| attempt("second", ms));
-        (hedge(attempt("first", first_ms), second).await, start.elapsed().as_millis())
+        let result = hedge(attempt((Ok("first"), first_ms)), || second.map(attempt)).await;
+        (result.map_err(|error| error.kind()), start.elapsed().as_millis())
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_second_request_replaces_a_lost_one() {
-        assert_eq!(race(1_000, Some(1)).await, ("second", 51));
+        for answer in [Ok("second"), Err(ConnectionRefused)] {
+            assert_eq!(dial(1_000, Some((answer, 1))).await, (answer, 51));
+        }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_first_request_still_counts() {
-        assert_eq!(race(80, Some(80)).await, ("first", 80));
-        assert_eq!(race(80, None).await, ("first", 80));
+    async fn a_slow_first_request_counts_if_the_second_is_later_or_fails_locally() {
+        for second in [Some((Ok("second"), 80)), Some((Err(AddrNotAvailable), 0)), None] {
+            assert_eq!(dial(80, second).await, (Ok("first"), 80));
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn there_is_no_second_request_after_a_quick_answer() {
-        hedge(sleep(Duration::from_millis(49)), || panic!("a second request was made")).await;
+        assert_eq!(dial(49, Some((Ok("second"), 0))).await, (Ok("first"), 49));
     }
 }
