@@ -39,7 +39,7 @@ pub(crate) use crate::wire::discard::{discarding_by, unanswered};
 pub(crate) use crate::wire::encoding::{
     EncodeContext, NotPushed, encode_message, push_message, with_encoding,
 };
-pub use crate::wire::encoding::{encode, pass_on};
+pub use crate::wire::encoding::{encode, pass_on, when_sent};
 pub use crate::wire::outgoing::Outgoing;
 pub(crate) use crate::wire::outgoing::Rollback;
 pub use crate::wire::payload::Payload;

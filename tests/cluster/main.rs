@@ -50,3 +50,4 @@ mod strangers;
 mod support;
 mod trees;
 mod versions;
+mod waiting;

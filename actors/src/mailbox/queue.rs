@@ -46,7 +46,8 @@ pub(super) struct Tail<T> {
 /// `first` and `owed`.
 ///
 /// The order matters: what one side writes with every message lies 64 bytes from what the other side
-/// reads with every message, so that the two never share a cache line, unless every pop is published.
+/// reads with every message, so that the two never share a cache line. The exception is
+/// `published` in a small or [prompt](Queue::prompt) queue, which every pop writes.
 /// Aligned lines would cost an idle queue twice the memory.
 #[repr(C)]
 pub(super) struct Head<T> {

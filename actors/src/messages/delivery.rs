@@ -32,9 +32,9 @@ pub(crate) enum Delivery<M: Send + 'static> {
 
 type Transfer = BoxFuture<'static, Result<(), (Outgoing, Why)>>;
 
-/// A message for another node that was not passed to the carrier yet.
+/// A message for another node that the carrier has not accepted yet.
 pub(crate) struct RemoteSend<M: Send + 'static> {
-    /// The result of an earlier attempt, which is dropped before the message.
+    /// The encoded message of a refused attempt. Declared first, so that it is dropped before `message`.
     encoded: Option<Outgoing>,
     target: ActorRef<M>,
     message: M,
@@ -104,7 +104,7 @@ impl<M: Send + 'static> Delivery<M> {
         Self::Remote(Box::new(RemoteSend { encoded: None, target, message, expiry, deadline }))
     }
 
-    /// Uses the encoded form from an attempt that was refused, so that no message is encoded twice.
+    /// Uses the encoded message of a refused attempt instead of encoding it again.
     pub(crate) fn reusing(mut self, encoded: Option<Outgoing>) -> Self {
         if let Self::Remote(send) = &mut self {
             send.encoded = encoded;

@@ -37,7 +37,7 @@ pub struct SendMessage<M: Send + 'static>(Option<Box<WaitingSend<M>>>);
 /// A message that waits for capacity, or for the sender to yield first.
 struct WaitingSend<M: Send + 'static> {
     target: ActorRef<M>,
-    /// The result of a first attempt, which is dropped before the message.
+    /// The encoded message of a refused attempt. Declared first, so that it is dropped before `message`.
     encoded: Option<Outgoing>,
     /// `None` once the delivery has started.
     message: Option<M>,

@@ -8,7 +8,7 @@ use scoped_tls::scoped_thread_local;
 use serde::{Serialize, ser};
 use smallvec::SmallVec;
 
-use super::outgoing::Rollbacks;
+use super::outgoing::{Rollbacks, WhenSent};
 use super::trace::described;
 use super::{CARRIER, CallId, OUTSIDE, Outgoing, Payloads, Protocol, Schema};
 use crate::carrier::{Address, Carrier};
@@ -33,8 +33,9 @@ pub(crate) struct EncodeContext<'a> {
 /// A message that could not be pushed.
 pub(crate) struct NotPushed {
     pub(crate) why: Why,
-    /// For the next attempt, unless the encoding failed. Encoding may have effects that cannot be undone,
-    /// such as keeping an object for the receiver. It must be dropped before the message.
+    /// The encoded message, which must be dropped before the original; `None` if the encoding failed.
+    /// The next attempt reuses it, because encoding may have effects that cannot be undone, such as
+    /// keeping an object for the receiver.
     pub(crate) encoded: Option<Outgoing>,
 }
 
@@ -72,6 +73,16 @@ pub fn encode<T: Serialize + ?Sized>(
 /// As for [`encode`].
 pub fn pass_on<M: Protocol>(carrier: &Arc<dyn Carrier>, message: &M) -> Result<Outgoing, Why> {
     encode_as(true, None, carrier, message)
+}
+
+/// Runs `action` when the message that is being encoded has been sent, which may be much later or never.
+/// Does nothing outside an encoding.
+#[doc(hidden)]
+pub fn when_sent(action: impl Fn() + Send + Sync + 'static) {
+    if ENCODING.is_set() {
+        ENCODING
+            .with(|state| state.borrow_mut().outgoing.rollbacks.push(Arc::new(WhenSent(action))));
+    }
 }
 
 /// Like [`encode`], for a message to an actor.

@@ -12,6 +12,19 @@ use super::{CallId, Payloads, Schema};
 pub(crate) trait Rollback: Send + Sync {
     /// Undoes the registration, because the message was not sent.
     fn roll_back(&self);
+    /// Called instead if the message was sent.
+    fn commit(&self) {}
+}
+
+/// An action that runs only if the message is sent.
+pub(super) struct WhenSent<F>(pub(super) F);
+
+impl<F: Fn() + Send + Sync> Rollback for WhenSent<F> {
+    fn roll_back(&self) {}
+
+    fn commit(&self) {
+        self.0();
+    }
 }
 
 /// An encoded message that was not sent yet. Dropping it undoes the registrations of the encoding.
@@ -69,7 +82,9 @@ impl Outgoing {
     /// Marks the message as sent, which keeps its calls registered.
     #[inline]
     pub fn sent(&mut self) {
-        self.rollbacks.0.clear();
+        while let Some(registration) = self.rollbacks.0.pop() {
+            registration.commit();
+        }
     }
 }
 

@@ -61,6 +61,11 @@ impl Calls {
         })
     }
 
+    /// Records that the call is still on this node.
+    pub(crate) fn unsent(&self, number: u64) {
+        self.table().pending.entry(number).and_modify(|pending| pending.sent_to = None);
+    }
+
     /// Marks a call as cancelled. Returns the node that must be told.
     pub(crate) fn cancel(&self, number: u64) -> Option<NodeId> {
         let mut table = self.table();
@@ -112,6 +117,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use mobula_actors::carrier::Carrier;
+    use mobula_actors::id::PeerKey;
     use mobula_actors::wire::Payloads;
 
     use super::*;
@@ -121,6 +127,16 @@ mod tests {
     impl Answer for Nobody {
         fn answer(&self, _: &Arc<dyn Carrier>, _: NodeId, _: &[u8], _: Payloads) {}
         fn fail(&self, _: CallError) {}
+    }
+
+    #[test]
+    fn a_broken_connection_fails_only_the_calls_that_have_left() {
+        let (calls, node) = (Calls::default(), NodeId { key: PeerKey([1; 32]), boot: 1 });
+        let [left, refused] = [(); 2].map(|()| calls.register(Arc::new(Nobody)).unwrap());
+        assert!(calls.sent(left, node) && calls.sent(refused, node));
+        calls.unsent(refused);
+        calls.fail_all(node);
+        assert!(calls.take(left).is_none() && calls.take(refused).is_some());
     }
 
     /// D-2, D-3.

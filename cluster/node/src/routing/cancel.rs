@@ -76,6 +76,15 @@ impl Routing {
         }
     }
 
+    /// Undoes [`record_sent`](Self::record_sent) for a message that was refused, so that its calls do not
+    /// fail with a connection that they never used.
+    #[cold]
+    pub(super) fn record_unsent(&self, calls: &[CallId]) {
+        for call in calls.iter().filter(|call| call.origin == self.peers.id) {
+            self.calls.unsent(call.number);
+        }
+    }
+
     pub(super) fn send_cancel(&self, node: NodeId, number: u64) {
         if node == self.peers.id {
             self.cancellations.insert(CallId { origin: node, number });

@@ -225,8 +225,13 @@ impl Routing {
         // Results are rebuilt and not passed on, here and in `push`: copying an `Ok` stalls the processor.
         match self.push_linked(lane, to, outgoing, deadline) {
             Ok(()) => Ok(()),
-            Err(Why::Unreachable) => self.push_unlinked(lane, to, outgoing, deadline),
-            Err(why) => Err(why),
+            Err(Why::Unreachable) => self
+                .push_unlinked(lane, to, outgoing, deadline)
+                .inspect_err(|_| self.record_unsent(&outgoing.calls)),
+            Err(why) => {
+                self.record_unsent(&outgoing.calls);
+                Err(why)
+            }
         }
     }
 
@@ -347,6 +352,11 @@ impl Routing {
         else {
             return Err(Why::Stopped);
         };
+        // A mailbox that refuses the message answers its calls, so it could not be sent again.
+        let mailbox = inbound.control();
+        if mailbox.backlog() >= mailbox.capacity() && !mailbox.has_ended() {
+            return Err(Why::Full);
+        }
         let payloads = outgoing.payloads.clone();
         let inbox = InboundMessage {
             from: self.peers.id,
@@ -356,7 +366,8 @@ impl Routing {
             credit: 0,
         };
         self.record_sent(&outgoing.calls, self.peers.id);
-        inbound.deliver(&carrier, inbox, 0)?;
+        // Other senders may have taken the room since the check.
+        inbound.deliver(&carrier, inbox, usize::MAX)?;
         outgoing.sent();
         Ok(())
     }

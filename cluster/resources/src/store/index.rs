@@ -48,7 +48,7 @@ pub(super) struct Indexed {
 #[derive(Debug)]
 pub struct ForeignIndex {
     memory: OwnedFd,
-    /// `None` if they could not be opened; every object is then requested from its owner.
+    /// `None` if `/proc` could not be opened; every object is then requested from its owner.
     descriptors: Option<Descriptors>,
 }
 

@@ -339,8 +339,20 @@ impl Store {
         ObjectRef::held(self.clone(), address)
     }
 
-    /// Notes that a reference leaves in a message.
-    pub(super) fn sent(&self, id: ObjectId) {
+    /// Notes that a reference was encoded into a message. If the message then waits for long, the object
+    /// is kept again when it leaves, since the first lease may end before it arrives.
+    pub(super) fn encoded(&self, id: ObjectId) {
+        self.sent(id);
+        let (store, encoded_at) = (self.clone(), tokio::time::Instant::now());
+        wire::when_sent(move || {
+            if encoded_at.elapsed() > LEASE / 3 {
+                store.sent(id);
+            }
+        });
+    }
+
+    /// Keeps an object until the receiver of a reference confirms it, or for one lease.
+    fn sent(&self, id: ObjectId) {
         let until = self.now().after(LEASE);
         let mut state = self.state();
         state.catalog.sent(id, until);

@@ -146,7 +146,7 @@ impl Serialize for ObjectRef {
             return WireRef::new(self).serialize(serializer);
         }
         if let Some(store) = self.store() {
-            store.sent(self.id());
+            store.encoded(self.id());
         }
         self.address().serialize(serializer)
     }
