@@ -64,7 +64,7 @@ MUTANTS: list[tuple[str, str, str, str]] = [
      "Shutdown::Brutal => self.kill(resources),",
      "Shutdown::Brutal => handle.stop(Exit::Shutdown),"),
     ("temporary_keeps_its_arguments", SRC + "child_entry.rs",
-     "            self.recipe = None;\n", "            self.is_new = false;\n"),
+     "            self.recipe = None;\n", ""),
     ("orphans_not_waited_for", SRC + "supervisor.rs",
      "args.directory.orphans.wait_until_ended().await;", "tokio::task::yield_now().await;"),
     ("need_checked_only_at_the_first_start", SRC + "supervisor_args.rs",
