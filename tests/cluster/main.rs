@@ -23,6 +23,7 @@ mod guests;
 #[cfg(all(feature = "process", target_os = "linux"))]
 mod holdings;
 mod inspections;
+mod joining;
 mod large;
 mod lives;
 #[cfg(all(feature = "device", feature = "process", target_os = "linux"))]

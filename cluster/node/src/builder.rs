@@ -179,8 +179,9 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets the size up to which all nodes are connected with each other (default 128, at least 3). In a
-    /// larger cluster, connections are opened on demand. All nodes must use the same number.
+    /// Sets the size up to which all nodes are connected with each other (default 128; less than 3 counts
+    /// as 3). In a larger cluster, connections are opened on demand. All nodes must use the same number;
+    /// otherwise groups can miss members.
     pub fn full_mesh_up_to(mut self, nodes: usize) -> Self {
         self.gossip.section_members_max = nodes.max(SPEAKERS);
         self
@@ -378,6 +379,7 @@ fn assemble(
         handle.spawn(cluster.peers.clone().keep_connected()),
         handle.spawn(cluster.peers.clone().close_idle_links(limits.idle_timeout)),
         handle.spawn(cluster.peers.clone().find_seeds()),
+        handle.spawn(cluster.peers.clone().warn_unless_joined()),
         handle.spawn(cluster.hosting.clone().keep_books()),
         handle.spawn(cluster.names.clone().keep_names()),
         handle.spawn(cluster.groups.clone().keep_groups()),

@@ -40,7 +40,7 @@ pub struct Member {
     pub kinds: Vec<String>,
     /// Its labels.
     pub labels: Vec<String>,
-    /// CPU capacity in thousandths of a core: total and free. In a cluster of more than 128 nodes, free
+    /// CPU capacity in thousandths of a core: total and free. In a cluster beyond a full mesh, free
     /// capacity is known for a few nodes only, and zero for the others.
     pub cpu_milli: (u64, u64),
     /// Memory in bytes: total and free.
@@ -90,7 +90,9 @@ pub(super) struct Driven {
 const GONE_MAX: usize = 4_096;
 
 impl Membership {
-    pub(crate) fn new(me: NodeId, seeds: Seeds, config: Config) -> Self {
+    pub(crate) fn new(me: NodeId, mut seeds: Seeds, config: Config) -> Self {
+        // All nodes may be given the same list.
+        seeds.keyed.retain(|(key, _)| *key != me.key);
         // The seed for sampling needs no secrecy; it must only differ between nodes and incarnations.
         let seed = crate::members::peers::origin_of(me);
         let gossip = Gossip::new(me.key, me.boot, seed, config);

@@ -14,6 +14,8 @@ use crate::members::peers::Peers;
 
 /// How often a node that knows no other one dials the addresses that it was told to join.
 const DIAL_AGAIN: Duration = Duration::from_millis(250);
+/// How long a node may fail to join before it logs a warning.
+const JOIN_WARNING_AFTER: Duration = Duration::from_secs(10);
 
 /// The nodes that a node was told to join.
 #[derive(Debug, Default)]
@@ -127,6 +129,21 @@ impl Peers {
                 }
             }
             tokio::time::sleep(DIAL_AGAIN).await;
+        }
+    }
+
+    /// Warns once if this node was told to join others and has met none. Single failures are normal
+    /// while a cluster starts, and are logged only for debugging.
+    pub(crate) async fn warn_unless_joined(self: Arc<Self>) {
+        tokio::time::sleep(JOIN_WARNING_AFTER).await;
+        let is_alone = self.membership.driven().gossip.members().next().is_none();
+        if is_alone && self.membership.awaits_seeds() {
+            tracing::warn!(
+                target: "mobula::node", me = %self.id,
+                "no node to join has admitted this one in {JOIN_WARNING_AFTER:?}: check that they are \
+                 running, reachable and not overloaded, and that this node is a member; it keeps \
+                 trying, and the log level debug shows why each attempt fails"
+            );
         }
     }
 }

@@ -1,0 +1,63 @@
+//! A node that cannot join says so.
+
+use std::fmt::Debug;
+
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tracing::field::Field;
+use tracing::level_filters::LevelFilter;
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Event, Level, Metadata, Subscriber};
+
+use crate::support::{PATIENCE, member, members};
+
+/// Passes on the fields of each warning as one line.
+struct Warnings(UnboundedSender<String>);
+
+impl Subscriber for Warnings {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.is_event() && *metadata.level() == Level::WARN
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(LevelFilter::WARN)
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        let mut fields = Vec::new();
+        event.record(&mut |_: &Field, value: &dyn Debug| fields.push(format!("{value:?}")));
+        let _ = self.0.send(fields.join(" "));
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+}
+
+#[tokio::test]
+async fn a_node_that_is_not_admitted_warns_and_one_that_lists_only_itself_does_not() {
+    // It is global, because each node logs from a thread of its own.
+    let (sender, mut warnings) = unbounded_channel();
+    tracing::subscriber::set_global_default(Warnings(sender)).unwrap();
+    let [(keys, list), (other_keys, other_list)] = [members(1), members(1)];
+    let earlier = member(keys[0].clone(), &list, None).start().await.unwrap();
+    let with_own_address = member(keys[0].clone(), &list, Some(&earlier));
+    earlier.stop().await;
+    let first = with_own_address.start().await.unwrap();
+    let stranger = member(other_keys[0].clone(), &other_list, Some(&first)).start().await.unwrap();
+
+    let ids = [&first, &stranger].map(|node| node.id().unwrap().to_string());
+    let first_to_warn = async {
+        loop {
+            let warning = warnings.recv().await.unwrap();
+            let id = ids.iter().find(|id| warning.contains(*id));
+            if let Some(id) = id.filter(|_| warning.contains("no node to join has admitted")) {
+                return id;
+            }
+        }
+    };
+    assert_eq!(tokio::time::timeout(PATIENCE, first_to_warn).await, Ok(&ids[1]));
+}
