@@ -123,8 +123,10 @@ impl<'a> Execution<'a> {
 
     /// Counts a row on which a stage has failed.
     pub(super) fn count_bad(&self, meter: &Meter, row: &BadRow) -> Result<()> {
+        // The job counts first, so that its error includes every row that the stage has counted.
+        let tolerated = self.tolerance.add(1, row);
         meter.bad.add(1);
-        self.tolerance.add(1, row)?;
+        tolerated?;
         let never_works = meter.good.get() == 0 && meter.bad.get() >= FIRST_FAILURES_MAX;
         if never_works && !self.is_lenient { Err(self.tolerance.exceeded()) } else { Ok(()) }
     }
