@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::{AbortHandle, JoinHandle};
 
 use crate::actor::Actor;
-use crate::cell::{Cell, Control, Envelope, Signal};
+use crate::cell::{Cell, CellState, Control, Envelope, Signal};
 use crate::context::checkpoint::Checkpointing;
 use crate::context::receipts::Receipts;
 use crate::context::relations::Relations;
@@ -32,6 +32,7 @@ use crate::messages::delivery::LocalSend;
 use crate::monitor::Monitor;
 use crate::observe::{IS_OBSERVED, Origin};
 use crate::reference::{ActorRef, Route};
+use crate::runtime::background::SpawnBoxed;
 use crate::runtime::panics::{catch_panic, panic_text};
 
 /// The number of messages from timers and pipes that may exceed the capacity of a mailbox.
@@ -232,7 +233,7 @@ impl<A: Actor> Context<A> {
         let on_down = Box::new(move |down| {
             if let Some(cell) = cell.upgrade() {
                 // `notice` is code of the watcher, so it runs in the task of the watcher.
-                cell.signal_run(epoch, Signal::Notice(Box::new(move || notice(down))));
+                cell.signal_run(epoch, cell.notice(move || notice(down)));
             }
         });
         target.watch(Monitor { on_down, watcher: Some(watching) });
@@ -311,7 +312,7 @@ impl<A: Actor> Context<A> {
         &mut self,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> AbortHandle {
-        let task = self.engine().runtime().spawn(task);
+        let task = self.engine().runtime().spawn_boxed(task);
         let handle = task.abort_handle();
         let tasks = &mut self.cold().tasks;
         if tasks.len() == tasks.capacity() {
@@ -347,19 +348,28 @@ impl<A: Actor> Context<A> {
 impl<A: Actor> Drop for Context<A> {
     fn drop(&mut self) {
         let Some(cold) = &mut self.cold else { return };
-        let mut tasks = std::mem::take(&mut cold.tasks);
-        let relations = cold.relations.take().filter(|relations| relations.has_children());
-        tasks.retain(|task| !task.is_finished());
-        for task in &tasks {
-            task.abort();
-        }
-        tasks.append(&mut cold.outlasting);
-        if let Some(relations) = relations {
-            tasks.push(self.engine().runtime().spawn(relations.end()));
-        }
-        if !tasks.is_empty() {
-            self.cell.leave_pipes(tasks);
-        }
+        let tasks = std::mem::take(&mut cold.tasks);
+        end_tasks(&self.cell, tasks, &mut cold.outlasting, cold.relations.take());
+    }
+}
+
+/// Aborts the tasks of a run, and leaves those to its cell that the end of the run must wait for.
+fn end_tasks(
+    cell: &CellState,
+    mut tasks: Vec<JoinHandle<()>>,
+    outlasting: &mut Vec<JoinHandle<()>>,
+    relations: Option<Box<Relations>>,
+) {
+    tasks.retain(|task| !task.is_finished());
+    for task in &tasks {
+        task.abort();
+    }
+    tasks.append(outlasting);
+    if let Some(relations) = relations.filter(|relations| relations.has_children()) {
+        tasks.push(cell.engine().runtime().spawn_boxed(relations.end()));
+    }
+    if !tasks.is_empty() {
+        cell.leave_pipes(tasks);
     }
 }
 

@@ -219,7 +219,7 @@ impl Engine {
         drop(before);
         // Removes an actor that has ended in the meantime.
         if cell.has_ended() {
-            self.unexport(cell);
+            self.unexport(cell.id(), Arc::as_ptr(cell).cast());
         }
     }
 
@@ -235,12 +235,10 @@ impl Engine {
     }
 
     /// Removes a cell from the export table, unless another cell of the actor has replaced it.
-    pub(crate) fn unexport<M: Send + 'static>(&self, cell: &Cell<M>) {
-        let actor = cell.id();
+    pub(crate) fn unexport(&self, actor: ActorId, cell: *const ()) {
         let mut tables = self.tables();
-        let is_it = |export: &Export| {
-            std::ptr::addr_eq(Arc::as_ptr(&export.inbound.control()), std::ptr::from_ref(cell))
-        };
+        let is_it =
+            |export: &Export| std::ptr::addr_eq(Arc::as_ptr(&export.inbound.control()), cell);
         let listed = tables.exports.get(&actor).is_some_and(is_it);
         // The entry may own the last reference to the cell, so it is dropped outside the lock.
         let entry = if listed { tables.exports.remove(&actor) } else { None };

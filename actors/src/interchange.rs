@@ -23,6 +23,8 @@ mod calls;
 #[cfg_attr(not(feature = "messagepack"), path = "interchange/no_format.rs")]
 mod format;
 mod kept;
+#[cfg(feature = "messagepack")]
+mod reader;
 
 use std::any::Any;
 use std::fmt;
@@ -47,7 +49,9 @@ use crate::monitor::Monitor;
 use crate::reference::ActorRef;
 use crate::reference::exported::ExportedCell;
 use crate::runtime::clock::now;
-use crate::wire::{Protocol, decode_for, discarding, with_decoding, with_encoding};
+use crate::wire::{
+    Protocol, decode_for, discarding, is_decoding_message_pack, undecodable, with_encoding,
+};
 
 /// The state of a connection to a program in another language: the numbers it knows and the memory
 /// it shares.
@@ -143,7 +147,7 @@ impl<M: Protocol> AnyRef for ActorRef<M> {
     ) -> Result<BoxFuture<'static, ()>, Why> {
         let InboundMessage { from, head, payloads, deadline, .. } = inbox;
         let message = decode_for::<M>(Some(Self::id(self)), carrier, from, head, payloads)
-            .map_err(|text| Why::Incompatible(format!("{}: {text}", M::NAME)))?;
+            .map_err(|text| undecodable(M::NAME, &text))?;
         Ok(Box::pin(delivered(self.resolve(&message), message, deadline)))
     }
 
@@ -188,15 +192,19 @@ pub(crate) async fn delivered<M: Protocol>(
         Err(_) => delivery.give_up().map(|message| (message, Why::Expired)),
     };
     let Some((message, why)) = refused else { return };
-    tracing::debug!(actor = %target.id(), %why, "message from a process refused");
-    let said: fn() -> Why = match why {
+    discarding(note_refusal(target.id(), &why), || drop(message));
+}
+
+/// Logs why a message was refused, and returns the reason that its callers are given.
+fn note_refusal(actor: ActorId, why: &Why) -> fn() -> Why {
+    tracing::debug!(%actor, %why, "message from a process refused");
+    match why {
         Why::Full => || Why::Full,
         Why::Stopped => || Why::Stopped,
         Why::Expired => || Why::Expired,
         Why::Unreachable => || Why::Unreachable,
         _ => || Why::NoRoute,
-    };
-    discarding(said, || drop(message));
+    }
 }
 
 impl fmt::Debug for dyn AnyRef {
@@ -251,18 +259,14 @@ impl Serialize for RawBytes<'_> {
 #[inline]
 #[must_use]
 pub fn is_reading() -> bool {
-    let is_one =
-        |context: &mut crate::wire::DecodeContext<'_>| Ok(context.carrier.interchange().is_some());
-    with_decoding::<_, serde::de::value::Error>(is_one).unwrap_or(false)
+    is_decoding_message_pack()
 }
 
 /// Whether the current value is being encoded for a connection with an [`Interchange`], and not for
 /// another node.
 #[must_use]
 pub fn is_writing() -> bool {
-    let is_one =
-        |context: &mut crate::wire::EncodeContext<'_>| Ok(context.carrier.interchange().is_some());
-    with_encoding::<_, serde::de::value::Error>(is_one).unwrap_or(false)
+    with_encoding(|context| Ok(context.carrier.interchange().is_some())).unwrap_or(false)
 }
 
 /// Decodes an extension of this type with `N` bytes.

@@ -85,6 +85,7 @@ pub use messages::stream::{ReplyStream, SendItem, StreamError, StreamSender, Uns
 pub use metrics;
 pub use reference::ActorRef;
 pub use retry::Retry;
+pub use runtime::background::SpawnBoxed;
 pub use runtime::watchdog::Stuck;
 pub use settings::{OnPartition, OnRestart, Restart, Run, Settings, Shutdown};
 pub use spec::{Again, Once, Spec};

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use crate::carrier::{Address, Carrier};
-use crate::cell::{Cell, Control, Signal};
+use crate::cell::{Cell, Control};
 use crate::demand::{Near, Neighbour};
 use crate::error::{Rejected, Why};
 use crate::exit::Exit;
@@ -186,7 +186,7 @@ impl<M: Send + 'static> ActorRef<M> {
     /// number of such messages.
     pub fn notify(&self, message: M) {
         if let Ok(cell) = self.locate() {
-            cell.signal(Signal::Notice(Box::new(move || message)));
+            cell.signal(cell.notice(move || message));
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod actor_task;
 pub(crate) mod alarm;
+pub(crate) mod background;
 pub(crate) mod clock;
 pub(crate) mod launch;
 pub(crate) mod message_loop;

@@ -14,6 +14,7 @@
 mod decoding;
 mod discard;
 mod encoding;
+pub(crate) mod erased;
 mod outgoing;
 mod payload;
 mod shape;
@@ -32,7 +33,9 @@ use smallvec::SmallVec;
 use crate::carrier::Carrier;
 use crate::engine::Engine;
 use crate::id::NodeId;
-pub(crate) use crate::wire::decoding::{DecodeContext, decode_for, decode_into, with_decoding};
+pub(crate) use crate::wire::decoding::{
+    DecodeContext, decode_for, decode_into, is_decoding_message_pack, undecodable, with_decoding,
+};
 pub use crate::wire::decoding::{decode, sender};
 pub use crate::wire::discard::discarding;
 pub(crate) use crate::wire::discard::{discarding_by, unanswered};
@@ -177,6 +180,20 @@ pub struct CallId {
 
 /// The payloads of a message by index. A single one needs no allocation.
 pub type Payloads = SmallVec<[Bytes; 1]>;
+
+/// How a connection encodes its messages.
+#[derive(Clone, Copy)]
+enum Format {
+    Postcard,
+    MessagePack,
+}
+
+impl Format {
+    #[inline]
+    fn of(carrier: &Arc<dyn Carrier>) -> Self {
+        if carrier.interchange().is_some() { Self::MessagePack } else { Self::Postcard }
+    }
+}
 
 // The carrier of the innermost message that is being encoded or decoded.
 scoped_thread_local!(static CARRIER: Arc<dyn Carrier>);

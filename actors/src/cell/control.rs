@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use crate::cell::{Cell, KILLED, Phase, RETIRED, SIGNALLED, Signal};
+use crate::cell::{Cell, RETIRED, Signal};
 use crate::engine::inspect::Inspection;
 use crate::exit::Exit;
 use crate::id::{ActorId, Epoch};
@@ -52,7 +52,7 @@ impl<M: Send + 'static> Control for Cell<M> {
     }
 
     fn epoch(&self) -> Epoch {
-        Epoch(self.epoch.load(Ordering::Acquire))
+        self.state.epoch()
     }
 
     fn kind(&self) -> &'static str {
@@ -80,14 +80,9 @@ impl<M: Send + 'static> Control for Cell<M> {
     }
 
     fn kill(&self, exit: Exit) {
-        let mut inner = self.inner();
-        if !matches!(inner.phase, Phase::Starting | Phase::Running) {
-            return;
+        if self.mark_killed(None, exit) {
+            self.wake();
         }
-        inner.cold().kill.get_or_insert(exit);
-        self.flags.fetch_or(KILLED, Ordering::SeqCst);
-        drop(inner);
-        self.wake();
     }
 
     fn monitor(&self, monitor: Monitor) {
@@ -95,15 +90,9 @@ impl<M: Send + 'static> Control for Cell<M> {
     }
 
     fn start_again(&self, run: Box<dyn Any + Send>) {
-        let mut inner = self.inner();
-        if !matches!(inner.phase, Phase::Between { .. }) {
-            return;
+        if self.signal_start(run) {
+            self.wake();
         }
-        inner.phase = Phase::Starting;
-        inner.cold().signals.push_back(Signal::Start(run));
-        self.flags.fetch_or(SIGNALLED, Ordering::SeqCst);
-        drop(inner);
-        self.wake();
     }
 
     fn retire(&self) {
@@ -116,7 +105,7 @@ impl<M: Send + 'static> Control for Cell<M> {
     }
 
     fn inspect(&self) -> Inspection {
-        self.inspection()
+        self.inspection(self.queue.len(), self.queue.capacity())
     }
 
     fn as_any_arc(self: Arc<Self>) -> Arc<dyn Any + Send + Sync> {

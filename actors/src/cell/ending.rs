@@ -4,7 +4,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tokio::task::JoinHandle;
 
-use crate::cell::{Cell, Control, Envelope, KILLED, Phase, RETIRED, SIGNALLED, STOPPING};
+use crate::cell::{
+    Cell, CellState, Control, Envelope, KILLED, Phase, RETIRED, SIGNALLED, STOPPING,
+};
 use crate::error::Why;
 use crate::exit::{Down, Exit};
 use crate::mailbox::sync::Ordering;
@@ -14,82 +16,21 @@ use crate::spawner::Notice;
 use crate::wire::discarding_by;
 
 impl<M: Send + 'static> Cell<M> {
-    /// Takes over the pipes of an ending run.
-    pub(crate) fn leave_pipes(&self, pipes: Vec<JoinHandle<()>>) {
-        self.inner().cold().pipes = pipes;
-    }
-
-    /// Waits until the pipes of the ended run have been dropped (K-2). They have been aborted, so
-    /// each ends at its next await point.
-    pub(crate) async fn pipes_gone(&self) {
-        let pipes = self.inner().take(|cold| &mut cold.pipes);
-        for pipe in pipes {
-            // An error means that the pipe was aborted.
-            let _ = pipe.await;
-        }
-    }
-
     /// Reports that the run has ended, after its state was dropped (K-2). If the start had failed,
     /// the spawner is notified instead of the supervisor.
     pub(crate) fn end_run(&self, exit: &Exit) {
-        let epoch = self.epoch();
-        let (signals, monitors, names, supervision, restarting, alive, began) = {
-            let mut inner = self.inner();
-            if !matches!(inner.phase, Phase::Running | Phase::Starting) {
-                return;
-            }
-            let supervision = inner.supervision().cloned();
-            let restarting = supervision.as_ref().is_some_and(|s| s.restart.after(exit));
-            let began = inner.phase == Phase::Running;
-            inner.phase = Phase::Between { restarting };
-            inner.take(|cold| &mut cold.kill);
-            if exit.is_abnormal() {
-                inner.cold().last_exit = Some(Box::new(exit.clone()));
-            }
-            self.flags.fetch_and(!(KILLED | STOPPING | SIGNALLED), Ordering::SeqCst);
-            let signals = inner.take(|cold| &mut cold.signals);
-            let monitors = inner.take(|cold| &mut cold.monitors);
-            let names = inner.take(|cold| &mut cold.names);
-            (signals, monitors, names, supervision, restarting, inner.alive, began)
-        };
-        tracing::debug!(actor = %self.id, kind = self.kind(), %epoch, %exit, "run ended");
-        self.discard(signals, || Why::Stopped);
-        if let (Some(meter), true) = (&self.kind_info.meter, began) {
-            meter.run_ended(exit);
-        }
-        if let (Some(probe), true) = (&self.kind_info.probe, began) {
-            probe.run_ended(self.id, &names, exit);
-        }
-        self.engine().forget_names(self.id, names);
-        if supervision.is_none() || self.flags.load(Ordering::Acquire) & RETIRED != 0 {
-            self.close();
-        }
-        for monitor in monitors {
-            monitor.tell(Down { actor: self.id, epoch, exit: exit.clone(), restarting });
-        }
-        if let (Some(supervision), true) = (supervision, alive) {
-            supervision.watch.notice(Notice::Ended { actor: self.id, epoch, exit: exit.clone() });
-        }
-        if !alive {
-            self.report_failed_start(exit);
-        }
+        self.state.end_run(exit, &|| self.close());
     }
 
     /// Closes the cell for good (K-3). Idempotent.
     pub(crate) fn close(&self) {
         // The task that closes the queue is its consumer, so there is nothing to wake.
         let _ = self.queue.close();
-        let signals = {
-            let mut inner = self.inner();
-            inner.phase = Phase::Ended;
-            self.flags.fetch_and(!SIGNALLED, Ordering::SeqCst);
-            inner.take(|cold| &mut cold.signals)
-        };
-        self.discard(signals, || Why::Stopped);
+        self.mark_ended();
         if let Some(mut consumer) = self.queue.consumer() {
             self.drain(&mut consumer, usize::MAX, || Why::Stopped);
         }
-        self.engine().unexport(self);
+        self.engine().unexport(self.id, std::ptr::from_ref(self).cast());
         self.engine().core().actors.remove(self.id, std::ptr::from_ref(self).cast());
     }
 
@@ -100,15 +41,15 @@ impl<M: Send + 'static> Cell<M> {
         let Some(mut consumer) = self.queue.consumer().filter(|_| is_between) else {
             return Vec::new();
         };
-        self.engine().unexport(self);
+        self.engine().unexport(self.id, std::ptr::from_ref(self).cast());
         // The task is woken below.
         let _ = self.queue.close();
         let (mut waiting, next) = (Vec::new(), self.epoch().next());
-        self.take_waiting(&mut consumer, usize::MAX, |envelope| {
-            match envelope.refusal(next, self.engine()) {
-                None => waiting.push(envelope),
-                Some(why) => self.discard(envelope, why),
-            }
+        self.take_waiting(&mut consumer, usize::MAX, &mut |envelope| match envelope
+            .refusal(next, self.engine())
+        {
+            None => waiting.push(envelope),
+            Some(why) => self.discard(envelope, why),
         });
         drop(consumer);
         self.retire();
@@ -129,14 +70,14 @@ impl<M: Send + 'static> Cell<M> {
         messages_max: usize,
         why: fn() -> Why,
     ) -> u64 {
-        self.take_waiting(consumer, messages_max, |envelope| self.discard(envelope, why))
+        self.take_waiting(consumer, messages_max, &mut |envelope| self.discard(envelope, why))
     }
 
     fn take_waiting(
         &self,
         consumer: &mut Consumer<'_, Envelope<M>>,
         messages_max: usize,
-        mut taken: impl FnMut(Envelope<M>),
+        taken: &mut dyn FnMut(Envelope<M>),
     ) -> u64 {
         let mut count = 0;
         while count < messages_max as u64 {
@@ -152,12 +93,88 @@ impl<M: Send + 'static> Cell<M> {
         }
         count
     }
+}
+
+impl CellState {
+    /// Takes over the pipes of an ending run.
+    pub(crate) fn leave_pipes(&self, pipes: Vec<JoinHandle<()>>) {
+        self.inner().cold().pipes = pipes;
+    }
+
+    /// Waits until the pipes of the ended run have been dropped (K-2). They have been aborted, so
+    /// each ends at its next await point.
+    pub(crate) async fn pipes_gone(&self) {
+        let pipes = self.inner().take(|cold| &mut cold.pipes);
+        for pipe in pipes {
+            // An error means that the pipe was aborted.
+            let _ = pipe.await;
+        }
+    }
+
+    fn end_run(&self, exit: &Exit, close: &dyn Fn()) {
+        let epoch = self.epoch();
+        let (signals, monitors, names, supervision, restarting, alive, began) = {
+            let mut inner = self.inner();
+            if !matches!(inner.phase, Phase::Running | Phase::Starting) {
+                return;
+            }
+            let supervision = inner.supervision().cloned();
+            let restarting = supervision.as_ref().is_some_and(|s| s.restart.after(exit));
+            let began = inner.phase == Phase::Running;
+            inner.phase = Phase::Between { restarting };
+            inner.take(|cold| &mut cold.kill);
+            if exit.is_abnormal() {
+                inner.cold().last_exit = Some(Box::new(exit.clone()));
+            }
+            self.flags.fetch_and(!(KILLED | STOPPING | SIGNALLED), Ordering::SeqCst);
+            let signals = inner.take(|cold| &mut cold.signals);
+            let monitors = inner.take(|cold| &mut cold.monitors);
+            let names = inner.take(|cold| &mut cold.names);
+            (signals, monitors, names, supervision, restarting, inner.alive, began)
+        };
+        tracing::debug!(actor = %self.id, kind = self.kind_info.kind, %epoch, %exit, "run ended");
+        self.discard(signals, || Why::Stopped);
+        if let (Some(meter), true) = (&self.kind_info.meter, began) {
+            meter.run_ended(exit);
+        }
+        if let (Some(probe), true) = (&self.kind_info.probe, began) {
+            probe.run_ended(self.id, &names, exit);
+        }
+        self.engine().forget_names(self.id, names);
+        if supervision.is_none() || self.flags.load(Ordering::Acquire) & RETIRED != 0 {
+            close();
+        }
+        for monitor in monitors {
+            monitor.tell(Down { actor: self.id, epoch, exit: exit.clone(), restarting });
+        }
+        if let (Some(supervision), true) = (supervision, alive) {
+            supervision.watch.notice(Notice::Ended { actor: self.id, epoch, exit: exit.clone() });
+        }
+        if !alive {
+            self.report_failed_start(exit);
+        }
+    }
+
+    fn mark_ended(&self) {
+        let signals = {
+            let mut inner = self.inner();
+            inner.phase = Phase::Ended;
+            self.flags.fetch_and(!SIGNALLED, Ordering::SeqCst);
+            inner.take(|cold| &mut cold.signals)
+        };
+        self.discard(signals, || Why::Stopped);
+    }
 
     /// Drops unhandled messages. A panicking destructor does not affect the runtime (K-6).
     #[cold]
     pub(crate) fn discard<T>(&self, dropped: T, why: fn() -> Why) {
-        let drop_it = || discarding_by(Some(self.id), why, || drop(dropped));
-        if catch_unwind(AssertUnwindSafe(drop_it)).is_err() {
+        let mut dropped = Some(dropped);
+        self.discard_with(&mut || drop(dropped.take()), why);
+    }
+
+    fn discard_with(&self, drop_messages: &mut dyn FnMut(), why: fn() -> Why) {
+        let drop_them = || discarding_by(Some(self.id), why, drop_messages);
+        if catch_unwind(AssertUnwindSafe(drop_them)).is_err() {
             tracing::warn!(actor = %self.id, "a message panicked while it was dropped");
         }
     }

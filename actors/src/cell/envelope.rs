@@ -2,7 +2,7 @@
 
 use tracing::Span;
 
-use crate::cell::Cell;
+use crate::cell::CellState;
 use crate::engine::Engine;
 use crate::error::Why;
 use crate::id::Epoch;
@@ -92,10 +92,7 @@ impl<M> Envelope<M> {
 
     /// Attaches the current span to the message.
     #[inline(always)]
-    pub(crate) fn attach_span(&mut self, cell: &Cell<M>)
-    where
-        M: Send + 'static,
-    {
+    pub(crate) fn attach_span(&mut self, cell: &CellState) {
         if is_traced() {
             self.credit = with_current_span(self.credit, cell.engine());
         }
@@ -131,20 +128,14 @@ impl<M> Envelope<M> {
 
     /// Returns the message of an envelope that was not delivered.
     #[inline(always)]
-    pub(crate) fn into_message(self, cell: &Cell<M>) -> M
-    where
-        M: Send + 'static,
-    {
+    pub(crate) fn into_message(self, cell: &CellState) -> M {
         let (message, mut metadata) = self.split();
         drop(metadata.origin(cell.engine()));
         message
     }
 
     #[inline]
-    pub(crate) fn release_span(&mut self, cell: &Cell<M>)
-    where
-        M: Send + 'static,
-    {
+    pub(crate) fn release_span(&mut self, cell: &CellState) {
         if self.credit >= LOCAL {
             drop(self.origin(cell.engine()));
         }

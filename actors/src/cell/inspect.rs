@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::cell::{Cell, Control, Phase};
+use crate::cell::{CellState, Phase};
 use crate::engine::inspect::{Inspection, RunState};
 use crate::mailbox::sync::Ordering;
 use crate::observe::IS_OBSERVED;
 
-impl<M: Send + 'static> Cell<M> {
+impl CellState {
     /// Counts messages that were passed to the handler. Called by the run only.
     #[inline]
     pub(crate) fn count_handled(&self, messages: u64) {
@@ -18,6 +18,7 @@ impl<M: Send + 'static> Cell<M> {
         self.handled.store(handled.wrapping_add(messages), Ordering::Relaxed);
     }
 
+    #[inline]
     pub(crate) fn handled(&self) -> u64 {
         self.handled.load(Ordering::Relaxed)
     }
@@ -29,7 +30,7 @@ impl<M: Send + 'static> Cell<M> {
         self.busy_ns.store(busy_ns.saturating_add(time_ns), Ordering::Relaxed);
     }
 
-    pub(super) fn inspection(&self) -> Inspection {
+    pub(super) fn inspection(&self, mailbox_messages: usize, capacity: usize) -> Inspection {
         let epoch = self.epoch();
         let inner = self.inner();
         let state = match inner.phase {
@@ -43,15 +44,14 @@ impl<M: Send + 'static> Cell<M> {
         let parent = inner.owner.as_deref().and_then(|owner| owner.parent);
         let last_exit = cold.and_then(|cold| cold.last_exit.as_deref().cloned());
         drop(inner);
-        let capacity = self.queue.capacity();
         Inspection {
             id: self.id,
-            kind: self.kind(),
+            kind: self.kind_info.kind,
             names,
             parent,
             epoch,
             state,
-            mailbox_messages: self.queue.len(),
+            mailbox_messages,
             mailbox_capacity: (capacity != usize::MAX).then_some(capacity),
             handled: self.handled(),
             busy: Duration::from_nanos(self.busy_ns.load(Ordering::Relaxed)),
@@ -65,17 +65,18 @@ impl<M: Send + 'static> Cell<M> {
 mod tests {
     use std::mem::offset_of;
 
-    use super::*;
+    use crate::cell::Cell;
 
     #[test]
     fn what_senders_read_shares_no_cache_line_with_what_the_run_counts() {
         const LINE: usize = 64;
-        let (counted, read) = (offset_of!(Cell<u64>, handled), offset_of!(Cell<u64>, kind_info));
+        let (counted, read) =
+            (offset_of!(Cell<u64>, state.handled), offset_of!(Cell<u64>, state.kind_info));
         // Cells are aligned to 16 bytes and follow the 16 bytes of the reference counts.
         for line in (0..size_of::<Cell<u64>>() + 2 * LINE).step_by(16) {
             let holds = |at: usize| (line..line + LINE).contains(&(at + LINE));
             assert!(!(holds(counted) && holds(read)), "the line at {line}");
         }
-        assert!(offset_of!(Cell<u64>, id) > read);
+        assert!(offset_of!(Cell<u64>, state.id) > read);
     }
 }

@@ -1,6 +1,6 @@
 //! The effect of linked actors on a run.
 
-use crate::cell::{Cell, Control, KILLED, Phase, SIGNALLED};
+use crate::cell::{Cell, KILLED, SIGNALLED};
 use crate::exit::Exit;
 use crate::id::Epoch;
 use crate::mailbox::sync::Ordering;
@@ -12,17 +12,9 @@ impl<M: Send + 'static> Cell<M> {
     /// Ends the run `epoch` only (K-5), with the exit of a linked run. Some exits are not shared.
     pub(crate) fn exit_linked(&self, epoch: Epoch, exit: &Exit) {
         let traps = self.flags.load(Ordering::Acquire) & TRAPPING != 0;
-        if traps || !exit.is_shared() {
-            return;
+        if !traps && exit.is_shared() && self.mark_killed(Some(epoch), exit.clone()) {
+            self.wake();
         }
-        let mut inner = self.inner();
-        if !matches!(inner.phase, Phase::Starting | Phase::Running) || self.epoch() != epoch {
-            return;
-        }
-        inner.cold().kill.get_or_insert_with(|| exit.clone());
-        self.flags.fetch_or(KILLED, Ordering::SeqCst);
-        drop(inner);
-        self.wake();
     }
 
     /// From now on, exits of linked actors do not end this one.

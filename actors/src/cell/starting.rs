@@ -4,7 +4,7 @@
 
 use tokio::sync::oneshot;
 
-use crate::cell::{Cell, Phase};
+use crate::cell::{CellState, Phase};
 use crate::exit::Exit;
 use crate::id::Epoch;
 use crate::mailbox::sync::Ordering;
@@ -13,7 +13,7 @@ use crate::mailbox::sync::Ordering;
 pub(crate) type StartSender = oneshot::Sender<Result<(), Exit>>;
 pub(crate) type StartReceiver = oneshot::Receiver<Result<(), Exit>>;
 
-impl<M: Send + 'static> Cell<M> {
+impl CellState {
     /// Begins the run `epoch`. The first run has no `start_sender`; see [`Cell::watch_start`].
     pub(crate) fn begin_run(&self, epoch: Epoch, start_sender: Option<StartSender>) {
         let mut inner = self.inner();
@@ -86,6 +86,7 @@ mod tests {
     use tokio::runtime::Handle;
 
     use super::*;
+    use crate::cell::Cell;
     use crate::engine::Engine;
     use crate::monitor::Monitor;
     use crate::observe::KindInfo;

@@ -9,6 +9,7 @@ use crate::actor::Actor;
 use crate::cell::Signal;
 use crate::context::Context;
 use crate::context::receipts::{CheckpointError, Receipts};
+use crate::id::ActorId;
 use crate::messages::reply::Reply;
 use crate::runtime::alarm::wake_by;
 use crate::runtime::clock::{LAG_MAX, Moment};
@@ -48,7 +49,7 @@ impl<A: Actor> Context<A> {
         self.receipts().report_to(Arc::new(move |error| {
             let Some(cell) = cell.upgrade() else { return };
             let notice = notice.clone();
-            cell.signal_run(epoch, Signal::Notice(Box::new(move || notice(error))));
+            cell.signal_run(epoch, cell.notice(move || notice(error)));
         }));
     }
 
@@ -95,7 +96,7 @@ impl<A: Actor> Context<A> {
     }
 
     fn checkpoint_failed(&mut self, error: CheckpointError) {
-        tracing::warn!(actor = %self.id(), "a checkpoint was not stored: {error}");
+        warn_not_stored(self.id(), &error);
         let cold = self.cold();
         if let Some(receipts) = &cold.receipts {
             receipts.fail(cold.checkpoints + 1, error);
@@ -185,6 +186,10 @@ pub(crate) fn take_checkpoint<A: Actor>(actor: &A, ctx: &mut Context<A>) {
             }
         }),
     });
+}
+
+fn warn_not_stored(actor: ActorId, error: &CheckpointError) {
+    tracing::warn!(%actor, "a checkpoint was not stored: {error}");
 }
 
 fn state_of(actor: &impl Actor) -> Result<Bytes, CheckpointError> {

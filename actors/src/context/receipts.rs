@@ -10,6 +10,7 @@ use thiserror::Error;
 use tokio::runtime::Handle;
 
 use crate::exit::Fault;
+use crate::runtime::background::SpawnBoxed;
 
 /// Why a checkpoint was not stored. The previous checkpoint remains valid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -88,7 +89,7 @@ impl Receipts {
         let replies = self.take_covered(sequence);
         let report = self.state().report.clone();
         // A receipt can be dropped under any lock, so user code runs in a task.
-        self.runtime.spawn(async move {
+        self.runtime.spawn_boxed(async move {
             if let Some(report) = report {
                 report(error);
             }
@@ -114,7 +115,9 @@ impl Receipt {
         let replies = receipts.take_covered(self.sequence);
         if !replies.is_empty() {
             // Encoding a reply runs user code, which must not delay the runtime of the network.
-            receipts.runtime.spawn(async move { replies.into_iter().for_each(|send| send()) });
+            receipts
+                .runtime
+                .spawn_boxed(async move { replies.into_iter().for_each(|send| send()) });
         }
     }
 }

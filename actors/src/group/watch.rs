@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crate::actor::Actor;
-use crate::cell::Signal;
 use crate::context::Context;
 use crate::group::Group;
 use crate::reference::ActorRef;
@@ -59,7 +58,7 @@ impl<A: Actor> Context<A> {
                 // Called only by the task of the watcher.
                 (*lock(&notice))(change)
             };
-            cell.signal_run(epoch, Signal::Notice(Box::new(made)));
+            cell.signal_run(epoch, cell.notice(made));
         });
         let watcher = Watcher { pending, wake, run: self.token() };
         {

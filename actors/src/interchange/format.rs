@@ -1,13 +1,12 @@
 //! Encodes and decodes MessagePack with names.
 
+use rmp_serde::Serializer;
 use rmp_serde::config::BytesMode;
-use rmp_serde::decode::Error::InvalidMarkerRead;
-use rmp_serde::{Deserializer, Serializer};
-use serde::de::{DeserializeOwned, DeserializeSeed, IgnoredAny};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde::de::{DeserializeOwned, DeserializeSeed};
 
-/// The maximum nesting depth of a received value.
-const DEPTH_MAX: usize = 128;
+use super::reader::Reader;
+use crate::wire::erased::{Erased, Error};
 
 pub(super) fn write<T: Serialize + ?Sized>(value: &T, room: Vec<u8>) -> Result<Vec<u8>, String> {
     let named = Serializer::new(room).with_struct_map();
@@ -18,7 +17,10 @@ pub(super) fn write<T: Serialize + ?Sized>(value: &T, room: Vec<u8>) -> Result<V
 
 /// Decodes the next value and removes it from `bytes`.
 pub(super) fn next<T: DeserializeOwned>(bytes: &mut &[u8]) -> Option<T> {
-    rmp_serde::from_read(bytes).ok()
+    let mut reader = Reader::new(bytes);
+    let value = T::deserialize(Erased(&mut reader)).ok()?;
+    *bytes = reader.rest;
+    Some(value)
 }
 
 /// Decodes a value with `seed`. It must take up all bytes.
@@ -26,11 +28,13 @@ pub(super) fn read<'de, S: DeserializeSeed<'de>>(
     bytes: &'de [u8],
     seed: S,
 ) -> Result<S::Value, String> {
-    let mut deserializer = Deserializer::from_read_ref(bytes);
-    deserializer.set_max_depth(DEPTH_MAX);
-    let value = seed.deserialize(&mut deserializer).map_err(|error| error.to_string())?;
-    match IgnoredAny::deserialize(&mut deserializer) {
-        Err(InvalidMarkerRead(_)) => Ok(value),
-        _ => Err("there are extra bytes after the value".into()),
+    let mut reader = Reader::new(bytes);
+    match seed.deserialize(Erased(&mut reader)) {
+        Ok(value) if reader.rest.is_empty() => Ok(value),
+        other => Err(problem(other.err())),
     }
+}
+
+fn problem(error: Option<Error>) -> String {
+    error.map_or_else(|| "there are extra bytes after the value".into(), |error| error.to_string())
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::de::Visitor;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 use super::{Data, EXTENSION, Extension, KEPT, KEPT_BY_RECEIVER, exactly};
 use crate::carrier::Carrier;
@@ -67,7 +67,8 @@ impl Serialize for Kept {
                 }
                 Self::There(_) => Err(stays()),
             }
-        })?;
+        })
+        .map_err(ser::Error::custom)?;
         Extension(kind, &number.to_le_bytes()).serialize(serializer)
     }
 }
@@ -106,6 +107,7 @@ impl<'de> Visitor<'de> for Number {
                 _ => Err("an extension of another type"),
             }
         })
+        .map_err(de::Error::custom)
     }
 }
 

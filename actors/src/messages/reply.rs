@@ -1,25 +1,21 @@
 //! The reply to a call.
 
 mod cancel;
+mod encoded;
 
 use std::fmt;
-use std::marker::PhantomData;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
-
-use serde::de::{SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use self::cancel::Signal;
 use crate::carrier::{Answer, Carrier};
 use crate::error::{CallError, Lost, Why};
 use crate::id::{ActorId, NodeId};
-use crate::interchange::{self, Extension, extension, is_reading};
 use crate::mailbox::sync::{AtomicBool, AtomicU64, Ordering, fence};
 use crate::mailbox::{Slot, Waiting};
 use crate::wire::{
-    CallId, DecodeContext, EncodeContext, Outgoing, Payloads, REPLIES_PER_MESSAGE_MAX, REPLY,
-    Rollback, Wire, decode, encode, note_skipped, unanswered, with_decoding, with_encoding,
+    CallId, DecodeContext, EncodeContext, Outgoing, Payloads, REPLIES_PER_MESSAGE_MAX, Rollback,
+    Wire, decode, encode, unanswered,
 };
 
 /// Allows an actor to answer one call, once.
@@ -318,61 +314,6 @@ fn relay<T: Wire>(
     remote.carrier.watch_cancel(remote.call, Arc::<Relayed<T>>::downgrade(&relayed));
     context.rollbacks.push(relayed);
     Ok(call)
-}
-
-impl<T: Wire> Serialize for Reply<T> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (interchange, near, call) = with_encoding(|context| {
-            let call = self.register(context)?;
-            let near = call.origin == context.carrier.node();
-            Ok((context.carrier.interchange().is_some(), near, call))
-        })?;
-        if interchange {
-            let number = call.number.to_le_bytes();
-            return Extension(interchange::REPLY, &number).serialize(serializer);
-        }
-        // Most calls belong to the sending node, whose id is omitted.
-        let origin = (!near).then_some(call.origin);
-        (origin, call.number).serialize(serializer)
-    }
-}
-
-impl<'de, T: Wire> Deserialize<'de> for Reply<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        if is_reading() {
-            let number = u64::from_le_bytes(extension(deserializer, interchange::REPLY)?);
-            return with_decoding(|context| {
-                Ok(Self::received(context, CallId { origin: context.from, number }))
-            });
-        }
-        deserializer.deserialize_newtype_struct(REPLY, ReplyVisitor(PhantomData))
-    }
-}
-
-struct ReplyVisitor<T>(PhantomData<fn() -> T>);
-
-impl<'de, T: Wire> Visitor<'de> for ReplyVisitor<T> {
-    type Value = Reply<T>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the number of a call")
-    }
-
-    fn visit_newtype_struct<D: Deserializer<'de>>(self, call: D) -> Result<Reply<T>, D::Error> {
-        let (origin, number) = <(Option<NodeId>, u64)>::deserialize(call)?;
-        with_decoding(|context| {
-            let call = CallId { origin: origin.unwrap_or(context.from), number };
-            Ok(Reply::received(context, call))
-        })
-    }
-
-    /// Called while its type is traced: the type of the answer is part of the protocol.
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seen: A) -> Result<Reply<T>, A::Error> {
-        if let Some(answer) = seen.next_element::<T>()? {
-            note_skipped(&answer);
-        }
-        Ok(Reply(Side::Spent))
-    }
 }
 
 impl<T> fmt::Debug for Reply<T> {

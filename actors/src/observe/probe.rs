@@ -5,7 +5,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use crate::cell::{Cell, Control};
+use crate::cell::CellState;
 use crate::engine::Engine;
 use crate::exit::Exit;
 use crate::id::{ActorId, Epoch};
@@ -70,7 +70,7 @@ pub(crate) struct ProbedTurn<'a> {
 
 impl<'a> ProbedTurn<'a> {
     #[inline]
-    pub(crate) fn begin<M: Send + 'static>(cell: &'a Cell<M>) -> Option<Self> {
+    pub(crate) fn begin(cell: &'a CellState) -> Option<Self> {
         let probe = cell.kind_info().probe.as_deref()?;
         Some(Self::new(probe, cell.id(), cell.handled()))
     }

@@ -18,7 +18,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use tracing::level_filters::LevelFilter;
 use tracing::{Dispatch, Span, info_span};
 
-use crate::cell::{Cell, Control};
+use crate::cell::CellState;
 use crate::engine::Engine;
 use crate::observe::IS_OBSERVED;
 
@@ -122,8 +122,8 @@ pub(crate) struct Origin {
 impl Origin {
     /// Creates the span for the handler of the message (TR-2).
     #[cold]
-    pub(crate) fn handling<M: Send + 'static>(self, cell: &Cell<M>) -> Span {
-        let (actor, kind, sender) = (cell.id(), cell.kind(), self.span);
+    pub(crate) fn handling(self, cell: &CellState) -> Span {
+        let (actor, kind, sender) = (cell.id(), cell.kind_info().kind, self.span);
         // Created by the subscriber that owns the span of the sender.
         let span = sender.with_subscriber(|(id, dispatch): (_, &Dispatch)| {
             tracing::dispatcher::with_default(dispatch, || {

@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use crate::cell::{Cell, Control};
+use crate::cell::{Cell, CellState, Control};
 use crate::observe::IS_OBSERVED;
 
 /// The number of turns at the beginning of a run that are all measured.
@@ -42,14 +42,14 @@ impl TurnTimer {
             self.unmeasured -= 1;
             return None;
         }
-        Some(self.measure(cell))
+        Some(self.measure(cell, &|| cell.backlog()))
     }
 
     #[cold]
-    fn measure<M: Send + 'static>(&mut self, cell: &Cell<M>) -> MeasuredTurn {
+    fn measure(&mut self, cell: &CellState, backlog: &dyn Fn() -> usize) -> MeasuredTurn {
         let mut stands_for = 1;
         if let Some(meter) = &cell.kind_info().meter {
-            meter.turn_begins(cell.backlog());
+            meter.turn_begins(backlog());
         } else if self.exact > 0 {
             self.exact -= 1;
         } else {
@@ -62,7 +62,7 @@ impl TurnTimer {
 
 impl MeasuredTurn {
     #[cold]
-    pub(crate) fn end<M: Send + 'static>(self, cell: &Cell<M>) {
+    pub(crate) fn end(self, cell: &CellState) {
         let time = self.since.elapsed();
         cell.count_busy(time * u32::from(self.stands_for));
         if let Some(meter) = &cell.kind_info().meter {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use crate::carrier::{Carrier, ExportedActor, Forwarded, InboundMessage};
 use crate::cell::{Cell, Control, Envelope};
 use crate::error::Why;
+use crate::id::ActorId;
 use crate::messages::deadline::DEADLINE_MAX;
 use crate::runtime::clock::now;
-use crate::wire::{Protocol, Schema, decode_into, encode_message};
+use crate::wire::{Protocol, Schema, decode_into, encode_message, undecodable};
 
 /// The entry of an actor in the export table.
 pub(crate) struct ExportedCell<M>(pub(crate) Arc<Cell<M>>);
@@ -32,7 +33,7 @@ impl<M: Protocol> ExportedActor for ExportedCell<M> {
         let InboundMessage { from, head, payloads, deadline, credit } = inbox;
         let mut message = None;
         decode_into::<M>(&mut message, Some(self.0.id()), carrier, from, head, payloads)
-            .map_err(|text| Why::Incompatible(format!("{}: {text}", M::NAME)))?;
+            .map_err(|text| undecodable(M::NAME, &text))?;
         let deadline_ms = deadline
             .map_or(0, |deadline| self.0.engine().deadline_ms(deadline.min(now() + DEADLINE_MAX)));
         let wrap = |message| Envelope { message, deadline_ms, credit };
@@ -63,7 +64,7 @@ impl<M: Protocol> ExportedActor for ExportedCell<M> {
                     Some(Forwarded { outgoing, deadline, _message })
                 }
                 Err(why) => {
-                    tracing::debug!(actor = %cell.id(), %why, "a waiting message cannot be moved with its actor");
+                    note_unmoved(cell.id(), &why);
                     cell.discard(envelope, || Why::Stopped);
                     None
                 }
@@ -83,4 +84,8 @@ impl<M: Protocol> ExportedActor for ExportedCell<M> {
     fn as_any(&self) -> &(dyn std::any::Any + Send + Sync) {
         self
     }
+}
+
+fn note_unmoved(actor: ActorId, why: &Why) {
+    tracing::debug!(%actor, %why, "a waiting message cannot be moved with its actor");
 }

@@ -139,9 +139,13 @@ fn poll_idle<A: Actor>(
 
 /// Handles a signal, which can result in a message.
 #[cold]
-fn handle_signal<A: Actor>(ctx: &mut Context<A>, signal: Signal<A::Msg>) -> Option<A::Msg> {
+fn handle_signal<A: Actor>(ctx: &mut Context<A>, signal: Signal) -> Option<A::Msg> {
     match signal {
-        Signal::Notice(notice) => Some(notice()),
+        Signal::Notice(make) => {
+            let mut message = None::<A::Msg>;
+            make(&mut message);
+            message
+        }
         Signal::Stored(sequence) => {
             let message = ctx.cold().on_stored.as_mut().map(|notice| notice(sequence));
             // This message must not cause another checkpoint, or there would be no end.

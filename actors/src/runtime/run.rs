@@ -8,7 +8,7 @@ use tracing::debug;
 
 use crate::actor::Actor;
 use crate::carrier::BoxFuture;
-use crate::cell::{Cell, Control, StartSender};
+use crate::cell::{Cell, CellState, StartSender};
 use crate::context::checkpoint::take_checkpoint;
 use crate::context::{Context, Given};
 use crate::exit::{Exit, Fault};
@@ -48,10 +48,13 @@ pub(super) struct Running<A: Actor> {
 
 impl<A: Actor> Drop for Running<A> {
     fn drop(&mut self) {
-        let actor = self.actor.take();
-        if catch_unwind(AssertUnwindSafe(|| drop(actor))).is_err() {
-            debug!(actor = std::any::type_name::<A>(), "the state panicked while it was dropped");
-        }
+        drop_state(std::any::type_name::<A>(), &mut || drop(self.actor.take()));
+    }
+}
+
+fn drop_state(actor: &str, drop_it: &mut dyn FnMut()) {
+    if catch_unwind(AssertUnwindSafe(drop_it)).is_err() {
+        debug!(actor, "the state panicked while it was dropped");
     }
 }
 
@@ -115,15 +118,14 @@ pub(super) async fn next_run<A: Actor>(
     // Only the seed that created this cell restarts it, with the same type.
     let mut start = start.downcast::<Start<A>>().ok()?;
     if start.on_restart == OnRestart::Drop {
-        drop_waiting(&cell, start.epoch);
+        report_dropped(&cell, start.epoch, cell.drop_waiting());
     }
     cell.begin_run(start.epoch, start.start_sender.take());
     Some(start_run(cell, *start))
 }
 
-/// Drops the messages that were waiting for a run, and reports their number.
-fn drop_waiting<M: Send + 'static>(cell: &Cell<M>, epoch: Epoch) {
-    let messages = cell.drop_waiting();
+/// Reports the number of messages that were dropped instead of waiting for a run.
+fn report_dropped(cell: &CellState, epoch: Epoch, messages: u64) {
     if let (Some(supervision), true) = (cell.supervision(), messages > 0) {
         supervision.watch.notice(Notice::Dropped { actor: cell.id(), epoch, messages });
     }

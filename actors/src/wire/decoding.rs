@@ -8,7 +8,7 @@ use scoped_tls::scoped_thread_local;
 use serde::de::DeserializeOwned;
 
 use super::trace::described;
-use super::{CARRIER, OUTSIDE, Payloads, discarding};
+use super::{CARRIER, Format, OUTSIDE, Payloads, discarding};
 use crate::carrier::Carrier;
 use crate::error::Why;
 use crate::id::{ActorId, NodeId};
@@ -79,13 +79,23 @@ pub(crate) fn decode_into<T: DeserializeOwned>(
     head: &[u8],
     payloads: Payloads,
 ) -> Result<(), String> {
+    decode_with(to, carrier, from, payloads, &mut |format| match format {
+        Format::Postcard => read_postcard(head, value),
+        Format::MessagePack => interchange::read(head).map(|read| *value = Some(read)),
+    })
+}
+
+/// Runs `read` in the context of a message. This part is the same for all types.
+fn decode_with(
+    to: Option<ActorId>,
+    carrier: &Arc<dyn Carrier>,
+    from: NodeId,
+    payloads: Payloads,
+    read: &mut dyn FnMut(Format) -> Result<(), String>,
+) -> Result<(), String> {
     let context = RefCell::new(DecodeState { from, to, payloads, refusal: None });
     let refused = || Why::Incompatible("the rest of the message could not be decoded".into());
-    let read = || match carrier.interchange() {
-        None => read_postcard(head, value),
-        Some(_) => interchange::read(head).map(|read| *value = Some(read)),
-    };
-    let read = || CARRIER.set(carrier, || DECODING.set(&context, read));
+    let read = || CARRIER.set(carrier, || DECODING.set(&context, || read(Format::of(carrier))));
     // Code of the type may panic on unexpected bytes, which must not end the node (W-2).
     match discarding(refused, || catch_unwind(AssertUnwindSafe(read))) {
         Ok(Ok(())) => Ok(()),
@@ -102,25 +112,49 @@ fn read_postcard<T: DeserializeOwned>(head: &[u8], value: &mut Option<T>) -> Res
         0 => Ok(()),
         extra => {
             *value = None;
-            Err(format!("{extra} extra bytes after the message"))
+            Err(extra_bytes(extra))
         }
     }
 }
 
+#[cold]
+fn extra_bytes(extra: usize) -> String {
+    format!("{extra} extra bytes after the message")
+}
+
+/// The refusal of a message of this protocol that could not be decoded.
+#[cold]
+pub(crate) fn undecodable(protocol: &str, problem: &str) -> Why {
+    Why::Incompatible(format!("{protocol}: {problem}"))
+}
+
+/// Whether a message from a connection with an interchange is being decoded.
+pub(crate) fn is_decoding_message_pack() -> bool {
+    DECODING.is_set() && CARRIER.with(|carrier| carrier.interchange().is_some())
+}
+
+/// Runs `body` with the context of the message that is being decoded.
 #[inline]
-pub(crate) fn with_decoding<R, E: serde::de::Error>(
-    body: impl FnOnce(&mut DecodeContext<'_>) -> Result<R, &'static str>,
-) -> Result<R, E> {
+pub(crate) fn with_decoding<R>(
+    mut body: impl FnMut(&mut DecodeContext<'_>) -> Result<R, &'static str>,
+) -> Result<R, &'static str> {
+    let mut result = Err(OUTSIDE);
+    in_context(&mut |context| {
+        result = body(context);
+        result.as_ref().err().copied()
+    });
+    result
+}
+
+/// Runs `body` if a message is being decoded, and keeps the refusal that it returns.
+fn in_context(body: &mut dyn FnMut(&mut DecodeContext<'_>) -> Option<&'static str>) {
     if !DECODING.is_set() {
-        return Err(E::custom(OUTSIDE));
+        return;
     }
     DECODING.with(|read| {
         let DecodeState { from, to, payloads, refusal } = &mut *read.borrow_mut();
-        let result = CARRIER
+        let refused = CARRIER
             .with(|carrier| body(&mut DecodeContext { carrier, from: *from, to: *to, payloads }));
-        result.map_err(|text| {
-            *refusal = Some(text);
-            E::custom(text)
-        })
-    })
+        *refusal = refused.or(*refusal);
+    });
 }

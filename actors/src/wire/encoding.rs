@@ -1,16 +1,17 @@
 //! Encodes values, with a context for the references, replies and payloads in them.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Instant;
 
 use scoped_tls::scoped_thread_local;
-use serde::{Serialize, ser};
+use serde::Serialize;
 use smallvec::SmallVec;
 
 use super::outgoing::{Rollbacks, WhenSent};
 use super::trace::described;
-use super::{CARRIER, CallId, OUTSIDE, Outgoing, Payloads, Protocol, Schema};
+use super::{CARRIER, CallId, Format, OUTSIDE, Outgoing, Payloads, Protocol, Schema};
 use crate::carrier::{Address, Carrier};
 use crate::error::Why;
 use crate::interchange;
@@ -63,7 +64,7 @@ pub fn encode<T: Serialize + ?Sized>(
     carrier: &Arc<dyn Carrier>,
     value: &T,
 ) -> Result<Outgoing, Why> {
-    encode_as(false, None, carrier, value)
+    encode_as(false, None, carrier, &writer(value))
 }
 
 /// Like [`encode`], for a message that is forwarded without being handled on this node. If it is
@@ -72,7 +73,7 @@ pub fn encode<T: Serialize + ?Sized>(
 /// # Errors
 /// As for [`encode`].
 pub fn pass_on<M: Protocol>(carrier: &Arc<dyn Carrier>, message: &M) -> Result<Outgoing, Why> {
-    encode_as(true, None, carrier, message)
+    encode_as(true, None, carrier, &writer(message))
 }
 
 /// Runs `action` when the message that is being encoded has been sent, which may be much later or never.
@@ -90,7 +91,7 @@ pub(crate) fn encode_message<M: Protocol>(
     carrier: &Arc<dyn Carrier>,
     message: &M,
 ) -> Result<Outgoing, Why> {
-    encode_as(false, Some(Schema::of::<M>()), carrier, message)
+    encode_as(false, Some(Schema::of::<M>()), carrier, &writer(message))
 }
 
 /// Encodes a message and [pushes](Carrier::push) it. This is faster than the two steps, because the
@@ -101,12 +102,36 @@ pub(crate) fn push_message<M: Protocol>(
     message: &M,
     deadline: Option<Instant>,
 ) -> Result<(), Box<NotPushed>> {
+    push(carrier, to, Schema::of::<M>(), &writer(message), deadline)
+}
+
+/// Appends a value to a buffer. All else about encoding is the same for all types.
+type Writer<'a> = dyn Fn(Format, &mut Vec<u8>) -> Result<(), String> + 'a;
+
+fn writer<T: Serialize + ?Sized>(value: &T) -> impl Fn(Format, &mut Vec<u8>) -> Result<(), String> {
+    move |format, head| match format {
+        Format::Postcard => {
+            postcard::to_extend(value, Append(head)).map(drop).map_err(described::<T>)
+        }
+        Format::MessagePack => {
+            interchange::write(value, std::mem::take(head)).map(|bytes| *head = bytes)
+        }
+    }
+}
+
+fn push(
+    carrier: &Arc<dyn Carrier>,
+    to: &Address,
+    schema: &'static Schema,
+    message: &Writer<'_>,
+    deadline: Option<Instant>,
+) -> Result<(), Box<NotPushed>> {
     let mut state = RefCell::<EncodeState>::default();
     // Fails only during thread shutdown.
     let mut head = SPARE.try_with(Cell::take).unwrap_or_default();
     write(carrier, message, &state, &mut head).map_err(|why| NotPushed { why, encoded: None })?;
     let outgoing = &mut state.get_mut().outgoing;
-    (outgoing.head, outgoing.schema) = (head, Some(Schema::of::<M>()));
+    (outgoing.head, outgoing.schema) = (head, Some(schema));
     if let Err(why) = carrier.push(to, outgoing, deadline) {
         return Err(Box::new(NotPushed { why, encoded: Some(std::mem::take(outgoing)) }));
     }
@@ -116,12 +141,11 @@ pub(crate) fn push_message<M: Protocol>(
     Ok(())
 }
 
-#[inline]
-fn encode_as<T: Serialize + ?Sized>(
+fn encode_as(
     is_forwarded: bool,
     schema: Option<&'static Schema>,
     carrier: &Arc<dyn Carrier>,
-    value: &T,
+    value: &Writer<'_>,
 ) -> Result<Outgoing, Why> {
     let state = RefCell::new(EncodeState { is_forwarded, ..EncodeState::default() });
     let mut head = Vec::with_capacity(BYTES_USUAL);
@@ -130,18 +154,15 @@ fn encode_as<T: Serialize + ?Sized>(
 }
 
 /// Replaces the content of `head` with the encoded value.
-fn write<T: Serialize + ?Sized>(
+#[inline(always)]
+fn write(
     carrier: &Arc<dyn Carrier>,
-    value: &T,
+    value: &Writer<'_>,
     state: &RefCell<EncodeState>,
     head: &mut Vec<u8>,
 ) -> Result<(), Why> {
     head.clear();
-    let mut write = || match carrier.interchange() {
-        None => postcard::to_extend(value, Append(head)).map(drop).map_err(described::<T>),
-        Some(_) => interchange::write(value, std::mem::take(head)).map(|bytes| *head = bytes),
-    };
-    let written = CARRIER.set(carrier, || ENCODING.set(state, &mut write));
+    let written = CARRIER.set(carrier, || ENCODING.set(state, || value(Format::of(carrier), head)));
     written.map_err(|text| state.borrow_mut().refusal.take().unwrap_or(Why::Incompatible(text)))
 }
 
@@ -154,12 +175,26 @@ impl Extend<u8> for Append<'_> {
     }
 }
 
+/// Runs `body` with the context of the message that is being encoded. Returns the text of its refusal.
 #[inline]
-pub(crate) fn with_encoding<R, E: ser::Error>(
-    body: impl FnOnce(&mut EncodeContext<'_>) -> Result<R, Why>,
-) -> Result<R, E> {
+pub(crate) fn with_encoding<R>(
+    mut body: impl FnMut(&mut EncodeContext<'_>) -> Result<R, Why>,
+) -> Result<R, Cow<'static, str>> {
+    let mut value = None;
+    let refusal = in_context(&mut |context| {
+        value = Some(body(context)?);
+        Ok(())
+    });
+    match value {
+        Some(value) => Ok(value),
+        None => Err(refusal.map_or(Cow::Borrowed(OUTSIDE), Cow::Owned)),
+    }
+}
+
+/// Runs `body` if a message is being encoded. Keeps its refusal, and returns the text of that.
+fn in_context(body: &mut dyn FnMut(&mut EncodeContext<'_>) -> Result<(), Why>) -> Option<String> {
     if !ENCODING.is_set() {
-        return Err(E::custom(OUTSIDE));
+        return None;
     }
     ENCODING.with(|state| {
         let EncodeState { outgoing, is_forwarded, refusal } = &mut *state.borrow_mut();
@@ -167,6 +202,6 @@ pub(crate) fn with_encoding<R, E: ser::Error>(
         let result = CARRIER.with(|carrier| {
             body(&mut EncodeContext { carrier, calls, rollbacks, is_forwarded, payloads })
         });
-        result.map_err(|why| E::custom(refusal.insert(why)))
+        result.err().map(|why| refusal.insert(why).to_string())
     })
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::de::{Error, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
 use super::trace::PAYLOAD;
 use super::{EncodeContext, PAYLOADS_PER_MESSAGE_MAX, Rollback, with_decoding, with_encoding};
@@ -64,7 +64,7 @@ impl Rollback for SharedPayload {
 
 impl Serialize for Payload {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match with_encoding(|context| context.carry(&self.0))? {
+        match with_encoding(|context| context.carry(&self.0)).map_err(ser::Error::custom)? {
             EncodedPayload::Behind(index) => index.serialize(serializer),
             EncodedPayload::Here => RawBytes(&self.0).serialize(serializer),
             EncodedPayload::Shared(segment) => {
@@ -101,6 +101,7 @@ impl<'de> Visitor<'de> for Indexed {
             let payload = context.payloads.get_mut(index).ok_or("a payload is missing")?;
             Ok(Payload(std::mem::take(payload)))
         })
+        .map_err(Error::custom)
     }
 
     /// Called while its type is traced.
@@ -140,5 +141,6 @@ impl<'de> Visitor<'de> for Inline {
                 context.carrier.interchange().ok_or("the connection has no shared memory")?;
             Ok(Payload(interchange.shared(number(segment), number(bytes))?))
         })
+        .map_err(Error::custom)
     }
 }

@@ -21,12 +21,13 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use scoped_tls::scoped_thread_local;
-use serde::de::{self, DeserializeOwned};
+use serde::de::DeserializeOwned;
 
 use self::obstacles::Asks;
 pub use self::obstacles::INSTEAD;
 pub(crate) use self::obstacles::{described, note_skipped, obstacles};
 use self::walker::Walker;
+use super::erased::Erased;
 use super::shape::{DEPTH_MAX, Node, Shape, What};
 use crate::cell::Cell;
 use crate::engine::Engine;
@@ -55,7 +56,7 @@ impl Shape {
     #[must_use]
     pub fn of<T: DeserializeOwned>(engine: &Engine) -> Self {
         let mut trace = Trace::default();
-        trace.explore::<T>(engine, drop);
+        trace.explore(engine, make::<T>);
         trace.shape()
     }
 }
@@ -65,6 +66,10 @@ pub(crate) fn made_up_reference<M: Send + 'static>() -> Option<ActorRef<M>> {
     let engine = TRACING.is_set().then(|| TRACING.with(Clone::clone))?;
     let nobody = ActorId { origin: 0, number: 0 };
     Some(ActorRef(Route::Local(Cell::ended(engine, nobody))))
+}
+
+fn make<T: DeserializeOwned>(walker: Erased<'_, '_>) -> bool {
+    T::deserialize(walker).is_ok()
 }
 
 #[derive(Default)]
@@ -107,22 +112,17 @@ impl fmt::Display for Ended {
 
 impl std::error::Error for Ended {}
 
-impl de::Error for Ended {
-    fn custom<T: fmt::Display>(_: T) -> Self {
-        Self
-    }
-}
-
 impl Trace {
-    /// Makes values of `T` until all its parts have been seen, and passes them to `take`.
-    fn explore<T: DeserializeOwned>(&mut self, engine: &Engine, take: impl Fn(T)) {
+    /// Lets `make` deserialise values until all parts of their type have been seen. It returns whether the
+    /// type has accepted the value.
+    fn explore(&mut self, engine: &Engine, make: fn(Erased<'_, '_>) -> bool) {
         self.add(None, "");
         for _ in 0..READINGS_MAX {
             self.begin();
             // What is done with the value, if only its `Drop`, is also code of the type (TC-2).
-            let read = || T::deserialize(Walker { trace: self, at: 0 }).map(&take);
+            let read = || make(Erased(&mut Walker::new(self)));
             let ended = catch_unwind(AssertUnwindSafe(|| TRACING.set(engine, read)));
-            let failed = !matches!(ended, Ok(Ok(())));
+            let failed = !matches!(ended, Ok(true));
             if self.is_complete(0) || !self.goes_on(failed) {
                 break;
             }

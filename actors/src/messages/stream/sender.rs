@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use serde::de::Error;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use thiserror::Error;
 use tokio::time::Sleep;
 
@@ -214,15 +214,19 @@ fn received<T: Wire, E: Error>(calls: &[u8]) -> Result<VecDeque<Reply<Packet<T>>
             |number: &_| CallId { origin: context.from, number: u64::from_le_bytes(*number) };
         Ok(numbers.iter().map(|number| Reply::received(context, call(number))).collect())
     })
+    .map_err(E::custom)
 }
 
 impl<T: Wire> Serialize for StreamSender<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.has_begun {
             let text = "a stream cannot be sent to another node after its first item";
-            with_encoding::<(), _>(|_| Err(Why::Incompatible(text.into())))?;
+            with_encoding::<()>(|_| Err(Why::Incompatible(text.into())))
+                .map_err(ser::Error::custom)?;
         }
-        if let Some(calls) = with_encoding(|context| self.register(context))? {
+        if let Some(calls) =
+            with_encoding(|context| self.register(context)).map_err(ser::Error::custom)?
+        {
             return Extension(interchange::STREAM, &calls).serialize(serializer);
         }
         self.grants.serialize(serializer)
@@ -237,7 +241,7 @@ impl<'de, T: Wire> Deserialize<'de> for StreamSender<T> {
         };
         grants.truncate(STREAM_ITEMS + 1);
         // Outside a message, while the type is traced, there is no target.
-        let target = with_decoding::<_, D::Error>(|context| Ok(context.to)).ok().flatten();
+        let target = with_decoding(|context| Ok(context.to)).ok().flatten();
         let target = target.unwrap_or(ActorId { origin: 0, number: 0 });
         Ok(Self { target, grants, asked: None, has_begun: false })
     }

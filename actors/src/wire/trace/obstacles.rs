@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::{Trace, skips::Skips};
 use crate::engine::Engine;
 use crate::wire::Wire;
+use crate::wire::erased::Erased;
 
 /// What to do about a type that serde can derive and nodes cannot exchange.
 pub const INSTEAD: &str = "use a plain enum or struct, or send the value as text";
@@ -29,9 +30,13 @@ pub(super) enum Asks {
 
 /// Returns the parts of `T` that cannot be sent between nodes, each with the attribute to remove.
 pub(crate) fn obstacles<T: Wire>(engine: &Engine) -> Vec<String> {
+    obstacles_of(engine, |walker| T::deserialize(walker).map(|value| note_skipped(&value)).is_ok())
+}
+
+fn obstacles_of(engine: &Engine, make: fn(Erased<'_, '_>) -> bool) -> Vec<String> {
     let skipped = RefCell::default();
     let mut trace = Trace { is_thorough: true, ..Trace::default() };
-    SKIPPED.set(&skipped, || trace.explore(engine, |value: T| note_skipped(&value)));
+    SKIPPED.set(&skipped, || trace.explore(engine, make));
     let unreadable = trace.unreadable.iter().map(|&(at, asks)| {
         let place = trace.path(at);
         match asks {
@@ -49,6 +54,10 @@ pub(crate) fn obstacles<T: Wire>(engine: &Engine) -> Vec<String> {
 
 /// The text of an error about a value of `T`.
 pub(crate) fn described<T: ?Sized>(error: postcard::Error) -> String {
+    described_as(std::any::type_name::<T>(), error)
+}
+
+fn described_as(name: &str, error: postcard::Error) -> String {
     let attributes = match error {
         postcard::Error::WontImplement => {
             "`#[serde(untagged)]`, `#[serde(tag = ..)]` or a `serde_json::Value`"
@@ -58,7 +67,6 @@ pub(crate) fn described<T: ?Sized>(error: postcard::Error) -> String {
         }
         other => return other.to_string(),
     };
-    let name = std::any::type_name::<T>();
     format!("{name} contains {attributes}, which cannot be sent between nodes: {INSTEAD}")
 }
 

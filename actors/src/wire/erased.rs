@@ -1,0 +1,155 @@
+//! One deserialiser for all that is not a message between nodes: the MessagePack of child processes, and
+//! the tracing of shapes.
+//!
+//! Serde compiles the code of a type once for each deserialiser and for each of its helper types, and so
+//! for all types within it. A library such as `rmp_serde` has several of them. Here there is one, and
+//! what differs between the formats is behind [`Source`], which is not generic.
+
+mod deserializer;
+
+use std::fmt;
+
+use serde::de::{self, Expected, Unexpected};
+
+pub(crate) use self::deserializer::Erased;
+
+/// Produces the parts of a value, one after the other.
+pub(crate) trait Source<'de> {
+    /// Returns the next value, or its start if it has parts.
+    fn next(&mut self, asked: Asked) -> Result<Token<'de>, Error>;
+
+    /// Moves to the next element, key or value of the innermost sequence or map; `false` at its end.
+    fn advance(&mut self) -> bool;
+
+    /// Returns how often `advance` will still succeed, if that is known.
+    fn remaining(&self) -> Option<usize>;
+
+    /// Ends the innermost value with parts, which its type has accepted or not.
+    fn end(&mut self, is_accepted: bool) -> Result<(), Error>;
+}
+
+/// What a type asks for: a method of serde's `Deserializer` or `VariantAccess` with its arguments.
+#[derive(Clone, Copy)]
+pub(crate) enum Asked {
+    Any,
+    Identifier,
+    /// A type without parts. A source that makes values up answers with this name and token.
+    Value(&'static str, Token<'static>),
+    Text,
+    Option,
+    Seq,
+    Map,
+    Tuple(usize),
+    UnitStruct(&'static str),
+    NewtypeStruct(&'static str),
+    TupleStruct(&'static str, usize),
+    Struct(&'static str, &'static [&'static str]),
+    Enum(&'static str, &'static [&'static str]),
+    UnitVariant,
+    NewtypeVariant,
+    TupleVariant(usize),
+    StructVariant(&'static [&'static str]),
+}
+
+/// What a source has found.
+#[derive(Clone, Copy)]
+pub(crate) enum Token<'de> {
+    Unit,
+    Bool(bool),
+    U8(u8),
+    U16(u16),
+    U32(u32),
+    U64(u64),
+    I8(i8),
+    I16(i16),
+    I32(i32),
+    I64(i64),
+    /// The bits of an `i128` or `u128`.
+    Wide([u8; 16]),
+    F32(f32),
+    F64(f64),
+    Char(char),
+    Text(&'de str),
+    Bytes(&'de [u8]),
+    // Each of the following is closed by `Source::end`.
+    None,
+    /// One value follows: that of an option, a newtype or an extension. For an enum, its variant follows.
+    Inner,
+    Seq,
+    Map,
+}
+
+/// Why a value cannot be decoded.
+#[derive(Debug)]
+#[expect(clippy::box_collection, reason = "a single pointer keeps the code of each `?` short")]
+pub(crate) struct Error(Box<String>);
+
+impl Error {
+    #[cold]
+    pub(crate) fn new(text: &str) -> Self {
+        Self(Box::new(text.to_owned()))
+    }
+}
+
+impl Token<'_> {
+    #[cfg(feature = "messagepack")]
+    pub(crate) fn integer(self) -> Option<i128> {
+        Some(match self {
+            Self::U8(value) => value.into(),
+            Self::U16(value) => value.into(),
+            Self::U32(value) => value.into(),
+            Self::U64(value) => value.into(),
+            Self::I8(value) => value.into(),
+            Self::I16(value) => value.into(),
+            Self::I32(value) => value.into(),
+            Self::I64(value) => value.into(),
+            _ => return None,
+        })
+    }
+
+    /// The error for a token that a type does not take.
+    #[cold]
+    fn unexpected(self, expected: &dyn Expected) -> Error {
+        let found = match self {
+            Self::Unit | Self::None => Unexpected::Unit,
+            Self::Bool(value) => Unexpected::Bool(value),
+            Self::U8(value) => Unexpected::Unsigned(value.into()),
+            Self::U16(value) => Unexpected::Unsigned(value.into()),
+            Self::U32(value) => Unexpected::Unsigned(value.into()),
+            Self::U64(value) => Unexpected::Unsigned(value),
+            Self::I8(value) => Unexpected::Signed(value.into()),
+            Self::I16(value) => Unexpected::Signed(value.into()),
+            Self::I32(value) => Unexpected::Signed(value.into()),
+            Self::I64(value) => Unexpected::Signed(value),
+            Self::Wide(_) => Unexpected::Other("integer of 128 bits"),
+            Self::F32(value) => Unexpected::Float(value.into()),
+            Self::F64(value) => Unexpected::Float(value),
+            Self::Char(value) => Unexpected::Char(value),
+            Self::Text(text) => Unexpected::Str(text),
+            Self::Bytes(bytes) => Unexpected::Bytes(bytes),
+            Self::Inner => Unexpected::NewtypeStruct,
+            Self::Seq => Unexpected::Seq,
+            Self::Map => Unexpected::Map,
+        };
+        de::Error::invalid_type(found, expected)
+    }
+
+    fn has_parts(self) -> bool {
+        matches!(self, Self::None | Self::Inner | Self::Seq | Self::Map)
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl de::Error for Error {
+    #[cold]
+    fn custom<T: fmt::Display>(text: T) -> Self {
+        Self(Box::new(text.to_string()))
+    }
+}
