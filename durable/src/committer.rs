@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use mobula_actors::SpawnBoxed;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::Result;
@@ -55,7 +57,7 @@ impl Committer {
     pub(crate) fn start(store: Arc<dyn Store>) -> Self {
         let (jobs, queue) = mpsc::unbounded_channel();
         let health = Arc::<Health>::default();
-        tokio::spawn(write_groups(store.clone(), queue, health.clone()));
+        Handle::current().spawn_boxed(write_groups(store.clone(), queue, health.clone()));
         Self { store, jobs, health }
     }
 

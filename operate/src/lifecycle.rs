@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use axum::Router;
 use mobula_actors::id::NodeId;
-use mobula_actors::{Fault, protocol};
+use mobula_actors::{Fault, SpawnBoxed, protocol};
 use mobula_http::{Listener, Server, shutdown_signal};
 use mobula_net::Verb;
 use mobula_node::{Node, Service, Standing, WeakNode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 use crate::error::{OperateError, Result};
@@ -65,7 +66,11 @@ impl Service for Lifecycle {
             *self.probes.lock() = Some(server);
         }
         // The task outlives the node, since signals no longer end the process by themselves.
-        tokio::spawn(handle_signals(node.clone(), self.launcher.clone(), self.shutdown.clone()));
+        Handle::current().spawn_boxed(handle_signals(
+            node.clone(),
+            self.launcher.clone(),
+            self.shutdown.clone(),
+        ));
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Child, Order, Request, Spawner, TaskHandle, TreePath};
-use mobula_actors::{Engine, Exit, Reply, Restart, Settings, Shutdown, SpawnError};
+use mobula_actors::{Engine, Exit, Reply, Restart, Settings, Shutdown, SpawnBoxed, SpawnError};
 use tokio::task::AbortHandle;
 
 use crate::directory::Reference;
@@ -255,7 +255,7 @@ impl ChildEntry {
     fn arm(&mut self, after: Duration, what: ChildReport, resources: &Resources<'_>) {
         self.disarm();
         let (reports, child, epoch) = (resources.reports.clone(), self.key(), self.epoch);
-        let timer = resources.engine.runtime().spawn(async move {
+        let timer = resources.engine.runtime().spawn_boxed(async move {
             tokio::time::sleep(after).await;
             reports.report(child, epoch, what);
         });

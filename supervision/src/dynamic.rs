@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use mobula_actors::id::ActorId;
 use mobula_actors::spawner::{IntoSeed, Seed};
-use mobula_actors::{Exit, Reply, Settings, Shutdown};
+use mobula_actors::{Exit, Reply, Settings, Shutdown, SpawnBoxed};
 
 use crate::administration::answer;
 use crate::child_entry::KILL_GRACE;
@@ -176,7 +176,7 @@ impl Supervisor {
 
     fn arm_all(&mut self, after: Duration, report: Report) {
         let reports = self.reports.clone();
-        let timer = self.engine.runtime().spawn(async move {
+        let timer = self.engine.runtime().spawn_boxed(async move {
             tokio::time::sleep(after).await;
             reports.send(report);
         });

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use mobula_actors::id::NodeId;
 use mobula_actors::observe::Gauge;
-use mobula_actors::{Fault, Wire};
+use mobula_actors::{Fault, SpawnBoxed, Wire};
 use mobula_net::{Rights, Verb};
 use mobula_node::{Node, NodeBuilder, Service, StatusTable, StatusValue, WeakNode};
+use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 
 use crate::arguments::Parameters;
@@ -110,7 +111,8 @@ impl Service for TaskService {
         match request {
             Request::Resolve { token, stale, reply } => match source(token) {
                 Some(source) => {
-                    tokio::spawn(async move { reply.send(source.resolve(stale).await) });
+                    Handle::current()
+                        .spawn_boxed(async move { reply.send(source.resolve(stale).await) });
                 }
                 None => reply.send(Err(TaskError::Lost("the reference to it has expired".into()))),
             },

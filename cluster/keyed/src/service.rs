@@ -5,10 +5,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{ActorRef, Fault, Kind};
+use mobula_actors::{ActorRef, Fault, Kind, SpawnBoxed};
 use mobula_net::Verb;
 use mobula_node::{NoNode, Node, NodeBuilder, Service, StatusTable, WeakNode, hooks};
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 
 use crate::limits::{IDLE_DEFAULT, VIEW_INTERVAL};
 use crate::protocol::KeyedMsg;
@@ -146,9 +147,9 @@ impl<A: Kind<Args = String>> Service for Keyed<A> {
             Runner::<A> { engine, replicas, idle: self.idle, shards: Arc::downgrade(&shards) };
         self.activations.start(Some(&node), Arc::new(runner))?;
         let shards = self.shards.get_or_init(|| shards);
-        tokio::spawn(shards.clone().get_introduced());
-        tokio::spawn(shards.clone().keep_balanced());
-        tokio::spawn(shards.clone().keep_replicated());
+        Handle::current().spawn_boxed(shards.clone().get_introduced());
+        Handle::current().spawn_boxed(shards.clone().keep_balanced());
+        Handle::current().spawn_boxed(shards.clone().keep_replicated());
         Ok(())
     }
 

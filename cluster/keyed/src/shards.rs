@@ -5,8 +5,9 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{Kind, Reply};
+use mobula_actors::{Kind, Reply, SpawnBoxed};
 use parking_lot::{Mutex, MutexGuard};
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use crate::protocol::{KeyedMsg, PAGE_BYTES, Request, Update};
@@ -77,7 +78,8 @@ impl<A: Kind> Shards<A> {
         match request {
             Request::Release { shards, hosts, reply } => {
                 let this = self.clone();
-                tokio::spawn(async move { reply.send(this.release(&shards, &hosts).await) });
+                Handle::current()
+                    .spawn_boxed(async move { reply.send(this.release(&shards, &hosts).await) });
             }
             Request::Claim { shards, term, reply } => reply.send(self.claim(shards, term, from)),
             Request::Read { shard, from, reply } => {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::{NodeId, PeerKey};
 use mobula_actors::spawner::Hosted;
-use mobula_actors::{Actor, ActorRef, Engine, Kind, SpawnError, Spec};
+use mobula_actors::{Actor, ActorRef, Engine, Kind, SpawnBoxed, SpawnError, Spec};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
@@ -375,20 +375,20 @@ fn assemble(
     cluster.trees.start_with(Arc::downgrade(&placer));
     let handle = system.runtime();
     let tasks = [
-        handle.spawn(cluster.peers.clone().keep_time()),
-        handle.spawn(cluster.peers.clone().keep_connected()),
-        handle.spawn(cluster.peers.clone().close_idle_links(limits.idle_timeout)),
-        handle.spawn(cluster.peers.clone().find_seeds()),
-        handle.spawn(cluster.peers.clone().warn_unless_joined()),
-        handle.spawn(cluster.hosting.clone().keep_books()),
-        handle.spawn(cluster.names.clone().keep_names()),
-        handle.spawn(cluster.groups.clone().keep_groups()),
-        handle.spawn(cluster.groups.clone().find_partners()),
-        handle.spawn(cluster.objects.clone().keep_leases()),
-        handle.spawn(cluster.objects.clone().keep_door()),
-        handle.spawn(cluster.revocations.clone().spread_revocations()),
-        handle.spawn(cluster.trees.clone().keep_councils()),
-        handle.spawn(cluster.services.clone().keep_metrics()),
+        handle.spawn_boxed(cluster.peers.clone().keep_time()),
+        handle.spawn_boxed(cluster.peers.clone().keep_connected()),
+        handle.spawn_boxed(cluster.peers.clone().close_idle_links(limits.idle_timeout)),
+        handle.spawn_boxed(cluster.peers.clone().find_seeds()),
+        handle.spawn_boxed(cluster.peers.clone().warn_unless_joined()),
+        handle.spawn_boxed(cluster.hosting.clone().keep_books()),
+        handle.spawn_boxed(cluster.names.clone().keep_names()),
+        handle.spawn_boxed(cluster.groups.clone().keep_groups()),
+        handle.spawn_boxed(cluster.groups.clone().find_partners()),
+        handle.spawn_boxed(cluster.objects.clone().keep_leases()),
+        handle.spawn_boxed(cluster.objects.clone().keep_door()),
+        handle.spawn_boxed(cluster.revocations.clone().spread_revocations()),
+        handle.spawn_boxed(cluster.trees.clone().keep_councils()),
+        handle.spawn_boxed(cluster.services.clone().keep_metrics()),
     ];
     let tasks = tasks.iter().map(|task| task.abort_handle()).collect();
     let node = Node(Arc::new(Inner {

@@ -21,7 +21,7 @@ use std::sync::{Arc, Weak};
 
 use mobula_actors::carrier::Address;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::{Actor, ActorRef, Context, Fault, Protocol, SpawnError, wire};
+use mobula_actors::{Actor, ActorRef, Context, Fault, Protocol, SpawnBoxed, SpawnError, Why, wire};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -117,10 +117,7 @@ impl<M: NodeProtocol> Actor for Receiver<M> {
         }
         let missing = message.right(from, &module).filter(|right| !peers.grants(from, *right));
         if let Some(missing) = missing {
-            tracing::debug!(
-                target: "mobula::node", %from, %missing,
-                "a request was dropped: the member lacks the right to it"
-            );
+            note_missing_right(from, missing);
             message.refuse(from, missing, &module);
             return Ok(());
         }
@@ -160,14 +157,26 @@ impl Peers {
         let module = self.module(node).filter(|_| !self.membership.is_gone(node));
         let Some(module) = module else { return };
         let Err(refused) = module.cast(message) else { return };
-        self.system.runtime().spawn(async move {
+        self.system.runtime().spawn_boxed(async move {
             if let Err(refused) = module.send(refused.message).await {
-                tracing::warn!(
-                    target: "mobula::node", %node, why = %refused.why,
-                    protocol = M::NAME,
-                    "an internal message could not be sent: unless that node has just stopped, check the network to it"
-                );
+                warn_unsent(node, M::NAME, &refused.why);
             }
         });
     }
+}
+
+// A log line is much code, so these are not compiled again for each protocol.
+
+fn note_missing_right(from: NodeId, missing: Verb) {
+    tracing::debug!(
+        target: "mobula::node", %from, %missing,
+        "a request was dropped: the member lacks the right to it"
+    );
+}
+
+fn warn_unsent(node: NodeId, protocol: &str, why: &Why) {
+    tracing::warn!(
+        target: "mobula::node", %node, %why, protocol,
+        "an internal message could not be sent: unless that node has just stopped, check the network to it"
+    );
 }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use mobula_actors::SpawnBoxed;
 use mobula_node::Standing;
 use mobula_node::journal_hooks::{OwnershipAuthority, Permit};
 use parking_lot::Mutex;
@@ -98,7 +99,7 @@ impl Authority {
         }
         let (in_use, unused) = oneshot::channel();
         let (lease, in_use) = (Arc::new(Lease::take(self.runtime.clone()).await), Arc::new(in_use));
-        self.executor.spawn(lease.clone().keep(unused));
+        self.executor.spawn_boxed(lease.clone().keep(unused));
         *self.current.lock() = Some((lease.clone(), Arc::downgrade(&in_use)));
         Ok((lease, in_use))
     }
@@ -184,7 +185,7 @@ impl Drop for Held {
         let delete =
             sql!("DELETE FROM mobula_permit WHERE name = $1 AND run = $2", &*self.name, &*self.run);
         let (runtime, in_use) = (self.runtime.clone(), self.in_use.clone());
-        self.executor.spawn(async move {
+        self.executor.spawn_boxed(async move {
             runtime.committer.execute(vec![delete]).await;
             drop(in_use);
         });

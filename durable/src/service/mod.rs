@@ -14,9 +14,10 @@ use std::time::{Duration, SystemTime};
 use futures::future::join_all;
 use mobula_actors::id::NodeId;
 use mobula_actors::observe::Gauge;
-use mobula_actors::{Fault, Wire};
+use mobula_actors::{Fault, SpawnBoxed, Wire};
 use mobula_net::Verb;
 use mobula_node::{NoNode, Node, NodeBuilder, Service, StatusTable, WeakNode};
+use tokio::runtime::Handle;
 
 pub use self::node::{DurableNode, DurableTrees};
 use self::protocol::{DurableMsg, Request};
@@ -171,7 +172,7 @@ impl Service for Durable {
             Request::Wake(actors) => actors.iter().for_each(|actor| self.wake(actor)),
             Request::Child { tree, path, reply } => {
                 if let Some(node) = self.started.get().and_then(|started| started.runtime.node()) {
-                    tokio::spawn(protocol::answer_child(node, tree, path, reply));
+                    Handle::current().spawn_boxed(protocol::answer_child(node, tree, path, reply));
                 }
             }
         }

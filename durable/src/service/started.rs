@@ -3,10 +3,11 @@
 use std::fs::File;
 use std::sync::Arc;
 
-use mobula_actors::Fault;
+use mobula_actors::{Fault, SpawnBoxed};
 use mobula_keyed::limits::VIEW_INTERVAL;
 use mobula_keyed::sharding::Directory;
 use mobula_node::{Node, Standing, hooks, journal_hooks};
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use super::Durable;
@@ -48,7 +49,7 @@ impl Started {
         let started = Self { runtime, witness: Arc::new(witness), directory, trees };
         let hosts = durable.hosts.clone();
         let guard = Guard { _tasks: started.spawn_tasks(&hosts, node), label, hosts, _lock: lock };
-        tokio::spawn(guard.hold(started.directory.clone()));
+        Handle::current().spawn_boxed(guard.hold(started.directory.clone()));
         Ok(started)
     }
 

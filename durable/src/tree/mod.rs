@@ -14,6 +14,7 @@ mod state;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mobula_actors::SpawnBoxed;
 use mobula_keyed::sharding::Directory;
 use mobula_node::journal_hooks::StoredRoot;
 use mobula_node::{Node, hooks};
@@ -56,7 +57,7 @@ impl Trees {
         let (caller, outcome) = oneshot::channel();
         let candidate =
             Candidate { site: site.clone(), spec, caller: Some(caller), roots: self.roots.clone() };
-        hooks::engine(node).runtime().spawn(async move {
+        hooks::engine(node).runtime().spawn_boxed(async move {
             tokio::select! {
                 biased;
                 () = site.node_ended() => {}

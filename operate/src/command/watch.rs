@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use mobula_actors::SpawnBoxed;
 use mobula_actors::id::NodeId;
+use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 use super::connect::ConnectArgs;
@@ -99,7 +101,7 @@ pub(super) async fn dash(args: DashArgs) -> Result<()> {
     }
     let source = Arc::new(args.cluster.observe().await?);
     let server = dashboard.serve(source.clone()).await?;
-    tokio::spawn(async move { source.track_members().await });
+    Handle::current().spawn_boxed(async move { source.track_members().await });
     render::note(&format!("the dashboard is at {}", server.url()));
     server.drain_on_signal().await.map_err(OperateError::new)
 }

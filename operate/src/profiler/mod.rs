@@ -10,12 +10,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use mobula_actors::SpawnBoxed;
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::protocol;
 use mobula_net::Verb;
 use mobula_node::Service;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 
 use crate::report::{Frame, PROFILE_DURATION, Recording, now_us};
 use call_tree::CallTree;
@@ -62,7 +64,7 @@ impl Profiler {
             recordings.retain(|(id, _)| *id != actor);
             recordings.push_front((actor, Recording::InProgress));
             recordings.truncate(RECORDINGS_MAX);
-            tokio::spawn(self.clone().record(actor, target));
+            Handle::current().spawn_boxed(self.clone().record(actor, target));
         }
         Recording::InProgress
     }

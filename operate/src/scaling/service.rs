@@ -7,11 +7,12 @@ use std::time::SystemTime;
 
 use futures::future::BoxFuture;
 use mobula_actors::id::NodeId;
-use mobula_actors::{Fault, Reply, protocol};
+use mobula_actors::{Fault, Reply, SpawnBoxed, protocol};
 use mobula_net::Verb;
 use mobula_node::{Node, NodeStatus, Service, StatusTable, StatusValue, WeakNode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 
 use super::snapshot::{NodeLoad, Offer, Phase};
 use crate::jobs::Jobs;
@@ -105,7 +106,7 @@ impl Service for Scaling {
             ScalingMsg::Load(reply) => reply.send(load),
             ScalingMsg::Drain(reply) => {
                 if load.is_some_and(|load| !load.has_work && load.phase == Phase::Active) {
-                    tokio::spawn(drain(node, self.drained.clone()));
+                    Handle::current().spawn_boxed(drain(node, self.drained.clone()));
                 }
                 reply.send(());
             }

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use mobula_actors::demand::Place;
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{ActorRef, Exit, Protocol};
+use mobula_actors::{ActorRef, Exit, Protocol, SpawnBoxed};
 use mobula_node::hooks;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::balance::pool::Pool;
@@ -138,7 +139,7 @@ impl<M: Protocol> Deployment<M> {
 
     fn start(&self, number: u64, version: Version) {
         let (home, id, sender) = (self.home.clone(), self.child_id(number), self.sender.clone());
-        tokio::spawn(async move {
+        Handle::current().spawn_boxed(async move {
             let event = match start_replica(&home, id, &version).await {
                 Ok(replica) => Event::Started(number, replica),
                 Err(error) => Event::StartFailed(number, error),
@@ -169,7 +170,7 @@ impl<M: Protocol> Deployment<M> {
         for (number, (actor, _)) in drained.collect::<Vec<_>>() {
             let (tree, id) = (self.home.tree.clone(), self.child_id(number));
             let sender = self.sender.clone();
-            tokio::spawn(async move {
+            Handle::current().spawn_boxed(async move {
                 if tree.terminate(&id).await.is_err() {
                     // An adopted replica is not a child of this supervisor.
                     actor.stop();

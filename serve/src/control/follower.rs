@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use mobula_actors::{ActorRef, DEADLINE_DEFAULT, Group, Protocol};
+use mobula_actors::{ActorRef, DEADLINE_DEFAULT, Group, Protocol, SpawnBoxed};
 use mobula_node::{Node, WeakNode};
+use tokio::runtime::Handle;
 
 use crate::balance::{Balancer, Policy};
 use crate::control::home::is_leaving;
@@ -25,7 +26,7 @@ pub(crate) async fn follow<M: Protocol>(
     let balancer = Balancer::new(name, Policy::default());
     let mut follower = Follower::new(node, &balancer, None)?;
     follower.join(&balancer).await?;
-    tokio::spawn(follower.run(Arc::downgrade(&balancer)));
+    Handle::current().spawn_boxed(follower.run(Arc::downgrade(&balancer)));
     Ok(balancer)
 }
 

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{Actor, ActorRef, Group, Protocol};
+use mobula_actors::{Actor, ActorRef, Group, Protocol, SpawnBoxed};
 use mobula_node::{Node, Registration, STOP_TIMEOUT, WeakNode};
 use mobula_supervision::{Strategy, Supervisor, Tree};
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::control::reports::{Receiver, ReportMsg, qualified};
@@ -56,7 +57,7 @@ impl<M: Protocol> Home<M> {
     pub(crate) fn resign(&self, replicas: Vec<ActorRef<M>>) {
         self.name.give_up();
         let (tree, replaced) = (self.tree.clone(), all_ended(replicas));
-        tokio::spawn(async move {
+        Handle::current().spawn_boxed(async move {
             // Replicas that remain after the timeout end with the supervisor.
             let _ = tokio::time::timeout(DRAIN_TIMEOUT, replaced).await;
             tree.stop(STOP_TIMEOUT).await;

@@ -7,8 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::{NameError, Protocol};
+use mobula_actors::{NameError, Protocol, SpawnBoxed};
 use mobula_node::{Node, WeakNode};
+use tokio::runtime::Handle;
 
 use crate::balance::Balancer;
 use crate::control::controller::Controller;
@@ -35,7 +36,7 @@ pub(crate) async fn start_or_join<M: Protocol>(
     let (control, orders) = Control::new();
     match standby.claim().await {
         Ok(controller) => {
-            tokio::spawn(standby.run(Some(controller), orders));
+            Handle::current().spawn_boxed(standby.run(Some(controller), orders));
             control.launch(version).await
         }
         Err(taken @ ServiceError::Name(NameError::Taken(_))) => {
@@ -44,7 +45,7 @@ pub(crate) async fn start_or_join<M: Protocol>(
             if !standby.balancer.policy().is_on_cluster || standby.follower.spec.is_none() {
                 return Err(taken);
             }
-            tokio::spawn(standby.run(None, orders));
+            Handle::current().spawn_boxed(standby.run(None, orders));
             Ok(control)
         }
         Err(error) => Err(error),

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{ActorRef, Fault};
+use mobula_actors::{ActorRef, Fault, SpawnBoxed};
 use mobula_node::{Node, WeakNode};
 use mobula_resources::store::{Store, secret};
 use tokio::runtime::Handle;
@@ -92,7 +92,7 @@ impl Owner {
     fn tell(&self, node: NodeId, request: Request) {
         if let Some(service) = self.service_on(node) {
             // A node that stays unreachable is declared dead, which ends its work, too.
-            self.runtime.spawn(async move { drop(service.send(TaskMsg(request)).await) });
+            self.runtime.spawn_boxed(async move { drop(service.send(TaskMsg(request)).await) });
         }
     }
 }

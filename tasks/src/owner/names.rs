@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use mobula_actors::id::NodeId;
-use mobula_actors::{Actor, ActorRef, Context, Fault, NameError, Reply, protocol};
+use mobula_actors::{Actor, ActorRef, Context, Fault, NameError, Reply, SpawnBoxed, protocol};
 use mobula_net::Rights;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 
 use super::Owner;
 use super::cell::Source;
@@ -54,7 +55,7 @@ impl Owner {
         let Some(holder) = self.claim(&name).await? else { return Ok(false) };
         let actor = named.actor.clone();
         self.names.0.lock().insert(name.clone(), named);
-        tokio::spawn(async move {
+        Handle::current().spawn_boxed(async move {
             tokio::select! {
                 () = actor.failed() => {}
                 _ = exit_of(&job) => {}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
+use mobula_actors::SpawnBoxed;
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_decisions::machine::Time;
 use parking_lot::Mutex;
@@ -113,7 +114,7 @@ impl Scheduler {
         state.schedule.handle(now, class, input, &mut out);
         out.into_iter().for_each(|output| self.apply(&mut state, output));
         if !std::mem::replace(&mut state.is_ticking, true) {
-            self.runtime.spawn(self.clone().keep_time());
+            self.runtime.spawn_boxed(self.clone().keep_time());
         }
     }
 
@@ -126,7 +127,7 @@ impl Scheduler {
             Output::Release(id) => return drop(state.leases.remove(&id)),
             Output::Request { task, on } => {
                 if let Some(waiter) = state.waiters.get(&task) {
-                    self.runtime.spawn(self.clone().hold_lease(waiter.plan.clone(), on));
+                    self.runtime.spawn_boxed(self.clone().hold_lease(waiter.plan.clone(), on));
                 }
                 return;
             }

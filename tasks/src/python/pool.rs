@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use mobula_actors::demand::DeviceShare;
 use mobula_actors::id::ActorId;
-use mobula_actors::{ActorRef, Fault};
+use mobula_actors::{ActorRef, Fault, SpawnBoxed};
 use parking_lot::Mutex;
 use tokio::process::Command;
+use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep};
 
@@ -64,7 +65,7 @@ impl Pool {
         let Some(key) = key(grant) else { return };
         let since = Instant::now();
         self.idle.lock().push(Idle { worker, key, since });
-        tokio::spawn(sweep(Arc::downgrade(self), since));
+        Handle::current().spawn_boxed(sweep(Arc::downgrade(self), since));
     }
 
     fn take_idle(&self, key: Key, limit_bytes: u64) -> Option<Worker> {

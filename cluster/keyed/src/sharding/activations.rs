@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use futures::FutureExt;
 use mobula_actors::carrier::BoxFuture;
-use mobula_actors::{Fault, Protocol, Why};
+use mobula_actors::{Fault, Protocol, SpawnBoxed, Why};
 use mobula_node::Node;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -79,7 +79,7 @@ impl<M: Protocol> Activations<M> {
         }
         let directory = node.map(|node| Directory::of(node, &self.label));
         if let Some(directory) = &directory {
-            tokio::spawn(self.clone().follow(directory.clone()));
+            Handle::current().spawn_boxed(self.clone().follow(directory.clone()));
         }
         let started = Started { activate, directory, runtime: Handle::current() };
         self.started.set(started).map_err(|_| Fault::new("the kind is already hosted"))
@@ -167,7 +167,7 @@ impl<M: Protocol> Activations<M> {
         let result = change(&inbox);
         let runtime =
             self.started.get().map_or_else(Handle::current, |started| started.runtime.clone());
-        let task = runtime.spawn(self.clone().serve(key.to_owned(), inbox.clone()));
+        let task = runtime.spawn_boxed(self.clone().serve(key.to_owned(), inbox.clone()));
         active.insert(key.to_owned(), (inbox, task.abort_handle()));
         Some(result)
     }

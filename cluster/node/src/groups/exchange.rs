@@ -19,6 +19,7 @@ use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::wire::PAYLOADS_PER_MESSAGE_MAX;
 use mobula_actors::{
     Group, GroupBroadcast, GroupCarrier, GroupError, GroupReplica, NameError, Payload, Protocol,
+    SpawnBoxed,
 };
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -277,7 +278,10 @@ impl Groups {
                 return;
             }
         }
-        self.peers.system.runtime().spawn(async move { while groups.ask_groups(node).await {} });
+        self.peers
+            .system
+            .runtime()
+            .spawn_boxed(async move { while groups.ask_groups(node).await {} });
     }
 
     /// Sends one request. Returns false if no further one is needed.

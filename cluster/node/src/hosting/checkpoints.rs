@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mobula_actors::Payload;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
+use mobula_actors::{Payload, SpawnBoxed};
 
 use crate::hosting::Hosting;
 use crate::routing::protocol::RoutingMsg;
@@ -41,7 +41,7 @@ impl Hosting {
             hosted.sending = true;
         }
         let runtime = self.peers.system.runtime().clone();
-        runtime.spawn(async move {
+        runtime.spawn_boxed(async move {
             let (mut home, mut next) = (home, Some(checkpoint));
             while let Some(checkpoint) = next.take() {
                 self.send_checkpoint(home, checkpoint).await;

@@ -11,7 +11,7 @@
 //!   such capacity stay.
 //! - **DR-2** The end of a moving actor is reported to its home once the home holds its last state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -85,7 +85,7 @@ impl Hosting {
     pub(crate) async fn drain(&self, timeout: Duration) -> Drained {
         self.draining.store(true, Ordering::SeqCst);
         self.publish();
-        let (mut going, mut moved) = (BTreeSet::new(), 0);
+        let (mut going, mut moved) = (HashSet::new(), 0);
         let all_gone = async {
             loop {
                 let changed = self.peers.changed.notified();
@@ -109,14 +109,14 @@ impl Hosting {
     }
 
     /// Removes the actors that have left from `going` and returns their number.
-    fn remove_moved(&self, going: &mut BTreeSet<ActorId>) -> usize {
+    fn remove_moved(&self, going: &mut HashSet<ActorId>) -> usize {
         let (running, before) = (self.running(), going.len());
         going.retain(|actor| running.contains_key(actor));
         before - going.len()
     }
 
     /// Asks as many actors to leave as may move now (DR-1). Returns `false` if none is moving.
-    fn ask_to_leave(&self, going: &mut BTreeSet<ActorId>) -> bool {
+    fn ask_to_leave(&self, going: &mut HashSet<ActorId>) -> bool {
         let is_going =
             |movable: &Movable| movable.request.is_none() || going.contains(&movable.actor);
         let (first, staying): (Vec<_>, Vec<_>) = self.movable().into_iter().partition(is_going);

@@ -7,7 +7,7 @@ use mobula_actors::carrier::{BoxFuture, Monitor};
 use mobula_actors::demand::Demand;
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::spawner::{LeaseCheck, Notice, Request, Watch, start_here};
-use mobula_actors::{Control, Exit, SpawnError};
+use mobula_actors::{Control, Exit, SpawnBoxed, SpawnError};
 use tokio::sync::oneshot;
 
 use crate::hosting::Hosting;
@@ -92,7 +92,7 @@ impl Hosting {
     fn hold(&self, permit: Arc<dyn Permit>, run: Arc<dyn Control>, fenced: Exit) {
         let ((running, ended), held) = (oneshot::channel::<()>(), permit.clone());
         run.monitor(Monitor::new(move |_| drop((running, held))));
-        self.peers.system.runtime().spawn(async move {
+        self.peers.system.runtime().spawn_boxed(async move {
             tokio::select! {
                 biased;
                 _ = ended => {}

@@ -6,7 +6,9 @@ use std::time::Duration;
 use mobula_actors::demand::{Demand, Place};
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Notice, Order, Watch};
-use mobula_actors::{Exit, OnRestart, Payload, Reply, Restart, Settings, SpawnError, protocol};
+use mobula_actors::{
+    Exit, OnRestart, Payload, Reply, Restart, Settings, SpawnBoxed, SpawnError, protocol,
+};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -134,7 +136,7 @@ impl NodeProtocol for HostingMsg {
             Self::Retire { actor, epoch } => hosting.retire_hosted(actor, epoch),
             Self::Forward { order, done } => {
                 let runtime = hosting.peers.system.runtime().clone();
-                runtime.spawn(async move {
+                runtime.spawn_boxed(async move {
                     hosting.clone().forward(from, order).await;
                     done.send(());
                     hosting.retire_hosted(order.actor, order.epoch);
@@ -164,7 +166,7 @@ fn start(hosting: Arc<Hosting>, from: NodeId, order: StartOrder) {
         Err(why) => return order.started.send(Err(why)),
     };
     let (started, runtime) = (order.started, hosting.peers.system.runtime().clone());
-    runtime.spawn(async move {
+    runtime.spawn_boxed(async move {
         started.send(hosting.host(admitted).await);
     });
 }

@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use mobula_actors::Exit;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Notice, Watch};
+use mobula_actors::{Exit, SpawnBoxed};
 
 use crate::hosting::Hosting;
 use crate::hosting::checkpoints::Checkpoint;
@@ -44,7 +44,7 @@ impl Watch for HostWatch {
                     hosting.routing.child_ended(actor, epoch, exit);
                 } else {
                     let runtime = hosting.peers.system.runtime().clone();
-                    runtime.spawn(hosting.report_end(home, actor, epoch, exit));
+                    runtime.spawn_boxed(hosting.report_end(home, actor, epoch, exit));
                 }
             }
             Notice::Checkpoint { actor, epoch, sequence, state, stored } => {

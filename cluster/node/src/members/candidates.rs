@@ -3,10 +3,11 @@
 //! In a large cluster, a node has current records only for its own section and for a few samples.
 //! Of the other members it knows the profiles, which say what could ever fit there.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mobula_actors::SpawnBoxed;
 use mobula_actors::id::{NodeId, PeerKey};
 use mobula_decisions::gossip::{LARGE_SECTION_MAX, Row, State, Trust};
 use mobula_decisions::machine::{Rng, Time};
@@ -82,7 +83,7 @@ impl Peers {
         let node = self.membership.next_to_sample(request);
         let Some(module) = node.and_then(|node| self.module(node)) else { return };
         let peers = self.clone();
-        self.system.runtime().spawn(async move {
+        self.system.runtime().spawn_boxed(async move {
             if let Ok(section) = module.call(|reply| MemberMsg::Section { reply }).await {
                 peers.membership.driven().samples.insert(peers.membership.now(), section);
             }
@@ -109,7 +110,7 @@ impl Driven {
 
     /// The other members. They are assumed to have room, but are ranked as nearly full.
     fn profiled(&self, now: Time, recorded: &View<'_>) -> Vec<Candidate<'_, NodeId>> {
-        let recorded: BTreeSet<PeerKey> = recorded.iter().map(|known| known.node.key).collect();
+        let recorded: HashSet<PeerKey> = recorded.iter().map(|known| known.node.key).collect();
         let alive = self.gossip.members().filter(|member| member.state == State::Alive);
         let others = alive.filter(|member| !recorded.contains(&member.key));
         let candidates = others.filter_map(|member| {

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use mobula_actors::carrier::{Address, Monitor};
 use mobula_actors::id::{Epoch, NodeId};
-use mobula_actors::{Down, Exit, Why};
+use mobula_actors::{Down, Exit, SpawnBoxed, Why};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -149,7 +149,7 @@ impl Monitors {
         let (Some(monitors), Some(home)) = (self.me.upgrade(), self.peers.module(at.home)) else {
             return;
         };
-        self.peers.system.runtime().spawn(async move {
+        self.peers.system.runtime().spawn_boxed(async move {
             let actor = at.actor;
             while !monitors.peers.membership.is_gone(at.home) && !watch.monitor.is_forgotten() {
                 let asked =
@@ -217,7 +217,7 @@ impl Monitors {
         let (Some(home), false) = (home, at.home == watch.node) else {
             return tell(watch.monitor, at, at.epoch, exit, false);
         };
-        self.peers.system.runtime().spawn(async move {
+        self.peers.system.runtime().spawn_boxed(async move {
             let (actor, node) = (at.actor, watch.node);
             let asked = tokio::time::timeout(DEATH_TIMEOUT, async {
                 loop {

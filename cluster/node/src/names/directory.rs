@@ -16,6 +16,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use mobula_actors::SpawnBoxed;
 use mobula_actors::carrier::Address;
 use mobula_actors::id::NodeId;
 use parking_lot::{Mutex, MutexGuard};
@@ -232,7 +233,7 @@ impl Names {
             target: "mobula::node", name, loser = %lost.by, winner = %winner.by,
             "two nodes had registered the same name: the older registration stays"
         );
-        self.peers.system.runtime().spawn(async move {
+        self.peers.system.runtime().spawn_boxed(async move {
             while !names.peers.membership.is_gone(lost.by) {
                 let Some(service) = names.peers.module(lost.by) else { return };
                 let name = name.clone();

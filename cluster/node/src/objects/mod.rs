@@ -16,7 +16,7 @@ pub(crate) mod pulls;
 pub(crate) mod shared_memory;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
 
 use futures::future::join_all;
@@ -47,10 +47,10 @@ pub(crate) struct Objects {
     pub(crate) store: Store,
     pub(crate) pulls: Pulls,
     pub(crate) shared_memory: SharedMemory,
-    news: Mutex<BTreeMap<ObjectId, News>>,
+    news: Mutex<HashMap<ObjectId, News>>,
     changed: Notify,
     /// The nodes whose connection has broken, so that reports may have been lost.
-    interrupted: Mutex<BTreeSet<NodeId>>,
+    interrupted: Mutex<HashSet<NodeId>>,
 }
 
 /// A pending report to the keepers of an object. Whether the object is held is looked up when the report is
@@ -85,7 +85,7 @@ impl Objects {
         self.changed.notify_one();
     }
 
-    fn news(&self) -> MutexGuard<'_, BTreeMap<ObjectId, News>> {
+    fn news(&self) -> MutexGuard<'_, HashMap<ObjectId, News>> {
         self.news.lock()
     }
 }
@@ -177,7 +177,7 @@ impl Objects {
 
     fn tell_holdings(&self) {
         let news = std::mem::take(&mut *self.news());
-        let mut told: BTreeMap<(NodeId, NodeId), Vec<Holding>> = BTreeMap::new();
+        let mut told: HashMap<(NodeId, NodeId), Vec<Holding>> = HashMap::new();
         for (id, News { keepers, came }) in news {
             let held = self.store.is_held(id);
             let holding = Holding { number: id.number, held, came };

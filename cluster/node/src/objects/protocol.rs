@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{Reply, protocol};
+use mobula_actors::{Reply, SpawnBoxed, protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::access::authority::{Violation, speaks_for};
@@ -76,7 +76,7 @@ impl NodeProtocol for ObjectMsg {
             }
             Self::Copy { object, kept } => {
                 let copy = store.keep_copy(object);
-                objects.peers.system.runtime().spawn(async move {
+                objects.peers.system.runtime().spawn_boxed(async move {
                     kept.send(copy.get().await.map(drop).map_err(|why| why.to_string()));
                 });
             }

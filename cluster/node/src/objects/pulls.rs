@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use mobula_actors::SpawnBoxed;
 use mobula_actors::id::NodeId;
 use mobula_actors::{CallError, Payload, Reply, Why};
 use parking_lot::{Mutex, MutexGuard};
@@ -319,7 +320,7 @@ impl Objects {
             leaving.insert((to, order.number), stop);
         }
         let objects = self.clone();
-        self.peers.system.runtime().spawn(async move {
+        self.peers.system.runtime().spawn_boxed(async move {
             let number = order.number;
             tokio::select! {
                 () = objects.carry_out(to, order, begun) => {}

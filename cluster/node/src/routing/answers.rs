@@ -1,5 +1,6 @@
 //! Sends the frames that cannot be returned to their sender: answers, refusals and credit.
 
+use mobula_actors::SpawnBoxed;
 use mobula_actors::id::NodeId;
 use mobula_actors::wire::Outgoing;
 use mobula_net::{Lane, Link, Message, Refused};
@@ -52,7 +53,7 @@ impl Routing {
             return;
         }
         let mut message = refused.message;
-        self.peers.system.runtime().spawn(async move {
+        self.peers.system.runtime().spawn_boxed(async move {
             loop {
                 link.room(lane, message.bytes()).await;
                 match link.push(lane, message) {

@@ -25,7 +25,7 @@ pub(crate) mod shape_exchange;
 pub(crate) mod shapes;
 pub(crate) mod successors;
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -79,7 +79,7 @@ pub(crate) struct Routing {
     route_cache: RouteCache,
     routes: Mutex<Routes>,
     /// Actors whose home is being asked for their location.
-    locating: Mutex<BTreeSet<ActorId>>,
+    locating: Mutex<HashSet<ActorId>>,
     changes: Arc<Changes>,
     /// Monitors actors on other nodes for users.
     monitors: OnceLock<Weak<Monitors>>,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::{Exit, Payload, Reply, protocol};
+use mobula_actors::{Exit, Payload, Reply, SpawnBoxed, protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::access::authority::Violation;
@@ -65,7 +65,7 @@ impl NodeProtocol for RoutingMsg {
             }
             Self::Succeeded { of, known } => {
                 let runtime = routing.peers.system.runtime().clone();
-                runtime.spawn(async move {
+                runtime.spawn_boxed(async move {
                     // Without an answer the sender asks again.
                     if routing.peers.is_soon_gone(of).await && routing.successors.enter(of, from) {
                         known.send(());

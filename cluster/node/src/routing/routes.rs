@@ -7,9 +7,9 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use mobula_actors::Reply;
 use mobula_actors::carrier::Address;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
+use mobula_actors::{Reply, SpawnBoxed};
 
 use crate::members::peers::Table;
 use crate::members::peers::origin_of;
@@ -100,7 +100,7 @@ impl Routing {
         }
         let Some(routing) = self.arc() else { return };
         let homes = self.homes(&to);
-        self.peers.system.runtime().spawn(async move {
+        self.peers.system.runtime().spawn_boxed(async move {
             let route = routing.ask_where(to.actor, &homes).await;
             routing.located(to.actor);
             // Without an answer, waiting sends try again after a pause.

@@ -9,9 +9,10 @@
 //! - **HE-2** A node learns of a successor before that successor asks it to start an actor that the dead
 //!   incarnation created.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
+use mobula_actors::SpawnBoxed;
 use mobula_actors::carrier::Address;
 use mobula_actors::id::{ActorId, NodeId};
 use parking_lot::{Mutex, MutexGuard};
@@ -36,7 +37,7 @@ const TOLD_WITHIN: Duration = Duration::from_secs(4);
 pub(crate) struct Successors {
     successions: Mutex<BTreeMap<u64, Succession>>,
     /// When a successor has recently died, by the same keys. The next one may be about to announce itself.
-    vacancies: Mutex<BTreeMap<u64, Instant>>,
+    vacancies: Mutex<HashMap<u64, Instant>>,
 }
 
 /// The successors of a dead incarnation, stored by the origin of the actors that it created.
@@ -178,7 +179,7 @@ impl Routing {
             self.peers
                 .system
                 .runtime()
-                .spawn(async move { routing.announce_until_confirmed(node).await });
+                .spawn_boxed(async move { routing.announce_until_confirmed(node).await });
         }
     }
 

@@ -6,7 +6,7 @@
 //!
 //! Invariant **CL-1**: of the nodes that reach each other, at most one founds a tree of a given name.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use futures::future::join_all;
 use mobula_actors::id::{ActorId, NodeId};
@@ -19,7 +19,7 @@ use crate::trees::root::FOUND_WITHIN;
 
 /// The claims of this node, by the name of the tree.
 #[derive(Default)]
-pub(crate) struct Claims(Mutex<BTreeMap<String, Claim>>);
+pub(crate) struct Claims(Mutex<HashMap<String, Claim>>);
 
 struct Claim {
     started: ActorId,

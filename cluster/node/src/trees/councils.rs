@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mobula_actors::SpawnBoxed;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -332,7 +333,7 @@ impl Trees {
     fn take_over(&self, id: CouncilId, term: u64) {
         let Some(placer) = self.placer.get().and_then(Weak::upgrade) else { return };
         tracing::info!(target: "mobula::node", tree = id.name, term, "this node takes over a tree");
-        self.peers.system.runtime().spawn(placer.take_over(id, term));
+        self.peers.system.runtime().spawn_boxed(placer.take_over(id, term));
     }
 
     /// Informs the councils of a dead node incarnation, which they may have to replace.

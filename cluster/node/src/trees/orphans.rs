@@ -18,7 +18,7 @@ use futures::future::join_all;
 use mobula_actors::carrier::Carrier;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Order, Request, Started, TreePath};
-use mobula_actors::{Exit, SpawnError};
+use mobula_actors::{Exit, SpawnBoxed, SpawnError};
 use mobula_supervision::PreviousChild;
 use serde::{Deserialize, Serialize};
 
@@ -211,7 +211,7 @@ impl Trees {
         if self.hosting.hosted_from(home).is_empty() {
             return;
         }
-        self.peers.system.runtime().spawn(async move {
+        self.peers.system.runtime().spawn_boxed(async move {
             let replaced = trees.end_replaced(home);
             let _ = tokio::time::timeout(ORPHAN_GRACE, replaced).await;
             for (actor, epoch) in trees.hosting.hosted_from(home) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::{Reply, protocol};
+use mobula_actors::{Reply, SpawnBoxed, protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::access::authority::Violation;
@@ -71,7 +71,7 @@ impl NodeProtocol for TreeMsg {
             }
             Self::Orphans { tree, after, orphans } => {
                 let runtime = trees.peers.system.runtime().clone();
-                runtime.spawn(async move {
+                runtime.spawn_boxed(async move {
                     orphans.send(trees.orphans_here(&tree, after.as_deref()).await);
                 });
             }
@@ -81,7 +81,7 @@ impl NodeProtocol for TreeMsg {
             Self::Council { id, said } => trees.council_said(from, &id, *said),
             Self::Root { name, request } => {
                 let runtime = trees.peers.system.runtime().clone();
-                runtime.spawn(async move { trees.answer(&name, request).await });
+                runtime.spawn_boxed(async move { trees.answer(&name, request).await });
             }
         }
     }

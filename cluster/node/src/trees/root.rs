@@ -6,15 +6,15 @@
 //! - **RE-2** A node that leaves, is dropped, or is declared dead ends no child of such a tree: the
 //!   next root of the tree finds the children that are still running.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
-use mobula_actors::Restart;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
+use mobula_actors::{Restart, SpawnBoxed};
 use mobula_supervision::{
     PreviousChild, Replication, SuperviseError, SupervisorSpec, Tree, resume, supervise,
 };
@@ -148,7 +148,7 @@ impl Trees {
         former: &[PreviousChild],
     ) {
         let running = former.iter().filter(|child| child.run.is_some());
-        let running: BTreeSet<&String> = running.map(|child| &child.id).collect();
+        let running: HashSet<&String> = running.map(|child| &child.id).collect();
         stored.parts.children.retain(|child| {
             let has_ended =
                 child.settings.restart == Restart::Temporary && !running.contains(&child.id);
@@ -249,7 +249,7 @@ impl Placer {
         tree.replicate_with(Replicas { trees: Arc::downgrade(trees), id: id.clone() });
         let (ended, weak) = (tree.clone(), Arc::downgrade(trees));
         let (id, root) = (id.clone(), root.clone());
-        trees.peers.system.runtime().spawn(async move {
+        trees.peers.system.runtime().spawn_boxed(async move {
             ended.wait().await;
             if let Some(trees) = weak.upgrade().filter(|_| !root.has_stepped_down()) {
                 // A tree that ends by itself or is stopped ends for the whole cluster.

@@ -3,7 +3,7 @@
 //! Invariant **RW-1**: a child that is added at run time is recorded from its successful start until it has
 //! stopped for good, so the next root neither loses it nor starts it a second time.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -31,7 +31,7 @@ pub(super) struct RootSpawner {
     id: CouncilId,
     root: Arc<TreeRoot>,
     /// The children that have records in the council.
-    children: Arc<Mutex<BTreeMap<String, Stage>>>,
+    children: Arc<Mutex<HashMap<String, Stage>>>,
     has_warned: Arc<AtomicBool>,
 }
 

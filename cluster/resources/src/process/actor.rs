@@ -10,7 +10,9 @@ use bytes::Bytes;
 use mobula_actors::carrier::Carrier;
 use mobula_actors::demand::{DeviceKind, DeviceShare, Share};
 use mobula_actors::wire::{self, discarding};
-use mobula_actors::{Actor, ActorRef, Context, Exit, Fault, Kind, Protocol, Spec, Why, Wire};
+use mobula_actors::{
+    Actor, ActorRef, Context, Exit, Fault, Kind, Protocol, SpawnBoxed, Spec, Why, Wire,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
@@ -123,7 +125,7 @@ impl<M: Protocol, A: Wire> Actor for Process<M, A> {
             end: Box::new(ctx.ender()),
             run,
         };
-        ctx.outlast(ctx.engine().runtime().clone().spawn(watchdog.run(socket)));
+        ctx.outlast(ctx.engine().runtime().clone().spawn_boxed(watchdog.run(socket)));
         let carrier: Arc<dyn Carrier> = link.clone();
         let mut process = Self { link, carrier, stage, _run: here, takes: PhantomData };
         process.reaches(|stage| !matches!(stage, Stage::Connecting), ctx).await?;

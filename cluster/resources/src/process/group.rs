@@ -5,10 +5,12 @@ use std::io;
 use std::process::{Child, ExitStatus};
 use std::time::Duration;
 
+use mobula_actors::SpawnBoxed;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{
     Pid, Resource, Rlimit, Signal, WaitOptions, getrlimit, kill_process_group, prlimit, waitpgid,
 };
+use tokio::runtime::Handle;
 use tokio::time::interval;
 
 /// How often killed processes are looked for that take a while to end.
@@ -48,7 +50,7 @@ impl Group {
         let group = self.leader().take();
         let status = leader.wait();
         if let Some(group) = group.filter(|group| !collect_ended(*group)) {
-            tokio::spawn(collect(group));
+            Handle::current().spawn_boxed(collect(group));
         }
         status
     }

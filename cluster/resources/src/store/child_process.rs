@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mobula_actors::id::{NodeId, PeerKey};
 use mobula_actors::interchange::Kept;
 use mobula_actors::{
-    Actor, ActorRef, CallError, Context, Fault, Lost, Payload, Reply, Spec, protocol,
+    Actor, ActorRef, CallError, Context, Fault, Lost, Payload, Reply, SpawnBoxed, Spec, protocol,
 };
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -58,7 +58,7 @@ impl Actor for StoreActor {
     async fn handle(&mut self, msg: StoreMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
         let slots = self.slots.clone().acquire_owned().await?;
         let store = self.store.clone();
-        ctx.engine().runtime().spawn(async move {
+        ctx.engine().runtime().spawn_boxed(async move {
             match msg {
                 StoreMsg::Put { bytes, replicas, within, reply } => {
                     reply.send(store.put(bytes.0).replicas(replicas).within(within).await);

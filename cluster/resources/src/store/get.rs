@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mobula_actors::SpawnBoxed;
 use mobula_actors::carrier::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -86,7 +87,7 @@ impl Store {
         drop(state);
         match self.peers().and_then(|peers| peers.map_now(address)) {
             Some(content) => self.loaded(id, Ok(content), &told),
-            None => drop(self.0.runtime.spawn(self.clone().fetch(address.clone(), told))),
+            None => drop(self.0.runtime.spawn_boxed(self.clone().fetch(address.clone(), told))),
         }
         Err(loading)
     }

@@ -50,7 +50,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{ActorRef, Engine, wire};
+use mobula_actors::{ActorRef, Engine, SpawnBoxed, wire};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -282,7 +282,7 @@ impl Store {
             peers: OnceLock::new(),
             parent: OnceLock::new(),
         });
-        shared.runtime.spawn(eviction::evict_under_pressure(budget, Arc::downgrade(&shared)));
+        shared.runtime.spawn_boxed(eviction::evict_under_pressure(budget, Arc::downgrade(&shared)));
         Self(shared)
     }
 

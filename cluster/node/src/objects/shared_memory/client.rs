@@ -6,6 +6,7 @@ use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use mobula_actors::SpawnBoxed;
 use mobula_resources::store::{
     Address, ForeignIndex, OBJECT_TIMEOUT_DEFAULT, ObjectId, SocketStream, Window,
 };
@@ -48,7 +49,7 @@ impl Client {
             is_over: false.into(),
             runtime,
         });
-        client.runtime.spawn(client.clone().listen());
+        client.runtime.spawn_boxed(client.clone().listen());
         client
     }
 
@@ -110,7 +111,8 @@ impl Client {
         let sent = self.stream.send_now(&packet);
         if sent.is_err_and(|why| why.kind() == io::ErrorKind::WouldBlock) {
             let client = self.clone();
-            self.runtime.spawn(async move { client.stream.send(&packet, None).await });
+            // If this fails, the reader sees that the connection has ended.
+            self.runtime.spawn_boxed(async move { drop(client.stream.send(&packet, None).await) });
         }
     }
 }

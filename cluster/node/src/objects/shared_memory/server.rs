@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mobula_actors::SpawnBoxed;
 use mobula_actors::id::NodeId;
 use mobula_net::Verb;
 use mobula_resources::store::{ObjectId, Secret, SharedBlock, SocketListener, SocketStream};
@@ -46,7 +47,9 @@ impl Objects {
         let _ = self.shared_memory.door.set(door.name());
         loop {
             match door.accept().await {
-                Ok(stream) => drop(self.peers.system.runtime().spawn(self.clone().receive(stream))),
+                Ok(stream) => {
+                    drop(self.peers.system.runtime().spawn_boxed(self.clone().receive(stream)))
+                }
                 Err(why) => {
                     tracing::debug!(
                         target: "mobula::node", %why,
@@ -93,7 +96,7 @@ impl Objects {
         match request {
             Request::Show { number, object } => {
                 let showing = self.clone().show_to(session.clone(), number, object);
-                self.peers.system.runtime().spawn(showing);
+                self.peers.system.runtime().spawn_boxed(showing);
             }
             Request::Unmapped { object } => {
                 self.store.unmapped(object..=object);
