@@ -47,6 +47,7 @@ mod handler;
 mod hedge;
 mod hello;
 mod hub;
+mod key_exchange;
 mod lane;
 mod limits;
 mod link;

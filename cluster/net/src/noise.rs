@@ -26,6 +26,7 @@ use super::{
         cluster_key::opened,
         identity::{Identity, peer_id},
     },
+    key_exchange::Primitives,
     limits::HANDSHAKE_BYTES_MAX,
     record::Sealed,
 };
@@ -94,7 +95,7 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// A handshake before its first message, and the key that it is made with, which no other has.
 pub(super) fn begin(dials: bool) -> Result<(HandshakeState, Vec<u8>), snow::Error> {
-    let builder = Builder::new(PATTERN.parse()?);
+    let builder = Builder::with_resolver(PATTERN.parse()?, Box::new(Primitives));
     let keys = builder.generate_keypair()?;
     let builder = builder.local_private_key(&keys.private)?;
     let state = if dials { builder.build_initiator() } else { builder.build_responder() };
