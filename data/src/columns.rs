@@ -11,6 +11,11 @@ pub(crate) fn index_of(schema: &Schema, name: &str) -> Result<usize, String> {
     })
 }
 
+/// The positions in `schema` of the columns that `wanted` has.
+pub(crate) fn indexes_of(schema: &Schema, wanted: &Schema) -> Result<Vec<usize>, String> {
+    wanted.fields().iter().map(|field| index_of(schema, field.name())).collect()
+}
+
 /// The schema for all batches like this one, any of which may have nulls.
 pub(crate) fn planned(schema: &Schema) -> Result<SchemaRef, String> {
     if schema.fields().is_empty() {

@@ -1,9 +1,10 @@
 //! The subcommand `mobula pipeline`, which runs a job that `python/mobula/data.py` describes.
 
 use std::error::Error;
-use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
+use std::{env, io};
 
 use mobula_actors::demand::Demand;
 use mobula_actors::{Fault, Reply, protocol};
@@ -18,6 +19,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
 use crate::source::Format;
+use crate::source::query::{Engine, InPython};
 use crate::{Batch, DataError, Pipeline, Report};
 
 /// The constructor of a stage may download a model.
@@ -62,7 +64,7 @@ async fn run(line: &str) -> Result<Report, Fault> {
     std::thread::spawn(move || sender.send(io::copy(&mut io::stdin(), &mut io::sink())));
     let pipeline = request
         .pipeline
-        .build()
+        .build(&node)?
         .sample_types()
         .memory(request.memory)
         .bad_rows_max(request.bad_rows_max);
@@ -120,10 +122,11 @@ enum Source {
         path: PathBuf,
         keep_text: Vec<String>,
     },
-    #[cfg(feature = "sql")]
     Sql {
         query: String,
         tables: Vec<(String, Described)>,
+        /// A Python that has the package `datafusion`.
+        interpreter: Option<PathBuf>,
     },
 }
 
@@ -165,23 +168,24 @@ impl NodeOptions {
 }
 
 impl Described {
-    fn build(self) -> Pipeline {
+    fn build(self, node: &Node) -> Result<Pipeline, Fault> {
         let source = match self.source {
             Source::Files { format, path, keep_text } => {
                 keep_text.into_iter().fold(Pipeline::read(format, path), Pipeline::keep_text)
             }
-            #[cfg(feature = "sql")]
-            Source::Sql { query, tables } => {
-                Pipeline::sql(&query, tables.into_iter().map(|(name, table)| (name, table.build())))
+            Source::Sql { query, tables, interpreter } => {
+                let build = |(name, table): (String, Self)| Ok((name, table.build(node)?));
+                let tables = tables.into_iter().map(build).collect::<Result<_, Fault>>()?;
+                Pipeline::query(&query, tables, query_engine(node, interpreter)?)
             }
         };
-        self.stages.into_iter().fold(source, |pipeline, stage| match stage {
+        Ok(self.stages.into_iter().fold(source, |pipeline, stage| match stage {
             Stage::Python(stage) => stage.append_to(pipeline),
             #[cfg(feature = "images")]
             Stage::Resize(width, height) => pipeline
                 .map(move |images| images.resized(width, height))
                 .named(format!("resize to {width} x {height}")),
-        })
+        }))
     }
 }
 
@@ -190,16 +194,12 @@ impl PythonStage {
         let cores = crate::control::cores();
         let replicas = self.replicas.0..=self.replicas.1.unwrap_or(cores);
         let threads = (cores / replicas.end().max(&1)).max(1);
-        let mut python = Program::new(self.interpreter)
-            .args(["-u", "-m", "mobula.data_stage"])
-            .env("PYTHONSAFEPATH", "1")
-            .env("OMP_NUM_THREADS", threads.to_string());
         // The code gets the environment of its script, except that placement chooses its GPU.
-        for (name, value) in
-            std::env::vars_os().filter(|it| self.gpus == 0.0 || it.0 != "CUDA_VISIBLE_DEVICES")
-        {
-            python = python.env(name, value);
-        }
+        let inherited =
+            env::vars_os().filter(|it| self.gpus == 0.0 || it.0 != "CUDA_VISIBLE_DEVICES");
+        let python = python_module(self.interpreter, "mobula.data_stage")
+            .env("OMP_NUM_THREADS", threads.to_string());
+        let python = inherited.fold(python, |python, (name, value)| python.env(name, value));
         let demand =
             if self.gpus > 0.0 { Demand::gpu(self.gpus).vram(1) } else { Demand::default() };
         let spec = python.spec::<StageMsg, _>(self.code).needs(demand).start_within(START_TIMEOUT);
@@ -209,4 +209,21 @@ impl PythonStage {
             .rows(self.rows)
             .timeout(Duration::from_millis(self.timeout_ms))
     }
+}
+
+/// Prefers the DataFusion of Python, so that a script gets the same one with every build of this program.
+fn query_engine(node: &Node, interpreter: Option<PathBuf>) -> Result<Arc<dyn Engine>, Fault> {
+    let Some(interpreter) = interpreter else {
+        #[cfg(feature = "sql")]
+        return Ok(Arc::new(crate::source::query::Embedded));
+        #[cfg(not(feature = "sql"))]
+        return Err(Fault::new("queries need DataFusion: run `pip install datafusion`"));
+    };
+    let python = python_module(interpreter, "mobula.data_query");
+    let program = env::vars_os().fold(python, |python, (name, value)| python.env(name, value));
+    Ok(Arc::new(InPython { node: node.clone(), program }))
+}
+
+fn python_module(interpreter: PathBuf, module: &str) -> Program {
+    Program::new(interpreter).args(["-u", "-m", module]).env("PYTHONSAFEPATH", "1")
 }

@@ -19,6 +19,8 @@ use crate::limits::{
 };
 use crate::progress::{Progress, Report};
 use crate::run::{Definition, run};
+#[cfg(feature = "query")]
+use crate::source::query::Engine;
 use crate::source::{Format, Input, ReadOptions, chunks};
 use crate::stage::{PoolSpec, StageSpec, Starter, Work};
 
@@ -81,15 +83,21 @@ impl Pipeline {
     /// Reads the result of a query over named tables, each of which is a pipeline without stages.
     #[cfg(feature = "sql")]
     pub fn sql(query: &str, tables: impl IntoIterator<Item = (impl Into<String>, Self)>) -> Self {
+        let tables = tables.into_iter().map(|(name, table)| (name.into(), table)).collect();
+        Self::query(query, tables, Arc::new(crate::source::query::Embedded))
+    }
+
+    #[cfg(feature = "query")]
+    pub(crate) fn query(text: &str, tables: Vec<(String, Self)>, engine: Arc<dyn Engine>) -> Self {
         let (mut inputs, mut mistake) = (Vec::new(), None);
         for (name, table) in tables {
             let is_plain = table.definition.stages.is_empty();
             let table =
                 table.require(is_plain, "a table cannot have stages; write it to Parquet first");
             mistake = mistake.or(table.mistake);
-            inputs.push((name.into(), table.definition.input));
+            inputs.push((name, table.definition.input));
         }
-        Self { mistake, ..Self::new(Input::Query(query.into(), inputs)) }
+        Self { mistake, ..Self::new(Input::Query { text: text.into(), tables: inputs, engine }) }
     }
 
     /// Reads a column of CSV files as text, even if all its cells look like numbers or dates.

@@ -102,7 +102,9 @@ def sql(query: str, /, **tables: Pipeline) -> Pipeline:
         if not isinstance(table, Pipeline) or table.stages:
             raise TypeError(f"the table `{name}` must be a source without stages, such as `read_csv(...)`")
     described = [(name, {"source": table.source, "stages": []}) for name, table in tables.items()]
-    return Pipeline({"Sql": {"query": query, "tables": described}})
+    # Without the package, a program that was built with the feature `sql` uses its own DataFusion.
+    interpreter = sys.executable if find_spec("datafusion") else None
+    return Pipeline({"Sql": {"query": query, "tables": described, "interpreter": interpreter}})
 
 
 @dataclass(frozen=True)

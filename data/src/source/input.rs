@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::listing::{Format, Listing};
+#[cfg(feature = "query")]
+use super::query::{Engine, Query};
 use super::{Outline, Source, batches, csv, files, json, parquet, text};
 use crate::bad::BadRow;
 use crate::batch::Batch;
@@ -19,8 +21,12 @@ pub(crate) enum Input {
         text_columns: Vec<String>,
     },
     Batches(Vec<Batch>),
-    #[cfg(feature = "sql")]
-    Query(String, Vec<(String, Self)>),
+    #[cfg(feature = "query")]
+    Query {
+        text: String,
+        tables: Vec<(String, Self)>,
+        engine: Arc<dyn Engine>,
+    },
 }
 
 #[derive(Clone)]
@@ -35,21 +41,20 @@ pub(crate) struct ReadOptions {
 /// An input whose columns are known.
 pub(crate) enum Opened {
     Source(Arc<dyn Source>),
-    #[cfg(feature = "sql")]
-    Query(Box<super::query::Query>),
+    #[cfg(feature = "query")]
+    Query(Box<Query>),
 }
 
 impl Input {
     pub(crate) fn open(&self, options: &ReadOptions, control: &Control) -> Result<Opened> {
-        #[cfg(feature = "sql")]
-        if let Self::Query(text, inputs) = self {
+        #[cfg(feature = "query")]
+        if let Self::Query { text, tables, engine } = self {
             let open = |(name, input): &(String, Self)| {
                 Ok((name.clone(), input.source(options, control)?))
             };
-            let tables = inputs.iter().map(open).collect::<Result<_>>()?;
-            let query =
-                super::query::Query::plan(text, tables, options.memory_bytes, options.bad_share);
-            return Ok(Opened::Query(Box::new(query?)));
+            let tables = tables.iter().map(open).collect::<Result<_>>()?;
+            let query = Query::plan(text, tables, engine.clone(), options, control)?;
+            return Ok(Opened::Query(Box::new(query)));
         }
         self.source(options, control).map(Opened::Source)
     }
@@ -78,8 +83,8 @@ impl Input {
             }
             Self::Batches(all) => batches::open(all)
                 .map_err(|cause| DataError::input(Path::new("the batches"), cause)),
-            #[cfg(feature = "sql")]
-            Self::Query(..) => Err(DataError::Invalid(
+            #[cfg(feature = "query")]
+            Self::Query { .. } => Err(DataError::Invalid(
                 "a table cannot be a query; use `with` or a subquery".into(),
             )),
         }
@@ -94,13 +99,13 @@ impl Opened {
     pub(crate) fn outline(&self) -> &Outline {
         match self {
             Self::Source(source) => source.outline(),
-            #[cfg(feature = "sql")]
+            #[cfg(feature = "query")]
             Self::Query(query) => &query.outline,
         }
     }
 
     /// Runs the query, if this is one. Also returns the bad rows of its tables.
-    #[cfg_attr(not(feature = "sql"), expect(unused_variables))]
+    #[cfg_attr(not(feature = "query"), expect(unused_variables))]
     pub(crate) fn into_source(
         self,
         output: &Output,
@@ -108,7 +113,7 @@ impl Opened {
     ) -> Result<(Arc<dyn Source>, Vec<BadRow>)> {
         match self {
             Self::Source(source) => Ok((source, Vec::new())),
-            #[cfg(feature = "sql")]
+            #[cfg(feature = "query")]
             Self::Query(query) => {
                 let bad = query.bad_rows()?;
                 Ok((query.result(output, control)?, bad))

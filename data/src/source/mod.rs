@@ -8,12 +8,8 @@ mod input;
 mod json;
 mod listing;
 mod parquet;
-#[cfg(feature = "sql")]
-mod query;
-#[cfg(feature = "sql")]
-mod query_memory;
-#[cfg(feature = "sql")]
-mod table;
+#[cfg(feature = "query")]
+pub(crate) mod query;
 mod text;
 
 use std::ops::Range;
@@ -33,6 +29,11 @@ pub(crate) trait Source: Send + Sync {
 
     /// A reader whose chunks have about `chunk_bytes`.
     fn reader(&self, chunk_bytes: usize) -> Box<dyn Reader + '_>;
+
+    /// A reader of the same rows that may leave out all other columns than these.
+    fn reader_of(&self, _columns: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_> {
+        self.reader(chunk_bytes)
+    }
 }
 
 pub(crate) trait Reader {
@@ -117,7 +118,13 @@ impl BlockIndex {
 
 /// Reads all rows of a source in order, up to the first error.
 pub(crate) fn chunks(source: &dyn Source) -> impl Iterator<Item = Result<Chunk>> {
-    let (mut reader, mut rows) = (source.reader(1 << 20), 0..source.outline().rows());
+    read_all(source.reader(1 << 20), 0..source.outline().rows())
+}
+
+fn read_all(
+    mut reader: Box<dyn Reader + '_>,
+    mut rows: Range<u64>,
+) -> impl Iterator<Item = Result<Chunk>> {
     std::iter::from_fn(move || {
         let chunk = (!rows.is_empty()).then(|| reader.read(rows.clone()))?;
         rows.start = chunk.as_ref().map_or(rows.end, |chunk| rows.start + chunk.input_rows());

@@ -3,7 +3,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use arrow::datatypes::SchemaRef;
 use mobula_actors::Fault;
+use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
     ParquetRecordBatchReaderBuilder,
@@ -75,12 +77,17 @@ impl Source for Files {
     }
 
     fn reader(&self, chunk_bytes: usize) -> Box<dyn Reader + '_> {
-        Box::new(FileReader { source: self, chunk_bytes, file: None, cursor: None })
+        self.reader_of(self.outline.schema.clone(), chunk_bytes)
+    }
+
+    fn reader_of(&self, columns: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_> {
+        Box::new(FileReader { source: self, columns, chunk_bytes, file: None, cursor: None })
     }
 }
 
 struct FileReader<'a> {
     source: &'a Files,
+    columns: SchemaRef,
     chunk_bytes: usize,
     file: Option<(usize, OpenFile, ArrowReaderMetadata)>,
     cursor: Option<Cursor>,
@@ -113,7 +120,7 @@ impl FileReader<'_> {
             .batches
             .next()
             .ok_or_else(|| Fault::new("it has fewer rows than its footer says"))??;
-        let batch = columns::conform(&batch, &self.source.outline.schema).map_err(Fault::new)?;
+        let batch = columns::conform(&batch, &self.columns).map_err(Fault::new)?;
         cursor.rows.start += batch.num_rows() as u64;
         let scratch_bytes = cursor.pages_bytes;
         self.cursor = (!cursor.rows.is_empty()).then_some(cursor);
@@ -131,7 +138,10 @@ impl FileReader<'_> {
         let pages_bytes =
             pages.map(|it| it.uncompressed_size().clamp(0, PAGES_BYTES) as usize).sum();
         let batch_rows = self.chunk_bytes / (size.bytes / size.rows).max(1) as usize;
+        let wanted = columns::indexes_of(footer.schema(), &self.columns).map_err(Fault::new)?;
+        let projection = ProjectionMask::roots(footer.parquet_schema(), wanted);
         let mut builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, footer)
+            .with_projection(projection)
             .with_row_groups(vec![group])
             .with_batch_size(batch_rows.clamp(1, BATCH_ROWS_MAX));
         if rows != (0..size.rows) {

@@ -3,7 +3,7 @@
 mod kills;
 mod ours;
 mod plain;
-#[path = "../../../../data/src/source/query_memory.rs"]
+#[path = "../../../../data/src/source/query/memory.rs"]
 mod query_memory;
 mod turn;
 

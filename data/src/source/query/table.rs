@@ -12,8 +12,9 @@ use datafusion::physical_plan::stream::RecordBatchReceiverStream;
 use datafusion::physical_plan::streaming::PartitionStream;
 use datafusion::prelude::{ParquetReadOptions, SessionContext};
 
-use super::listing::{Format, has_wildcards};
-use super::{Source, chunks};
+use super::is_parquet;
+use crate::source::listing::has_wildcards;
+use crate::source::{Source, chunks};
 use crate::storage::{Entry, is_s3};
 
 /// DataFusion reads local Parquet files itself, because it can then skip columns and row groups.
@@ -31,10 +32,6 @@ pub(super) async fn provider(
         outline.schema.clone(),
         vec![Arc::new(Rows(source.clone()))],
     )?))
-}
-
-pub(super) fn is_parquet(source: &dyn Source) -> bool {
-    source.outline().description == Format::Parquet.name()
 }
 
 /// The path, if DataFusion will not take it for a pattern or a URL.

@@ -1,0 +1,167 @@
+//! A query by DataFusion as a source.
+//!
+//! A query may return its rows in another order each time, so they cannot be numbered. The result is
+//! therefore stored in the output folder first, and the pieces are cut from that file.
+//!
+//! An [`Engine`] runs the query: DataFusion is either part of this program (`embedded.rs`), or the
+//! Python package of the same name in a child process (`python.rs`).
+
+#[cfg(feature = "sql")]
+mod embedded;
+mod engine;
+#[cfg(feature = "sql")]
+mod memory;
+#[cfg(feature = "cli")]
+mod python;
+mod statement;
+#[cfg(feature = "sql")]
+mod table;
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use tempfile::NamedTempFile;
+
+#[cfg(feature = "sql")]
+pub(crate) use self::embedded::Embedded;
+pub(crate) use self::engine::Engine;
+use self::engine::Failure;
+#[cfg(feature = "cli")]
+pub(crate) use self::python::InPython;
+use self::statement::{Attempt, Statement};
+use super::listing::{Format, Listing};
+use super::{Outline, ReadOptions, Source, chunks, parquet};
+use crate::bad::{BadRow, Tolerance};
+use crate::columns;
+use crate::control::Control;
+use crate::error::{DataError, Result};
+use crate::output::{Output, ParquetWriter, QUERY_PREFIX};
+
+pub(crate) struct Query {
+    pub(super) outline: Outline,
+    statement: Statement,
+    engine: Arc<dyn Engine>,
+    bad_share: f64,
+}
+
+impl Query {
+    pub(super) fn plan(
+        text: &str,
+        tables: Vec<(String, Arc<dyn Source>)>,
+        engine: Arc<dyn Engine>,
+        options: &ReadOptions,
+        control: &Control,
+    ) -> Result<Self> {
+        let files = tables.iter().flat_map(|(_, table)| table.outline().files.clone()).collect();
+        let names: Vec<_> =
+            tables.iter().map(|(name, table)| describe_table(name, table.outline())).collect();
+        let description = format!("the query `{text}` over {}", names.join(", "));
+        let memory_bytes = options.memory_bytes as usize;
+        let statement = Statement { text: text.into(), tables, memory_bytes };
+        let schema =
+            engine.schema(&statement, control).map_err(|cause| refusal(&statement, cause))?;
+        let schema = columns::planned(&schema).map_err(failed)?;
+        Ok(Self {
+            outline: Outline { description, files, schema, blocks: Vec::new() },
+            statement,
+            engine,
+            bad_share: options.bad_share,
+        })
+    }
+
+    /// The rows of the tables that cannot be read, and that the query leaves out.
+    pub(super) fn bad_rows(&self) -> Result<Vec<BadRow>> {
+        let mut all = Vec::new();
+        for (_, source) in self.statement.tables.iter().filter(|it| !is_parquet(&*it.1)) {
+            let tolerance = Tolerance::new(source.outline().rows(), self.bad_share, 0);
+            for chunk in chunks(&**source) {
+                let bad = chunk?.bad;
+                bad.iter().try_for_each(|row| tolerance.add(1, row))?;
+                all.extend(bad);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Runs the query, unless an earlier run has stored its result.
+    pub(super) fn result(&self, output: &Output, control: &Control) -> Result<Arc<dyn Source>> {
+        let name = self.result_name();
+        if output.plan()?.is_none() && output.find(&name)?.is_none() {
+            output.publish(self.execute(output, control)?, &name)?;
+        }
+        let file =
+            output.find(&name)?.ok_or_else(|| output.changed("some of its files were removed"))?;
+        let (storage, control) = (output.storage.clone(), control.clone());
+        parquet::open(Listing { format: Format::Parquet, storage, files: vec![file], control })
+    }
+
+    fn result_name(&self) -> String {
+        let mut digest = blake3::Hasher::new();
+        digest.update(self.outline.description.as_bytes());
+        for file in &self.outline.files {
+            digest.update(
+                format!("\n{} {} {}", file.name(), file.bytes, file.modified_us).as_bytes(),
+            );
+        }
+        format!("{QUERY_PREFIX}{:.16}", digest.finalize().to_hex().as_str())
+    }
+
+    /// Makes one attempt after the other, for as long as they run out of memory.
+    fn execute(&self, output: &Output, control: &Control) -> Result<NamedTempFile> {
+        let mut shortage = String::new();
+        for attempt in self.statement.attempts() {
+            match self.attempt(attempt, output, control) {
+                Ok(result) => return Ok(result),
+                Err(Failure::OutOfMemory(cause)) => shortage = cause,
+                Err(Failure::Query(cause)) => return Err(failed(cause)),
+                Err(Failure::Job(error)) => return Err(error),
+            }
+            tracing::debug!(target: "mobula::data", ?attempt, shortage, "a query ran out of memory");
+        }
+        Err(failed(format!("{shortage}; raise `memory`")))
+    }
+
+    fn attempt(
+        &self,
+        attempt: Attempt,
+        output: &Output,
+        control: &Control,
+    ) -> Result<NamedTempFile, Failure> {
+        let (schema, buffer_bytes) = (&self.outline.schema, self.statement.memory_bytes / 32);
+        let mut writer =
+            ParquetWriter::new(output.draft()?, schema, buffer_bytes).map_err(failed)?;
+        let mut write = |rows: &RecordBatch| {
+            writer.write(&columns::conform(rows, schema).map_err(failed)?).map_err(failed)
+        };
+        self.engine.execute(&self.statement, attempt, control, &mut write)?;
+        Ok(writer.finish(None).map_err(failed)?)
+    }
+}
+
+fn is_parquet(source: &dyn Source) -> bool {
+    source.outline().description == Format::Parquet.name()
+}
+
+/// Adds the names of the tables, and leaves out advice about a setting that users cannot change.
+fn refusal(statement: &Statement, failure: Failure) -> DataError {
+    const SETTING: &str =
+        " or disable the datafusion.sql_parser.enable_ident_normalization configuration";
+    let cause = match failure {
+        Failure::OutOfMemory(cause) | Failure::Query(cause) => cause.replace(SETTING, ""),
+        Failure::Job(error) => return error,
+    };
+    let names: Vec<_> = statement.tables.iter().map(|(name, _)| name.as_str()).collect();
+    failed(format!("{cause} (tables: {})", names.join(", ")))
+}
+
+fn failed(cause: impl Display) -> DataError {
+    DataError::Query(cause.to_string())
+}
+
+/// Names the files of a table too, so that a job with two tables swapped counts as another job.
+fn describe_table(name: &str, outline: &Outline) -> String {
+    let files: Vec<String> = outline.files.iter().map(|file| file.name()).collect();
+    let digest = blake3::hash(files.join("\n").as_bytes()).to_hex();
+    format!("{name} ({}, files {})", outline.description, &digest[..8])
+}
