@@ -83,6 +83,7 @@
 //! | `postgres` | no | journals in PostgreSQL |
 //! | `crash-test` | no | `durable::CrashTest`, for tests of workflows |
 //! | `tasks` | no | functions that run anywhere in the cluster |
+//! | `pipelines` | no | data pipelines |
 //! | `data` | no | data pipelines and sentence embeddings |
 //! | `images`, `sql`, `s3` | no | pipelines with images, queries, and paths in S3 |
 //! | `serve` | no | actors as HTTP services |
@@ -90,6 +91,7 @@
 //! | `otlp`, `profiling` | no | traces across nodes; flame graphs of actors |
 //! | `cli` | no | the command `mobula` |
 //! | `full` | no | the command with every subcommand |
+//! | `wheel` | no | the same for the Python package, which brings its own DataFusion |
 //!
 //! The README lists the pages of the manual, with guarantees, limits and benchmarks.
 //!
@@ -109,7 +111,7 @@ pub use mobula_actors::guest;
 /// [`actors::observe`].
 pub use mobula_actors::metrics;
 pub use mobula_actors::{kind, protocol};
-#[cfg(feature = "data")]
+#[cfg(feature = "pipelines")]
 pub use mobula_data as data;
 #[doc(inline)]
 pub use mobula_decisions::placement;

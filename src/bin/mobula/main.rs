@@ -103,7 +103,7 @@ enum Command {
     #[cfg(feature = "tasks")]
     Python(mobula::tasks::command::PythonArgs),
     /// Runs a pipeline for the Python package.
-    #[cfg(feature = "data")]
+    #[cfg(feature = "pipelines")]
     #[command(hide = true)]
     Pipeline,
     /// Serves a Python class over HTTP, in as many processes as the load needs.
@@ -257,7 +257,7 @@ fn main() -> ExitCode {
         Command::Tasks(flags) => mobula::tasks::command::tasks(&flags),
         #[cfg(feature = "tasks")]
         Command::Python(flags) => mobula::tasks::command::python(&flags),
-        #[cfg(feature = "data")]
+        #[cfg(feature = "pipelines")]
         Command::Pipeline => mobula::data::command::pipeline(),
         #[cfg(feature = "serve")]
         Command::Serve(flags) => mobula::serve::command::serve(&flags).map(|()| String::new()),
