@@ -4,6 +4,7 @@
 //! opens no table. It asks for rows, so they are read exactly as in any other pipeline.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -110,11 +111,14 @@ impl Engine for InPython {
         loop {
             let rows = match event {
                 Event::Read { scan, table, columns } => {
-                    let rows = match scans.remove(&scan) {
-                        Some(rows) => rows,
-                        None => open(statement, table, &columns, statement.batch_bytes(attempt))?,
+                    let chunk_bytes = statement.batch_bytes(attempt);
+                    let scan = match scans.entry(scan) {
+                        Entry::Occupied(begun) => begun.into_mut(),
+                        Entry::Vacant(new) => {
+                            new.insert(open(statement, table, &columns, chunk_bytes)?)
+                        }
                     };
-                    scans.entry(scan).or_insert(rows).next().transpose()?.map(Batch::from)
+                    scan.next().transpose()?.map(Batch::from)
                 }
                 Event::Rows(batch) => {
                     write(batch.arrow().map_err(failed)?)?;
@@ -133,7 +137,9 @@ impl InPython {
     fn start<'a>(&self, control: &'a Control) -> Result<Process<'a>> {
         let spills = TempDir::with_prefix("mobula-query-")
             .map_err(|cause| failed(format!("{cause}; set TMPDIR to a folder for its spills")))?;
-        let spec = self.program.clone().spec::<QueryMsg, _>(()).start_within(CALL_TIMEOUT_DEFAULT);
+        // A sort keeps all its spilled files open. With huge pages, the allocator takes almost twice the memory.
+        let program = self.program.clone().files(u64::MAX).env("MIMALLOC_ALLOW_THP", "0");
+        let spec = program.spec::<QueryMsg, _>(()).start_within(CALL_TIMEOUT_DEFAULT);
         let actor = control
             .block_on(self.node.spawn(spec))?
             .map_err(|cause| failed(format!("DataFusion did not start: {cause}")))?;
