@@ -1,0 +1,116 @@
+"""The import paths, arguments, subcommands and flags of the last release (commit 9358b84) still work.
+
+For a release, `python test_released.py` writes the two lists again.
+"""
+
+import inspect
+import pkgutil
+import re
+import subprocess
+import unittest
+from importlib import import_module
+from pathlib import Path
+
+import mobula
+from mobula.tasks.driver import find_binary
+
+NAMES = Path(__file__).with_name("released_names.txt")
+COMMANDS = Path(__file__).with_name("released_commands.txt")
+
+
+class Released(unittest.TestCase):
+    def test_every_name_can_be_imported_and_takes_its_arguments(self):
+        for line in NAMES.read_text().splitlines():
+            with self.subTest(line):
+                path, *released = line.split()
+                module, _, name = path.partition(":")
+                value = import_module(module)
+                for part in filter(None, name.split(".")):
+                    value = getattr(value, part)
+                if released:
+                    self.assert_takes(arguments(value), released)
+
+    def test_every_subcommand_takes_its_flags(self):
+        for line in COMMANDS.read_text().splitlines():
+            command = [word for word in line.split() if not word.startswith("-")]
+            with self.subTest(line):
+                self.assertEqual(run(*command, "--help").returncode, 0)
+            # Old spellings may be missing from the help. With `--help` at the end, nothing is started.
+            for flag in line.split()[len(command) :]:
+                with self.subTest(command=command, flag=flag):
+                    self.assertNotIn("unexpected argument", run(*command, flag, "--help").stderr)
+
+    def test_a_flag_that_is_gone_would_be_noticed(self):
+        self.assertIn("unexpected argument", run("run", "--gone", "--help").stderr)
+
+    def assert_takes(self, present, released):
+        """The old arguments keep their positions and defaults, and new ones are optional."""
+        by_position = [name.rstrip("=") for name in released if not name.startswith(("*", ":"))]
+        self.assertEqual([name.rstrip("=") for name in present[: len(by_position)]], by_position)
+        accepted = {spelling for name in present for spelling in spellings(name)}
+        self.assertEqual([name for name in released if name not in accepted], [])
+        required = [name for name in present if not name.endswith("=") and not name.startswith("*")]
+        self.assertEqual([name for name in required if not spellings(name) & set(released)], [])
+
+
+def spellings(argument):
+    """The released arguments that this one can stand for."""
+    forms = {argument, argument.rstrip("=")}
+    return forms | {f":{form}" for form in forms}
+
+
+def arguments(function):
+    """Keyword-only arguments start with `:`, and optional ones end with `=`."""
+    try:
+        parameters = inspect.signature(function).parameters.values()
+    except (TypeError, ValueError):
+        return []
+    variadic = {inspect.Parameter.VAR_POSITIONAL: "*", inspect.Parameter.VAR_KEYWORD: "**"}
+    return [
+        variadic.get(it.kind)
+        or ":" * (it.kind == it.KEYWORD_ONLY) + it.name + "=" * (it.default is not it.empty)
+        for it in parameters
+    ]
+
+
+def run(*words):
+    return subprocess.run([find_binary(), *words], capture_output=True, text=True, timeout=60)
+
+
+def names():
+    """What a module exports is listed with its methods and arguments, what it only defines by name."""
+    for module in ["mobula", *(it.name for it in pkgutil.walk_packages(mobula.__path__, "mobula."))]:
+        yield module
+        loaded = import_module(module)
+        exported = list(getattr(loaded, "__all__", []))
+        if loaded is mobula:
+            exported += [*mobula.api.__all__, *mobula.data.__all__, "actor"]
+        for name in sorted({*exported, *dir(loaded)}):
+            value = getattr(loaded, name)
+            if name in exported:
+                yield from described(f"{module}:{name}", value)
+            elif not name.startswith("_") and getattr(value, "__module__", None) == module:
+                yield f"{module}:{name}"
+
+
+def described(path, value):
+    is_class = inspect.isclass(value)
+    yield " ".join([path, *arguments(value)])
+    for name, member in sorted(vars(value).items()) if is_class else ():
+        if not name.startswith("_") and (inspect.isfunction(member) or isinstance(member, property)):
+            yield " ".join([f"{path}.{name}", *arguments(member)])
+
+
+def commands(*command):
+    text = run(*command, "--help").stdout
+    flags = re.findall(r"^ {2,6}(?:(-\w), )?(--[\w-]+|-\w)", text, re.MULTILINE)
+    yield " ".join([*command, *sorted({it for pair in flags for it in pair} - {"", "-h", "--help"})])
+    listed = re.search(r"^Commands:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL)
+    for name in re.findall(r"^  (\w[\w-]*)", listed[1] if listed else "", re.MULTILINE):
+        if name != "help":
+            yield from commands(*command, name)
+
+
+if __name__ == "__main__":
+    NAMES.write_text("".join(f"{line}\n" for line in names()))
+    COMMANDS.write_text("".join(f"{line}\n" for line in commands()))
