@@ -6,7 +6,7 @@ GOSSIP = "cluster/decisions/src/gossip/"
 PLACEMENT = "cluster/decisions/src/placement/"
 COUNCIL = "cluster/decisions/src/council/"
 
-TESTS: list[str] = ["--no-default-features", "--test", "sim"]
+TESTS: list[str] = ["-p", "mobula", "--no-default-features", "--test", "sim"]
 # Each run covers about 20 seeds from its first one on. A bug must be found within 200.
 FIRST_SEEDS: Sequence[int] = range(1, 200, 20)
 

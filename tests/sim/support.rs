@@ -27,7 +27,7 @@ pub(crate) fn with_seed(name: &str, seed: u64, scenario: impl FnOnce(u64)) {
                 let Self(name, seed) = self;
                 eprintln!(
                     "REPRODUCE: MOBULA_SIM_SEED={seed} \
-                     cargo test --no-default-features --test sim -- {name} # seed {seed}"
+                     cargo test -p mobula --no-default-features --test sim -- {name} # seed {seed}"
                 );
             }
         }

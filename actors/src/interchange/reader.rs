@@ -1,6 +1,7 @@
 //! Reads MessagePack token by token.
 //!
-//! It takes what `rmp_serde` takes, whose deserialiser is too much code to compile for every message type.
+//! The deserialiser of `rmp_serde` is too much code to compile for every message type. This one takes the
+//! same ways of writing a value, since programs in other languages may rely on them.
 
 use rmp::Marker;
 use serde::de::{Error as _, Unexpected};
@@ -13,6 +14,8 @@ use crate::wire::erased::{Asked, Error, Source, Token};
 const DEPTH_MAX: usize = 127;
 /// The same together with options, newtypes and variants, which can also contain themselves.
 const OPEN_MAX: usize = 1_024;
+/// Fields that are small numbers can be written as bytes, up to this many.
+const FIELDS_IN_BYTES_MAX: usize = 256;
 
 pub(super) struct Reader<'de> {
     pub(super) rest: &'de [u8],
@@ -68,6 +71,13 @@ impl<'de> Reader<'de> {
             }
             (Asked::UnitStruct(_), Item::Array(0)) => Ok(Token::Unit),
             (Asked::Value(_, Token::Wide(_)), Item::Scalar(token)) => Ok(widened(token)),
+            (
+                Asked::Struct(..) | Asked::StructVariant(_) | Asked::TupleVariant(_),
+                Item::Scalar(Token::Bytes(bytes)),
+            ) if bytes.len() <= FIELDS_IN_BYTES_MAX => {
+                self.ahead.extend(bytes.iter().rev().map(|byte| Item::Scalar(Token::U8(*byte))));
+                self.parts(bytes.len(), Token::Seq)
+            }
             (Asked::Identifier, Item::Scalar(token)) => Ok(as_identifier(token)),
             (_, Item::Scalar(token)) => Ok(token),
             (_, Item::Array(len)) => self.parts(len, Token::Seq),

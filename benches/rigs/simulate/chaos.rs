@@ -54,7 +54,7 @@ pub fn run(flags: &Flags, seeds: u64) -> Figures {
                             let Flags { nodes, minutes, .. } = flags;
                             eprintln!(
                                 "seed {seed}: {broken}\nREPRODUCE: cargo run --release \
-                                 --no-default-features --example simulate -- --chaos 1 \
+                                 -p mobula --no-default-features --example simulate -- --chaos 1 \
                                  --nodes {nodes} --minutes {minutes} --seed {seed}"
                             );
                         }

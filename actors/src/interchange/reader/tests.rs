@@ -115,6 +115,24 @@ fn other_languages_may_write_a_value_in_other_ways() {
 }
 
 #[test]
+fn types_take_all_that_their_visitors_take() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    enum Colour {
+        Rgb(u8, u8, u8),
+    }
+    #[derive(Debug, PartialEq)]
+    struct Nothing;
+    impl<'de> Deserialize<'de> for Nothing {
+        fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+            from.deserialize_map(IgnoredAny).map(|_| Self)
+        }
+    }
+    let bytes = BTreeMap::from([("Rgb", vec![1_u8, 2, 3])]);
+    assert_eq!(converted::<Colour>(bytes), Colour::Rgb(1, 2, 3));
+    assert_eq!(converted::<[Nothing; 3]>(((), "text", 1.5)), [Nothing, Nothing, Nothing]);
+}
+
+#[test]
 fn a_value_that_does_not_fit_is_refused_with_the_reason() {
     fn refusal<T: DeserializeOwned + Debug>(value: impl Serialize) -> String {
         read::<T>(&write(&value, Vec::new()).unwrap()).unwrap_err()

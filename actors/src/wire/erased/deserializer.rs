@@ -15,8 +15,13 @@ use super::{Asked, Error, Source, Token};
 pub(crate) struct Erased<'a, 'de>(pub(crate) &'a mut dyn Source<'de>);
 
 impl<'de> Erased<'_, 'de> {
-    fn any<V: Visitor<'de>>(mut self, asked: Asked, visitor: V) -> Result<V::Value, Error> {
-        let value = match self.0.next(asked)? {
+    fn any<V: Visitor<'de>>(self, asked: Asked, visitor: V) -> Result<V::Value, Error> {
+        let token = self.0.next(asked)?;
+        self.visit(token, visitor)
+    }
+
+    fn visit<V: Visitor<'de>>(mut self, token: Token<'de>, visitor: V) -> Result<V::Value, Error> {
+        let value = match token {
             Token::Unit => return visitor.visit_unit(),
             Token::Bool(value) => return visitor.visit_bool(value),
             Token::U8(value) => return visitor.visit_u8(value),
@@ -43,6 +48,8 @@ impl<'de> Erased<'_, 'de> {
     /// Visits the fields of a struct or a variant, with or without their names.
     fn fields<V: Visitor<'de>>(mut self, asked: Asked, visitor: V) -> Result<V::Value, Error> {
         let value = match self.0.next(asked)? {
+            Token::Unit => return visitor.visit_unit(),
+            Token::Text(text) => return visitor.visit_borrowed_str(text),
             Token::Seq => visitor.visit_seq(self.again()),
             Token::Map => visitor.visit_map(Entries(self.again())),
             other => return Err(self.refuse(other, &visitor)),
@@ -51,16 +58,13 @@ impl<'de> Erased<'_, 'de> {
     }
 
     /// Visits a sequence. Bytes are one, too.
-    fn elements<V: Visitor<'de>>(mut self, asked: Asked, visitor: V) -> Result<V::Value, Error> {
-        let value = match self.0.next(asked)? {
-            Token::Seq => visitor.visit_seq(self.again()),
-            Token::Map => visitor.visit_map(Entries(self.again())),
+    fn elements<V: Visitor<'de>>(self, asked: Asked, visitor: V) -> Result<V::Value, Error> {
+        match self.0.next(asked)? {
             Token::Bytes(bytes) => {
-                return SeqDeserializer::new(bytes.iter().copied()).deserialize_any(visitor);
+                SeqDeserializer::new(bytes.iter().copied()).deserialize_any(visitor)
             }
-            other => return Err(self.refuse(other, &visitor)),
-        };
-        self.end(value)
+            token => self.visit(token, visitor),
+        }
     }
 
     fn wide(self, name: &'static str, expected: &dyn Expected) -> Result<[u8; 16], Error> {
@@ -170,7 +174,7 @@ impl<'de> Deserializer<'de> for Erased<'_, 'de> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.fields(Asked::Map, visitor)
+        self.any(Asked::Map, visitor)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {

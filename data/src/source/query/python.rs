@@ -112,13 +112,18 @@ impl Engine for InPython {
             let rows = match event {
                 Event::Read { scan, table, columns } => {
                     let chunk_bytes = statement.batch_bytes(attempt);
-                    let scan = match scans.entry(scan) {
+                    let rows = match scans.entry(scan) {
                         Entry::Occupied(begun) => begun.into_mut(),
                         Entry::Vacant(new) => {
                             new.insert(open(statement, table, &columns, chunk_bytes)?)
                         }
                     };
-                    scan.next().transpose()?.map(Batch::from)
+                    let rows = rows.next().transpose()?;
+                    if rows.is_none() {
+                        // This closes its file: a recursive query scans a table in each round.
+                        scans.remove(&scan);
+                    }
+                    rows.map(Batch::from)
                 }
                 Event::Rows(batch) => {
                     write(batch.arrow().map_err(failed)?)?;
