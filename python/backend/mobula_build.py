@@ -44,6 +44,10 @@ def _compiles() -> bool:
 
 
 def _compile(wheel_directory: str, config_settings: Any) -> str:
+    if sys.version_info < (3, 10):
+        # The last `datafusion` for this Python cannot join large tables, so the program gets its own.
+        with_sql = {"maturin.build-args": "--features full --profile release --strip"}
+        config_settings = {**with_sql, **(config_settings or {})}
     try:
         return str(import_module("maturin").build_wheel(wheel_directory, config_settings))
     except SystemExit:
