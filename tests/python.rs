@@ -36,8 +36,8 @@ fn unittest(folder: &str) {
 }
 
 fn install() -> Option<PathBuf> {
-    let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let (venv, wheels) = (scratch.with_file_name("venv"), scratch.join("wheel"));
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
+    let (venv, wheels) = (target.join("venv"), target.join("test-wheel"));
     if !venv.join("bin/pip").exists() {
         let created = Command::new("python3").args(["-m", "venv"]).arg(&venv).status();
         created.ok().filter(|status| status.success())?;
