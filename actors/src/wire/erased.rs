@@ -94,35 +94,35 @@ impl Error {
 impl Token<'_> {
     #[cfg(feature = "messagepack")]
     pub(crate) fn integer(self) -> Option<i128> {
-        Some(match self {
-            Self::U8(value) => value.into(),
-            Self::U16(value) => value.into(),
-            Self::U32(value) => value.into(),
-            Self::U64(value) => value.into(),
-            Self::I8(value) => value.into(),
-            Self::I16(value) => value.into(),
-            Self::I32(value) => value.into(),
-            Self::I64(value) => value.into(),
-            _ => return None,
-        })
+        match self.widest() {
+            Self::U64(value) => Some(value.into()),
+            Self::I64(value) => Some(value.into()),
+            _ => None,
+        }
+    }
+
+    /// Converts a number to the type of 64 bits that a visitor gets by default.
+    fn widest(self) -> Self {
+        match self {
+            Self::U8(value) => Self::U64(value.into()),
+            Self::U16(value) => Self::U64(value.into()),
+            Self::U32(value) => Self::U64(value.into()),
+            Self::I8(value) => Self::I64(value.into()),
+            Self::I16(value) => Self::I64(value.into()),
+            Self::I32(value) => Self::I64(value.into()),
+            Self::F32(value) => Self::F64(value.into()),
+            other => other,
+        }
     }
 
     /// The error for a token that a type does not take.
     #[cold]
     fn unexpected(self, expected: &dyn Expected) -> Error {
-        let found = match self {
+        let found = match self.widest() {
             Self::Unit | Self::None => Unexpected::Unit,
             Self::Bool(value) => Unexpected::Bool(value),
-            Self::U8(value) => Unexpected::Unsigned(value.into()),
-            Self::U16(value) => Unexpected::Unsigned(value.into()),
-            Self::U32(value) => Unexpected::Unsigned(value.into()),
             Self::U64(value) => Unexpected::Unsigned(value),
-            Self::I8(value) => Unexpected::Signed(value.into()),
-            Self::I16(value) => Unexpected::Signed(value.into()),
-            Self::I32(value) => Unexpected::Signed(value.into()),
             Self::I64(value) => Unexpected::Signed(value),
-            Self::Wide(_) => Unexpected::Other("integer of 128 bits"),
-            Self::F32(value) => Unexpected::Float(value.into()),
             Self::F64(value) => Unexpected::Float(value),
             Self::Char(value) => Unexpected::Char(value),
             Self::Text(text) => Unexpected::Str(text),
@@ -130,6 +130,7 @@ impl Token<'_> {
             Self::Inner => Unexpected::NewtypeStruct,
             Self::Seq => Unexpected::Seq,
             Self::Map => Unexpected::Map,
+            _ => Unexpected::Other("integer of 128 bits"),
         };
         de::Error::invalid_type(found, expected)
     }

@@ -124,12 +124,12 @@ fn types_take_all_that_their_visitors_take() {
     struct Nothing;
     impl<'de> Deserialize<'de> for Nothing {
         fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-            from.deserialize_map(IgnoredAny).map(|_| Self)
+            from.deserialize_struct("Nothing", &[], IgnoredAny).map(|_| Self)
         }
     }
     let bytes = BTreeMap::from([("Rgb", vec![1_u8, 2, 3])]);
     assert_eq!(converted::<Colour>(bytes), Colour::Rgb(1, 2, 3));
-    assert_eq!(converted::<[Nothing; 3]>(((), "text", 1.5)), [Nothing, Nothing, Nothing]);
+    assert_eq!(converted::<Vec<Nothing>>(((), "text", 1.5_f32, true, 7, -7)).len(), 6);
 }
 
 #[test]

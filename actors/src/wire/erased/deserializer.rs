@@ -45,10 +45,15 @@ impl<'de> Erased<'_, 'de> {
         self.end(value)
     }
 
-    /// Visits the fields of a struct or a variant, with or without their names.
+    /// Visits the fields of a struct or a variant, with or without their names. A visitor that was
+    /// written by hand may also take a single value.
     fn fields<V: Visitor<'de>>(mut self, asked: Asked, visitor: V) -> Result<V::Value, Error> {
-        let value = match self.0.next(asked)? {
+        let value = match self.0.next(asked)?.widest() {
             Token::Unit => return visitor.visit_unit(),
+            Token::Bool(value) => return visitor.visit_bool(value),
+            Token::U64(value) => return visitor.visit_u64(value),
+            Token::I64(value) => return visitor.visit_i64(value),
+            Token::F64(value) => return visitor.visit_f64(value),
             Token::Text(text) => return visitor.visit_borrowed_str(text),
             Token::Seq => visitor.visit_seq(self.again()),
             Token::Map => visitor.visit_map(Entries(self.again())),
