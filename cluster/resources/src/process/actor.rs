@@ -1,5 +1,6 @@
 //! The actor on the node that represents a child process.
 
+use std::any::Any;
 use std::convert::Infallible;
 use std::fmt;
 use std::marker::PhantomData;
@@ -17,8 +18,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
 use super::frames::{Hello, SAVE, START, STOP};
+use super::launch::Launcher;
 use super::link::Link;
-use super::program::{Program, Programs};
+use super::program::{Prepared, Program, Programs, Source};
 use super::references::References;
 use super::visible::seen;
 use super::watchdog::{Stage, Watchdog};
@@ -37,6 +39,8 @@ pub struct Process<M, A = ()> {
     stage: watch::Receiver<Stage>,
     /// Dropping this also ends the actor in its process.
     _run: oneshot::Sender<Infallible>,
+    /// What a program that was made for this actor needs.
+    _needs: Option<Box<dyn Any + Send + Sync>>,
     takes: PhantomData<fn(M, A)>,
 }
 
@@ -56,7 +60,8 @@ pub struct ProcessArgs<A> {
 struct StartFrame<'a, A> {
     kind: &'static str,
     protocol: &'static str,
-    args: &'a A,
+    /// `None` for a program that was made from them.
+    args: Option<&'a A>,
     state: Option<wire::Payload>,
     device: Option<DeviceShare>,
     actor: String,
@@ -103,12 +108,24 @@ impl<M: Protocol, A: Wire> Actor for Process<M, A> {
     async fn start(args: ProcessArgs<A>, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let ProcessArgs { kind, program, args } = args;
         let programs = ctx.engine().attached::<Programs>();
-        let program = program.or_else(|| programs.find(kind)).ok_or_else(|| {
+        let not_hosted = || {
             Fault::new(format!(
                 "this node hosts no program named {kind:?}: add it with `NodeBuilder::host_program`"
             ))
-        })?;
-        let entered = programs.workers.join(&program, ctx.id(), ctx.device(), needs(ctx)).await;
+        };
+        let source = program.map(Source::Fixed).or_else(|| programs.find(kind));
+        let (program, program_needs) = match source.ok_or_else(not_hosted)? {
+            Source::Fixed(program) => (program, None),
+            Source::Made(prepare) => {
+                let preparing = prepare(ctx.engine(), &args).ok_or_else(not_hosted)?;
+                let Prepared { program, needs } = preparing.await?;
+                (Arc::new(program), Some(needs))
+            }
+        };
+        let args = program_needs.is_none().then_some(args);
+        let launcher = ctx.engine().attached::<Launcher>();
+        let entered =
+            programs.workers.join(&launcher, &program, ctx.id(), ctx.device(), needs(ctx)).await;
         let (worker, socket) = entered
             .map_err(|error| Fault::new(format!("cannot start {}: {error}", program.name())))?;
         let references = References::of_node(Arc::new(ctx.me()));
@@ -127,14 +144,15 @@ impl<M: Protocol, A: Wire> Actor for Process<M, A> {
         };
         ctx.outlast(ctx.engine().runtime().clone().spawn_boxed(watchdog.run(socket)));
         let carrier: Arc<dyn Carrier> = link.clone();
-        let mut process = Self { link, carrier, stage, _run: here, takes: PhantomData };
+        let mut process =
+            Self { link, carrier, stage, _run: here, _needs: program_needs, takes: PhantomData };
         process.reaches(|stage| !matches!(stage, Stage::Connecting), ctx).await?;
         // Each run needs its own, since a child can end it.
         let store = match Store::of(ctx.engine()) {
             Some(store) => Some(ctx.spawn(store.store_actor()).await?),
             None => None,
         };
-        process.begin(&program, kind, &args, store, ctx)?;
+        process.begin(&program, kind, args.as_ref(), store, ctx)?;
         process.reaches(|stage| matches!(stage, Stage::Ready), ctx).await?;
         Ok(process)
     }
@@ -192,7 +210,7 @@ impl<M: Protocol, A: Wire> Process<M, A> {
         &self,
         program: &Program,
         kind: &'static str,
-        args: &A,
+        args: Option<&A>,
         store: Option<ActorRef<StoreMsg>>,
         ctx: &mut Context<Self>,
     ) -> Result<(), Fault> {

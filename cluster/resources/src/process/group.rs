@@ -60,15 +60,6 @@ impl Group {
     }
 }
 
-/// A node that ends takes its processes with it.
-pub(super) struct KillOnDrop<'a>(pub(super) &'a Group);
-
-impl Drop for KillOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.signal(Signal::KILL);
-    }
-}
-
 /// A process that has just started. It is killed with its group unless somebody [takes](Self::take) it.
 pub(super) struct Started {
     pub(super) pid: Pid,

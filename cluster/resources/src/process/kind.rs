@@ -1,12 +1,14 @@
 //! The kinds under which process actors are hosted.
 
 use std::marker::PhantomData;
+use std::sync::Arc;
 
+use mobula_actors::carrier::BoxFuture;
 use mobula_actors::spawner::Hosted;
-use mobula_actors::{Engine, Kind, Protocol, Spec, Wire};
+use mobula_actors::{Engine, Fault, Kind, Protocol, Spec, Wire};
 
 use super::actor::{Process, ProcessArgs};
-use super::program::{Program, Programs};
+use super::program::{Prepared, Program, Programs, Source};
 
 /// The suffix of an actor's kind if it runs in a child process.
 pub(super) const PROCESS_SUFFIX: &str = "@process";
@@ -85,7 +87,18 @@ pub fn hosted<M: Protocol, A: Wire>(name: &'static str) -> Hosted {
 
 /// Hosts `program` under a name on the node of `engine`.
 pub fn host(engine: &Engine, name: &'static str, program: Program) {
-    engine.attached::<Programs>().host(name, program);
+    engine.attached::<Programs>().host(name, Source::Fixed(Arc::new(program)));
+}
+
+/// Hosts the programs that `prepare` makes from the arguments of each actor.
+pub fn host_with<A: Wire>(
+    engine: &Engine,
+    name: &'static str,
+    prepare: impl Fn(&Engine, &A) -> BoxFuture<'static, Result<Prepared, Fault>> + Send + Sync + 'static,
+) {
+    let source =
+        Source::Made(Arc::new(move |engine, args| Some(prepare(engine, args.downcast_ref()?))));
+    engine.attached::<Programs>().host(name, source);
 }
 
 /// The longest name of a kind, as gossip has it.

@@ -1,9 +1,11 @@
 //! Starts child processes with restricted resources.
 //!
-//! A child process has its own process group and one end of a socket as descriptor 3. It inherits
-//! no other descriptor, cannot gain privileges, and has resource limits. The kernel kills it when
-//! the thread that started it ends (PX-5), so a dedicated thread does that, and lives as long as
-//! the engine of the node. The kernel also kills its process group when the node ends.
+//! Every child process has its own process group. The kernel kills it when the thread that started
+//! it ends (PX-5), so a dedicated thread does that, and lives as long as the engine of the node. The
+//! kernel also kills its process group when the node ends.
+//!
+//! The process of an actor also has one end of a socket as descriptor 3. It inherits no other
+//! descriptor, cannot gain privileges, and has resource limits.
 
 use std::io;
 use std::mem::ManuallyDrop;
@@ -42,9 +44,7 @@ pub(super) struct Launched {
     pub(super) pid: Pid,
     /// Readable once the process has ended.
     pub(super) end: AsyncFd<OwnedFd>,
-    /// Its standard output and standard error.
-    pub(super) output: pipe::Receiver,
-    pub(super) killed_with_node: KilledWithNode,
+    _killed_with_node: KilledWithNode,
 }
 
 /// The thread that starts processes. It begins with the first of them.
@@ -59,13 +59,13 @@ struct LaunchRequest {
 }
 
 impl Launcher {
-    /// Starts a process of `program`, and gives back the socket that leads to it.
+    /// Starts a process of `program`. Returns it with its output and the socket that leads to it.
     pub(super) async fn launch(
         &self,
         program: &Program,
         device: Option<DeviceShare>,
         share: Share,
-    ) -> io::Result<(Launched, UnixStream)> {
+    ) -> io::Result<(Launched, pipe::Receiver, UnixStream)> {
         if is_unserved() {
             let text = "this process was itself started as an actor: its program must call";
             return Err(io::Error::other(format!(
@@ -81,25 +81,31 @@ impl Launcher {
         command.stdout(written.try_clone()?).stderr(written);
         let variable =
             if program.group.is_some() { SHARED_SOCKET_VARIABLE } else { SOCKET_VARIABLE };
-        command.env(variable, SOCKET.to_string()).process_group(0);
-        if program.group.is_none() {
-            size_thread_pools(&mut command, share);
-        }
+        command.env(variable, SOCKET.to_string());
         confine(&mut command, far.into(), limits(program));
+        let share = if program.group.is_none() { share } else { Share::default() };
         let device = device.filter(|_| !program.chooses_gpus());
-        let started = self.start(command, device).await?;
+        Ok((self.start(command, device, share).await?, output, near))
+    }
+
+    /// Starts any command in a process group that ends with the node.
+    pub(super) async fn start(
+        &self,
+        mut command: Command,
+        device: Option<DeviceShare>,
+        share: Share,
+    ) -> io::Result<Launched> {
+        size_thread_pools(&mut command, share);
+        end_with_launcher(command.process_group(0));
+        let (started, starting) = oneshot::channel();
+        let gone = |_| io::Error::other("the thread that starts processes has ended");
+        self.requests()?.send(LaunchRequest { command, device, started }).map_err(|_| gone(()))?;
+        let started = starting.await.map_err(|_| gone(()))??;
         let pid = started.pid;
         let end = readable(pidfd_open(pid, PidfdFlags::empty())?)?;
         let killed_with_node = KilledWithNode::new(pid)?;
         let child = started.take().ok_or(io::ErrorKind::NotFound)?;
-        Ok((Launched { child, pid, end, output, killed_with_node }, near))
-    }
-
-    async fn start(&self, command: Command, device: Option<DeviceShare>) -> io::Result<Started> {
-        let (started, starting) = oneshot::channel();
-        let gone = |_| io::Error::other("the thread that starts processes has ended");
-        self.requests()?.send(LaunchRequest { command, device, started }).map_err(|_| gone(()))?;
-        starting.await.map_err(|_| gone(()))?
+        Ok(Launched { child, pid, end, _killed_with_node: killed_with_node })
     }
 
     fn requests(&self) -> io::Result<Sender<LaunchRequest>> {
@@ -154,7 +160,7 @@ fn keep_statuses() {
 /// It is a pair of connected sockets that carry no data. Each sends a signal to the group when the other is
 /// closed, so the order in which the kernel closes the descriptors of a killed process does not matter. The
 /// group is not known by its number, so no other one can take its place.
-pub(super) struct KilledWithNode {
+struct KilledWithNode {
     _sockets: [OwnedFd; 2],
 }
 
@@ -210,15 +216,22 @@ fn limits(program: &Program) -> Vec<(Resource, Rlimit)> {
     vec![no_core_dumps, (Resource::Nofile, files)]
 }
 
+/// Has the kernel kill the new process when the thread that started it ends.
+#[allow(unsafe_code)]
+fn end_with_launcher(command: &mut Command) {
+    let node = getpid();
+    let watch = move || {
+        set_parent_process_death_signal(Some(Signal::KILL))?;
+        if getppid() == Some(node) { Ok(()) } else { Err(io::ErrorKind::NotConnected.into()) }
+    };
+    // SAFETY: the closure runs between `fork` and `exec`, and only makes system calls.
+    unsafe { command.pre_exec(watch) };
+}
+
 /// Has the new process give up what it is not to have, before it becomes another program.
 #[allow(unsafe_code)]
 fn confine(command: &mut Command, socket: OwnedFd, limits: Vec<(Resource, Rlimit)>) {
-    let node = getpid();
     let confine = move || {
-        set_parent_process_death_signal(Some(Signal::KILL))?;
-        if getppid() != Some(node) {
-            return Err(io::ErrorKind::NotConnected.into());
-        }
         rustix::thread::set_no_new_privs(true)?;
         for &(resource, limit) in &limits {
             setrlimit(resource, limit)?;

@@ -18,7 +18,6 @@ const GROWTH_BYTES_PER_MS: u64 = 2 << 20;
 /// Returns how many more bytes `leader` and its descendants may use, or `None` if they exceed `limit`.
 pub(super) fn headroom(leader: Pid, limit: u64) -> Option<u64> {
     let processes = with_descendants(leader);
-    let resident = |pid: &i32| read_bytes(*pid, "status", "RssAnon:");
     // Forked processes share pages. Counting them once is expensive, so it is done only if it matters.
     let proportional =
         |pid: &i32| read_bytes(*pid, "smaps_rollup", "Pss_Anon:").or_else(|| resident(pid));
@@ -27,10 +26,19 @@ pub(super) fn headroom(leader: Pid, limit: u64) -> Option<u64> {
         .or_else(|| limit.checked_sub(processes.iter().filter_map(proportional).sum()))
 }
 
+/// Returns the private memory of `leader` and its descendants. Pages that they share count for each.
+pub(super) fn resident_bytes(leader: Pid) -> u64 {
+    with_descendants(leader).iter().filter_map(resident).sum()
+}
+
 /// Returns how long the next sample can wait.
 pub(super) fn sample_interval(headroom: u64) -> Duration {
     Duration::from_millis(headroom / GROWTH_BYTES_PER_MS)
         .clamp(SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX)
+}
+
+fn resident(pid: &i32) -> Option<u64> {
+    read_bytes(*pid, "status", "RssAnon:")
 }
 
 fn with_descendants(leader: Pid) -> Vec<i32> {

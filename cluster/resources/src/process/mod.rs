@@ -114,6 +114,7 @@ mod output;
 mod program;
 mod reader;
 mod references;
+mod running;
 mod segments;
 mod socket;
 #[cfg(test)]
@@ -131,9 +132,10 @@ pub use kind::InProcess;
 pub use kind::apart;
 /// Internals: no promise of stability.
 #[doc(hidden)]
-pub use kind::{host, hosted, process_kind};
+pub use kind::{host, host_with, hosted, process_kind};
 pub use mobula_actors::spawner::Hosted;
-pub use program::Program;
+pub use program::{Prepared, Program};
+pub use running::{ChildProcess, ProcessGroup};
 
 use kind::PROCESS_SUFFIX;
 

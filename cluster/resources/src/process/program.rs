@@ -1,5 +1,6 @@
 //! The programs that run as child processes.
 
+use std::any::Any;
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -8,8 +9,8 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::Spec;
-use mobula_actors::{Protocol, Wire};
+use mobula_actors::carrier::BoxFuture;
+use mobula_actors::{Engine, Fault, Protocol, Spec, Wire};
 use parking_lot::Mutex;
 
 use super::actor::{Process, ProcessArgs};
@@ -236,20 +237,47 @@ impl Program {
     }
 }
 
+/// A program that was made for one actor, with whatever it needs while it runs.
+#[derive(Debug)]
+pub struct Prepared {
+    pub(super) program: Program,
+    pub(super) needs: Box<dyn Any + Send + Sync>,
+}
+
+impl Prepared {
+    /// Pairs a program with a value, such as a temporary folder, that is dropped when the actor ends.
+    pub fn new(program: Program, needs: impl Send + Sync + 'static) -> Self {
+        Self { program, needs: Box::new(needs) }
+    }
+}
+
+/// Where the program of a hosted kind comes from.
+#[derive(Clone)]
+pub(super) enum Source {
+    Fixed(Arc<Program>),
+    /// Returns `None` for arguments of another type.
+    Made(
+        Arc<
+            dyn Fn(&Engine, &dyn Any) -> Option<BoxFuture<'static, Result<Prepared, Fault>>>
+                + Send
+                + Sync,
+        >,
+    ),
+}
+
 /// The programs that a node hosts by name, and their processes.
 #[derive(Default)]
 pub(super) struct Programs {
-    hosted: Mutex<HashMap<&'static str, Arc<Program>>>,
+    hosted: Mutex<HashMap<&'static str, Source>>,
     pub(super) workers: Workers,
 }
 
 impl Programs {
-    pub(super) fn host(&self, name: &'static str, program: Program) {
-        let mut hosted = self.hosted.lock();
-        hosted.insert(name, Arc::new(program));
+    pub(super) fn host(&self, name: &'static str, source: Source) {
+        self.hosted.lock().insert(name, source);
     }
 
-    pub(super) fn find(&self, name: &str) -> Option<Arc<Program>> {
+    pub(super) fn find(&self, name: &str) -> Option<Source> {
         self.hosted.lock().get(name).cloned()
     }
 }

@@ -11,9 +11,10 @@ use mobula_actors::id::ActorId;
 use rustix::process::{Pid, Resource, getpid, getrlimit, set_child_subreaper};
 
 use super::Program;
-use super::group::{Group, Started};
-use super::launch::{Launched, Launcher};
+use super::group::Started;
+use super::launch::Launcher;
 use super::output::log_lines;
+use super::running::ChildProcess;
 use super::worker::Workers;
 
 /// Longer than anything here takes.
@@ -52,7 +53,7 @@ async fn what_a_child_started_ends_with_a_killed_node() {
     if std::env::var_os(NODE).is_some() {
         let launcher = Launcher::default();
         let program = sh("sleep 600 & sleep 600 & wait");
-        let (launched, _socket) = launcher.launch(&program, None, Share::default()).await.unwrap();
+        let launched = launcher.start(program.command(), None, Share::default()).await.unwrap();
         until(launched.pid, |states| states.len() == 3).await;
         println!("\ngroup {}", launched.pid.as_raw_nonzero());
         return std::future::pending().await;
@@ -77,10 +78,19 @@ async fn process_1_of_a_container_is_left_with_no_zombies() {
     set_child_subreaper(Some(getpid())).unwrap();
     let (launcher, program) =
         (Launcher::default(), sh("sleep 600 & (sleep 600 & sleep 600) & exit"));
-    let (launched, _socket) = launcher.launch(&program, None, Share::default()).await.unwrap();
-    let Launched { mut child, pid, end, .. } = launched;
-    drop(end.readable().await.unwrap());
-    assert!(Group::new(pid).reap(&mut child).unwrap().success());
+    let launched = launcher.start(program.command(), None, Share::default()).await.unwrap();
+    let pid = launched.pid;
+    assert!(ChildProcess::new(launched).wait().await.unwrap().success());
+    until(pid, str::is_empty).await;
+}
+
+#[tokio::test]
+async fn a_child_process_that_is_dropped_is_killed_and_collected() {
+    let launcher = Launcher::default();
+    let launched = launcher.start(sh("exec sleep 600").command(), None, Share::default()).await;
+    let launched = launched.unwrap();
+    let pid = launched.pid;
+    drop(ChildProcess::new(launched));
     until(pid, str::is_empty).await;
 }
 
@@ -98,8 +108,9 @@ async fn a_process_that_nobody_takes_care_of_does_not_stay() {
 async fn a_child_can_raise_its_limit_for_descriptors() {
     let program = sh("ulimit -Sn; ulimit -Sn $(ulimit -Hn); echo $(ulimit -Sn)").files(64);
     let launcher = Launcher::default();
-    let (launched, _socket) = launcher.launch(&program, None, Share::default()).await.unwrap();
-    let printed = log_lines(launched.output, None, launched.pid).await;
+    let (launched, output, _socket) =
+        launcher.launch(&program, None, Share::default()).await.unwrap();
+    let printed = log_lines(output, None, launched.pid).await;
     let maximum = getrlimit(Resource::Nofile).maximum;
     let maximum = maximum.map_or_else(|| "unlimited".to_owned(), |maximum| maximum.to_string());
     assert_eq!(printed.last_line, maximum);
@@ -114,14 +125,14 @@ async fn a_demand_for_processors_sizes_thread_pools_unless_the_program_does() {
         [(&program, 0, "unset"), (&program, 1_500, "2"), (&own, 1_500, "7")]
     {
         let share = Share { cpu_milli, memory_bytes: 0 };
-        let (launched, _socket) = launcher.launch(program, None, share).await.unwrap();
-        assert_eq!(log_lines(launched.output, None, launched.pid).await.last_line, threads);
+        let (launched, output, _socket) = launcher.launch(program, None, share).await.unwrap();
+        assert_eq!(log_lines(output, None, launched.pid).await.last_line, threads);
     }
 }
 
 #[tokio::test]
 async fn a_demand_for_memory_limits_what_descendants_use_and_not_what_they_reserve() {
-    let workers = Workers::default();
+    let (workers, launcher) = (Workers::default(), Launcher::default());
     let share = Share { cpu_milli: 0, memory_bytes: 32 << 20 };
     // `dd` allocates a block, and fills as much of it as it reads.
     for (script, exit) in [
@@ -129,7 +140,8 @@ async fn a_demand_for_memory_limits_what_descendants_use_and_not_what_they_reser
         ("dd if=/dev/zero bs=64M count=1 | sleep 600", Exit::OutOfMemory),
     ] {
         let actor = ActorId { origin: 1, number: 1 };
-        let (worker, _socket) = workers.join(&sh(script).into(), actor, None, share).await.unwrap();
+        let (worker, _socket) =
+            workers.join(&launcher, &sh(script).into(), actor, None, share).await.unwrap();
         tokio::time::timeout(PATIENCE, worker.gone()).await.unwrap();
         assert_eq!(worker.exit().0, exit, "{script}");
     }

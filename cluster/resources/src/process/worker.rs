@@ -2,7 +2,6 @@
 //! [shared](Program::shared) process.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -14,27 +13,28 @@ use mobula_actors::id::ActorId;
 use mobula_actors::{Exit, Fault};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::net::Shutdown;
-use rustix::process::{Pid, Resource, Signal};
+use rustix::process::{Resource, Signal};
 use tokio::net::UnixStream;
+use tokio::net::unix::pipe;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use super::activity;
 use super::frames::JOIN;
-use super::group::{Group, KillOnDrop};
+use super::group::Group;
 use super::launch::{Launched, Launcher};
-use super::memory;
 use super::output::{Printed, log_lines};
 use super::program::Program;
+use super::running::ChildProcess;
 use super::socket::Outbox;
 
 /// How long what a process left on its socket and its output is waited for.
 pub(super) const LEFTOVERS: Duration = Duration::from_secs(1);
 
-/// The processes that more than one actor may enter, and what starts all.
+/// The processes that more than one actor may enter.
 #[derive(Default)]
 pub(super) struct Workers {
-    launcher: Launcher,
     /// Locked while one starts, so that only one is started.
     shared: tokio::sync::Mutex<HashMap<Key, Arc<Worker>>>,
 }
@@ -46,14 +46,15 @@ impl Workers {
     /// A process of `program` for an actor, and the socket that leads to it there.
     pub(super) async fn join(
         &self,
+        launcher: &Launcher,
         program: &Arc<Program>,
         actor: ActorId,
         device: Option<DeviceShare>,
         share: Share,
     ) -> io::Result<(Arc<Worker>, UnixStream)> {
         if program.group.is_none() {
-            let (launched, socket) = self.launcher.launch(program, device, share).await?;
-            let worker = Worker::new(launched, Some(actor), None);
+            let (launched, output, socket) = launcher.launch(program, device, share).await?;
+            let worker = Worker::new(launched, output, Some(actor), None);
             worker.members().insert(actor, share.memory_bytes);
             return Ok((worker, socket));
         }
@@ -66,8 +67,8 @@ impl Workers {
                 return Ok((worker.clone(), socket));
             }
         }
-        let (launched, member_sockets) = self.launcher.launch(program, device, share).await?;
-        let worker = Worker::new(launched, None, Some(member_sockets));
+        let (launched, output, member_sockets) = launcher.launch(program, device, share).await?;
+        let worker = Worker::new(launched, output, None, Some(member_sockets));
         // If it has already ended, the actor reports its exit.
         let socket = worker.admit(worker.members(), program, actor, share).inspect_err(|_| {
             worker.signal(Signal::KILL);
@@ -80,7 +81,7 @@ impl Workers {
 
 /// A child process.
 pub(super) struct Worker {
-    group: Group,
+    group: Arc<Group>,
     members: Mutex<Members>,
     /// How a shared process gets the sockets of its members.
     member_sockets: Outbox,
@@ -110,58 +111,41 @@ impl Worker {
     /// A process of one actor, or a shared one with the socket that brings it the others.
     fn new(
         launched: Launched,
+        output: pipe::Receiver,
         actor: Option<ActorId>,
         member_sockets: Option<UnixStream>,
     ) -> Arc<Self> {
         let (gone, finished) = watch::channel(None);
-        let (group, members) = (Group::new(launched.pid), Mutex::default());
+        let output = tokio::spawn(log_lines(output, actor, launched.pid));
+        let process = ChildProcess::new(launched);
+        let (group, members) = (process.group().0, Mutex::default());
         let worker = Arc::new(Self { group, members, member_sockets: Outbox::default(), finished });
-        tokio::spawn(worker.clone().run(launched, actor, member_sockets, gone));
+        tokio::spawn(worker.clone().run(process, output, member_sockets, gone));
         worker
     }
 
     /// Waits for the end of the process, and sees to it that nothing of it is left.
     async fn run(
         self: Arc<Self>,
-        launched: Launched,
-        actor: Option<ActorId>,
+        mut process: ChildProcess,
+        output: JoinHandle<Printed>,
         member_sockets: Option<UnixStream>,
         gone: watch::Sender<Option<Finished>>,
     ) {
-        let Launched { mut child, pid, end, output, killed_with_node } = launched;
-        let _group = KillOnDrop(&self.group);
-        let output = tokio::spawn(log_lines(output, actor, pid));
+        let group = process.group();
         let ending = async {
-            // An error means that its end cannot be detected: then it is killed.
             tokio::select! {
-                _ = end.readable() => {}
-                never = self.limit_memory(pid) => match never {},
+                () = process.ended() => {}
+                () = group.exceeds(|| self.members().memory_most) => {
+                    self.terminate(&Exit::OutOfMemory, Some(Signal::KILL));
+                }
             }
             self.close(&mut self.members());
         };
         tokio::join!(ending, self.send_sockets(member_sockets));
-        let status = self.group.reap(&mut child);
-        drop((end, killed_with_node));
+        let status = process.wait().await;
         let printed = timeout(LEFTOVERS, output).await.ok().and_then(Result::ok);
         gone.send_replace(Some(Finished { status, printed: printed.unwrap_or_default() }));
-    }
-
-    /// Kills the process if it uses more memory than its actors demand.
-    async fn limit_memory(&self, pid: Pid) -> Infallible {
-        let mut headroom = Some(0);
-        loop {
-            sleep(memory::sample_interval(headroom.unwrap_or(0))).await;
-            let limit = self.members().memory_most;
-            if limit == u64::MAX {
-                return std::future::pending().await;
-            }
-            let sample = tokio::task::spawn_blocking(move || memory::headroom(pid, limit));
-            // Between `vfork` and `exec` memory is counted twice, so one sample is no proof.
-            let before = std::mem::replace(&mut headroom, sample.await.unwrap_or(Some(0)));
-            if limit > 0 && before.is_none() && headroom.is_none() {
-                self.terminate(&Exit::OutOfMemory, Some(Signal::KILL));
-            }
-        }
     }
 
     /// Sends the sockets of new members to a shared process until it accepts no more. The process
