@@ -97,6 +97,7 @@ pub use access::cluster_key::{ClusterId, ClusterKey};
 pub use access::date::utc_date;
 pub use access::grant::Grant;
 pub use access::identity::{Identity, IdentityError};
+pub use access::invitation::{Invitation, InvitationError};
 pub use access::membership::Membership;
 pub use access::revocations::Revocations;
 pub use access::rights::{Caps, Denied, Rights, Verb};

@@ -8,6 +8,7 @@ pub(crate) mod date;
 pub(crate) mod encoding;
 pub(crate) mod grant;
 pub(crate) mod identity;
+pub(crate) mod invitation;
 pub(crate) mod membership;
 pub(crate) mod revocations;
 pub(crate) mod rights;
