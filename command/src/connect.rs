@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use mobula_net::{Rights, Verb};
-use mobula_node::{Node, NodeBuilder, Observer, ObserverError};
+use mobula_node::{Node, NodeBuilder, NodeConfig, Observer, ObserverError};
 
-use crate::launched::{Launched, STATE_DEFAULT};
+use crate::launched::STATE_DEFAULT;
+use crate::ticket::{INVITATION_VARIABLE, Ticket};
 
 /// The help text of subcommands that take [`ObserveArgs`].
 pub const OBSERVE_HELP: &str = "\
 The command connects as an observer, and changes nothing in the cluster. In the directory of
-`mobula run` or `mobula up` it needs no arguments. Elsewhere it needs a key of its own
-(`mobula keygen`) and a certificate for it (`mobula admit PEER --may members` is enough).
+`mobula run` or `mobula up`, or with MOBULA_INVITATION, it needs no arguments. Elsewhere it needs its
+own key (`mobula keygen`) and a certificate for it (`mobula admit PEER --may members` is enough).
 Nodes that do not reply in time are listed. ADDRESS is an address that a node's program gets from
 `node.addresses()`. If several are given, the first node that answers is used.
 
@@ -22,7 +23,7 @@ Nodes that do not reply in time are listed. ADDRESS is an address that a node's 
 
 /// The node to connect to, and the identity to use.
 #[derive(Clone, Debug, Args)]
-#[command(group = ArgGroup::new("cluster").required(!Path::new(STATE_DEFAULT).is_dir()))]
+#[command(group = ArgGroup::new("cluster").required(!has_default_cluster()))]
 pub struct ObserveArgs {
     /// The address of a node, /ip4/HOST/tcp/PORT/p2p/KEY.
     #[arg(value_name = "ADDRESS", group = "cluster", requires_all = ["key", "membership"])]
@@ -37,7 +38,7 @@ pub struct ObserveArgs {
     #[arg(long, value_name = "FILE", group = "membership", requires = "key")]
     certificate: Option<PathBuf>,
     /// The allowlist, in a cluster without certificates.
-    #[arg(long, value_name = "FILE", group = "membership", requires = "key")]
+    #[arg(long, alias = "allowlist", value_name = "FILE", group = "membership", requires = "key")]
     members: Option<PathBuf>,
     /// The revocation list, as written by `mobula revoke`.
     #[arg(long, value_name = "FILE", conflicts_with = "members", requires = "key")]
@@ -63,8 +64,8 @@ impl ObserveArgs {
     /// Fails if the key file does not exist, or if the state directory has no cluster.
     pub fn builder(&self) -> Result<NodeBuilder, String> {
         let Some(key) = &self.key else {
-            let state = self.state.as_deref().unwrap_or_else(|| Path::new(STATE_DEFAULT));
-            return Launched::find(state)?.admit(Rights::of([Verb::Members]));
+            return Ticket::find(self.state.as_deref(), Rights::of([Verb::Members]))
+                .map(Ticket::builder);
         };
         if !key.exists() {
             let key = key.display();
@@ -99,4 +100,8 @@ impl ObserveArgs {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(runtime.block_on(async { query(&peer.observe(timeout).await?, timeout).await })?)
     }
+}
+
+fn has_default_cluster() -> bool {
+    Path::new(STATE_DEFAULT).is_dir() || NodeConfig::variable(INVITATION_VARIABLE).is_some()
 }

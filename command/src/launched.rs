@@ -2,15 +2,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use mobula_net::{ClusterKey, Identity, Rights};
-use mobula_node::{Node, NodeBuilder};
+use mobula_net::ClusterKey;
 
 /// The state directory that launchers use by default.
 pub const STATE_DEFAULT: &str = ".mobula";
-/// A dashboard may run for as long as its cluster. The key exists only in its memory.
-const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(365 * 24);
+/// The file in the directory of a node by which Python programs know that it runs `mobula node`.
+pub const PYTHON_MARK: &str = "python";
 
 /// A cluster that a launcher has started.
 #[derive(Debug)]
@@ -41,17 +39,13 @@ impl Launched {
         }
     }
 
-    /// Returns the builder of a peer with a new key, which is admitted with these rights.
+    /// Reads the secret key of the cluster.
     ///
     /// # Errors
-    /// Fails if the key of the cluster cannot be read.
-    pub fn admit(self, rights: Rights) -> Result<NodeBuilder, String> {
-        let (file, identity) = (self.state.join("cluster.key"), Identity::generate());
-        let key =
-            ClusterKey::load(&file).map_err(|error| format!("{}: {error}", file.display()))?;
-        let certificate = key.admit_with(identity.peer_key(), CERTIFICATE_LIFETIME, rights);
-        let certificate = certificate.map_err(|error| error.to_string())?;
-        Ok(Node::builder().key(identity).members(certificate).join(self.addresses))
+    /// Fails if the file cannot be read.
+    pub fn key(&self) -> Result<ClusterKey, String> {
+        let file = self.state.join("cluster.key");
+        ClusterKey::load(&file).map_err(|error| format!("{}: {error}", file.display()))
     }
 
     fn read(state: PathBuf) -> Option<Self> {

@@ -5,8 +5,14 @@
 
 mod connect;
 mod launched;
+mod member;
 mod output;
+mod size;
+mod ticket;
 
 pub use connect::{OBSERVE_HELP, ObserveArgs};
-pub use launched::{Launched, STATE_DEFAULT};
+pub use launched::{Launched, PYTHON_MARK, STATE_DEFAULT};
+pub use member::{MemberArgs, learn_members, local_address_towards, python_beside_program};
 pub use output::{print, silent_text, table};
+pub use size::size;
+pub use ticket::{INVITATION_VARIABLE, Ticket};

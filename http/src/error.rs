@@ -40,6 +40,9 @@ pub enum ListenError {
     /// The handlers for SIGTERM and SIGINT could not be installed.
     #[error("cannot wait for signals: {0}")]
     Signal(io::Error),
+    /// The node behind the listener cannot continue, for this reason.
+    #[error("{0}")]
+    Node(String),
 }
 
 impl ListenError {

@@ -36,6 +36,7 @@ pub(crate) struct Front {
     pub(crate) sites: Option<Sites>,
     pub(crate) metrics: Option<Metrics>,
     pub(crate) ready_checks: Vec<ReadyCheck>,
+    pub(crate) alive_checks: Vec<ReadyCheck>,
     pub(crate) is_draining: AtomicBool,
 }
 
@@ -68,7 +69,10 @@ impl Front {
             return None;
         }
         Some(match request.uri().path() {
-            "/healthz" => "ok\n".into_response(),
+            "/healthz" if self.alive_checks.iter().all(|is_alive| is_alive()) => {
+                "ok\n".into_response()
+            }
+            "/healthz" => (StatusCode::SERVICE_UNAVAILABLE, "needs a restart\n").into_response(),
             "/readyz" => self.readiness().into_response(),
             "/metrics" => {
                 let metrics = self.metrics.as_ref()?;
@@ -81,7 +85,7 @@ impl Front {
         })
     }
 
-    fn readiness(&self) -> (StatusCode, &'static str) {
+    pub(crate) fn readiness(&self) -> (StatusCode, &'static str) {
         if self.is_draining.load(Ordering::Relaxed) {
             (StatusCode::SERVICE_UNAVAILABLE, "draining\n")
         } else if self.ready_checks.iter().all(|is_ready| is_ready()) {

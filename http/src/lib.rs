@@ -5,7 +5,7 @@
 //!
 //! | path | answer | needs a token |
 //! |---|---|---|
-//! | `/healthz` | 200 | no |
+//! | `/healthz` | 200; 503 if it [is not alive](Listener::alive_when) | no |
 //! | `/readyz` | 200; 503 while it drains or [is not ready](Listener::ready_when) | no |
 //! | `/metrics` | Prometheus text, if it has [`Metrics`] | yes |
 //!
@@ -41,4 +41,4 @@ pub use front::REQUEST_ID;
 pub use limits::Limits;
 pub use listener::Listener;
 pub use metrics::Metrics;
-pub use server::{Server, shutdown_signal};
+pub use server::{Server, ServerHandle, shutdown_signal};

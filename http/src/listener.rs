@@ -40,6 +40,7 @@ pub struct Listener {
     limits: Limits,
     metrics: Option<Metrics>,
     ready_checks: Vec<ReadyCheck>,
+    alive_checks: Vec<ReadyCheck>,
 }
 
 impl Listener {
@@ -56,6 +57,7 @@ impl Listener {
             limits: Limits::default(),
             metrics: None,
             ready_checks: Vec::new(),
+            alive_checks: Vec::new(),
         }
     }
 
@@ -119,6 +121,13 @@ impl Listener {
         self
     }
 
+    /// Adds a condition for `/healthz`, which fails only if the process needs a restart. It must not
+    /// block.
+    pub fn alive_when(mut self, is_alive: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        self.alive_checks.push(Box::new(is_alive));
+        self
+    }
+
     /// Binds the address, and serves `router` in the background on the current tokio runtime.
     ///
     /// # Errors
@@ -127,7 +136,17 @@ impl Listener {
         let load = |file: &PathBuf| Tokens::load(file, self.public_paths.clone()).map(Arc::new);
         let tokens = self.token_file.as_ref().map(load).transpose()?;
         let router = self.add_layers(router, tokens.clone())?;
-        let Self { address, tls_files, hosts, origins, limits, metrics, ready_checks, .. } = self;
+        let Self {
+            address,
+            tls_files,
+            hosts,
+            origins,
+            limits,
+            metrics,
+            ready_checks,
+            alive_checks,
+            ..
+        } = self;
         let tls = tls_files.map(|(chain, key)| reloaded(move || tls::acceptor(&chain, &key)));
         let tls = tls.transpose()?;
         let bound =
@@ -138,7 +157,16 @@ impl Listener {
         }
         let sites = tokens.is_none().then(|| Sites::new(bound.1.ip(), hosts, origins));
         let is_draining = false.into();
-        let front = Front { router, limits, tokens, sites, metrics, ready_checks, is_draining };
+        let front = Front {
+            router,
+            limits,
+            tokens,
+            sites,
+            metrics,
+            ready_checks,
+            alive_checks,
+            is_draining,
+        };
         Ok(Server::spawn(bound, front, tls))
     }
 

@@ -2,12 +2,12 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
 use crate::connections;
@@ -20,10 +20,18 @@ use crate::front::Front;
 pub struct Server {
     address: SocketAddr,
     scheme: &'static str,
-    front: Arc<Front>,
-    /// Dropped to close the port and the idle connections.
-    open: watch::Sender<()>,
-    task: JoinHandle<()>,
+    handle: ServerHandle,
+}
+
+/// Lets others watch and drain a [`Server`]. Dropping it has no effect.
+#[derive(Clone)]
+pub struct ServerHandle {
+    /// Weak, since handlers may hold whoever has this handle.
+    front: Weak<Front>,
+    /// Taken to close the port and the idle connections.
+    open: Arc<Mutex<Option<watch::Sender<()>>>>,
+    /// Its sender is dropped when the last connection has ended.
+    running: watch::Receiver<()>,
 }
 
 impl Server {
@@ -43,11 +51,12 @@ impl Server {
     /// # Cancel safety
     /// Dropping the future is like dropping the server.
     pub async fn drain(self) {
-        self.front.is_draining.store(true, Ordering::Relaxed);
-        tokio::time::sleep(self.front.limits.drain_delay).await;
-        drop(self.open);
-        // The task fails only if the runtime shuts down, which closes the connections too.
-        let _ = self.task.await;
+        self.handle.drain().await;
+    }
+
+    /// Returns a handle with which another part of the program can drain this server.
+    pub fn handle(&self) -> ServerHandle {
+        self.handle.clone()
     }
 
     /// Serves until SIGTERM or SIGINT, then [drains](Self::drain). A second signal ends the wait.
@@ -69,8 +78,43 @@ impl Server {
     ) -> Self {
         let scheme = if tls.is_some() { "https" } else { "http" };
         let (front, (open, closing)) = (Arc::new(front), watch::channel(()));
-        let task = tokio::spawn(connections::accept(socket, front.clone(), tls, closing));
-        Self { address, scheme, front, open, task }
+        let (is_running, running) = watch::channel(());
+        let open = Arc::new(Mutex::new(Some(open)));
+        let handle = ServerHandle { front: Arc::downgrade(&front), open, running };
+        tokio::spawn(async move {
+            connections::accept(socket, front, tls, closing).await;
+            drop(is_running);
+        });
+        Self { address, scheme, handle }
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.handle.open.lock().take();
+    }
+}
+
+impl ServerHandle {
+    /// Whether `/readyz` succeeds.
+    pub fn is_ready(&self) -> bool {
+        self.front.upgrade().is_some_and(|front| front.readiness().0.is_success())
+    }
+
+    /// Whether the port and all connections are closed.
+    pub fn is_closed(&self) -> bool {
+        self.running.has_changed().is_err()
+    }
+
+    /// Like [`Server::drain`]. Any number of callers can wait for it.
+    pub async fn drain(&self) {
+        if let Some(front) = self.front.upgrade() {
+            front.is_draining.store(true, Ordering::Relaxed);
+            tokio::time::sleep(front.limits.drain_delay).await;
+        }
+        self.open.lock().take();
+        // The error is the signal.
+        let _ = self.running.clone().changed().await;
     }
 }
 
@@ -95,5 +139,11 @@ pub async fn shutdown_signal() -> Result<(), ListenError> {
 impl fmt::Debug for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Server").field(&self.url()).finish()
+    }
+}
+
+impl fmt::Debug for ServerHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServerHandle").finish_non_exhaustive()
     }
 }

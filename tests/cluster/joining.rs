@@ -1,4 +1,4 @@
-//! A node that cannot join says so.
+//! Nodes find each other, and one that cannot join says so.
 
 use std::fmt::Debug;
 
@@ -8,7 +8,7 @@ use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
-use crate::support::{PATIENCE, member, members};
+use crate::support::{PATIENCE, all_see, member, members};
 
 /// Passes on the fields of each warning as one line.
 struct Warnings(UnboundedSender<String>);
@@ -60,4 +60,21 @@ async fn a_node_that_is_not_admitted_warns_and_one_that_lists_only_itself_does_n
         }
     };
     assert_eq!(tokio::time::timeout(PATIENCE, first_to_warn).await, Ok(&ids[1]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_pairs_that_have_started_apart_meet_through_an_address_that_one_of_them_has() {
+    let (keys, list) = members(4);
+    let late = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = late.local_addr().unwrap().to_string();
+    let first = member(keys[0].clone(), &list, None).start().await.unwrap();
+    let early = [
+        member(keys[1].clone(), &list, Some(&first)).join([&address]).start().await.unwrap(),
+        first,
+    ];
+    all_see(&early, 2).await;
+    drop(late);
+    let third = member(keys[2].clone(), &list, None).listen(address).start().await.unwrap();
+    let fourth = member(keys[3].clone(), &list, Some(&third)).start().await.unwrap();
+    all_see(&[&early[..], &[third, fourth]].concat(), 4).await;
 }

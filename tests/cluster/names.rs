@@ -213,3 +213,23 @@ async fn on_a_node_of_its_own_names_end_and_are_given_up_alike() {
     assert_eq!(ended(&second).await, NameEnd::Ended);
     assert_eq!(node.lookup::<Msg>("name").await, Err(NameError::Unknown("name".into())));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn visitors_that_cannot_reach_each_other_share_names_without_storing_any() {
+    let (keys, list) = members(3);
+    let resident = member(keys[0].clone(), &list, None).start().await.unwrap();
+    let mut nodes = vec![resident];
+    for key in &keys[1..] {
+        let visitor = Node::builder().key(key.clone()).members(list.clone()).visitor();
+        nodes.push(visitor.join(nodes[0].addresses()).start().await.unwrap());
+    }
+    for node in &nodes {
+        let are_known = |all: &[Member]| all.iter().filter(|it| it.is_visitor()).count() == 2;
+        assert!(node.until(PATIENCE, are_known).await);
+    }
+    let actor = here(&nodes[1]).await;
+    for name in (0..20).map(|number| format!("name-{number}")) {
+        nodes[1].register(&name, &actor).await.unwrap();
+        assert_eq!(nodes[2].lookup::<Msg>(&name).await.unwrap().id(), actor.id());
+    }
+}

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 
-use mobula_actors::{Actor, Context};
+use mobula_actors::{Actor, Context, Engine};
 
 use crate::{Inner, Node};
 
@@ -69,7 +69,11 @@ impl Node {
     /// # }
     /// ```
     pub fn of<A: Actor>(ctx: &Context<A>) -> Result<Self, NoNode> {
-        let node = ctx.engine().attached::<OnceLock<Weak<Inner>>>();
+        Self::of_engine(ctx.engine())
+    }
+
+    pub(crate) fn of_engine(engine: &Engine) -> Result<Self, NoNode> {
+        let node = engine.attached::<OnceLock<Weak<Inner>>>();
         node.get().and_then(Weak::upgrade).map(Self).ok_or(NoNode)
     }
 

@@ -15,7 +15,9 @@ use tokio::task::AbortHandle;
 use crate::cluster::{Cluster, Foundation};
 use crate::error::NodeError;
 use crate::hosting::Offer;
+use crate::lifecycle::Lifecycle;
 use crate::members::boot::{next_boot, unix_ms};
+use crate::members::member::VISITOR_LABEL;
 use crate::members::membership::Membership;
 use crate::members::peers::origin_of;
 use crate::members::seeds::{Seeds, with_ip};
@@ -144,6 +146,15 @@ impl NodeBuilder {
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.labels.push(label.into());
         self
+    }
+
+    /// Makes the node a visitor: a member that comes and goes, such as the node of a script.
+    ///
+    /// The cluster does not rely on a visitor. It stores no names, trees or copies of objects for
+    /// others, and does not count towards a majority. The other nodes must know this method, so
+    /// upgrade them first.
+    pub fn visitor(self) -> Self {
+        self.label(VISITOR_LABEL)
     }
 
     /// Offers this capacity instead of that of the host or its cgroup, which is offered without the
@@ -289,7 +300,7 @@ impl NodeBuilder {
             engine: engine.clone(),
             system: system.clone(),
             offer: Offer { total, kinds, labels: self.labels.clone() },
-            membership: Membership::new(id, seeds, self.gossip.clone()),
+            membership: Membership::new(id, seeds, self.gossip.clone(), &self.labels),
             store,
             shared_memory: SharedMemory::new(!self.store.is_private()),
             services: Arc::new(self.services.clone()),
@@ -399,6 +410,7 @@ fn assemble(
         trees: cluster.trees.started.clone(),
         cluster: Some(Clustered { cluster, placer, tasks }),
         runtime: Mutex::new(runtime),
+        lifecycle: Lifecycle::default(),
     }))
     .attach();
     // From now on other nodes start actors here, which may ask for their node.

@@ -44,6 +44,14 @@ pub enum NodeError {
         /// The fault that its `start` returned.
         why: Fault,
     },
+    /// An environment variable has a value that cannot be used.
+    #[error("{name}={value} is not a count")]
+    Variable {
+        /// The name of the variable.
+        name: &'static str,
+        /// Its value.
+        value: String,
+    },
     /// Two hosted kinds have the same name.
     #[error("two hosted kinds have the name {0:?}: give each its own name in `kind!`")]
     Kind(&'static str),

@@ -12,7 +12,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::groups::protocol::GroupMsg;
 use crate::hosting::protocol::HostingMsg;
-use crate::members::membership::Member;
+use crate::members::member::Member;
 use crate::members::protocol::MemberMsg;
 use crate::members::revocations::RevocationMsg;
 use crate::monitors::protocol::MonitorMsg;

@@ -29,6 +29,8 @@ mod builder;
 #[cfg(feature = "net")]
 mod cluster;
 #[cfg(feature = "net")]
+mod config;
+#[cfg(feature = "net")]
 mod error;
 #[cfg(feature = "fuzz")]
 #[doc(hidden)]
@@ -47,6 +49,8 @@ pub mod journal_hooks;
 #[cfg(feature = "net")]
 #[doc(hidden)]
 pub mod keys;
+#[cfg(feature = "net")]
+mod lifecycle;
 mod local_trees;
 #[cfg(feature = "net")]
 mod member;
@@ -92,11 +96,15 @@ pub use around::NoNode;
 #[cfg(feature = "net")]
 pub use builder::NodeBuilder;
 #[cfg(feature = "net")]
+pub use config::NodeConfig;
+#[cfg(feature = "net")]
 pub use error::NodeError;
 #[cfg(feature = "net")]
 pub use hosting::drain::Drained;
 #[cfg(feature = "net")]
-pub use members::membership::{Member, Standing};
+pub use lifecycle::{Entrance, NotReady, ShutdownError};
+#[cfg(feature = "net")]
+pub use members::member::{Member, Standing};
 pub use names::{NameEnd, Registration};
 #[cfg(feature = "net")]
 pub use observe::status::{NodeStatus, StoreStatus};
@@ -126,6 +134,7 @@ pub mod limits {
     pub use crate::hosting::checkpoints::CHECKPOINT_TIMEOUT;
     pub use crate::hosting::drain::MOVING_MAX;
     pub use crate::hosting::forwarding::WAITED_BYTES_MAX;
+    pub use crate::lifecycle::DRAIN_TIMEOUT_DEFAULT;
     pub use crate::members::dials::REDIAL_INTERVAL;
     pub use crate::monitors::outgoing::WATCHES_MAX;
     pub use crate::names::directory::{NAME_COPIES, NAMES_MAX};
@@ -163,6 +172,8 @@ struct Inner {
     #[cfg(feature = "net")]
     cluster: Option<builder::Clustered>,
     runtime: Mutex<System>,
+    #[cfg(feature = "net")]
+    lifecycle: lifecycle::Lifecycle,
 }
 
 /// The runtime for tasks that must continue while actors keep their own runtime busy. Dropping it
@@ -200,6 +211,8 @@ impl Node {
             #[cfg(feature = "net")]
             cluster: None,
             runtime: Mutex::new(runtime),
+            #[cfg(feature = "net")]
+            lifecycle: lifecycle::Lifecycle::default(),
         }))
         .attach()
     }

@@ -9,7 +9,7 @@ use mobula_actors::id::{NodeId, PeerKey};
 use crate::Node;
 use crate::builder::NodeBuilder;
 use crate::cluster::Cluster;
-use crate::members::membership::Member;
+use crate::members::member::Member;
 use crate::members::protocol::MemberMsg;
 use mobula_net::{Counts, Net};
 

@@ -21,7 +21,7 @@ use crate::builder::NodeBuilder;
 use crate::cluster::Cluster;
 use crate::error::NodeError;
 use crate::members::boot::unix_ms;
-use crate::members::membership::Standing;
+use crate::members::member::Standing;
 use crate::members::peers::origin_of;
 use crate::members::seeds::Seeds;
 use crate::observe::status::{NODES_PER_ANSWER, NodeStatus, StatusQuery, StoreStatus};

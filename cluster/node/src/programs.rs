@@ -1,5 +1,7 @@
 //! Programs that other nodes may run as processes on this node.
 
+use std::fmt;
+
 use mobula_actors::Engine;
 use mobula_actors::spawner::Hosted;
 
@@ -12,30 +14,29 @@ impl crate::NodeBuilder {
     }
 }
 
-/// The programs of a node that is being built, by name.
-#[derive(Debug, Default)]
-pub(crate) struct Programs {
-    #[cfg(all(feature = "process", target_os = "linux"))]
-    hosted: Vec<(&'static str, mobula_resources::process::Program)>,
-}
+/// The programs of a node that is being built. Each function hosts one.
+#[derive(Default)]
+pub(crate) struct Programs(Vec<Box<dyn FnOnce(&Engine) + Send + Sync>>);
 
 impl Programs {
     /// Makes the programs available to the actors of the node.
     pub(crate) fn attach(&mut self, engine: &Engine) {
-        #[cfg(all(feature = "process", target_os = "linux"))]
-        for (name, program) in self.hosted.drain(..) {
-            mobula_resources::process::host(engine, name, program);
-        }
-        let _ = engine;
+        self.0.drain(..).for_each(|host| host(engine));
+    }
+}
+
+impl fmt::Debug for Programs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Programs").field(&self.0.len()).finish()
     }
 }
 
 #[cfg(all(feature = "process", target_os = "linux"))]
 mod hosting {
-    use mobula_actors::{Kind, Protocol, Wire};
+    use mobula_actors::{Fault, Kind, Protocol, Wire};
 
-    use crate::NodeBuilder;
-    use mobula_resources::process::{self, Program};
+    use crate::{Node, NodeBuilder};
+    use mobula_resources::process::{self, Prepared, Program};
 
     impl NodeBuilder {
         /// Allows other nodes to start processes of `program` here, as actors that handle `M` and
@@ -47,7 +48,28 @@ mod hosting {
             program: Program,
         ) -> Self {
             self.kinds.push(process::hosted::<M, A>(name));
-            self.programs.hosted.push((name, program));
+            self.programs.0.push(Box::new(move |engine| process::host(engine, name, program)));
+            self
+        }
+
+        /// Like [`host_program`](Self::host_program), but `prepare` makes the program from the
+        /// arguments of each actor, for example after it has fetched files. The process itself gets
+        /// no arguments. An error of `prepare` fails the start of the actor.
+        pub fn host_program_with<M: Protocol, A: Wire + Clone, F>(
+            mut self,
+            name: &'static str,
+            prepare: impl Fn(Node, A) -> F + Send + Sync + 'static,
+        ) -> Self
+        where
+            F: Future<Output = Result<Prepared, Fault>> + Send + 'static,
+        {
+            self.kinds.push(process::hosted::<M, A>(name));
+            self.programs.0.push(Box::new(move |engine| {
+                process::host_with(engine, name, move |engine, args: &A| {
+                    let preparing = Node::of_engine(engine).map(|node| prepare(node, args.clone()));
+                    Box::pin(async move { preparing?.await })
+                });
+            }));
             self
         }
 

@@ -104,6 +104,10 @@ impl Hosting {
         Drained { moved, left: self.hosted_for_others() }
     }
 
+    pub(crate) fn is_draining(&self) -> bool {
+        self.draining.load(Ordering::SeqCst)
+    }
+
     fn hosted_for_others(&self) -> usize {
         self.running().values().filter(|hosted| hosted.home != self.peers.id).count()
     }

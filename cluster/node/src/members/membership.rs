@@ -5,16 +5,16 @@
 //! - **V-1** The machine is stepped and its outputs are carried out under one lock, so that they take
 //!   effect in the order in which they were decided.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mobula_actors::id::{NodeId, PeerKey};
 use parking_lot::{Mutex, MutexGuard};
-use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+use crate::members::member::{Member, Standing, has_visitor_label, member, standing};
 use crate::members::peers::Peers;
 use crate::members::protocol::MemberMsg;
 use crate::members::samples::Samples;
@@ -28,42 +28,6 @@ use mobula_net::{Lane, Message, NetError};
 const FOUND_WITHIN: Duration = Duration::from_secs(3);
 /// How long a node waits for its own view to confirm a death that another node reported.
 const GONE_WITHIN: Duration = Duration::from_secs(2);
-
-/// A node as seen by another node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
-    /// The id of the node.
-    pub node: NodeId,
-    /// Its state in the view of the other node.
-    pub standing: Standing,
-    /// The kinds of actors that it hosts; empty until its record has arrived.
-    pub kinds: Vec<String>,
-    /// Its labels.
-    pub labels: Vec<String>,
-    /// CPU capacity in thousandths of a core: total and free. In a cluster beyond a full mesh, free
-    /// capacity is known for a few nodes only, and zero for the others.
-    pub cpu_milli: (u64, u64),
-    /// Memory in bytes: total and free.
-    pub memory_bytes: (u64, u64),
-    /// The address at which it can be dialled.
-    pub address: String,
-    /// Whether the node is draining: it accepts no more actors, and moves those that it hosts to other
-    /// nodes.
-    pub draining: bool,
-}
-
-/// The state of a node in the view of another node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
-    /// The node responds.
-    Alive,
-    /// The node is suspected to have failed, because it has not responded.
-    Suspect,
-    /// The node does not respond, but may still be running.
-    Unreachable,
-    /// The node has been declared dead, or has left.
-    Gone,
-}
 
 pub(crate) struct Membership {
     pub(super) me: NodeId,
@@ -80,6 +44,8 @@ pub(super) struct Driven {
     pub(super) samples: Samples,
     /// Incarnations that are dead or have left, and when this node learned of it.
     gone: BTreeMap<NodeId, Instant>,
+    /// The visitors among the members, living or not, and possibly this node.
+    visitors: HashSet<NodeId>,
     /// The nodes that this one was told to join.
     pub(super) seeds: Seeds,
     /// The other nodes have declared this incarnation dead.
@@ -90,7 +56,7 @@ pub(super) struct Driven {
 const GONE_MAX: usize = 4_096;
 
 impl Membership {
-    pub(crate) fn new(me: NodeId, mut seeds: Seeds, config: Config) -> Self {
+    pub(crate) fn new(me: NodeId, mut seeds: Seeds, config: Config, labels: &[String]) -> Self {
         // All nodes may be given the same list.
         seeds.keyed.retain(|(key, _)| *key != me.key);
         // The seed for sampling needs no secrecy; it must only differ between nodes and incarnations.
@@ -103,6 +69,7 @@ impl Membership {
                 gossip,
                 samples: Samples::default(),
                 gone: BTreeMap::new(),
+                visitors: has_visitor_label(labels).then_some(me).into_iter().collect(),
                 seeds,
                 fenced: false,
             }),
@@ -159,10 +126,13 @@ impl Membership {
 
     /// Returns how many nodes are reachable and how many are in the view of this node, itself included in
     /// both. Nodes that were declared dead are in the second number, since they may be alive on the other side
-    /// of a partition; nodes that left in order are not.
+    /// of a partition; nodes that left in order are not, and neither are other visitors.
     pub(crate) fn seen(&self) -> (usize, usize) {
         let driven = self.driven();
-        let known = driven.gossip.members().filter(|member| member.state != State::Left);
+        let known = driven.gossip.members().filter(|member| {
+            let node = NodeId { key: member.key, boot: member.boot };
+            member.state != State::Left && !driven.visitors.contains(&node)
+        });
         known.fold((1, 1), |(seen, known), member| {
             let sees = matches!(member.state, State::Alive | State::Suspect);
             (seen + usize::from(sees), known + 1)
@@ -192,6 +162,16 @@ impl Membership {
         let living = driven.gossip.members().filter(|member| !member.state.is_gone());
         let others = living.map(|member| NodeId { key: member.key, boot: member.boot });
         std::iter::once(self.me).chain(others).collect()
+    }
+
+    /// The living nodes without visitors, unless there are only visitors.
+    pub(crate) fn residents(&self) -> Vec<NodeId> {
+        let mut living = self.living();
+        let driven = self.driven();
+        if living.iter().any(|node| !driven.visitors.contains(node)) {
+            living.retain(|node| !driven.visitors.contains(node));
+        }
+        living
     }
 
     /// All nodes in the view of this node, itself first.
@@ -279,7 +259,7 @@ impl Peers {
         let mut out = Vec::new();
         let before = driven.gossip.poll_timeout();
         driven.gossip.handle(self.membership.now(), input, &mut out);
-        let mut news = Vec::new();
+        let (mut news, mut has_new_visitor) = (Vec::new(), false);
         let mut out = VecDeque::from(out);
         while let Some(output) = out.pop_front() {
             match output {
@@ -291,6 +271,13 @@ impl Peers {
                     if let Event::Dead { key, boot } | Event::Left { key, boot } = &event {
                         driven.note_gone(NodeId { key: *key, boot: *boot });
                     }
+                    if let Event::RecordChanged { key, boot } | Event::Alive { key, boot, .. } =
+                        &event
+                    {
+                        let node = NodeId { key: *key, boot: *boot };
+                        has_new_visitor |=
+                            driven.note_visitor(node, self.id, self.membership.now());
+                    }
                     news.push(event);
                 }
             }
@@ -300,6 +287,9 @@ impl Peers {
         drop(driven);
         if rescheduled {
             self.membership.rescheduled.notify_one();
+        }
+        if has_new_visitor {
+            self.listeners().for_each(|listener| listener.residents_changed());
         }
         for event in news {
             self.learn(event);
@@ -382,33 +372,29 @@ impl Peers {
 }
 
 impl Driven {
+    /// Returns whether the node has only now turned out to be a visitor.
+    fn note_visitor(&mut self, node: NodeId, me: NodeId, now: Time) -> bool {
+        if self.visitors.contains(&node) {
+            return false;
+        }
+        // Profiles spread at once only in a large cluster, and records only within a section.
+        let row =
+            self.gossip.all_rows(now).find(|row| (row.key, row.boot) == (node.key, node.boot));
+        let record = row.map(|row| row.record).or_else(|| Some(self.gossip.profile(node.key)?.0));
+        if !record.is_some_and(|record| has_visitor_label(&record.labels)) {
+            return false;
+        }
+        let gossip = &self.gossip;
+        let is_known =
+            |visitor: &NodeId| gossip.member(visitor.key).is_some_and(|it| it.boot == visitor.boot);
+        self.visitors.retain(|visitor| *visitor == me || is_known(visitor));
+        self.visitors.insert(node)
+    }
+
     fn note_gone(&mut self, node: NodeId) {
         if self.gone.len() >= GONE_MAX {
             self.gone.pop_first();
         }
         self.gone.insert(node, Instant::now());
-    }
-}
-
-fn member(node: NodeId, standing: Standing, address: &str, record: Option<&Record>) -> Member {
-    let figures = record.cloned().unwrap_or_default();
-    Member {
-        node,
-        standing,
-        kinds: figures.kinds,
-        labels: figures.labels,
-        cpu_milli: (figures.cpu_milli_total, figures.cpu_milli_free),
-        memory_bytes: (figures.memory_bytes_total, figures.memory_bytes_free),
-        address: if address.is_empty() { figures.address } else { address.to_owned() },
-        draining: figures.draining,
-    }
-}
-
-fn standing(state: State) -> Standing {
-    match state {
-        State::Alive => Standing::Alive,
-        State::Suspect => Standing::Suspect,
-        State::Unreachable => Standing::Unreachable,
-        State::Dead | State::Left => Standing::Gone,
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod boot;
 pub(crate) mod candidates;
 pub(crate) mod connections;
 pub(crate) mod dials;
+pub(crate) mod member;
 pub(crate) mod membership;
 pub(crate) mod peer_events;
 pub(crate) mod peers;

@@ -19,6 +19,9 @@ pub(crate) trait PeerEvents: Send + Sync {
     /// `peer` has published a new record: its kinds, labels and free capacity.
     fn changed(&self, _peer: NodeId) {}
 
+    /// A member has turned out to be a visitor.
+    fn residents_changed(&self) {}
+
     /// A connection to `peer` is established. It may replace an earlier one.
     fn connected(&self, _peer: NodeId) {}
 

@@ -7,7 +7,7 @@ use mobula_actors::{Reply, protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::access::authority::Violation;
-use crate::members::membership::Member;
+use crate::members::member::Member;
 use crate::members::peers::Peers;
 use crate::members::samples::Sample;
 use crate::protocol::NodeProtocol;

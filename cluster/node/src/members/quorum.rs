@@ -52,7 +52,7 @@ impl Peers {
         if 2 * seen <= known {
             return Err(Minority { seen, known });
         }
-        let others = self.membership.living().into_iter().filter(|node| *node != self.id);
+        let others = self.membership.residents().into_iter().filter(|node| *node != self.id);
         let mut answers: FuturesUnordered<_> = others.map(|node| self.is_there(node)).collect();
         let mut seen = 1;
         while 2 * seen <= known {

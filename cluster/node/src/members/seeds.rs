@@ -1,7 +1,8 @@
 //! Addresses as people write them: `shop-1:7000`, `10.0.0.7:7000`, or `/ip4/10.0.0.7/tcp/7000`.
 //!
-//! A node to join can be given without its key. Such an address is dialled only while this node knows
-//! no other one, and whether the node that answers is a member is checked like for every connection.
+//! A node to join can be given without its key. Such an address is dialled often while this node knows
+//! no other one, and later now and then if it belongs to no known member, so that groups of nodes that
+//! have started apart still meet. Whether the node that answers is a member is checked as always.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -14,6 +15,8 @@ use crate::members::peers::Peers;
 
 /// How often a node that knows no other one dials the addresses that it was told to join.
 const DIAL_AGAIN: Duration = Duration::from_millis(250);
+/// How often it looks for addresses of unknown nodes among them afterwards.
+const LOOK_AGAIN: Duration = Duration::from_secs(10);
 /// How long a node may fail to join before it logs a warning.
 const JOIN_WARNING_AFTER: Duration = Duration::from_secs(10);
 
@@ -101,21 +104,19 @@ pub(crate) async fn with_ip(address: String) -> String {
 }
 
 impl Peers {
-    /// Dials the seeds without a key whenever this node knows no other one.
+    /// Dials the seeds without a key that belong to no known member.
     pub(crate) async fn find_seeds(self: Arc<Self>) {
         let (seeds, mut warned) = (self.membership.unnamed_seeds(), false);
         while !seeds.is_empty() {
-            let changed = self.changed.notified();
-            if self.membership.driven().gossip.living_count() > 1 {
-                changed.await;
-                continue;
-            }
+            // It ends early when the last other node is gone.
+            let _ = tokio::time::timeout(LOOK_AGAIN, self.until_alone()).await;
+            let known = self.known_addresses();
             for seed in &seeds {
                 match seed.resolve().await {
                     Ok(addresses) => {
-                        for address in addresses {
+                        for address in addresses.iter().filter(|address| !known.contains(address)) {
                             // A dial that cannot start now is repeated in the next round.
-                            let _ = self.net(|net| net.dial_address(&address));
+                            let _ = self.net(|net| net.dial_address(address));
                         }
                     }
                     Err(why) if !warned => {
@@ -130,6 +131,26 @@ impl Peers {
             }
             tokio::time::sleep(DIAL_AGAIN).await;
         }
+    }
+
+    async fn until_alone(&self) {
+        loop {
+            let changed = self.changed.notified();
+            if self.membership.driven().gossip.living_count() <= 1 {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// The addresses of the other members without their keys, unless all of them are gone. Those of
+    /// dead members are included: a group beyond a partition would declare this node dead.
+    fn known_addresses(&self) -> Vec<String> {
+        let driven = self.membership.driven();
+        let members = driven.gossip.members().filter(|_| driven.gossip.living_count() > 1);
+        members
+            .filter_map(|member| member.address.split("/p2p/").next().map(str::to_owned))
+            .collect()
     }
 
     /// Warns once if this node was told to join others and has met none. Single failures are normal

@@ -93,7 +93,7 @@ impl Names {
     async fn claim(&self, entry: &Entry) -> Result<Vec<NodeId>, NameError> {
         let name = || entry.name.clone();
         'looking: loop {
-            let keepers = Keepers::among(&self.peers.membership.living()).of(&entry.name);
+            let keepers = Keepers::among(&self.peers.membership.residents()).of(&entry.name);
             for &keeper in &keepers {
                 if !self.registrar.asks(&entry.name, entry.stamp, keeper) {
                     return Err(NameError::Taken(name()));
@@ -159,7 +159,7 @@ impl Names {
     /// requires an answer from all of them.
     async fn ask_for(&self, name: &str) -> Result<Option<Option<Entry>>, NameError> {
         let mut asked = JoinSet::new();
-        for keeper in Keepers::among(&self.peers.membership.living()).of(name) {
+        for keeper in Keepers::among(&self.peers.membership.residents()).of(name) {
             let Some(service) = self.peers.module(keeper) else { return Ok(None) };
             let name = name.to_owned();
             let call = service.call(|found| NameMsg::Find { name, found }).within(ASK_TIMEOUT);
@@ -197,7 +197,7 @@ impl Names {
         if self.registrar.is_empty() {
             return Some(true);
         }
-        let work = self.registrar.work(&self.peers.membership.living());
+        let work = self.registrar.work(&self.peers.membership.residents());
         if work.is_empty() {
             return Some(true);
         }

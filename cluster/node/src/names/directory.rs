@@ -3,7 +3,7 @@
 //! Every name is stored by the [`NAME_COPIES`] living nodes that rank highest for it in rendezvous
 //! hashing (D. G. Thaler, C. V. Ravishankar, "Using name-based mappings to increase hit rates",
 //! 1998). Each node computes the same ranking from the members it sees, and a join or a death moves
-//! few names. Of two copies, one survives any single change of the members.
+//! few names. Of two copies, one survives any single change of the members. Visitors store none.
 //!
 //! Invariants:
 //! - **DI-1** A stored name is not granted to another actor: a new registration of it is refused.
@@ -217,13 +217,13 @@ impl Names {
     }
 
     fn keeps(&self, name: &str) -> bool {
-        Keepers::among(&self.peers.membership.living()).of(name).contains(&self.peers.id)
+        Keepers::among(&self.peers.membership.residents()).of(name).contains(&self.peers.id)
     }
 
     /// Whether `keeper` may report that this node has lost a name: it must be one of the nodes that
     /// store the name, according to the members seen here.
     pub(crate) fn may_take(&self, keeper: NodeId, name: &str) -> bool {
-        Keepers::among(&self.peers.membership.living()).of(name).contains(&keeper)
+        Keepers::among(&self.peers.membership.residents()).of(name).contains(&keeper)
     }
 
     /// Notifies a node that it has lost a name, until it confirms this (DI-2).

@@ -34,6 +34,10 @@ impl PeerEvents for Names {
         self.registrar.changed.notify_one();
     }
 
+    fn residents_changed(&self) {
+        self.registrar.changed.notify_one();
+    }
+
     fn died(&self, peer: NodeId) {
         self.registrar.node_is_gone(peer);
         self.directory.node_is_gone(peer);

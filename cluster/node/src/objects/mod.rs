@@ -26,7 +26,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
 
-use crate::members::membership::Standing;
+use crate::members::member::Standing;
 use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Peers;
 use crate::objects::protocol::{Holding, ObjectMsg};
@@ -212,6 +212,7 @@ impl Objects {
     async fn copies(&self, object: &Address, wanted: usize) -> (Vec<NodeId>, Option<String>) {
         let mut others = self.peers.membership.members();
         others.retain(|other| other.node != self.peers.id && other.standing == Standing::Alive);
+        others.retain(|other| !other.is_visitor());
         others.sort_by_key(|other| Reverse(other.memory_bytes.1));
         let mut others = others.into_iter().map(|other| other.node);
         let (mut made, mut why) = (

@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::Node;
 use crate::access::authority::Violation;
 use crate::cluster::Cluster;
-use crate::members::membership::{Member, Standing};
+use crate::members::member::{Member, Standing};
 use crate::members::records::{free, total};
 use crate::placing::queue::Unplaced;
 use crate::protocol::{NodeProtocol, module_id};

@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 /// A table that a [`Service`](crate::Service) shows in the dashboard. Tables with the same title and
 /// columns are merged across nodes.
 ///
+/// The first text of a row is its name. The dashboard has a page for each name with all its rows,
+/// which search and `mobula why` find. A row with a [warning](StatusValue::Warning) is listed among
+/// the problems of the cluster.
+///
 /// # Examples
 /// ```
 /// use mobula_node::{StatusTable, StatusValue};
@@ -32,7 +36,7 @@ pub struct StatusTable {
 pub enum StatusValue {
     /// Plain text, which is never interpreted as markup.
     Text(String),
-    /// Text that is highlighted, such as an error.
+    /// Text about something that needs attention now, such as an error.
     Warning(String),
     /// A whole number.
     Count(u64),
@@ -48,6 +52,9 @@ pub enum StatusValue {
     Node(NodeId),
     /// A link to an actor.
     Actor(ActorId),
+    /// Text of many lines, such as a traceback. Its column is left out of the table, and shown on
+    /// the page behind the row.
+    Detail(String),
 }
 
 impl StatusTable {

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use mobula_actors::id::NodeId;
 use mobula_decisions::council::{COUNCIL_MEMBERS_MIN, Council, Input};
 
-use crate::members::membership::{Member, Standing};
+use crate::members::member::{Member, Standing};
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
 use crate::trees::root::TreeRoot;
@@ -76,6 +76,7 @@ impl Trees {
             member.node != self.peers.id
                 && member.standing == Standing::Alive
                 && !member.draining
+                && !member.is_visitor()
                 && kinds.iter().all(|kind| member.kinds.contains(kind))
         });
         let mut hosts: Vec<NodeId> = hosts.map(|member| member.node).collect();

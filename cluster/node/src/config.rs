@@ -1,0 +1,141 @@
+//! The settings that tell a node who it is and where its cluster is.
+
+use std::path::PathBuf;
+
+use crate::builder::NodeBuilder;
+use crate::error::NodeError;
+
+/// The settings that differ between the nodes of one program, as plain data. They come from flags, or
+/// from the `MOBULA_*` variables that launchers set.
+///
+/// # Examples
+/// ```no_run
+/// use mobula_node::{Node, NodeConfig};
+///
+/// # async fn run() -> Result<(), mobula_node::NodeError> {
+/// let mut flags = NodeConfig::default();
+/// flags.listen = Some("10.0.0.7:7000".into());
+/// let node = Node::builder().config(flags.or(NodeConfig::from_env()?)).start().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeConfig {
+    /// The name that people see, which becomes the label `node=NAME`.
+    pub name: Option<String>,
+    /// See [`NodeBuilder::listen`].
+    pub listen: Option<String>,
+    /// See [`NodeBuilder::announce`].
+    pub announce: Option<String>,
+    /// See [`NodeBuilder::join`].
+    pub join: Vec<String>,
+    /// See [`NodeBuilder::identity`].
+    pub key_file: Option<PathBuf>,
+    /// See [`NodeBuilder::certificate`].
+    pub certificate_file: Option<PathBuf>,
+    /// See [`NodeBuilder::membership`].
+    pub allowlist_file: Option<PathBuf>,
+    /// See [`NodeBuilder::revocations`].
+    pub revocations_file: Option<PathBuf>,
+    /// See [`NodeBuilder::label`].
+    pub labels: Vec<String>,
+    /// See [`NodeBuilder::nodes_on_host`].
+    pub nodes_on_host: Option<u32>,
+}
+
+impl NodeConfig {
+    /// The prefix of the label that carries the name of a node.
+    pub const NAME_LABEL: &str = "node=";
+
+    /// The variables that describe one node. A process that the node starts must not inherit them,
+    /// or a node in that process would take its place.
+    pub const VARIABLES: [&str; 14] = [
+        "MOBULA_ANNOUNCE",
+        "MOBULA_CERTIFICATE",
+        "MOBULA_DASHBOARD",
+        "MOBULA_DIR",
+        "MOBULA_FIRST",
+        "MOBULA_JOIN",
+        "MOBULA_KEY",
+        "MOBULA_LABELS",
+        "MOBULA_LISTEN",
+        "MOBULA_NAME",
+        "MOBULA_NODES",
+        "MOBULA_NODES_ON_HOST",
+        "MOBULA_PROBES",
+        "MOBULA_REVOCATIONS",
+    ];
+
+    /// Reads the variables that `docs/running.md` lists. Those that are empty count as not set.
+    ///
+    /// # Errors
+    /// Returns [`NodeError::Variable`] if `MOBULA_NODES_ON_HOST` is not a number.
+    pub fn from_env() -> Result<Self, NodeError> {
+        Ok(Self {
+            name: Self::variable("MOBULA_NAME"),
+            listen: Self::variable("MOBULA_LISTEN"),
+            announce: Self::variable("MOBULA_ANNOUNCE"),
+            join: list("MOBULA_JOIN"),
+            key_file: Self::variable("MOBULA_KEY").map(PathBuf::from),
+            certificate_file: Self::variable("MOBULA_CERTIFICATE").map(PathBuf::from),
+            allowlist_file: None,
+            revocations_file: Self::variable("MOBULA_REVOCATIONS").map(PathBuf::from),
+            labels: list("MOBULA_LABELS"),
+            nodes_on_host: Self::count("MOBULA_NODES_ON_HOST")?,
+        })
+    }
+
+    /// Takes the settings that are missing here from `other`. Addresses to join and labels are added.
+    #[must_use]
+    pub fn or(self, other: Self) -> Self {
+        Self {
+            name: self.name.or(other.name),
+            listen: self.listen.or(other.listen),
+            announce: self.announce.or(other.announce),
+            join: [self.join, other.join].concat(),
+            key_file: self.key_file.or(other.key_file),
+            certificate_file: self.certificate_file.or(other.certificate_file),
+            allowlist_file: self.allowlist_file.or(other.allowlist_file),
+            revocations_file: self.revocations_file.or(other.revocations_file),
+            labels: [self.labels, other.labels].concat(),
+            nodes_on_host: self.nodes_on_host.or(other.nodes_on_host),
+        }
+    }
+
+    /// Reads an environment variable without the spaces around it; `None` if nothing else is there.
+    #[must_use]
+    pub fn variable(name: &str) -> Option<String> {
+        let value = std::env::var(name).ok()?;
+        Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+    }
+
+    /// Reads an environment variable that holds a number.
+    ///
+    /// # Errors
+    /// Returns [`NodeError::Variable`] if it holds something else.
+    pub fn count(name: &'static str) -> Result<Option<u32>, NodeError> {
+        let parse = |value: String| value.parse().map_err(|_| NodeError::Variable { name, value });
+        Self::variable(name).map(parse).transpose()
+    }
+}
+
+impl NodeBuilder {
+    /// Applies the settings that `config` has, in place of earlier ones.
+    pub fn config(mut self, config: NodeConfig) -> Self {
+        let name = config.name.map(|name| format!("{}{name}", NodeConfig::NAME_LABEL));
+        self = name.into_iter().chain(config.labels).fold(self, Self::label);
+        self = config.listen.into_iter().fold(self, Self::listen);
+        self = config.announce.into_iter().fold(self, Self::announce);
+        self = config.key_file.into_iter().fold(self, Self::identity);
+        self = config.certificate_file.into_iter().fold(self, Self::certificate);
+        self = config.allowlist_file.into_iter().fold(self, Self::membership);
+        self = config.revocations_file.into_iter().fold(self, Self::revocations);
+        config.nodes_on_host.into_iter().fold(self, Self::nodes_on_host).join(config.join)
+    }
+}
+
+fn list(name: &str) -> Vec<String> {
+    let items = NodeConfig::variable(name).unwrap_or_default();
+    items.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+}

@@ -1,0 +1,84 @@
+//! What a node tells its program about the members of its cluster.
+
+use mobula_actors::id::NodeId;
+use mobula_decisions::gossip::{Record, State};
+use serde::{Deserialize, Serialize};
+
+/// The label of a node that was built with `NodeBuilder::visitor`.
+pub(crate) const VISITOR_LABEL: &str = "mobula.visitor";
+
+/// A node as seen by another node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// The id of the node.
+    pub node: NodeId,
+    /// Its state in the view of the other node.
+    pub standing: Standing,
+    /// The kinds of actors that it hosts; empty until its record has arrived.
+    pub kinds: Vec<String>,
+    /// Its labels.
+    pub labels: Vec<String>,
+    /// CPU capacity in thousandths of a core: total and free. In a cluster beyond a full mesh, free
+    /// capacity is known for a few nodes only, and zero for the others.
+    pub cpu_milli: (u64, u64),
+    /// Memory in bytes: total and free.
+    pub memory_bytes: (u64, u64),
+    /// The address at which it can be dialled.
+    pub address: String,
+    /// Whether the node is draining: it accepts no more actors, and moves those that it hosts to other
+    /// nodes.
+    pub draining: bool,
+}
+
+impl Member {
+    /// Whether it is a [visitor](crate::NodeBuilder::visitor). This is false until its record has arrived.
+    #[must_use]
+    pub fn is_visitor(&self) -> bool {
+        has_visitor_label(&self.labels)
+    }
+}
+
+/// The state of a node in the view of another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Standing {
+    /// The node responds.
+    Alive,
+    /// The node is suspected to have failed, because it has not responded.
+    Suspect,
+    /// The node does not respond, but may still be running.
+    Unreachable,
+    /// The node has been declared dead, or has left.
+    Gone,
+}
+
+pub(super) fn member(
+    node: NodeId,
+    standing: Standing,
+    address: &str,
+    record: Option<&Record>,
+) -> Member {
+    let figures = record.cloned().unwrap_or_default();
+    Member {
+        node,
+        standing,
+        kinds: figures.kinds,
+        labels: figures.labels,
+        cpu_milli: (figures.cpu_milli_total, figures.cpu_milli_free),
+        memory_bytes: (figures.memory_bytes_total, figures.memory_bytes_free),
+        address: if address.is_empty() { figures.address } else { address.to_owned() },
+        draining: figures.draining,
+    }
+}
+
+pub(super) fn has_visitor_label(labels: &[String]) -> bool {
+    labels.iter().any(|label| label == VISITOR_LABEL)
+}
+
+pub(super) fn standing(state: State) -> Standing {
+    match state {
+        State::Alive => Standing::Alive,
+        State::Suspect => Standing::Suspect,
+        State::Unreachable => Standing::Unreachable,
+        State::Dead | State::Left => Standing::Gone,
+    }
+}

@@ -1,0 +1,96 @@
+//! Gets a process into a cluster without files of its own: by an invitation, or by the key of the cluster.
+
+use std::path::Path;
+use std::time::Duration;
+
+use mobula_net::{Certificate, Identity, Invitation, Rights};
+use mobula_node::{Node, NodeBuilder, NodeConfig};
+
+use crate::launched::{Launched, STATE_DEFAULT};
+
+/// The environment variable that holds an invitation.
+pub const INVITATION_VARIABLE: &str = "MOBULA_INVITATION";
+/// A dashboard may run for as long as its cluster. The key exists only in its memory.
+const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(365 * 24);
+
+/// A key that no other process uses, its certificate, and the nodes to join.
+#[derive(Debug)]
+pub struct Ticket {
+    identity: Identity,
+    certificate: Certificate,
+    /// The addresses of the nodes.
+    pub addresses: Vec<String>,
+}
+
+impl Ticket {
+    /// Uses the state directory if one is named, or else the invitation in the environment, or else
+    /// the default directory. A certificate that is made here gets `rights`.
+    ///
+    /// # Errors
+    /// Fails if there is no cluster, or the invitation cannot be used.
+    pub fn find(state: Option<&Path>, rights: Rights) -> Result<Self, String> {
+        match NodeConfig::variable(INVITATION_VARIABLE).filter(|_| state.is_none()) {
+            Some(invitation) => Self::invited(&invitation),
+            None => Self::admitted(
+                Launched::find(state.unwrap_or_else(|| Path::new(STATE_DEFAULT)))?,
+                rights,
+            ),
+        }
+    }
+
+    /// Takes a key of an invitation for the rest of this process's life.
+    ///
+    /// # Errors
+    /// Fails if the invitation is damaged or has expired, or if other processes have all its keys.
+    pub fn invited(text: &str) -> Result<Self, String> {
+        let invitation = Invitation::parse(text).map_err(|error| error.to_string())?;
+        invitation.check().map_err(|error| error.to_string())?;
+        let keys = invitation.keys();
+        let (identity, certificate) =
+            keys.iter().find(|(key, _)| claim(key)).cloned().ok_or_else(|| {
+                let remedy = "end one of them, or get one with more from `mobula invite --keys N`";
+                format!("other programs use all {} keys of the invitation: {remedy}", keys.len())
+            })?;
+        Ok(Self { identity, certificate, addresses: invitation.addresses().to_vec() })
+    }
+
+    /// Returns the builder of a node or an observer that joins with this ticket.
+    pub fn builder(self) -> NodeBuilder {
+        Node::builder().key(self.identity).members(self.certificate).join(self.addresses)
+    }
+
+    fn admitted(cluster: Launched, rights: Rights) -> Result<Self, String> {
+        let identity = Identity::generate();
+        let certificate =
+            cluster.key()?.admit_with(identity.peer_key(), CERTIFICATE_LIFETIME, rights);
+        let certificate = certificate.map_err(|error| error.to_string())?;
+        Ok(Self { identity, certificate, addresses: cluster.addresses })
+    }
+}
+
+impl Launched {
+    /// Returns the builder of a peer with a new key, which is admitted with these rights.
+    ///
+    /// # Errors
+    /// Fails if the key of the cluster cannot be read.
+    pub fn admit(self, rights: Rights) -> Result<NodeBuilder, String> {
+        Ticket::admitted(self, rights).map(Ticket::builder)
+    }
+}
+
+/// An abstract socket is a lock that all users of a machine share, and that needs no file.
+#[cfg(target_os = "linux")]
+fn claim(key: &Identity) -> bool {
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::{SocketAddr, UnixListener};
+
+    let name = SocketAddr::from_abstract_name(format!("mobula-key-{}", key.public()));
+    name.and_then(|name| UnixListener::bind_addr(&name)).map(std::mem::forget).is_ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn claim(key: &Identity) -> bool {
+    let file = std::env::temp_dir().join(format!("mobula-key-{}", key.public()));
+    let lock = std::fs::File::create(file).ok().filter(|lock| lock.try_lock().is_ok());
+    lock.map(std::mem::forget).is_some()
+}
