@@ -5,10 +5,30 @@ use std::collections::BTreeSet;
 use super::{Source, crate_paths};
 
 /// The modules of `cluster/node/src`, each built on those before it.
-const ORDER: [&str; 21] = [
-    "error", "programs", "access", "protocol", "members", "routing", "monitors", "names", "groups",
-    "objects", "hosting", "placing", "trees", "observe", "service", "cluster", "builder", "member",
-    "observer", "lib", "keys",
+const ORDER: [&str; 23] = [
+    "error",
+    "programs",
+    "access",
+    "protocol",
+    "members",
+    "routing",
+    "monitors",
+    "names",
+    "groups",
+    "objects",
+    "hosting",
+    "placing",
+    "trees",
+    "observe",
+    "service",
+    "cluster",
+    "builder",
+    "config",
+    "member",
+    "lifecycle",
+    "observer",
+    "lib",
+    "keys",
 ];
 
 /// What names a later module all the same, and why.
