@@ -1,7 +1,8 @@
-//! The subcommand `mobula pipeline`, which runs a job that `python/mobula/data.py` describes.
+//! Runs a job that `python/mobula/data.py` describes: on the node of its script, whose cluster runs the
+//! stages, or as the subcommand `mobula pipeline` on a node of its own.
 
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{env, io};
@@ -9,8 +10,9 @@ use std::{env, io};
 use mobula_actors::demand::Demand;
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_decisions::placement::Device;
-use mobula_node::{Node, NodeBuilder};
-use mobula_resources::process::Program;
+use mobula_environments::{DriverRequest, PythonCode, host_module};
+use mobula_node::{Node, NodeBuilder, Standing};
+use mobula_resources::process::{Process, Program};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -18,12 +20,12 @@ use tracing::Level;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
+use crate::limits::{REPLICAS_MAX, START_TIMEOUT};
 use crate::source::Format;
 use crate::source::query::{Engine, InPython};
-use crate::{Batch, DataError, Pipeline, Report};
+use crate::{Batch, DataError, Job, Pipeline, Report};
 
-/// The constructor of a stage may download a model.
-const START_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const STAGE: &str = "mobula.code.stage";
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Stages share a GPU by its compute, so its memory is only nominal.
 const NOMINAL_VRAM_BYTES: u64 = 1 << 30;
@@ -45,34 +47,42 @@ pub fn pipeline() -> Result<String, Box<dyn Error>> {
         .with_ansi(false)
         .log_internal_errors(false);
     tracing_subscriber::registry().with(lines).with(targets).try_init()?;
-    let answer = match tokio::runtime::Runtime::new()?.block_on(run(&line)) {
-        Ok(report) => json!({ "text": report.to_string(), "report": report }),
-        Err(error) => json!({ "error": error }),
-    };
-    Ok(format!("{answer}\n"))
+    Ok(answer(tokio::runtime::Runtime::new()?.block_on(run(&line))) + "\n")
+}
+
+/// Lets members with the right to send code run the stages of their pipelines on this node.
+///
+/// Internals: no promise of stability.
+#[doc(hidden)]
+pub fn host_stages(builder: NodeBuilder) -> NodeBuilder {
+    host_module::<StageMsg>(builder, STAGE, "mobula._data.stage")
+}
+
+/// Runs the job of a script on its node, and returns the report or error as JSON.
+///
+/// Internals: no promise of stability.
+#[doc(hidden)]
+pub async fn answer_driver(request: DriverRequest) -> Result<String, Fault> {
+    let job = Request::parse(&request.json)?.job(&request.node, &request.code)?;
+    Ok(answer(job.run(&request.node).await.map_err(Fault::from)))
+}
+
+fn answer(result: Result<Report, Fault>) -> String {
+    match result {
+        Ok(report) => json!({ "text": report.to_string(), "report": report }).to_string(),
+        Err(error) => json!({ "error": error }).to_string(),
+    }
 }
 
 async fn run(line: &str) -> Result<Report, Fault> {
-    let request: Request = serde_json::from_str(line).map_err(|cause| {
-        Fault::new(format!("invalid pipeline: {cause}; check its arguments, and that `mobula` has the feature `full`"))
-    })?;
+    let request = Request::parse(line.as_bytes())?;
     let node = request.node.builder().start().await?;
     if !request.node.address.is_empty() {
         tokio::spawn(warn_if_alone(node.clone()));
     }
     let (sender, closed) = oneshot::channel();
     std::thread::spawn(move || sender.send(io::copy(&mut io::stdin(), &mut io::sink())));
-    let pipeline = request
-        .pipeline
-        .build(&node)?
-        .sample_types()
-        .memory(request.memory)
-        .bad_rows_max(request.bad_rows_max);
-    let job = request
-        .piece_rows
-        .into_iter()
-        .fold(pipeline, Pipeline::piece_rows)
-        .write_parquet(request.folder);
+    let job = request.job(&node, &[])?;
     let result = tokio::select! {
         result = job.run(&node) => result,
         _ = closed => Err(DataError::Stopped),
@@ -98,6 +108,20 @@ struct Request {
     bad_rows_max: f64,
     piece_rows: Option<u64>,
     node: NodeOptions,
+    /// The working directory and the `AWS_` variables of the script, which its node may not share.
+    directory: Option<PathBuf>,
+    #[serde(default)]
+    #[cfg_attr(not(feature = "s3"), expect(dead_code))]
+    aws: Vec<(String, String)>,
+}
+
+/// What the parts of a description need to become a pipeline.
+struct Site<'a> {
+    node: &'a Node,
+    /// The code of the stages, if they run in the cluster.
+    code: &'a [PythonCode],
+    /// The working directory of the script, unless it is that of this process.
+    directory: Option<PathBuf>,
 }
 
 #[derive(Deserialize)]
@@ -141,8 +165,9 @@ enum Stage {
 struct PythonStage {
     name: String,
     interpreter: PathBuf,
-    /// The file with the pickled code.
+    /// The file with the pickled code, unless it was sent with the request at the position `sent`.
     code: String,
+    sent: Option<usize>,
     replicas: (usize, Option<usize>),
     rows: usize,
     gpus: f32,
@@ -154,6 +179,47 @@ enum StageMsg {
     Apply(Batch, Reply<Batch>),
 }
 protocol!(StageMsg = "mobula.data.python/1");
+
+impl Request {
+    fn parse(json: &[u8]) -> Result<Self, Fault> {
+        serde_json::from_slice(json).map_err(|cause| {
+            Fault::new(format!("invalid pipeline: {cause}; check its arguments, and that `mobula` has the feature `full`"))
+        })
+    }
+
+    fn job(self, node: &Node, code: &[PythonCode]) -> Result<Job, Fault> {
+        let directory =
+            self.directory.filter(|other| env::current_dir().ok().as_ref() != Some(other));
+        let site = Site { node, code, directory };
+        let pipeline = self.pipeline.build(&site)?.sample_types().memory(self.memory);
+        let pipeline = self.piece_rows.into_iter().fold(pipeline, Pipeline::piece_rows);
+        #[cfg(feature = "s3")]
+        let pipeline =
+            (self.aws.into_iter().filter(|(name, _)| crate::storage::s3::is_option(name)))
+                .fold(pipeline, |pipeline, (name, value)| pipeline.s3_option(name, value));
+        Ok(pipeline.bad_rows_max(self.bad_rows_max).write_parquet(site.resolve(&self.folder)))
+    }
+}
+
+impl Site<'_> {
+    fn resolve(&self, path: &Path) -> PathBuf {
+        let is_relative = !path.as_os_str().is_empty() && !path.to_string_lossy().contains("://");
+        self.directory
+            .as_ref()
+            .filter(|_| is_relative)
+            .map_or_else(|| path.into(), |it| it.join(path))
+    }
+
+    /// Returns the cores of the nodes that run stages: of all together, and of the smallest one.
+    fn cluster_cores(&self) -> (usize, usize) {
+        let mut hosts = self.node.members();
+        hosts.retain(|it| {
+            it.standing == Standing::Alive && it.kinds.iter().any(|kind| kind == STAGE)
+        });
+        let cores = || hosts.iter().map(|host| host.cpu_milli.0.div_ceil(1_000) as usize);
+        (cores().sum::<usize>().max(1), cores().min().unwrap_or(1))
+    }
+}
 
 impl NodeOptions {
     fn builder(&self) -> NodeBuilder {
@@ -168,19 +234,19 @@ impl NodeOptions {
 }
 
 impl Described {
-    fn build(self, node: &Node) -> Result<Pipeline, Fault> {
+    fn build(self, site: &Site<'_>) -> Result<Pipeline, Fault> {
         let source = match self.source {
-            Source::Files { format, path, keep_text } => {
-                keep_text.into_iter().fold(Pipeline::read(format, path), Pipeline::keep_text)
-            }
+            Source::Files { format, path, keep_text } => keep_text
+                .into_iter()
+                .fold(Pipeline::read(format, site.resolve(&path)), Pipeline::keep_text),
             Source::Sql { query, tables, interpreter } => {
-                let build = |(name, table): (String, Self)| Ok((name, table.build(node)?));
+                let build = |(name, table): (String, Self)| Ok((name, table.build(site)?));
                 let tables = tables.into_iter().map(build).collect::<Result<_, Fault>>()?;
-                Pipeline::query(&query, tables, query_engine(node, interpreter)?)
+                Pipeline::query(&query, tables, query_engine(site.node, interpreter)?)
             }
         };
         Ok(self.stages.into_iter().fold(source, |pipeline, stage| match stage {
-            Stage::Python(stage) => stage.append_to(pipeline),
+            Stage::Python(stage) => stage.append_to(pipeline, site),
             #[cfg(feature = "images")]
             Stage::Resize(width, height) => pipeline
                 .map(move |images| images.resized(width, height))
@@ -190,24 +256,43 @@ impl Described {
 }
 
 impl PythonStage {
-    fn append_to(self, pipeline: Pipeline) -> Pipeline {
-        let cores = crate::control::cores();
-        let replicas = self.replicas.0..=self.replicas.1.unwrap_or(cores);
-        let threads = (cores / replicas.end().max(&1)).max(1);
-        // The code gets the environment of its script, except that placement chooses its GPU.
-        let inherited =
-            env::vars_os().filter(|it| self.gpus == 0.0 || it.0 != "CUDA_VISIBLE_DEVICES");
-        let python = python_module(self.interpreter, "mobula.data_stage")
-            .env("OMP_NUM_THREADS", threads.to_string());
-        let python = inherited.fold(python, |python, (name, value)| python.env(name, value));
+    fn append_to(self, pipeline: Pipeline, site: &Site<'_>) -> Pipeline {
+        let code = self.sent.and_then(|position| site.code.get(position));
+        let local = crate::control::cores();
+        let (cores, cores_of_node) = code.map_or((local, local), |_| site.cluster_cores());
+        let replicas = self.replicas.0..=self.replicas.1.unwrap_or_else(|| cores.min(REPLICAS_MAX));
+        let threads = (cores / replicas.end().max(&1)).min(cores_of_node).max(1);
         let demand =
             if self.gpus > 0.0 { Demand::gpu(self.gpus).vram(1) } else { Demand::default() };
-        let spec = python.spec::<StageMsg, _>(self.code).needs(demand).start_within(START_TIMEOUT);
-        pipeline
-            .ask(replicas, spec, StageMsg::Apply)
-            .named(self.name)
-            .rows(self.rows)
-            .timeout(Duration::from_millis(self.timeout_ms))
+        let pipeline = match code {
+            Some(code) => {
+                let code = PythonCode { threads: Some(threads as u32), ..code.clone() };
+                let spec = Process::<StageMsg, _>::hosted(STAGE, code).anywhere();
+                pipeline.ask(
+                    replicas,
+                    spec.needs(demand).start_within(START_TIMEOUT),
+                    StageMsg::Apply,
+                )
+            }
+            None => {
+                let spec = self.local_program(threads).spec::<StageMsg, _>(self.code);
+                pipeline.ask(
+                    replicas,
+                    spec.needs(demand).start_within(START_TIMEOUT),
+                    StageMsg::Apply,
+                )
+            }
+        };
+        pipeline.named(self.name).rows(self.rows).timeout(Duration::from_millis(self.timeout_ms))
+    }
+
+    /// The code gets the environment of its script, except that placement chooses its GPU.
+    fn local_program(&self, threads: usize) -> Program {
+        let inherited =
+            env::vars_os().filter(|it| self.gpus == 0.0 || it.0 != "CUDA_VISIBLE_DEVICES");
+        let python = python_module(self.interpreter.clone(), "mobula._data.stage")
+            .env("OMP_NUM_THREADS", threads.to_string());
+        inherited.fold(python, |python, (name, value)| python.env(name, value))
     }
 }
 
@@ -219,7 +304,7 @@ fn query_engine(node: &Node, interpreter: Option<PathBuf>) -> Result<Arc<dyn Eng
         #[cfg(not(feature = "sql"))]
         return Err(Fault::new("queries need DataFusion: run `pip install datafusion`"));
     };
-    let python = python_module(interpreter, "mobula.data_query");
+    let python = python_module(interpreter, "mobula._data.query");
     let program = env::vars_os().fold(python, |python, (name, value)| python.env(name, value));
     Ok(Arc::new(InPython { node: node.clone(), program }))
 }

@@ -30,6 +30,7 @@ mod error;
 #[cfg(feature = "images")]
 mod images;
 pub mod limits;
+mod listing;
 mod memory;
 #[cfg(feature = "models")]
 mod models;
@@ -51,6 +52,7 @@ pub use image;
 pub use bad::BadRow;
 pub use batch::Batch;
 pub use error::DataError;
+pub use listing::Pipelines;
 #[cfg(feature = "models")]
 pub use models::{Embedder, EmbedderMsg, Model};
 pub use pipeline::{Job, Pipeline, read_parquet};

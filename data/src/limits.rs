@@ -28,3 +28,5 @@ pub const LINE_BYTES_MAX: usize = 16 << 20;
 pub const SAMPLE_ROWS_MAX: u64 = 1 << 20;
 /// A larger batch goes to another node through the object store.
 pub const INLINE_BYTES_MAX: usize = 256 << 10;
+/// How long a model or a Python process may take to start, which can include a download.
+pub const START_TIMEOUT: Duration = Duration::from_secs(30 * 60);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::catch_panic;
 use crate::limits::INLINE_BYTES_MAX;
 
-/// The form of a batch in a message. `python/mobula/data_stage.py` knows the first two variants.
+/// The form of a batch in a message. `python/mobula/_data/stage.py` knows the first two variants.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Encoded {
     Arrow(Payload),

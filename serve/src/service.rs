@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use mobula_actors::{Actor, Protocol, Reply, Spec, StreamSender};
-use mobula_node::Node;
+use mobula_node::{Node, WeakNode};
 
 pub use self::builder::ServiceBuilder;
 use crate::balance::Balancer;
@@ -25,6 +25,7 @@ use crate::serving::Serving;
 /// changes are made one at a time, and one that has begun continues if its future is dropped.
 pub struct Service<M> {
     pub(crate) balancer: Arc<Balancer<M>>,
+    pub(crate) node: WeakNode,
     /// `None` for a service that was found by its name.
     control: Option<Control>,
 }
@@ -48,7 +49,7 @@ impl<M: Protocol> Service<M> {
     pub async fn find(node: &Node, name: &str) -> Result<Self, ServiceError> {
         let balancer = follow(node, name).await?;
         Serving::add(node, &balancer);
-        Ok(Self { balancer, control: None })
+        Ok(Self { balancer, node: node.downgrade(), control: None })
     }
 
     /// Calls a replica. `request` makes the message, once for each attempt.
@@ -169,7 +170,11 @@ impl<M: Protocol> Service<M> {
 
 impl<M> Clone for Service<M> {
     fn clone(&self) -> Self {
-        Self { balancer: self.balancer.clone(), control: self.control.clone() }
+        Self {
+            balancer: self.balancer.clone(),
+            node: self.node.clone(),
+            control: self.control.clone(),
+        }
     }
 }
 

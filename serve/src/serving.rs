@@ -16,8 +16,17 @@ use crate::balance::status::{ServiceStatus, VersionStatus};
 use crate::balance::{Balancer, STABLE};
 use crate::limits::SCALING_INTERVAL;
 
-const COLUMNS: [&str; 8] =
-    ["Service", "Replicas", "Open", "Waiting", "Answered", "Failed", "Refused", "Service time"];
+const COLUMNS: [&str; 9] = [
+    "Service",
+    "State",
+    "Replicas",
+    "Open",
+    "Waiting",
+    "Answered",
+    "Failed",
+    "Refused",
+    "Service time",
+];
 
 /// An optional part of a node: `Node::builder().with(Serving::default())`.
 ///
@@ -26,7 +35,8 @@ const COLUMNS: [&str; 8] =
 #[derive(Default)]
 pub struct Serving {
     node: OnceLock<WeakNode>,
-    services: Mutex<Vec<(String, Box<dyn Fn() -> Option<ServiceStatus> + Send>)>>,
+    /// Each function returns the status of a service, and whether it is ready.
+    services: Mutex<Vec<(String, Box<dyn Fn() -> Option<(ServiceStatus, bool)> + Send>)>>,
     /// The actors of this node whose end a drain waits for.
     movable: Mutex<BTreeSet<ActorId>>,
 }
@@ -46,7 +56,7 @@ impl Serving {
         let weak = Arc::downgrade(balancer);
         let status = move || {
             let balancer = weak.upgrade()?;
-            balancer.pools[STABLE].is_open().then(|| balancer.status())
+            balancer.pools[STABLE].is_open().then(|| (balancer.status(), balancer.is_ready()))
         };
         let mut services = serving.services.lock();
         services.retain(|(_, status)| status().is_some());
@@ -101,10 +111,10 @@ impl mobula_node::Service for Serving {
     async fn tables(&self) -> Vec<StatusTable> {
         let mut table = StatusTable::new("Services", COLUMNS);
         for (name, status) in self.services.lock().iter() {
-            let Some(ServiceStatus { stable, canary }) = status() else { continue };
-            table.push(row(name.clone(), stable));
+            let Some((ServiceStatus { stable, canary }, is_ready)) = status() else { continue };
+            table.push(row(name.clone(), stable, is_ready));
             if let Some(canary) = canary {
-                table.push(row(format!("{name} (canary)"), canary));
+                table.push(row(format!("{name} (canary)"), canary, true));
             }
         }
         vec![table]
@@ -117,9 +127,10 @@ impl fmt::Debug for Serving {
     }
 }
 
-fn row(name: String, status: VersionStatus) -> [StatusValue; COLUMNS.len()] {
+fn row(name: String, status: VersionStatus, is_ready: bool) -> [StatusValue; COLUMNS.len()] {
     [
         name.into(),
+        if is_ready { "ready".into() } else { StatusValue::Warning("no replica is ready".into()) },
         status.replicas.into(),
         status.open.into(),
         status.waiting.into(),

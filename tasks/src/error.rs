@@ -66,6 +66,10 @@ pub enum TaskError {
     /// The node has stopped.
     #[error("the node has stopped")]
     Stopped,
+    /// The environment of a Python task cannot be installed.
+    #[doc(hidden)]
+    #[error("{0}")]
+    Environment(String),
 }
 
 impl TaskError {

@@ -30,6 +30,7 @@ mod background;
 pub mod command;
 mod direct;
 mod error;
+mod failures;
 mod function;
 mod host;
 pub mod limits;

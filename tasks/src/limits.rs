@@ -30,7 +30,14 @@ pub const WINDOW_DEFAULT: usize = 256;
 pub const NAMES_MAX: usize = 1_024;
 /// How long a cancelled Python task may take to end before its process is killed.
 pub const CANCEL_GRACE: Duration = Duration::from_secs(5);
+/// How long a Python process may take to exit after its actor or its driver has ended.
+pub const EXIT_GRACE: Duration = Duration::from_secs(3);
+/// The most failures of tasks that a node keeps for the dashboard.
+pub const FAILURES_MAX: usize = 100;
+/// The most of those with the same name.
+pub const FAILURES_PER_NAME_MAX: usize = 5;
 /// An unused Python worker ends after this time.
 pub const WORKER_IDLE: Duration = Duration::from_secs(60);
-/// The most unanswered calls of one handle to a Python actor. Further ones wait.
+/// The most unanswered calls of one handle to a Python actor, unless its concurrency is higher.
+/// Further ones wait.
 pub const ACTOR_CALLS_MAX: usize = 1_024;

@@ -46,6 +46,7 @@ impl Options {
     pub(crate) fn plan(self, owner: &Owner, name: &'static str, node: Option<NodeId>) -> Plan {
         let demand = self.demand.map_or_else(|| Demand::cpu(1.0), |demand| *demand);
         Plan {
+            concurrency: 1,
             name: name.to_owned(),
             class: Arc::new(Class { kind: name, job: None, node, demand }),
             role: Role::Tasks,

@@ -1,12 +1,14 @@
 //! The messages between the node that owns a task and the node that runs it.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mobula_actors::carrier::Monitor;
+use mobula_actors::carrier::{BoxFuture, Monitor};
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{ActorRef, Exit, Reply, protocol};
+use mobula_actors::{ActorRef, Exit, Fault, Reply, protocol};
+use mobula_environments::{DriverRequest, Environment};
 use mobula_resources::store::{ObjectError, Secret};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -94,15 +96,25 @@ pub(crate) enum Request {
     Lookup { name: String, reply: Reply<Result<Option<Value>, String>> },
 }
 
-/// The messages to a job: the actor that stands for a Python driver. Its workers end with it.
+/// The messages to a job: the actor that stands for a Python driver, or for its tasks in another
+/// environment. Its workers end with it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum JobMsg {
     /// Returns what a worker needs before its first task.
     Setup(Reply<Value>),
     /// Shows output of a worker.
     Output(Bytes, Reply<()>),
+    /// Returns the environment of its workers.
+    Environment(Reply<Environment>),
+    /// Passes a question of a worker to the driver, such as the prompt of a debugger.
+    Ask(Bytes, Reply<Result<Value, TaskError>>),
 }
 protocol!(JobMsg = "mobula.tasks.job/1");
+
+/// The functions that answer the requests of drivers to other features, by name.
+pub(crate) type Handlers = HashMap<&'static str, Handler>;
+pub(crate) type Handler =
+    Arc<dyn Fn(DriverRequest) -> BoxFuture<'static, Result<String, Fault>> + Send + Sync>;
 
 impl Report {
     pub(crate) fn failed(error: TaskError) -> Self {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use mobula_actors::id::NodeId;
 use mobula_actors::observe::Gauge;
 use mobula_actors::{Fault, SpawnBoxed, Wire};
+use mobula_environments::{DriverRequest, Python};
 use mobula_net::{Rights, Verb};
 use mobula_node::{Node, NodeBuilder, Service, StatusTable, StatusValue, WeakNode};
 use tokio::runtime::Handle;
@@ -20,7 +21,7 @@ use crate::function::Task;
 use crate::host::lease::Lease;
 use crate::host::{Executor, Host, native};
 use crate::owner::Owner;
-use crate::protocol::{Request, TaskMsg};
+use crate::protocol::{Handlers, Request, TaskMsg};
 use crate::python;
 use crate::stats::TaskStatus;
 use crate::value::encode;
@@ -33,6 +34,8 @@ const REPORT_PAUSE: Duration = Duration::from_millis(10);
 #[must_use = "pass it to `NodeBuilder::tasks`"]
 pub struct Tasks {
     kinds: Vec<(&'static str, Executor)>,
+    interpreter: Option<PathBuf>,
+    handlers: Handlers,
     owner: Arc<SetOnce<Arc<Owner>>>,
 }
 
@@ -48,6 +51,7 @@ pub trait TasksBuilder {
 pub struct TaskService {
     host: Arc<Host>,
     owner: Arc<SetOnce<Arc<Owner>>>,
+    handlers: Handlers,
     duplicate: Option<&'static str>,
 }
 
@@ -69,7 +73,21 @@ impl Tasks {
     /// Lets members with the right [`Rights::CODE`] run any Python code here, as the user of this
     /// process. `interpreter` must be able to import the package `mobula`.
     pub fn python(mut self, interpreter: impl Into<PathBuf>) -> Self {
-        self.kinds.push((Rights::CODE, python::executor(interpreter.into(), self.owner.clone())));
+        self.kinds.push((Rights::CODE, python::executor(self.owner.clone())));
+        self.interpreter = Some(interpreter.into());
+        self
+    }
+
+    /// Answers the requests of this name that Python programs make to their node. The future is
+    /// dropped when the program stops waiting for it.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    pub fn on_request<F>(mut self, name: &'static str, handler: fn(DriverRequest) -> F) -> Self
+    where
+        F: Future<Output = Result<String, Fault>> + Send + 'static,
+    {
+        self.handlers.insert(name, Arc::new(move |request| Box::pin(handler(request))));
         self
     }
 }
@@ -84,7 +102,8 @@ impl TasksBuilder for NodeBuilder {
         }
         let host = Arc::new(Host::new(kinds));
         let builder = Lease::kinds(&host).fold(self, Self::host_kind);
-        builder.with(TaskService { host, owner: tasks.owner, duplicate })
+        let builder = tasks.interpreter.into_iter().fold(builder, Python::add_to);
+        builder.with(TaskService { host, owner: tasks.owner, handlers: tasks.handlers, duplicate })
     }
 }
 
@@ -102,7 +121,7 @@ impl Service for TaskService {
             return Err(Fault::new(format!("two tasks have the name {name:?}: rename one")));
         }
         let node = node.upgrade().ok_or(TaskError::Stopped)?;
-        let owner = Owner::new(&node, &self.host, Node::service_on::<Self>)?;
+        let owner = Owner::new(&node, &self.host, self.handlers.clone(), Node::service_on::<Self>)?;
         self.owner.set(Arc::new(owner)).map_err(|_| Fault::new("the service was started twice"))
     }
 
@@ -135,7 +154,7 @@ impl Service for TaskService {
         let columns = ["Task", "Waiting", "Running", "Done", "Failed", "p50", "p99", "Lacks"];
         let mut table = StatusTable::new("Tasks", columns);
         self.tasks().into_iter().for_each(|task| table.push(row(task)));
-        vec![table]
+        vec![table, self.host.failures.table()]
     }
 
     fn report_metrics(&self) {
@@ -169,6 +188,9 @@ impl Service for TaskService {
 
     async fn stop(&self) {
         self.end();
+        if let Some(owner) = self.owner.get() {
+            python::end_workers(owner).await;
+        }
     }
 }
 

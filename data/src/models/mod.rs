@@ -4,16 +4,11 @@ mod encoder;
 mod hub;
 mod runtime;
 
-use std::time::Duration;
-
 use mobula_actors::{Actor, Context, Fault, Reply, Run, Spec, kind, protocol};
 use serde::{Deserialize, Serialize};
 
 use self::encoder::Encoder;
 use crate::batch::Batch;
-
-/// The first start includes the download.
-const START_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// An actor that adds the column `embedding` to a batch: for each text, the mean of a transformer's
 /// token vectors, scaled to length 1. A null text has a null embedding.
@@ -73,7 +68,7 @@ impl From<&str> for Model {
 impl Embedder {
     /// Describes an embedder with this model.
     pub fn spec(model: impl Into<Model>) -> Spec<Self> {
-        <Self as Actor>::spec(model.into()).start_within(START_TIMEOUT)
+        <Self as Actor>::spec(model.into()).start_within(crate::limits::START_TIMEOUT)
     }
 
     fn embed(&mut self, batch: &Batch) -> Result<Batch, Fault> {

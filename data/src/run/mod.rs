@@ -21,6 +21,7 @@ use self::claims::Claims;
 use self::execution::{Execution, Prepared, Totals};
 use crate::control::Control;
 use crate::error::{DataError, Result, catch_panic};
+use crate::listing::Pipelines;
 use crate::output::{BAD, Identity, Output, Plan, Summary};
 use crate::progress::{self, Observer, Report};
 use crate::source::{Input, ReadOptions};
@@ -42,11 +43,24 @@ pub(crate) struct Definition {
 /// Boxed, so that it is not compiled again in each crate that awaits it.
 #[inline(never)]
 pub(crate) fn run(
-    definition: Definition,
+    mut definition: Definition,
     folder: PathBuf,
     node: &Node,
 ) -> BoxFuture<'_, Result<Report>> {
-    Box::pin(supervise(definition, folder, node))
+    Box::pin(async move {
+        let Some(listed) = node.service::<Pipelines>().map(|all| all.add(&folder)) else {
+            return supervise(definition, folder, node).await;
+        };
+        let (observer, observed) =
+            (definition.observer.unwrap_or_else(progress::display), listed.clone());
+        definition.observer = Some(Box::new(move |progress| {
+            observed.observe(progress);
+            observer(progress);
+        }));
+        let result = supervise(definition, folder, node).await;
+        listed.finish(&result);
+        result
+    })
 }
 
 async fn supervise(definition: Definition, folder: PathBuf, node: &Node) -> Result<Report> {

@@ -2,7 +2,7 @@
 
 mod local;
 #[cfg(feature = "s3")]
-mod s3;
+pub(crate) mod s3;
 
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};

@@ -149,6 +149,12 @@ impl ReadAt for Object {
     }
 }
 
+/// Whether the client knows an option. Variables such as `AWS_PROFILE` are meant for other programs.
+#[cfg(feature = "cli")]
+pub(crate) fn is_option(name: &str) -> bool {
+    name.parse::<AmazonS3ConfigKey>().is_ok()
+}
+
 /// Without a key, the client would ask the metadata service of the instance for one.
 fn with_static_credentials(builder: AmazonS3Builder) -> io::Result<AmazonS3Builder> {
     if builder.get_config_value(&AmazonS3ConfigKey::AccessKeyId).is_some() {

@@ -1,4 +1,4 @@
-//! The routes of a Python class. `python/mobula/serving.py` is the other side of the protocol.
+//! The routes of a Python class. `python/mobula/_serving/replica.py` is the other side.
 
 use std::fmt;
 

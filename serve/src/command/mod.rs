@@ -1,13 +1,16 @@
-//! The subcommand `mobula serve`, which serves a Python class.
+//! Serves Python classes: the subcommand `mobula serve`, and the same for a script on its cluster.
 
 mod args;
 mod class;
+mod driver;
+mod settings;
 
 use std::error::Error;
 
 use mobula_command::print;
 use mobula_http::{Metrics, Server, shutdown_signal};
 use mobula_node::Node;
+use mobula_node::limits::DRAIN_TIMEOUT_DEFAULT;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::Level;
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -15,6 +18,9 @@ use tracing_subscriber::prelude::*;
 
 pub use self::args::{SERVE_HELP, ServeArgs};
 use self::class::ClassMsg;
+/// Internals: no promise of stability.
+#[doc(hidden)]
+pub use self::driver::{answer_driver, host_replicas};
 use crate::service::Service;
 
 /// Serves until SIGTERM or SIGINT, blocking the calling thread. SIGHUP starts a rolling update.
@@ -39,18 +45,17 @@ async fn run(
     metrics: Metrics,
     hangups: Signal,
 ) -> Result<(), Box<dyn Error>> {
-    let mut shutdown = std::pin::pin!(shutdown_signal());
-    let (service, server) = tokio::select! {
+    let mut shutdown = std::pin::pin!(node.shut_down_on_signal(DRAIN_TIMEOUT_DEFAULT));
+    let (service, _server) = tokio::select! {
+        biased;
+        // Replicas that are still loading have no requests to finish.
+        signalled = shutdown_signal() => return Ok(signalled?),
+        stopped = &mut shutdown => return Ok(stopped?),
         started = start(args, node, metrics) => started?,
-        signalled = &mut shutdown => return Ok(signalled?),
     };
     tokio::select! {
-        signalled = shutdown => signalled?,
-        () = update_on(hangups, args, &service) => {}
-    }
-    tokio::select! {
-        () = server.drain() => Ok(()),
-        again = shutdown_signal() => Ok(again?),
+        stopped = shutdown => Ok(stopped?),
+        () = update_on(hangups, args, &service) => Ok(()),
     }
 }
 
@@ -60,11 +65,10 @@ async fn start(
     metrics: Metrics,
 ) -> Result<(Service<ClassMsg>, Server), Box<dyn Error>> {
     args.check_python()?;
-    let service = args.service().start(node).await?;
-    let class = service.call(ClassMsg::Describe).await?;
-    let concurrency = args.concurrency.map_or(class.concurrency, usize::from).max(1);
-    service.balancer.change_policy(|policy| policy.concurrency = concurrency);
-    let server = class.routes(&service).listen(args.listener().metrics(metrics)).start().await?;
+    let settings = &args.settings;
+    let (service, listener) = (settings.service(args.name(), args.spec()), settings.listener());
+    let started = settings.start(node, service, listener.metrics(metrics)).await;
+    let (service, server, class) = started.map_err(|fault| fault.to_string())?;
     print(&format!("listening on {}\n{class}", server.url()))?;
     Ok((service, server))
 }

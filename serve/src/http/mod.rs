@@ -10,13 +10,16 @@ mod schema;
 pub(crate) mod upload;
 
 use std::fmt;
+use std::sync::Arc;
 
 use axum::Router;
 use axum::http::{Method, StatusCode, Uri};
 use axum::routing::{MethodRouter, get};
 use mobula_actors::Protocol;
-use mobula_http::{HttpError, ListenError, Listener, Metrics, Server};
-use mobula_node::Node;
+use mobula_actors::carrier::BoxFuture;
+use mobula_http::{HttpError, ListenError, Listener, Metrics, Server, ServerHandle};
+use mobula_node::limits::DRAIN_TIMEOUT_DEFAULT;
+use mobula_node::{Entrance, Node, ShutdownError, WeakNode};
 
 pub(crate) use self::json::json_text;
 use self::openapi::{OpenApi, Operation};
@@ -34,7 +37,11 @@ pub struct Http {
     description: OpenApi,
     listener: Listener,
     ready_checks: Vec<Box<dyn Fn() -> bool + Send + Sync>>,
+    node: Option<WeakNode>,
 }
+
+/// A listener as its node knows it.
+struct HttpEntrance(ServerHandle);
 
 impl Http {
     /// Creates a server without routes, for port 8000 on loopback.
@@ -44,6 +51,7 @@ impl Http {
             description: OpenApi::default(),
             listener: Listener::new("8000"),
             ready_checks: Vec::new(),
+            node: None,
         }
     }
 
@@ -57,14 +65,23 @@ impl Http {
         Self { listener: listener.into(), ..self }
     }
 
-    /// Serves until SIGTERM or SIGINT, lets open requests finish, and stops the node.
+    /// Makes the listener an [entrance](Entrance) of a node. It then finishes its requests before a
+    /// [shutdown](Node::shut_down) drains the node, and `/healthz` fails if the cluster declares the
+    /// node dead. [`serve`](Self::serve) and the first route to a service do this by themselves.
+    pub fn on(self, node: &Node) -> Self {
+        Self { node: Some(node.downgrade()), ..self }
+    }
+
+    /// Serves until SIGTERM or SIGINT, lets open requests finish, and drains and stops the node.
     ///
     /// # Errors
-    /// Returns [`ListenError`] if the listener cannot start.
+    /// Returns [`ListenError`] if the listener cannot start, or if the cluster declares the node dead.
     pub async fn serve(self, node: &Node) -> Result<(), ListenError> {
-        self.start().await?.drain_on_signal().await?;
-        node.stop().await;
-        Ok(())
+        let _server = self.on(node).start().await?;
+        node.shut_down_on_signal(DRAIN_TIMEOUT_DEFAULT).await.map_err(|error| match error {
+            ShutdownError::Signal(error) => ListenError::Signal(error),
+            other => ListenError::Node(other.to_string()),
+        })
     }
 
     /// Serves in the background. `/readyz` succeeds while all services of the routes are ready.
@@ -75,15 +92,22 @@ impl Http {
     /// # Errors
     /// Returns [`ListenError`] if the listener cannot start.
     pub async fn start(self) -> Result<Server, ListenError> {
-        let Self { router, description, mut listener, ready_checks } = self;
+        let Self { router, description, mut listener, ready_checks, node } = self;
         if !listener.has_metrics()
             && let Ok(metrics) = Metrics::install()
         {
             listener = listener.metrics(metrics);
         }
         let router = described(router, &description).fallback(not_found);
-        let listener = ready_checks.into_iter().fold(listener, Listener::ready_when);
+        let mut listener = ready_checks.into_iter().fold(listener, Listener::ready_when);
+        if let Some(node) = node.clone() {
+            listener =
+                listener.alive_when(move || !node.upgrade().is_some_and(|node| node.is_fenced()));
+        }
         let server = listener.start(router.method_not_allowed_fallback(wrong_method)).await?;
+        if let Some(node) = node.and_then(|node| node.upgrade()) {
+            node.add_entrance(Arc::new(HttpEntrance(server.handle())));
+        }
         tracing::info!(target: "mobula::serve", url = server.url(), "listening");
         Ok(server)
     }
@@ -101,9 +125,24 @@ impl Http {
         handler: MethodRouter,
     ) -> Self {
         let service = service.clone();
+        self.node.get_or_insert_with(|| service.node.clone());
         self.description.add(path, service.name(), operation);
         self.ready_checks.push(Box::new(move || service.is_ready()));
         Self { router: self.router.route(path, handler), ..self }
+    }
+}
+
+impl Entrance for HttpEntrance {
+    fn is_ready(&self) -> bool {
+        self.0.is_ready()
+    }
+
+    fn is_closed(&self) -> bool {
+        self.0.is_closed()
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.0.drain())
     }
 }
 

@@ -91,6 +91,7 @@ impl<M: Protocol> ServiceBuilder<M> {
     /// If the future is dropped, the service may still start, and then ends with its node.
     pub async fn start(self, node: &Node) -> Result<Service<M>, ServiceError> {
         self.check().map_err(ServiceError::Setting)?;
+        let _loading = node.not_ready();
         let balancer = Balancer::new(&self.name, self.policy);
         let control = if self.policy.is_on_cluster && node.id().is_some() {
             Box::pin(standby::start_or_join(node, balancer.clone(), self.scaling, self.version))
@@ -99,7 +100,7 @@ impl<M: Protocol> ServiceBuilder<M> {
             controller::start(node, balancer.clone(), self.scaling, self.version).await?
         };
         Serving::add(node, &balancer);
-        Ok(Service { balancer, control: Some(control) })
+        Ok(Service { balancer, node: node.downgrade(), control: Some(control) })
     }
 
     pub(super) fn new(name: String, version: Version) -> Self {

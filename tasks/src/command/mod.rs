@@ -1,5 +1,6 @@
 //! The subcommands `mobula tasks` and `mobula python`.
 
+mod capacity;
 mod python;
 
 use std::error::Error;
@@ -12,7 +13,7 @@ use serde_json::json;
 use crate::service::TaskService;
 use crate::stats::TaskStatus;
 
-pub use python::{PythonArgs, python};
+pub use python::{PythonArgs, PythonNode, python};
 
 /// Returns the tasks of all nodes as a table or as JSON.
 ///

@@ -1,75 +1,45 @@
-//! `mobula python`: a node that runs Python tasks and actors.
+//! A node that runs Python tasks and actors: `mobula python`, and the core of `mobula node`.
 
 use std::error::Error;
+use std::io::Write;
+use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use mobula_actors::Fault;
-use mobula_decisions::placement::{Capacity, Device, host};
-use mobula_node::{Node, NodeBuilder};
-use mobula_resources::store::StoreConfig;
-use tokio::signal::unix::{SignalKind, signal};
+use mobula_command::{
+    INVITATION_VARIABLE, MemberArgs, Ticket, learn_members, local_address_towards,
+    python_beside_program,
+};
+use mobula_environments::Python;
+use mobula_net::Rights;
+use mobula_node::{Node, NodeBuilder, NodeConfig, ShutdownError};
 
+use super::capacity::CapacityArgs;
+use crate::background::Background;
 use crate::error::TaskError;
 use crate::python::driver;
 use crate::service::{Tasks, TasksBuilder, owner_of};
 
-/// How long a driver waits for a node of its cluster that runs Python.
+/// How long a node waits for the cluster of its driver or its invitation.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// Python tasks share a GPU by its compute, so its memory only has to be enough for all of them.
-const NOMINAL_VRAM_BYTES: u64 = 1 << 30;
 /// The workers do the computing; one thread of the node serves this many of them.
 const CORES_PER_THREAD: usize = 8;
 
 /// The flags of `mobula python`.
 #[derive(Debug, Args)]
+#[command(
+    group = needed("address", &["listen"], "MOBULA_LISTEN"),
+    group = needed("identity", &["key"], "MOBULA_KEY"),
+    group = needed("admission", &["certificate", "members"], "MOBULA_CERTIFICATE"),
+)]
 pub struct PythonArgs {
     /// The Python of the workers. By default the one beside this program, or else `python3`.
-    #[arg(long, value_name = "FILE")]
-    interpreter: Option<PathBuf>,
-    /// The address to listen on, such as 10.0.0.7:7000.
-    #[arg(long, value_name = "ADDRESS", required_unless_present = "driver")]
-    listen: Option<String>,
-    /// The address that other nodes dial, if it differs from that.
-    #[arg(long, value_name = "ADDRESS")]
-    announce: Option<String>,
-    /// The address of a node of the cluster. May be given more than once.
-    #[arg(long, value_name = "ADDRESS")]
-    join: Vec<String>,
-    /// The secret key of this node.
-    #[arg(long, value_name = "FILE", required_unless_present = "driver")]
-    key: Option<PathBuf>,
-    /// The certificate for that key.
-    #[arg(long, value_name = "FILE", required_unless_present_any = ["driver", "members"])]
-    certificate: Option<PathBuf>,
-    /// The allowlist, in a cluster without certificates.
-    #[arg(long, value_name = "FILE", conflicts_with = "certificate")]
-    members: Option<PathBuf>,
-    /// The revocation list, as written by `mobula revoke`.
-    #[arg(long, value_name = "FILE", conflicts_with = "members")]
-    revocations: Option<PathBuf>,
-    /// The cores to offer; with 0 the node runs no Python. By default all.
-    #[arg(long, value_name = "N")]
-    cpus: Option<u16>,
-    /// The GPUs to offer.
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=16))]
-    gpus: u8,
-    /// A label that tasks can require. May be given more than once.
-    #[arg(long, value_name = "NAME")]
-    label: Vec<String>,
-    /// A resource that tasks can ask for, such as licences=2. May be given more than once.
-    #[arg(long, value_name = "NAME=N", value_parser = resource)]
-    resource: Vec<(String, u64)>,
-    /// The memory for objects. By default 30 % of the host's.
-    #[arg(long, value_name = "BYTES")]
-    store_memory: Option<u64>,
-    /// The folder for objects beyond that, which take up to half of its free space. By default the
-    /// temporary folder.
-    #[arg(long, value_name = "FOLDER")]
-    spill: Option<PathBuf>,
+    #[arg(long, alias = "interpreter", value_name = "FILE")]
+    python: Option<PathBuf>,
     /// How long running tasks may take to finish after SIGTERM or Ctrl-C. A second signal ends the
     /// wait.
     #[arg(long, value_name = "SECONDS", default_value_t = 20)]
@@ -77,6 +47,29 @@ pub struct PythonArgs {
     /// Serve the Python program whose socket is standard input, and end with it.
     #[arg(long, hide = true)]
     driver: bool,
+    /// Join the cluster of this state directory as that driver.
+    #[arg(long, hide = true, requires = "driver")]
+    state: Option<PathBuf>,
+    #[command(flatten)]
+    member: MemberArgs,
+    #[command(flatten)]
+    capacity: CapacityArgs,
+}
+
+/// A node with the settings of [`PythonArgs`], before other features are added to it.
+///
+/// Internals: no promise of stability.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct PythonNode {
+    pub builder: NodeBuilder,
+    pub config: NodeConfig,
+    pub tasks: Tasks,
+    pub runs_python: bool,
+    /// Whether it belongs to one Python program.
+    pub is_driver: bool,
+    /// Whether it joins other nodes, or they can join it.
+    pub has_cluster: bool,
 }
 
 /// Runs a node until it is interrupted, or until its driver ends.
@@ -84,120 +77,142 @@ pub struct PythonArgs {
 /// # Errors
 /// Fails if the node cannot start, or if the cluster declares it dead.
 pub fn python(args: &PythonArgs) -> Result<String, Box<dyn Error>> {
-    let threads = std::thread::available_parallelism()?.get().div_ceil(CORES_PER_THREAD);
-    let mut runtime = match threads {
-        1 => tokio::runtime::Builder::new_current_thread(),
-        _ => tokio::runtime::Builder::new_multi_thread(),
-    };
-    let runtime = runtime.worker_threads(threads).enable_all().build()?;
-    if args.driver {
-        let socket = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned()?);
-        if let Err(why) = runtime.block_on(serve_driver(args, socket.try_clone()?)) {
-            driver::refuse(&socket, &why).map_err(|_| why.to_string())?;
-        }
-    } else {
-        runtime.block_on(serve_cluster(args)).map_err(|why| why.to_string())?;
-    }
-    Ok(String::new())
-}
-
-async fn serve_cluster(args: &PythonArgs) -> Result<(), Fault> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut signalled = async || {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    };
-    let node = args.builder()?.start().await?;
-    mobula_command::print(&(node.addresses().join("\n") + "\n")).map_err(Fault::new)?;
-    tokio::select! {
-        () = signalled() => {}
-        () = node.fenced() => return Err(declared_dead()),
-    }
-    tokio::select! {
-        () = signalled() => {}
-        _ = node.drain(Duration::from_secs(args.drain_timeout.into())) => {}
-    }
-    node.stop().await;
-    Ok(())
-}
-
-async fn serve_driver(args: &PythonArgs, socket: UnixStream) -> Result<(), Fault> {
-    let node = args.builder()?.start().await?;
-    let joined = node.until(JOIN_TIMEOUT, |all| all.iter().skip(1).any(driver::runs_python));
-    if !args.join.is_empty() && !joined.await {
-        return Err(Fault::new(if node.members().len() > 1 {
-            "no node of the cluster runs Python: start one with `mobula python`".into()
-        } else {
-            let remedy = "check the address and the certificate, and use a key that no node has";
-            format!("cannot join {}: {remedy}", args.join.join(", "))
-        }));
-    }
-    let owner = owner_of(&node).ok_or(TaskError::Stopped)?;
-    tokio::select! {
-        served = driver::serve(&node, owner, socket) => served?,
-        () = node.fenced() => return Err(declared_dead()),
-    }
-    node.stop().await;
-    Ok(())
+    args.run(async |node| Ok(node.builder.config(node.config).tasks(node.tasks).start().await?))
 }
 
 impl PythonArgs {
-    fn builder(&self) -> Result<NodeBuilder, Fault> {
-        if let Some(key) = self.key.as_ref().filter(|key| !key.exists()) {
-            let key = key.display();
-            return Err(Fault::new(format!(
-                "there is no key {key}: make one with `mobula keygen`"
-            )));
-        }
-        let tasks = match self.cpus {
-            Some(0) => Tasks::new(),
-            _ => Tasks::new().python(self.interpreter()),
+    /// Like [`python`], but `start` starts the node.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    pub fn run(
+        &self,
+        start: impl AsyncFnOnce(PythonNode) -> Result<Node, Fault>,
+    ) -> Result<String, Box<dyn Error>> {
+        let threads = std::thread::available_parallelism()?.get().div_ceil(CORES_PER_THREAD);
+        let mut runtime = match threads {
+            1 => tokio::runtime::Builder::new_current_thread(),
+            _ => tokio::runtime::Builder::new_multi_thread(),
         };
-        let mut node = self.resources()?.tasks(tasks).join(&self.join);
-        node = self.listen.iter().fold(node, NodeBuilder::listen);
-        node = self.announce.iter().fold(node, NodeBuilder::announce);
-        node = self.key.iter().fold(node, NodeBuilder::identity);
-        node = self.certificate.iter().fold(node, NodeBuilder::certificate);
-        node = self.members.iter().fold(node, NodeBuilder::membership);
-        node = self.revocations.iter().fold(node, NodeBuilder::revocations);
-        Ok(self.label.iter().fold(node, NodeBuilder::label))
+        let runtime = runtime.worker_threads(threads).enable_all().build()?;
+        let started = async {
+            let (node, seeds) = self.describe()?;
+            let node = start(node).await?;
+            await_cluster(&node, &seeds).await?;
+            Ok::<_, Fault>(node)
+        };
+        if self.driver {
+            let socket = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned()?);
+            let served = async { serve_driver(&started.await?, socket.try_clone()?).await };
+            if let Err(why) = runtime.block_on(served) {
+                driver::refuse(&socket, &why).map_err(|_| why.to_string())?;
+            }
+        } else {
+            let served = async { self.serve_cluster(&started.await?).await };
+            runtime.block_on(served).map_err(|why: Fault| why.to_string())?;
+        }
+        Ok(String::new())
     }
 
-    fn resources(&self) -> Result<NodeBuilder, Fault> {
-        let host = host::detect();
-        // A container with less than one core must still fit a task.
-        let cpu_milli = host.cpu_milli.max(1_000);
-        let store_bytes = self.store_memory.unwrap_or(host.memory_bytes / 10 * 3);
-        let folder = self.spill.clone().unwrap_or_else(std::env::temp_dir);
-        let disk = rustix::fs::statvfs(&folder)
-            .map_err(|why| Fault::new(format!("cannot spill to {}: {why}", folder.display())))?;
-        let spill_bytes = disk.f_bavail.saturating_mul(disk.f_frsize) / 2;
-        // A node can lend only its own memory to Python, so it keeps its own copy of each object.
-        let store = StoreConfig::default().memory(store_bytes).spill(folder, spill_bytes).private();
-        Ok(Node::builder().store(store).capacity(Capacity {
-            cpu_milli: self.cpus.map_or(cpu_milli, |cpus| u32::from(cpus) * 1_000),
-            memory_bytes: host.memory_bytes.saturating_sub(store_bytes),
-            devices: vec![Device::whole(NOMINAL_VRAM_BYTES); self.gpus.into()],
-            counters: self.resource.iter().cloned().collect(),
-            ..host
-        }))
+    /// Returns the node, and the addresses of a cluster without which it is of no use.
+    fn describe(&self) -> Result<(PythonNode, Vec<String>), Fault> {
+        let mut config = self.member.config().map_err(Fault::new)?;
+        // With the variables of a launcher, a driver would take the place of a running node.
+        if !self.driver {
+            config = config.or(NodeConfig::from_env()?);
+        }
+        let is_invited = NodeConfig::variable(INVITATION_VARIABLE).is_some();
+        let has_ticket = config.key_file.is_none() && (is_invited || self.state.is_some());
+        let ticket = has_ticket.then(|| Ticket::find(self.state.as_deref(), Rights::all()));
+        let ticket = ticket.transpose().map_err(Fault::new)?;
+        let mut seeds = ticket.as_ref().map(|ticket| ticket.addresses.clone()).unwrap_or_default();
+        let mut builder = ticket.map_or_else(Node::builder, Ticket::builder);
+        if self.driver || has_ticket {
+            seeds.extend(config.join.clone());
+        }
+        if self.driver && !seeds.is_empty() {
+            builder = builder.visitor();
+        }
+        // Other drivers must be able to reach the actors of this one.
+        let here = || Some(SocketAddr::new(local_address_towards(&seeds)?, 0).to_string());
+        config.listen = config.listen.or_else(here);
+        let nodes = config.nodes_on_host.take().unwrap_or(1).max(1);
+        let runs_python = self.capacity.cpus != Some(0);
+        let interpreter =
+            runs_python.then(|| self.python.clone().unwrap_or_else(python_beside_program));
+        let node = PythonNode {
+            builder: self.capacity.apply(builder, nodes)?,
+            tasks: interpreter.into_iter().fold(Tasks::new(), Tasks::python),
+            runs_python,
+            is_driver: self.driver,
+            has_cluster: config.listen.is_some() || !seeds.is_empty(),
+            config,
+        };
+        Ok((node, seeds))
     }
 
-    fn interpreter(&self) -> PathBuf {
-        let beside = std::env::current_exe().map(|program| program.with_file_name("python3"));
-        let beside = beside.ok().filter(|python| python.exists());
-        self.interpreter.clone().or(beside).unwrap_or_else(|| "python3".into())
+    async fn serve_cluster(&self, node: &Node) -> Result<(), Fault> {
+        let _drivers = serve_socket(node)?;
+        let shutdown = node.shut_down_on_signal(Duration::from_secs(self.drain_timeout.into()));
+        let addresses = node.addresses().join("\n") + "\n";
+        // Whoever reads the addresses may send a signal at once, so its handler comes first.
+        tokio::try_join!(
+            biased;
+            async { Ok::<_, Fault>(shutdown.await?) },
+            async { mobula_command::print(&addresses).map_err(Fault::new) },
+        )?;
+        Ok(())
     }
 }
 
-fn resource(text: &str) -> Result<(String, u64), String> {
-    let parsed = text.rsplit_once('=').and_then(|(name, n)| Some((name.into(), n.parse().ok()?)));
-    parsed.ok_or_else(|| "expected a name and a whole number, such as licences=2".into())
+/// Requires one of these flags, unless the node has a driver, an invitation or this variable.
+fn needed(name: &'static str, flags: &[&'static str], variable: &str) -> ArgGroup {
+    let is_set =
+        [variable, INVITATION_VARIABLE].into_iter().any(|it| NodeConfig::variable(it).is_some());
+    ArgGroup::new(name).args(flags).arg("driver").multiple(true).required(!is_set)
 }
 
-fn declared_dead() -> Fault {
-    Fault::new("the cluster has declared this node dead: start it again")
+async fn await_cluster(node: &Node, seeds: &[String]) -> Result<(), Fault> {
+    if seeds.is_empty() || learn_members(node, JOIN_TIMEOUT).await {
+        return Ok(());
+    }
+    let remedy = "check that the cluster runs and can be reached, and that it admits this key";
+    Err(Fault::new(format!("cannot join {}: {remedy}", seeds.join(", "))))
+}
+
+async fn serve_driver(node: &Node, socket: UnixStream) -> Result<(), Fault> {
+    let members = node.members();
+    if members.len() > 1 && !members.iter().any(driver::runs_python) {
+        node.stop().await;
+        return Err(Fault::new("no node of the cluster runs Python: start one with `mobula node`"));
+    }
+    let owner = owner_of(node).ok_or(TaskError::Stopped)?;
+    tokio::select! {
+        served = driver::serve_parent(node, owner, socket) => served?,
+        () = node.fenced() => {
+            // The socket is closed by now, and without standard error there is nobody to tell.
+            let hint = "if two programs use one key, the later one replaces the earlier";
+            let _ = writeln!(std::io::stderr(), "mobula: {}; {hint}", ShutdownError::Fenced);
+            return Ok(());
+        }
+    }
+    node.shut_down(Duration::ZERO).await;
+    Ok(())
+}
+
+/// Lets the jobs of a node that runs Python use it as their driver's node.
+fn serve_socket(node: &Node) -> Result<Option<Background>, Fault> {
+    let (Some(python), Some(owner), Some(id)) =
+        (node.service::<Python>(), owner_of(node), node.id())
+    else {
+        return Ok(None);
+    };
+    let name = NodeConfig::variable("MOBULA_SOCKET").unwrap_or_else(|| format!("mobula-{id}"));
+    let listener = driver::listen(&name).map_err(|error| {
+        Fault::new(format!(
+            "cannot open the socket {name}: {error}; give each node its own MOBULA_SOCKET"
+        ))
+    })?;
+    python.socket.get_or_init(|| name);
+    Ok(Some(Background::spawn(driver::serve_all(node.clone(), owner, listener))))
 }

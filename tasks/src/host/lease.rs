@@ -75,6 +75,7 @@ impl Actor for Lease {
             cpu_milli: ctx.share().cpu_milli,
             memory_bytes: ctx.share().memory_bytes,
             device: ctx.device(),
+            failures: host.failures.clone(),
             end: Box::new(ctx.ender()),
         }));
         let lease = ctx.me();

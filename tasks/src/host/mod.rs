@@ -8,6 +8,7 @@ pub(crate) mod lease;
 pub(crate) mod native;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -23,6 +24,7 @@ use tokio::sync::mpsc;
 
 use crate::background::Background;
 use crate::error::TaskError;
+use crate::failures::{Failure, Failures};
 use crate::protocol::{Assignment, AttemptId, Finished, JobMsg, LeaseMsg, Report, exit_of};
 use crate::value::Value;
 
@@ -36,6 +38,7 @@ pub(crate) type Executor = Box<dyn Fn(Grant) -> BoxFuture<'static, ()> + Send + 
 pub(crate) struct Host {
     kinds: HashMap<&'static str, Executor>,
     running: Mutex<HashMap<Secret, Running>>,
+    pub(crate) failures: Arc<Failures>,
 }
 
 struct Running {
@@ -88,12 +91,13 @@ pub(crate) struct Grant {
     /// Zero means no limit.
     pub(crate) memory_bytes: u64,
     pub(crate) device: Option<DeviceShare>,
+    pub(crate) failures: Arc<Failures>,
     end: Box<dyn Fn(Exit) + Send + Sync>,
 }
 
 impl Host {
     pub(crate) fn new(kinds: HashMap<&'static str, Executor>) -> Self {
-        Self { kinds, running: Mutex::default() }
+        Self { kinds, running: Mutex::default(), failures: Arc::default() }
     }
 
     pub(crate) fn cancel(&self, lease: &Secret, attempt: AttemptId) {
@@ -166,6 +170,13 @@ impl Grant {
 
     /// Answers an assignment with the result of its function.
     pub(crate) async fn report(&self, result: Result<Value, TaskError>, took: Duration) -> Report {
+        if let Err(TaskError::Failed { task, why }) = &result {
+            self.failures.record(Failure {
+                task: task.clone(),
+                error: why.clone(),
+                ..Failure::default()
+            });
+        }
         let can_be_rebuilt = self.terms.owner != self.here && self.terms.role == Role::Tasks;
         let digest = match &result {
             Ok(value) if can_be_rebuilt && value.object().is_some() => digest(value).await,

@@ -92,8 +92,9 @@ impl Queue {
     /// Returns when a call has come back and no other is in flight, or when all work is done.
     async fn send_until_broken(&mut self, lease: &Arc<LeaseRef>, relay: &ActorRef<LeaseMsg>) {
         let (mut flying, mut is_broken) = (FuturesUnordered::new(), false);
+        let mut calls_max = ACTOR_CALLS_MAX;
         loop {
-            let may_send = !is_broken && flying.len() < ACTOR_CALLS_MAX;
+            let may_send = !is_broken && flying.len() < calls_max;
             tokio::select! {
                 biased;
                 Some(returned) = flying.next() => {
@@ -102,6 +103,8 @@ impl Queue {
                     self.unsent.extend(returned.map(|call| (call.number, call)));
                 }
                 Some((call, values)) = self.next_ready(lease), if may_send => {
+                    // Calls that wait for each other must all reach an actor that can run them.
+                    calls_max = calls_max.max(call.plan.concurrency);
                     flying.push(call.send(Attempt::new(&self.owner, lease, relay, values)));
                 }
                 else => return,

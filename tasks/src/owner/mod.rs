@@ -20,7 +20,7 @@ use mobula_actors::{ActorRef, Fault, SpawnBoxed};
 use mobula_node::{Node, WeakNode};
 use mobula_resources::store::{Store, secret};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use self::handle::Tokens;
 use self::names::Names;
@@ -29,7 +29,7 @@ use self::recipes::Recipes;
 use self::scheduler::Scheduler;
 use crate::host::Host;
 use crate::limits::{RECIPE_BYTES_MAX, UNFINISHED_MAX};
-use crate::protocol::{Request, TaskMsg};
+use crate::protocol::{Handlers, Request, TaskMsg};
 use crate::stats::StatsTable;
 
 /// Finds the task service of a node.
@@ -41,6 +41,10 @@ pub(crate) struct Owner {
     pub(crate) store: Store,
     pub(crate) stats: StatsTable,
     pub(crate) tokens: Arc<Tokens>,
+    /// What serves the requests of Python programs to other features.
+    pub(crate) handlers: Handlers,
+    /// Has a receiver for each Python process of this node, and tells them when to end.
+    pub(crate) workers: watch::Sender<bool>,
     names: Names,
     placer: Placer,
     scheduler: Arc<Scheduler>,
@@ -52,7 +56,12 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
-    pub(crate) fn new(node: &Node, host: &Arc<Host>, find: FindService) -> Result<Self, Fault> {
+    pub(crate) fn new(
+        node: &Node,
+        host: &Arc<Host>,
+        handlers: Handlers,
+        find: FindService,
+    ) -> Result<Self, Fault> {
         let here = node.id().ok_or_else(|| Fault::new("the node is not part of a cluster"))?;
         let placer = Placer { node: node.downgrade(), here, host: Arc::downgrade(host) };
         Ok(Self {
@@ -60,6 +69,8 @@ impl Owner {
             store: node.store().clone(),
             stats: StatsTable::default(),
             tokens: Arc::default(),
+            handlers,
+            workers: watch::Sender::default(),
             names: Names::default(),
             scheduler: Scheduler::new(placer.clone()),
             placer,

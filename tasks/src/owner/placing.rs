@@ -41,6 +41,8 @@ pub(crate) struct Plan {
     pub(crate) retries: u32,
     /// How many tasks are above this one.
     pub(crate) depth: u32,
+    /// How many calls the actor of a call runs at a time.
+    pub(crate) concurrency: usize,
     pub(crate) stats: Arc<Stats>,
 }
 

@@ -3,15 +3,17 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use mobula_actors::{ActorRef, Fault};
-use mobula_net::Rights;
-use mobula_node::{Member, Node, Standing};
-use serde_json::json;
-use tokio::task::JoinSet;
+use bytes::Bytes;
+use mobula_actors::{ActorRef, DEADLINE_MAX, Fault};
+use mobula_environments::DriverState;
+use mobula_node::Node;
+use tokio::task::{AbortHandle, JoinSet};
 
 use super::frames::{Frame, Kind, Notice};
+use super::job::Jobs;
 use super::options;
 use super::outbox::{Loaded, Outbox};
+use super::requests::{Feature, status};
 use crate::error::TaskError;
 use crate::owner::Owner;
 use crate::owner::caller::Caller;
@@ -26,16 +28,20 @@ use crate::value::{Data, Value};
 pub(super) struct Client {
     owner: Arc<Owner>,
     outbox: Arc<Outbox>,
-    job: ActorRef<JobMsg>,
+    jobs: Jobs,
     plans: HashMap<u64, Result<Arc<Plan>, TaskError>>,
     callers: HashMap<u64, Caller>,
     requests: JoinSet<()>,
+    /// The requests to other features, and what they keep.
+    features: HashMap<u64, AbortHandle>,
+    state: DriverState,
 }
 
 impl Client {
     pub(super) fn new(outbox: Arc<Outbox>, job: ActorRef<JobMsg>) -> Self {
-        let (plans, callers, requests) = Default::default();
-        Self { owner: outbox.owner.clone(), outbox, job, plans, callers, requests }
+        let (plans, callers, requests, features, state) = Default::default();
+        let (owner, jobs) = (outbox.owner.clone(), Jobs::new(job));
+        Self { owner, outbox, jobs, plans, callers, requests, features, state }
     }
 
     pub(super) fn handle(&mut self, frame: Frame) {
@@ -65,19 +71,48 @@ impl Client {
             (Kind::Cancel, _) => self.owner.cancel(&self.get(id)?),
             (Kind::Watch, _) => self.watch(id, self.get(id)?),
             (Kind::Fetch, &[result]) => {
-                self.reply(id, fetch(self.owner.clone(), self.get(result)?))
+                self.reply(id, fetch(self.owner.clone(), self.get(result)?));
             }
             (Kind::Name, &[actor, handle]) => self.name(&frame, actor, handle)?,
-            (Kind::Lookup, _) => self.reply(id, lookup(self.owner.clone(), name_in(&frame)?)),
+            (Kind::Lookup, _) => drop(self.reply(id, lookup(self.owner.clone(), name_in(&frame)?))),
             (Kind::Status, _) => self.outbox.answer(id, Ok(status(&self.node()?, &self.owner))),
+            (Kind::Environment, _) => self.define_environment(&frame)?,
+            (Kind::Feature, code) => self.ask_feature(&frame, code)?,
+            (Kind::Ask, _) => {
+                self.reply(id, ask(self.owner.clone(), self.jobs.own(), frame.inline()?.clone()));
+            }
             (kind, _) => return Err(TaskError::Encoding(format!("unexpected request {kind:?}"))),
         }
         Ok(())
     }
 
     fn define(&mut self, frame: &Frame) {
-        let plan = frame.inline().and_then(|json| options::plan(&self.owner, &self.job, json));
+        let plan = frame.inline().and_then(|json| options::plan(&self.owner, &self.jobs, json));
         self.plans.insert(frame.id, plan.map(Arc::new));
+    }
+
+    fn define_environment(&mut self, frame: &Frame) -> Result<(), TaskError> {
+        let (jobs, node, json) = (self.jobs.clone(), self.node()?, frame.inline()?.clone());
+        let id = if frame.argument == 1 { 0 } else { frame.id };
+        self.reply(frame.id, async move {
+            let defined = jobs.define(&node, id, &json).await;
+            defined.map(|()| Loaded::new("")).map_err(|why| TaskError::Environment(why.to_string()))
+        });
+        Ok(())
+    }
+
+    fn ask_feature(&mut self, frame: &Frame, code: &[u64]) -> Result<(), TaskError> {
+        let feature = Feature {
+            data: frame.inline()?.clone(),
+            code: code.iter().map(|id| self.get(*id)).collect::<Result<_, _>>()?,
+            job: self.jobs.get(frame.argument)?.0,
+            state: self.state.clone(),
+        };
+        let answer = feature.serve(self.node()?, self.owner.clone());
+        let request =
+            self.reply(frame.id, async { answer.await.map(Loaded::new).map_err(refused) });
+        self.features.insert(frame.id, request);
+        Ok(())
     }
 
     fn create(&mut self, frame: &Frame) -> Handle {
@@ -132,7 +167,7 @@ impl Client {
         else {
             return Err(unknown_id());
         };
-        let (owner, name, job) = (self.owner.clone(), name_in(frame)?, self.job.clone());
+        let (owner, name, job) = (self.owner.clone(), name_in(frame)?, self.jobs.own());
         self.reply(frame.id, async move {
             let (handle, _) = read(|stale| handle.resolve(stale)).await?;
             let registered = owner.register(name.clone(), Named { actor, handle }, job).await;
@@ -141,12 +176,12 @@ impl Client {
         Ok(())
     }
 
-    fn reply<F>(&mut self, id: u64, answer: F)
+    fn reply<F>(&mut self, id: u64, answer: F) -> AbortHandle
     where
         F: Future<Output = Result<Loaded, TaskError>> + Send + 'static,
     {
         let outbox = self.outbox.clone();
-        self.requests.spawn(async move { outbox.answer(id, answer.await) });
+        self.requests.spawn(async move { outbox.answer(id, answer.await) })
     }
 
     fn release(&mut self, id: u64) {
@@ -154,6 +189,8 @@ impl Client {
         self.outbox.loans.lock().remove(&id);
         self.callers.remove(&id);
         self.plans.remove(&id);
+        self.jobs.release(id);
+        self.features.remove(&id).iter().for_each(AbortHandle::abort);
     }
 
     fn get(&self, id: u64) -> Result<Handle, TaskError> {
@@ -163,10 +200,6 @@ impl Client {
     fn node(&self) -> Result<Node, TaskError> {
         self.owner.node.upgrade().ok_or(TaskError::Stopped)
     }
-}
-
-pub(crate) fn runs_python(member: &Member) -> bool {
-    member.standing == Standing::Alive && member.kinds.iter().any(|kind| kind == Rights::CODE)
 }
 
 async fn fetch(owner: Arc<Owner>, result: Handle) -> Result<Loaded, TaskError> {
@@ -182,23 +215,13 @@ async fn lookup(owner: Arc<Owner>, name: String) -> Result<Loaded, TaskError> {
     }
 }
 
-fn status(node: &Node, owner: &Owner) -> Loaded {
-    let describe = |member: Member| {
-        json!({
-            "id": member.node.to_string(),
-            "address": member.address,
-            "labels": member.labels,
-            "draining": member.draining,
-            "cpus": member.cpu_milli.0 as f64 / 1e3,
-            "free_cpus": member.cpu_milli.1 as f64 / 1e3,
-            "memory": member.memory_bytes.0,
-            "free_memory": member.memory_bytes.1,
-        })
-    };
-    let nodes: Vec<_> = node.members().into_iter().filter(runs_python).map(describe).collect();
-    let status =
-        json!({"nodes": nodes, "tasks": owner.stats.status(), "store": owner.store.usage()});
-    Loaded::new(status.to_string())
+async fn ask(
+    owner: Arc<Owner>,
+    job: ActorRef<JobMsg>,
+    question: Bytes,
+) -> Result<Loaded, TaskError> {
+    let answer = job.call(|reply| JobMsg::Ask(question, reply)).within(DEADLINE_MAX).await;
+    Ok(Loaded::load(&owner.store, answer.map_err(|why| refused(why.into()))??).await?)
 }
 
 fn name_in(frame: &Frame) -> Result<String, TaskError> {

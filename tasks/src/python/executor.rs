@@ -1,13 +1,13 @@
 //! The executor for Python: passes the tasks of a lease to a worker process, and watches it.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
+use mobula_actors::Reply;
 use mobula_actors::carrier::BoxFuture;
-use mobula_actors::{Fault, Reply};
 use mobula_resources::store::Store;
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -17,14 +17,15 @@ use super::outbox::Loaded;
 use super::pool::Pool;
 use super::worker::{Event, Worker};
 use crate::error::TaskError;
+use crate::failures::Failure;
 use crate::host::{ABANDONED_AFTER, Executor, Grant, Order, Role};
 use crate::limits::{CANCEL_GRACE, RECALL_AFTER};
 use crate::owner::Owner;
 use crate::protocol::{Assignment, AttemptId, Report};
 use crate::value::Value;
 
-pub(crate) fn executor(interpreter: PathBuf, owner: Arc<SetOnce<Arc<Owner>>>) -> Executor {
-    let pool = Arc::new(Pool::new(interpreter, owner));
+pub(crate) fn executor(owner: Arc<SetOnce<Arc<Owner>>>) -> Executor {
+    let pool = Arc::new(Pool::new(owner));
     Box::new(move |grant| Box::pin(serve(pool.clone(), grant)))
 }
 
@@ -55,7 +56,7 @@ async fn serve(pool: Arc<Pool>, mut grant: Grant) {
     let Some(first) = next_assignment(&mut grant).await else { return };
     let worker = match pool.take(&grant).await {
         Ok(worker) => worker,
-        Err(why) => return refuse_all(grant, first, &why).await,
+        Err(why) => return refuse_all(grant, first, why).await,
     };
     let (attempts, loading) = Default::default();
     let since = Instant::now();
@@ -68,8 +69,15 @@ async fn serve(pool: Arc<Pool>, mut grant: Grant) {
     }
 }
 
-async fn refuse_all(mut grant: Grant, first: Assignment, why: &Fault) {
-    let error = TaskError::rejected("in Python", format!("node {}: {why}", grant.here));
+async fn refuse_all(mut grant: Grant, first: Assignment, error: TaskError) {
+    let text = error.to_string();
+    let summary = text.lines().next().unwrap_or_default().into();
+    grant.failures.record(Failure {
+        task: "worker".into(),
+        error: summary,
+        output: text,
+        ..Failure::default()
+    });
     first.reply.send(Report::failed(error.clone()));
     while let Some(assignment) = next_assignment(&mut grant).await {
         assignment.reply.send(Report::failed(error.clone()));
@@ -87,11 +95,18 @@ impl Python {
     async fn run(&mut self) -> Result<(), Death> {
         let mut checks = interval(RECALL_AFTER / 2);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let is_checked = self.runs_tasks() || self.grant.memory_bytes > 0;
+        let (group, limit) = (self.worker.group.clone(), self.grant.memory_bytes);
+        let mut exceeded = pin!(group.exceeds(|| limit));
         while !(self.is_closed && self.attempts.is_empty()) {
             tokio::select! {
                 biased;
-                _ = checks.tick(), if is_checked => self.check()?,
+                _ = checks.tick(), if self.runs_tasks() => self.check()?,
+                () = &mut exceeded, if limit > 0 => {
+                    group.kill();
+                    let why = format!("exceeded its {} MiB of memory", limit >> 20);
+                    self.record_failure(&why);
+                    return Err(Death(Report::OutOfMemory, why));
+                }
                 Some(event) = self.worker.events.recv() => self.observe(event).await?,
                 Some((id, inputs)) = self.loading.next() => self.send(id, inputs),
                 Some(order) = self.grant.orders.recv() => self.obey(order)?,
@@ -156,8 +171,10 @@ impl Python {
                 self.recall();
             }
             Event::Waiting(_) => {}
+            Event::Dismissed(why) => return Err(Death(Report::Crashed, why.into())),
             Event::Ended(why) => {
                 self.worker.events.close();
+                self.record_failure(&why);
                 return Err(Death(Report::Crashed, why));
             }
         }
@@ -175,15 +192,10 @@ impl Python {
     }
 
     fn check(&mut self) -> Result<(), Death> {
-        let limit = self.grant.memory_bytes;
-        if limit > 0 && self.worker.memory_bytes().is_some_and(|used| used > limit) {
-            let why = format!("exceeded its {} MiB of memory", limit >> 20);
-            return Err(Death(Report::OutOfMemory, why));
-        }
         match self.attempts.front() {
-            _ if !self.runs_tasks() => {}
             None => self.is_closed |= self.since.elapsed() > ABANDONED_AFTER,
             Some(first) if first.cancelled.is_some_and(|at| at.elapsed() > CANCEL_GRACE) => {
+                self.worker.group.kill();
                 return Err(Death(Report::Crashed, "ignored the cancellation".into()));
             }
             Some(_) if self.since.elapsed() > RECALL_AFTER => self.recall(),
@@ -197,6 +209,10 @@ impl Python {
         if self.runs_tasks() && self.attempts.len() > 1 {
             self.worker.outbox.send(Notice::Recall, self.attempts[0].id, []);
         }
+    }
+
+    fn record_failure(&self, why: &str) {
+        self.grant.failures.record(self.worker.terminal.failure(format!("its process {why}")));
     }
 
     fn report_death(self, Death(report, why): Death) {

@@ -11,7 +11,7 @@ use crate::error::TaskError;
 use crate::value::Data;
 
 /// The version of these frames, which a process states in its `Hello`.
-const VERSION: u64 = 1;
+const VERSION: u64 = 2;
 /// Kind, id, argument, number of inputs, number of references, length of the data.
 const HEADER_BYTES: usize = 1 + 8 + 8 + 4 + 4 + 8;
 
@@ -54,6 +54,16 @@ pub(super) enum Kind {
     Returned,
     /// An attempt waits for other tasks.
     Waiting,
+    /// Precedes `Raised`, with the task, the error and the traceback as texts between zero bytes.
+    Failure,
+    /// Defines the environment that the data describes as JSON under the id, and reports when it is
+    /// packed. With the argument 1, it becomes the default of this process.
+    Environment,
+    /// A request to another feature: its name, a zero byte and JSON. The inputs are pickled code, and
+    /// the argument is an environment or 0. Releasing the id cancels it.
+    Feature,
+    /// From a worker, a question to its driver. From a driver, the answer.
+    Ask,
 }
 
 /// What a node sends: kind, id, and the length of the values that follow.
@@ -74,6 +84,8 @@ pub(super) enum Notice {
     Cancel,
     /// Asks for the return of all attempts that have not started, except the one with the id.
     Recall,
+    #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only drivers are asked"))]
+    Ask,
 }
 
 #[derive(Debug)]
@@ -94,7 +106,7 @@ pub(super) struct Reader {
 }
 
 impl Kind {
-    const ALL: [Self; 18] = [
+    const ALL: [Self; 22] = [
         Self::Hello,
         Self::Plan,
         Self::Put,
@@ -113,6 +125,10 @@ impl Kind {
         Self::Raised,
         Self::Returned,
         Self::Waiting,
+        Self::Failure,
+        Self::Environment,
+        Self::Feature,
+        Self::Ask,
     ];
 }
 

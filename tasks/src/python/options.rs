@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mobula_actors::ActorRef;
 use mobula_actors::demand::Demand;
+use mobula_environments::Python;
 use mobula_net::Rights;
 use serde::Deserialize;
 
+use super::job::Jobs;
 use crate::error::TaskError;
 use crate::host::Role;
 use crate::owner::Owner;
 use crate::owner::placing::{Class, Plan};
-use crate::protocol::JobMsg;
 
 #[derive(Deserialize)]
 struct Options {
@@ -25,18 +25,35 @@ struct Options {
     resources: BTreeMap<String, u64>,
     retries: u32,
     depth: u32,
+    concurrency: usize,
+    /// The id of an environment, or 0 for that of the process.
+    environment: u64,
 }
 
-pub(super) fn plan(owner: &Owner, job: &ActorRef<JobMsg>, json: &[u8]) -> Result<Plan, TaskError> {
+pub(super) fn plan(owner: &Owner, jobs: &Jobs, json: &[u8]) -> Result<Plan, TaskError> {
     let options: Options = serde_json::from_slice(json)
         .map_err(|why| TaskError::Encoding(format!("invalid options: {why}")))?;
-    let Options { name, role, cpus, gpus, memory, labels, resources, retries, depth } = options;
+    let Options {
+        name,
+        role,
+        cpus,
+        gpus,
+        memory,
+        labels,
+        resources,
+        retries,
+        depth,
+        concurrency,
+        environment,
+    } = options;
+    let (job, has_environment) = jobs.get(environment)?;
     // Python asks for a share of a GPU only, but a demand has to include some of its memory.
     let device = if gpus > 0.0 { Demand::gpu(gpus).vram(1) } else { Demand::default() };
     let demand = Demand { required_labels: labels, counters: resources, ..device };
     let demand = demand.cores(cpus).memory(memory);
+    let demand = if has_environment { demand.label(Python::LABEL) } else { demand };
     demand.check().map_err(|why| TaskError::rejected(&name, why))?;
     let class = Arc::new(Class { kind: Rights::CODE, job: Some(job.id()), node: None, demand });
     let stats = owner.stats.of(&name);
-    Ok(Plan { name, class, role, job: Some(job.clone()), retries, depth, stats })
+    Ok(Plan { name, class, role, job: Some(job), retries, depth, concurrency, stats })
 }

@@ -164,6 +164,7 @@ fn describe(error: &TaskError) -> String {
         TaskError::Lost(_) => "ObjectLostError",
         TaskError::Object(_) => "ObjectStoreError",
         TaskError::Cancelled => "TaskCancelledError",
+        TaskError::Environment(_) => "EnvError",
         _ => "MobulaError",
     };
     // The store names its remedies for users of Rust.

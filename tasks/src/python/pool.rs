@@ -1,22 +1,25 @@
 //! Starts Python workers, and keeps them between leases.
 
-use std::env;
-use std::path::PathBuf;
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::process::Command;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use mobula_actors::demand::DeviceShare;
 use mobula_actors::id::ActorId;
 use mobula_actors::{ActorRef, Fault, SpawnBoxed};
+use mobula_environments::Installed;
+use mobula_node::Node;
 use parking_lot::Mutex;
-use tokio::process::Command;
 use tokio::runtime::Handle;
-use tokio::sync::SetOnce;
+use tokio::sync::{OnceCell, SetOnce};
 use tokio::time::{Instant, sleep};
 
 use super::frames::Notice;
+use super::job::environment_of;
 use super::outbox::Loaded;
 use super::worker::Worker;
+use crate::error::TaskError;
 use crate::host::Grant;
 use crate::limits::{READ_TIMEOUT, WORKER_IDLE};
 use crate::owner::Owner;
@@ -24,13 +27,14 @@ use crate::protocol::JobMsg;
 
 /// The working directory is taken off the path, so that its files cannot replace the package.
 const PROGRAM: &str = "import sys; sys.path = [p for p in sys.path if p]; \
-                       from mobula.tasks.worker import main; main()";
+                       from mobula._tasks.worker import main; main()";
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Pool {
-    interpreter: PathBuf,
     owner: Arc<SetOnce<Arc<Owner>>>,
     idle: Mutex<Vec<Idle>>,
+    /// The environment of each job, for as long as it has workers.
+    installed: Mutex<HashMap<ActorId, Weak<OnceCell<Installed>>>>,
 }
 
 struct Idle {
@@ -43,22 +47,25 @@ struct Idle {
 type Key = (ActorId, u32);
 
 impl Pool {
-    pub(super) fn new(interpreter: PathBuf, owner: Arc<SetOnce<Arc<Owner>>>) -> Self {
-        Self { interpreter, owner, idle: Mutex::default() }
+    pub(super) fn new(owner: Arc<SetOnce<Arc<Owner>>>) -> Self {
+        Self { owner, idle: Mutex::default(), installed: Mutex::default() }
     }
 
-    pub(super) async fn take(&self, grant: &Grant) -> Result<Worker, Fault> {
+    pub(super) async fn take(&self, grant: &Grant) -> Result<Worker, TaskError> {
         if let Some(worker) = key(grant).and_then(|key| self.take_idle(key, grant.memory_bytes)) {
             return Ok(worker);
         }
-        let job = grant.terms.job.as_ref().ok_or_else(|| Fault::new("the lease has no driver"))?;
-        let owner = self.owner.wait().await.clone();
-        let worker = Worker::start(self.command(grant), owner, job.clone()).map_err(|why| {
-            Fault::new(format!("cannot start {}: {why}", self.interpreter.display()))
-        })?;
-        let setup = job.call(JobMsg::Setup).within(READ_TIMEOUT).await?;
-        worker.outbox.send(Notice::Setup, 0, [Loaded::load(&grant.store, setup).await?]);
-        Ok(worker)
+        let here = |why: &dyn Display| format!("node {}: {why}", grant.here);
+        let rejected = |why: &dyn Display| TaskError::rejected("in Python", here(why));
+        let job = grant.terms.job.as_ref().ok_or_else(|| rejected(&"the lease has no driver"))?;
+        let node = grant.node.upgrade().ok_or(TaskError::Stopped)?;
+        let installed = self.installed(job.id());
+        let install = async || {
+            let environment = environment_of(job).await.map_err(|why| rejected(&why))?;
+            environment.install(&node, None).await.map_err(|why| TaskError::Environment(here(&why)))
+        };
+        let command = command(installed.get_or_try_init(install).await?);
+        self.start(&node, grant, job, (command, installed)).await.map_err(|why| rejected(&why))
     }
 
     pub(super) fn give_back(self: &Arc<Self>, grant: &Grant, worker: Worker) {
@@ -71,7 +78,7 @@ impl Pool {
     fn take_idle(&self, key: Key, limit_bytes: u64) -> Option<Worker> {
         // A task must not be killed for the memory that earlier ones have left in use.
         let is_lean =
-            |worker: &Worker| limit_bytes == 0 || worker.memory_bytes() < Some(limit_bytes / 2);
+            |worker: &Worker| limit_bytes == 0 || worker.group.memory_bytes() < limit_bytes / 2;
         let mut idle = self.idle.lock();
         let newest = idle
             .iter()
@@ -79,16 +86,29 @@ impl Pool {
         Some(idle.remove(newest).worker)
     }
 
-    fn command(&self, grant: &Grant) -> Command {
-        let mut command = Command::new(&self.interpreter);
-        // `-u` also keeps C code from buffering its output.
-        command.args(["-u", "-c", PROGRAM]);
-        // Otherwise the numerical libraries of every worker start one thread for each core.
-        if env::var_os("OMP_NUM_THREADS").is_none() {
-            command.env("OMP_NUM_THREADS", threads(grant).to_string());
-        }
-        command.envs(grant.device.map(|gpu| ("CUDA_VISIBLE_DEVICES", visible_name(gpu))));
-        command
+    fn installed(&self, job: ActorId) -> Arc<OnceCell<Installed>> {
+        let mut all = self.installed.lock();
+        all.retain(|_, installed| installed.strong_count() > 0);
+        let installed = all.get(&job).and_then(Weak::upgrade).unwrap_or_default();
+        all.insert(job, Arc::downgrade(&installed));
+        installed
+    }
+
+    async fn start(
+        &self,
+        node: &Node,
+        grant: &Grant,
+        job: &ActorRef<JobMsg>,
+        process: (Command, Arc<OnceCell<Installed>>),
+    ) -> Result<Worker, Fault> {
+        let owner = self.owner.wait().await.clone();
+        let interpreter = process.0.get_program().display().to_string();
+        let worker = Worker::start(node, owner, grant, job.clone(), process).await;
+        let worker =
+            worker.map_err(|why| Fault::new(format!("cannot start {interpreter}: {why}")))?;
+        let setup = job.call(JobMsg::Setup).within(READ_TIMEOUT).await?;
+        worker.outbox.send(Notice::Setup, 0, [Loaded::load(&grant.store, setup).await?]);
+        Ok(worker)
     }
 }
 
@@ -114,17 +134,13 @@ async fn sweep(pool: Weak<Pool>, since: Instant) {
 /// `None` for a worker with a GPU, whose memory is freed only when its process ends.
 fn key(grant: &Grant) -> Option<Key> {
     let job = grant.terms.job.as_ref().map(ActorRef::id).filter(|_| grant.device.is_none())?;
-    Some((job, threads(grant)))
+    Some((job, grant.cpu_milli.max(1).div_ceil(1_000)))
 }
 
-fn threads(grant: &Grant) -> u32 {
-    (grant.cpu_milli / 1_000).max(1)
-}
-
-/// The name of a GPU among those that this node sees.
-fn visible_name(gpu: DeviceShare) -> String {
-    match env::var("CUDA_VISIBLE_DEVICES") {
-        Ok(names) => names.split(',').nth(gpu.ordinal as usize).unwrap_or_default().trim().into(),
-        Err(_) => gpu.ordinal.to_string(),
-    }
+fn command(installed: &Installed) -> Command {
+    let mut command = Command::new(installed.interpreter.clone().unwrap_or_default());
+    // `-u` also keeps C code from buffering its output.
+    command.args(["-u", "-c", PROGRAM]).env_clear().envs(Installed::inherited());
+    installed.apply(&mut command);
+    command
 }

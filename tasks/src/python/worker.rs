@@ -4,23 +4,29 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream as StdStream;
 use std::pin::pin;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::ActorRef;
-use rustix::process::{Pid, Signal, kill_process_group};
+use mobula_actors::demand::Share;
+use mobula_actors::{ActorRef, SpawnBoxed};
+use mobula_node::{Node, hooks};
+use mobula_resources::process::{ChildProcess, ProcessGroup};
 use tokio::net::UnixStream;
-use tokio::process::{Child, Command};
+use tokio::net::unix::pipe;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::client::Client;
 use super::frames::{Frame, Kind, Reader};
 use super::outbox::Outbox;
-use super::output;
+use super::output::Terminal;
 use crate::background::Background;
 use crate::error::TaskError;
+use crate::failures::{Failure, Failures};
+use crate::host::Grant;
+use crate::limits::EXIT_GRACE;
 use crate::owner::Owner;
 use crate::protocol::{AttemptId, JobMsg, exit_of};
 use crate::value::Value;
@@ -28,12 +34,13 @@ use crate::value::Value;
 /// How long the end of a process and the end of its socket wait for each other.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Dropping it kills the process and those that it started.
+/// Dropping it closes the socket of the process, which then has [`EXIT_GRACE`] to exit.
 pub(super) struct Worker {
     pub(super) pid: u32,
+    pub(super) group: ProcessGroup,
     pub(super) outbox: Arc<Outbox>,
+    pub(super) terminal: Terminal,
     pub(super) events: mpsc::UnboundedReceiver<Event>,
-    _tasks: [Background; 2],
 }
 
 pub(super) enum Event {
@@ -42,73 +49,99 @@ pub(super) enum Event {
     Waiting(AttemptId),
     /// The process has ended; the text continues a sentence about it.
     Ended(String),
+    /// The same for a process that is told to exit.
+    Dismissed(&'static str),
 }
 
 struct Connection {
     reader: Reader,
     client: Client,
-    job: ActorRef<JobMsg>,
+    terminal: Terminal,
+    failures: Arc<Failures>,
     events: mpsc::UnboundedSender<Event>,
     has_greeted: bool,
 }
 
-/// Kills a process group when it is dropped.
-struct Group(Option<Pid>);
-
 impl Worker {
-    /// The socket is the standard output of the process. Its standard input is a pipe that is never
-    /// written: the process has the kernel kill its group when that closes.
-    pub(super) fn start(
-        mut command: Command,
+    /// Starts a process whose standard output is the socket. `needs` is kept until it has ended.
+    pub(super) async fn start(
+        node: &Node,
         owner: Arc<Owner>,
+        grant: &Grant,
         job: ActorRef<JobMsg>,
+        (mut command, needs): (Command, impl Send + 'static),
     ) -> io::Result<Self> {
-        let (ours, theirs) = StdStream::pair()?;
+        let ((ours, theirs), (output, written)) = (StdStream::pair()?, io::pipe()?);
         ours.set_nonblocking(true)?;
         let (read, write) = UnixStream::from_std(ours)?.into_split();
-        command.stdin(Stdio::piped()).stdout(OwnedFd::from(theirs)).stderr(Stdio::piped());
-        let child = command.process_group(0).kill_on_drop(true).spawn()?;
-        let pid = child.id().unwrap_or_default();
+        let output = pipe::Receiver::from_owned_fd(output.into())?;
+        command.stdin(Stdio::null()).stdout(OwnedFd::from(theirs)).stderr(written);
+        // Even without a core of its own, its libraries must not start a thread for each core.
+        let share = Share { cpu_milli: grant.cpu_milli.max(1), memory_bytes: grant.memory_bytes };
+        let child = ChildProcess::start(hooks::engine(node), command, share, grant.device).await?;
+        let (pid, group, mut all) = (child.id(), child.group(), owner.workers.subscribe());
         let (reader, outbox) = (Reader::new(read, owner.store.clone()), Outbox::new(owner));
-        let client = Client::new(outbox.clone(), job.clone());
-        let (sender, events) = mpsc::unbounded_channel();
-        let connection = Connection { reader, client, job, events: sender, has_greeted: false };
-        let _tasks = [
-            Background::spawn(connection.run(child, Group(Pid::from_raw(pid as i32)))),
-            Background::spawn(outbox.clone().write_to(write)),
-        ];
-        Ok(Self { pid, outbox, events, _tasks })
-    }
-
-    /// The resident memory without shared pages, such as objects and libraries.
-    pub(super) fn memory_bytes(&self) -> Option<u64> {
-        let text = std::fs::read_to_string(format!("/proc/{}/statm", self.pid)).ok()?;
-        let mut pages = text.split(' ').skip(1).map_while(|pages| pages.parse::<u64>().ok());
-        Some(pages.next()?.saturating_sub(pages.next()?) * rustix::param::page_size() as u64)
+        let (client, terminal) =
+            (Client::new(outbox.clone(), job.clone()), Terminal::new(job.clone()));
+        let ((sender, events), failures) = (mpsc::unbounded_channel(), grant.failures.clone());
+        let connection = Connection {
+            reader,
+            client,
+            terminal: terminal.clone(),
+            failures,
+            events: sender.clone(),
+            has_greeted: false,
+        };
+        let writer = Background::spawn(outbox.clone().write_to(write));
+        let output = Background::spawn(terminal.clone().forward(output, pid));
+        Handle::current().spawn_boxed(async move {
+            let unwanted = async {
+                tokio::select! {
+                    _ = exit_of(&job) => "ended with its driver",
+                    _ = all.wait_for(|should_end| *should_end) => "ended with its node",
+                    () = sender.closed() => "is no longer needed",
+                }
+            };
+            connection.run(child, [writer, output], unwanted).await;
+            drop(needs);
+        });
+        Ok(Self { pid, group, outbox, terminal, events })
     }
 }
 
+/// Ends all Python processes of a node, and returns when they have exited.
+pub(crate) async fn end_workers(owner: &Owner) {
+    owner.workers.send_replace(true);
+    owner.workers.closed().await;
+}
+
 impl Connection {
-    async fn run(mut self, mut child: Child, group: Group) {
-        let (_lifeline, job) = (child.stdin.take(), self.job.clone());
-        let pipe = child.stderr.take().zip(child.id());
-        let output =
-            pipe.map(|(pipe, pid)| Background::spawn(output::forward(pipe, pid, job.clone())));
+    async fn run(
+        mut self,
+        mut child: ChildProcess,
+        [writer, mut output]: [Background; 2],
+        unwanted: impl Future<Output = &'static str>,
+    ) {
         let mut why = tokio::select! {
-            why = self.until_exit(&mut child, group) => why,
-            _ = exit_of(&job) => "ended with its driver".into(),
+            why = self.until_exit(&mut child) => why,
+            why = unwanted => {
+                // At the end of its socket, the process exits as any Python program does.
+                drop(writer);
+                self.report(Event::Dismissed(why));
+                let exit = async { tokio::join!(self.until_exit(&mut child), &mut output) };
+                return drop(timeout(EXIT_GRACE, exit).await);
+            }
         };
+        drop(child);
         if !self.has_greeted {
             why += " at its start (can the node's interpreter import `mobula` and `cloudpickle`?)";
         }
-        if let Some(output) = output {
-            // The last lines explain a crash, but a daemon that a task started may keep the pipe open.
-            let _ = timeout(EXIT_TIMEOUT, output).await;
-        }
+        // The last lines explain a crash, but a daemon that a task started may keep the pipe open.
+        let _ = timeout(EXIT_TIMEOUT, output).await;
         self.report(Event::Ended(why));
     }
 
-    async fn until_exit(&mut self, child: &mut Child, group: Group) -> String {
+    async fn until_exit(&mut self, child: &mut ChildProcess) -> String {
         let mut reading = pin!(self.read());
         let status = tokio::select! {
             Err(why) = &mut reading => {
@@ -118,7 +151,6 @@ impl Connection {
                 timeout(EXIT_TIMEOUT, child.wait()).await.ok().and_then(Result::ok)
             }
             status = child.wait() => {
-                drop(group);
                 // Results that were written before the end still count.
                 let _ = timeout(EXIT_TIMEOUT, reading).await;
                 status.ok()
@@ -139,8 +171,13 @@ impl Connection {
     async fn handle(&mut self, frame: Frame) {
         let (id, took) = (frame.id, Duration::from_micros(frame.argument));
         match frame.kind {
-            Kind::Result => self.report(Event::Finished(id, self.client.value(&frame), took)),
+            Kind::Result => {
+                self.terminal.task_ended();
+                self.report(Event::Finished(id, self.client.value(&frame), took));
+            }
+            Kind::Failure => self.record_failure(&frame),
             Kind::Raised => {
+                self.terminal.task_ended();
                 let error = frame.inline().cloned().map_or_else(|why| why, TaskError::Raised);
                 self.report(Event::Finished(id, Err(error), took));
             }
@@ -149,23 +186,21 @@ impl Connection {
             Kind::Output => {
                 let text = frame.inline().cloned().unwrap_or_default();
                 // Waiting keeps output ahead of the result.
-                output::show(&self.job, text).await;
+                self.terminal.show(text).await;
             }
             _ => self.client.handle(frame),
         }
     }
 
-    fn report(&self, event: Event) {
-        // Without a receiver, this connection is about to be aborted.
-        let _ = self.events.send(event);
+    fn record_failure(&self, frame: &Frame) {
+        let text = frame.inline().map(|text| String::from_utf8_lossy(text)).unwrap_or_default();
+        let mut parts = text.splitn(3, '\0').map(str::to_owned);
+        let [task, error, traceback] = [(); 3].map(|()| parts.next().unwrap_or_default());
+        self.failures.record(Failure { task, traceback, ..self.terminal.failure(error) });
     }
-}
 
-impl Drop for Group {
-    fn drop(&mut self) {
-        if let Some(group) = self.0 {
-            // It fails if no process is left.
-            let _ = kill_process_group(group, Signal::KILL);
-        }
+    fn report(&self, event: Event) {
+        // Without a receiver, this process is about to end.
+        let _ = self.events.send(event);
     }
 }

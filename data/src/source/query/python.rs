@@ -1,4 +1,4 @@
-//! DataFusion from its Python package, as an actor in a child process (`python/mobula/data_query.py`).
+//! DataFusion from its Python package, as an actor in a child process (`python/mobula/_data/query.py`).
 //!
 //! The wheel of Mobula uses it, because compiling DataFusion takes as long as all the rest. The process
 //! opens no table. It asks for rows, so they are read exactly as in any other pipeline.
@@ -25,7 +25,7 @@ use crate::batch::Batch;
 use crate::columns::indexes_of;
 use crate::control::Control;
 use crate::error::{DataError, Result};
-use crate::limits::CALL_TIMEOUT_DEFAULT;
+use crate::limits::START_TIMEOUT;
 use crate::source::{Chunk, Source, read_all};
 
 #[derive(Debug)]
@@ -144,7 +144,7 @@ impl InPython {
             .map_err(|cause| failed(format!("{cause}; set TMPDIR to a folder for its spills")))?;
         // A sort keeps all its spilled files open. With huge pages, the allocator takes almost twice the memory.
         let program = self.program.clone().files(u64::MAX).env("MIMALLOC_ALLOW_THP", "0");
-        let spec = program.spec::<QueryMsg, _>(()).start_within(CALL_TIMEOUT_DEFAULT);
+        let spec = program.spec::<QueryMsg, _>(()).start_within(START_TIMEOUT);
         let actor = control
             .block_on(self.node.spawn(spec))?
             .map_err(|cause| failed(format!("DataFusion did not start: {cause}")))?;
