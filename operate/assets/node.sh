@@ -3,7 +3,7 @@
 set -u
 cd "$(dirname "$0")" || exit
 
-running() { ! flock --nonblock --shared lock true; }
+running() { ! flock -n -s lock true; }
 
 signal() { [ -s pid ] && kill "-$1" "$(cat pid)" 2>/dev/null; }
 
@@ -42,11 +42,20 @@ await() {
     fi
 }
 
+# Waits for this many tenths of a second. The `flock` of BusyBox cannot wait for a limited time.
+ends_within() {
+    tenths=0
+    while running; do
+        [ $((tenths += 1)) -le "$1" ] || return 1
+        sleep 0.1
+    done
+}
+
 stop() {
     touch stopping
     running || return 0
     signal TERM || { sleep 1 && signal TERM; }
-    flock --wait 90 lock true || { signal KILL; flock --wait 10 lock true; }
+    ends_within 900 || { signal KILL; ends_within 100; }
 }
 
 case ${1:-} in

@@ -9,7 +9,7 @@ const TIME = new Intl.DateTimeFormat(undefined, {
 });
 
 export function render(section) {
-  return { verdict, charts, nodes, facts, flame, table }[section.type](section);
+  return { verdict, charts, nodes, facts, flame, table, text }[section.type](section);
 }
 
 export function route() {
@@ -101,6 +101,12 @@ function flameBar({ zoom, name, depth, left, width }) {
     title: `${name} (${width.toFixed(1)}%)`,
     style: `--depth: ${depth}; left: ${left}%; width: ${width}%`,
   }, label);
+}
+
+function text(section) {
+  return element("section", {},
+    element("div", { class: "heading" }, element("h2", {}, section.title)),
+    element("pre", { class: "card message text" }, section.text));
 }
 
 function table({ title, columns, rows, empty, links }) {

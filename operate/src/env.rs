@@ -1,20 +1,19 @@
 //! Starts a node as its environment variables say. `docs/running.md` lists them.
 
-use std::fmt::Display;
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::Duration;
 
 use mobula_http::Metrics;
-use mobula_node::{Member, Node, NodeBuilder, Standing};
+use mobula_node::{Member, Node, NodeBuilder, NodeConfig, Standing};
+use tracing::Metadata;
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::{Layer, Registry};
 
 use crate::error::{Context, OperateError, Result};
 use crate::launch::state::{StateDir, write_atomically};
-use crate::lifecycle::Lifecycle;
-use crate::report::NAME_LABEL;
+use crate::lifecycle::{Probes, obey_launcher};
 use crate::{Dashboard, Recorder};
 
 /// How long a start waits for the other nodes.
@@ -23,20 +22,17 @@ const LOG_DEFAULT: &str = "info,mobula::http::access=off";
 
 type TraceLayer = Box<dyn Layer<Registry> + Send + Sync>;
 
-pub(crate) async fn start(builder: NodeBuilder) -> Result<Node> {
-    let nodes = parsed("MOBULA_NODES")?.unwrap_or(1);
-    let recorder = Recorder::new();
-    let (builder, traces) = export_traces(configure(builder)?)?;
-    install_subscriber(&recorder, traces)?;
-    let mut builder = builder.with(recorder);
-    if let Some(address) = var("MOBULA_DASHBOARD") {
-        builder = builder.with(dashboard(address)?);
-    }
-    if var("MOBULA_NAME").is_some() {
-        let launcher = var("MOBULA_STATE").map(StateDir::at);
-        builder = builder.with(Lifecycle::new(launcher, var("MOBULA_PROBES"), nodes));
+/// Starts a node with these settings, and with those that only variables have.
+pub(crate) async fn start(builder: NodeBuilder, config: NodeConfig) -> Result<Node> {
+    let nodes = NodeConfig::count("MOBULA_NODES").map_err(OperateError::new)?.unwrap_or(1) as usize;
+    let (mut builder, metrics) = observed(builder.config(config), LOG_DEFAULT)?;
+    if let Some(address) = var("MOBULA_PROBES") {
+        builder = builder.with(Probes::new(address, nodes, metrics));
     }
     let node = builder.start().await.map_err(OperateError::new)?;
+    if var("MOBULA_NAME").is_some() {
+        obey_launcher(&node, var("MOBULA_STATE").map(StateDir::at));
+    }
     join(&node, nodes).await?;
     Ok(node)
 }
@@ -45,27 +41,18 @@ pub(crate) fn is_first() -> bool {
     var("MOBULA_FIRST").is_none_or(|first| var("MOBULA_NAME") == Some(first))
 }
 
-fn configure(mut builder: NodeBuilder) -> Result<NodeBuilder> {
-    let settings: [(&str, fn(NodeBuilder, String) -> NodeBuilder); 6] = [
-        ("MOBULA_NAME", |builder, name| builder.label(format!("{NAME_LABEL}{name}"))),
-        ("MOBULA_KEY", NodeBuilder::identity),
-        ("MOBULA_CERTIFICATE", NodeBuilder::certificate),
-        ("MOBULA_REVOCATIONS", NodeBuilder::revocations),
-        ("MOBULA_LISTEN", NodeBuilder::listen),
-        ("MOBULA_ANNOUNCE", NodeBuilder::announce),
-    ];
-    for (name, apply) in settings {
-        if let Some(value) = var(name) {
-            builder = apply(builder, value);
-        }
-    }
-    if let Some(nodes) = parsed("MOBULA_NODES_ON_HOST")? {
-        builder = builder.nodes_on_host(nodes);
-    }
-    Ok(list("MOBULA_LABELS")
-        .into_iter()
-        .fold(builder, NodeBuilder::label)
-        .join(list("MOBULA_JOIN")))
+/// Adds the recorder, the log, the traces and the dashboard. `printed` is the default filter for
+/// standard error. Also returns the metrics that the dashboard serves.
+pub(crate) fn observed(
+    builder: NodeBuilder,
+    printed: &str,
+) -> Result<(NodeBuilder, Option<Metrics>)> {
+    let recorder = Recorder::new();
+    let (builder, traces) = export_traces(builder)?;
+    install_subscriber(&recorder, traces, printed)?;
+    let dashboard = var("MOBULA_DASHBOARD").map(dashboard).transpose()?;
+    let metrics = dashboard.as_ref().and_then(|dashboard| dashboard.metrics.clone());
+    Ok((dashboard.into_iter().fold(builder.with(recorder), NodeBuilder::with), metrics))
 }
 
 fn dashboard(address: String) -> Result<Dashboard> {
@@ -86,7 +73,13 @@ fn dashboard(address: String) -> Result<Dashboard> {
 
 #[cfg(feature = "otlp")]
 fn export_traces(builder: NodeBuilder) -> Result<(NodeBuilder, Option<TraceLayer>)> {
-    let Some(endpoint) = var("MOBULA_OTLP") else { return Ok((builder, None)) };
+    // The standard variables may be meant for other programs, so only what works here counts.
+    let is_off = var("OTEL_SDK_DISABLED").is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        || var("OTEL_TRACES_EXPORTER").is_some_and(|it| !it.contains("otlp"))
+        || var("OTEL_EXPORTER_OTLP_PROTOCOL").is_some_and(|it| it == "grpc");
+    let standard =
+        var("OTEL_EXPORTER_OTLP_ENDPOINT").filter(|it| !is_off && it.starts_with("http://"));
+    let Some(endpoint) = var("MOBULA_OTLP").or(standard) else { return Ok((builder, None)) };
     let ratio = var("MOBULA_OTLP_SAMPLE").map_or(Ok(1.0), |ratio| ratio.parse());
     let Ok(ratio @ 0.0..=1.0) = ratio else {
         return Err(OperateError::new("MOBULA_OTLP_SAMPLE must be a number from 0 to 1"));
@@ -107,10 +100,24 @@ fn export_traces(builder: NodeBuilder) -> Result<(NodeBuilder, Option<TraceLayer
     }
 }
 
-fn install_subscriber(recorder: &Recorder, traces: Option<TraceLayer>) -> Result<()> {
-    let filter = var("MOBULA_LOG").unwrap_or_else(|| LOG_DEFAULT.into());
-    let filter: Targets = filter.parse().context("MOBULA_LOG is invalid")?;
-    let stderr = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+fn install_subscriber(
+    recorder: &Recorder,
+    traces: Option<TraceLayer>,
+    printed: &str,
+) -> Result<()> {
+    let parse = |default: &str| {
+        var("MOBULA_LOG")
+            .as_deref()
+            .unwrap_or(default)
+            .parse::<Targets>()
+            .context("MOBULA_LOG is invalid")
+    };
+    let (filter, printed) = (parse(LOG_DEFAULT)?, parse(printed)?);
+    let is_printed = move |it: &Metadata<'_>| printed.would_enable(it.target(), it.level());
+    let stderr =
+        tracing_subscriber::fmt::layer().with_writer(std::io::stderr.with_filter(is_printed));
+    // A closed terminal must not end the node.
+    let stderr = stderr.log_internal_errors(false);
     let subscriber = tracing_subscriber::registry().with(traces).with(filter).with(stderr);
     if tracing::subscriber::set_global_default(subscriber.with(recorder.log_layer())).is_err() {
         tracing::info!(
@@ -138,21 +145,12 @@ async fn join(node: &Node, nodes: usize) -> Result<()> {
 
 /// Counts this node and the others whose records have arrived.
 fn hosts(members: &[Member]) -> usize {
-    let is_known =
-        |member: &&Member| member.standing == Standing::Alive && !member.labels.is_empty();
+    let is_known = |member: &&Member| {
+        member.standing == Standing::Alive && !member.labels.is_empty() && !member.is_visitor()
+    };
     1 + members.iter().skip(1).filter(is_known).count()
 }
 
 fn var(name: &str) -> Option<String> {
-    std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
-}
-
-fn list(name: &str) -> Vec<String> {
-    let items = var(name).unwrap_or_default();
-    items.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
-}
-
-fn parsed<T: FromStr<Err: Display>>(name: &str) -> Result<Option<T>> {
-    let parse = |value: String| value.parse().context(format!("{name}={value} is not a count"));
-    var(name).map(parse).transpose()
+    NodeConfig::variable(name)
 }

@@ -1,10 +1,11 @@
 //! The methods that this crate adds to nodes and their builders.
 
-use mobula_node::{Node, NodeBuilder};
+use mobula_node::limits::DRAIN_TIMEOUT_DEFAULT;
+use mobula_node::{Node, NodeBuilder, NodeConfig};
 
 use crate::error::OperateError;
 use crate::scaling::Autoscaler;
-use crate::{Dashboard, env, jobs, lifecycle};
+use crate::{Dashboard, env, jobs};
 
 /// Methods of [`NodeBuilder`] for operating a cluster.
 pub trait OperateBuilder {
@@ -57,8 +58,8 @@ pub trait OperateNode {
     /// that only one copy of the program should begin. The node has no other special role.
     fn is_first(&self) -> bool;
 
-    /// Waits for SIGTERM or Ctrl-C, then drains the node for up to 30 s and stops it. While a
-    /// program waits here, a signal does not end the process, so it can clean up afterwards.
+    /// Waits for SIGTERM or Ctrl-C, then [shuts the node down](Node::shut_down) with 30 s for its drain.
+    /// While a program waits here, a signal does not end the process, so it can clean up afterwards.
     ///
     /// # Errors
     /// Fails if the other nodes have declared this one dead, or if signals cannot be received.
@@ -70,7 +71,9 @@ pub trait OperateNode {
 
 impl OperateBuilder for NodeBuilder {
     fn start_from_env(self) -> impl Future<Output = Result<Node, OperateError>> + Send {
-        Box::pin(env::start(self))
+        Box::pin(async {
+            env::start(self, NodeConfig::from_env().map_err(OperateError::new)?).await
+        })
     }
 
     fn dashboard(self, address: impl Into<String>) -> Self {
@@ -96,7 +99,7 @@ impl OperateNode for Node {
         env::is_first()
     }
 
-    fn run_until_shutdown(&self) -> impl Future<Output = Result<(), OperateError>> + Send {
-        lifecycle::run_until_shutdown(self)
+    async fn run_until_shutdown(&self) -> Result<(), OperateError> {
+        self.shut_down_on_signal(DRAIN_TIMEOUT_DEFAULT).await.map_err(OperateError::new)
     }
 }

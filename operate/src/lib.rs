@@ -17,7 +17,7 @@
 //! }
 //! ```
 
-#![cfg(unix)]
+#![cfg(target_os = "linux")]
 
 #[cfg(feature = "cli")]
 pub mod command;

@@ -1,109 +1,95 @@
-//! The probes and the shutdown of a node that a launcher has started.
+//! The probes of a node, and its shutdown when a launcher has started it.
 
 use std::future::pending;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
 use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, SpawnBoxed, protocol};
-use mobula_http::{Listener, Server, shutdown_signal};
+use mobula_http::{Listener, Metrics, Server, shutdown_signal};
 use mobula_net::Verb;
-use mobula_node::{Node, Service, Standing, WeakNode};
+use mobula_node::limits::DRAIN_TIMEOUT_DEFAULT;
+use mobula_node::{Member, Node, NodeConfig, Service, Standing, WeakNode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
-use crate::error::{OperateError, Result};
 use crate::launch::state::StateDir;
 
-pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-
-pub(crate) struct Lifecycle {
-    launcher: Option<StateDir>,
-    probes_address: Option<String>,
-    /// The number of living members from which the node is ready.
+/// Serves `/healthz`, `/readyz` and `/metrics` for as long as the node exists.
+pub(crate) struct Probes {
+    address: String,
+    /// The number of living members that the node must have seen once before it is ready.
     members_min: usize,
-    probes: Mutex<Option<Server>>,
-    /// Has a receiver while the program waits for the shutdown itself.
-    shutdown: watch::Sender<bool>,
+    metrics: Option<Metrics>,
+    server: Mutex<Option<Server>>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct LifecycleMsg;
-protocol!(LifecycleMsg = "mobula.lifecycle/1");
+pub(crate) struct ProbesMsg;
+protocol!(ProbesMsg = "mobula.lifecycle/1");
 
-impl Lifecycle {
-    pub(crate) fn new(launcher: Option<StateDir>, probes: Option<String>, nodes: usize) -> Self {
-        Self {
-            launcher,
-            probes_address: probes,
-            members_min: nodes.min(2),
-            probes: Mutex::default(),
-            shutdown: watch::Sender::new(false),
-        }
+impl Probes {
+    pub(crate) fn new(address: String, nodes: usize, metrics: Option<Metrics>) -> Self {
+        Self { address, members_min: nodes.min(2), metrics, server: Mutex::default() }
     }
 }
 
-impl Service for Lifecycle {
-    type Msg = LifecycleMsg;
+impl Service for Probes {
+    type Msg = ProbesMsg;
     type Status = ();
 
-    fn right(_: &LifecycleMsg) -> Option<Verb> {
+    fn right(_: &ProbesMsg) -> Option<Verb> {
         None
     }
 
-    async fn handle(&self, _: NodeId, _: LifecycleMsg) {}
+    async fn handle(&self, _: NodeId, _: ProbesMsg) {}
 
     async fn status(&self) {}
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
-        if let Some(address) = &self.probes_address {
-            let (node, members_min) = (node.clone(), self.members_min);
-            let listener = Listener::new(address).ready_when(move || is_ready(&node, members_min));
-            let server = listener.start(Router::new()).await?;
-            tracing::info!("serving the probes at {}", server.url());
-            *self.probes.lock() = Some(server);
+        let (asked, members_min, has_joined) =
+            (node.clone(), self.members_min, AtomicBool::new(false));
+        let is_ready = move |node: Node| {
+            // The loss of other nodes must not take this one out of service, too.
+            let is_joined = residents(&node.members()) >= members_min;
+            (has_joined.fetch_or(is_joined, Ordering::Relaxed) || is_joined) && node.is_ready()
+        };
+        let listener =
+            Listener::new(&self.address).ready_when(move || asked.upgrade().is_some_and(&is_ready));
+        let node = node.clone();
+        let mut listener =
+            listener.alive_when(move || !node.upgrade().is_some_and(|node| node.is_fenced()));
+        if let Some(metrics) = self.metrics.clone() {
+            listener = NodeConfig::variable("MOBULA_TOKENS")
+                .into_iter()
+                .fold(listener.metrics(metrics), Listener::tokens);
         }
-        // The task outlives the node, since signals no longer end the process by themselves.
-        Handle::current().spawn_boxed(handle_signals(
-            node.clone(),
-            self.launcher.clone(),
-            self.shutdown.clone(),
-        ));
+        let server = listener.start(Router::new()).await?;
+        tracing::info!("serving the probes at {}", server.url());
+        *self.server.lock() = Some(server);
         Ok(())
     }
 }
 
-pub(crate) async fn run_until_shutdown(node: &Node) -> Result<()> {
-    let requested = async {
-        let Some(lifecycle) = node.service::<Lifecycle>() else {
-            return shutdown_signal().await.map_err(OperateError::new);
-        };
-        let mut shutdown = lifecycle.shutdown.subscribe();
-        shutdown.wait_for(|requested| *requested).await.map(drop).map_err(OperateError::new)
-    };
-    tokio::select! {
-        requested = requested => requested?,
-        () = node.fenced() => {
-            return Err(OperateError::new("the cluster has declared this node dead: restart it"));
+/// Shuts the node down on a signal, or when its launcher ends. Unless the program waits for that
+/// itself, the process then exits.
+pub(crate) fn obey_launcher(node: &Node, launcher: Option<StateDir>) {
+    let node = node.downgrade();
+    // The task outlives the node, since signals no longer end the process by themselves.
+    Handle::current().spawn_boxed(async move {
+        tokio::select! {
+            Ok(()) = shutdown_signal() => {}
+            () = launcher_ended(launcher) => {}
         }
-    }
-    shut_down(node).await;
-    Ok(())
-}
-
-async fn handle_signals(node: WeakNode, launcher: Option<StateDir>, shutdown: watch::Sender<bool>) {
-    tokio::select! {
-        Ok(()) = shutdown_signal() => {}
-        () = launcher_ended(launcher) => {}
-    }
-    if shutdown.send(true).is_err() {
-        if let Some(node) = node.upgrade() {
-            shut_down(&node).await;
+        match node.upgrade() {
+            Some(node) if node.request_shutdown() => return,
+            Some(node) => node.shut_down(DRAIN_TIMEOUT_DEFAULT).await,
+            None => {}
         }
         std::process::exit(0);
-    }
+    });
 }
 
 async fn launcher_ended(launcher: Option<StateDir>) {
@@ -116,14 +102,9 @@ async fn launcher_ended(launcher: Option<StateDir>) {
     }
 }
 
-async fn shut_down(node: &Node) {
-    let drained = node.drain(DRAIN_TIMEOUT).await;
-    tracing::info!(moved = drained.moved, remaining = drained.left, "drained the node");
-    node.stop().await;
-}
-
-fn is_ready(node: &WeakNode, members_min: usize) -> bool {
-    let members = node.upgrade().map(|node| node.members()).unwrap_or_default();
-    let alive = members.iter().filter(|member| member.standing == Standing::Alive).count();
-    alive >= members_min && members.first().is_some_and(|me| !me.draining)
+fn residents(members: &[Member]) -> usize {
+    members
+        .iter()
+        .filter(|member| member.standing == Standing::Alive && !member.is_visitor())
+        .count()
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_decisions::placement::PendingDemand;
-use mobula_node::TreeLine;
+use mobula_node::{StatusValue, TreeLine};
 use serde::{Deserialize, Serialize};
 
 /// The most rows of one list in an answer, which keeps it below the size limit of a message.
@@ -40,6 +40,26 @@ pub(crate) enum Query {
     /// `Option<Recording>`, from the node that runs the actor. It records a profile unless it has
     /// one that is newer than `after_us`.
     Profile { actor: String, after_us: u64 },
+    /// `Vec<Problem>`. Earlier releases know neither this nor the next.
+    Problems,
+    /// `Vec<StatusTable>`: the rows with this name, including their details.
+    Entry(String),
+}
+
+/// A row of the table of a service that has a warning.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Problem {
+    pub(crate) table: String,
+    pub(crate) name: Option<String>,
+    pub(crate) warning: String,
+}
+
+/// Returns the name of a row of a service's table, which is its first text.
+pub(crate) fn row_name(row: &[StatusValue]) -> Option<&str> {
+    row.iter().find_map(|value| match value {
+        StatusValue::Text(text) if !text.is_empty() => Some(text.as_str()),
+        _ => None,
+    })
 }
 
 /// The page on which the table of a service appears.
@@ -53,11 +73,19 @@ pub(crate) enum Topic {
 impl Topic {
     pub(crate) fn of(title: &str) -> Self {
         let topic = |word: &str| match word {
-            "task" | "tasks" | "jobs" => Some(Self::Tasks),
+            "task" | "tasks" | "jobs" | "pipelines" => Some(Self::Tasks),
             "workflow" | "workflows" | "journal" => Some(Self::Workflows),
             _ => None,
         };
         title.to_lowercase().split(' ').find_map(topic).unwrap_or(Self::Services)
+    }
+
+    pub(crate) fn page(self) -> &'static str {
+        match self {
+            Self::Tasks => "tasks",
+            Self::Services => "services",
+            Self::Workflows => "workflows",
+        }
     }
 }
 
@@ -153,8 +181,29 @@ impl Order {
             Self::Mailbox => actor.mailbox,
             Self::Restarts => actor.restarts,
         };
-        (std::cmp::Reverse((value, actor.mailbox)), actor.id)
+        (std::cmp::Reverse((value, actor.mailbox)), is_built_in(&actor.kind), actor.id)
     }
+}
+
+/// Whether actors of this type do the work of Mobula, and not that of its user.
+pub(crate) fn is_built_in(kind: &str) -> bool {
+    let stands_for_user =
+        ["mobula_resources::process::", "mobula_tasks::host::lease::", "mobula_actors::guest::"];
+    let crates = [
+        "actors",
+        "data",
+        "durable",
+        "keyed",
+        "node",
+        "operate",
+        "resources",
+        "serve",
+        "supervision",
+        "tasks",
+    ];
+    let name = kind.strip_prefix("mobula_").and_then(|path| path.split("::").next());
+    name.is_some_and(|name| crates.contains(&name))
+        && !stands_for_user.iter().any(|path| kind.starts_with(path))
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -254,7 +303,7 @@ pub(crate) fn now_us() -> u64 {
 }
 
 /// The prefix of the label that carries the name of a node.
-pub(crate) const NAME_LABEL: &str = "node=";
+pub(crate) const NAME_LABEL: &str = mobula_node::NodeConfig::NAME_LABEL;
 
 /// Returns the name of a node, or the first digits of its key if it has none.
 pub(crate) fn node_name(node: NodeId, labels: &[String]) -> String {

@@ -1,8 +1,8 @@
-"""Clicks through the dashboard of the example `shop` in Chromium.
+"""Clicks through the dashboards of the example `shop` and of a Python cluster in Chromium.
 
 Usage: browser.py target/debug/operate_fixture [DIRECTORY FOR SCREENSHOTS]
 
-The fixture must be built with all features.
+The fixture must be built with all features. The Python cluster needs the package `mobula` in this Python.
 """
 
 from __future__ import annotations
@@ -21,6 +21,16 @@ from playwright.sync_api import Page, expect, sync_playwright
 TIMEOUT_MS = 90_000
 # An actor that is mostly idle can escape all samples of a recording.
 RECORDINGS_MAX = 10
+TOUR = Path(__file__).resolve().parents[2] / "examples/tour/app.py"
+FAILING = """import mobula
+
+@mobula.task
+def divide(n):
+    print("<b>dividing</b> by", n)
+    return 1 / n
+
+mobula.get(divide.remote(0))
+"""
 FLAGS = [
     "--disable-background-networking",
     "--disable-component-update",
@@ -148,6 +158,38 @@ def check(page: Page, fixture: str, directory: str) -> None:
         expect(page.get_by_role("status")).to_contain_text("cannot be reached")
 
 
+def check_python(page: Page, directory: str) -> None:
+    mobula = str(Path(sys.executable).with_name("mobula"))
+    if not Path(mobula).exists():
+        print("SKIPPED: this Python lacks the package mobula")
+        return
+    command = [mobula, "run", "--dashboard=0", "--", mobula, "node", "--python", sys.executable]
+    with dashboard(command, directory) as url:
+        page.goto(url)
+        expect(page.locator(".node .badge")).to_have_text(["alive"] * 3)
+        one_click_shows_the_traceback_of_an_ended_script(page, directory)
+        the_tour_shows_its_task_pipeline_and_service(page, directory)
+
+
+def one_click_shows_the_traceback_of_an_ended_script(page: Page, directory: str) -> None:
+    Path(directory, "failing.py").write_text(FAILING)
+    subprocess.run([sys.executable, "failing.py"], cwd=directory, stderr=subprocess.DEVNULL, check=False)
+    click(page, "ZeroDivisionError")
+    for text in ("line 6, in divide", "<b>dividing</b> by 0"):
+        expect(page.locator("main")).to_contain_text(text)
+    screenshot(page, "task")
+
+
+def the_tour_shows_its_task_pipeline_and_service(page: Page, directory: str) -> None:
+    with subprocess.Popen([sys.executable, TOUR], cwd=directory, stdout=subprocess.DEVNULL) as script:
+        try:
+            for link, text in [("Tasks", "square"), ("Tasks", "1,000 rows"), ("Services", "Scorer")]:
+                page.get_by_role("navigation").get_by_role("link", name=link).click()
+                expect(page.locator("main")).to_contain_text(text)
+        finally:
+            script.terminate()
+
+
 def main() -> None:
     chromium = shutil.which("chromium")
     if not chromium:
@@ -161,6 +203,8 @@ def main() -> None:
         errors: list[str] = []
         page.on("pageerror", lambda error: errors.append(error.message))
         check(page, str(Path(sys.argv[1]).resolve()), directory)
+        with tempfile.TemporaryDirectory() as python_directory:
+            check_python(page, python_directory)
         assert not errors, errors
     print("passed")
 

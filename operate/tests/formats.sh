@@ -7,7 +7,8 @@ scratch=$(mktemp -d)
 trap 'rm -r "$scratch"' EXIT
 
 if command -v kubernetes-validate >/dev/null; then
-    "$1" manifest no shop:1.0 --max-replicas 5 --state "$scratch/state" -- --note 'a: "b" #c' >"$scratch/all.yaml"
+    "$1" manifest no shop:1.0 --max-replicas 5 --gpus 1 --http-port 8000 --env A=b \
+        --state "$scratch/state" -- --note 'a: "b" #c' >"$scratch/all.yaml"
     kubernetes-validate --strict "$scratch/all.yaml"
 else
     echo "SKIPPED: no kubernetes-validate"

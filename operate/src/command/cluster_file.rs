@@ -12,7 +12,10 @@ use crate::launch::ssh::{RemoteNode, quote};
 #[serde(deny_unknown_fields)]
 pub(super) struct ClusterFile {
     pub(super) name: String,
-    pub(super) program: PathBuf,
+    /// Without one, the hosts run their own `mobula node`.
+    pub(super) program: Option<PathBuf>,
+    /// The path of `mobula` on the hosts.
+    mobula: Option<String>,
     #[serde(default)]
     args: Vec<String>,
     #[serde(default)]
@@ -40,7 +43,7 @@ impl ClusterFile {
     pub(super) fn load(path: &Path) -> Result<Self> {
         let text = std::fs::read_to_string(path).context(path.display())?;
         let mut file = Self::parse(&text).context(path.display())?;
-        file.program = path.with_file_name(&file.program);
+        file.program = file.program.map(|program| path.with_file_name(program));
         Ok(file)
     }
 
@@ -54,8 +57,8 @@ impl ClusterFile {
         }
     }
 
-    /// Returns the script that runs `program` as the node of a host.
-    pub(super) fn launch_script(&self, host: &Host, program: &str) -> String {
+    /// Returns the script that runs the copied `program`, or else `mobula node`, as the node of a host.
+    pub(super) fn launch_script(&self, host: &Host, program: Option<&str>) -> String {
         let files = [
             ("DIR", ""),
             ("KEY", "node.key"),
@@ -68,7 +71,12 @@ impl ClusterFile {
         let variables = own.into_iter().chain(self.env.clone());
         lines.extend(variables.map(|(name, value)| format!("export {name}={}", quote(&value))));
         let args: Vec<_> = self.args.iter().map(|arg| quote(arg)).collect();
-        format!("{}\nexec ./{program} {}\n", lines.join("\n"), args.join(" "))
+        let installed = || match self.mobula.as_deref().unwrap_or("mobula") {
+            path if path.starts_with("~/") => format!("\"$HOME\"{} node", quote(&path[1..])),
+            path => format!("{} node", quote(path)),
+        };
+        let program = program.map_or_else(installed, |name| format!("./{name}"));
+        format!("{}\nexec {program} {}\n", lines.join("\n"), args.join(" "))
     }
 
     fn variables(&self, host: &Host) -> [(&'static str, String); 9] {
@@ -102,6 +110,9 @@ impl ClusterFile {
         }
         if let Some(name) = self.env.keys().find(|name| !is_word(name, "_")) {
             return Err(format!("{name:?} cannot be the name of an environment variable"));
+        }
+        if self.program.is_some() && self.mobula.is_some() {
+            return Err("`mobula` is only used without `program`: remove one of them".into());
         }
         if self.hosts.iter().all(|host| host.spare) {
             return Err("add at least one [[host]] that is not a spare".into());

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use mobula_command::{Launched, STATE_DEFAULT};
+use mobula_command::{Launched, STATE_DEFAULT, Ticket};
 use mobula_net::{Identity, Rights, Verb};
 use mobula_node::{Node, NodeBuilder};
 
@@ -17,9 +17,9 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Cluster")]
 pub(super) struct ConnectArgs {
-    /// The state directory of `mobula run` or `mobula up`.
-    #[arg(long, value_name = "DIR", default_value = STATE_DEFAULT)]
-    state: PathBuf,
+    /// The state directory of `mobula run` or `mobula up`. By default MOBULA_INVITATION is used, or else .mobula.
+    #[arg(long, value_name = "DIR")]
+    state: Option<PathBuf>,
     /// The address of a node, /ip4/HOST/tcp/PORT/p2p/KEY. By default those in the state directory.
     #[arg(long)]
     address: Vec<String>,
@@ -30,13 +30,13 @@ pub(super) struct ConnectArgs {
     #[arg(long, value_name = "FILE", requires = "key", group = "membership")]
     certificate: Option<PathBuf>,
     /// The allowlist, in a cluster without certificates.
-    #[arg(long, value_name = "FILE", requires = "key", group = "membership")]
+    #[arg(long, alias = "allowlist", value_name = "FILE", requires = "key", group = "membership")]
     members: Option<PathBuf>,
 }
 
 impl ConnectArgs {
     pub(super) fn of(state: &StateDir) -> Self {
-        Self { state: state.path.clone(), ..Self::default() }
+        Self { state: Some(state.path.clone()), ..Self::default() }
     }
 
     pub(super) async fn observe(&self) -> Result<Source> {
@@ -47,10 +47,7 @@ impl ConnectArgs {
     /// Returns the builder of a peer, which gets `rights` if its certificate is made here.
     pub(super) fn builder(&self, rights: Rights) -> Result<NodeBuilder> {
         let Some(file) = &self.key else {
-            return self
-                .launched()
-                .and_then(|cluster| cluster.admit(rights))
-                .map_err(OperateError::new);
+            return self.admitted(rights).map_err(OperateError::new);
         };
         let identity = Identity::load(file).context(file.display())?;
         let builder = Node::builder().key(identity).join(self.address.clone());
@@ -61,10 +58,11 @@ impl ConnectArgs {
         })
     }
 
-    fn launched(&self) -> Result<Launched, String> {
+    fn admitted(&self, rights: Rights) -> Result<NodeBuilder, String> {
         if self.address.is_empty() {
-            return Launched::find(&self.state);
+            return Ticket::find(self.state.as_deref(), rights).map(Ticket::builder);
         }
-        Ok(Launched { state: self.state.clone(), addresses: self.address.clone() })
+        let state = self.state.clone().unwrap_or_else(|| STATE_DEFAULT.into());
+        Launched { state, addresses: self.address.clone() }.admit(rights)
     }
 }

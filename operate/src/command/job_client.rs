@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use mobula_actors::id::NodeId;
 use mobula_actors::{Actor, CallError, Kind, Reply};
+use mobula_command::learn_members;
 use mobula_node::{Member, Node, Standing};
 
 use super::connect::CONNECT_TIMEOUT;
@@ -13,8 +14,8 @@ use crate::jobs::{Jobs, Submission};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPLICAS: usize = 3;
-/// How much longer to wait for an overloaded member to say what it hosts.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(60);
+/// Long enough for an overloaded member to say what it hosts.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct JobClient<'a> {
     node: &'a Node,
@@ -25,24 +26,12 @@ pub(super) struct JobClient<'a> {
 impl<'a> JobClient<'a> {
     /// Waits until it is known which nodes accept jobs.
     pub(super) async fn connect(node: &'a Node) -> Result<Self> {
-        let has_host = |members: &[Member]| !hosts(members).is_empty();
-        let lacks_record = |member: &Member| member.cpu_milli.0 == 0;
-        let mut is_found = node.until(CONNECT_TIMEOUT, has_host).await;
-        if !is_found && node.members().iter().skip(1).any(lacks_record) {
-            is_found = node.until(RECORD_TIMEOUT, has_host).await;
+        if !learn_members(node, JOIN_TIMEOUT).await {
+            return Err(OperateError::new("cannot reach the cluster: check that it is running"));
         }
-        if !is_found {
-            return Err(OperateError::new(match node.members().len() {
-                1 => "cannot reach the cluster: check that it is running",
-                _ => "no node accepts jobs: build the nodes with `.accept_jobs()`",
-            }));
-        }
-        // The view of a node that has just joined is incomplete.
-        if let Some(host) = hosts(&node.members()).first()
-            && let Ok(view) = node.members_of(*host).await
-        {
-            let expected = hosts(&view).len();
-            node.until(CONNECT_TIMEOUT, |members| hosts(members).len() >= expected).await;
+        if hosts(&node.members()).is_empty() {
+            let remedy = "start them with `mobula node`, or build them with `.accept_jobs()`";
+            return Err(OperateError::new(format!("no node accepts jobs: {remedy}")));
         }
         Ok(Self { node, preferred: None })
     }

@@ -9,6 +9,7 @@ use mobula_net::Identity;
 use serde_json::json;
 
 use super::render;
+use super::submit::{cores, variable};
 use crate::error::{Context, OperateError, Result};
 use crate::launch::state::{CERTIFICATE_LIFETIME, StateDir};
 
@@ -21,7 +22,7 @@ pub struct ManifestArgs {
     /// The name of the objects.
     #[arg(value_parser = object_name)]
     name: String,
-    /// The container image of a program that calls `Node::from_env()`.
+    /// The container image of `mobula`, or of a program that calls `Node::from_env()`.
     image: String,
     /// The number of nodes.
     #[arg(short = 'n', long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=1000))]
@@ -30,8 +31,17 @@ pub struct ManifestArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
     max_replicas: Option<u16>,
     /// The cores of each node.
-    #[arg(long, value_name = "CORES", default_value_t = 1.0, value_parser = super::submit::cores)]
-    cpu: f32,
+    #[arg(long, alias = "cpu", value_name = "CORES", default_value_t = 1.0, value_parser = cores)]
+    cpus: f32,
+    /// The NVIDIA GPUs of each node. Pass the same number to `node --gpus`.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    gpus: u8,
+    /// A port on which the nodes serve HTTP. The Service NAME-http leads to those that are ready.
+    #[arg(long, value_name = "PORT", value_parser = http_port)]
+    http_port: Option<u16>,
+    /// An environment variable of the nodes. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    env: Vec<(String, String)>,
     /// The memory of each node.
     #[arg(long, value_name = "SIZE", default_value = "2GiB")]
     memory: ByteSize,
@@ -44,7 +54,7 @@ pub struct ManifestArgs {
 }
 
 pub(super) fn manifest(args: &ManifestArgs) -> Result<()> {
-    let ManifestArgs { name, replicas, cpu, .. } = args;
+    let ManifestArgs { name, replicas, cpus, .. } = args;
     if args.max_replicas.is_some_and(|max| max < *replicas) {
         return Err(OperateError::new("--max-replicas must not be less than --replicas"));
     }
@@ -54,7 +64,12 @@ pub(super) fn manifest(args: &ManifestArgs) -> Result<()> {
         include_str!("../../assets/kubernetes.yaml.in"),
         name = name,
         replicas = replicas,
-        cpu = cpu,
+        // The pods set it themselves, and applying the manifest again must not reset it.
+        replicas_field = line(args.max_replicas.is_none(), format!("  replicas: {replicas}")),
+        gpus_field = line(args.gpus > 0, format!("              nvidia.com/gpu: {}", args.gpus)),
+        http_fields = args.http_port.map(http_fields).unwrap_or_default(),
+        variables = variables(args),
+        cpus = cpus,
         memory_mib = args.memory.0.div_ceil(1 << 20),
         image = json!(args.image),
         args = json!(literal),
@@ -64,7 +79,50 @@ pub(super) fn manifest(args: &ManifestArgs) -> Result<()> {
     if args.max_replicas.is_some() {
         yaml += &format!(include_str!("../../assets/kubernetes-scaling.yaml.in"), name = name);
     }
+    if let Some(port) = args.http_port {
+        yaml += &format!(
+            include_str!("../../assets/kubernetes-http.yaml.in"),
+            name = name,
+            port = port
+        );
+    }
     render::write(yaml).map(drop)
+}
+
+fn line(is_wanted: bool, text: String) -> String {
+    if is_wanted { text + "\n" } else { String::new() }
+}
+
+/// Kubernetes sends SIGTERM while it is still removing the pod from its Service, so the pod waits first.
+fn http_fields(port: u16) -> String {
+    let lines = [
+        "  - name: http",
+        &format!("    containerPort: {port}"),
+        "lifecycle:",
+        "  preStop:",
+        "    sleep:",
+        "      seconds: 5",
+    ];
+    lines.map(|line| format!("          {line}\n")).concat()
+}
+
+fn variables(args: &ManifestArgs) -> String {
+    let scaling = args.max_replicas.into_iter().flat_map(|max| {
+        [
+            ("MOBULA_STATEFUL_SET".into(), args.name.clone()),
+            ("MOBULA_NODES_MAX".into(), max.to_string()),
+        ]
+    });
+    let entry = |(name, value): (String, String)| {
+        let (name, value) = (json!(name), json!(value.replace('$', "$$")));
+        format!("            - name: {name}\n              value: {value}\n")
+    };
+    scaling.chain(args.env.clone()).map(entry).collect()
+}
+
+fn http_port(text: &str) -> Result<u16, &'static str> {
+    let port = text.parse().ok().filter(|port| ![0, 7000, 7001, 8300].contains(port));
+    port.ok_or("expected a port other than 7000, 7001 and 8300, which the node uses itself")
 }
 
 /// Keys are kept, so that applying a later manifest only renews the certificates of running pods.

@@ -4,6 +4,7 @@ mod cluster_file;
 mod connect;
 mod job_client;
 mod manifest;
+mod node;
 mod profile;
 mod render;
 mod run;
@@ -17,6 +18,9 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use crate::error::{Context, Result};
+/// Internals: no promise of stability.
+#[doc(hidden)]
+pub use node::{OperateArgs, start_driver, start_member};
 
 /// The subcommands, to be flattened into those of `mobula`.
 #[derive(Debug, Subcommand)]
@@ -38,7 +42,7 @@ pub enum Command {
     Top(watch::TopArgs),
     /// Prints the log of a cluster, or of one actor across restarts and nodes.
     Logs(watch::LogsArgs),
-    /// Explains why an actor is not running, or slow.
+    /// Explains why an actor is not running or slow, or what has become of a task, a service, a job or a workflow.
     Why(watch::WhyArgs),
     /// Records an actor for 5 seconds, and prints where it spends its CPU time.
     Profile(profile::ProfileArgs),

@@ -57,6 +57,10 @@ fn section(section: &Section) -> Vec<String> {
             facts.map(|(name, value)| format!("{name:17} {}", value.text)).collect()
         }
         Section::Flame { bars } => bars.iter().map(flame_bar).collect(),
+        Section::Text { title, text } => [title.clone()]
+            .into_iter()
+            .chain(text.lines().map(|line| format!("  {line}")))
+            .collect(),
         Section::Table(rows) => table(rows),
     }
 }

@@ -1,6 +1,7 @@
 //! `mobula run`: several nodes of one program on this machine.
 
 use std::ffi::OsString;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use mobula_command::STATE_DEFAULT;
+use mobula_command::{PYTHON_MARK, STATE_DEFAULT};
 use mobula_http::shutdown_signal;
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
@@ -41,7 +42,11 @@ pub struct RunArgs {
     /// The directory for keys, addresses and logs.
     #[arg(long, value_name = "DIR", default_value = STATE_DEFAULT)]
     state: PathBuf,
-    /// The program, which calls `Node::from_env()`, and its arguments.
+    /// The IP address on which the nodes listen. Other machines can join through `mobula invite` if
+    /// they can reach it.
+    #[arg(long, value_name = "IP", default_value = "127.0.0.1", value_parser = host_address)]
+    listen: IpAddr,
+    /// The program and its arguments: `mobula node`, or one that calls `Node::from_env()`.
     #[arg(required = true, trailing_var_arg = true, value_name = "PROGRAM")]
     command: Vec<OsString>,
 }
@@ -91,7 +96,10 @@ impl Launcher {
             self.spawn(format!("node-{number}"), args)?;
         }
         let dashboard = tokio::spawn(serve_dashboard(self.state.clone(), args.dashboard));
-        while !self.is_over && !self.children.is_empty() {
+        // Nodes that an autoscaler has added are no children.
+        let has_nodes =
+            |state: &StateDir| is_leaderless(state) && !local::running(state).is_empty();
+        while !self.is_over && (!self.children.is_empty() || has_nodes(&self.state)) {
             self.poll().await;
         }
         dashboard.abort();
@@ -99,8 +107,12 @@ impl Launcher {
     }
 
     fn spawn(&mut self, name: String, args: &RunArgs) -> Result<()> {
-        let mut command = Command::new(&args.command[0]);
+        // `VENV/bin/mobula run -- mobula node` means this program, even if it is not on the PATH.
+        let this =
+            std::env::current_exe().ok().filter(|this| this.file_name() == Some(&args.command[0]));
+        let mut command = Command::new(this.as_deref().unwrap_or_else(|| args.command[0].as_ref()));
         command.args(&args.command[1..]).env("MOBULA_FIRST", FIRST);
+        command.env("MOBULA_LISTEN", SocketAddr::new(args.listen, 0).to_string());
         command.envs(
             ["MOBULA_NODES", "MOBULA_NODES_ON_HOST"].map(|name| (name, args.nodes.to_string())),
         );
@@ -114,11 +126,13 @@ impl Launcher {
         while self.state.address(FIRST).is_none() {
             if self.children.is_empty() {
                 return Err(OperateError::new(
-                    "the program ended before it started a node with `Node::from_env()`",
+                    "the program ended before it started a node: run `mobula node`, or call `Node::from_env()`",
                 ));
             }
             if began.take_if(|began| began.elapsed() > HINT_AFTER).is_some() {
-                note("still waiting for the program to call `Node::from_env()`");
+                note(
+                    "still waiting for a node: the program must be `mobula node`, or call `Node::from_env()`",
+                );
             }
             self.poll().await;
         }
@@ -138,7 +152,8 @@ impl Launcher {
                 self.failure.get_or_insert_with(|| exit_code(status));
             }
             // A cluster survives the loss of any node, so killing the first does not end it.
-            self.is_over |= name == FIRST && status.signal().is_none();
+            self.is_over |=
+                name == FIRST && status.signal().is_none() && !is_leaderless(&self.state);
             false
         });
     }
@@ -160,6 +175,16 @@ impl Launcher {
         }
         self.poll().await;
     }
+}
+
+/// Whether the nodes run `mobula node`, whose first node has no program of its own to finish.
+fn is_leaderless(state: &StateDir) -> bool {
+    state.node_dir(FIRST).join(PYTHON_MARK).exists()
+}
+
+fn host_address(text: &str) -> Result<IpAddr, &'static str> {
+    let address = text.parse().ok().filter(|address: &IpAddr| !address.is_unspecified());
+    address.ok_or("expected one address of this machine, such as 10.0.0.7, without a port")
 }
 
 /// Removes the files of the nodes of an earlier run.

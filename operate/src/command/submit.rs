@@ -10,6 +10,7 @@ use clap::Args;
 use mobula_actors::demand::Demand;
 use mobula_actors::id::NodeId;
 use mobula_decisions::placement::Capacity;
+use mobula_environments::{Environment, Python, Recipe};
 use mobula_http::shutdown_signal;
 use mobula_net::{Identity, Rights};
 use mobula_node::Node;
@@ -19,6 +20,7 @@ use super::connect::ConnectArgs;
 use super::job_client::{JobClient, POLL_INTERVAL};
 use super::render::{self, note};
 use crate::error::{Context, OperateError, Result};
+use crate::jobs;
 use crate::jobs::protocol::{Chunk, JobSpec, Position, Stream, Token};
 use crate::report::now_us;
 
@@ -28,8 +30,11 @@ const INTERRUPTED: u8 = 130;
 #[derive(Debug, Args)]
 pub struct SubmitArgs {
     /// The cores to reserve, such as 0.5.
-    #[arg(long, value_name = "CORES", default_value_t = 0.0, value_parser = cores)]
-    cpu: f32,
+    #[arg(long, alias = "cpu", value_name = "CORES", default_value_t = 0.0, value_parser = cores)]
+    cpus: f32,
+    /// The share of one GPU to reserve, from 0 to 1. The job then sees only that GPU.
+    #[arg(long, value_name = "SHARE", default_value_t = 0.0, value_parser = gpu_share)]
+    gpus: f32,
     /// The memory to reserve, such as 2GiB.
     #[arg(long, value_name = "SIZE")]
     memory: Option<ByteSize>,
@@ -39,6 +44,18 @@ pub struct SubmitArgs {
     /// A file to copy into the working directory of the job. May be repeated.
     #[arg(long)]
     file: Vec<PathBuf>,
+    /// A folder whose copy is the working directory of the job and of its tasks.
+    #[arg(long, value_name = "DIR")]
+    folder: Option<PathBuf>,
+    /// The Python packages of the job and its tasks: a uv.lock, a pylock.toml or a requirements.txt.
+    #[arg(long, value_name = "FILE")]
+    lock: Option<PathBuf>,
+    /// One more package, as for `pip install`, or the path of a wheel. May be repeated.
+    #[arg(long, value_name = "REQUIREMENT")]
+    package: Vec<String>,
+    /// An environment variable of the job and its tasks. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    env: Vec<(String, String)>,
     /// How often to run the program again if it fails or its node dies.
     #[arg(long, value_name = "N", default_value_t = 0)]
     retries: u32,
@@ -61,7 +78,7 @@ pub struct SubmitArgs {
 }
 
 pub(super) async fn submit(args: SubmitArgs) -> Result<ExitCode> {
-    let builder = args.cluster.builder(Rights::all())?.capacity(Capacity::default());
+    let builder = args.cluster.builder(Rights::all())?.capacity(Capacity::default()).visitor();
     let node = builder.start().await.map_err(OperateError::new)?;
     let result = execute(&node, &args).await;
     node.stop().await;
@@ -106,16 +123,38 @@ async fn spec(node: &Node, args: &SubmitArgs, replicas: Vec<NodeId>) -> Result<J
         }
         files.push((name, content));
     }
-    let demand = Demand::cpu(args.cpu).memory(args.memory.map_or(0, |size| size.0));
+    let recipe = Recipe {
+        packages: args.package.clone(),
+        lock: args.lock.clone(),
+        variables: args.env.iter().cloned().collect(),
+        folder: args.folder.clone(),
+    };
+    let environment = recipe.pack(node).await.map_err(OperateError::new)?;
+    let demand = demand(args, &environment);
+    if !environment.is_empty() {
+        files.extend(environment.into_files(node).await.map_err(OperateError::new)?);
+    }
     Ok(JobSpec {
         token: Token(blake3::hash(Identity::generate().secret().as_bytes()).into()),
         submitted_us: now_us(),
         replicas,
         command,
         files,
-        demand: args.label.iter().fold(demand, Demand::label),
+        demand,
         retries: args.retries,
     })
+}
+
+fn demand(args: &SubmitArgs, environment: &Environment) -> Demand {
+    // A share of a GPU has to include some of its memory.
+    let device = if args.gpus > 0.0 { Demand::gpu(args.gpus).vram(1) } else { Demand::default() };
+    let demand = device.cores(args.cpus).memory(args.memory.map_or(0, |size| size.0));
+    let needs = [
+        (jobs::LABEL, args.gpus > 0.0 || !environment.is_empty()),
+        (Python::LABEL, environment.has_packages()),
+    ];
+    let needed = needs.into_iter().filter_map(|(label, is_needed)| is_needed.then_some(label));
+    args.label.iter().map(String::as_str).chain(needed).fold(demand, Demand::label)
 }
 
 async fn upload(node: &Node, path: &Path) -> Result<(String, ObjectRef)> {
@@ -159,4 +198,14 @@ pub(super) fn cores(text: &str) -> Result<f32, &'static str> {
         .ok()
         .filter(|cores| (0.0..1e6).contains(cores))
         .ok_or("expected a number of cores, such as 0.5")
+}
+
+pub(super) fn variable(text: &str) -> Result<(String, String), &'static str> {
+    let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
+    parts.map(|(name, value)| (name.into(), value.into())).ok_or("expected NAME=VALUE")
+}
+
+fn gpu_share(text: &str) -> Result<f32, &'static str> {
+    let share = text.parse().ok().filter(|share| (0.0..=1.0).contains(share));
+    share.ok_or("expected a share of one GPU, from 0 to 1; a job cannot reserve several")
 }

@@ -1,23 +1,20 @@
 //! `mobula up` and `mobula down`: a cluster on hosts that are reached by ssh.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
-use mobula_command::STATE_DEFAULT;
+use mobula_command::{PYTHON_MARK, STATE_DEFAULT};
 use mobula_net::{Certificate, Identity};
 
 use super::cluster_file::{ClusterFile, Host};
 use super::render::note;
 use crate::error::{Context, OperateError, Result};
-use crate::launch::ssh::RemoteNode;
+use crate::launch::ssh::{HOSTS_AT_A_TIME, RemoteNode};
 use crate::launch::state::{CERTIFICATE_LIFETIME, StateDir, write_atomically};
 
 const NODE_SCRIPT: &str = include_str!("../../assets/node.sh");
-/// The number of hosts to which the program is copied at a time.
-const COPIES_AT_A_TIME: usize = 8;
 
 /// The arguments of `mobula up` and `mobula down`.
 #[derive(Debug, Args)]
@@ -33,9 +30,13 @@ pub struct UpArgs {
 struct Deployment {
     file: ClusterFile,
     state: StateDir,
-    program: Vec<u8>,
+    program: Option<Program>,
+}
+
+struct Program {
     /// Contains the hash of the program, so that each version is copied once.
-    program_name: String,
+    name: String,
+    bytes: Vec<u8>,
 }
 
 /// What a host needs after its files are in place.
@@ -49,13 +50,10 @@ enum Step {
 
 pub(super) async fn up(args: UpArgs) -> Result<()> {
     let file = ClusterFile::load(&args.file)?;
-    let program = fs::read(&file.program)
-        .context(format!("cannot read the program {}", file.program.display()))?;
-    let path =
-        args.state.unwrap_or_else(|| args.file.with_file_name(STATE_DEFAULT).join(&file.name));
+    let program = file.program.as_deref().map(Program::read).transpose()?;
+    let path = args.state_of(&file);
     let (state, _lock) = StateDir::claim(&path)?;
-    let program_name = format!("program-{}", &blake3::hash(&program).to_hex()[..16]);
-    Deployment { file, state, program, program_name }.apply().await?;
+    Deployment { file, state, program }.apply().await?;
     note(&format!("the cluster is up; see it with `mobula dash --state {}`", path.display()));
     Ok(())
 }
@@ -64,26 +62,48 @@ pub(super) async fn down(args: UpArgs) -> Result<()> {
     let mut file = ClusterFile::load(&args.file)?;
     // Spares stop last, or an autoscaler could start them again.
     file.hosts.sort_by_key(|host| host.spare);
-    let mut results = Vec::new();
+    let (state, mut results) = (StateDir::at(args.state_of(&file)), Vec::new());
     for node in file.hosts.iter().map(|host| file.remote(host)) {
         let stopped = node.run("if [ -e node.sh ]; then sh ./node.sh stop; fi", &[]).await;
+        // Python programs no longer look for this node. The file exists only for `mobula node`.
+        let _ = fs::remove_file(state.node_dir(&node.name).join(PYTHON_MARK));
         results.push(stopped.map(|_| note(&format!("{}: stopped", node.name))));
     }
     all(results)
+}
+
+impl UpArgs {
+    fn state_of(&self, file: &ClusterFile) -> PathBuf {
+        self.state
+            .clone()
+            .unwrap_or_else(|| self.file.with_file_name(STATE_DEFAULT).join(&file.name))
+    }
+}
+
+impl Program {
+    fn read(file: &Path) -> Result<Self> {
+        let bytes =
+            fs::read(file).context(format!("cannot read the program {}", file.display()))?;
+        Ok(Self { name: format!("program-{}", &blake3::hash(&bytes).to_hex()[..16]), bytes })
+    }
 }
 
 impl Deployment {
     /// No node is touched until every host has its files.
     async fn apply(&self) -> Result<()> {
         let installs = stream::iter(&self.file.hosts).map(|host| self.install(host));
-        let hosts: Vec<_> = installs.buffered(COPIES_AT_A_TIME).try_collect().await?;
+        let hosts: Vec<_> = installs.buffered(HOSTS_AT_A_TIME).try_collect().await?;
         let with =
             |wanted| hosts.iter().filter(move |(_, step)| *step == wanted).map(|(node, _)| node);
         // An autoscaler may start a spare at once, but must not get an update that has yet to succeed.
         let is_update = with(Step::Update).next().is_some();
         let (late, early) = with(Step::StandBy).partition(|_| is_update);
         stand_by(early).await?;
-        all(join_all(with(Step::Start).map(|node| self.start(node))).await)?;
+        // A node waits for the others, so all are started before the first is waited for.
+        let launches = stream::iter(with(Step::Start)).map(launch);
+        all(launches.buffered(HOSTS_AT_A_TIME).collect().await)?;
+        let starts = stream::iter(with(Step::Start)).map(|node| self.await_start(node));
+        all(starts.buffered(HOSTS_AT_A_TIME).collect().await)?;
         for node in with(Step::Update) {
             self.update(node).await?;
         }
@@ -96,12 +116,15 @@ impl Deployment {
     }
 
     async fn install(&self, host: &Host) -> Result<(RemoteNode, Step)> {
-        let (node, program) = (self.file.remote(host), &self.program_name);
+        let node = self.file.remote(host);
         self.admit(&node).await?;
-        if node.run(&format!("[ -e {program} ] || echo missing"), &[]).await? == "missing" {
-            node.run(&receive(program, &self.program, "700"), &self.program).await?;
+        if let Some(Program { name, bytes }) = &self.program
+            && node.run(&format!("[ -e {name} ] || echo missing"), &[]).await? == "missing"
+        {
+            node.run(&receive(name, bytes, "700"), bytes).await?;
             note(&format!("{}: copied the program", node.name));
         }
+        let program = self.program.as_ref().map(|program| program.name.as_str());
         upload(&node, "node.sh", NODE_SCRIPT).await?;
         upload(&node, "launch.next", &self.file.launch_script(host, program)).await?;
         let status = node
@@ -141,9 +164,12 @@ impl Deployment {
     }
 
     async fn start(&self, node: &RemoteNode) -> Result<()> {
-        let address = node
-            .run("mv launch.next launch.sh; sh ./node.sh start; sh ./node.sh await", &[])
-            .await?;
+        launch(node).await?;
+        self.await_start(node).await
+    }
+
+    async fn await_start(&self, node: &RemoteNode) -> Result<()> {
+        let address = node.control("await").await?;
         note(&format!("{}: started", node.name));
         self.save_address(node, &address)
     }
@@ -159,15 +185,24 @@ impl Deployment {
             return Err("the update was stopped, and this node runs its previous version")
                 .context(&node.name);
         }
-        let prune = r#"for file in program-*; do grep -qF "$file" launch.* || rm "$file"; done"#;
+        let prune = r#"for file in program-*; do grep -qF "$file" launch.* || rm -f "$file"; done"#;
         node.run(prune, &[]).await.map(drop)
     }
 
     fn save_address(&self, node: &RemoteNode, address: &str) -> Result<()> {
         let dir = self.state.node_dir(&node.name);
         fs::create_dir_all(&dir).context(dir.display())?;
+        match self.program {
+            None => write_atomically(&dir.join(PYTHON_MARK), "")?,
+            // The file exists only after an earlier `mobula node`.
+            Some(_) => drop(fs::remove_file(dir.join(PYTHON_MARK))),
+        }
         write_atomically(&dir.join("address"), address)
     }
+}
+
+async fn launch(node: &RemoteNode) -> Result<()> {
+    node.run("mv launch.next launch.sh; sh ./node.sh start", &[]).await.map(drop)
 }
 
 async fn stand_by(spares: Vec<&RemoteNode>) -> Result<()> {

@@ -12,6 +12,8 @@ mod runner;
 mod service;
 mod supervisor;
 
+use std::time::Instant;
+
 use mobula_actors::{Actor, Context, Fault, kind};
 use mobula_node::{Node, NodeBuilder};
 
@@ -19,8 +21,11 @@ use protocol::{JobSpec, NoMessage, TRANSFER_TIMEOUT};
 pub(crate) use service::Jobs;
 use supervisor::Supervisor;
 
+/// The label of the nodes that give jobs their environment and their GPU. Older ones would ignore both.
+pub(crate) const LABEL: &str = "mobula.jobs";
+
 pub(crate) fn host(builder: NodeBuilder) -> NodeBuilder {
-    builder.with(Jobs::default()).host::<Submission>().host::<runner::Runner>()
+    builder.label(LABEL).with(Jobs::default()).host::<Submission>().host::<runner::Runner>()
 }
 
 /// Makes its node a replica of a job as it starts.
@@ -41,7 +46,10 @@ impl Actor for Submission {
         let jobs = Jobs::of(&node)?;
         let entry = jobs.insert(&spec)?;
         tracing::info!(job = entry.id, "accepted a job");
-        jobs.spawn(Supervisor { node, spec, entry }.run());
+        jobs.spawn(async move {
+            Supervisor { node, spec, entry: entry.clone() }.run().await;
+            entry.ended.get_or_init(Instant::now);
+        });
         Ok(Self)
     }
 

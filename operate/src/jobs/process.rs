@@ -1,15 +1,20 @@
 //! The process of a job and its working directory.
 
 use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use mobula_actors::Fault;
+use mobula_actors::demand::{DeviceShare, Share};
+use mobula_environments::{EnvError, Environment, Installed, Loan, Python};
+use mobula_node::{Node, hooks};
+use mobula_resources::process::ChildProcess;
 use tempfile::TempDir;
-use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::process::Command;
+use tokio::io::AsyncReadExt;
+use tokio::net::unix::pipe::Receiver;
 use tokio::sync::mpsc::Sender;
 
 use super::protocol::{JobSpec, Stream, TRANSFER_TIMEOUT};
@@ -19,56 +24,126 @@ const CHUNK_BYTES: usize = 16 << 10;
 /// The pause after a short read, in which small writes accumulate into one chunk.
 const COALESCE: Duration = Duration::from_millis(10);
 
-/// Runs its arguments, and kills their process group when its standard input is closed. That also
-/// happens if the node is killed, so no process of a job is left behind.
-const WRAPPER: &str =
-    r#"exec 3<&0; ({ read -r _ <&3; kill -KILL 0; } >/dev/null 2>&1 &); exec "$@" </dev/null 3<&-"#;
-
 pub(super) type Output = (Stream, Vec<u8>);
 
+/// One attempt of a job, with its files in place.
+pub(super) struct Prepared {
+    command: Vec<String>,
+    dir: TempDir,
+    environment: Environment,
+    share: Share,
+    device: Option<DeviceShare>,
+}
+
+/// Why an attempt has no exit status.
+pub(super) enum Failure {
+    /// Another attempt would fail in the same way.
+    Permanent(String),
+    Other(Fault),
+}
+
 /// Creates a working directory with the files of the job.
-pub(super) async fn prepare(spec: &JobSpec) -> Result<TempDir, Fault> {
+pub(super) async fn prepare(
+    spec: &JobSpec,
+    device: Option<DeviceShare>,
+) -> Result<Prepared, Fault> {
     let private = || Permissions::from_mode(0o700);
     let dir = tempfile::Builder::new().prefix("mobula-job-").permissions(private()).tempdir()?;
-    for (name, content) in &spec.files {
+    let mut files = spec.files.clone();
+    let environment = Environment::take_from(&mut files).await?;
+    for (name, content) in &files {
         let file = dir.path().join(Path::new(name).file_name().unwrap_or_default());
         let bytes = content.get().within(TRANSFER_TIMEOUT).await?;
         let write =
             move || fs::write(&file, bytes).and_then(|()| fs::set_permissions(&file, private()));
         tokio::task::spawn_blocking(write).await??;
     }
-    Ok(dir)
+    Ok(Prepared {
+        command: spec.command.clone(),
+        dir,
+        environment,
+        share: (&spec.demand).into(),
+        device,
+    })
 }
 
-/// Runs the program and returns its exit status. Dropping the future kills it.
-pub(super) async fn run(spec: &JobSpec, dir: TempDir, output: Sender<Output>) -> Result<u8, Fault> {
-    let mut child = command(spec).current_dir(dir.path()).spawn()?;
-    let stdout = forward(child.stdout.take(), Stream::Stdout, &output);
-    let stderr = forward(child.stderr.take(), Stream::Stderr, &output);
-    let exited = async {
-        let _lifeline = child.stdin.take();
-        Ok(child.wait().await?)
-    };
-    let (status, (), ()) = tokio::try_join!(exited, stdout, stderr)?;
-    Ok(exit_code(status))
-}
+impl Prepared {
+    /// Installs the environment, runs the program and returns its exit status. Dropping the future
+    /// kills it.
+    pub(super) async fn run(self, node: Node, output: Sender<Output>) -> Result<u8, Failure> {
+        match self.environment.install(&node, Some(self.dir.path())).await {
+            Ok(installed) => self.execute(&node, &installed, output).await.map_err(Failure::Other),
+            Err(EnvError::Invalid(why)) => Err(Failure::Permanent(why)),
+            Err(other) => Err(Failure::Other(other.into())),
+        }
+    }
 
-fn command(spec: &JobSpec) -> Command {
-    // With these variables, a job that starts a node would take the identity of this one.
-    let env =
-        std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("MOBULA_"));
-    let mut command = Command::new("sh");
-    command.args(["-c", WRAPPER, "mobula"]).args(&spec.command).env_clear().envs(env);
-    command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command
+    async fn execute(
+        &self,
+        node: &Node,
+        installed: &Installed,
+        output: Sender<Output>,
+    ) -> Result<u8, Fault> {
+        let (program, args) =
+            self.command.split_first().ok_or_else(|| Fault::new("the job has no program"))?;
+        let mut command = Command::new(program);
+        // With these variables, a job that starts a node would take the identity of this one.
+        let inherited =
+            std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("MOBULA_"));
+        command
+            .args(args)
+            .current_dir(self.dir.path())
+            .env_clear()
+            .envs(inherited)
+            .envs(installed.path());
+        installed.apply(&mut command);
+        let _loan = self.offer_node(node, &mut command)?;
+        let ((stdout, written), (stderr, complained)) = (io::pipe()?, io::pipe()?);
+        command.stdin(Stdio::null()).stdout(written).stderr(complained);
+        let mut child = match ChildProcess::start(
+            hooks::engine(node),
+            command,
+            self.share,
+            self.device,
+        )
+        .await
+        {
+            Ok(child) => child,
+            Err(error) => {
+                output
+                    .send((Stream::Stderr, format!("mobula: {program}: {error}\n").into()))
+                    .await?;
+                // As in a shell.
+                return Ok(if error.kind() == ErrorKind::NotFound { 127 } else { 126 });
+            }
+        };
+        let exited = async { Ok(child.wait().await?) };
+        let (stdout, stderr) =
+            (forward(stdout, Stream::Stdout, &output), forward(stderr, Stream::Stderr, &output));
+        let (status, (), ()) = tokio::try_join!(exited, stdout, stderr)?;
+        Ok(exit_code(status))
+    }
+
+    /// Lets `mobula.init()` in the job use this node, and give its tasks the environment of the job.
+    fn offer_node(&self, node: &Node, command: &mut Command) -> io::Result<Option<Loan>> {
+        let Some(python) = node.service::<Python>() else { return Ok(None) };
+        let Some(socket) = python.socket.get() else { return Ok(None) };
+        // The output of a job is a pipe, and would otherwise appear only at its end.
+        command.env("MOBULA_SOCKET", socket).env("PYTHONUNBUFFERED", "1");
+        let loan = (!self.environment.is_empty())
+            .then(|| python.lend(self.environment.clone()))
+            .transpose()?;
+        command.envs(loan.iter().map(|loan| ("MOBULA_ENV_ID", &loan.id)));
+        Ok(loan)
+    }
 }
 
 async fn forward(
-    pipe: Option<impl AsyncRead + Unpin>,
+    pipe: io::PipeReader,
     stream: Stream,
     output: &Sender<Output>,
 ) -> Result<(), Fault> {
-    let Some(mut pipe) = pipe else { return Ok(()) };
+    let mut pipe = Receiver::from_owned_fd(pipe.into())?;
     let mut buffer = vec![0; CHUNK_BYTES];
     while let length @ 1.. = pipe.read(&mut buffer).await? {
         output.send((stream, buffer[..length].to_vec())).await?;

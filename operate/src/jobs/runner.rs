@@ -8,10 +8,9 @@ use std::time::Duration;
 use mobula_actors::demand::Demand;
 use mobula_actors::{Actor, ActorRef, Context, Fault, kind};
 use mobula_node::Node;
-use tempfile::TempDir;
 use tokio::sync::{mpsc, oneshot};
 
-use super::process::{self, Output};
+use super::process::{self, Failure, Output, Prepared};
 use super::protocol::{Attempt, Chunk, JobSpec, NoMessage, Update};
 use super::replicas::Replicas;
 use super::service::Jobs;
@@ -40,10 +39,10 @@ impl Actor for Runner {
         let here = node.id().ok_or_else(|| Fault::new("the node is not part of a cluster"))?;
         let attempt = Attempt { number, runner: ctx.id(), node: here };
         let reporter = Reporter { replicas: Replicas::new(node.clone(), &spec), attempt };
-        let dir = process::prepare(&spec).await?;
+        let prepared = process::prepare(&spec, ctx.device()).await?;
         Jobs::of(&node)?.spawn(async move {
             tokio::select! {
-                () = reporter.run(&spec, dir) => {}
+                () = reporter.run(node.clone(), prepared) => {}
                 () = keep_reserved(&node, &spec.demand, &mut holder) => {}
             }
             holder.stop();
@@ -70,15 +69,20 @@ impl Actor for Reservation {
 }
 
 impl Reporter {
-    async fn run(mut self, spec: &JobSpec, dir: TempDir) {
-        let outcome = self.execute(spec, dir).await.map_err(|fault| fault.to_string());
-        self.replicas.announce(Update::Exited(self.attempt, outcome)).await;
+    async fn run(mut self, node: Node, prepared: Prepared) {
+        let update = match self.execute(node, prepared).await {
+            Ok(status) => Update::Exited(self.attempt, Ok(status)),
+            Err(Failure::Other(fault)) => Update::Exited(self.attempt, Err(fault.to_string())),
+            Err(Failure::Permanent(why)) => Update::Finished(Err(why)),
+        };
+        self.replicas.announce(update).await;
     }
 
-    async fn execute(&mut self, spec: &JobSpec, dir: TempDir) -> Result<u8, Fault> {
-        self.report(Update::Running(self.attempt)).await?;
+    async fn execute(&mut self, node: Node, prepared: Prepared) -> Result<u8, Failure> {
+        self.report(Update::Running(self.attempt)).await.map_err(Failure::Other)?;
         let (sender, output) = mpsc::channel(1);
-        let (status, ()) = tokio::try_join!(process::run(spec, dir, sender), self.forward(output))?;
+        let forwarded = async { self.forward(output).await.map_err(Failure::Other) };
+        let (status, ()) = tokio::try_join!(prepared.run(node, sender), forwarded)?;
         Ok(status)
     }
 

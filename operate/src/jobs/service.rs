@@ -1,8 +1,8 @@
 //! The service that stores jobs on a replica.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant, SystemTime};
 
 use mobula_actors::Fault;
 use mobula_actors::id::NodeId;
@@ -14,7 +14,9 @@ use tokio::task::JoinSet;
 
 use super::job::{Job, State, describe};
 use super::protocol::{JobMsg, JobSpec, Token, Update};
+use crate::report::HISTORY;
 
+const CANCELLED: &str = "the job was cancelled";
 const JOBS_MAX: usize = 1_000;
 /// The output of all jobs beyond which finished ones are forgotten.
 const STORED_BYTES_MAX: usize = 256 << 20;
@@ -32,6 +34,7 @@ pub(super) struct Entry {
     token: Token,
     program: String,
     submitted: SystemTime,
+    pub(super) ended: OnceLock<Instant>,
     pub(super) job: watch::Sender<Job>,
 }
 
@@ -67,6 +70,7 @@ impl Jobs {
             token: spec.token,
             program: spec.command.first().cloned().unwrap_or_default(),
             submitted: SystemTime::UNIX_EPOCH + Duration::from_micros(spec.submitted_us),
+            ended: OnceLock::new(),
             job: watch::Sender::new(Job::new(spec.retries)),
         });
         entries.push_back(entry.clone());
@@ -126,14 +130,18 @@ impl Entry {
     }
 
     fn cancel(&self) {
-        self.apply(Update::Finished(Err("the job was cancelled".into())));
+        self.apply(Update::Finished(Err(CANCELLED.into())));
     }
 
     fn row(&self) -> [StatusValue; 5] {
+        let is_old = self.ended.get().is_some_and(|ended| ended.elapsed() > HISTORY);
         let (state, node) = match &self.job.borrow().state {
             State::Waiting(_) => ("waiting for a node".into(), "".into()),
             State::Running(attempt) => ("running".into(), StatusValue::Node(attempt.node)),
             State::Finished(Ok(0)) => ("succeeded".into(), "".into()),
+            State::Finished(failure) if is_old || *failure == Err(CANCELLED.into()) => {
+                (describe(failure).into(), "".into())
+            }
             State::Finished(failure) => (StatusValue::Warning(describe(failure)), "".into()),
         };
         let submitted = StatusValue::Time(self.submitted);
@@ -169,6 +177,7 @@ mod tests {
             token,
             program: String::new(),
             submitted,
+            ended: OnceLock::new(),
             job: watch::Sender::default(),
         };
         jobs.entries.lock().extend([id, token.job_id()].map(entry).map(Arc::new));

@@ -26,7 +26,7 @@ pub(crate) fn spawn(state: &StateDir, name: &str, mut command: Command) -> Resul
         .env("MOBULA_DIR", &dir)
         .env("MOBULA_KEY", dir.join("node.key"))
         .env("MOBULA_CERTIFICATE", dir.join("node.cert"))
-        .env("MOBULA_LISTEN", "127.0.0.1:0")
+        .env("MOBULA_REVOCATIONS", state.path.join("revoked"))
         .env("MOBULA_JOIN", seeds.join(","))
         // Ctrl-C must reach only the launcher, which stops the nodes in order.
         .process_group(0);

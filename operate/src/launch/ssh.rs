@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 use super::subprocess;
 use crate::error::{Context, Result};
 
+/// The number of hosts that are dialled at a time. By default, a jump host drops logins beyond ten.
+pub(crate) const HOSTS_AT_A_TIME: usize = 8;
 const OPTIONS: [&str; 4] =
     ["-T", "-oBatchMode=yes", "-oConnectTimeout=10", "-oServerAliveInterval=10"];
 

@@ -3,7 +3,9 @@
 //! ```text
 //! cluster.key      signs the certificates of nodes and observers
 //! launcher.lock    locked while a launcher uses the directory
-//! nodes/NAME/      address; for a local node also node.key, node.cert, log, pid and lock
+//! revoked          the revocation list of `mobula revoke --invitation`
+//! nodes/NAME/      address; python, if it runs `mobula node`; for a local node also node.key,
+//!                  node.cert, log, pid and lock
 //! ```
 
 use std::fs::{self, File};

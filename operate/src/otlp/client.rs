@@ -3,6 +3,7 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use serde_json::Value;
 use ureq::Agent;
 use ureq::http::Uri;
 
@@ -12,6 +13,10 @@ use crate::error::{Context, Result};
 
 const PATH: &str = "/v1/traces";
 const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause doubles up to this while the collector is unavailable.
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// The longest pause that a collector can ask for.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -21,6 +26,13 @@ pub(super) struct Client {
     resource: Fields,
 }
 
+#[derive(Debug, PartialEq)]
+enum Failure {
+    /// The spans are sent again, no earlier than the collector has asked for.
+    Transient(String, Duration),
+    Permanent(String),
+}
+
 impl Client {
     pub(super) fn new(endpoint: &str, resource: Fields) -> Result<Self> {
         let url = format!("{}{PATH}", endpoint.trim_end_matches('/').trim_end_matches(PATH));
@@ -28,16 +40,21 @@ impl Client {
         let url = url
             .ok_or("expected http://HOST:PORT; for TLS, export through a local collector")
             .context(format!("the OTLP endpoint {endpoint:?} is invalid"))?;
-        let config = Agent::config_builder().timeout_global(Some(REQUEST_TIMEOUT)).proxy(None);
+        let config = Agent::config_builder()
+            .timeout_global(Some(REQUEST_TIMEOUT))
+            .proxy(None)
+            .http_status_as_error(false);
         Ok(Self { agent: config.build().into(), url, resource })
     }
 
     /// Exports periodically, and a last time when the sender of `stop` is dropped.
     pub(super) fn run(&self, queue: &Queue, stop: &Receiver<()>) {
-        let (mut is_running, mut warn_at) = (true, Instant::now());
+        let (mut is_running, mut warn_at, mut pause) = (true, Instant::now(), EXPORT_INTERVAL);
         while is_running {
-            is_running = stop.recv_timeout(EXPORT_INTERVAL) == Err(RecvTimeoutError::Timeout);
-            if let Err(error) = self.export(queue)
+            is_running = stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout);
+            let failure = self.export(queue).err();
+            pause = next_pause(pause, failure.as_ref());
+            if let Some(Failure::Transient(error, _) | Failure::Permanent(error)) = failure
                 && Instant::now() >= warn_at
             {
                 tracing::warn!("cannot export all spans to {}: {error}", self.url);
@@ -46,31 +63,96 @@ impl Client {
         }
     }
 
-    fn export(&self, queue: &Queue) -> Result<(), String> {
+    fn export(&self, queue: &Queue) -> Result<(), Failure> {
+        let mut result = Ok(());
         for _ in 0..queue.batches() {
             let batch = queue.take_batch();
-            if let Err(error) = self.post(&span::request(&self.resource, &batch)) {
-                if is_transient(&error) {
-                    batch.into_iter().for_each(|span| queue.push(span));
-                }
-                return Err(error.to_string());
+            let posted = self.post(&span::request(&self.resource, &batch));
+            if let Err(Failure::Transient(..)) = posted {
+                batch.into_iter().for_each(|span| queue.push(span));
+                return posted;
             }
+            result = result.and(posted);
         }
+        result?;
         match queue.take_dropped() {
             0 => Ok(()),
-            dropped => Err(format!("{dropped} did not fit into the queue: sample fewer traces")),
+            dropped => Err(Failure::Permanent(format!(
+                "{dropped} did not fit into the queue: sample fewer traces"
+            ))),
         }
     }
 
-    fn post(&self, body: &str) -> Result<(), ureq::Error> {
-        let response = self.agent.post(&self.url).content_type("application/json").send(body)?;
-        response.into_body().read_to_vec().map(drop)
+    fn post(&self, body: &str) -> Result<(), Failure> {
+        let sent = self.agent.post(&self.url).content_type("application/json").send(body);
+        let (head, mut body) = sent
+            .map_err(|error| Failure::Transient(error.to_string(), Duration::ZERO))?
+            .into_parts();
+        let retry_after = head.headers.get("retry-after").and_then(|value| value.to_str().ok());
+        judge(head.status.as_u16(), retry_after, &body.read_to_vec().unwrap_or_default())
     }
 }
 
-fn is_transient(error: &ureq::Error) -> bool {
-    match error {
-        ureq::Error::StatusCode(status) => matches!(status, 429 | 502..=504),
-        _ => true,
+fn judge(status: u16, retry_after: Option<&str>, body: &[u8]) -> Result<(), Failure> {
+    let refusal = format!("the collector answers with the status {status}");
+    match status {
+        200..=299 => {}
+        429 | 502..=504 => {
+            // For a date in place of seconds, the back-off has to do.
+            let seconds = retry_after.and_then(|seconds| seconds.trim().parse().ok());
+            return Err(Failure::Transient(refusal, Duration::from_secs(seconds.unwrap_or(0))));
+        }
+        _ => return Err(Failure::Permanent(refusal)),
+    }
+    let partial = &serde_json::from_slice::<Value>(body).unwrap_or_default()["partialSuccess"];
+    // In the JSON of protobuf, a large integer is usually a string.
+    match partial["rejectedSpans"].to_string().trim_matches('"').parse::<u64>() {
+        Ok(count @ 1..) => {
+            let why = partial["errorMessage"].as_str().unwrap_or("no reason");
+            Err(Failure::Permanent(format!("the collector has rejected {count}: {why}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn next_pause(last: Duration, failure: Option<&Failure>) -> Duration {
+    let Some(Failure::Transient(_, asked)) = failure else { return EXPORT_INTERVAL };
+    // The nodes of a cluster must not all return at the same moment.
+    let backoff = (last * 2).min(BACKOFF_MAX).mul_f64(1.0 - fastrand::f64() / 4.0);
+    backoff.max(RETRY_AFTER_MAX.min(*asked))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_collector_is_asked_less_often_and_no_earlier_than_it_says() {
+        let busy = judge(429, None, b"").err();
+        let pauses = std::iter::successors(Some(EXPORT_INTERVAL), |last| {
+            Some(next_pause(*last, busy.as_ref()))
+        });
+        let pauses: Vec<_> = pauses.take(20).collect();
+        assert!(
+            pauses[1] > pauses[0] && (BACKOFF_MAX / 2..=BACKOFF_MAX).contains(&pauses[19]),
+            "{pauses:?}"
+        );
+        let pause_after =
+            |answer: Result<(), Failure>| next_pause(BACKOFF_MAX, answer.err().as_ref());
+        assert_eq!(pause_after(judge(503, Some("120"), b"")), Duration::from_secs(120));
+        assert_eq!([judge(400, Some("120"), b""), Ok(())].map(pause_after), [EXPORT_INTERVAL; 2]);
+    }
+
+    #[test]
+    fn spans_that_are_rejected_in_a_success_are_reported() {
+        let body = br#"{"partialSuccess": {"rejectedSpans": "2", "errorMessage": "too old"}}"#;
+        assert_eq!(
+            judge(200, None, body),
+            Err(Failure::Permanent("the collector has rejected 2: too old".into()))
+        );
+        assert_eq!(
+            [&br#"{"partialSuccess": {}}"#[..], b""].map(|body| judge(200, None, body)),
+            [Ok(()), Ok(())]
+        );
     }
 }

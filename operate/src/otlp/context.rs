@@ -17,12 +17,18 @@ impl SpanContext {
     }
 
     pub(super) fn parse(traceparent: &str) -> Option<Self> {
-        let mut fields = traceparent.strip_prefix("00-")?.splitn(3, '-');
+        let mut fields = traceparent.split('-');
         let mut hex = |digits| {
-            let field = fields.next().filter(|field| field.len() == digits)?;
+            let is_hex =
+                |field: &&str| field.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'));
+            let field = fields.next().filter(|field| field.len() == digits).filter(is_hex)?;
             u128::from_str_radix(field, 16).ok()
         };
-        let (trace_id, span_id, flags) = (hex(32)?, hex(16)? as u64, hex(2)?);
+        let (version, trace_id, span_id, flags) = (hex(2)?, hex(32)?, hex(16)? as u64, hex(2)?);
+        // Later versions may append fields, and the last one is reserved as invalid.
+        if version == 0xff || (version == 0 && fields.next().is_some()) {
+            return None;
+        }
         (trace_id != 0 && span_id != 0).then_some(Self {
             trace_id,
             span_id,
@@ -50,5 +56,18 @@ mod tests {
             assert_eq!(SpanContext::parse(&header[..length]), None);
         }
         assert_eq!(SpanContext::parse(&header.replace('f', "0")), None);
+    }
+
+    #[test]
+    fn a_later_version_may_have_more_fields() {
+        let context = SpanContext { trace_id: 1, span_id: 2, sampled: true };
+        let with = |version: &str, end: &str| {
+            SpanContext::parse(&format!("{version}{}{end}", &context.to_string()[2..]))
+        };
+        assert_eq!([with("01", ""), with("cc", "-more")], [Some(context); 2]);
+        assert_eq!(
+            [with("00", "-more"), with("cc", "more"), with("ff", ""), with("+1", "")],
+            [None; 4]
+        );
     }
 }

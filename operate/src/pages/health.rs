@@ -1,20 +1,21 @@
 //! Judges whether a cluster is healthy, and lists what needs attention.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mobula_actors::id::NodeId;
 
 use super::model::{Cell, Section, Tone};
-use crate::report::{Departure, HISTORY, Summary, now_us};
+use crate::report::{Departure, HISTORY, Problem, Query, Summary, Topic, now_us};
 use crate::source::Survey;
 use crate::text::{plural, total, type_name};
 
 /// The number of problems that are listed.
 const LISTED_MAX: usize = 6;
 
-pub(super) fn verdict(survey: &Survey<'_>, summaries: &[(NodeId, Summary)]) -> Section {
+pub(super) async fn verdict(survey: &Survey<'_>, summaries: &[(NodeId, Summary)]) -> Section {
     let mut details = node_problems(survey, summaries);
+    details.extend(service_problems(survey).await);
     details.extend(actor_problems(summaries));
     let tone = details.iter().filter_map(|detail| detail.tone).max().unwrap_or(Tone::Good);
     let headline = match details.len() {
@@ -46,6 +47,23 @@ fn node_problems(survey: &Survey<'_>, summaries: &[(NodeId, Summary)]) -> Vec<Ce
     let deaths = departures.iter().filter(|node| !node.graceful && node.unix_us > since_us);
     let silent = survey.silent().into_iter().map(|name| problem(&name, "does not answer"));
     silent.chain(deaths.map(|node| problem(&node.name, "has died"))).collect()
+}
+
+/// Returns one problem for each name that a table of a service has with a warning.
+async fn service_problems(survey: &Survey<'_>) -> Vec<Cell> {
+    let reported = survey.rows_if_known::<Problem>(Query::Problems).await;
+    let mut seen = BTreeSet::new();
+    let problems = reported.into_iter().map(|(_, problem)| problem);
+    let unique =
+        problems.filter(|problem| seen.insert((problem.table.clone(), problem.name.clone())));
+    let describe = |Problem { table, name, warning }| {
+        let warning = warning.lines().next().unwrap_or_default().to_owned();
+        match name {
+            Some(name) => Cell::entry(format!("{table}: {name}: {warning}"), &name),
+            None => Cell::new(format!("{table}: {warning}")).link_page(Topic::of(&table).page()),
+        }
+    };
+    unique.map(|problem| describe(problem).tone(Tone::Warning)).collect()
 }
 
 fn actor_problems(summaries: &[(NodeId, Summary)]) -> Vec<Cell> {

@@ -1,6 +1,7 @@
 //! Builds the pages of the dashboard and of the terminal commands from the answers of the nodes.
 
 mod actors;
+mod entry;
 mod health;
 mod logs;
 pub(crate) mod model;
@@ -40,6 +41,8 @@ pub(crate) enum PageName {
     Workflows,
     /// The tables of tasks, services and workflows together.
     Tables,
+    /// The page behind a row of those tables.
+    Entry,
     Profile,
     Logs,
 }
@@ -50,6 +53,8 @@ pub(crate) enum PageName {
 pub(crate) struct Params {
     pub(crate) actor: String,
     pub(crate) node: String,
+    /// The name of a row.
+    pub(crate) name: String,
     pub(crate) search: String,
     pub(crate) order: Order,
     pub(crate) level: Level,
@@ -84,6 +89,9 @@ pub(crate) async fn build(source: &Source, name: PageName, params: &Params) -> R
         PageName::Services => services::page(survey, params, Some(Topic::Services)).await,
         PageName::Workflows => services::page(survey, params, Some(Topic::Workflows)).await,
         PageName::Tables => services::page(survey, params, None).await,
+        PageName::Entry => {
+            entry::page(survey, &params.name).await.unwrap_or_else(|| entry::missing(&params.name))
+        }
         PageName::Profile => profile::page(survey, params).await,
         PageName::Logs => logs::page(survey, params).await,
     };

@@ -20,6 +20,7 @@ pub(crate) enum Section {
     Nodes { nodes: Vec<NodeCard> },
     Facts { facts: Vec<(&'static str, Cell)> },
     Flame { bars: Vec<FlameBar> },
+    Text { title: String, text: String },
     Table(Table),
 }
 
@@ -186,6 +187,10 @@ impl Cell {
 
     pub(crate) fn actor(name: impl Into<String>, id: impl ToString) -> Self {
         Self::new(name).link("actor", "actor", id)
+    }
+
+    pub(crate) fn entry(text: impl Into<String>, name: &str) -> Self {
+        Self::new(text).link("entry", "name", name)
     }
 
     pub(crate) fn style(self, style: Style) -> Self {

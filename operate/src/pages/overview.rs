@@ -27,7 +27,7 @@ pub(super) async fn cluster(survey: &Survey<'_>) -> Page {
     let hot = actors::table("Busiest actors", survey, &names, &hot);
     let failures = logs::failures_table("Latest failures", &names, &failures);
     let sections = [
-        health::verdict(survey, &summaries),
+        health::verdict(survey, &summaries).await,
         charts(&summaries),
         Section::Nodes { nodes },
         hot.link(Cell::new("All actors").link_page("actors")).or("No actor is running."),

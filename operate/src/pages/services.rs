@@ -1,13 +1,13 @@
 //! The tables that services provide, such as those of tasks, workflows and the autoscaler.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mobula_actors::id::NodeId;
 use mobula_node::{StatusTable, StatusValue};
 
 use super::model::{Cell, Page, Table, Tone};
 use super::{PAGE_ROWS, Params};
-use crate::report::{Query, Topic, unix_us};
+use crate::report::{Query, Topic, row_name, unix_us};
 use crate::source::Survey;
 use crate::text;
 
@@ -17,20 +17,36 @@ type Reported = (Vec<StatusValue>, Vec<NodeId>);
 /// Shows the tables of one topic, or all of them.
 pub(super) async fn page(survey: &Survey<'_>, params: &Params, topic: Option<Topic>) -> Page {
     let query = Query::Tables { topic, search: params.search.clone(), limit: params.limit() };
-    let mut tables: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (node, table) in survey.rows::<StatusTable>(query).await {
-        let rows = table.rows.into_iter().enumerate().map(|(rank, row)| (rank, node, row));
-        tables.entry((table.title, table.columns)).or_default().extend(rows);
-    }
-    let sections = tables.into_iter().rev().map(|((title, columns), rows)| {
-        let table = table(survey, title, columns, merge(rows, params.limit()));
-        table.page(params.page, PAGE_ROWS).or("There is nothing to show.")
-    });
+    let sections = tables(survey, survey.rows(query).await, params.limit())
+        .map(|table| table.page(params.page, PAGE_ROWS).or("There is nothing to show."));
     let (mut sections, (title, hint)) = (Vec::from_iter(sections), title_and_hint(topic));
     if sections.is_empty() {
         sections.push(Table::new("Not in use", [], []).or(hint));
     }
     Page::new(title, sections)
+}
+
+/// Merges the tables of all nodes that have the same title and columns.
+pub(super) fn tables(
+    survey: &Survey<'_>,
+    reported: Vec<(NodeId, StatusTable)>,
+    limit: usize,
+) -> impl Iterator<Item = Table> {
+    // The columns of a table without rows may include details.
+    let with_rows: BTreeSet<_> = reported
+        .iter()
+        .filter(|(_, it)| !it.rows.is_empty())
+        .map(|(_, it)| it.title.clone())
+        .collect();
+    let mut tables: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (node, table) in reported {
+        if !table.rows.is_empty() || !with_rows.contains(&table.title) {
+            let rows = table.rows.into_iter().enumerate().map(|(rank, row)| (rank, node, row));
+            tables.entry((table.title, table.columns)).or_default().extend(rows);
+        }
+    }
+    let merged = move |((title, columns), rows)| table(survey, title, columns, merge(rows, limit));
+    tables.into_iter().rev().map(merged)
 }
 
 fn title_and_hint(topic: Option<Topic>) -> (&'static str, &'static str) {
@@ -60,18 +76,24 @@ fn merge(mut rows: Vec<(usize, NodeId, Vec<StatusValue>)>, limit: usize) -> Vec<
 fn table(survey: &Survey<'_>, title: String, columns: Vec<String>, rows: Vec<Reported>) -> Table {
     let rows = rows.into_iter().map(|(mut row, nodes)| {
         row.resize(columns.len(), "".into());
+        let name = row_name(&row).map(StatusValue::from);
+        let name = row.iter().position(|value| Some(value) == name.as_ref());
         row.push(match nodes[..] {
             [node] => StatusValue::Node(node),
             _ => format!("each of {} nodes", nodes.len()).into(),
         });
-        row.into_iter().map(|value| cell(survey, value)).collect()
+        let mut cells: Vec<_> = row.into_iter().map(|value| cell(survey, value)).collect();
+        if let Some(name) = name {
+            cells[name] = Cell::entry(cells[name].text.clone(), &cells[name].text);
+        }
+        cells
     });
     let rows = rows.collect();
     let columns = columns.into_iter().chain(["Reported by".into()]).map(Cell::new).collect();
     Table { title, columns, rows, ..Table::default() }
 }
 
-fn cell(survey: &Survey<'_>, value: StatusValue) -> Cell {
+pub(super) fn cell(survey: &Survey<'_>, value: StatusValue) -> Cell {
     match value {
         StatusValue::Text(text) => Cell::new(text),
         StatusValue::Warning(text) => Cell::new(text).tone(Tone::Bad),

@@ -8,7 +8,7 @@ use mobula_node::TreeLine;
 
 use super::model::{Cell, Page, Section, Tone};
 use super::names::Names;
-use super::{PAGE_ROWS, Params, actors, logs, obstacles, trees};
+use super::{PAGE_ROWS, Params, actors, entry, logs, obstacles, trees};
 use crate::report::{
     ActorRow, Child, ChildFilter, LogEntry, LogFilter, Order, Query, Registered, TREE_ENDED,
 };
@@ -20,7 +20,7 @@ const BACKLOG_MIN: u64 = 8;
 /// The share of a thread from which an actor counts as limited by the CPU.
 const BUSY_PPM_MIN: u64 = 700_000;
 
-const NOT_FOUND: &str = "No actor has this id, name or type. It may have ended normally.";
+const NOT_FOUND: &str = "Nothing has this id, name or type. It may have ended normally.";
 
 /// What the cluster knows under an id, a name, a path in a tree, a type or a kind.
 pub(crate) struct Evidence {
@@ -35,8 +35,15 @@ pub(crate) struct Evidence {
 type Finding = (Tone, &'static str, Vec<String>);
 
 pub(super) async fn page(survey: &Survey<'_>, params: &Params) -> Page {
-    let evidence = Evidence::gather(survey, params.actor.trim()).await;
+    let wanted = params.actor.trim();
+    let evidence = Evidence::gather(survey, wanted).await;
     let ids = evidence.ids();
+    // The actors behind a service or a workflow have similar names, but say less about it.
+    if evidence.children.is_empty()
+        && let Some(page) = entry::page(survey, wanted).await
+    {
+        return page;
+    }
     if ids.len() > 1 {
         return Page::new(&params.actor, [evidence.choices(survey).await]);
     }

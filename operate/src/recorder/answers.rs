@@ -4,20 +4,21 @@ use std::cmp::Reverse;
 
 use mobula_actors::Inspection;
 use mobula_decisions::placement::PendingDemand;
-use mobula_node::{Node, StatusTable, StatusValue, StoreStatus};
+use mobula_node::{Node, StoreStatus};
 use postcard::to_allocvec as encode;
 
 use super::Records;
 use super::hot::is_internal;
 use super::log::NAME_BYTES_MAX;
+use super::tables;
 use crate::report::{
-    ActorRow, ChildFilter, LogEntry, LogFilter, Order, Query, ROWS_MAX, Recording, Summary, Topic,
+    ActorRow, ChildFilter, LogEntry, LogFilter, Order, Query, ROWS_MAX, Recording, Summary,
+    is_built_in,
 };
 use crate::text;
 
 /// The number of actors, besides the active ones, that a search by name or type inspects.
 const SEARCHED_MAX: usize = 10_000;
-const CELL_BYTES_MAX: usize = 500;
 
 impl Records {
     /// Returns `None` if the query is malformed or the node is not running.
@@ -35,9 +36,11 @@ impl Records {
             Query::Pending => encode(&pending(node)),
             Query::Objects { limit } => encode(&objects(node, limit)),
             Query::Tables { topic, search, limit } => {
-                encode(&tables(node, topic, &search, limit).await)
+                encode(&tables::of_topic(node, topic, &search, limit).await)
             }
             Query::Profile { actor, after_us } => encode(&self.profile(node, &actor, after_us)),
+            Query::Problems => encode(&tables::problems(node).await),
+            Query::Entry(name) => encode(&tables::entry(node, &name).await),
         };
         answer.ok()
     }
@@ -79,9 +82,12 @@ impl Records {
             let kind = outer_type.rsplit(':').next().unwrap_or_default();
             !is_internal(actor.kind) && (kind.contains(search) || is_named())
         };
-        let others = node.actors().take(SEARCHED_MAX).filter(|actor| !active.contains(&actor.id));
+        let others = |built_in: bool| {
+            let all = node.actors().take(SEARCHED_MAX).filter(|actor| !active.contains(&actor.id));
+            all.filter(move |actor| is_built_in(actor.kind) == built_in).filter(matches)
+        };
         let found = active.iter().filter_map(|actor| node.inspect(*actor)).filter(matches);
-        let found = found.chain(others.filter(matches).take(limit));
+        let found = found.chain(others(false).chain(others(true)).take(limit));
         let mut rows: Vec<_> = found.map(|actor| self.row(actor)).collect();
         rows.sort_by_cached_key(|row| order.key(row));
         rows.truncate(limit);
@@ -142,23 +148,4 @@ fn objects(node: &Node, limit: usize) -> StoreStatus {
     largest.sort_by_key(|object| (Reverse(object.bytes), object.id));
     largest.truncate(limit.min(ROWS_MAX));
     StoreStatus { usage: node.store().usage(), largest }
-}
-
-async fn tables(node: &Node, topic: Option<Topic>, search: &str, limit: usize) -> Vec<StatusTable> {
-    let mut tables = node.service_tables().await;
-    tables.retain(|table| topic.is_none_or(|topic| topic == Topic::of(&table.title)));
-    let matches = |value: &StatusValue| match value {
-        StatusValue::Text(text) | StatusValue::Warning(text) => text.contains(search),
-        _ => search.is_empty(),
-    };
-    for table in &mut tables {
-        table.rows.retain(|row| row.iter().any(matches));
-        table.rows.truncate(limit.min(ROWS_MAX));
-        for value in table.rows.iter_mut().flatten() {
-            if let StatusValue::Text(text) | StatusValue::Warning(text) = value {
-                text::truncate(text, CELL_BYTES_MAX);
-            }
-        }
-    }
-    tables
 }

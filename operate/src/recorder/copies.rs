@@ -59,8 +59,11 @@ impl Copies {
         }
     }
 
-    pub(super) fn departed(&mut self, node: NodeId, unix_us: u64) {
-        self.0.entry(node).and_modify(|copy| copy.departed_us = Some(unix_us));
+    /// Returns the name of the node if it has died without stopping.
+    pub(super) fn departed(&mut self, node: NodeId, unix_us: u64) -> Option<String> {
+        let copy = self.0.get_mut(&node)?;
+        copy.departed_us = Some(unix_us);
+        (!copy.stopping).then(|| copy.name.clone())
     }
 
     /// Returns the matching lines of the nodes that can no longer answer for themselves.
@@ -121,7 +124,8 @@ impl Shipper {
 /// Pairs this node, the first of `members`, with each node that may keep its lines.
 fn successors(members: &[Member]) -> Vec<(&Member, NodeId)> {
     let Some((me, others)) = members.split_first() else { return Vec::new() };
-    let alive = others.iter().filter(|member| member.standing == Standing::Alive);
+    let alive =
+        others.iter().filter(|member| member.standing == Standing::Alive && !member.is_visitor());
     let mut pairs: Vec<_> = alive.map(|member| (me, member.node)).collect();
     pairs.sort_unstable_by_key(|(_, peer)| (*peer < me.node, *peer));
     pairs.truncate(ATTEMPTS_MAX);

@@ -8,6 +8,7 @@ mod hot;
 mod layer;
 mod log;
 mod names;
+mod tables;
 mod trees;
 
 use std::fmt;
@@ -154,7 +155,9 @@ impl Service for Recorder {
     }
 
     fn node_died(&self, node: NodeId) {
-        self.records.copies.lock().departed(node, now_us());
+        if let Some(name) = self.records.copies.lock().departed(node, now_us()) {
+            self.records.log().write(Level::Warning, None, format!("the node {name} has died"));
+        }
     }
 
     async fn stop(&self) {

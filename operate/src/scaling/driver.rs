@@ -158,7 +158,14 @@ impl Term {
         for instance in instances.iter_mut().flatten() {
             instance.removable &= !is_isolated && Some(&instance.name) != me.as_ref();
         }
-        Snapshot { members: loads(node, &members).await, instances }
+        let visitors = node
+            .members()
+            .into_iter()
+            .filter(|it| it.is_visitor() && it.standing == Standing::Alive);
+        let visitors: Vec<_> = visitors.collect();
+        let (members, visitors) = tokio::join!(loads(node, &members), loads(node, &visitors));
+        let of_visitors = visitors.into_values().flatten().flat_map(|load| load.pending).collect();
+        Snapshot { members, of_visitors, instances }
     }
 
     async fn apply(&mut self, node: &Node, action: &Action) -> Result<()> {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_decisions::placement::Capacity;
-use mobula_node::NodeBuilder;
+use mobula_node::{NodeBuilder, NodeConfig};
 
 use crate::launch::subprocess::strings;
 use driver::Config;
@@ -38,7 +38,11 @@ pub struct Autoscaler(Config);
 impl Autoscaler {
     /// Creates an autoscaler that gets its nodes from `provider`.
     pub fn new(provider: impl Provider) -> Self {
-        Self(Config { provider: Arc::new(provider), policy: Policy::default(), offer: None })
+        let mut policy = Policy::default();
+        if let Ok(Some(nodes)) = NodeConfig::count("MOBULA_NODES_MAX") {
+            policy.nodes_max = nodes as usize;
+        }
+        Self(Config { provider: Arc::new(provider), policy, offer: None })
     }
 
     /// Keeps at least this many nodes of the provider. The default is 0.
@@ -47,7 +51,8 @@ impl Autoscaler {
         self
     }
 
-    /// Never has more than this many nodes of the provider. The default is 8.
+    /// Never has more than this many nodes of the provider. The default is 8, or under
+    /// `mobula manifest` its `--max-replicas`.
     pub fn max_nodes(mut self, nodes: usize) -> Self {
         self.0.policy.nodes_max = nodes;
         self
@@ -77,6 +82,12 @@ impl Autoscaler {
         let start = move |node| driver::spawn(node, self.0.clone());
         builder.label(service::LABEL).with(service::Scaling::new(Box::new(start)))
     }
+}
+
+/// Lets the autoscaler of the cluster see what a visitor waits for.
+#[cfg(feature = "cli")]
+pub(crate) fn report_demand(visitor: NodeBuilder) -> NodeBuilder {
+    visitor.with(service::Scaling::new(Box::new(|_| Box::pin(async { Ok(()) }))))
 }
 
 impl fmt::Debug for Autoscaler {

@@ -1,6 +1,6 @@
 //! The providers that come with Mobula.
 
-use futures::future::try_join_all;
+use futures::{StreamExt, stream};
 use rustix::process::Signal;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use tokio::process::Command;
 use super::provider::{Instance, Provider};
 use crate::error::{Context, OperateError, Result};
 use crate::launch::local;
-use crate::launch::ssh::RemoteNode;
+use crate::launch::ssh::{HOSTS_AT_A_TIME, RemoteNode};
 use crate::launch::state::StateDir;
 use crate::launch::subprocess::{output, strings};
 
@@ -92,15 +92,19 @@ impl SshHosts {
         Self
     }
 
-    /// Returns the spare hosts whose node is `running`, or `stopped`.
+    /// Returns the spare hosts whose node is `running`, or `stopped`. One that cannot be reached is
+    /// neither, so it is not used, and not removed either.
     async fn with_status(wanted: &str) -> Result<Vec<RemoteNode>> {
         let spares =
             std::env::var("MOBULA_SPARES").context("start the program with `mobula up`")?;
         let spares: Vec<RemoteNode> = serde_json::from_str(&spares).context("MOBULA_SPARES")?;
         let calls: Vec<_> = spares.iter().map(|host| host.control("status")).collect();
-        let statuses = try_join_all(calls).await?;
+        let statuses: Vec<_> = stream::iter(calls).buffered(HOSTS_AT_A_TIME).collect().await;
+        if let Some(Err(error)) = statuses.first().filter(|_| statuses.iter().all(Result::is_err)) {
+            return Err(error.clone());
+        }
         let hosts = spares.into_iter().zip(statuses);
-        Ok(hosts.filter_map(|(host, status)| (status == wanted).then_some(host)).collect())
+        Ok(hosts.filter_map(|(host, status)| (status.ok()? == wanted).then_some(host)).collect())
     }
 }
 
@@ -115,7 +119,8 @@ impl Provider for SshHosts {
 
     async fn add(&self) -> Result<String> {
         let host = Self::with_status("stopped").await?.into_iter().next();
-        let host = host.ok_or_else(|| OperateError::new("all spare hosts are in use"))?;
+        let host = host
+            .ok_or_else(|| OperateError::new("all spare hosts are in use or cannot be reached"))?;
         host.control("start").await?;
         Ok(host.name)
     }

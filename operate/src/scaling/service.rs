@@ -9,14 +9,14 @@ use futures::future::BoxFuture;
 use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, Reply, SpawnBoxed, protocol};
 use mobula_net::Verb;
-use mobula_node::{Node, NodeStatus, Service, StatusTable, StatusValue, WeakNode};
+use mobula_node::limits::DRAIN_TIMEOUT_DEFAULT;
+use mobula_node::{Member, Node, NodeStatus, Service, StatusTable, StatusValue, WeakNode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use super::snapshot::{NodeLoad, Offer, Phase};
 use crate::jobs::Jobs;
-use crate::lifecycle::DRAIN_TIMEOUT;
 use crate::report::ROWS_MAX;
 
 /// Marks the nodes that have this service.
@@ -120,7 +120,10 @@ impl Service for Scaling {
         for (time, decision, reason) in self.decisions.lock().iter().cloned() {
             table.push([StatusValue::Time(time), decision.into(), reason.into()]);
         }
-        vec![table]
+        // Visitors make no decisions.
+        let is_visitor = |node: Node| node.members().first().is_some_and(Member::is_visitor);
+        let is_visitor = self.node.get().and_then(WeakNode::upgrade).is_some_and(is_visitor);
+        if is_visitor { Vec::new() } else { vec![table] }
     }
 }
 
@@ -129,6 +132,6 @@ pub(super) fn own_status(node: &Node) -> Option<NodeStatus> {
 }
 
 async fn drain(node: Node, drained: Arc<AtomicBool>) {
-    node.drain(DRAIN_TIMEOUT).await;
+    node.drain(DRAIN_TIMEOUT_DEFAULT).await;
     drained.store(true, Ordering::SeqCst);
 }

@@ -36,6 +36,8 @@ pub(super) enum Phase {
 pub(super) struct Snapshot {
     /// The members by name, with `None` for those that did not answer.
     pub(super) members: BTreeMap<String, Option<NodeLoad>>,
+    /// What the visitors, such as the nodes of scripts, wait for.
+    pub(super) of_visitors: Vec<PendingDemand>,
     pub(super) instances: Result<Vec<Instance>, String>,
 }
 
@@ -71,7 +73,7 @@ impl Snapshot {
     }
 
     pub(super) fn pending(&self) -> impl Iterator<Item = &PendingDemand> {
-        self.loads().flat_map(|load| &load.pending)
+        self.loads().flat_map(|load| &load.pending).chain(&self.of_visitors)
     }
 
     /// Returns the number of actors of a group that need room. Refusals are reported for a minute

@@ -36,7 +36,11 @@ fn waiting(actors: usize) -> Snapshot {
     };
     let pending = Vec::from_iter((actors > 0).then_some(group));
     let load = NodeLoad { pending, has_work: true, ..NodeLoad::default() };
-    Snapshot { members: [("fixed".into(), Some(load))].into(), instances: Ok(Vec::new()) }
+    Snapshot {
+        members: [("fixed".into(), Some(load))].into(),
+        of_visitors: Vec::new(),
+        instances: Ok(Vec::new()),
+    }
 }
 
 /// The action of the second of two equal rounds.

@@ -5,10 +5,12 @@
 mod additions;
 mod dashboard;
 mod jobs;
+mod manifest;
 #[cfg(feature = "profiling")]
 mod profile;
 mod run;
 mod scaling;
+mod shutdown;
 mod support;
 #[cfg(feature = "otlp")]
 mod traces;

@@ -2,8 +2,9 @@
 
 use mobula_operate::providers::{JsonCommand, Kubernetes};
 use mobula_operate::{Instance, Provider};
+use serde_json::json;
 
-use crate::support::{Cluster, await_end};
+use crate::support::{Cluster, await_end, eventually};
 
 #[test]
 fn a_node_is_added_for_waiting_demand_and_removed_when_idle() {
@@ -62,4 +63,15 @@ async fn a_stateful_set_loses_only_its_last_pod() {
     assert!(provider.remove("shop-0").await.is_err());
     provider.remove("shop-1").await.unwrap();
     assert_eq!(provider.list().await.unwrap(), [Instance::new("shop-0")]);
+}
+
+#[test]
+fn a_spare_host_that_is_switched_off_does_not_stop_the_others() {
+    // It answers for every host but `off`, and notes the host whose node is to start.
+    let ssh = r#"case $* in *"-- off "*) exit 255;; *"sh start"*) echo "$*" >"$0";; esac; echo mobula-output: stopped"#;
+    let started = tempfile::NamedTempFile::new().unwrap();
+    let spare = |name| json!({"name": name, "ssh": ["sh", "-c", ssh, started.path()], "destination": name, "directory": "."});
+    let spares = json!([spare("off"), spare("on")]).to_string();
+    let _cluster = Cluster::run_with("1", &["grow-by-ssh"], &[("MOBULA_SPARES", &spares)]);
+    eventually("-- on ", || std::fs::read_to_string(&started).unwrap());
 }

@@ -27,9 +27,13 @@ pub(crate) struct Cluster {
 
 impl Process {
     pub(crate) fn start(dir: &Path, args: &[&str], env: &[(&str, &str)]) -> Self {
+        Self::of(FIXTURE.as_ref(), dir, args, env)
+    }
+
+    pub(crate) fn of(program: &Path, dir: &Path, args: &[&str], env: &[(&str, &str)]) -> Self {
         let output = NamedTempFile::new().unwrap();
         let open = || File::options().append(true).open(&output).unwrap();
-        let mut command = Command::new(FIXTURE);
+        let mut command = Command::new(program);
         command.args(args).envs(env.iter().copied()).env("TMPDIR", dir).current_dir(dir);
         Self { child: command.stdout(open()).stderr(open()).spawn().unwrap(), output }
     }

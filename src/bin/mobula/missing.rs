@@ -4,13 +4,14 @@ use clap::Error;
 use clap::error::{ContextKind, ErrorKind};
 
 /// The subcommands of each addition.
-const ADDITIONS: [(&str, &[&str]); 5] = [
+const ADDITIONS: [(&str, &[&str]); 6] = [
     ("data", &["pipeline"]),
     ("durable", &["flows", "journal"]),
     (
         "operate",
         &["run", "up", "down", "manifest", "submit", "dash", "top", "logs", "why", "profile"],
     ),
+    ("full", &["node"]),
     ("serve", &["serve"]),
     ("tasks", &["tasks", "python"]),
 ];
@@ -45,7 +46,7 @@ mod tests {
         let built_in: Vec<_> = names.filter(|name| remedy(name).is_none()).collect();
         assert_eq!(
             built_in.join(" "),
-            "keygen admit grant revoke show status tree objects pending"
+            "keygen admit grant invite revoke show status tree objects pending"
         );
         assert!(remedy("top").unwrap().contains("the feature `operate`"));
     }

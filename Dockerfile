@@ -1,0 +1,21 @@
+# Python with the package `mobula`, for `mobula manifest NAME IMAGE -- node`.
+# Drivers need the same minor version of Python: choose it with `--build-arg PYTHON=3.11`.
+ARG PYTHON=3.12
+
+FROM rust:1.95-bookworm AS rust
+
+FROM python:${PYTHON}-bookworm AS wheel
+COPY --from=rust /usr/local/cargo /usr/local/cargo
+COPY --from=rust /usr/local/rustup /usr/local/rustup
+ENV CARGO_HOME=/usr/local/cargo RUSTUP_HOME=/usr/local/rustup PATH=/usr/local/cargo/bin:$PATH
+COPY . /mobula
+RUN pip wheel --no-deps --wheel-dir /wheels /mobula/python
+
+FROM python:${PYTHON}-slim-bookworm
+RUN --mount=from=wheel,source=/wheels,target=/wheels pip install --no-cache-dir /wheels/*.whl pyarrow
+# The manifest runs its pods as this user, whose home holds the environments.
+RUN useradd --create-home --uid 65532 mobula
+USER 65532
+WORKDIR /home/mobula
+ENTRYPOINT ["mobula"]
+CMD ["node"]

@@ -1,0 +1,107 @@
+//! The part of `mobula node` that makes it a member that can be watched, scaled and given jobs.
+
+use std::path::Path;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use mobula_command::PYTHON_MARK;
+use mobula_node::{Node, NodeBuilder, NodeConfig};
+
+use crate::error::{OperateError, Result};
+use crate::launch::state::write_atomically;
+use crate::providers::{JsonCommand, Kubernetes, LocalProcesses, SshHosts};
+use crate::{Autoscaler, OperateBuilder, env, scaling};
+
+/// What the node of a script prints into its terminal: warnings, and the output of its own processes.
+const DRIVER_LOG: &str = "warn,mobula::process=info";
+
+/// The flags of `mobula node` for jobs and for autoscaling.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Jobs and autoscaling")]
+pub struct OperateArgs {
+    /// Refuse the programs of `mobula submit`.
+    #[arg(long)]
+    no_jobs: bool,
+    /// Add nodes while work waits, and remove them when they are idle. Give every node the same flags.
+    #[arg(long, value_name = "PROVIDER", group = "provider")]
+    autoscale: Option<Provider>,
+    /// The same with a program of your own, which answers requests in JSON.
+    #[arg(long, value_name = "PROGRAM", group = "provider")]
+    autoscale_with: Option<String>,
+    /// The least number of added nodes, or on Kubernetes of all pods [default: 0].
+    #[arg(long, value_name = "N", requires = "provider")]
+    min_nodes: Option<usize>,
+    /// The largest such number [default: 8, or --max-replicas of the manifest].
+    #[arg(long, value_name = "N", requires = "provider")]
+    max_nodes: Option<usize>,
+    /// How long an added node must be idle before it is removed [default: 300].
+    #[arg(long, value_name = "SECONDS", requires = "provider")]
+    idle_timeout: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Provider {
+    /// More processes on this machine, under `mobula run`.
+    Local,
+    /// The spare hosts of `mobula up`.
+    Ssh,
+    /// The pods of `mobula manifest --max-replicas`.
+    Kubernetes,
+}
+
+impl OperateArgs {
+    /// Adds jobs and the autoscaler, and lets the Python programs beside the launcher find the node.
+    ///
+    /// # Errors
+    /// Fails if the provider does not fit the launcher.
+    pub fn apply(&self, builder: NodeBuilder) -> Result<NodeBuilder> {
+        let builder = self.autoscaler()?.into_iter().fold(builder, NodeBuilder::autoscale);
+        if let Some(dir) = NodeConfig::variable("MOBULA_DIR") {
+            write_atomically(&Path::new(&dir).join(PYTHON_MARK), "")?;
+        }
+        Ok(if self.no_jobs { builder } else { builder.accept_jobs() })
+    }
+
+    fn autoscaler(&self) -> Result<Option<Autoscaler>> {
+        let needs = |variable, launcher| {
+            let wrong =
+                || OperateError::new(format!("this --autoscale works only under `{launcher}`"));
+            NodeConfig::variable(variable).ok_or_else(wrong)
+        };
+        let mut autoscaler = match (self.autoscale, &self.autoscale_with) {
+            (Some(Provider::Local), _) => {
+                needs("MOBULA_STATE", "mobula run").map(|_| Autoscaler::new(LocalProcesses))?
+            }
+            (Some(Provider::Ssh), _) => {
+                needs("MOBULA_SPARES", "mobula up").map(|_| Autoscaler::new(SshHosts))?
+            }
+            (Some(Provider::Kubernetes), _) => {
+                let name = needs("MOBULA_STATEFUL_SET", "mobula manifest --max-replicas N")?;
+                Autoscaler::new(Kubernetes::stateful_set(name))
+            }
+            (None, Some(program)) => Autoscaler::new(JsonCommand::new([program])),
+            (None, None) => return Ok(None),
+        };
+        autoscaler = self.min_nodes.into_iter().fold(autoscaler, Autoscaler::min_nodes);
+        autoscaler = self.max_nodes.into_iter().fold(autoscaler, Autoscaler::max_nodes);
+        let idle_timeout = self.idle_timeout.map(|seconds| Duration::from_secs(seconds.into()));
+        Ok(Some(idle_timeout.into_iter().fold(autoscaler, Autoscaler::idle_timeout)))
+    }
+}
+
+/// Starts a node as [`OperateBuilder::start_from_env`] does, but with these settings.
+///
+/// # Errors
+/// Fails if a variable is invalid or the node cannot start.
+pub async fn start_member(builder: NodeBuilder, config: NodeConfig) -> Result<Node> {
+    env::start(builder, config).await
+}
+
+/// Starts the node of a script, so that the dashboard and the autoscaler see its work.
+///
+/// # Errors
+/// Fails if a variable is invalid or the node cannot start.
+pub async fn start_driver(builder: NodeBuilder) -> Result<Node> {
+    let (builder, _) = env::observed(scaling::report_demand(builder), DRIVER_LOG)?;
+    builder.start().await.map_err(OperateError::new)
+}

@@ -1,0 +1,88 @@
+//! Answers the queries about the tables of a node's services.
+
+use mobula_node::{Node, StatusTable, StatusValue};
+
+use crate::report::{Problem, ROWS_MAX, Topic, row_name};
+use crate::text;
+
+const CELL_BYTES_MAX: usize = 500;
+/// With these two, the page behind a row stays below the size limit of a message.
+const DETAIL_BYTES_MAX: usize = 32 << 10;
+const ENTRY_ROWS_MAX: usize = 5;
+
+/// Returns the tables without their details, which earlier releases could not decode.
+pub(super) async fn of_topic(
+    node: &Node,
+    topic: Option<Topic>,
+    search: &str,
+    limit: usize,
+) -> Vec<StatusTable> {
+    let mut tables = node.service_tables().await;
+    tables.retain(|table| topic.is_none_or(|topic| topic == Topic::of(&table.title)));
+    let matches = |value: &StatusValue| match value {
+        StatusValue::Text(text) | StatusValue::Warning(text) => text.contains(search),
+        _ => search.is_empty(),
+    };
+    for table in &mut tables {
+        remove_details(table);
+        select(table, |row| row.iter().any(matches), limit.min(ROWS_MAX));
+    }
+    tables
+}
+
+pub(super) async fn entry(node: &Node, name: &str) -> Vec<StatusTable> {
+    let mut tables = node.service_tables().await;
+    for table in &mut tables {
+        select(table, |row| row_name(row) == Some(name), ENTRY_ROWS_MAX);
+    }
+    tables.retain(|table| !table.rows.is_empty());
+    tables
+}
+
+pub(super) async fn problems(node: &Node) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for mut table in node.service_tables().await {
+        select(&mut table, |row| warning(row).is_some(), ROWS_MAX);
+        problems.extend(table.rows.iter().map(|row| Problem {
+            table: table.title.clone(),
+            name: row_name(row).map(str::to_owned),
+            warning: warning(row).unwrap_or_default().to_owned(),
+        }));
+    }
+    problems.truncate(ROWS_MAX);
+    problems
+}
+
+fn warning(row: &[StatusValue]) -> Option<&str> {
+    row.iter().find_map(|value| match value {
+        StatusValue::Warning(text) => Some(text.as_str()),
+        _ => None,
+    })
+}
+
+fn select(table: &mut StatusTable, is_wanted: impl Fn(&[StatusValue]) -> bool, limit: usize) {
+    table.rows.retain(|row| is_wanted(row));
+    table.rows.truncate(limit);
+    for value in table.rows.iter_mut().flatten() {
+        match value {
+            StatusValue::Text(text) | StatusValue::Warning(text) => {
+                text::truncate(text, CELL_BYTES_MAX)
+            }
+            StatusValue::Detail(text) => text::truncate(text, DETAIL_BYTES_MAX),
+            _ => {}
+        }
+    }
+}
+
+fn remove_details(table: &mut StatusTable) {
+    for column in (0..table.columns.len()).rev() {
+        if table.rows.iter().any(|row| matches!(row.get(column), Some(StatusValue::Detail(_)))) {
+            table.columns.remove(column);
+            table
+                .rows
+                .iter_mut()
+                .filter(|row| row.len() > column)
+                .for_each(|row| drop(row.remove(column)));
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Assembles the nodes that run Python. Only this crate sees all the features that they consist of.
+
+use std::error::Error;
+
+use mobula::Node;
+use mobula::actors::Fault;
+use mobula::tasks::TasksBuilder;
+use mobula::tasks::command::{PythonArgs, PythonNode};
+
+#[cfg(feature = "operate")]
+pub(crate) const NODE_HELP: &str = "\
+Launchers set the key and the addresses, and MOBULA_INVITATION replaces them on another machine.
+
+  mobula run -n 3 -- mobula node      a cluster and its dashboard
+  python app.py                       in the same directory, it uses that cluster
+  mobula submit --lock uv.lock --folder . -- python train.py";
+
+/// The flags of `mobula node`.
+#[cfg(feature = "operate")]
+#[derive(Debug, clap::Args)]
+pub(crate) struct NodeArgs {
+    #[command(flatten)]
+    python: PythonArgs,
+    #[command(flatten)]
+    operate: mobula::operate::command::OperateArgs,
+}
+
+#[cfg(feature = "operate")]
+pub(crate) fn node(args: &NodeArgs) -> Result<String, Box<dyn Error>> {
+    args.python.run(async |node| {
+        let node = with_pipelines_and_services(node);
+        start(PythonNode { builder: args.operate.apply(node.builder)?, ..node }).await
+    })
+}
+
+/// `mobula python` has only tasks and actors, unless it is the node of a script.
+pub(crate) fn python(args: &PythonArgs) -> Result<String, Box<dyn Error>> {
+    args.run(async |node| {
+        start(if node.is_driver { with_pipelines_and_services(node) } else { node }).await
+    })
+}
+
+#[cfg_attr(not(any(feature = "pipelines", feature = "serve")), expect(unused_mut))]
+fn with_pipelines_and_services(mut node: PythonNode) -> PythonNode {
+    #[cfg(feature = "pipelines")]
+    {
+        use mobula::data::{Pipelines, command};
+        node.tasks = node.tasks.on_request("pipelines", command::answer_driver);
+        node.builder = node.builder.with(Pipelines::default());
+        if node.runs_python {
+            node.builder = command::host_stages(node.builder);
+        }
+    }
+    #[cfg(feature = "serve")]
+    {
+        use mobula::serve::{Serving, command};
+        node.tasks = node.tasks.on_request("services", command::answer_driver);
+        node.builder = node.builder.with(Serving::default());
+        if node.runs_python {
+            node.builder = command::host_replicas(node.builder);
+        }
+    }
+    node
+}
+
+#[cfg(feature = "operate")]
+async fn start(node: PythonNode) -> Result<Node, Fault> {
+    use mobula::node::NodeConfig;
+    use mobula::operate::{Dashboard, command};
+
+    let tasks = node.tasks.on_request("dashboard", |request| async move {
+        let url = request.node.service::<Dashboard>().and_then(|dashboard| dashboard.url());
+        Ok(serde_json::json!(url).to_string())
+    });
+    let builder = node.builder.tasks(tasks);
+    Ok(if !node.is_driver {
+        command::start_member(builder, node.config).await?
+    } else if node.has_cluster || NodeConfig::variable("MOBULA_DASHBOARD").is_some() {
+        command::start_driver(builder.config(node.config)).await?
+    } else {
+        // Nobody could read what it records.
+        builder.config(node.config).start().await?
+    })
+}
+
+#[cfg(not(feature = "operate"))]
+async fn start(node: PythonNode) -> Result<Node, Fault> {
+    Ok(node.builder.tasks(node.tasks).config(node.config).start().await?)
+}
