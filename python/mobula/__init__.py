@@ -1,31 +1,12 @@
-"""Tasks and actors of Mobula in Python.
+"""Distributed tasks, actors, pipelines and services for Python. `docs/python.md` of Mobula is the manual.
 
-    import mobula
+import mobula
 
-    @mobula.task
-    def square(n):
-        return n * n
+@mobula.task
+def square(n):
+    return n * n
 
-    print(mobula.get([square.remote(n) for n in range(4)]))
-
-A Python class can also be an actor of a program in Rust:
-
-    from mobula import Actor, serve
-
-    class Counter(Actor):
-        def __init__(self, n):
-            self.n = n
-
-        def add(self, n):
-            self.n += n
-
-        def get(self):
-            return self.n
-
-    serve(Counter)
-
-A node starts this program (`Program::python("counter.py")`), and sends it the messages of a protocol in
-Rust: `Add(i64)`, `Get(Reply<i64>)`.
+print(mobula.get([square.remote(n) for n in range(4)]))
 """
 
 import sys as _sys
@@ -34,66 +15,153 @@ from importlib.util import find_spec as _find_spec
 from types import ModuleType as _ModuleType
 from typing import TYPE_CHECKING, Any
 
-from .actor import Actor, Device, batched
-from .answer import Answer
-from .refs import Ref
-from .rights import Reply
-from .run import is_started_by_node as _is_started_by_node
-from .run import report_exceptions as _report_exceptions
-from .run import serve
-from .values import CallError, Err, Ok, Rejected, Unknown
+from . import process
+from ._aliases import Aliases as _Aliases
+from ._errors import MobulaError
+from ._process.run import is_started_by_node as _is_started_by_node
+from ._process.run import report_exceptions as _report_exceptions
+from .process import Actor, Answer, CallError, Device, Err, Ok, Ref, Rejected, Reply, Unknown, batched, serve
 
-if TYPE_CHECKING:
-    from .api import *  # noqa: F403
-    from .data import *  # noqa: F403
-
-    actor: Any
+__version__ = "0.1.0"
 
 __all__ = [
     "Actor",
+    "ActorClass",
+    "ActorDiedError",
+    "ActorHandle",
     "Answer",
+    "Asha",
     "CallError",
     "Device",
+    "Env",
+    "EnvError",
     "Err",
+    "GetTimeoutError",
+    "MobulaError",
+    "ObjectLostError",
+    "ObjectRef",
+    "ObjectStoreError",
     "Ok",
+    "Pipeline",
+    "PipelineError",
     "Ref",
     "Rejected",
+    "RemoteFunction",
     "Reply",
+    "SerializationError",
+    "Stream",
+    "TaskCancelledError",
+    "TaskError",
     "Unknown",
+    "UnschedulableError",
+    "VersionError",
+    "WorkerCrashedError",
+    "actor",
+    "as_completed",
     "batched",
+    "dashboard_url",
+    "get",
+    "init",
+    "is_initialized",
+    "kill",
+    "loguniform",
+    "lookup",
+    "put",
+    "read_csv",
+    "read_files",
+    "read_images",
+    "read_json_lines",
+    "read_parquet",
+    "read_text",
     "serve",
+    "shutdown",
+    "sql",
+    "status",
+    "sweep",
+    "task",
+    "uniform",
+    "wait",
 ]
 
-# The modules whose public names are also names of this package.
-_LAZY = ("api", "data")
+if TYPE_CHECKING:
+    from . import data as data
+    from . import serving as serving
+    from . import train as train
+    from ._tasks.actors import actor
+    from .api import (
+        ActorClass,
+        ActorDiedError,
+        ActorHandle,
+        Asha,
+        Env,
+        EnvError,
+        GetTimeoutError,
+        ObjectLostError,
+        ObjectRef,
+        ObjectStoreError,
+        RemoteFunction,
+        SerializationError,
+        Stream,
+        TaskCancelledError,
+        TaskError,
+        UnschedulableError,
+        VersionError,
+        WorkerCrashedError,
+        as_completed,
+        dashboard_url,
+        get,
+        init,
+        is_initialized,
+        kill,
+        loguniform,
+        lookup,
+        put,
+        shutdown,
+        status,
+        sweep,
+        task,
+        uniform,
+        wait,
+    )
+    from .data import (
+        Pipeline,
+        PipelineError,
+        read_csv,
+        read_files,
+        read_images,
+        read_json_lines,
+        read_parquet,
+        read_text,
+        sql,
+    )
+else:
 
-
-def __getattr__(name: str) -> Any:
-    """Imports the rest at its first use, so that actors of Rust programs need no cloudpickle."""
-    if name.isidentifier() and not name.startswith("_"):
-        if _find_spec(f"{__name__}.{name}"):
+    def __getattr__(name: str) -> Any:
+        """Imports the rest at its first use, so that actors of Rust programs need no cloudpickle."""
+        if name in __all__:
+            modules = (_import_module(f"{__name__}.{it}") for it in ("api", "data"))
+            return globals().setdefault(name, next(getattr(it, name) for it in modules if name in it.__all__))
+        if name.isidentifier() and not name.startswith("_") and _find_spec(f"{__name__}.{name}"):
             return _import_module(f"{__name__}.{name}")
-        for module in map(__getattr__, _LAZY):
-            if name in module.__all__:
-                return globals().setdefault(name, getattr(module, name))
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
+    def __dir__() -> list[str]:
+        return [*{*globals(), *__all__}]
 
-def __dir__() -> list[str]:
-    modules = _LAZY if _find_spec("cloudpickle") else ()
-    return [*globals(), *(name for module in modules for name in __getattr__(module).__all__)]
+    class _ActorModule(_ModuleType):
+        """`mobula.actor` is the decorator for classes. It also stays the module that has `Actor`."""
 
+        def __call__(self, /, *args: Any, **options: Any) -> Any:
+            from ._tasks.actors import actor
 
-class _ActorModule(_ModuleType):
-    """`mobula.actor` is both the module of `Actor` and the decorator for classes."""
+            return actor(*args, **options)
 
-    def __call__(self, /, *args: Any, **options: Any) -> Any:
-        from .tasks.actors import actor
+    actor = _sys.modules[Actor.__module__]
+    actor.__class__ = _ActorModule
+    if not _find_spec("cloudpickle"):
+        __all__ = ["MobulaError", *process.__all__]
 
-        return actor(*args, **options)
-
-
-_sys.modules[f"{__name__}.actor"].__class__ = _ActorModule
+_sys.meta_path.insert(0, _Aliases())
 
 if _is_started_by_node():
     # Exceptions that end the program before it serves are reported, too.

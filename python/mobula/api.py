@@ -1,10 +1,11 @@
 """The names for tasks and actors, which `mobula` imports at their first use."""
 
-from .sweeps import Asha, loguniform, sweep, uniform
-from .tasks.actors import ActorClass, ActorHandle, kill, lookup
-from .tasks.driver import init, is_initialized, shutdown, status
-from .tasks.errors import (
+from ._tasks.actors import ActorClass, ActorHandle, kill, lookup
+from ._tasks.driver import dashboard_url, init, is_initialized, shutdown, status
+from ._tasks.env import Env
+from ._tasks.errors import (
     ActorDiedError,
+    EnvError,
     GetTimeoutError,
     MobulaError,
     ObjectLostError,
@@ -16,15 +17,18 @@ from .tasks.errors import (
     VersionError,
     WorkerCrashedError,
 )
-from .tasks.functions import RemoteFunction, task
-from .tasks.objects import ObjectRef, as_completed, get, put, wait
-from .tasks.streams import Stream
+from ._tasks.functions import RemoteFunction, task
+from ._tasks.objects import ObjectRef, as_completed, get, put, wait
+from ._tasks.streams import Stream
+from .sweeps import Asha, loguniform, sweep, uniform
 
 __all__ = [
     "ActorClass",
     "ActorDiedError",
     "ActorHandle",
     "Asha",
+    "Env",
+    "EnvError",
     "GetTimeoutError",
     "MobulaError",
     "ObjectLostError",
@@ -39,6 +43,7 @@ __all__ = [
     "VersionError",
     "WorkerCrashedError",
     "as_completed",
+    "dashboard_url",
     "get",
     "init",
     "is_initialized",

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 import os
-import pickle
 import subprocess
 import sys
 import tempfile
@@ -21,11 +20,14 @@ from functools import partial
 from importlib.util import find_spec
 from typing import Any, Callable, Union
 
-import cloudpickle
-
-from .tasks.driver import OWN_GROUP, find_binary
-from .tasks.errors import MobulaError
-from .tasks.options import parse_bytes
+from ._tasks import features, parcel
+from ._tasks.driver import cluster_session
+from ._tasks.environment import Setup
+from ._tasks.errors import MobulaError, SerializationError
+from ._tasks.node import OWN_GROUP, find_binary
+from ._tasks.options import parse_bytes
+from ._tasks.session import Session
+from ._tasks.signatures import Signature
 
 __all__ = [
     "Pipeline",
@@ -41,6 +43,9 @@ __all__ = [
 
 Path = Union[str, "os.PathLike[str]"]
 Function = Callable[[Any], Any]
+
+# Earlier ones cannot join tables that are larger than their memory.
+DATAFUSION_VERSION_MIN = 55
 
 
 class PipelineError(MobulaError):
@@ -103,7 +108,7 @@ def sql(query: str, /, **tables: Pipeline) -> Pipeline:
             raise TypeError(f"the table `{name}` must be a source without stages, such as `read_csv(...)`")
     described = [(name, {"source": table.source, "stages": []}) for name, table in tables.items()]
     # Without the package, a program that was built with the feature `sql` uses its own DataFusion.
-    interpreter = sys.executable if find_spec("datafusion") else None
+    interpreter = sys.executable if _has_datafusion() else None
     return Pipeline({"Sql": {"query": query, "tables": described, "interpreter": interpreter}})
 
 
@@ -150,6 +155,7 @@ class Pipeline:
         if not isinstance(cls, type) or "__call__" not in dir(cls):
             remedy = "pass its arguments as `args=`, or use `map` for a function"
             raise TypeError(f"`ask` takes a class with `__call__(self, table)`, not an instance; {remedy}")
+        Signature.of(cls, cls.__name__).check(args, kwargs or {})
         bounds = (replicas, replicas) if isinstance(replicas, int) else replicas
         new = _Stage(
             name or _name_of(cls), (partial(cls, *args, **(kwargs or {})),), bounds, rows, gpus, timeout
@@ -171,12 +177,16 @@ class Pipeline:
     ) -> Report:
         """Runs the job, or continues it if the folder has a part of it. Raises `PipelineError` if it fails.
 
-        The job has a node of its own, which offers `gpus` GPUs. With the last four arguments it joins a
-        cluster, and shares the work with the nodes that run the same job.
+        This machine reads and writes. The stages run on the cluster of this program, if it has one of
+        `mobula node`. Otherwise, and with any of the last five arguments, the job has a node of its own.
+        That offers `gpus` GPUs, and shares the work with the nodes at `address` that run the same job.
         """
         if (address or listen) and not (key and certificate):
             raise ValueError("a cluster needs `key` and `certificate`: see `mobula admit --help`")
-        if not gpus and any(isinstance(stage, _Stage) and stage.gpus for stage in self.stages):
+        session = (
+            None if gpus or address or listen or key or certificate else cluster_session("mobula.code.stage")
+        )
+        if not (session or gpus) and any(isinstance(stage, _Stage) and stage.gpus for stage in self.stages):
             raise PipelineError("a stage needs a GPU: pass the number on this host, `write_parquet(gpus=1)`")
         node = {
             "gpus": gpus,
@@ -186,10 +196,41 @@ class Pipeline:
             "certificate": certificate,
         }
         limits = {"memory": parse_bytes(memory), "bad_rows_max": bad_rows_max, "piece_rows": piece_rows}
-        with tempfile.TemporaryDirectory(prefix="mobula-stages-") as code:
-            stages = [it.describe(code) if isinstance(it, _Stage) else it for it in self.stages]
-            pipeline = {"source": self.source, "stages": stages}
-            return _run({"pipeline": pipeline, "folder": os.path.expanduser(folder), "node": node, **limits})
+        request = {"folder": os.path.expanduser(folder), "node": node, **limits}
+        answer = self._run_on(session, request) if session else self._run_alone(request)
+        if "error" in answer:
+            raise PipelineError(answer["error"])
+        return Report(text=answer["text"], **answer["report"])
+
+    def _run_on(self, session: Session, request: dict[str, Any]) -> Any:
+        parcels: list[bytes] = []
+
+        def send(stage: _Stage) -> dict[str, Any]:
+            parcels.append(stage.packed(session.setup))
+            return {"code": "", "sent": len(parcels) - 1}
+
+        aws = [(name.lower(), value) for name, value in os.environ.items() if name.startswith("AWS_")]
+        request = {**request, "pipeline": self._described(send), "directory": os.getcwd(), "aws": aws}
+        try:
+            return features.ask(session, "pipelines", request, parcels)
+        except MobulaError as error:
+            raise PipelineError(str(error)) from None
+
+    def _run_alone(self, request: dict[str, Any]) -> Any:
+        with tempfile.TemporaryDirectory(prefix="mobula-stages-") as folder:
+
+            def write(stage: _Stage) -> dict[str, Any]:
+                if not find_spec("pyarrow"):
+                    raise PipelineError("stages in Python need pyarrow: run `pip install pyarrow`")
+                with tempfile.NamedTemporaryFile(dir=folder, delete=False) as file:
+                    file.write(stage.packed(Setup.for_this_host()))
+                return {"code": file.name}
+
+            return _run_process({**request, "pipeline": self._described(write)})
+
+    def _described(self, code_of: Callable[[_Stage], dict[str, Any]]) -> dict[str, Any]:
+        stages = [it.described(code_of(it)) if isinstance(it, _Stage) else it for it in self.stages]
+        return {"source": self.source, "stages": stages}
 
 
 @dataclass(frozen=True)
@@ -202,28 +243,21 @@ class _Stage:
     gpus: float
     timeout: float
 
-    def describe(self, folder: str) -> dict[str, Any]:
-        """Writes the code to a file in `folder`."""
-        if not find_spec("pyarrow"):
-            raise PipelineError("stages in Python need pyarrow: run `pip install pyarrow`")
-        with tempfile.NamedTemporaryFile(dir=folder, delete=False) as file:
-            pickle.dump([os.path.abspath(entry) for entry in sys.path], file)
-            file.write(self._pickled())
+    def described(self, code: dict[str, Any]) -> dict[str, Any]:
         limits = {
             "replicas": self.replicas,
             "rows": self.rows,
             "gpus": self.gpus,
             "timeout_ms": round(self.timeout * 1000),
         }
-        return {"Python": {"name": self.name, "interpreter": sys.executable, "code": file.name, **limits}}
+        return {"Python": {"name": self.name, "interpreter": sys.executable, **code, **limits}}
 
-    def _pickled(self) -> bytes:
-        makers = self.makers
+    def packed(self, setup: Setup) -> bytes:
         try:
-            return bytes(cloudpickle.dumps(lambda: [make() for make in makers]))
-        except Exception as error:
+            return parcel.pack(self.makers, "the stage", setup)
+        except SerializationError as error:
             remedy = "create that value in the `__init__` of a class, and use `ask`"
-            raise PipelineError(f"cannot send `{self.name}` to a process: {error}; {remedy}") from error
+            raise PipelineError(f"cannot send `{self.name}` to a process: {error}; {remedy}") from None
 
 
 def _read(kind: str, path: Path, keep_text: str | Sequence[str] = ()) -> Pipeline:
@@ -242,7 +276,15 @@ def _name_of(function: Any) -> str:
     return str(getattr(function, "__name__", type(function).__name__))
 
 
-def _run(request: dict[str, Any]) -> Report:
+def _has_datafusion() -> bool:
+    from importlib import metadata
+
+    with suppress(metadata.PackageNotFoundError):
+        return int(metadata.version("datafusion").partition(".")[0]) >= DATAFUSION_VERSION_MIN
+    return False
+
+
+def _run_process(request: dict[str, Any]) -> Any:
     """The node stops when its standard input closes, so it never outlives this program."""
     line = json.dumps(request, default=os.fspath)
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8", **OWN_GROUP}
@@ -255,7 +297,4 @@ def _run(request: dict[str, Any]) -> Report:
         raise PipelineError(
             f"`mobula pipeline` ended with status {node.returncode}; run the job again to continue"
         )
-    answer = json.loads(output)
-    if "error" in answer:
-        raise PipelineError(answer["error"])
-    return Report(text=answer["text"], **answer["report"])
+    return json.loads(output)

@@ -8,9 +8,9 @@ from types import SimpleNamespace
 from typing import Any
 
 from . import api
+from ._tasks.actors import actor
+from ._tasks.options import COUNT_MAX
 from .api import ObjectRef, get, is_initialized, put, shutdown
-from .tasks.actors import actor
-from .tasks.options import COUNT_MAX
 
 __all__ = [
     "ObjectRef",
@@ -58,7 +58,7 @@ _INSTEAD = {
     "namespace": "a prefix in the names of actors",
     "nodes": "`mobula.status()`",
     "retry_exceptions": "a loop inside the task",
-    "runtime_env": "`mobula.init(code=...)`",
+    "runtime_env": "`env=mobula.Env(...)`",
     "scheduling_strategy": "`labels=` or `resources=`",
     "serve": "`mobula.serving`",
     "train": "`mobula.train.run`",
@@ -105,7 +105,7 @@ def init(address: str | None = None, *, ignore_reinit_error: bool = False, **opt
     if set(options.get("runtime_env") or ()) == {"working_dir"}:
         options["code"] = options.pop("runtime_env")["working_dir"]
     if not (ignore_reinit_error and is_initialized()):
-        api.init(() if address is None or address == "local" else address, **_translated(options))
+        api.init(() if address in (None, "auto") else address or (), **_translated(options))
 
 
 def wait(refs: Any, *, num_returns: int = 1, timeout: float | None = None, fetch_local: bool = True) -> Any:

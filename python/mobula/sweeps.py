@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Iterator, Mapping
 from importlib import import_module
 from random import Random
 from typing import Any, Callable, NamedTuple
 
-from .tasks.actors import actor
-from .tasks.driver import status
-from .tasks.functions import task
-from .tasks.objects import get, put, wait
+from ._tasks.actors import actor
+from ._tasks.driver import status
+from ._tasks.errors import TaskCancelledError
+from ._tasks.functions import task
+from ._tasks.objects import get, put, wait
 
 
 class Trial(NamedTuple):
@@ -81,8 +83,10 @@ def sweep(
 
     `space` maps names to lists or ranges to choose from, to distributions such as `loguniform`, or to
     constants. With an Optuna `study`, it is a function from an Optuna trial to the parameters, and the
-    study sets the direction. `parallel` trials run at a time, by default as many as fit, with the task
-    `options`. A failed trial is recorded; its error is raised only if all have failed.
+    study sets the direction. Its pruner is not asked: use `stop`, or raise `optuna.TrialPruned`.
+
+    `parallel` trials run at a time, by default as many as fit, with the task `options`. A failed trial is
+    recorded; its error is raised only if all have failed.
     """
     if trials < 1 or (parallel is not None and parallel < 1):
         raise ValueError("`trials` and `parallel` must be at least 1")
@@ -98,6 +102,8 @@ def sweep(
 
 
 class _RandomSearch:
+    is_exhausted = False
+
     def __init__(self, space: Mapping[str, Any], seed: int) -> None:
         self.space, self.random = space, Random(seed)
 
@@ -106,6 +112,9 @@ class _RandomSearch:
 
     def tell(self, trial: Trial) -> None:
         """Random search does not depend on results."""
+
+    def abandon(self, error: Exception) -> None:
+        """It keeps no record of trials."""
 
     def _draw(self, choices: Any) -> Any:
         if isinstance(choices, (list, range)):
@@ -119,6 +128,7 @@ class _OptunaSearch:
             raise TypeError("with a study, `space` is a function from an Optuna trial to the parameters")
         self.suggest, self.study = suggest, study
         self.asked: dict[int, Any] = {}
+        self.is_exhausted = False
 
     def ask(self, number: int) -> dict[str, Any]:
         self.asked[number] = self.study.ask()
@@ -128,25 +138,39 @@ class _OptunaSearch:
         asked, states = self.asked.pop(trial.number), import_module("optuna.trial").TrialState
         for step, value in enumerate(trial.values, 1):
             asked.report(value, step)
-        if trial.error or trial.pruned:
-            self.study.tell(asked, state=states.FAIL if trial.error else states.PRUNED)
-        else:
-            self.study.tell(asked, trial.values[-1])
+        try:
+            if trial.error or trial.pruned:
+                self.study.tell(asked, state=states.FAIL if trial.error else states.PRUNED)
+            else:
+                self.study.tell(asked, trial.values[-1])
+        except RuntimeError as error:
+            # A sampler that has tried everything calls `Study.stop`, which works only in `Study.optimize`.
+            if "Study.stop" not in str(error):
+                raise
+            self.is_exhausted = True
+
+    def abandon(self, error: Exception) -> None:
+        for number in list(self.asked):
+            self.tell(Trial(number, {}, [], error=error))
 
 
 def _run_all(start: Callable[[Trial], Any], search: Any, count: int, parallel: int) -> Iterator[Trial]:
     running: dict[Any, Trial] = {}
+    number = 0
     try:
-        for number in range(count):
-            trial = Trial(number, search.ask(number), [])
-            running[start(trial)] = trial
-            while len(running) >= (parallel if number + 1 < count else 1):
+        while running or (number < count and not search.is_exhausted):
+            if len(running) < parallel and number < count and not search.is_exhausted:
+                trial = Trial(number, search.ask(number), [])
+                running[start(trial)] = trial
+                number += 1
+            else:
                 finished = _next_finished(running)
                 search.tell(finished)
                 yield finished
     finally:
         for ref in running:
             ref.cancel()
+        search.abandon(TaskCancelledError("the sweep has ended"))
 
 
 def _next_finished(running: dict[Any, Trial]) -> Trial:
@@ -160,21 +184,29 @@ def _next_finished(running: dict[Any, Trial]) -> Trial:
 
 
 def _run_trial(trial: Trial, objective: Any, sign: int, stop: Asha | None, judge: Any) -> Any:
-    result, values = objective(trial.params), []
-    for step, value in enumerate(map(float, result if isinstance(result, Iterator) else [result]), 1):
-        if math.isnan(value):
-            raise ValueError(f"the objective is NaN after step {step}")
-        values.append(value)
-        if stop and stop.is_rung(step) and not get(judge.continues.remote(trial.number, step, sign * value)):
-            return values, True
+    values: list[float] = []
+    try:
+        result = objective(trial.params)
+        for step, value in enumerate(map(float, result if isinstance(result, Iterator) else [result]), 1):
+            if math.isnan(value):
+                raise ValueError(f"the objective is NaN after step {step}")
+            values.append(value)
+            if (
+                stop
+                and stop.is_rung(step)
+                and not get(judge.continues.remote(trial.number, step, sign * value))
+            ):
+                return values, True
+    except getattr(sys.modules.get("optuna"), "TrialPruned", ()):
+        return values, True
     if not values:
         raise ValueError("the objective yielded no value")
     return values, False
 
 
 def _result(trials: list[Trial], sign: int) -> SweepResult:
-    errors = [trial.error for trial in trials if trial.error is not None]
-    if len(errors) == len(trials):
-        raise errors[0]
-    valid = (trial for trial in trials if trial.error is None)
+    valid = [trial for trial in trials if trial.error is None and trial.values]
+    if not valid:
+        errors = (trial.error for trial in trials if trial.error is not None)
+        raise next(errors, ValueError("all trials were pruned before their first value"))
     return SweepResult(min(valid, key=lambda trial: (trial.pruned, sign * trial.values[-1])), trials)

@@ -8,8 +8,8 @@ import sys
 from collections import deque
 from pathlib import Path
 
-from mobula.pack import Extension, reader, writer
-from mobula.wire import CREDIT, FAILED, HELLO, LOG, MESSAGE, PONG, READY, REPLY, START, Wire
+from mobula._process.pack import Extension, reader, writer
+from mobula._process.wire import CREDIT, FAILED, HELLO, LOG, MESSAGE, PONG, READY, REPLY, START, Wire
 
 FOLDER = Path(__file__).parent
 # Nothing here takes longer unless it hangs.

@@ -3,8 +3,8 @@
 import unittest
 
 from fake import FakeNode, reply, stream
-from mobula.pack import Extension
-from mobula.wire import CREDIT, DOWN, ENDED, FAILED, FORGET, MESSAGE, MONITOR, REPLY, STOP
+from mobula._process.pack import Extension
+from mobula._process.wire import CREDIT, DOWN, ENDED, FAILED, FORGET, MESSAGE, MONITOR, REPLY, STOP
 
 REFERENCE = 2
 

@@ -4,7 +4,7 @@ import random
 import unittest
 from time import monotonic
 
-from mobula.pack import MALFORMED, Extension, reader, writer
+from mobula._process.pack import MALFORMED, Extension, reader, writer
 
 FUZZ_S = 0.5
 

@@ -7,9 +7,9 @@ import unittest
 from struct import pack, unpack
 
 from fake import FakeNode, reply
-from mobula.pack import Extension
-from mobula.segments import INLINE_BYTES_MAX, SEGMENT_BYTES_MIN, memory
-from mobula.wire import FREE, REPLY, SEGMENT
+from mobula._process.pack import Extension
+from mobula._process.segments import INLINE_BYTES_MAX, SEGMENT_BYTES_MIN, memory
+from mobula._process.wire import FREE, REPLY, SEGMENT
 
 HAS_NUMPY = importlib.util.find_spec("numpy") is not None
 LARGE = INLINE_BYTES_MAX + 1

@@ -7,11 +7,11 @@ from array import array
 from math import isnan
 
 from fake import FakeNode, reply, stream
-from mobula.node import Node
-from mobula.pack import Extension, reader
-from mobula.rights import Reply
-from mobula.values import Unsendable
-from mobula.wire import HEADER, LOG, REPLY, SAVE
+from mobula._process.node import Node
+from mobula._process.pack import Extension, reader
+from mobula._process.rights import Reply
+from mobula._process.values import Unsendable
+from mobula._process.wire import HEADER, LOG, REPLY, SAVE
 
 # What the values below are written with. Those of a library that is not there are left out.
 PROGRAM = """

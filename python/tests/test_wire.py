@@ -8,8 +8,8 @@ import unittest
 from time import monotonic
 
 from fake import FOLDER, PATIENCE_S, FakeNode, reply
-from mobula.node import Node
-from mobula.wire import (
+from mobula._process.node import Node
+from mobula._process.wire import (
     BODY_BYTES_MAX,
     DOWN,
     ENDED,

@@ -13,11 +13,9 @@ from importlib import import_module
 from multiprocessing import Pipe
 from typing import Any, Callable, NoReturn
 
-import cloudpickle
-
-from ..tasks import raised
-from ..tasks.errors import WorkerCrashedError
-from ..tasks.output import task_name
+from .._tasks import pickling, raised
+from .._tasks.errors import WorkerCrashedError
+from .._tasks.output import task_name
 from .result import Checkpoint, Report
 
 # The longest that a request to stop waits behind a poll.
@@ -46,7 +44,9 @@ class Worker:
         A `state` from any one rank is enough to restart from. A `shard` counts once every rank has sent
         one for this step.
         """
-        pickles = [None if part is None else cloudpickle.dumps(part) for part in (state, shard)]
+        pickles = [
+            None if part is None else pickling.standalone(part, "the state") for part in (state, shard)
+        ]
         _send(self._pipe, "report", (Report(self.rank, step, metrics), *pickles))
 
 
@@ -120,7 +120,7 @@ class Agent:
 
 
 def _send(pipe: Any, kind: str, content: Any) -> None:
-    pipe.send_bytes(cloudpickle.dumps((kind, content)))
+    pipe.send_bytes(pickling.standalone((kind, content), f"the {kind}"))
 
 
 def _echo(descriptor: int, name: str) -> None:

@@ -8,11 +8,11 @@ import sys
 from contextlib import closing
 from typing import Any, Callable
 
-from ..tasks import raised
-from ..tasks.actors import ActorHandle, actor, kill
-from ..tasks.driver import status
-from ..tasks.errors import UnschedulableError
-from ..tasks.objects import get, put, wait
+from .._tasks import raised
+from .._tasks.actors import ActorHandle, actor, kill
+from .._tasks.driver import status
+from .._tasks.errors import UnschedulableError
+from .._tasks.objects import get, put, wait
 from .agent import Agent
 from .placing import PLACE_TIMEOUT_S, Member, place, reset
 from .result import Result

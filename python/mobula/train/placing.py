@@ -7,10 +7,10 @@ import sys
 import time
 from typing import Any, Callable, NamedTuple
 
-from ..tasks.actors import ActorHandle, kill
-from ..tasks.driver import status
-from ..tasks.errors import ActorDiedError
-from ..tasks.objects import ObjectRef, get, wait
+from .._tasks.actors import ActorHandle, kill
+from .._tasks.driver import status
+from .._tasks.errors import ActorDiedError
+from .._tasks.objects import ObjectRef, get, wait
 from .agent import Agent
 
 # How long the smallest gang may wait for room.

@@ -13,7 +13,7 @@ from unittest import mock
 
 import mobula
 import numpy as np
-from mobula.tasks.driver import current, find_binary
+from mobula._tasks.driver import current, find_binary
 from support import PATIENCE_S, TestCase, eventually, get, has_ended
 
 SOAK_TASKS = int(os.environ.get("MOBULA_SOAK_TASKS", "1000"))
@@ -144,7 +144,7 @@ class Cluster(TestCase):
 
     def test_different_versions_are_both_named(self):
         self.start("a")
-        with mock.patch("mobula.tasks.driver.python_version", lambda: "2.7"):
+        with mock.patch("mobula._tasks.driver.python_version", lambda: "2.7"):
             self.join("old")
         self.assertRaisesRegex(mobula.VersionError, r"Python 2\.7.*has 3\.", get, mobula.task(abs).remote(1))
         self.join("new")

@@ -1,0 +1,1 @@
+"""The processes that a pipeline starts. `mobula.data` has the public names."""

@@ -1,0 +1,105 @@
+"""Stages of a pipeline in Python, which receive and return pyarrow tables."""
+
+from __future__ import annotations
+
+import logging
+import sys
+import traceback
+from collections.abc import Mapping
+from typing import Any, Callable
+
+import pyarrow as pa
+
+from .._process.actor import Actor
+from .._process.run import serve
+from .._text import readable
+
+# `{"Arrow": IPC stream}` or `{"Failed": reason}`.
+Batch = dict[str, Any]
+
+
+def stage(method: Callable[[Any, pa.Table], Any]) -> Callable[[Any, Batch], Batch]:
+    """Lets a method of an actor handle a message `(Batch, Reply<Batch>)` of a program in Rust.
+
+    The method gets a table that points into shared memory. It returns a table, a record batch, a
+    dictionary of columns or a data frame. An exception fails the batch, and the actor continues.
+    """
+
+    def handle(self: Any, batch: Batch) -> Batch:
+        if "Arrow" not in batch:
+            return batch
+        try:
+            table = pa.ipc.open_stream(pa.py_buffer(batch["Arrow"])).read_all()
+            return {"Arrow": encode(as_table(method(self, table)))}
+        except Exception as error:
+            return {"Failed": describe(error)}
+
+    return handle
+
+
+class Pickled(Actor):
+    """Runs the functions or the class that `mobula.data` has written to a file."""
+
+    def __init__(self, path: str | None = None) -> None:
+        from .._tasks import parcel
+
+        # As in a script. Actors log from INFO on, at which libraries report every batch.
+        logging.getLogger().setLevel(logging.WARNING)
+        self.functions = [make() for make in parcel.load(path or sys.argv[1])]
+
+    @stage
+    def apply(self, table: pa.Table) -> Any:
+        had_rows = table.num_rows > 0
+        for function in self.functions:
+            table = as_table(function(table))
+            if had_rows and table.num_rows == 0:
+                break
+        return table
+
+
+def as_table(value: Any) -> pa.Table:
+    if isinstance(value, pa.Table):
+        return value
+    if isinstance(value, Mapping):
+        return pa.table({name: as_column(name, column) for name, column in value.items()})
+    if type(value).__module__.partition(".")[0] == "pandas":
+        is_data = any(name is not None and name not in value.columns for name in value.index.names)
+        return pa.Table.from_pandas(value, preserve_index=is_data)
+    if hasattr(value, "__arrow_c_stream__"):
+        return pa.table(value)
+    raise TypeError(f"return a table or a dictionary of columns, not {type(value).__name__}")
+
+
+def as_column(name: str, values: Any) -> Any:
+    """A numpy matrix becomes a column of vectors."""
+    if isinstance(values, (str, bytes, int, float)):
+        raise TypeError(f"`{name}` is a single value; a stage gets many rows, so return a list for them")
+    if getattr(values, "ndim", 1) == 2:
+        return pa.FixedSizeListArray.from_arrays(pa.array(values.reshape(-1)), values.shape[1])
+    return values
+
+
+def encode(table: pa.Table) -> memoryview:
+    sink = pa.BufferOutputStream()
+    with pa.ipc.new_stream(sink, table.schema) as writer:
+        writer.write_table(table)
+    return memoryview(sink.getvalue())
+
+
+def describe(error: Exception) -> str:
+    """The exception with its innermost line outside of installed libraries."""
+    frames = traceback.extract_tb(error.__traceback__)
+    own = [
+        f" {place(frame)}"
+        for frame in frames
+        if "-packages" not in frame.filename and not frame.filename.endswith((__file__, ".pxi", ".pyx"))
+    ]
+    return readable(f"{type(error).__name__}: {error}{own[-1] if own else ''}")
+
+
+def place(frame: traceback.FrameSummary) -> str:
+    return f"in `{frame.name}` at {frame.filename}:{frame.lineno}"
+
+
+if __name__ == "__main__":
+    serve(Pickled)

@@ -1,0 +1,41 @@
+"""Forwards the records of `logging` to the log of the node."""
+
+from __future__ import annotations
+
+import logging
+import sys
+from typing import TYPE_CHECKING
+
+from .._text import readable
+from .wire import LOG
+
+if TYPE_CHECKING:
+    from .node import Node
+
+
+def join(node: Node) -> None:
+    """Forwards records of the level INFO and above, or of that set with `logging.getLogger().setLevel`."""
+    root = logging.getLogger()
+    root.addHandler(NodeLog(node))
+    if root.level == logging.WARNING:
+        root.setLevel(logging.INFO)
+
+
+class NodeLog(logging.Handler):
+    def __init__(self, node: Node) -> None:
+        super().__init__()
+        self.node = node
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Forwards a record. One that cannot be formatted is reported like in every handler."""
+        try:
+            message = readable(self.format(record))
+            if self.node.wire.is_left:
+                # A fork of the actor has no way to the node but this.
+                print(message, file=sys.stderr)
+                return
+            # From 1 for errors to 5 for traces.
+            level = min(max(5 - record.levelno // 10, 1), 5)
+            self.node.tell(LOG, level, {"target": readable(record.name), "message": message})
+        except Exception:
+            self.handleError(record)

@@ -1,0 +1,1 @@
+"""Classes as HTTP services. `mobula.serving` has the public names."""

@@ -1,0 +1,135 @@
+"""What workers take over from their driver: modules, directory, and the versions that they must match."""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import sys
+from contextlib import suppress
+from typing import NamedTuple
+
+from .._process.segments import memory
+from .errors import VersionError
+
+CODE_BYTES_MAX = 64 << 20
+# Set for the node that a driver starts, whose workers see the same files as the driver.
+DRIVER_VARIABLE = "MOBULA_DRIVER"
+
+
+class Setup(NamedTuple):
+    driver: str
+    python: str
+    #: None if the versions of packages may differ.
+    packages: dict[str, str] | None
+    path: list[str]
+    #: A zip archive of modules.
+    code: bytes
+    #: Workers on this host, if there is one, also take over the path and the directory.
+    host: str = ""
+    directory: str = ""
+    #: And these variables, which are sent only to a cluster that lies wholly on this machine.
+    variables: dict[str, str] | None = None
+
+    @classmethod
+    def for_this_host(cls) -> Setup:
+        path = [os.path.abspath(entry) for entry in sys.path]
+        return cls(os.urandom(8).hex(), python_version(), None, path, b"", host_id(), os.getcwd())
+
+    def apply(self) -> None:
+        """The node describes the `Env` of a process in the variables that begin with `MOBULA_ENV_`."""
+        folder = os.environ.get("MOBULA_ENV_FOLDER")
+        is_near = bool(self.host) and self.host == host_id()
+        if is_near or os.environ.get(DRIVER_VARIABLE) == self.driver:
+            own = [it for it in self.path if not _has_own_packages() or _is_source_folder(it)]
+            sys.path[:] = dict.fromkeys(own + sys.path)
+        if is_near:
+            self._take_variables()
+            with suppress(OSError):
+                os.chdir(folder or self.directory)
+        if folder:
+            sys.path.insert(0, folder)
+        if self.code:
+            # An archive without a name leaves nothing behind when the worker is killed.
+            descriptor = memory()
+            with open(descriptor, "wb", closefd=False) as file:
+                file.write(self.code)
+            sys.path.insert(0, f"/proc/{os.getpid()}/fd/{descriptor}")
+
+    def check_python(self) -> None:
+        if self.python != python_version():
+            raise VersionError(_mismatch("Python", self.python, python_version()))
+
+    def check_packages(self) -> None:
+        """Compares the packages that both sides have imported."""
+        if not self.packages or _has_own_packages():
+            return
+        for name, ours in package_versions().items():
+            theirs = self.packages.get(name, ours)
+            if theirs != ours:
+                raise VersionError(f"{_mismatch(name, theirs, ours)}, or use `init(check_versions=False)`")
+
+    def _take_variables(self) -> None:
+        kept = {"CUDA_VISIBLE_DEVICES", *os.environ.get("MOBULA_ENV_VARIABLES", "").split("=")} & {
+            *os.environ
+        }
+        kept |= {"PATH", "PYTHONPATH", "VIRTUAL_ENV"} if _has_own_packages() else set()
+        given = (self.variables or {}).items()
+        os.environ.update(
+            {name: it for name, it in given if name not in kept and not name.startswith("MOBULA_")}
+        )
+
+
+def host_id() -> str:
+    """Equal for the processes of one user that see the same files."""
+    with suppress(OSError), open("/proc/sys/kernel/random/boot_id") as boot:
+        return f"{boot.read().strip()} {os.stat('/proc/self/ns/mnt').st_ino} {os.geteuid()}"
+    return ""
+
+
+def python_version() -> str:
+    return f"{sys.version_info.major}.{sys.version_info.minor}"
+
+
+def package_versions() -> dict[str, str]:
+    """The versions of the imported packages, without build tags such as `+cpu`."""
+    modules = ((name, module) for name, module in sys.modules.copy().items() if "." not in name)
+    versions = ((name, getattr(module, "__dict__", {}).get("__version__")) for name, module in modules)
+    return {name: text.split("+")[0] for name, text in versions if isinstance(text, str) and name[0] != "_"}
+
+
+def pack_code(folder: str | os.PathLike[str]) -> bytes:
+    """Archives the modules in a folder, without virtual environments."""
+    import zipfile
+
+    if not os.path.isdir(folder):
+        raise NotADirectoryError(f"`code` must be a folder with modules, and {str(folder)!r} is none")
+    file = io.BytesIO()
+    with zipfile.ZipFile(file, "w", strict_timestamps=False) as archive:
+        for parent, folders, names in os.walk(folder):
+            folders[:] = [name for name in folders if _may_be_package(parent, name)]
+            paths = [os.path.join(parent, name) for name in folders + [n for n in names if n.endswith(".py")]]
+            for path in filter(os.path.exists, paths):
+                archive.write(path, os.path.relpath(path, folder))
+            if file.tell() > CODE_BYTES_MAX:
+                raise ValueError(f"{folder} has over {CODE_BYTES_MAX >> 20} MiB of modules: name a subfolder")
+    return file.getvalue()
+
+
+def _has_own_packages() -> bool:
+    return "MOBULA_ENV_PACKAGES" in os.environ
+
+
+def _is_source_folder(entry: str) -> bool:
+    """Whether an entry of `sys.path` has neither installed packages nor a standard library."""
+    return not re.search(r"-packages($|/)|/lib(64)?/python[\d.]+($|/|zip)", entry)
+
+
+def _may_be_package(parent: str, name: str) -> bool:
+    marks = ("pyvenv.cfg", "conda-meta", "CACHEDIR.TAG")
+    return name.isidentifier() and not any(os.path.exists(os.path.join(parent, name, mark)) for mark in marks)
+
+
+def _mismatch(what: str, driver: str, worker: str) -> str:
+    place = f"{sys.executable} on {os.uname().nodename}"
+    return f"the driver has {what} {driver}, but the worker ({place}) has {worker}: install the same on both"

@@ -1,0 +1,92 @@
+"""Finds the cluster of a program."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Sequence
+from glob import escape, glob
+from time import monotonic, sleep
+from typing import NamedTuple
+
+from .errors import MobulaError
+
+INVITATION_PREFIX = "mobula1:"
+# How long a cluster that has just been launched may take to show whether it runs Python.
+START_TIMEOUT_S = 20
+POLL_INTERVAL_S = 0.02
+
+
+class Launched(NamedTuple):
+    state: str
+    #: Whether all its nodes are on this machine.
+    is_local: bool
+
+
+class Place(NamedTuple):
+    """Where the cluster of a program is. With none of these, it has a private node."""
+
+    seeds: Sequence[str] = ()
+    invitation: str = ""
+    socket: str = ""
+    launched: Launched | None = None
+
+    @property
+    def is_cluster(self) -> bool:
+        return any(self)
+
+
+def place_of(address: str | Sequence[str], *, may_search: bool) -> Place:
+    given = [address] if isinstance(address, str) else list(address or ())
+    if given and given[0].strip().startswith(INVITATION_PREFIX):
+        return Place(invitation=given[0])
+    if given and given != ["local"]:
+        return Place(seeds=given)
+    if given or not may_search:
+        return Place()
+    if name := os.environ.get("MOBULA_SOCKET"):
+        return Place(socket=name)
+    if invitation := os.environ.get("MOBULA_INVITATION"):
+        return Place(invitation=invitation)
+    return Place(launched=_launched())
+
+
+def _launched() -> Launched | None:
+    """Returns the running cluster of `mobula node` that belongs to this user, if there is one."""
+    state = os.path.abspath(os.environ.get("MOBULA_STATE") or ".mobula")
+    if not os.path.isdir(state) or os.stat(state).st_uid != os.geteuid():
+        return None
+    # `mobula up` has a folder for each cluster.
+    folders = [state, *sorted(glob(f"{escape(state)}/*/"))]
+    found = [cluster for folder in folders if (cluster := _inspect(folder.rstrip("/")))]
+    if len(found) > 1:
+        raise MobulaError(f"{state} has several clusters: set MOBULA_STATE to one, such as {found[0].state}")
+    return found[0] if found else None
+
+
+def _inspect(state: str) -> Launched | None:
+    deadline = monotonic() + START_TIMEOUT_S
+    while _is_launching(state) and not _files(state, "address") and monotonic() < deadline:
+        sleep(POLL_INTERVAL_S)
+    # The nodes of `mobula run` have a lock, and end with their launcher.
+    if not _files(state, "python") or (_files(state, "lock") and not _is_launching(state)):
+        return None
+    return Launched(state, all(map(_is_loopback, _files(state, "address"))))
+
+
+def _files(state: str, name: str) -> list[str]:
+    return glob(f"{escape(state)}/nodes/*/{name}")
+
+
+def _is_launching(state: str) -> bool:
+    try:
+        with open(f"{state}/launcher.lock", "rb") as lock:
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
+def _is_loopback(address_file: str) -> bool:
+    with open(address_file) as file:
+        return file.read().startswith(("/ip4/127.", "/ip6/::1/"))

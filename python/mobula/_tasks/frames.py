@@ -1,0 +1,164 @@
+"""The frames between this process and its node. `tasks/src/python/frames.rs` describes them."""
+
+from __future__ import annotations
+
+import socket
+import threading
+from collections import deque
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from queue import SimpleQueue
+from struct import Struct, pack, unpack_from
+from typing import Callable, Union
+
+VERSION = 2
+# Larger data becomes an object in shared memory.
+INLINE_BYTES_MAX = 64 << 10
+SPLICE_BYTES_MIN = 4 << 20
+# Ids from here on are chosen by the node.
+FIRST_NODE_ID = 1 << 63
+
+REQUEST_HEADER = Struct("<BQQIIQ")
+NOTICE_HEADER = Struct("<BQQ")
+VALUE_HEADER = Struct("<QII")
+
+Buffer = Union[bytes, memoryview]
+
+
+class Request:
+    """The kinds of frames to the node."""
+
+    HELLO, PLAN, PUT, SUBMIT, SPAWN, CALL, RELEASE, CANCEL, WATCH = range(9)
+    FETCH, NAME, LOOKUP, STATUS, OUTPUT, RESULT, RAISED, RETURNED, WAITING = range(9, 18)
+    FAILURE, ENVIRONMENT, FEATURE, ASK = range(18, 22)
+
+
+class Notice:
+    """The kinds of frames from the node."""
+
+    VALUE, READY, ERROR, RAISED, OUTPUT, SETUP, RUN, CANCEL, RECALL, ASK = range(10)
+
+
+def frame(
+    kind: int,
+    number: int,
+    parts: Sequence[Buffer] = (),
+    argument: int = 0,
+    inputs: Sequence[int] = (),
+    references: Sequence[int] = (),
+) -> bytes | list[Buffer]:
+    """Encodes a frame. A large one stays in parts, so that its data is not copied."""
+    size = sum(map(len, parts))
+    head = REQUEST_HEADER.pack(kind, number, argument, len(inputs), len(references), size)
+    if inputs or references:
+        head += pack(f"<{len(inputs) + len(references)}Q", *inputs, *references)
+    return head + b"".join(parts) if size <= INLINE_BYTES_MAX else [head, *parts]
+
+
+def notices(connection: socket.socket) -> Iterator[tuple[int, int, bytes]]:
+    """Yields the kind, id and body of each frame until the socket ends."""
+    data = bytearray()
+    with suppress(OSError):
+        while chunk := connection.recv(INLINE_BYTES_MAX):
+            data += chunk
+            at = 0
+            while (start := at + NOTICE_HEADER.size) <= len(data):
+                kind, number, size = NOTICE_HEADER.unpack_from(data, at)
+                if start + size > len(data):
+                    break
+                at = start + size
+                yield kind, number, bytes(data[start:at])
+            del data[:at]
+
+
+def values_in(body: bytes) -> Iterator[tuple[int, tuple[int, ...], bytes]]:
+    """Yields the loan, the references and the data of each value."""
+    at = 0
+    while at < len(body):
+        loan, count, size = VALUE_HEADER.unpack_from(body, at)
+        at += VALUE_HEADER.size
+        references = unpack_from(f"<{count}Q", body, at) if count else ()
+        at += 8 * count + size
+        yield loan, references, body[at - size : at]
+
+
+class Writer:
+    """Writes frames in batches on a thread of its own, where no signal can cut one in half."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        self.connection = connection
+        # Frames, ids to release, and functions to call once all that precedes them is written.
+        self.queue: deque[bytes | list[Buffer] | int | Callable[[], object]] = deque()
+        self.wakeups: SimpleQueue[bool] = SimpleQueue()
+        self.is_awake = False
+        self.is_closed = False
+        self.lock = threading.Lock()
+        threading.Thread(target=self._run, name="mobula-writer", daemon=True).start()
+
+    def send(self, item: bytes | list[Buffer] | int | Callable[[], object]) -> None:
+        """Queues an item. This takes no lock, so finalizers can call it, except with a large frame."""
+        self.queue.append(item)
+        if not self.is_awake:
+            try:
+                self.is_awake = True
+            finally:
+                self.wakeups.put(True)
+        if type(item) is list:
+            # The caller may change the data as soon as this returns.
+            self.wait()
+
+    def send_now(self, item: bytes | list[Buffer]) -> None:
+        """Writes a frame on the calling thread, which must not be interrupted."""
+        self.queue.append(item)
+        self._flush()
+
+    def wait(self) -> None:
+        """Returns when everything that is queued has been written."""
+        written = threading.Event()
+        self.send(written.set)
+        while not self.is_closed and not written.wait(1):
+            pass
+
+    def close(self) -> None:
+        self.is_closed = True
+        self.wakeups.put(False)
+
+    def _run(self) -> None:
+        while self.wakeups.get():
+            self.is_awake = False
+            self._flush()
+
+    def _flush(self) -> None:
+        # The reading thread reports a socket that has failed.
+        with self.lock, suppress(OSError):
+            batch: list[bytes] = []
+            released: list[int] = []
+            for _ in range(len(self.queue)):
+                item = self.queue.popleft()
+                if isinstance(item, bytes):
+                    batch.append(item)
+                elif isinstance(item, int):
+                    released.append(item)
+                else:
+                    self._write_batch(batch, released)
+                    item() if callable(item) else self._write_large(item)
+            self._write_batch(batch, released)
+
+    def _write_batch(self, batch: list[bytes], released: list[int]) -> None:
+        if released:
+            batch.append(REQUEST_HEADER.pack(Request.RELEASE, 0, 0, len(released), 0, 0))
+            batch.append(pack(f"<{len(released)}Q", *released))
+        if batch:
+            self.connection.sendall(b"".join(batch), socket.MSG_NOSIGNAL)
+        batch.clear()
+        released.clear()
+
+    def _write_large(self, parts: list[Buffer]) -> None:
+        for part in parts:
+            if isinstance(part, memoryview) and len(part) >= SPLICE_BYTES_MIN:
+                # Some builds of Python lack ctypes.
+                with suppress(ImportError):
+                    from .splice import send_pages
+
+                    part = part[send_pages(self.connection, part) :]
+            self.connection.sendall(part, socket.MSG_NOSIGNAL)

@@ -1,0 +1,68 @@
+"""Starts the node of a driver, or connects to one that runs."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import socket
+import struct
+import subprocess
+import sys
+from typing import Any
+
+from .environment import DRIVER_VARIABLE, Setup
+from .errors import MobulaError
+from .finding import Place
+
+# In a process group of its own, the node does not get the terminal's Ctrl-C.
+OWN_GROUP: dict[str, Any] = (
+    {"process_group": 0} if sys.version_info >= (3, 11) else {"start_new_session": True}
+)
+
+
+def start_node(
+    place: Place, flags: list[str], setup: Setup, dashboard: bool | int
+) -> tuple[socket.socket, subprocess.Popen[bytes]]:
+    flags = [*flags, *(f"--join={seed}" for seed in place.seeds)]
+    flags += [f"--state={place.launched.state}"] if place.launched else []
+    if place.is_cluster or dashboard:
+        flags.append(f"--name={os.path.basename(sys.argv[0]).lstrip('-')[:100] or 'python'}-{os.getpid()}")
+    # Other users could read an invitation on the command line.
+    variables = {
+        DRIVER_VARIABLE: setup.driver,
+        "MOBULA_INVITATION": place.invitation,
+        "MOBULA_DASHBOARD": "0" if dashboard is True else str(dashboard or ""),
+    }
+    command = [find_binary(), "python", "--driver", f"--interpreter={sys.executable}", *flags]
+    ours, theirs = socket.socketpair()
+    with theirs:
+        environment = {**os.environ, **variables}
+        return ours, subprocess.Popen(command, stdin=theirs.fileno(), env=environment, **OWN_GROUP)
+
+
+def connect(name: str) -> socket.socket:
+    connection = socket.socket(socket.AF_UNIX)
+    try:
+        connection.connect(f"\0{name}")
+        _, user, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+        if user != os.geteuid():
+            raise PermissionError("it belongs to another user")
+    except OSError as error:
+        connection.close()
+        raise MobulaError(f"cannot use the node behind MOBULA_SOCKET={name}: {error}") from None
+    return connection
+
+
+def find_binary() -> str:
+    """Prefers the program that was installed with this package, whose folder may not be on PATH."""
+    packages = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+    folders = [f"{packages}/../../../bin", f"{packages}/bin", os.path.dirname(sys.executable)]
+    path = os.pathsep.join([*folders, *os.get_exec_path()])
+    name = os.environ.get("MOBULA_BINARY") or "mobula"
+    found = shutil.which(name, path=path)
+    if found is None:
+        raise MobulaError(
+            f"cannot find the program `{name}`: install a wheel that contains it, or build it with "
+            "`cargo install --path . --features full` and put it on PATH or into MOBULA_BINARY"
+        )
+    return found

@@ -1,0 +1,218 @@
+"""References to values, and the ways to wait for them."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import closing, suppress
+from functools import partial
+from itertools import islice
+from queue import Empty, SimpleQueue
+from typing import Any, Generic, TypeVar, overload
+
+from . import pickling, raised
+from .driver import current
+from .errors import GetTimeoutError
+from .frames import Notice, Request, frame
+from .session import Handle, Session
+from .waiting import Deadline, ProgressLine, settled
+
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+
+
+class ObjectRef(Generic[T_co]):
+    """The result of a task, or a value from `put`. Pass it to `get` or to tasks, or await it.
+
+    The value is kept as long as any process has a reference to it.
+    """
+
+    __slots__ = ("__weakref__", "_handle", "_is_task", "_key", "_name")
+
+    def __init__(
+        self, handle: Handle, name: str, is_task: bool = False, key: tuple[bytes, int] | None = None
+    ) -> None:
+        self._handle = handle
+        self._name = name
+        self._is_task = is_task
+        self._key = key or (handle.session.identity, handle.number)
+
+    def done(self) -> bool:
+        """Whether the task is known to have ended."""
+        if self._watched().outcome is None:
+            self._handle.session.blocked()
+        return self._handle.outcome is not None
+
+    def cancel(self) -> None:
+        """Cancels the task and the tasks that it started, unless it has finished.
+
+        A running task gets a `KeyboardInterrupt`, and its process is killed 5 s later.
+        """
+        self._handle.mark_read()
+        self._handle.session.writer.send(frame(Request.CANCEL, self._handle.number))
+
+    def __await__(self) -> Generator[Any, None, T_co]:
+        return self._get_async().__await__()
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, ObjectRef) and self._key == other._key
+
+    def __hash__(self) -> int:
+        return hash(self._key)
+
+    def __repr__(self) -> str:
+        return f"ObjectRef({self._name} #{self._key[1]})"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _restore, (pickling.index_of(self._handle), self._name, self._is_task, self._key)
+
+    def __deepcopy__(self, memo: object = None) -> ObjectRef[T_co]:
+        return self
+
+    __copy__ = __deepcopy__
+
+    def _watched(self) -> Handle:
+        """Returns the handle, and makes sure that the node will report on it."""
+        handle, session = self._handle, self._handle.session
+        if handle.outcome is None and handle.number not in session.pending:
+            session.writer.send(frame(Request.WATCH, session.expect(handle).number))
+        return handle
+
+    def _fetch(self) -> Handle:
+        """Returns the handle that gets the value. Small values came with the end of their task."""
+        handle = self._handle
+        handle.mark_read()
+        if handle.outcome is not None and handle.outcome[0] != Notice.READY:
+            return handle
+        return handle.session.ask(Request.FETCH, inputs=[handle])
+
+    def _get(self, deadline: Deadline, copy: bool) -> Any:
+        if self._handle.outcome is None:
+            (deadline.wait if self._is_task else deadline.wait_for_actor)(self._watched(), self._name)
+        answer = self._fetch()
+        if answer.outcome is None:
+            deadline.wait_for_transfer(answer, self._name)
+        return _value(answer, copy)
+
+    async def _get_async(self) -> Any:
+        if not self.done():
+            await settled(self._handle)
+        return _value(await settled(self._fetch()), copy=False)
+
+
+def put(value: T) -> ObjectRef[T]:
+    """Stores a copy of a value once, for any number of tasks."""
+    return ObjectRef(store(current(), pickling.dumps(value, "the value")), "put")
+
+
+@overload
+def get(refs: ObjectRef[T], *, timeout: float | None = None, copy: bool = False) -> T: ...
+@overload
+def get(refs: Iterable[ObjectRef[T]], *, timeout: float | None = None, copy: bool = False) -> list[T]: ...
+def get(refs: Any, *, timeout: float | None = None, copy: bool = False) -> Any:
+    """Returns the value of a reference, or the values of several in their order.
+
+    Raises the exception of a task that failed, and `GetTimeoutError` after `timeout` seconds. Arrays of
+    64 KiB or more are read-only views of shared memory, unless `copy` is true.
+    """
+    deadline = Deadline(timeout)
+    if isinstance(refs, ObjectRef):
+        return refs._get(deadline, copy)
+    listed = _listed(refs)
+    try:
+        return [ref._get(deadline, copy) for ref in listed]
+    except GetTimeoutError:
+        raise
+    except Exception:
+        # The first error speaks for the others.
+        for ref in listed:
+            ref._handle.mark_read()
+        raise
+
+
+def wait(
+    refs: Iterable[ObjectRef[T]], *, count: int = 1, timeout: float | None = None
+) -> tuple[list[ObjectRef[T]], list[ObjectRef[T]]]:
+    """Waits for `count` tasks or for `timeout` seconds. Returns up to `count` finished ones, and the rest."""
+    rest = _listed(refs)
+    if count < 0 or count > max(len(rest), 1):
+        raise ValueError(f"cannot wait for {count} of {len(rest)} references")
+    indices: list[int] = []
+    with suppress(GetTimeoutError), closing(_finished(rest, Deadline(timeout))) as finished:
+        indices.extend(islice(finished, count))
+    return [rest.pop(index) for index in sorted(indices, reverse=True)][::-1], rest
+
+
+def as_completed(
+    refs: Iterable[ObjectRef[T]], *, timeout: float | None = None, progress: bool = False, copy: bool = False
+) -> Iterator[T]:
+    """Yields the values as their tasks finish. `progress` shows a count in terminals and notebooks."""
+    listed, deadline = _listed(refs), Deadline(timeout)
+    with closing(ProgressLine(len(listed), sys.stderr if progress else None)) as line:
+        for index in _finished(listed, deadline):
+            line.advance()
+            yield listed[index]._get(deadline, copy)
+
+
+def store(session: Session, value: pickling.Pickled) -> Handle:
+    handle = Handle(session)
+    request = frame(Request.PUT, handle.number, value[0], references=session.numbers_of(value[1]))
+    if isinstance(request, bytes):
+        handle.outcome = Notice.READY, ()
+        session.writer.send(request)
+    else:
+        # The store may have no room.
+        session.writer.send(request)
+        session.writer.send(frame(Request.WATCH, session.expect(handle).number))
+        handle.answer()
+    return handle
+
+
+def _finished(refs: list[ObjectRef[T]], deadline: Deadline) -> Generator[int, None, None]:
+    """Yields the indices of the references as they finish."""
+    finished: SimpleQueue[int] = SimpleQueue()
+    callbacks = {}
+    try:
+        for index, ref in enumerate(refs):
+            if ref._handle.outcome is not None:
+                yield index
+            else:
+                callbacks[index] = partial(finished.put, index)
+                ref._watched().when_settled(callbacks[index])
+        while callbacks:
+            index = _next(finished, deadline, refs[next(reversed(callbacks))])
+            del callbacks[index]
+            yield index
+    finally:
+        for index, callback in callbacks.items():
+            refs[index]._handle.forget(callback)
+
+
+def _next(finished: SimpleQueue[int], deadline: Deadline, example: ObjectRef[T]) -> int:
+    intervals = deadline.intervals(example._handle.session, example._name)
+    while True:
+        with suppress(Empty):
+            return finished.get(timeout=next(intervals))
+
+
+def _value(answer: Handle, copy: bool) -> Any:
+    assert answer.outcome is not None
+    kind, values = answer.outcome
+    if kind == Notice.RAISED:
+        raise raised.unpack(values[0][0])
+    return pickling.loads(values[0] if kind == Notice.VALUE else answer.answer(), copy)
+
+
+def _listed(refs: Iterable[ObjectRef[T]]) -> list[ObjectRef[T]]:
+    listed = []
+    # Checked one by one, because a stream that is passed by mistake may never end.
+    for ref in refs if isinstance(refs, Iterable) else [refs]:
+        if not isinstance(ref, ObjectRef):
+            hint = ": read a stream with `for`" if hasattr(refs, "__anext__") else ""
+            raise TypeError(f"expected references from `.remote()` or `put`, not {type(ref).__name__}{hint}")
+        listed.append(ref)
+    return listed
+
+
+def _restore(index: int, name: str, is_task: bool, key: tuple[bytes, int]) -> ObjectRef[Any]:
+    return ObjectRef(pickling.handle_at(index), name, is_task, key)

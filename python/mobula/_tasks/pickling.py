@@ -1,0 +1,177 @@
+"""Turns values into bytes and back.
+
+A value is a plain pickle, unless it has large buffers. Then it is a zero byte, the number and the sizes
+of its parts, the pickle and the buffers, each aligned so that arrays can use them in place.
+"""
+
+from __future__ import annotations
+
+import inspect
+import marshal
+import pickle
+from collections.abc import Iterator, Sequence
+from contextvars import ContextVar
+from io import BytesIO
+from math import inf
+from struct import calcsize, pack, unpack_from
+from types import CodeType, FunctionType, MethodType
+from typing import Any, Callable, NamedTuple
+
+import cloudpickle
+
+from .errors import MobulaError, SerializationError
+from .frames import INLINE_BYTES_MAX, Buffer
+from .session import Handle, Value
+
+ALIGNMENT = 64
+# Values of these types need none of cloudpickle's extensions, which take time to set up.
+ATOMS = frozenset({int, float, bool, str, bytes, type(None)})
+PATH_LENGTH_MAX = 20
+
+# The parts of a value, and the results and actors that it refers to.
+Pickled = tuple[Sequence[Buffer], Sequence[Handle]]
+
+_handles: ContextVar[list[Handle]] = ContextVar("handles")
+
+
+class Rules(NamedTuple):
+    #: Buffers of this size and more are shared, and so arrive read-only.
+    shared_bytes_min: float = INLINE_BYTES_MAX
+    #: Returns the result of `__reduce__` for an array, or None for the usual one.
+    reduce_array: Callable[[Any], Any] | None = None
+
+
+rules: ContextVar[Rules] = ContextVar("rules", default=Rules())  # noqa: B039
+
+
+def dumps(value: Any, name: str) -> Pickled:
+    """Pickles a value, which an error calls `name`."""
+    if type(value) in ATOMS:
+        return (pickle.dumps(value, 5),), ()
+    try:
+        return _dumps(value)
+    except MobulaError:
+        raise
+    except Exception as error:
+        raise SerializationError(f"cannot send {' → '.join([name, *_path(value)])}: {error}") from None
+
+
+def standalone(value: Any, name: str) -> bytes:
+    """Like `dumps`, for a process that is no worker: the result is a plain pickle without references."""
+    token = rules.set(Rules(shared_bytes_min=inf))
+    try:
+        parts, handles = dumps(value, name)
+    finally:
+        rules.reset(token)
+    if handles:
+        raise SerializationError(f"cannot send {name}: it has an `ObjectRef` or the handle of an actor")
+    return bytes(parts[0])
+
+
+def loads(value: Value, copy: bool = False) -> Any:
+    data, handles = value
+    if data[0] and not handles:
+        return pickle.loads(data)
+    body, *buffers = [data] if data[0] else _split(memoryview(data))
+    token = _handles.set(list(handles))
+    try:
+        return pickle.loads(body, buffers=map(bytearray, buffers) if copy else buffers)
+    finally:
+        _handles.reset(token)
+
+
+def index_of(handle: Handle) -> int:
+    """Adds a handle to the value that is being pickled."""
+    handles = _handles.get(None)
+    if handles is None:
+        raise SerializationError("references can be passed to tasks and to `put`, but not pickled otherwise")
+    handles.append(handle)
+    handle.mark_read()
+    return len(handles) - 1
+
+
+def handle_at(index: int) -> Handle:
+    """Returns a handle of the value that is being unpickled."""
+    return _handles.get()[index]
+
+
+class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+    def reducer_override(self, value: Any) -> Any:
+        kind = type(value)
+        if kind is CodeType:
+            # cloudpickle would drop the name of the file, which tracebacks need.
+            return marshal.loads, (marshal.dumps(value),)
+        is_array = kind.__name__ == "ndarray" and kind.__module__ == "numpy"
+        reduce_array = rules.get().reduce_array if is_array or kind.__name__ == "memmap" else None
+        if reduce_array and (reduced := reduce_array(value)):
+            return reduced
+        # numpy would copy a strided array into the pickle, and each reader would copy it out again.
+        if is_array and not value.flags.forc:
+            return value.copy().__reduce_ex__(5)
+        return super().reducer_override(value)
+
+
+def _dumps(value: Any) -> Pickled:
+    handles: list[Handle] = []
+    buffers: list[Buffer] = []
+
+    def stays_in_band(buffer: pickle.PickleBuffer) -> bool:
+        is_small = len(buffer.raw()) < rules.get().shared_bytes_min
+        if not is_small:
+            buffers.append(buffer.raw())
+        return is_small
+
+    file, token = BytesIO(), _handles.set(handles)
+    try:
+        _Pickler(file, 5, stays_in_band).dump(value)
+    finally:
+        _handles.reset(token)
+    return _join([file.getvalue(), *buffers]) if buffers else [file.getvalue()], handles
+
+
+def _join(parts: list[Buffer]) -> list[Buffer]:
+    joined: list[Buffer] = [pack(f"<xI{len(parts)}Q", len(parts), *map(len, parts))]
+    for part in parts:
+        joined += [bytes(-len(joined[-1]) % ALIGNMENT), part]
+    return joined
+
+
+def _split(data: memoryview) -> Iterator[Buffer]:
+    layout = f"<xI{unpack_from('<xI', data)[0]}Q"
+    at = calcsize(layout)
+    for size in unpack_from(layout, data)[1:]:
+        at += -at % ALIGNMENT + size
+        yield data[at - size : at]
+
+
+def _path(value: Any) -> Iterator[str]:
+    """Yields the names that lead to the innermost part that cannot be pickled."""
+    seen = [value]
+    while len(seen) < PATH_LENGTH_MAX:
+        new = ((name, part) for name, part in _parts(seen[-1]) if all(part is not old for old in seen))
+        found = next(((name, part) for name, part in new if _fails(part)), None)
+        if found is None:
+            return
+        yield found[0]
+        seen.append(found[1])
+
+
+def _parts(value: Any) -> list[tuple[str, Any]]:
+    if isinstance(value, FunctionType):
+        used = inspect.getclosurevars(value)
+        closure = [(f"closure → {name}", part) for name, part in used.nonlocals.items()]
+        return [*closure, *used.globals.items(), ("defaults", value.__defaults__)]
+    if isinstance(value, MethodType):
+        return [("self", value.__self__)]
+    if isinstance(value, dict):
+        return [(str(key), part) for key, part in value.items()]
+    if isinstance(value, (list, tuple, set, frozenset)):
+        return [(f"[{index}]", part) for index, part in enumerate(value)]
+    return [(name, part) for name, part in getattr(value, "__dict__", {}).items() if name != "_abc_impl"]
+
+
+def _fails(value: Any) -> bool:
+    try:
+        return type(value) not in ATOMS and not _dumps(value)
+    except Exception:
+        return True

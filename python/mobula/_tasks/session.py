@@ -1,0 +1,195 @@
+"""The connection of a driver or a worker to its node."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import pickle
+import socket
+import threading
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, Callable
+
+from .environment import Setup
+from .errors import MobulaError, from_node
+from .frames import Buffer, Notice, Request, Writer, frame, notices, values_in
+from .memory import SharedMemory
+from .unread import Unread
+
+SEND_BUFFER_BYTES = 1 << 20
+
+# A pickle, and the results and actors that it refers to.
+Value = tuple[Buffer, Sequence["Handle"]]
+# The kind of a notice, and its values.
+Outcome = tuple[int, Sequence[Value]]
+
+
+class Handle:
+    """Something that the node keeps for this process, and the node's answer about it."""
+
+    __slots__ = ("callbacks", "callee", "name", "number", "outcome", "session")
+
+    def __init__(self, session: Session, number: int | None = None) -> None:
+        self.session = session
+        self.number = next(session.numbers) if number is None else number
+        self.outcome: Outcome | None = None
+        self.callbacks: list[Callable[[], object]] | None = None
+        #: The name of a task whose failure is reported, because nobody has asked for its result yet.
+        self.name: str | None = None
+        #: The number of its code or its actor.
+        self.callee = 0
+
+    def mark_read(self) -> None:
+        """Somebody has the outcome, or will get it through a task that depends on it."""
+        if self.name is not None:
+            self.name = None
+            self.session.unread.failures.pop(self.number, None)
+
+    def when_settled(self, callback: Callable[[], object]) -> None:
+        """Calls `callback` once there is an outcome. It runs on any thread and must not block."""
+        with self.session.lock:
+            if self.outcome is None:
+                self.callbacks = [*(self.callbacks or ()), callback]
+                return
+        callback()
+
+    def forget(self, callback: Callable[[], object]) -> None:
+        with self.session.lock:
+            self.callbacks = [other for other in self.callbacks or () if other != callback]
+
+    def settle(self, outcome: Outcome) -> None:
+        with self.session.lock:
+            self.outcome, callbacks, self.callbacks = outcome, self.callbacks, None
+        for callback in callbacks or ():
+            callback()
+
+    def wait(self, seconds: float | None = None) -> bool:
+        """Returns whether there is an outcome within the time."""
+        if self.outcome is None:
+            settled = threading.Lock()
+            settled.acquire()
+            self.when_settled(settled.release)
+            if not settled.acquire(timeout=-1 if seconds is None else max(seconds, 0)):
+                self.forget(settled.release)
+        return self.outcome is not None
+
+    def answer(self) -> Value:
+        """Waits for the answer to a request, and raises it if it is an error."""
+        self.wait()
+        assert self.outcome is not None
+        kind, values = self.outcome
+        if kind == Notice.ERROR:
+            raise from_node(values[0][0])
+        return values[0] if values else (b"", ())
+
+    def __del__(self) -> None:
+        self.session.writer.send(self.number)
+        if self.name is not None:
+            self.session.unread.report(self.number)
+
+
+class Session:
+    """Sends requests, and settles their handles on a thread that reads the socket."""
+
+    #: The session of this process.
+    current: Session | None = None
+    #: What the processes of this program take over from its driver.
+    setup: Setup
+
+    def __init__(self, connection: socket.socket) -> None:
+        connection.settimeout(None)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
+        self.connection = connection
+        self.identity = os.urandom(8)
+        self.numbers = itertools.count(1)
+        self.lock = threading.RLock()
+        self.pending: dict[int, Handle] = {}
+        self.unread = Unread()
+        self.writer = Writer(connection)
+        self.memory = SharedMemory(self.writer.send)
+        self.reader = threading.Thread(target=self._read, name="mobula-reader", daemon=True)
+        #: How many tasks are above those that this process starts.
+        self.depth = 0
+        #: Why the session has ended.
+        self.ended: str | None = None
+
+    def expect(self, handle: Handle) -> Handle:
+        """Keeps the handle until the node has answered under its number."""
+        self.pending[handle.number] = handle
+        if self.ended:
+            self._fail_pending()
+        return handle
+
+    def ask(self, kind: int, data: bytes = b"", inputs: Sequence[Handle] = (), argument: int = 0) -> Handle:
+        request = self.expect(Handle(self))
+        self.writer.send(frame(kind, request.number, [data], argument, self.numbers_of(inputs)))
+        return request
+
+    def ask_driver(self, topic: str, question: Any) -> Any:
+        """Returns the answer of `Driver.answer`."""
+        return pickle.loads(self.ask(Request.ASK, pickle.dumps((topic, question), 4)).answer()[0])
+
+    def numbers_of(self, handles: Sequence[Handle]) -> list[int]:
+        numbers = [handle.number for handle in handles if handle.session is self]
+        if len(numbers) != len(handles):
+            raise MobulaError("a reference from before `mobula.shutdown()` or a fork cannot be used")
+        return numbers
+
+    def notify(self, kind: int, number: int, values: list[Value]) -> None:
+        """Handles a frame that answers no request."""
+
+    def blocked(self) -> None:
+        """Called when this process waits for a task."""
+
+    def close(self, why: str) -> None:
+        self.ended = self.ended or why
+        self.writer.close()
+        with suppress(OSError):
+            self.connection.shutdown(socket.SHUT_RDWR)
+        self._fail_pending()
+
+    def _read(self) -> None:
+        why = "the node of this program has ended: call `mobula.shutdown()` to start over"
+        try:
+            for notice in notices(self.connection):
+                self._receive(*notice)
+        except Exception as error:
+            why = f"the connection to the node has failed: {error}"
+        self.close(why)
+
+    def _receive(self, kind: int, number: int, body: bytes) -> None:
+        values: list[Value] = [
+            (self.memory.view(loan, data) if loan else data, [Handle(self, n) for n in ids] if ids else ())
+            for loan, ids, data in values_in(body)
+        ]
+        if kind > Notice.RAISED:
+            self.notify(kind, number, values)
+        elif (handle := self.pending.pop(number, None)) is not None:
+            if kind >= Notice.ERROR and (name := handle.name) is not None:
+                self.unread.add(number, name, handle.callee, kind, values)
+                # Another thread may have read it in the meantime.
+                if handle.name is None:
+                    self.unread.failures.pop(number, None)
+            handle.settle((kind, values))
+
+    def _fail_pending(self) -> None:
+        outcome = Notice.ERROR, [(f"MobulaError {self.ended}".encode(), ())]
+        with suppress(KeyError):
+            while True:
+                self.pending.popitem()[1].settle(outcome)
+
+
+def _leave_after_fork() -> None:
+    """A forked process has none of the threads, and must not keep the socket open."""
+    session, Session.current = Session.current, None
+    if session is not None:
+        session.lock = threading.RLock()
+        session.connection.close()
+        session.unread = Unread()
+        for handle in session.pending.values():
+            handle.callbacks = None
+        session.close("references cannot be used in a forked process")
+
+
+os.register_at_fork(after_in_child=_leave_after_fork)

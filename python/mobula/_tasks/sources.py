@@ -1,0 +1,155 @@
+"""Makes workers run the user's own modules as their driver has them.
+
+Functions of a module are pickled by name. A worker would read the file, which may have been edited since
+or may not exist there, and it would keep the module after the driver has reloaded it. So each call names
+a *snapshot* of the sources of the driver's modules, and workers import from that. Installed packages are
+no part of it.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from hashlib import blake2b
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from importlib.util import spec_from_file_location
+from types import CodeType, ModuleType
+from typing import Any, NamedTuple
+
+from .session import Session
+
+# The standard library, and this package if it runs from its sources.
+INSTALLED = (os.path.dirname(os.__file__) + os.sep, os.path.dirname(os.path.dirname(__file__)) + os.sep)
+
+
+class Source(NamedTuple):
+    path: str
+    text: bytes
+
+
+Snapshot = Mapping[str, Source]
+
+
+class Digest(bytes):
+    """Names a snapshot. Unpickling it adopts that, before the rest of the pickle imports anything."""
+
+    may_unload = True
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _use, (bytes(self), self.may_unload)
+
+
+class Modules:
+    """What this process knows about the user's modules. It sees all imports, as the first finder."""
+
+    def __init__(self) -> None:
+        self.has_imported = True
+        #: In a driver, each source with the spec of the import for which it was read.
+        self.read: dict[str, tuple[object, Source]] = {}
+        #: The snapshots that a driver has made, or that a worker has received.
+        self.snapshots: dict[bytes, Snapshot] = {b"": {}}
+        self.digest = b""
+        #: In a worker, the snapshot to import from, and the sources of the modules that it has imported.
+        self.adopted: Snapshot | None = None
+        self.loaded: dict[str, Source] = {}
+        #: Counts how often modules were unloaded.
+        self.generation = 0
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        self.has_imported = True
+        if not self.adopted:
+            return None
+        source, found = self.adopted.get(name), None
+        if source is not None or any(other.startswith(f"{name}.") for other in self.adopted):
+            found = PathFinder.find_spec(name, path)
+            if source is None:
+                # A package without `__init__.py`.
+                return None if found else ModuleSpec(name, None, is_package=True)
+        if source is None or (found and found.origin and not _is_own(found.origin)):
+            return None
+        self.loaded[name] = source
+        origin = (found and found.origin) or source.path
+        return spec_from_file_location(name, origin, loader=_Loader(name, origin, source.text))
+
+
+class _Loader(SourceFileLoader):
+    def __init__(self, name: str, path: str, text: bytes) -> None:
+        super().__init__(name, path)
+        self.text = text
+
+    def get_code(self, fullname: str) -> CodeType:
+        return compile(self.text, self.path, "exec", dont_inherit=True)
+
+
+modules = Modules()
+sys.meta_path.insert(0, modules)
+
+
+def digest(*, may_unload: bool) -> Digest | None:
+    """Returns what a call must have first in its pickle, or None if there are no such modules."""
+    if modules.adopted is None and modules.has_imported:
+        _take_snapshot()
+    if not modules.digest:
+        return None
+    named = Digest(modules.digest)
+    named.may_unload = may_unload
+    return named
+
+
+def snapshot() -> Snapshot:
+    """Returns the sources of the modules that the driver has imported."""
+    digest(may_unload=True)
+    return modules.snapshots[modules.digest]
+
+
+def adopt(sources: Snapshot, *, may_unload: bool) -> None:
+    """Imports from these sources from now on. If a module differs, all of them are imported again."""
+    modules.adopted = sources
+    present = [name for name, spec in _own_specs() if name in sources or name in modules.loaded]
+    if may_unload and any(name in sources and modules.loaded.get(name) != sources[name] for name in present):
+        for name in present:
+            del sys.modules[name]
+        modules.loaded.clear()
+        modules.generation += 1
+
+
+def _use(digest: bytes, may_unload: bool) -> None:
+    if digest != modules.digest:
+        if digest not in modules.snapshots:
+            assert Session.current is not None
+            modules.snapshots = {digest: Session.current.ask_driver("sources", digest)}
+        adopt(modules.snapshots[digest], may_unload=may_unload)
+        modules.digest = digest
+
+
+def _take_snapshot() -> None:
+    """Reads each file once for each import or reload, so that later edits have no effect."""
+    modules.has_imported = False
+    sources = {}
+    for name, spec in _own_specs():
+        # A module that is being imported may be about to import others.
+        modules.has_imported |= getattr(spec, "_initializing", False)
+        with suppress(OSError):
+            if modules.read.get(name, (None,))[0] is not spec:
+                with open(spec.origin, "rb") as file:
+                    modules.read[name] = spec, Source(os.path.abspath(spec.origin), file.read())
+            sources[name] = modules.read[name][1]
+    if sources != modules.snapshots[modules.digest]:
+        digest = blake2b(repr(sorted(sources.items())).encode(), digest_size=16).digest() if sources else b""
+        modules.snapshots[digest] = sources
+        modules.digest = digest
+
+
+def _own_specs() -> list[tuple[str, Any]]:
+    # An attribute of a lazy module would import it.
+    named = ((name, module) for name, module in sys.modules.copy().items() if isinstance(module, ModuleType))
+    specs = ((name, object.__getattribute__(module, "__dict__").get("__spec__")) for name, module in named)
+    return [(name, it) for name, it in specs if getattr(it, "name", None) == name and _is_own(it.origin)]
+
+
+def _is_own(path: str | None) -> bool:
+    return bool(path and path.endswith(".py") and "-packages/" not in path and not path.startswith(INSTALLED))

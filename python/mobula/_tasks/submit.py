@@ -1,0 +1,118 @@
+"""Sends calls to the node.
+
+The inputs of a call are its pickled header and arguments, then the function or class if it has one, then
+the references among the arguments.
+"""
+
+from __future__ import annotations
+
+import pickle
+import warnings
+from hashlib import blake2b
+from typing import Any
+
+from . import pickling, sources
+from .env import number_of
+from .environment import package_versions
+from .errors import SerializationError
+from .frames import Request, frame
+from .objects import ObjectRef, store
+from .options import Options
+from .session import Handle, Session
+from .signatures import Signature
+
+LARGE_CODE_BYTES = 16 << 20
+
+
+class Mode:
+    """What a worker does with a call."""
+
+    FUNCTION, CONSTRUCT, METHOD, OPEN_STREAM, NEXT_ITEM, CLOSE_STREAM = range(6)
+
+
+class Code:
+    """A function or a class. It is pickled at its first use, with the values that it refers to then."""
+
+    def __init__(self, target: Any) -> None:
+        self.target = target
+        self.name: str = getattr(target, "__name__", type(target).__name__)
+        self.signature = Signature.of(target, self.name)
+        self.stored: tuple[Handle, bytes] | None = None
+
+    def store(self, session: Session) -> tuple[Handle, bytes]:
+        """Returns the stored pickle, and the digest under which workers cache it."""
+        if self.stored is None or self.stored[0].session is not session:
+            parts, handles = _dumps((self.target, package_versions()), self.target, self.name)
+            if (size := sum(map(len, parts))) > LARGE_CODE_BYTES:
+                warnings.warn(f"{self.name} captures {size >> 20} MiB: pass it as an argument", stacklevel=3)
+            digest = blake2b(digest_size=16)
+            for part in parts:
+                digest.update(part)
+            self.stored = store(session, (parts, handles)), digest.digest()
+        return self.stored
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "stored": None}
+
+
+class Submitter:
+    """Sends calls with one name and one set of options."""
+
+    def __init__(self, kind: int, name: str, options: Options, role: str = "tasks") -> None:
+        self.kind, self.name, self.options, self.role = kind, name, options, role
+        self.plans: dict[tuple[bytes, int], Handle] = {}
+
+    def submit(self, first: Handle, mode: int, target: Any, args: Any, kwargs: dict[str, Any]) -> Handle:
+        """Sends a call whose first input is its code or its actor."""
+        session, inputs = first.session, [first]
+        # The instance of an actor needs the modules with which it was made.
+        header = sources.digest(may_unload=mode <= Mode.CONSTRUCT), mode, target, self.name, session.depth
+        value: pickling.Pickled
+        if not kwargs and pickling.ATOMS.issuperset(map(type, args)):
+            value = (pickle.dumps((header, args, kwargs, ()), 5),), ()
+        else:
+            value = self._dumps(header, list(args), dict(kwargs), inputs)
+        plan = self.plans.get((session.identity, session.depth)) or self._define(session)
+        handle, references = Handle(session), session.numbers_of(value[1]) if value[1] else ()
+        request = frame(
+            self.kind, handle.number, value[0], plan.number, session.numbers_of(inputs), references
+        )
+        handle.name, handle.callee = self.name, first.number
+        session.expect(handle)
+        session.writer.send(request)
+        if self.kind == Request.SPAWN:
+            session.writer.send(frame(Request.WATCH, handle.number))
+        # The calls of an actor raise the exception of its constructor.
+        first.mark_read()
+        return handle
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "plans": {}}
+
+    def _dumps(self, header: Any, args: Any, kwargs: Any, inputs: list[Handle]) -> pickling.Pickled:
+        """Pickles the arguments, and moves those that are references to `inputs`."""
+        named, slots = {}, []
+        for slot, argument in [*enumerate(args), *kwargs.items()]:
+            if isinstance(argument, ObjectRef):
+                (args if isinstance(slot, int) else kwargs)[slot] = None
+                inputs.append(argument._handle)
+                argument._handle.mark_read()
+                slots.append(slot)
+            named[f"argument {slot}"] = argument
+        return _dumps((header, args, kwargs, slots), named, self.name)
+
+    def _define(self, session: Session) -> Handle:
+        plan = Handle(session)
+        data = self.options.plan(self.name, self.role, session.depth, number_of(self.options.env, session))
+        session.writer.send(frame(Request.PLAN, plan.number, [data]))
+        self.plans[session.identity, session.depth] = plan
+        return plan
+
+
+def _dumps(value: Any, user_part: Any, name: str) -> pickling.Pickled:
+    """Pickles `value`. An error has the path within the part of it that the user knows."""
+    try:
+        return pickling.dumps(value, name)
+    except SerializationError:
+        pickling.dumps(user_part, name)
+        raise

@@ -1,0 +1,206 @@
+"""The main program of a worker process."""
+
+from __future__ import annotations
+
+import faulthandler
+import os
+import pickle
+import signal
+import socket
+import sys
+import threading
+from collections import deque
+from contextvars import copy_context
+from queue import SimpleQueue
+from time import perf_counter
+from types import CoroutineType
+from typing import TYPE_CHECKING, Any, Callable
+
+from . import pickling, raised, sources
+from .calls import Calls
+from .debugger import breakpoint_in_worker
+from .errors import EndOfStream
+from .frames import FIRST_NODE_ID, INLINE_BYTES_MAX, VERSION, Notice, Request, frame
+from .output import Output, task_name
+from .session import Session, Value
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
+
+    from .concurrency import EventLoop, Threads
+
+
+def main() -> None:
+    connection = socket.socket(fileno=os.dup(1))
+    os.dup2(2, 1)
+    faulthandler.enable()
+    sys.breakpointhook = breakpoint_in_worker
+    sources.adopt({}, may_unload=False)
+    Session.current = worker = Worker(connection)
+    worker.serve()
+
+
+class Worker(Session):
+    """Runs calls on the main thread, while the reading thread cancels them or gives them back."""
+
+    calls: Calls
+
+    def __init__(self, connection: socket.socket) -> None:
+        super().__init__(connection)
+        self.queue: deque[tuple[int, list[Value]]] = deque()
+        self.arrivals: SimpleQueue[None] = SimpleQueue()
+        self.outputs = Output(self, 1), Output(self, 2)
+        self.pool: EventLoop | Threads | None = None
+        self.futures: dict[int, Future[Any]] = {}
+        # The numbers of attempts.
+        self.running: int | None = None
+        self.cancelled: int | None = None
+        self.reported_waiting: int | None = None
+
+    def serve(self) -> None:
+        sys.stdout, sys.stderr = (output.as_text() for output in self.outputs)
+        signal.signal(signal.SIGINT, self._interrupt)
+        self.writer.send_now(frame(Request.HELLO, 0, (), VERSION))
+        self.reader.start()
+        while not self.ended:
+            self.arrivals.get()
+            self._run_next()
+        # As at the end of a program, finalizers run and files are flushed.
+        if hasattr(self, "calls"):
+            del self.calls
+
+    def notify(self, kind: int, number: int, values: list[Value]) -> None:
+        if kind == Notice.RUN:
+            self.queue.append((number, values))
+            self.arrivals.put(None)
+        elif kind == Notice.RECALL:
+            self._give_back(lambda queued: queued != number)
+        elif kind == Notice.CANCEL:
+            self._cancel(number)
+        elif kind == Notice.SETUP:
+            self.setup = pickle.loads(values[0][0])
+            self.calls = Calls(self, self.setup)
+            self.setup.apply()
+
+    def blocked(self) -> None:
+        running = self.running
+        if running is not None and running != self.reported_waiting:
+            self.reported_waiting = running
+            self.writer.send(frame(Request.WAITING, running))
+
+    def close(self, why: str) -> None:
+        with self.lock:
+            self.queue.clear()
+        super().close(why)
+        for future in list(self.futures.values()):
+            future.cancel()
+        if self.running is not None:
+            self._interrupt_main(self.running)
+        self.arrivals.put(None)
+
+    def _run_next(self) -> None:
+        with self.lock:
+            if not self.queue:
+                return
+            number, values = self.queue.popleft()
+        began, first_child = perf_counter(), next(self.numbers)
+        try:
+            call = self.calls.prepare(values)
+            if self.calls.is_async or self.calls.concurrency > 1:
+                return self._run_concurrently(number, call)
+            result = self._call(number, call)
+        except BaseException as error:
+            self._fail(number, error)
+        else:
+            # With the arguments released first, the caller's next object can reuse their warm pages.
+            values.clear()
+            del call
+            self._succeed(number, result, began)
+        if self.cancelled == number:
+            for child in [n for n in self.pending.copy() if first_child < n < FIRST_NODE_ID]:
+                self.writer.send(frame(Request.CANCEL, child))
+
+    def _call(self, number: int, call: Callable[[], Any]) -> Any:
+        try:
+            self.running = number
+            self._interrupt()
+            result = call()
+            if type(result) is CoroutineType:
+                import asyncio
+
+                return asyncio.run(result)
+            return result
+        finally:
+            self.running = None
+
+    def _run_concurrently(self, number: int, call: Callable[[], Any]) -> None:
+        from .concurrency import EventLoop, Threads
+
+        self.pool = self.pool or (EventLoop if self.calls.is_async else Threads)(self.calls.concurrency)
+        context, began = copy_context(), perf_counter()
+        future = self.futures[number] = self.pool.submit(call)
+        future.add_done_callback(lambda _: context.run(self._finish_future, number, began))
+
+    def _finish_future(self, number: int, began: float) -> None:
+        try:
+            result = self.futures.pop(number).result()
+        except BaseException as error:
+            self._fail(number, error)
+        else:
+            self._succeed(number, result, began)
+
+    def _succeed(self, number: int, result: Any, began: float) -> None:
+        try:
+            parts, handles = pickling.dumps(result, "the result")
+            references = self.numbers_of(handles) if handles else ()
+        except Exception as error:
+            return self._fail(number, error)
+        self._answer(
+            frame(Request.RESULT, number, parts, int((perf_counter() - began) * 1e6), (), references)
+        )
+
+    def _fail(self, number: int, error: BaseException) -> None:
+        packed = raised.pack(error, task_name.get())
+        is_cancelled = self.cancelled == number or type(error).__name__ == "CancelledError"
+        if not is_cancelled and not isinstance(error, EndOfStream):
+            self._end_lines()
+            report = "\0".join([task_name.get()[:200], *raised.texts(packed)]).encode(errors="replace")
+            self.writer.send(frame(Request.FAILURE, number, [report[:INLINE_BYTES_MAX]]))
+        self._answer(frame(Request.RAISED, number, [packed]))
+
+    def _end_lines(self) -> None:
+        for output in self.outputs:
+            if output.rest:
+                output.write(b"\n")
+
+    def _answer(self, answer: Any) -> None:
+        self._end_lines()
+        # The node blames a crash on the first unanswered call, so this cannot wait for a batch.
+        self.writer.send_now(answer)
+
+    def _give_back(self, is_wanted: Callable[[int], bool]) -> bool:
+        """Returns queued calls to the node, and tells whether there were any."""
+        with self.lock:
+            returned = [number for number, _ in self.queue if is_wanted(number)]
+            self.queue = deque(call for call in self.queue if not is_wanted(call[0]))
+            for number in returned:
+                self.writer.send(frame(Request.RETURNED, number))
+        return bool(returned)
+
+    def _cancel(self, number: int) -> None:
+        if self._give_back(lambda queued: queued == number):
+            return
+        if (future := self.futures.get(number)) is not None:
+            future.cancel()
+        # An interrupt could leave the state of an actor half changed.
+        elif self.calls.instance is None:
+            self._interrupt_main(number)
+
+    def _interrupt_main(self, number: int) -> None:
+        self.cancelled = number
+        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+
+    def _interrupt(self, *_: object) -> None:
+        if self.running is not None and self.running == self.cancelled:
+            self.running = None
+            raise KeyboardInterrupt("the task was cancelled")
