@@ -2,7 +2,7 @@
 //! stages, or as the subcommand `mobula pipeline` on a node of its own.
 
 use std::error::Error;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{env, io};
@@ -120,8 +120,6 @@ struct Site<'a> {
     node: &'a Node,
     /// The code of the stages, if they run in the cluster.
     code: &'a [PythonCode],
-    /// The working directory of the script, unless it is that of this process.
-    directory: Option<PathBuf>,
 }
 
 #[derive(Deserialize)]
@@ -188,28 +186,19 @@ impl Request {
     }
 
     fn job(self, node: &Node, code: &[PythonCode]) -> Result<Job, Fault> {
-        let directory =
-            self.directory.filter(|other| env::current_dir().ok().as_ref() != Some(other));
-        let site = Site { node, code, directory };
+        let site = Site { node, code };
         let pipeline = self.pipeline.build(&site)?.sample_types().memory(self.memory);
         let pipeline = self.piece_rows.into_iter().fold(pipeline, Pipeline::piece_rows);
+        let pipeline = self.directory.into_iter().fold(pipeline, Pipeline::in_directory);
         #[cfg(feature = "s3")]
         let pipeline =
             (self.aws.into_iter().filter(|(name, _)| crate::storage::s3::is_option(name)))
                 .fold(pipeline, |pipeline, (name, value)| pipeline.s3_option(name, value));
-        Ok(pipeline.bad_rows_max(self.bad_rows_max).write_parquet(site.resolve(&self.folder)))
+        Ok(pipeline.bad_rows_max(self.bad_rows_max).write_parquet(self.folder))
     }
 }
 
 impl Site<'_> {
-    fn resolve(&self, path: &Path) -> PathBuf {
-        let is_relative = !path.as_os_str().is_empty() && !path.to_string_lossy().contains("://");
-        self.directory
-            .as_ref()
-            .filter(|_| is_relative)
-            .map_or_else(|| path.into(), |it| it.join(path))
-    }
-
     /// Returns the cores of the nodes that run stages: of all together, and of the smallest one.
     fn cluster_cores(&self) -> (usize, usize) {
         let mut hosts = self.node.members();
@@ -236,9 +225,9 @@ impl NodeOptions {
 impl Described {
     fn build(self, site: &Site<'_>) -> Result<Pipeline, Fault> {
         let source = match self.source {
-            Source::Files { format, path, keep_text } => keep_text
-                .into_iter()
-                .fold(Pipeline::read(format, site.resolve(&path)), Pipeline::keep_text),
+            Source::Files { format, path, keep_text } => {
+                keep_text.into_iter().fold(Pipeline::read(format, path), Pipeline::keep_text)
+            }
             Source::Sql { query, tables, interpreter } => {
                 let build = |(name, table): (String, Self)| Ok((name, table.build(site)?));
                 let tables = tables.into_iter().map(build).collect::<Result<_, Fault>>()?;

@@ -205,7 +205,14 @@ impl Pipeline {
     /// `access_key_id`, `secret_access_key`, `allow_http` and the other options of `object_store`.
     #[cfg(feature = "s3")]
     pub fn s3_option(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
-        self.definition.options.s3.push((name.into(), value.into()));
+        self.definition.options.storage.s3.push((name.into(), value.into()));
+        self
+    }
+
+    /// Lets relative paths begin at `directory`. They stay relative in the plan and in the rows.
+    #[cfg(feature = "cli")]
+    pub(crate) fn in_directory(mut self, directory: PathBuf) -> Self {
+        self.definition.options.storage.directory = Some(directory.into());
         self
     }
 
@@ -225,7 +232,8 @@ impl Pipeline {
 
     fn new(input: Input) -> Self {
         let (memory_bytes, bad_share) = (MEMORY_BYTES_DEFAULT, BAD_SHARE_DEFAULT);
-        let options = ReadOptions { memory_bytes, bad_share, s3: Vec::new(), excluded: None };
+        let options =
+            ReadOptions { memory_bytes, bad_share, storage: Default::default(), excluded: None };
         let (stages, piece_rows, observer) = (Vec::new(), None, None);
         let definition =
             Definition { input, options, stages, piece_rows, samples_types: false, observer };

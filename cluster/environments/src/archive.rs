@@ -1,10 +1,11 @@
 //! Files in one piece.
 
 use std::ffi::OsStr;
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,7 @@ const SKIPPED: [&str; 5] = [".git", ".mobula", "__pycache__", ".ipynb_checkpoint
 /// Files that mark their folder as a virtual environment, a cache, or the state of a launcher.
 const SKIP_MARKS: [&str; 4] = ["pyvenv.cfg", "conda-meta", "CACHEDIR.TAG", "launcher.lock"];
 
-/// Equal files give equal bytes, whatever their times and the order in which they were created.
+/// Equal files give equal bytes, whatever the order in which they were created.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Archive {
     entries: Vec<Entry>,
@@ -30,6 +31,8 @@ struct Entry {
     #[serde(with = "serde_bytes")]
     path: Vec<u8>,
     is_executable: bool,
+    /// Only the files of a folder keep their times, by which a pipeline knows its input.
+    modified: Option<SystemTime>,
     /// `None` for a folder.
     #[serde(with = "serde_bytes")]
     content: Option<Vec<u8>>,
@@ -44,6 +47,10 @@ impl Archive {
     }
 
     pub(crate) fn add_file(&mut self, file: &Path, name: &Path) -> Result<()> {
+        self.add(file, name, None)
+    }
+
+    fn add(&mut self, file: &Path, name: &Path, modified: Option<SystemTime>) -> Result<()> {
         let metadata = fs::metadata(file).at(file)?;
         self.bytes += metadata.len();
         if self.bytes > BYTES_MAX {
@@ -54,7 +61,7 @@ impl Archive {
         }
         let is_executable = metadata.permissions().mode() & 0o100 != 0;
         let (path, content) = (name.as_os_str().as_bytes().into(), Some(fs::read(file).at(file)?));
-        self.entries.push(Entry { path, is_executable, content });
+        self.entries.push(Entry { path, is_executable, modified, content });
         Ok(())
     }
 
@@ -67,7 +74,7 @@ impl Archive {
     pub(crate) fn unpack(bytes: &[u8], folder: &Path) -> Result<()> {
         let damaged = || EnvError::Invalid("the files of the environment are damaged".into());
         let archive: Self = postcard::from_bytes(bytes).map_err(|_| damaged())?;
-        for Entry { path, is_executable, content } in archive.entries {
+        for Entry { path, is_executable, modified, content } in archive.entries {
             let name = Path::new(OsStr::from_bytes(&path));
             if !name.components().all(|part| matches!(part, Component::Normal(_))) {
                 return Err(damaged());
@@ -78,6 +85,9 @@ impl Archive {
                 None => fs::create_dir_all(&path).at(&path)?,
             }
             fs::set_permissions(&path, Permissions::from_mode(mode)).at(&path)?;
+            if let Some(time) = modified {
+                File::open(&path).and_then(|file| file.set_modified(time)).at(&path)?;
+            }
         }
         Ok(())
     }
@@ -98,10 +108,17 @@ impl Archive {
             let (path, name) = (folder.join(entry), name.join(entry));
             // Sockets, pipes and links that lead nowhere have no content.
             if path.is_file() {
-                self.add_file(&path, &name)?;
+                // Earlier times cannot be encoded.
+                let modified = fs::metadata(&path).and_then(|it| it.modified()).at(&path)?;
+                self.add(&path, &name, Some(modified.max(UNIX_EPOCH)))?;
             } else if path.is_dir() && !SKIP_MARKS.iter().any(|mark| path.join(mark).exists()) {
                 let bytes = name.as_os_str().as_bytes().into();
-                self.entries.push(Entry { path: bytes, is_executable: true, content: None });
+                self.entries.push(Entry {
+                    path: bytes,
+                    is_executable: true,
+                    modified: None,
+                    content: None,
+                });
                 self.add_folder(&path, &name, above)?;
             }
         }
@@ -137,6 +154,8 @@ mod tests {
         assert_eq!(Vec::from_iter(names), ["a", "a/config.yaml", "a/loop", "link", "run"]);
         Archive::unpack(&archive.encode(), to.path()).unwrap();
         assert_eq!(fs::read_to_string(to.path().join("link")).unwrap(), "run");
+        let modified = |folder: &TempDir| fs::metadata(folder.path().join("run"))?.modified();
+        assert_eq!(modified(&to).unwrap(), modified(&from).unwrap());
         assert_eq!(
             fs::metadata(to.path().join("run")).unwrap().permissions().mode() & 0o777,
             0o700
@@ -159,7 +178,12 @@ mod tests {
         let folder = TempDir::new().unwrap();
         let inner = folder.path().join("inner");
         fs::create_dir(&inner).unwrap();
-        let entry = Entry { path: b"../x".into(), is_executable: false, content: Some(Vec::new()) };
+        let entry = Entry {
+            path: b"../x".into(),
+            is_executable: false,
+            modified: None,
+            content: Some(Vec::new()),
+        };
         let archive = Archive { entries: vec![entry], bytes: 0 };
         assert!(Archive::unpack(&archive.encode(), &inner).is_err());
         assert!(!folder.path().join("x").exists());

@@ -35,9 +35,9 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    pub(crate) fn open(folder: &Path, s3_options: &[(String, String)]) -> Result<Self> {
+    pub(crate) fn open(folder: &Path, settings: &storage::Settings) -> Result<Self> {
         let path = folder.to_owned();
-        match storage::of(folder, s3_options) {
+        match storage::of(folder, settings) {
             Ok(storage) => Ok(Self { folder: path, storage }),
             Err(cause) => Err(DataError::Output { path, cause: cause.to_string() }),
         }

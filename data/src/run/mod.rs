@@ -65,7 +65,7 @@ pub(crate) fn run(
 
 async fn supervise(definition: Definition, folder: PathBuf, node: &Node) -> Result<Report> {
     let (began, control) = (Instant::now(), Control::new());
-    let output = Output::open(&folder, &definition.options.s3)?;
+    let output = Output::open(&folder, &definition.options.storage)?;
     let tree = node
         .supervise(Supervisor::spec(Strategy::OneForOne))
         .await

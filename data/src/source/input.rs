@@ -33,7 +33,7 @@ pub(crate) enum Input {
 pub(crate) struct ReadOptions {
     pub(crate) memory_bytes: u64,
     pub(crate) bad_share: f64,
-    pub(crate) s3: Vec<(String, String)>,
+    pub(crate) storage: crate::storage::Settings,
     /// The output folder, which is never part of the input.
     pub(crate) excluded: Option<PathBuf>,
 }
@@ -69,7 +69,7 @@ impl Input {
                 let listing = Listing::of(
                     pattern,
                     *format,
-                    &options.s3,
+                    &options.storage,
                     options.excluded.as_deref(),
                     control,
                 )?;

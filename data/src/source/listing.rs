@@ -13,7 +13,7 @@ use super::{Block, Outline};
 use crate::control::{Control, cores};
 use crate::error::{DataError, Result};
 use crate::output::PARQUET_EXTENSIONS;
-use crate::storage::{self, Entry, OpenFile, Storage};
+use crate::storage::{self, Entry, OpenFile, Settings, Storage};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub(crate) enum Format {
@@ -77,18 +77,20 @@ impl Listing {
     pub(super) fn of(
         pattern: &Path,
         format: Format,
-        s3_options: &[(String, String)],
+        settings: &Settings,
         excluded: Option<&Path>,
         control: &Control,
     ) -> Result<Self> {
         let unreadable = |cause| DataError::input(pattern, cause);
-        let storage = storage::of(pattern, s3_options).map_err(unreadable)?;
-        let mut files = find(&*storage, pattern, format).map_err(unreadable)?;
+        let storage = storage::of(pattern, settings).map_err(unreadable)?;
+        let mut files = find(&*storage, settings, pattern, format).map_err(unreadable)?;
         if files.is_empty() {
             return Err(DataError::input(pattern, nothing_found(format)));
         }
-        if let Some(excluded) = excluded.and_then(|folder| resolved(folder).ok()) {
-            files.retain(|file| !resolved(&file.path).is_ok_and(|it| it.starts_with(&excluded)));
+        if let Some(excluded) = excluded.and_then(|folder| resolved(settings.locate(folder)).ok()) {
+            files.retain(|file| {
+                !resolved(file.location()).is_ok_and(|it| it.starts_with(&excluded))
+            });
         }
         if files.is_empty() {
             return Err(DataError::input(
@@ -138,13 +140,17 @@ pub(super) fn has_wildcards(path: impl AsRef<Path>) -> bool {
 }
 
 /// A path that exists is taken literally, even if it looks like a pattern.
-fn find(storage: &dyn Storage, path: &Path, format: Format) -> io::Result<Vec<Entry>> {
+fn find(
+    storage: &dyn Storage,
+    settings: &Settings,
+    path: &Path,
+    format: Format,
+) -> io::Result<Vec<Entry>> {
     if let Some(file) = storage.find(path)? {
         return Ok(vec![file]);
     }
-    let Some(base) =
-        path.ancestors().find(|it| !has_wildcards(it) || (!storage::is_s3(it) && it.is_dir()))
-    else {
+    let is_folder = |path: &Path| !storage::is_s3(path) && settings.locate(path).is_dir();
+    let Some(base) = path.ancestors().find(|it| !has_wildcards(it) || is_folder(it)) else {
         return Ok(Vec::new());
     };
     let relative = |path: &Path| path.strip_prefix(base).map(PathBuf::from).unwrap_or_default();

@@ -37,9 +37,20 @@ pub(crate) trait Storage: Send + Sync {
     fn remove(&self, path: &Path) -> io::Result<()>;
 }
 
+/// How a job reaches its files.
+#[derive(Clone, Default)]
+pub(crate) struct Settings {
+    #[cfg_attr(not(feature = "s3"), expect(dead_code))]
+    pub(crate) s3: Vec<(String, String)>,
+    /// Where relative paths begin, unless that is the working directory of this process.
+    pub(crate) directory: Option<Arc<Path>>,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
+    /// The path as the job spells it, which is the same wherever the job runs.
     pub(crate) path: PathBuf,
+    directory: Option<Arc<Path>>,
     pub(crate) bytes: u64,
     pub(crate) modified_us: i64,
     /// Identifies the content of an object in S3.
@@ -51,6 +62,22 @@ impl Entry {
     pub(crate) fn name(&self) -> String {
         self.path.display().to_string()
     }
+
+    /// The path under which this process finds a local file.
+    pub(crate) fn location(&self) -> PathBuf {
+        locate(self.directory.as_deref(), &self.path)
+    }
+}
+
+impl Settings {
+    /// The path under which this process finds a local file or folder.
+    pub(crate) fn locate(&self, path: &Path) -> PathBuf {
+        locate(self.directory.as_deref(), path)
+    }
+}
+
+fn locate(directory: Option<&Path>, path: &Path) -> PathBuf {
+    directory.map_or_else(|| path.into(), |directory| directory.join(path))
 }
 
 pub(crate) fn is_s3(path: &Path) -> bool {
@@ -58,12 +85,11 @@ pub(crate) fn is_s3(path: &Path) -> bool {
 }
 
 /// The storage that holds `path`. Call it within the context of a runtime.
-#[cfg_attr(not(feature = "s3"), expect(unused_variables))]
-pub(crate) fn of(path: &Path, s3_options: &[(String, String)]) -> io::Result<Arc<dyn Storage>> {
+pub(crate) fn of(path: &Path, settings: &Settings) -> io::Result<Arc<dyn Storage>> {
     match path.to_string_lossy().split_once("://") {
-        None => Ok(Arc::new(local::Local)),
+        None => Ok(Arc::new(local::Local { directory: settings.directory.clone() })),
         #[cfg(feature = "s3")]
-        Some(("s3", rest)) => Ok(Arc::new(s3::Bucket::connect(rest, s3_options)?)),
+        Some(("s3", rest)) => Ok(Arc::new(s3::Bucket::connect(rest, &settings.s3)?)),
         Some(_) => Err(io::Error::other("expected a local path or, with the feature `s3`, s3://")),
     }
 }

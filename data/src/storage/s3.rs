@@ -51,7 +51,13 @@ impl Bucket {
     fn entry(&self, object: &ObjectMeta) -> Entry {
         let path = format!("{}/{}", self.root, object.location).into();
         let modified_us = object.last_modified.timestamp_micros();
-        Entry { path, bytes: object.size, modified_us, e_tag: object.e_tag.clone() }
+        Entry {
+            path,
+            directory: None,
+            bytes: object.size,
+            modified_us,
+            e_tag: object.e_tag.clone(),
+        }
     }
 
     /// The client cannot complete an upload in parts conditionally, but it can copy conditionally.

@@ -5,6 +5,7 @@
 //! one places a `Runner` where the demand fits, and the runner reports to all of them.
 
 mod job;
+mod leftovers;
 mod process;
 pub(crate) mod protocol;
 mod replicas;

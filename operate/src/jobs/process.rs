@@ -17,6 +17,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 use tokio::sync::mpsc::Sender;
 
+use super::leftovers::Files;
 use super::protocol::{JobSpec, Stream, TRANSFER_TIMEOUT};
 use crate::launch::subprocess::exit_code;
 
@@ -100,27 +101,23 @@ impl Prepared {
         let _loan = self.offer_node(node, &mut command)?;
         let ((stdout, written), (stderr, complained)) = (io::pipe()?, io::pipe()?);
         command.stdin(Stdio::null()).stdout(written).stderr(complained);
-        let mut child = match ChildProcess::start(
-            hooks::engine(node),
-            command,
-            self.share,
-            self.device,
-        )
-        .await
-        {
+        let before = Files::below(self.dir.path()).await;
+        let started = ChildProcess::start(hooks::engine(node), command, self.share, self.device);
+        let mut child = match started.await {
             Ok(child) => child,
             Err(error) => {
-                output
-                    .send((Stream::Stderr, format!("mobula: {program}: {error}\n").into()))
-                    .await?;
-                // As in a shell.
-                return Ok(if error.kind() == ErrorKind::NotFound { 127 } else { 126 });
+                let (status, line) = not_started(program, &error);
+                output.send((Stream::Stderr, line.into())).await?;
+                return Ok(status);
             }
         };
         let exited = async { Ok(child.wait().await?) };
         let (stdout, stderr) =
             (forward(stdout, Stream::Stdout, &output), forward(stderr, Stream::Stderr, &output));
         let (status, (), ()) = tokio::try_join!(exited, stdout, stderr)?;
+        if let Some(warning) = Files::below(self.dir.path()).await.warning_since(&before) {
+            output.send((Stream::Stderr, warning.into())).await?;
+        }
         Ok(exit_code(status))
     }
 
@@ -136,6 +133,15 @@ impl Prepared {
         command.envs(loan.iter().map(|loan| ("MOBULA_ENV_ID", &loan.id)));
         Ok(loan)
     }
+}
+
+/// Returns the exit status that a shell would have, and a line for the output.
+fn not_started(program: &str, error: &io::Error) -> (u8, String) {
+    let (status, remedy) = match error.kind() {
+        ErrorKind::NotFound => (127, "install it on the nodes, or send it as ./NAME"),
+        _ => (126, "a script needs its interpreter, as in `python app.py`"),
+    };
+    (status, format!("mobula: {program}: {error}; {remedy}\n"))
 }
 
 async fn forward(

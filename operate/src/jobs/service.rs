@@ -142,7 +142,10 @@ impl Entry {
             State::Finished(failure) if is_old || *failure == Err(CANCELLED.into()) => {
                 (describe(failure).into(), "".into())
             }
-            State::Finished(failure) => (StatusValue::Warning(describe(failure)), "".into()),
+            State::Finished(failure) => {
+                let hint = format!("`mobula submit --attach {}` prints its output", self.id);
+                (StatusValue::Warning(format!("{}; {hint}", describe(failure))), "".into())
+            }
         };
         let submitted = StatusValue::Time(self.submitted);
         [submitted, self.id.as_str().into(), self.program.as_str().into(), state, node]

@@ -133,6 +133,33 @@ class SharedCluster(TestCase):
         output, _ = self.cluster.run(*submit, "--env=MODE=fast", "--", "python", "train.py")
         self.assertEqual(output, "('3.0', 'rate: 1', 'fast')\n")
 
+    def test_a_pipeline_in_a_job_continues_its_output_and_lost_files_are_named(self):
+        project = self.folder / "project"
+        project.mkdir()
+        (project / "n.csv").write_text("n\n1\n2\n")
+        (project / "app.py").write_text(
+            "import sys, mobula\nprint(mobula.read_csv('n.csv').map(lambda t: t).write_parquet(sys.argv[1]))"
+        )
+        submit = ["mobula", "submit", f"--folder={project}", "--", "python", "app.py"]
+        kept, written = self.folder / "kept", []
+        for _ in range(2):
+            self.assertNotIn("is removed", self.cluster.run(*submit, str(kept))[1])
+            written.append((kept / "part-000000.parquet").stat().st_mtime_ns)
+        self.assertEqual(written[0], written[1])
+        self.assertIn("finished", self.cluster.run("mobula", "why", "kept/")[0])
+        self.assertIn("3 files that it wrote, such as lost/", self.cluster.run(*submit, "lost")[1])
+
+    def test_a_script_that_has_ended_is_neither_a_failure_nor_a_node(self):
+        source = """
+            import mobula
+            mobula.get(mobula.task(print, env=mobula.Env(variables={"A": "b"})).remote())
+        """
+        self.cluster.python(source)
+        self.cluster.run("mobula", "submit", "--", "python", "-c", textwrap.dedent(source))
+        self.assertNotRegex(self.cluster.run("mobula", "top")[0], "(Job|Variant) .* killed")
+        self.assertNotIn("gone", self.cluster.run("mobula", "status")[0])
+        self.assertIn("alive", self.cluster.run("mobula", "why", "node-2")[0])
+
     def test_a_job_whose_packages_cannot_be_installed_says_why(self):
         submit = ["mobula", "submit", "--package=no-such-package", "--retries=1000", "--", "python"]
         self.assertIn("no-such-package", self.cluster.run(*submit, status=1)[1])

@@ -36,8 +36,11 @@ pub(super) async fn provider(
 
 /// The path, if DataFusion will not take it for a pattern or a URL.
 fn literal_path(file: &Entry) -> Option<String> {
-    let path =
-        file.path.canonicalize().ok().filter(|it| !is_s3(&file.path) && !has_wildcards(it))?;
+    let path = file
+        .location()
+        .canonicalize()
+        .ok()
+        .filter(|it| !is_s3(&file.path) && !has_wildcards(it))?;
     path.into_os_string().into_string().ok()
 }
 
