@@ -12,10 +12,12 @@ COPY . /mobula
 RUN pip wheel --no-deps --wheel-dir /wheels /mobula/python
 
 FROM python:${PYTHON}-slim-bookworm
+# The autoscaler calls kubectl.
+RUN apt-get update && apt-get install -y --no-install-recommends kubernetes-client && rm -r /var/lib/apt/lists
 RUN --mount=from=wheel,source=/wheels,target=/wheels pip install --no-cache-dir /wheels/*.whl pyarrow
 # The manifest runs its pods as this user, whose home holds the environments.
-RUN useradd --create-home --uid 65532 mobula
+RUN useradd --create-home --home-dir /app --uid 65532 mobula
 USER 65532
-WORKDIR /home/mobula
+WORKDIR /app
 ENTRYPOINT ["mobula"]
 CMD ["node"]

@@ -110,6 +110,8 @@ fn variables(args: &ManifestArgs) -> String {
     let scaling = args.max_replicas.into_iter().flat_map(|max| {
         [
             ("MOBULA_STATEFUL_SET".into(), args.name.clone()),
+            // Kubernetes starts one pod of a set without a size, and that pod adds the others.
+            ("MOBULA_NODES_MIN".into(), args.replicas.to_string()),
             ("MOBULA_NODES_MAX".into(), max.to_string()),
         ]
     });

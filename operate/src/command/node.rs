@@ -28,7 +28,7 @@ pub struct OperateArgs {
     /// The same with a program of your own, which answers requests in JSON.
     #[arg(long, value_name = "PROGRAM", group = "provider")]
     autoscale_with: Option<String>,
-    /// The least number of added nodes, or on Kubernetes of all pods [default: 0].
+    /// The least number of added nodes, or on Kubernetes of all pods [default: 0, or -n of the manifest].
     #[arg(long, value_name = "N", requires = "provider")]
     min_nodes: Option<usize>,
     /// The largest such number [default: 8, or --max-replicas of the manifest].

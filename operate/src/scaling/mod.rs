@@ -39,13 +39,14 @@ impl Autoscaler {
     /// Creates an autoscaler that gets its nodes from `provider`.
     pub fn new(provider: impl Provider) -> Self {
         let mut policy = Policy::default();
-        if let Ok(Some(nodes)) = NodeConfig::count("MOBULA_NODES_MAX") {
-            policy.nodes_max = nodes as usize;
-        }
+        let bound = |name| Some(NodeConfig::count(name).ok()?? as usize);
+        policy.nodes_min = bound("MOBULA_NODES_MIN").unwrap_or(policy.nodes_min);
+        policy.nodes_max = bound("MOBULA_NODES_MAX").unwrap_or(policy.nodes_max);
         Self(Config { provider: Arc::new(provider), policy, offer: None })
     }
 
-    /// Keeps at least this many nodes of the provider. The default is 0.
+    /// Keeps at least this many nodes of the provider. The default is 0, or under
+    /// `mobula manifest --max-replicas` its `-n`.
     pub fn min_nodes(mut self, nodes: usize) -> Self {
         self.0.policy.nodes_min = nodes;
         self

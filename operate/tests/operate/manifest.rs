@@ -10,11 +10,14 @@ fn manifest(flags: &[&str]) -> String {
 }
 
 #[test]
-fn a_set_that_scales_itself_has_no_fixed_size_and_knows_its_bound() {
+fn a_set_that_scales_itself_has_no_fixed_size_and_knows_its_bounds() {
     assert!(manifest(&[]).contains("\n  replicas: 3\n"));
     let scaling = manifest(&["--max-replicas=5"]);
     assert!(!scaling.contains("\n  replicas:"), "{scaling}");
-    assert!(scaling.contains("\"MOBULA_NODES_MAX\"\n              value: \"5\"\n"), "{scaling}");
+    for (name, value) in [("MOBULA_NODES_MIN", 3), ("MOBULA_NODES_MAX", 5)] {
+        let entry = format!("\"{name}\"\n              value: \"{value}\"\n");
+        assert!(scaling.contains(&entry), "{scaling}");
+    }
 }
 
 #[test]
