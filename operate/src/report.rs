@@ -52,6 +52,16 @@ pub(crate) struct Problem {
     pub(crate) table: String,
     pub(crate) name: Option<String>,
     pub(crate) warning: String,
+    /// When it happened; `None` for a condition that lasts.
+    pub(crate) time: Option<SystemTime>,
+}
+
+/// Returns the first time in a row of a service's table.
+pub(crate) fn row_time(row: &[StatusValue]) -> Option<SystemTime> {
+    row.iter().find_map(|value| match value {
+        StatusValue::Time(time) => Some(*time),
+        _ => None,
+    })
 }
 
 /// Returns the name of a row of a service's table, which is its first text.

@@ -18,7 +18,6 @@ use crate::limits::SCALING_INTERVAL;
 
 const COLUMNS: [&str; 9] = [
     "Service",
-    "State",
     "Replicas",
     "Open",
     "Waiting",
@@ -26,6 +25,7 @@ const COLUMNS: [&str; 9] = [
     "Failed",
     "Refused",
     "Service time",
+    "State",
 ];
 
 /// An optional part of a node: `Node::builder().with(Serving::default())`.
@@ -130,7 +130,6 @@ impl fmt::Debug for Serving {
 fn row(name: String, status: VersionStatus, is_ready: bool) -> [StatusValue; COLUMNS.len()] {
     [
         name.into(),
-        if is_ready { "ready".into() } else { StatusValue::Warning("no replica is ready".into()) },
         status.replicas.into(),
         status.open.into(),
         status.waiting.into(),
@@ -138,5 +137,6 @@ fn row(name: String, status: VersionStatus, is_ready: bool) -> [StatusValue; COL
         status.failed.into(),
         status.refused.into(),
         status.service_time.into(),
+        if is_ready { "ready".into() } else { StatusValue::Warning("no replica is ready".into()) },
     ]
 }

@@ -57,6 +57,7 @@ pub(crate) fn all() -> Vec<(&'static str, String)> {
         ("node::ASKED_BURST", count(node::ASKED_BURST as usize)),
         ("node::ASKED_PER_SECOND", count(node::ASKED_PER_SECOND as usize)),
         ("node::BACKLOG_MAX", count(node::BACKLOG_MAX)),
+        ("node::DRAIN_TIMEOUT_DEFAULT", time(node::DRAIN_TIMEOUT_DEFAULT)),
         ("node::EPOCH_LEAP_MAX", count(node::EPOCH_LEAP_MAX as usize)),
         ("council::COUNCIL_MEMBERS_MAX", count(council::COUNCIL_MEMBERS_MAX)),
         ("council::COUNCIL_MEMBERS_MIN", count(council::COUNCIL_MEMBERS_MIN)),

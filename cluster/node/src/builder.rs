@@ -15,7 +15,6 @@ use tokio::task::AbortHandle;
 use crate::cluster::{Cluster, Foundation};
 use crate::error::NodeError;
 use crate::hosting::Offer;
-use crate::lifecycle::Lifecycle;
 use crate::members::boot::{next_boot, unix_ms};
 use crate::members::member::VISITOR_LABEL;
 use crate::members::membership::Membership;
@@ -410,7 +409,7 @@ fn assemble(
         trees: cluster.trees.started.clone(),
         cluster: Some(Clustered { cluster, placer, tasks }),
         runtime: Mutex::new(runtime),
-        lifecycle: Lifecycle::default(),
+        lifecycle: Default::default(),
     }))
     .attach();
     // From now on other nodes start actors here, which may ask for their node.

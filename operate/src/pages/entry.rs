@@ -1,14 +1,13 @@
 //! The page behind the rows with one name: a task, a service, a pipeline, a job or a workflow.
 
 use std::cmp::Reverse;
-use std::time::SystemTime;
 
 use mobula_actors::id::NodeId;
 use mobula_node::{StatusTable, StatusValue};
 
 use super::model::{Cell, Page, Section, Table, Tone};
 use super::services::{self, cell};
-use crate::report::Query;
+use crate::report::{Query, row_time};
 use crate::source::Survey;
 
 /// The number of rows whose details are shown.
@@ -30,7 +29,7 @@ pub(super) async fn page(survey: &Survey<'_>, name: &str) -> Option<Page> {
     for (node, table) in &detailed {
         rows.extend(table.rows.iter().map(|values| Row { node: *node, table, values }));
     }
-    rows.sort_by_key(|row| Reverse(row.time()));
+    rows.sort_by_key(|row| Reverse(row_time(row.values)));
     let mut sections: Vec<_> =
         services::tables(survey, plain, usize::MAX).map(|table| table.or("")).collect();
     sections.extend(rows.iter().take(DETAILED_MAX).flat_map(|row| row.sections(survey)));
@@ -44,13 +43,6 @@ pub(super) fn missing(name: &str) -> Page {
 }
 
 impl Row<'_> {
-    fn time(&self) -> Option<SystemTime> {
-        self.values.iter().find_map(|value| match value {
-            StatusValue::Time(time) => Some(*time),
-            _ => None,
-        })
-    }
-
     /// Returns the row as a table, followed by its details.
     fn sections(&self, survey: &Survey<'_>) -> Vec<Section> {
         let (mut columns, mut cells, mut details) = (Vec::new(), Vec::new(), Vec::new());

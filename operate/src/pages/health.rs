@@ -23,7 +23,11 @@ pub(super) async fn verdict(survey: &Survey<'_>, summaries: &[(NodeId, Summary)]
         1 => "1 problem needs attention".into(),
         count => format!("{count} problems need attention"),
     };
-    details.truncate(LISTED_MAX);
+    if details.len() > LISTED_MAX {
+        details.truncate(LISTED_MAX);
+        let others = "The others are under Failures, Tasks, Services and Workflows";
+        details.push(Cell::new(format!("{others}, and in `mobula top --services`.")));
+    }
     Section::Verdict { tone, headline, details }
 }
 
@@ -49,14 +53,16 @@ fn node_problems(survey: &Survey<'_>, summaries: &[(NodeId, Summary)]) -> Vec<Ce
     silent.chain(deaths.map(|node| problem(&node.name, "has died"))).collect()
 }
 
-/// Returns one problem for each name that a table of a service has with a warning.
+/// Returns one problem for each name that a table of a service has with a warning: first those that
+/// last, and then the latest.
 async fn service_problems(survey: &Survey<'_>) -> Vec<Cell> {
-    let reported = survey.rows_if_known::<Problem>(Query::Problems).await;
+    let mut reported = survey.rows_if_known::<Problem>(Query::Problems).await;
+    reported.sort_by_key(|(_, problem)| problem.time.map(Reverse));
     let mut seen = BTreeSet::new();
     let problems = reported.into_iter().map(|(_, problem)| problem);
     let unique =
         problems.filter(|problem| seen.insert((problem.table.clone(), problem.name.clone())));
-    let describe = |Problem { table, name, warning }| {
+    let describe = |Problem { table, name, warning, .. }| {
         let warning = warning.lines().next().unwrap_or_default().to_owned();
         match name {
             Some(name) => Cell::entry(format!("{table}: {name}: {warning}"), &name),

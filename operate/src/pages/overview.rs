@@ -55,6 +55,12 @@ pub(super) async fn node(survey: &Survey<'_>, params: &Params) -> Page {
     Page::new(&params.node, sections)
 }
 
+/// Whether a member has this name, or had it until it left.
+pub(super) async fn is_node(survey: &Survey<'_>, name: &str) -> bool {
+    survey.nodes.iter().any(|node| survey.name(node.node) == name)
+        || health::departures(&summaries(survey).await).iter().any(|node| node.name == name)
+}
+
 /// The more nodes there are and the longer they have run, the coarser the history that each sends.
 async fn summaries(survey: &Survey<'_>) -> Vec<(NodeId, Summary)> {
     let first_boot_ms = survey.nodes.iter().map(|node| node.node.boot).min().unwrap_or(0);

@@ -8,7 +8,7 @@ use mobula_node::TreeLine;
 
 use super::model::{Cell, Page, Section, Tone};
 use super::names::Names;
-use super::{PAGE_ROWS, Params, actors, entry, logs, obstacles, trees};
+use super::{PAGE_ROWS, Params, actors, entry, logs, obstacles, overview, trees};
 use crate::report::{
     ActorRow, Child, ChildFilter, LogEntry, LogFilter, Order, Query, Registered, TREE_ENDED,
 };
@@ -43,6 +43,9 @@ pub(super) async fn page(survey: &Survey<'_>, params: &Params) -> Page {
         && let Some(page) = entry::page(survey, wanted).await
     {
         return page;
+    }
+    if ids.is_empty() && evidence.children.is_empty() && overview::is_node(survey, wanted).await {
+        return overview::node(survey, &Params { node: wanted.into(), ..Params::default() }).await;
     }
     if ids.len() > 1 {
         return Page::new(&params.actor, [evidence.choices(survey).await]);

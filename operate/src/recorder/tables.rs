@@ -1,8 +1,10 @@
 //! Answers the queries about the tables of a node's services.
 
+use std::path::Path;
+
 use mobula_node::{Node, StatusTable, StatusValue};
 
-use crate::report::{Problem, ROWS_MAX, Topic, row_name};
+use crate::report::{Problem, ROWS_MAX, Topic, row_name, row_time};
 use crate::text;
 
 const CELL_BYTES_MAX: usize = 500;
@@ -31,9 +33,11 @@ pub(super) async fn of_topic(
 }
 
 pub(super) async fn entry(node: &Node, name: &str) -> Vec<StatusTable> {
+    // The name of a pipeline is its output folder, of which the end is enough.
+    let is_wanted = |other: &str| !name.is_empty() && Path::new(other).ends_with(name);
     let mut tables = node.service_tables().await;
     for table in &mut tables {
-        select(table, |row| row_name(row) == Some(name), ENTRY_ROWS_MAX);
+        select(table, |row| row_name(row).is_some_and(is_wanted), ENTRY_ROWS_MAX);
     }
     tables.retain(|table| !table.rows.is_empty());
     tables
@@ -47,6 +51,7 @@ pub(super) async fn problems(node: &Node) -> Vec<Problem> {
             table: table.title.clone(),
             name: row_name(row).map(str::to_owned),
             warning: warning(row).unwrap_or_default().to_owned(),
+            time: row_time(row),
         }));
     }
     problems.truncate(ROWS_MAX);

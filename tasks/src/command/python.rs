@@ -176,7 +176,8 @@ async fn await_cluster(node: &Node, seeds: &[String]) -> Result<(), Fault> {
     if seeds.is_empty() || learn_members(node, JOIN_TIMEOUT).await {
         return Ok(());
     }
-    let remedy = "check that the cluster runs and can be reached, and that it admits this key";
+    let remedy = "check that the cluster runs and can be reached, and that it admits this key; an \
+                  invitation ends when it is revoked, or when `mobula run` is started again";
     Err(Fault::new(format!("cannot join {}: {remedy}", seeds.join(", "))))
 }
 

@@ -13,6 +13,7 @@ use mobula_node::Node;
 use parking_lot::Mutex;
 use rustix::process::{Pid, geteuid, test_kill_process};
 use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::client::Client;
@@ -102,8 +103,9 @@ async fn serve(node: &Node, owner: Arc<Owner>, socket: UnixStream) -> Result<Arc
             return Err(why);
         }
     };
-    let questions = Questions::default();
-    let job = Job { setup, outbox: outbox.clone(), questions: questions.clone(), last_question: 0 };
+    let (questions, (_is_open, open)) = (Questions::default(), watch::channel(()));
+    let job =
+        Job { setup, outbox: outbox.clone(), open, questions: questions.clone(), last_question: 0 };
     let job = StopOnDrop(node.spawn(Job::spec(job)).await?);
     let _writer = Background::spawn(outbox.clone().write_to(write));
     let mut client = Client::new(outbox.clone(), job.0.clone());
@@ -115,7 +117,6 @@ async fn serve(node: &Node, owner: Arc<Owner>, socket: UnixStream) -> Result<Arc
             reply.send(frame.data.map(Value::from));
         }
     }
-    job.0.kill();
     Ok(outbox)
 }
 
@@ -130,6 +131,8 @@ pub(crate) fn refuse(mut socket: &StdStream, why: &Fault) -> io::Result<()> {
 struct Job {
     setup: Value,
     outbox: Arc<Outbox>,
+    /// Its sender is dropped when the driver has gone.
+    open: watch::Receiver<()>,
     questions: Questions,
     last_question: u64,
 }
@@ -149,7 +152,10 @@ impl Actor for Job {
                 // A worker prints no faster than the driver reads.
                 let written = self.outbox.written.notified();
                 self.outbox.send(Notice::Output, 0, [Loaded::new(text)]);
-                written.await;
+                tokio::select! {
+                    () = written => {}
+                    _ = self.open.changed() => {}
+                }
                 shown.send(());
             }
             JobMsg::Environment(reply) => reply.send(Environment::default()),

@@ -97,7 +97,7 @@ impl Jobs {
         let ending = job.clone();
         Handle::current().spawn_boxed(async move {
             exit_of(&parent).await;
-            ending.kill();
+            ending.stop();
         });
         Ok(job)
     }

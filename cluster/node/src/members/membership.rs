@@ -174,6 +174,10 @@ impl Membership {
         living
     }
 
+    pub(crate) fn is_visitor(&self, node: NodeId) -> bool {
+        self.driven().visitors.contains(&node)
+    }
+
     /// All nodes in the view of this node, itself first.
     pub(crate) fn members(&self) -> Vec<Member> {
         self.known(|member, _| member)

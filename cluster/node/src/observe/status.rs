@@ -195,6 +195,9 @@ fn known_nodes(cluster: &Cluster) -> Vec<NodeStatus> {
             actors: None,
         }
     });
+    // Every script and command that has ever joined would otherwise be listed.
+    let membership = &cluster.peers.membership;
+    nodes.retain(|status| status.standing != Standing::Gone || !membership.is_visitor(status.node));
     nodes.sort_unstable_by_key(|status| status.node);
     nodes
 }
