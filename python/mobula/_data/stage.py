@@ -8,11 +8,15 @@ import traceback
 from collections.abc import Mapping
 from typing import Any, Callable
 
-import pyarrow as pa
-
 from .._process.actor import Actor
 from .._process.run import serve
 from .._text import readable
+
+try:
+    import pyarrow as pa
+except ModuleNotFoundError:
+    _REMEDY = "install it on every node, or add it to the packages of the `mobula.Env`"
+    raise ModuleNotFoundError(f"stages need pyarrow: {_REMEDY}", name="pyarrow") from None
 
 # `{"Arrow": IPC stream}` or `{"Failed": reason}`.
 Batch = dict[str, Any]
@@ -98,7 +102,7 @@ def describe(error: Exception) -> str:
 
 
 def place(frame: traceback.FrameSummary) -> str:
-    return f"in `{frame.name}` at {frame.filename}:{frame.lineno}"
+    return f"at {frame.filename}:{frame.lineno}, in `{frame.name}`"
 
 
 if __name__ == "__main__":

@@ -122,7 +122,8 @@ def start(
 
 def _described(cls: type, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
     if not isinstance(cls, type):
-        raise TypeError(f"a service needs a plain class, not {cls!r}; pass its arguments as `args=`")
+        remedy = "leave out `@mobula.actor`, and pass its arguments as `args=`"
+        raise TypeError(f"a service needs a plain class, not {cls!r}: {remedy}")
     Signature.of(cls, cls.__name__).check(args, kwargs)
     # Annotations that are texts refer to names of this script, which a replica does not have.
     annotations = {}

@@ -186,9 +186,12 @@ def actor(cls: Any = None, /, **options: Any) -> Any:
 
 def lookup(name: str) -> ActorHandle:
     """Returns the actor with this name anywhere in the cluster, or raises `LookupError`."""
-    value = current().ask(Request.LOOKUP, name.encode()).answer()
+    session = current()
+    value = session.ask(Request.LOOKUP, name.encode()).answer()
     if not value[0]:
-        raise LookupError(f"no actor has the name {name!r}")
+        private = "this program has found no cluster, and has a private node"
+        cause = private if session.is_private else "a named actor ends with the program that has started it"
+        raise LookupError(f"no actor has the name {name!r}: {cause}")
     handle: ActorHandle = pickling.loads(value)
     return handle
 

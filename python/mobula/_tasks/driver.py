@@ -94,6 +94,7 @@ def init(
             driver = Driver(connect(place.socket), None, setup)
         else:
             driver = Driver(*start_node(place, flags, setup, dashboard), setup)
+        driver.is_private = not place.is_cluster and listen is None
         driver.is_shared = place.is_cluster or bool(dashboard)
         try:
             set_default(env, os.environ.get("MOBULA_ENV_ID") if place.socket else None, driver)

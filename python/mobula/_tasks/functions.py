@@ -77,9 +77,15 @@ class RemoteFunction(Generic[P, R_co]):
         return actor.items.remote(function, *args, **kwargs)
 
 
+class _Unannotated:
+    """No function returns this, so it matches only those of unknown type, which are seldom generators."""
+
+
 class TaskDecorator(Protocol):
     """What `mobula.task` returns for options without a function."""
 
+    @overload
+    def __call__(self, function: Callable[P, _Unannotated], /) -> RemoteFunction[P, ObjectRef[Any]]: ...
     @overload
     def __call__(self, function: Callable[P, Yielding[T]], /) -> RemoteFunction[P, Stream[T]]: ...  # type: ignore[overload-overlap]
     @overload
@@ -90,6 +96,10 @@ class TaskDecorator(Protocol):
     def __call__(self, function: Callable[P, T], /) -> RemoteFunction[P, ObjectRef[T]]: ...
 
 
+@overload
+def task(
+    function: Callable[P, _Unannotated], /, **options: Unpack[TaskOptions]
+) -> RemoteFunction[P, ObjectRef[Any]]: ...
 @overload
 def task(  # type: ignore[overload-overlap]
     function: Callable[P, Yielding[T]], /, **options: Unpack[TaskOptions]

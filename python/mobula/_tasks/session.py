@@ -96,6 +96,8 @@ class Session:
     current: Session | None = None
     #: What the processes of this program take over from its driver.
     setup: Setup
+    #: Whether no other program can share its node.
+    is_private = False
 
     def __init__(self, connection: socket.socket) -> None:
         connection.settimeout(None)

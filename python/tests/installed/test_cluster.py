@@ -144,7 +144,7 @@ class Cluster(TestCase):
 
     def test_different_versions_are_both_named(self):
         self.start("a")
-        with mock.patch("mobula._tasks.driver.python_version", lambda: "2.7"):
+        with mock.patch("mobula._tasks.environment.python_version", lambda: "2.7"):
             self.join("old")
         self.assertRaisesRegex(mobula.VersionError, r"Python 2\.7.*has 3\.", get, mobula.task(abs).remote(1))
         self.join("new")
