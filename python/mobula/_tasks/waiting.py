@@ -108,7 +108,12 @@ async def settled(handle: Handle) -> Handle:
 
 def _unfinished(session: Session) -> Iterator[str]:
     for task in status_of(session)["tasks"]:
-        states = ("running", "waiting_for_arguments", "waiting_for_room")
-        counts = ", ".join(f"{task[state]} {state.replace('_', ' ')}" for state in states if task[state])
+        states = {
+            "running": "running",
+            "waiting_for_arguments": "waiting for arguments",
+            # Unless a placement has lacked something, they wait for their actor or for an earlier call.
+            "waiting_for_room": "waiting for room" if task["missing"] else "queued",
+        }
+        counts = ", ".join(f"{task[state]} {words}" for state, words in states.items() if task[state])
         if counts:
             yield f"{task['name']}: {counts}" + (f" ({task['missing']})" if task["missing"] else "")

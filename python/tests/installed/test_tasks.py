@@ -98,6 +98,27 @@ class Tasks(WithNode):
         with mock.patch("mobula.tasks.waiting.REPORT_INTERVAL_S", 0.01):
             eventually(is_explained)
 
+    def test_a_call_behind_a_constructor_is_not_said_to_lack_room(self):
+        @mobula.actor
+        class Slow:
+            def __init__(self):
+                threading.Event().wait()
+
+            def read(self): ...
+
+        slow = Slow.remote()
+        self.addCleanup(mobula.kill, slow)
+        ref = slow.read.remote()
+
+        def is_explained():
+            with contextlib.redirect_stderr(io.StringIO()) as text, self.assertRaises(TimeoutError):
+                mobula.get(ref, timeout=0.1)
+            self.assertNotRegex(text.getvalue(), "Slow.read: 1 waiting for room")
+            return "Slow.read: 1 " in text.getvalue()
+
+        with mock.patch("mobula.tasks.waiting.REPORT_INTERVAL_S", 0.01):
+            eventually(is_explained)
+
     def test_output_arrives_before_the_result_with_the_name_of_its_task(self):
         with contextlib.redirect_stdout(io.StringIO()) as text:
             get(call.options(name="greet").remote(lambda: print("grüß\ndich", end="")))
