@@ -191,7 +191,8 @@ def _leave_after_fork() -> None:
         session.unread = Unread()
         for handle in session.pending.values():
             handle.callbacks = None
-        session.close("references cannot be used in a forked process")
+        # The `close` of a worker would interrupt the task, which continues in this process.
+        Session.close(session, "references cannot be used in a forked process")
 
 
 os.register_at_fork(after_in_child=_leave_after_fork)

@@ -27,6 +27,22 @@ class Programs(TestCase):
             eventually(lambda pids=pids: all(map(has_ended, pids)))
         self.assertIn("the node of this program has ended", done.stderr)
 
+    def test_a_task_can_fork_without_noise(self):
+        source = """
+            import os, mobula
+
+            @mobula.task
+            def fork():
+                if (pid := os.fork()) == 0:
+                    os._exit(7)
+                return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+
+            print(mobula.get(fork.remote()))
+        """
+        result = self.run_program(source)
+        self.assertEqual(result.stdout, "7\n")
+        self.assertNotIn("KeyboardInterrupt", result.stderr)
+
     def test_a_program_can_fork_and_start_over(self):
         done = self.run_program("""
             import mobula, os, sys
