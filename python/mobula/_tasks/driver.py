@@ -11,7 +11,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any
 
 from . import features, sources
@@ -21,7 +21,7 @@ from .environment import Setup, pack_code, package_versions
 from .errors import MobulaError
 from .finding import Place, place_of
 from .frames import VERSION, Notice, Request, frame
-from .node import connect, start_node
+from .node import connect, start_node, using_key
 from .node import find_binary as find_binary
 from .options import parse_bytes, whole_resources
 from .session import Handle, Session, Value
@@ -85,9 +85,10 @@ def init(
         setup = setup._replace(variables=dict(os.environ))
     elif not (place.launched or place.socket):
         setup = setup._replace(host="")
-    with _starting:
+    with _starting, ExitStack() as held:
         if Session.current is not None:
             raise MobulaError("the node already runs: call `init` before the first task, or `shutdown` first")
+        held.enter_context(using_key(key))
         if place.socket:
             if store_memory or spill or dashboard:
                 _note("this program uses a running node, whose own store and dashboard apply")
@@ -102,6 +103,7 @@ def init(
         except BaseException:
             driver.stop()
             raise
+        driver.held = held.pop_all()
         Session.current = driver
 
 
@@ -163,6 +165,8 @@ class Driver(Session):
         self.setup, self.terminal = setup, Terminal()
         #: Whether others can see what the node does.
         self.is_shared = False
+        #: What is released after the node has ended.
+        self.held = ExitStack()
         try:
             self._greet()
         except BaseException:
@@ -195,6 +199,7 @@ class Driver(Session):
         self.reader.join(STOP_TIMEOUT_S)
         self.connection.close()
         self.memory.warm.clear()
+        self.held.close()
 
     def _show(self, data: bytes) -> None:
         """Shows the output of a worker. Its first byte is the descriptor that it was written to."""

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shutil
 import socket
 import struct
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
 from .environment import DRIVER_VARIABLE, Setup
@@ -38,6 +41,29 @@ def start_node(
     with theirs:
         environment = {**os.environ, **variables}
         return ours, subprocess.Popen(command, stdin=theirs.fileno(), env=environment, **OWN_GROUP)
+
+
+@contextmanager
+def using_key(path: str | os.PathLike[str] | None) -> Iterator[None]:
+    """Keeps other programs from joining with this key, since the cluster would take them for this one."""
+    with ExitStack() as held:
+        # The node reports a key that cannot be read, and some file systems have no locks.
+        with suppress(OSError):
+            if path is not None:
+                file = held.enter_context(open(path, "rb"))
+                try:
+                    fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                except BlockingIOError:
+                    remedy = "give each its own, or use `mobula invite`"
+                    raise MobulaError(f"another program is using the key {path}: {remedy}") from None
+                # Forked processes have the file, too.
+                held.callback(_unlock, file.fileno(), os.getpid())
+        yield
+
+
+def _unlock(descriptor: int, owner: int) -> None:
+    if os.getpid() == owner:
+        fcntl.flock(descriptor, fcntl.LOCK_UN)
 
 
 def connect(name: str) -> socket.socket:

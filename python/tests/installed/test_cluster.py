@@ -55,6 +55,15 @@ class Cluster(TestCase):
         mobula.init(self.addresses[0], **self.admit(name, *rights), **options)
         eventually(lambda: len(mobula.status()["nodes"]) == len(self.nodes) + ("cpus" in options))
 
+    def test_a_second_program_with_the_same_key_is_refused_until_the_first_has_ended(self):
+        self.start("a")
+        self.join("me")
+        source = f"import mobula; mobula.init({self.addresses[0]!r}, key='me.key', certificate='me.cert')"
+        self.assertIn("another program is using the key", self.run_program(source).stderr)
+        self.assertEqual(get(mobula.task(abs).remote(-1)), 1)
+        mobula.shutdown()
+        self.assertEqual(self.run_program(source).returncode, 0)
+
     def test_modules_are_sent_along_and_workers_end_with_their_driver(self):
         (self.folder / "shop").mkdir()
         (self.folder / "shop/prices.py").write_text("VAT = 19")
