@@ -7,12 +7,11 @@ import json
 import os
 import pickle
 import socket
-import subprocess
 import sys
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from . import features, sources
 from .debugger import Terminal
@@ -25,6 +24,9 @@ from .node import connect, start_node, using_key
 from .node import find_binary as find_binary
 from .options import parse_bytes, whole_resources
 from .session import Handle, Session, Value
+
+if TYPE_CHECKING:
+    import subprocess
 
 # Long enough for the open requests of a service.
 STOP_TIMEOUT_S = 45
@@ -191,6 +193,8 @@ class Driver(Session):
         self.unread.report_all()
         self.close("`mobula.shutdown()` has ended the node")
         if self.node is not None:
+            import subprocess
+
             try:
                 self.node.wait(STOP_TIMEOUT_S)
             except subprocess.TimeoutExpired:

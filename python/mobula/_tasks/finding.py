@@ -5,7 +5,6 @@ from __future__ import annotations
 import fcntl
 import os
 from collections.abc import Sequence
-from glob import escape, glob
 from time import monotonic, sleep
 from typing import NamedTuple
 
@@ -57,8 +56,7 @@ def _launched() -> Launched | None:
     if not os.path.isdir(state) or os.stat(state).st_uid != os.geteuid():
         return None
     # `mobula up` has a folder for each cluster.
-    folders = [state, *sorted(glob(f"{escape(state)}/*/"))]
-    found = [cluster for folder in folders if (cluster := _inspect(folder.rstrip("/")))]
+    found = [cluster for folder in [state, *_children(state)] if (cluster := _inspect(folder))]
     if len(found) > 1:
         raise MobulaError(f"{state} has several clusters: set MOBULA_STATE to one, such as {found[0].state}")
     return found[0] if found else None
@@ -75,7 +73,14 @@ def _inspect(state: str) -> Launched | None:
 
 
 def _files(state: str, name: str) -> list[str]:
-    return glob(f"{escape(state)}/nodes/*/{name}")
+    return [path for node in _children(f"{state}/nodes") if os.path.exists(path := f"{node}/{name}")]
+
+
+def _children(folder: str) -> list[str]:
+    try:
+        return [f"{folder}/{name}" for name in sorted(os.listdir(folder))]
+    except OSError:
+        return []
 
 
 def _is_launching(state: str) -> bool:

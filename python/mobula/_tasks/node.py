@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import fcntl
 import os
-import shutil
 import socket
 import struct
-import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .environment import DRIVER_VARIABLE, Setup
 from .errors import MobulaError
 from .finding import Place
+
+if TYPE_CHECKING:
+    # Workers import this module too, and start sooner without what only drivers use.
+    import subprocess
 
 # In a process group of its own, the node does not get the terminal's Ctrl-C.
 OWN_GROUP: dict[str, Any] = (
@@ -26,6 +28,8 @@ OWN_GROUP: dict[str, Any] = (
 def start_node(
     place: Place, flags: list[str], setup: Setup, dashboard: bool | int
 ) -> tuple[socket.socket, subprocess.Popen[bytes]]:
+    import subprocess
+
     flags = [*flags, *(f"--join={seed}" for seed in place.seeds)]
     flags += [f"--state={place.launched.state}"] if place.launched else []
     if place.is_cluster or dashboard:
@@ -81,6 +85,8 @@ def connect(name: str) -> socket.socket:
 
 def find_binary() -> str:
     """Prefers the program that was installed with this package, whose folder may not be on PATH."""
+    import shutil
+
     packages = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
     folders = [f"{packages}/../../../bin", f"{packages}/bin", os.path.dirname(sys.executable)]
     path = os.pathsep.join([*folders, *os.get_exec_path()])
