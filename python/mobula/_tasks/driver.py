@@ -22,6 +22,7 @@ from .finding import Place, place_of
 from .frames import VERSION, Notice, Request, frame
 from .node import connect, start_node, using_key
 from .node import find_binary as find_binary
+from .notes import note
 from .options import parse_bytes, whole_resources
 from .session import Handle, Session, Value
 
@@ -93,7 +94,7 @@ def init(
         held.enter_context(using_key(key))
         if place.socket:
             if store_memory or spill or dashboard:
-                _note("this program uses a running node, whose own store and dashboard apply")
+                note("this program uses a running node, whose own store and dashboard apply")
             driver = Driver(connect(place.socket), None, setup)
         else:
             driver = Driver(*start_node(place, flags, setup, dashboard), setup)
@@ -233,14 +234,9 @@ def _announce(driver: Driver, place: Place, *, has_dashboard: bool) -> None:
     if place.launched or place.invitation:
         count = len(status_of(driver)["nodes"])
         cluster = f"in {place.launched.state}" if place.launched else "of the invitation"
-        _note(f"joined the cluster {cluster}, with {count} node{'s' * (count != 1)} for Python")
+        note(f"joined the cluster {cluster}, with {count} node{'s' * (count != 1)} for Python")
     if has_dashboard:
-        _note(f"the dashboard is at {features.ask(driver, 'dashboard')}")
-
-
-def _note(text: str) -> None:
-    with suppress(OSError, ValueError):
-        print(f"mobula: {text}", file=sys.stderr, flush=True)
+        note(f"the dashboard is at {features.ask(driver, 'dashboard')}")
 
 
 atexit.register(shutdown)

@@ -14,10 +14,10 @@ from . import pickling, raised
 from .driver import current
 from .errors import GetTimeoutError
 from .frames import Notice, Request, frame
+from .hints import T
 from .session import Handle, Session
 from .waiting import Deadline, ProgressLine, settled
 
-T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
 

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import sys
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Any
 
 from . import raised
 from .frames import Notice
+from .notes import note
 
 # What follows from the program's own `cancel` or `shutdown`.
 INTENDED = (b"TaskCancelledError", b"MobulaError")
@@ -43,18 +42,12 @@ class Unread:
         key = name, summary.partition(":")[0]
         self.counts[key] += 1
         if self.counts[key] == 1:
-            _print(f"{name} failed, and its result was never read: {text}")
+            note(f"{name} failed, and its result was never read: {text}")
 
     def report_all(self) -> None:
         for number in list(self.failures):
             self.report(number)
         for (name, error), count in self.counts.items():
             if count > 1:
-                _print(f"{name} failed {count} times with {error} without being read")
+                note(f"{name} failed {count} times with {error} without being read")
         self.counts.clear()
-
-
-def _print(text: str) -> None:
-    # A closed terminal must not fail a finalizer.
-    with suppress(Exception):
-        print(f"mobula: {text}", file=sys.stderr, flush=True)

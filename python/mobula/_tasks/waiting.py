@@ -11,6 +11,7 @@ from typing import TextIO
 
 from .driver import status_of
 from .errors import GetTimeoutError
+from .notes import note
 from .session import Handle, Session
 
 REPORT_INTERVAL_S = 10.0
@@ -53,9 +54,8 @@ class Deadline:
             if session.depth > 0:
                 # The driver reports for all tasks below it.
                 continue
-            waited = f"mobula: waiting for {name} for {monotonic() - self.began:.0f} s"
-            with suppress(OSError, ValueError):
-                print("; ".join([waited, *_unfinished(session)]), file=sys.stderr)
+            waited = f"waiting for {name} for {monotonic() - self.began:.0f} s"
+            note("; ".join([waited, *_unfinished(session)]))
         yield self._left()
         raise GetTimeoutError(f"{name} did not finish within {self.timeout} s")
 
