@@ -86,7 +86,7 @@ async fn count(counter: &ActorRef<CounterMsg>) -> Result<(), Box<dyn Error>> {
     counter.send(CounterMsg::Add(5)).await?; // waits for room
     let n = counter.call(CounterMsg::Get).await?; // a variant's constructor is the request
     writeln!(stdout(), "cast 5, sent 5, called: {n}")?;
-    let n = counter.call(CounterMsg::Get).within(Duration::from_millis(500)).await?;
+    let n = counter.call(CounterMsg::Get).timeout(Duration::from_millis(500)).await?;
     writeln!(stdout(), "called with a deadline of 500 ms: {n}")?;
     if n == 10 { Ok(()) } else { Err(format!("expected 10, not {n}").into()) }
 }

@@ -69,7 +69,7 @@ async fn print_tickets(dispenser: &ActorRef<DispenserMsg>) -> Result<(), Box<dyn
     loop {
         ticks.tick().await;
         // A repeated call can skip a number, but never issues one twice.
-        let retry = Retry::attempts(5).idempotent();
+        let retry = Retry::retries(4).idempotent();
         let ticket = retry.run(|| dispenser.call(DispenserMsg::Next)).await?;
         writeln!(std::io::stdout(), "ticket {ticket}")?;
     }

@@ -115,7 +115,7 @@ impl<M: Send + 'static> ActorRef<M> {
 
     /// Sends a message, and waits for capacity if the mailbox is full. The message is sent
     /// immediately if possible, otherwise when the future is awaited (default timeout 5 s, see
-    /// [`SendMessage::within`]). Sending to another node occasionally yields to other tasks.
+    /// [`SendMessage::timeout`]). Sending to another node occasionally yields to other tasks.
     /// Waiting requires a tokio runtime with timers.
     ///
     /// # Errors
@@ -143,7 +143,7 @@ impl<M: Send + 'static> ActorRef<M> {
         SendMessage::new(self, message)
     }
 
-    /// Sends a request and waits for the answer (default timeout 5 s, see [`Call::within`]).
+    /// Sends a request and waits for the answer (default timeout 5 s, see [`Call::timeout`]).
     /// `request` creates the message from a [`Reply`]; it can be the constructor of a variant or a
     /// closure.
     ///
@@ -165,7 +165,7 @@ impl<M: Send + 'static> ActorRef<M> {
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let engine = Engine::new(1, tokio::runtime::Handle::current());
     /// let counter = engine.spawn(Counter::spec(7)).await?;
-    /// let count = counter.call(CounterMsg::Get).within(Duration::from_secs(1)).await?;
+    /// let count = counter.call(CounterMsg::Get).timeout(Duration::from_secs(1)).await?;
     /// assert_eq!(count, 7);
     /// # Ok(())
     /// # }

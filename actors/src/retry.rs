@@ -18,7 +18,7 @@ use crate::error::{CallError, Lost, Why};
 /// # let counter = engine.spawn(Counter::spec(7)).await?;
 /// use mobula_actors::Retry;
 ///
-/// let count = Retry::attempts(5).idempotent().run(|| counter.call(CounterMsg::Get)).await?;
+/// let count = Retry::retries(4).idempotent().run(|| counter.call(CounterMsg::Get)).await?;
 /// assert_eq!(count, 7);
 /// # Ok(())
 /// # }
@@ -33,7 +33,14 @@ pub struct Retry {
 }
 
 impl Retry {
+    /// Allows this many further calls after the first one.
+    #[doc(alias = "attempts")]
+    pub const fn retries(retries: u32) -> Self {
+        Self::attempts(retries.saturating_add(1))
+    }
+
     /// Allows `attempts` calls in total. At least one is made.
+    #[doc(hidden)]
     pub const fn attempts(attempts: u32) -> Self {
         Self {
             attempts,

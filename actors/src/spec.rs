@@ -48,7 +48,7 @@ impl<A: Actor> Clone for Portable<A> {
 /// # let engine = Engine::new(1, tokio::runtime::Handle::current());
 /// let spec = Counter::spec(0)
 ///     .mailbox(10_000)
-///     .start_within(Duration::from_secs(1))
+///     .start_timeout(Duration::from_secs(1))
 ///     .backoff(Duration::from_millis(100), Duration::from_secs(10))
 ///     .transient();
 /// let counter = engine.spawn(spec).await?;
@@ -96,10 +96,17 @@ impl<A: Actor, R> Spec<A, R> {
     }
 
     /// Sets the time limit for the start (default 30 s).
+    #[doc(alias = "start_within")]
     #[must_use]
-    pub fn start_within(mut self, timeout: Duration) -> Self {
+    pub fn start_timeout(mut self, timeout: Duration) -> Self {
         self.settings.start_timeout = timeout;
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn start_within(self, timeout: Duration) -> Self {
+        self.start_timeout(timeout)
     }
 
     /// Runs the actor on a dedicated operating-system thread.
@@ -250,10 +257,17 @@ impl<A: Actor, R> Spec<A, R> {
 
     /// Sets how long to search for a node with capacity (default 5 s). A demand that no node could
     /// ever satisfy fails immediately.
+    #[doc(alias = "placed_within")]
     #[must_use]
-    pub fn placed_within(mut self, timeout: Duration) -> Self {
+    pub fn placement_timeout(mut self, timeout: Duration) -> Self {
         self.settings.placed_within = Some(timeout);
         self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn placed_within(self, timeout: Duration) -> Self {
+        self.placement_timeout(timeout)
     }
 
     /// Keeps the place that was set, or allows any node if none was.

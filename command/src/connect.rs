@@ -73,12 +73,12 @@ impl ObserveArgs {
                 "{key}: the key file does not exist: create one with `mobula keygen`"
             ));
         }
-        let mut peer = Node::builder().identity(key).join(self.addresses.clone());
+        let mut peer = Node::builder().key_file(key).join(self.addresses.clone());
         if let Some(file) = &self.certificate {
             peer = peer.certificate(file);
         }
         if let Some(file) = &self.members {
-            peer = peer.membership(file);
+            peer = peer.allowlist_file(file);
         }
         if let Some(file) = &self.revocations {
             peer = peer.revocations(file);

@@ -217,7 +217,7 @@ impl NodeOptions {
             .map(|_| Device::whole(NOMINAL_VRAM_BYTES))
             .fold(node, NodeBuilder::device);
         node = self.listen.iter().fold(node, NodeBuilder::listen);
-        node = self.key.iter().fold(node, NodeBuilder::identity);
+        node = self.key.iter().fold(node, NodeBuilder::key_file);
         self.certificate.iter().fold(node, NodeBuilder::certificate)
     }
 }
@@ -259,7 +259,7 @@ impl PythonStage {
                 let spec = Process::<StageMsg, _>::hosted(STAGE, code).anywhere();
                 pipeline.ask(
                     replicas,
-                    spec.needs(demand).start_within(START_TIMEOUT),
+                    spec.needs(demand).start_timeout(START_TIMEOUT),
                     StageMsg::Apply,
                 )
             }
@@ -267,7 +267,7 @@ impl PythonStage {
                 let spec = self.local_program(threads).spec::<StageMsg, _>(self.code);
                 pipeline.ask(
                     replicas,
-                    spec.needs(demand).start_within(START_TIMEOUT),
+                    spec.needs(demand).start_timeout(START_TIMEOUT),
                     StageMsg::Apply,
                 )
             }

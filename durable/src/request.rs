@@ -12,7 +12,7 @@ pub(crate) async fn call<M: Send + 'static, T: Send + 'static>(
 ) -> Result<T, CallError> {
     let (deadline, mut unknown) = (Instant::now() + REQUEST_TIMEOUT, None);
     loop {
-        let error = match actor.call(&request).within(deadline - Instant::now()).await {
+        let error = match actor.call(&request).timeout(deadline - Instant::now()).await {
             Ok(answer) => return Ok(answer),
             Err(error) => error,
         };

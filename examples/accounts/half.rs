@@ -100,7 +100,7 @@ impl<M: Till> Opened<M> {
             payers.push(node.spawn(payer).await?);
         }
         let ask =
-            |payer: ActorRef<_>| async move { payer.call(|run| run).within(PAY_WITHIN).await };
+            |payer: ActorRef<_>| async move { payer.call(|run| run).timeout(PAY_WITHIN).await };
         let running: Vec<_> = payers.into_iter().map(|payer| tokio::spawn(ask(payer))).collect();
         let mut claims = Claims::default();
         for payer in running {
@@ -132,7 +132,7 @@ impl<M: Till> Opened<M> {
         let mut statements = Vec::with_capacity(of.len());
         for number in of {
             let Some(account) = self.accounts.all().get(number) else { continue };
-            let statement = account.call(M::statement).within(SETTLE_WITHIN).await;
+            let statement = account.call(M::statement).timeout(SETTLE_WITHIN).await;
             let statement = statement.map_err(|error| HalfError::Account { number, error })?;
             statements.push((number, statement));
         }

@@ -58,7 +58,7 @@ impl<M: Till> Payer<M> {
         let payment = order.payment;
         let account = self.accounts.get(payment.from);
         let account = account.ok_or_else(|| Fault::new("a payment names no account"))?;
-        match account.call(|reply| M::pay(order, reply)).within(M::PATIENCE).await {
+        match account.call(|reply| M::pay(order, reply)).timeout(M::PATIENCE).await {
             Ok(Receipt::Paid) => {
                 claims.paid.push(payment);
                 if let Some(claimed) = M::claimed(payment.id) {

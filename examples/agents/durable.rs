@@ -67,7 +67,7 @@ impl Tool {
     ) -> Vec<Result<String, StepError>> {
         let names: Vec<_> = drafts.iter().map(|(at, _)| PLANS[*at].name).collect();
         let longest = drafts.iter().map(|(_, words)| words.len() as u64).max().unwrap_or(0);
-        flow.reserve(TOKENS, longest).retry(ATTEMPTS_MAX - 1);
+        flow.reserve(TOKENS, longest).retries(ATTEMPTS_MAX - 1);
         flow.all(&names.join(", "), drafts, |run, (at, words)| self.write(run, *at, words)).await
     }
 
@@ -125,7 +125,7 @@ async fn ask(
             && let Work::Ask(question) = plan.work
         {
             let answer =
-                person.call(|reply| PersonMsg::Ask { question, reply }).within(ANSWER_WITHIN);
+                person.call(|reply| PersonMsg::Ask { question, reply }).timeout(ANSWER_WITHIN);
             return Ok(workflow.signal(plan.name, answer.await??).await?);
         }
         tokio::time::sleep(REFRESH).await;

@@ -158,7 +158,7 @@ impl Planner {
         };
         ctx.monitor(&step, move |down| PlannerMsg::Ended { at, attempt, down });
         let left = self.assignment.deadline.saturating_duration_since(Instant::now());
-        let answer = step.call(StepMsg::Run).within(left + GRACE);
+        let answer = step.call(StepMsg::Run).timeout(left + GRACE);
         ctx.pipe(answer, move |answer| PlannerMsg::Answered { at, attempt, answer });
         if let (0, Some(tree)) = (self.starting, self.tree.clone()) {
             ctx.pipe(async move { tree.print().await }, PlannerMsg::Looked);

@@ -118,11 +118,11 @@ impl Step {
             Work::Write(task) => {
                 let heard = self.brief.heard.clone();
                 let words = self.crew.tool.stream(|out| ToolMsg::Write { task, heard, out });
-                ctx.attach(words.within(left.min(WORD_WITHIN)), StepMsg::Word);
+                ctx.attach(words.item_timeout(left.min(WORD_WITHIN)), StepMsg::Word);
             }
             Work::Ask(question) => {
                 let answer = self.crew.person.call(|reply| PersonMsg::Ask { question, reply });
-                ctx.pipe(answer.within(left), StepMsg::Heard);
+                ctx.pipe(answer.timeout(left), StepMsg::Heard);
             }
         }
     }

@@ -86,7 +86,7 @@ async fn graph_of(tree: Tree) -> Option<Graph> {
     let planner = tree.child::<PlannerMsg>("planner")?;
     loop {
         let go = |reply| PlannerMsg::Go { tree: tree.clone(), reply };
-        match planner.call(go).within(REPORT_WITHIN).await {
+        match planner.call(go).timeout(REPORT_WITHIN).await {
             Ok(graph) => return Some(graph),
             Err(CallError::Rejected(_)) => return None,
             Err(_) => {}

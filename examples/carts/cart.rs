@@ -39,5 +39,5 @@ impl Actor for Cart {
 
 pub async fn add(node: &Node, customer: &str, item: u32) -> Result<Vec<u32>, CallError> {
     let cart = node.keyed::<Cart>(customer);
-    Retry::attempts(10).idempotent().run(|| cart.call(|reply| Add { item, reply })).await
+    Retry::retries(9).idempotent().run(|| cart.call(|reply| Add { item, reply })).await
 }

@@ -52,7 +52,7 @@ async fn main() -> ExitCode {
 }
 
 async fn serve(node: &Node, flags: Flags) -> Result<(), Box<dyn Error>> {
-    let spec = program(&flags.python).spec::<ChatMsg, _>(flags.model).start_within(START_TIMEOUT);
+    let spec = program(&flags.python).spec::<ChatMsg, _>(flags.model).start_timeout(START_TIMEOUT);
     let chat = Service::new("chat", spec).replicas(1..=flags.replicas).concurrency(STREAMS);
     let chat = chat.start(node).await?;
     let http = Http::new().events("/say", &chat, ChatMsg::Say).openai("/v1", &chat, ChatMsg::Say);

@@ -43,7 +43,7 @@ impl Actor for Feeder {
             let images = images.clone();
             let call = self.classifiers[self.next]
                 .call(|answers| ClassifierMsg::Classify { images, answers });
-            if let Ok(answers) = call.within(BATCH_WITHIN).await {
+            if let Ok(answers) = call.timeout(BATCH_WITHIN).await {
                 reply.send(Fed { answers: answers.data.0.to_vec(), again });
                 return Ok(());
             }

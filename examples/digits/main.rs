@@ -118,7 +118,7 @@ async fn classify(
         let feeder = feeder.clone();
         batches.spawn(async move {
             let fed =
-                feeder.call(|reply| FeederMsg::Feed(images, reply)).within(FED_WITHIN).await?;
+                feeder.call(|reply| FeederMsg::Feed(images, reply)).timeout(FED_WITHIN).await?;
             Ok::<_, Failure>((first, fed))
         });
     }

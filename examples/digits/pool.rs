@@ -55,7 +55,7 @@ impl Pool {
     /// Waits until every process answers, and says how often one was started again.
     pub async fn settled(&self) -> Result<u64, Failure> {
         for classifier in &self.classifiers {
-            classifier.call(ClassifierMsg::Process).within(BACK_WITHIN).await?;
+            classifier.call(ClassifierMsg::Process).timeout(BACK_WITHIN).await?;
         }
         Ok(self.restarts.load(Ordering::Relaxed))
     }
@@ -74,7 +74,7 @@ pub async fn kill(
     for _ in 0..kills {
         tokio::time::sleep(Duration::from_millis(random.next_u64() % LULL_MS)).await;
         let victim = random.next_u64() as usize % classifiers.len();
-        let process = classifiers[victim].call(ClassifierMsg::Process).within(BACK_WITHIN).await?;
+        let process = classifiers[victim].call(ClassifierMsg::Process).timeout(BACK_WITHIN).await?;
         let process = Pid::from_raw(process).ok_or(Failure::Process)?;
         // An error says that it has just ended by itself.
         let _ = kill_process(process, Signal::KILL);

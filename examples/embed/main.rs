@@ -108,7 +108,7 @@ async fn run(flags: &Flags) -> Result<Report, Failure> {
     let left: Vec<PathBuf> = all.into_iter().filter(|file| !results.has(file)).collect();
     let node = Node::local();
     let (tree, stages) = start(&node).await?;
-    let device = stages.embedder.call(EmbedderMsg::Device).within(DONE_WITHIN).await?;
+    let device = stages.embedder.call(EmbedderMsg::Device).timeout(DONE_WITHIN).await?;
     let done_before = files - left.len();
     let mut report = Report { files, done_before, skipped: closed, ..Report::new(device) };
     let bar = ProgressBar::new(left.len() as u64).with_style(style());
@@ -174,7 +174,7 @@ impl Stages {
     async fn embed(self, number: usize, file: PathBuf) -> Result<Done, Failure> {
         let reader = &self.readers[number % self.readers.len()];
         let read = |reply| ReaderMsg::Count(file.clone(), reply);
-        let grams = match reader.call(read).within(DONE_WITHIN).await? {
+        let grams = match reader.call(read).timeout(DONE_WITHIN).await? {
             Ok(grams) => grams,
             Err(why) => return Ok((file, Err(why), true)),
         };
@@ -188,7 +188,7 @@ impl Stages {
         let mut asked = 0;
         loop {
             let embed = |reply| EmbedderMsg::Embed(grams.clone(), reply);
-            match self.embedder.call(embed).within(DONE_WITHIN).await {
+            match self.embedder.call(embed).timeout(DONE_WITHIN).await {
                 Ok(vector) => return Ok(vector),
                 Err(error) if asked == RESTARTS_MAX => return Err(error.into()),
                 Err(_) => asked += 1,

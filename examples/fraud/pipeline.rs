@@ -99,7 +99,7 @@ pub async fn run(
     let placement = pipeline.placement(crew).await;
     pipeline.progress.placed(&placement);
     let sink = pipeline.sink.clone();
-    let counting = tokio::spawn(async move { sink.call(SinkMsg::Finish).within(PATIENCE).await });
+    let counting = tokio::spawn(async move { sink.call(SinkMsg::Finish).timeout(PATIENCE).await });
     let begun = Instant::now();
     let partitions = pipeline.partitions.clone();
     pipeline.source.send(SourceMsg::Begin(partitions)).await.map_err(|refused| refused.why)?;

@@ -129,7 +129,7 @@ fn with_model(photos: Pipeline, python: &Path, model: &str) -> Pipeline {
     photos
         .map(|photos| photos.normalized(MEAN, DEVIATION))
         .named("normalize")
-        .ask(1..=1, spec.start_within(Duration::from_secs(1_800)), FeaturesMsg::Extract)
+        .ask(1..=1, spec.start_timeout(Duration::from_secs(1_800)), FeaturesMsg::Extract)
         .named(model)
         .rows(16)
         .sample_types()

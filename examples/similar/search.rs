@@ -57,7 +57,7 @@ impl Search {
         loop {
             let asked =
                 |best| ShardMsg::Search(Asked { queries: queries.to_vec(), k: self.k, best });
-            match shard.call(asked).within(ANSWER_WITHIN).await {
+            match shard.call(asked).timeout(ANSWER_WITHIN).await {
                 Ok(found) => return found.map_err(Failure::Refused),
                 Err(error) if began.elapsed() > BACK_WITHIN => return Err(error.into()),
                 Err(_) => tokio::time::sleep(AGAIN_AFTER).await,

@@ -48,7 +48,7 @@ async fn embed(model: &str, text: &str) -> Result<Batch, Fault> {
     let embedder = node.spawn(Embedder::spec(model)).await?;
     Ok(embedder
         .call(|reply| EmbedderMsg::Embed(batch, reply))
-        .within(Duration::from_secs(60))
+        .timeout(Duration::from_secs(60))
         .await?)
 }
 

@@ -84,7 +84,7 @@ impl Source {
             Self::Node(here) => {
                 let recorder = here.upgrade()?.service_on::<Recorder>(node.node)?;
                 let call = recorder.call(|reply| RecorderMsg(Request::Query(query, reply)));
-                call.within(QUERY_TIMEOUT).await
+                call.timeout(QUERY_TIMEOUT).await
             }
             Self::Observer(observer, _) => {
                 observer.query::<Recorder>(node, query, QUERY_TIMEOUT).await

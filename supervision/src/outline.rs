@@ -38,7 +38,7 @@ pub struct Below {
     pub strategy: Strategy,
     /// The number of children.
     pub counts: Counts,
-    /// The number of nodes that store the tree ([`Tree::replicas`]); `None` if it cannot outlive its
+    /// The number of nodes that store the tree ([`Tree::copies`]); `None` if it cannot outlive its
     /// node, and for supervisors below the root.
     pub replicas: Option<usize>,
 }

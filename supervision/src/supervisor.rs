@@ -92,7 +92,7 @@ impl Supervisor {
     /// Returns the spec of the supervisor as an actor. Its start takes as long as those of its
     /// children.
     pub(crate) fn actor(args: SupervisorArgs) -> Spec<Self> {
-        <Self as Actor>::spec(args).start_within(Duration::MAX).shutdown_infinity()
+        <Self as Actor>::spec(args).start_timeout(Duration::MAX).shutdown_infinity()
     }
 }
 

@@ -89,7 +89,7 @@ impl Tree {
     /// another actor has the name.
     pub async fn named(engine: &Engine, name: &str) -> Result<Self, NameError> {
         let supervisor = engine.lookup::<Msg>(name)?;
-        let place = supervisor.call(Msg::Place).within(ANSWER_WITHIN).await;
+        let place = supervisor.call(Msg::Place).timeout(ANSWER_WITHIN).await;
         let (directory, path) = place.map_err(|_: CallError| NameError::Ended(name.into()))?;
         Ok(Self::new(supervisor, directory, path))
     }
@@ -113,14 +113,21 @@ impl Tree {
     ///
     /// ```
     /// # async fn wait(tree: mobula_supervision::Tree) {
-    /// while tree.replicas() < 3 {
+    /// while tree.copies() < 3 {
     ///     tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     /// }
     /// # }
     /// ```
+    #[doc(alias = "replicas")]
+    #[must_use]
+    pub fn copies(&self) -> usize {
+        self.directory.replicas().unwrap_or(1)
+    }
+
+    #[doc(hidden)]
     #[must_use]
     pub fn replicas(&self) -> usize {
-        self.directory.replicas().unwrap_or(1)
+        self.copies()
     }
 
     /// Returns the number of replicas for the root of a tree that can outlive its node.
@@ -363,7 +370,7 @@ impl Tree {
         &self,
         request: impl FnOnce(Reply<T>) -> Msg,
     ) -> Result<T, TreeError> {
-        let answer = self.supervisor.call(request).within(ANSWER_WITHIN).await;
+        let answer = self.supervisor.call(request).timeout(ANSWER_WITHIN).await;
         answer.map_err(|_: CallError| TreeError::Stopped)
     }
 }

@@ -49,12 +49,18 @@ impl<A: Parameters, T: Wire> Run<'_, A, T> {
         self.start(Place::On(node))
     }
 
-    /// Starts the task on this node and waits for it; see [`Promise::within`].
+    /// Starts the task on this node and waits for it; see [`Promise::timeout`].
     ///
     /// # Errors
     /// Returns [`TaskError::Deadline`], or the error of the task.
+    #[doc(alias = "within")]
+    pub async fn timeout(self, timeout: Duration) -> Result<T, TaskError> {
+        self.here().timeout(timeout).await
+    }
+
+    #[doc(hidden)]
     pub async fn within(self, timeout: Duration) -> Result<T, TaskError> {
-        self.here().within(timeout).await
+        self.timeout(timeout).await
     }
 
     pub(crate) fn start(self, place: Place) -> Promise<T> {

@@ -122,7 +122,7 @@ pub(crate) fn decode<T: Wire>(bytes: &Bytes) -> Result<T, TaskError> {
 async fn read_object(object: &ObjectRef) -> Result<Bytes, ObjectError> {
     let deadline = Instant::now() + READ_TIMEOUT;
     loop {
-        match object.get().within(READ_TIMEOUT).await {
+        match object.get().timeout(READ_TIMEOUT).await {
             Err(ObjectError::Unreachable { .. }) if Instant::now() < deadline => {
                 sleep(READ_PAUSE).await;
             }

@@ -60,7 +60,7 @@ pub struct Fill<'a, A: Actor> {
 }
 
 impl<A: Actor> Fill<'_, A> {
-    /// Waits for at least `least` messages, up to `within` or until a signal is pending.
+    /// Waits for at least `least` messages, up to `timeout` or until a signal is pending.
     pub fn at_least(mut self, least: usize, within: Duration) -> Self {
         self.least = least.min(self.most);
         self.within = within;

@@ -33,7 +33,7 @@ impl<M: Send + 'static> Group<M> {
         rest.as_ref().unwrap_or(&*members).iter().filter_map(cast).collect()
     }
 
-    /// Calls every member concurrently (default timeout 5 s, see [`CallAll::within`]).
+    /// Calls every member concurrently (default timeout 5 s, see [`CallAll::timeout`]).
     pub fn call_all<T: Send + 'static>(
         &self,
         mut request: impl FnMut(Reply<T>) -> M,
@@ -56,9 +56,15 @@ pub struct CallAll<M: Send + 'static, T: Send + 'static> {
 
 impl<M: Send + 'static, T: Send + 'static> CallAll<M, T> {
     /// Sets the timeout for each of the concurrent calls (default 5 s).
-    pub fn within(mut self, timeout: Duration) -> Self {
+    #[doc(alias = "within")]
+    pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
+    }
+
+    #[doc(hidden)]
+    pub fn within(self, timeout: Duration) -> Self {
+        self.timeout(timeout)
     }
 }
 
@@ -72,7 +78,7 @@ impl<M: Send + 'static, T: Send + 'static> IntoFuture for CallAll<M, T> {
             let mut answers: Vec<_> = self.calls.iter().map(|(id, _)| (*id, lost())).collect();
             let mut calls = JoinSet::new();
             for (place, (_, call)) in self.calls.into_iter().enumerate() {
-                let call = call.within(self.timeout);
+                let call = call.timeout(self.timeout);
                 calls.spawn_on(async move { (place, call.await) }, self.engine.runtime());
             }
             while let Some(done) = calls.join_next().await {

@@ -92,7 +92,7 @@ pub struct ReplyStream<T> {
 impl<M: Send + 'static> ActorRef<M> {
     /// Requests a stream of answers. `request` creates the message from a [`StreamSender`]; it can
     /// be the constructor of a variant or a closure. Each item, including the first, has a timeout
-    /// of 5 s; change it with [`ReplyStream::within`].
+    /// of 5 s; change it with [`ReplyStream::item_timeout`].
     ///
     /// The message is sent when the first item is requested. If it is refused, the first item is an
     /// error.
@@ -146,7 +146,7 @@ impl<M: Send + 'static> ActorRef<M> {
         slots.iter().for_each(|slot| slot.set_target(to.id()));
         let begin: Option<Begin<T>> = slots.pop_front().map(|first| {
             let begin = move |within| -> Beginning<T> {
-                Box::pin(Call::new(to, message, first).within(within).into_future())
+                Box::pin(Call::new(to, message, first).timeout(within).into_future())
             };
             Box::new(begin) as Begin<T>
         });
@@ -167,9 +167,16 @@ impl<M: Send + 'static> ActorRef<M> {
 
 impl<T: Send + 'static> ReplyStream<T> {
     /// Sets the timeout for each item (default 5 s, at most [`DEADLINE_MAX`]).
-    pub fn within(mut self, timeout: Duration) -> Self {
+    // Not `timeout`, which would hide the method of `tokio_stream` from programs that use it.
+    #[doc(alias = "within", alias = "timeout")]
+    pub fn item_timeout(mut self, timeout: Duration) -> Self {
         self.within = timeout.min(DEADLINE_MAX);
         self
+    }
+
+    #[doc(hidden)]
+    pub fn within(self, timeout: Duration) -> Self {
+        self.item_timeout(timeout)
     }
 
     /// Returns the next item; `None` after the last one and after an error.

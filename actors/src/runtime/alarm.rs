@@ -264,7 +264,7 @@ mod tests {
             match (msg, &self.silent) {
                 (Msg::Wait(timeout, reply), Some(silent)) => {
                     let begun = Instant::now();
-                    assert!(silent.call(Msg::Keep).within(timeout).await.is_err());
+                    assert!(silent.call(Msg::Keep).timeout(timeout).await.is_err());
                     reply.send(begun.elapsed());
                 }
                 (Msg::Keep(reply), _) => self.kept.push(reply),
@@ -291,7 +291,7 @@ mod tests {
         for seconds in [3, 5, 1, 4, 1, 60] {
             let timeout = Duration::from_secs(seconds);
             let wait = waiter.call(|reply| Msg::Wait(timeout, reply));
-            let took = wait.within(timeout * 2).await.unwrap();
+            let took = wait.timeout(timeout * 2).await.unwrap();
             assert!((timeout..timeout + Duration::from_millis(2)).contains(&took), "{took:?}");
         }
     }

@@ -108,5 +108,5 @@ impl Environment {
 }
 
 pub(crate) async fn fetch(object: &ObjectRef) -> Result<Bytes> {
-    Ok(object.get().within(TRANSFER_TIMEOUT).await?)
+    Ok(object.get().timeout(TRANSFER_TIMEOUT).await?)
 }

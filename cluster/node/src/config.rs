@@ -30,11 +30,11 @@ pub struct NodeConfig {
     pub announce: Option<String>,
     /// See [`NodeBuilder::join`].
     pub join: Vec<String>,
-    /// See [`NodeBuilder::identity`].
+    /// See [`NodeBuilder::key_file`].
     pub key_file: Option<PathBuf>,
     /// See [`NodeBuilder::certificate`].
     pub certificate_file: Option<PathBuf>,
-    /// See [`NodeBuilder::membership`].
+    /// See [`NodeBuilder::allowlist_file`].
     pub allowlist_file: Option<PathBuf>,
     /// See [`NodeBuilder::revocations`].
     pub revocations_file: Option<PathBuf>,
@@ -127,9 +127,9 @@ impl NodeBuilder {
         self = name.into_iter().chain(config.labels).fold(self, Self::label);
         self = config.listen.into_iter().fold(self, Self::listen);
         self = config.announce.into_iter().fold(self, Self::announce);
-        self = config.key_file.into_iter().fold(self, Self::identity);
+        self = config.key_file.into_iter().fold(self, Self::key_file);
         self = config.certificate_file.into_iter().fold(self, Self::certificate);
-        self = config.allowlist_file.into_iter().fold(self, Self::membership);
+        self = config.allowlist_file.into_iter().fold(self, Self::allowlist_file);
         self = config.revocations_file.into_iter().fold(self, Self::revocations);
         config.nodes_on_host.into_iter().fold(self, Self::nodes_on_host).join(config.join)
     }

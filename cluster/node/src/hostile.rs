@@ -188,7 +188,7 @@ impl Scene {
             demand: Box::new(Demand::default()),
             verdict,
         };
-        let refused = self.cluster.peers.module(me).unwrap().call(reserve).within(PATIENCE).await;
+        let refused = self.cluster.peers.module(me).unwrap().call(reserve).timeout(PATIENCE).await;
         assert!(refused.unwrap().is_err());
     }
 
@@ -217,7 +217,7 @@ impl Scene {
         assert!(!members.unwrap().is_empty(), "its own actor answers");
         self.target = self.cluster.peers.engine.spawn(Target::spec(())).await.unwrap();
         self.cluster.peers.engine.export_as(self.target_id, &self.target);
-        assert_eq!(self.target.call(TargetMsg::Ask).within(PATIENCE).await.unwrap(), 1);
+        assert_eq!(self.target.call(TargetMsg::Ask).timeout(PATIENCE).await.unwrap(), 1);
     }
 }
 

@@ -443,7 +443,7 @@ mod tests {
             node.supervise(spec).await.unwrap().child::<Option<Reply<()>>>("fragile").unwrap();
         let began = tokio::time::Instant::now();
         fragile.cast(None).unwrap();
-        assert_eq!(fragile.call(Some).within(pause * 6).await, Ok(()));
+        assert_eq!(fragile.call(Some).timeout(pause * 6).await, Ok(()));
         assert!(began.elapsed() >= pause / 2);
     }
 

@@ -364,7 +364,7 @@ async fn ask_of<T: Wire>(
         }
     };
     tokio::select! {
-        answer = looks.call(question).within(deadline.saturating_duration_since(Instant::now())) => answer,
+        answer = looks.call(question).timeout(deadline.saturating_duration_since(Instant::now())) => answer,
         () = cut => Err(CallError::Rejected(Why::Unreachable)),
     }
 }

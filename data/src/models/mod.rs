@@ -68,7 +68,7 @@ impl From<&str> for Model {
 impl Embedder {
     /// Describes an embedder with this model.
     pub fn spec(model: impl Into<Model>) -> Spec<Self> {
-        <Self as Actor>::spec(model.into()).start_within(crate::limits::START_TIMEOUT)
+        <Self as Actor>::spec(model.into()).start_timeout(crate::limits::START_TIMEOUT)
     }
 
     fn embed(&mut self, batch: &Batch) -> Result<Batch, Fault> {

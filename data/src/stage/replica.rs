@@ -53,7 +53,7 @@ impl Replica {
         // A monitor fires once, so the cell is still empty.
         actor.on_down(Box::new(move |down| drop(ended.set(down.exit))));
         let call = move |batch, timeout| -> BoxFuture<'static, _> {
-            Box::pin(actor.call(|reply| request(batch, reply)).within(timeout))
+            Box::pin(actor.call(|reply| request(batch, reply)).timeout(timeout))
         };
         Self { id, exit, kill: Box::new(move || killed.kill()), call: Box::new(call) }
     }

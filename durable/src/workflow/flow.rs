@@ -79,8 +79,8 @@ pub trait Workflow: 'static {
 /// Runs the steps of a [`Workflow`].
 ///
 /// Each step borrows the flow, so steps cannot race in a way that a replay could not repeat. Options
-/// such as [`retry`](Self::retry) apply to the next step only. All steps can fail with a [`StepError`].
-/// They are not cancel safe: await each to its end, and use [`within`](Self::within) for timeouts.
+/// such as [`retries`](Self::retries) apply to the next step only. All steps can fail with a [`StepError`].
+/// They are not cancel safe: await each to its end, and use [`timeout`](Self::timeout) for timeouts.
 pub struct Flow {
     execution: Arc<Execution>,
     /// The number of steps reached so far.
@@ -96,15 +96,27 @@ impl Flow {
     }
 
     /// Retries the next step up to `times` (default 10), after pauses that double from 200 ms to 5 min.
-    pub fn retry(&mut self, times: u32) -> &mut Self {
+    #[doc(alias = "retry")]
+    pub fn retries(&mut self, times: u32) -> &mut Self {
         self.options.retries = Some(times);
         self
     }
 
+    #[doc(hidden)]
+    pub fn retry(&mut self, times: u32) -> &mut Self {
+        self.retries(times)
+    }
+
     /// Limits the time of each attempt of the next step (default: no limit).
-    pub fn within(&mut self, timeout: Duration) -> &mut Self {
+    #[doc(alias = "within")]
+    pub fn timeout(&mut self, timeout: Duration) -> &mut Self {
         self.options.timeout = Some(timeout);
         self
+    }
+
+    #[doc(hidden)]
+    pub fn within(&mut self, timeout: Duration) -> &mut Self {
+        self.timeout(timeout)
     }
 
     /// Never repeats the next step. If a crash, panic or timeout leaves its outcome unknown, the

@@ -94,7 +94,7 @@ async fn report(scorer: &ActorRef<ScorerMsg>) -> Result<(), Fault> {
     let mut from = 0;
     loop {
         let ask = || scorer.call(|reply| ScorerMsg::Verdicts(from, reply));
-        let verdicts: Vec<Verdict> = Retry::attempts(20).idempotent().run(ask).await?;
+        let verdicts: Vec<Verdict> = Retry::retries(19).idempotent().run(ask).await?;
         if verdicts.is_empty() {
             return hosts::tell(&Progress::Done);
         }

@@ -53,7 +53,7 @@ impl ConnectArgs {
         let builder = Node::builder().key(identity).join(self.address.clone());
         Ok(match (&self.certificate, &self.members) {
             (Some(file), _) => builder.certificate(file),
-            (None, Some(file)) => builder.membership(file),
+            (None, Some(file)) => builder.allowlist_file(file),
             (None, None) => builder,
         })
     }

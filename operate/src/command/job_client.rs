@@ -56,7 +56,7 @@ impl<'a> JobClient<'a> {
         for replica in spec.replicas.iter().rev() {
             let submission = Submission::spec(spec.clone()).on(*replica);
             let submission =
-                submission.placed_within(CONNECT_TIMEOUT).start_within(TRANSFER_TIMEOUT);
+                submission.placement_timeout(CONNECT_TIMEOUT).start_timeout(TRANSFER_TIMEOUT);
             match self.node.spawn(submission).await {
                 Ok(submission) => submission.stop(),
                 Err(error) => {

@@ -41,7 +41,7 @@ impl Actor for Submission {
         let node = Node::of(ctx)?;
         // An object ends with its owner, so this node makes copies of its own.
         for (_, content) in &mut spec.files {
-            let bytes = content.get().within(TRANSFER_TIMEOUT).await?;
+            let bytes = content.get().timeout(TRANSFER_TIMEOUT).await?;
             *content = node.put(bytes.to_vec()).await?;
         }
         let jobs = Jobs::of(&node)?;

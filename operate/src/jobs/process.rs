@@ -54,7 +54,7 @@ pub(super) async fn prepare(
     let environment = Environment::take_from(&mut files).await?;
     for (name, content) in &files {
         let file = dir.path().join(Path::new(name).file_name().unwrap_or_default());
-        let bytes = content.get().within(TRANSFER_TIMEOUT).await?;
+        let bytes = content.get().timeout(TRANSFER_TIMEOUT).await?;
         let write =
             move || fs::write(&file, bytes).and_then(|()| fs::set_permissions(&file, private()));
         tokio::task::spawn_blocking(write).await??;

@@ -77,7 +77,7 @@ impl Supervisor {
     async fn start_runner(&self, number: u32) -> Result<(), String> {
         let runner = Runner::spec((self.spec.clone(), number)).needs(self.spec.demand.clone());
         let runner =
-            runner.anywhere().placed_within(PLACEMENT_TIMEOUT).start_within(TRANSFER_TIMEOUT);
+            runner.anywhere().placement_timeout(PLACEMENT_TIMEOUT).start_timeout(TRANSFER_TIMEOUT);
         let runner = self.node.spawn(runner).await.map_err(|error| error.to_string())?;
         tokio::select! {
             () = self.until(|job| job.state != State::Waiting(number)) => Ok(()),

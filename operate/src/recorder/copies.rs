@@ -138,5 +138,5 @@ async fn send(node: &WeakNode, peer: NodeId, batch: Batch) -> Option<()> {
         .filter(|node| node.grants(peer, Verb::Members))?
         .service_on::<Recorder>(peer)?;
     let call = recorder.call(|reply| RecorderMsg(Request::Keep(batch, reply)));
-    call.within(SEND_TIMEOUT).await.ok()
+    call.timeout(SEND_TIMEOUT).await.ok()
 }

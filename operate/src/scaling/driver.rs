@@ -210,7 +210,7 @@ async fn loads(node: &Node, members: &[Member]) -> BTreeMap<String, Option<NodeL
 async fn load(node: &Node, member: &Member) -> Option<NodeLoad> {
     node.service_on::<Scaling>(member.node)?
         .call(ScalingMsg::Load)
-        .within(LOAD_TIMEOUT)
+        .timeout(LOAD_TIMEOUT)
         .await
         .ok()?
 }

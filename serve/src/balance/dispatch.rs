@@ -28,8 +28,14 @@ pub struct RequestOptions {
 
 impl RequestOptions {
     /// Shortens the [timeout of the service](crate::ServiceBuilder::timeout) for this request.
-    pub fn within(self, timeout: Duration) -> Self {
+    #[doc(alias = "within")]
+    pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(self.timeout.map_or(timeout, |other| other.min(timeout))), ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn within(self, timeout: Duration) -> Self {
+        self.timeout(timeout)
     }
 
     /// Allows one more attempt after a replica failed while it had the request.
@@ -68,7 +74,7 @@ impl<M: Send + 'static> Balancer<M> {
         loop {
             let permit = attempts.acquire().await?;
             let input = input().ok_or(RequestError::Unknown(Lost::Dropped))?;
-            let call = permit.actor().call(|reply| message(input, reply)).within(attempts.rest());
+            let call = permit.actor().call(|reply| message(input, reply)).timeout(attempts.rest());
             match OpenCall(Some((call, permit))).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => attempts.retry_after(error)?,
@@ -88,11 +94,11 @@ impl<M: Send + 'static> Balancer<M> {
             let permit = attempts.acquire().await?;
             let input = input().ok_or(RequestError::Unknown(Lost::Dropped))?;
             let rest = permit.actor().stream(|sender| message(input, sender));
-            let rest = rest.within(attempts.rest());
+            let rest = rest.item_timeout(attempts.rest());
             let mut stream = ServiceStream { first: None, rest, permit: Some(permit) };
             match stream.next().await.transpose() {
                 Ok(first) => {
-                    let rest = stream.rest.within(attempts.timeout);
+                    let rest = stream.rest.item_timeout(attempts.timeout);
                     return Ok(ServiceStream { first, rest, permit: stream.permit });
                 }
                 Err(error) => attempts.retry_after(error)?,

@@ -74,7 +74,7 @@ impl ServeArgs {
         let (source, class) = self.target.clone();
         python
             .spec((source, class, self.arguments.clone()))
-            .start_within(self.settings.start_timeout)
+            .start_timeout(self.settings.start_timeout)
     }
 
     fn python(&self) -> PathBuf {

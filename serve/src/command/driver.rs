@@ -117,7 +117,7 @@ fn spec(
     Process::hosted(REPLICA, code)
         .needs(demand.clone())
         .anywhere()
-        .start_within(settings.start_timeout)
+        .start_timeout(settings.start_timeout)
 }
 
 impl Needs {

@@ -116,7 +116,7 @@ impl<M: Protocol> Follower<M> {
         };
         let stored = self.spec.as_ref().filter(|_| !is_leaving(&self.node)).map(|spec| spec.id);
         let report = Report { follower: self.id, demand, in_use: balancer.in_use(), stored };
-        let call = controller.call(|reply| ReportMsg::Report(report, reply)).within(timeout);
+        let call = controller.call(|reply| ReportMsg::Report(report, reply)).timeout(timeout);
         let roster = call.await.map_err(|_| ServiceError::Stopped)?;
         (self.controller, self.missing_since) = (Some(controller), None);
         self.apply(roster, balancer);

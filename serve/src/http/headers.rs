@@ -22,7 +22,7 @@ impl RequestOptions {
         headers.iter().try_fold(Self::default(), |options, (name, value)| {
             let text = || String::from_utf8_lossy(value.as_bytes());
             let within = |seconds: Option<f64>, example| match seconds.and_then(duration) {
-                Some(timeout) => Ok(options.within(timeout)),
+                Some(timeout) => Ok(options.timeout(timeout)),
                 None => {
                     let message = format!("{name}: expected a time above zero, such as {example}");
                     Err(HttpError::new(StatusCode::BAD_REQUEST, message).field(name.as_str()))
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn the_shortest_timeout_counts() {
-        let expected = Some(RequestOptions::default().within(Duration::from_millis(2500)));
+        let expected = Some(RequestOptions::default().timeout(Duration::from_millis(2500)));
         assert_eq!(options(&[("Request-Timeout", "2.5"), ("grpc-timeout", "1M")]), expected);
         assert_eq!(options(&[("Request-Timeout", "1e99"), ("grpc-timeout", "2500m")]), expected);
     }

@@ -34,7 +34,7 @@ Cluster membership in ten lines:
   offline$ mobula keygen --cluster cluster.key
   host$    mobula keygen node.key                     (prints PEER, the public key)
   offline$ mobula admit PEER --key cluster.key --days 90 --out node.cert
-  host     Node::builder().identity(\"node.key\").certificate(\"node.cert\").revocations(\"revoked\")
+  host     Node::builder().key_file(\"node.key\").certificate(\"node.cert\").revocations(\"revoked\")
   offline$ mobula revoke PEER --key cluster.key --list revoked   (then copy it to a host)";
 
 pub(crate) const RIGHTS_HELP: &str = "\

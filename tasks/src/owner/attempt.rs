@@ -48,7 +48,7 @@ impl Attempt {
     ) -> Self {
         let id = owner.next_id();
         let call = via.call(|reply| LeaseMsg::Run(lease.secret, Assignment { id, inputs, reply }));
-        let call = Some(call.within(DEADLINE_MAX));
+        let call = Some(call.timeout(DEADLINE_MAX));
         Self { owner: owner.clone(), lease: lease.clone(), via: via.clone(), id, call, slot: None }
     }
 

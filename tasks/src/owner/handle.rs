@@ -92,7 +92,7 @@ impl Owner {
         loop {
             let service = self.service_on(owner).ok_or(TaskError::Stopped)?;
             let request = |reply| TaskMsg(Request::Resolve { token: token.secret, stale, reply });
-            match service.call(request).within(DEADLINE_MAX).await {
+            match service.call(request).timeout(DEADLINE_MAX).await {
                 Ok(resolved) => return resolved,
                 Err(CallError::Rejected(why @ (Why::Denied(_) | Why::Incompatible(_)))) => {
                     return Err(TaskError::Lost(format!("its owner {owner} refused: {why}")));

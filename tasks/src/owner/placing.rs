@@ -105,7 +105,7 @@ impl Placer {
         let yields = role == Role::Tasks && !demand.needs_device() && demand.counters.is_empty();
         let terms = Terms { owner, secret, role, job, yields };
         let spec = Lease::spec(LeaseArgs { kind, host: self.host.clone(), terms });
-        let spec = spec.needs(demand.clone()).placed_within(within).temporary();
+        let spec = spec.needs(demand.clone()).placement_timeout(within).temporary();
         let spec = match on {
             Some(node) => spec.on(node),
             None => spec.anywhere(),

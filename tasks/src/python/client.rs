@@ -220,7 +220,7 @@ async fn ask(
     job: ActorRef<JobMsg>,
     question: Bytes,
 ) -> Result<Loaded, TaskError> {
-    let answer = job.call(|reply| JobMsg::Ask(question, reply)).within(DEADLINE_MAX).await;
+    let answer = job.call(|reply| JobMsg::Ask(question, reply)).timeout(DEADLINE_MAX).await;
     Ok(Loaded::load(&owner.store, answer.map_err(|why| refused(why.into()))??).await?)
 }
 

@@ -105,7 +105,7 @@ impl Jobs {
 
 /// Asks a job for its environment. The driver of an earlier release has none.
 pub(super) async fn environment_of(job: &ActorRef<JobMsg>) -> Result<Environment, CallError> {
-    match job.call(JobMsg::Environment).within(READ_TIMEOUT).await {
+    match job.call(JobMsg::Environment).timeout(READ_TIMEOUT).await {
         Err(CallError::Rejected(Why::Incompatible(_))) => Ok(Environment::default()),
         answer => answer,
     }
@@ -123,7 +123,7 @@ impl Actor for Variant {
         match message {
             JobMsg::Environment(reply) => reply.send(self.environment.clone()),
             // The callers of a message that is refused get an error.
-            other => drop(self.parent.send(other).within(DEADLINE_MAX).await),
+            other => drop(self.parent.send(other).timeout(DEADLINE_MAX).await),
         }
         Ok(())
     }

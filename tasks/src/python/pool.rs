@@ -106,7 +106,7 @@ impl Pool {
         let worker = Worker::start(node, owner, grant, job.clone(), process).await;
         let worker =
             worker.map_err(|why| Fault::new(format!("cannot start {interpreter}: {why}")))?;
-        let setup = job.call(JobMsg::Setup).within(READ_TIMEOUT).await?;
+        let setup = job.call(JobMsg::Setup).timeout(READ_TIMEOUT).await?;
         worker.outbox.send(Notice::Setup, 0, [Loaded::load(&grant.store, setup).await?]);
         Ok(worker)
     }

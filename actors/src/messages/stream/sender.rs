@@ -51,7 +51,7 @@ pub struct StreamSender<T> {
 
 impl<T: Send + 'static> StreamSender<T> {
     /// Sends an item, and waits until the caller can take it (default timeout 5 s, see
-    /// [`SendItem::within`]). In a handler this blocks the mailbox; move the sender into a
+    /// [`SendItem::timeout`]). In a handler this blocks the mailbox; move the sender into a
     /// [`pipe`](crate::Context::pipe) to avoid that.
     ///
     /// # Errors
@@ -153,9 +153,15 @@ pub struct SendItem<'a, T> {
 
 impl<T: Send + 'static> SendItem<'_, T> {
     /// Sets the timeout (default 5 s, at most [`DEADLINE_MAX`]).
-    pub fn within(mut self, timeout: Duration) -> Self {
+    #[doc(alias = "within")]
+    pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout.min(DEADLINE_MAX);
         self
+    }
+
+    #[doc(hidden)]
+    pub fn within(self, timeout: Duration) -> Self {
+        self.timeout(timeout)
     }
 
     fn is_late(&mut self, cx: &mut Context<'_>) -> bool {

@@ -294,7 +294,7 @@ impl Groups {
         let answer = match self.peers.module(node).filter(|_| self.peers.link(node).is_some()) {
             Some(service) => {
                 let question = |news| GroupMsg::Since { cursor, news };
-                service.call(question).within(ASK_TIMEOUT).await.ok()
+                service.call(question).timeout(ASK_TIMEOUT).await.ok()
             }
             None => None,
         };

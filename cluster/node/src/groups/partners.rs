@@ -89,7 +89,7 @@ impl Groups {
         let has_members = registration.has_members;
         let ask = |keeper: NodeId| async move {
             let request = |users| GroupMsg::Uses { group: group.to_owned(), has_members, users };
-            self.peers.module(keeper)?.call(request).within(ASK_TIMEOUT).await.ok()?
+            self.peers.module(keeper)?.call(request).timeout(ASK_TIMEOUT).await.ok()?
         };
         let answers = join_all(registration.keepers.iter().map(|keeper| ask(*keeper))).await;
         // What this node has heard while the cluster was small may be out of date.
@@ -104,7 +104,7 @@ impl Groups {
             return true;
         }
         let Some(module) = self.peers.module(node) else { return false };
-        let answer = module.call(|done| GroupMsg::Subscribe { done }).within(ASK_TIMEOUT).await;
+        let answer = module.call(|done| GroupMsg::Subscribe { done }).timeout(ASK_TIMEOUT).await;
         answer.map(|()| self.add_partner(node)).is_ok()
     }
 }

@@ -65,7 +65,7 @@ impl Hosting {
                 state: Payload(state),
                 stored,
             })
-            .within(CHECKPOINT_TIMEOUT)
+            .timeout(CHECKPOINT_TIMEOUT)
             .await;
         match held {
             Ok(()) => stored(),

@@ -161,7 +161,7 @@ impl Hosting {
             self.routing.receive_credit.senders(actor).into_iter().filter(|node| *node != home);
         let told = senders.filter_map(|node| self.peers.module(node)).map(|service| async move {
             let told = service.call(|known| RoutingMsg::Moved { actor, known });
-            told.within(SENDERS_TIMEOUT).await
+            told.timeout(SENDERS_TIMEOUT).await
         });
         join_all(told).await;
     }
@@ -188,7 +188,7 @@ impl Hosting {
             let messages = waiting.iter_mut().map(Waited::new).collect();
             let batch = MailboxBatch { reservation, actor, protocol, messages };
             let told = service.call(|taken| HostingMsg::Waited { batch, taken });
-            Ok(told.within(FORWARD_TIMEOUT).await)
+            Ok(told.timeout(FORWARD_TIMEOUT).await)
         };
         match sent.await.map_err(CallError::Rejected).flatten() {
             Ok(()) => {

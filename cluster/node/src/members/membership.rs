@@ -236,7 +236,7 @@ impl Peers {
         let Some(service) = all.first().and_then(|node| self.module(*node)) else {
             return all;
         };
-        let known = service.call(|reply| MemberMsg::List { reply }).within(FOUND_WITHIN).await;
+        let known = service.call(|reply| MemberMsg::List { reply }).timeout(FOUND_WITHIN).await;
         let known = known.unwrap_or_default().into_iter();
         let living = known.filter(|member| member.standing != Standing::Gone);
         all.extend(living.map(|member| member.node).filter(|node| node.key != self.id.key));

@@ -66,6 +66,6 @@ impl Peers {
 
     async fn is_there(&self, node: NodeId) -> bool {
         let Some(service) = self.module(node) else { return false };
-        service.call(|reply| MemberMsg::Ping { reply }).within(ANSWER_WITHIN).await.is_ok()
+        service.call(|reply| MemberMsg::Ping { reply }).timeout(ANSWER_WITHIN).await.is_ok()
     }
 }

@@ -334,7 +334,7 @@ mod tests {
         there.register("mortal", &near).await.unwrap();
         let far: ActorRef<Msg> = here.lookup("mortal").await.unwrap();
         for run in 1..=20 {
-            let epoch = far.call(Msg::Run).within(PATIENCE).await.unwrap();
+            let epoch = far.call(Msg::Run).timeout(PATIENCE).await.unwrap();
             assert_eq!(epoch, Epoch(run));
             let (told, down) = oneshot::channel();
             far.on_down(Box::new(move |down| drop(told.send(down))));

@@ -124,7 +124,7 @@ impl Names {
     ) -> Result<Result<(), Refusal>, CallError> {
         let service = self.peers.module(keeper).ok_or(CallError::Rejected(Why::NoRoute))?;
         let entry = entry.clone();
-        service.call(|granted| NameMsg::Claim { entry, granted }).within(ASK_TIMEOUT).await
+        service.call(|granted| NameMsg::Claim { entry, granted }).timeout(ASK_TIMEOUT).await
     }
 
     /// Implements [`crate::Node::lookup`].
@@ -162,7 +162,7 @@ impl Names {
         for keeper in Keepers::among(&self.peers.membership.residents()).of(name) {
             let Some(service) = self.peers.module(keeper) else { return Ok(None) };
             let name = name.to_owned();
-            let call = service.call(|found| NameMsg::Find { name, found }).within(ASK_TIMEOUT);
+            let call = service.call(|found| NameMsg::Find { name, found }).timeout(ASK_TIMEOUT);
             asked.spawn_on(call.into_future(), self.peers.system.runtime());
         }
         let mut all = true;
@@ -217,7 +217,7 @@ impl Names {
         for batch in batch.parts() {
             let Batch { enter, leave } = batch.clone();
             let call = service.call(|refused| NameMsg::Update { enter, leave, refused });
-            let Ok(refused) = call.within(ASK_TIMEOUT).await else { return false };
+            let Ok(refused) = call.timeout(ASK_TIMEOUT).await else { return false };
             all &= self.registrar.told(node, batch, &refused);
         }
         all

@@ -238,7 +238,7 @@ impl Objects {
     async fn copy_at(&self, node: NodeId, object: &Address) -> Result<(), String> {
         let keeper = self.peers.module(node).ok_or("the node is stopping")?;
         let copy = |kept| ObjectMsg::Copy { object: object.clone(), kept };
-        let kept = keeper.call(copy).within(OBJECT_TIMEOUT_DEFAULT).await;
+        let kept = keeper.call(copy).timeout(OBJECT_TIMEOUT_DEFAULT).await;
         kept.map_err(|error| error.to_string())?
     }
 }

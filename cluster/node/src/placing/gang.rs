@@ -37,7 +37,7 @@ impl Node {
     /// `layout`. Returns their references in the order of the specs once all of them have started.
     ///
     /// Each spec must permit other nodes, for example with [`anywhere`](Spec::anywhere). Capacity
-    /// is sought for [`PLACED_WITHIN`], or for the shortest [`placed_within`](Spec::placed_within)
+    /// is sought for [`PLACED_WITHIN`], or for the shortest [`placement_timeout`](Spec::placement_timeout)
     /// of the specs. If another gang is faster, the search is repeated with a back-off. A member
     /// that ends later ends alone; a [`Gang`](crate::Gang) under a supervisor is restarted as a
     /// whole.

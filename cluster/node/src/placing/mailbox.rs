@@ -24,7 +24,7 @@ impl Placer {
         {
             let order = Move { actor, epoch, to, reservation };
             let asked = service.call(|done| HostingMsg::Forward { order, done });
-            if let Err(why) = asked.within(FORWARD_TIMEOUT).await {
+            if let Err(why) = asked.timeout(FORWARD_TIMEOUT).await {
                 tracing::debug!(target: "mobula::node", %actor, %from, %why, "a mailbox could not be forwarded");
             }
         }

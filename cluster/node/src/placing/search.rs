@@ -152,7 +152,7 @@ impl Placer {
                 demand,
                 verdict,
             })
-            .within(RESERVE_TIMEOUT)
+            .timeout(RESERVE_TIMEOUT)
             .await
     }
 }

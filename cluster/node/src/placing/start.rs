@@ -112,7 +112,7 @@ impl Placer {
                     started,
                 }))
             })
-            .within(timeout)
+            .timeout(timeout)
             .await;
         match answer {
             Ok(started) => started,

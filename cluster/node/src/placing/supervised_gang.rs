@@ -56,7 +56,7 @@ impl<A: Actor> Gang<A> {
         specs: impl Fn() -> Vec<Spec<A>> + Send + Sync + 'static,
     ) -> Spec<Self> {
         // The specs of the members limit the time for their placement and their start.
-        Self::spec(GangArgs { layout, specs: Arc::new(specs) }).start_within(DEADLINE_MAX)
+        Self::spec(GangArgs { layout, specs: Arc::new(specs) }).start_timeout(DEADLINE_MAX)
     }
 }
 

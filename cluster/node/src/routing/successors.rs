@@ -152,8 +152,10 @@ impl Routing {
     pub(crate) async fn announce_successions(&self, node: NodeId) -> bool {
         for of in self.successors.not_notified(self.peers.id, node) {
             let Some(service) = self.peers.module(node) else { return false };
-            let told =
-                service.call(|known| RoutingMsg::Succeeded { of, known }).within(TOLD_WITHIN).await;
+            let told = service
+                .call(|known| RoutingMsg::Succeeded { of, known })
+                .timeout(TOLD_WITHIN)
+                .await;
             match told {
                 Ok(()) => self.successors.told(of, node),
                 Err(why) => {

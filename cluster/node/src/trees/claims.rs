@@ -51,7 +51,7 @@ impl Trees {
         let asked = self.peers.everybody().await.into_iter().map(|node| async move {
             let (service, name) = (self.peers.module(node)?, name.clone());
             let asked = service.call(|root| TreeMsg::Claim { name, started: *started, root });
-            asked.within(FOUND_WITHIN).await.ok().flatten()
+            asked.timeout(FOUND_WITHIN).await.ok().flatten()
         });
         let found = join_all(asked).await.into_iter().flatten();
         match found.chain(self.tree_here(name)).max() {

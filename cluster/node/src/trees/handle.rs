@@ -119,7 +119,7 @@ impl ClusterTree {
             let message =
                 |reply| TreeMsg::Root { name: self.name.clone(), request: request(reply) };
             let root = self.root().await?;
-            match root.call(message).within(rest).await {
+            match root.call(message).timeout(rest).await {
                 Ok(answer) => return Ok(answer),
                 Err(error @ CallError::Rejected(Why::Denied(_))) => return Err(error.into()),
                 Err(_) => sleep(ASK_AGAIN).await,

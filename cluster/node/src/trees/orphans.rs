@@ -162,7 +162,7 @@ impl Trees {
             let after = found.last().map(|(_, orphan): &(_, Orphan)| orphan.child.clone());
             let tree = tree.clone();
             let asked = service.call(|orphans| TreeMsg::Orphans { tree, after, orphans });
-            let Ok(more) = asked.within(FOUND_WITHIN).await else { return found };
+            let Ok(more) = asked.timeout(FOUND_WITHIN).await else { return found };
             let is_all = more.len() < ORPHANS_PER_ANSWER;
             found.extend(more.into_iter().map(|orphan| (node, orphan)));
             if is_all {
@@ -255,7 +255,7 @@ impl Trees {
             None => None,
         };
         let Some(asked) = located else { return false };
-        let answer = asked.within(FOUND_WITHIN).await;
+        let answer = asked.timeout(FOUND_WITHIN).await;
         matches!(answer, Ok(Located::At(node, newest)) if (node, newest) != (self.peers.id, epoch))
     }
 
@@ -284,7 +284,7 @@ impl Placer {
         let adopted = match trees.peers.module(node).filter(|_| node != trees.peers.id) {
             Some(service) => {
                 let asked = service.call(|adopted| TreeMsg::Adopt { actor, epoch, adopted });
-                asked.within(FOUND_WITHIN).await.unwrap_or(false)
+                asked.timeout(FOUND_WITHIN).await.unwrap_or(false)
             }
             None => trees.adopt_here(trees.peers.id, actor, epoch),
         };

@@ -19,7 +19,7 @@ use crate::trees::lines::{TREE_LINES_MAX, TreeLine, line};
 pub struct TreeStatus {
     /// The node of its root.
     pub root: NodeId,
-    /// The number of nodes that store it; see [`Tree::replicas`].
+    /// The number of nodes that store it; see [`Tree::copies`].
     pub replicas: usize,
     /// The root, followed by its children in start order. After 1,000 lines, one more line counts the rest.
     pub lines: Vec<TreeLine>,
@@ -78,7 +78,7 @@ impl Trees {
         let root = self.peers.id;
         let outline = tree.outline(TREE_LINES_MAX).await;
         let lines = outline.iter().map(|branch| line(root, branch)).collect();
-        TreeStatus { root, replicas: tree.replicas(), lines }
+        TreeStatus { root, replicas: tree.copies(), lines }
     }
 
     async fn address(&self, tree: &Tree, id: &str) -> Option<Address> {

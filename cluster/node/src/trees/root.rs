@@ -132,7 +132,7 @@ impl Trees {
         let asked = self.peers.everybody().await.into_iter().map(|node| async move {
             let (service, name) = (self.peers.module(node)?, name.to_owned());
             let asked = service.call(|root| TreeMsg::Find { name, root });
-            asked.within(FOUND_WITHIN).await.ok().flatten()
+            asked.timeout(FOUND_WITHIN).await.ok().flatten()
         });
         let found = join_all(asked).await.into_iter().flatten();
         found.chain(self.tree_here(name)).max().map(|(_, node)| node)

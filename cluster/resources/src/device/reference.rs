@@ -145,7 +145,7 @@ impl DeviceRef {
         ask: impl FnOnce(Reply<Result<T, LoanError>>) -> Ask,
     ) -> Result<T, LoanError> {
         let asked = self.owner.call(|reply| LoanMsg(ask(reply)));
-        match asked.within(OBJECT_TIMEOUT_DEFAULT).await {
+        match asked.timeout(OBJECT_TIMEOUT_DEFAULT).await {
             Ok(answer) => answer,
             Err(CallError::Rejected(Why::Stopped | Why::NoRoute)) => Err(LoanError::Stale),
             Err(why) => Err(LoanError::Unanswered(why)),

@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_busy_process_may_be_silent_for_as_long_as_a_message_may_take() {
-        let within = |seconds| Program::new("worker").message_within(Duration::from_secs(seconds));
+        let within = |seconds| Program::new("worker").message_timeout(Duration::from_secs(seconds));
         assert_eq!(beats(&within(60), 100), Some(60));
         // The default silence applies if a message may take less.
         assert_eq!(beats(&within(1), 100), Some(10));

@@ -80,7 +80,7 @@
 //!   process, if that still has other actors.
 //! - When the process ends, all runs in it end with the same exit, whatever the cause: a crash, a
 //!   kill, lack of memory, a protocol violation, or a hang, be it [in general](Program::hung_after)
-//!   or with [one message](Program::message_within). The next runs share a new process.
+//!   or with [one message](Program::message_timeout). The next runs share a new process.
 //! - The same applies if one of them ends with
 //!   [`Exit::DeviceLost`](mobula_actors::Exit::DeviceLost), because only a new process can replace
 //!   a corrupted GPU context.

@@ -61,10 +61,10 @@ impl Actor for StoreActor {
         ctx.engine().runtime().spawn_boxed(async move {
             match msg {
                 StoreMsg::Put { bytes, replicas, within, reply } => {
-                    reply.send(store.put(bytes.0).replicas(replicas).within(within).await);
+                    reply.send(store.put(bytes.0).copies(replicas).timeout(within).await);
                 }
                 StoreMsg::Get { object, within, reply } => {
-                    reply.send(object.get().within(within).await.map(Payload));
+                    reply.send(object.get().timeout(within).await.map(Payload));
                 }
             }
             drop(slots);
@@ -156,7 +156,7 @@ pub(super) async fn put(
 ) -> Result<ObjectRef, ObjectError> {
     let bytes = Payload(bytes);
     let put = |reply| StoreMsg::Put { bytes, replicas, within, reply };
-    node.call(put).within(within.saturating_add(ANSWER_TIME)).await?
+    node.call(put).timeout(within.saturating_add(ANSWER_TIME)).await?
 }
 
 /// Reads an object that the node keeps.
@@ -166,7 +166,7 @@ pub(super) async fn get(
     within: Duration,
 ) -> Result<Bytes, ObjectError> {
     let get = |reply| StoreMsg::Get { object: object.clone(), within, reply };
-    match node.call(get).within(within.saturating_add(ANSWER_TIME)).await {
+    match node.call(get).timeout(within.saturating_add(ANSWER_TIME)).await {
         Ok(got) => got.map(|bytes| bytes.0),
         Err(CallError::Unknown(Lost::Deadline)) => Err(ObjectError::Late(object.id())),
         Err(why) => Err(why.into()),

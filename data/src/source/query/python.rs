@@ -144,7 +144,7 @@ impl InPython {
             .map_err(|cause| failed(format!("{cause}; set TMPDIR to a folder for its spills")))?;
         // A sort keeps all its spilled files open. With huge pages, the allocator takes almost twice the memory.
         let program = self.program.clone().files(u64::MAX).env("MIMALLOC_ALLOW_THP", "0");
-        let spec = program.spec::<QueryMsg, _>(()).start_within(START_TIMEOUT);
+        let spec = program.spec::<QueryMsg, _>(()).start_timeout(START_TIMEOUT);
         let actor = control
             .block_on(self.node.spawn(spec))?
             .map_err(|cause| failed(format!("DataFusion did not start: {cause}")))?;
@@ -172,7 +172,7 @@ impl Process<'_> {
     }
 
     fn ask(&mut self, message: impl FnOnce(Reply<Event>) -> QueryMsg) -> Result<Event> {
-        let answer = self.control.block_on(self.actor.call(message).within(DEADLINE_MAX))?;
+        let answer = self.control.block_on(self.actor.call(message).timeout(DEADLINE_MAX))?;
         answer.map_err(|error| {
             let cause = match self.ended.try_recv() {
                 Ok(exit) => exit.to_string(),
