@@ -59,7 +59,7 @@
 #![cfg_attr(feature = "net", doc = "| connect nodes, with keys and certificates | [`cluster`] |")]
 #![cfg_attr(
     feature = "net",
-    doc = "| add messages, status and metrics to every node | [`node::Service`] |"
+    doc = "| add messages, status and metrics to every node | [`extension`] |"
 )]
 //! | share bytes too large for a message | [`Node::put`], [`store`] |
 #![cfg_attr(
@@ -180,9 +180,48 @@ pub mod cluster {
         Allowlist, Caps, Certificate, ClusterKey, Identity, Membership, Revocations, Rights, Verb,
     };
     pub use mobula_node::{
-        Drained, Gang, GangMsg, Member, NodeBuilder, NodeError, Observer, Service, ServiceStatus,
-        Standing,
+        Drained, Gang, GangMsg, Member, NodeBuilder, NodeError, Observer, Standing,
     };
+    #[doc(hidden)]
+    pub use mobula_node::{Service, ServiceStatus};
+}
+
+/// All that a part of a node is built with, whether it is yours or one of Mobula's features.
+///
+/// [`Extension`](extension::Extension), with its tables and its status, is as stable as the rest of this
+/// crate; `docs/extensions.md` has an example. All else here reaches into the node and is **unstable**: it
+/// can change in any release.
+///
+/// | to | use |
+/// |---|---|
+/// | start actors before other nodes connect | [`prepare`](extension::prepare) |
+/// | wait until the node knows its cluster | [`joined`](extension::joined) |
+/// | encode references and specs | [`carrier`](extension::carrier), [`hosted`](extension::hosted) |
+/// | route messages by key | [`keys`](extension::keys), and `sharding` with the feature `keyed` |
+/// | keep exclusive actors and trees in a store | [`set_authority`](extension::set_authority), [`StoredRoot`](extension::StoredRoot) |
+/// | watch the runs and turns of actors | [`Probe`](extension::Probe) |
+#[cfg(feature = "net")]
+pub mod extension {
+    #[doc(inline)]
+    pub use mobula_actors::observe::{KindProbe, Probe, current_actor};
+    #[doc(inline)]
+    pub use mobula_node::extension::*;
+
+    /// Finds the node for a key.
+    pub mod keys {
+        #[doc(inline)]
+        pub use mobula_node::keys::*;
+    }
+
+    /// Gives each active key a task on its node.
+    ///
+    /// While the nodes disagree about who is alive, two of them can activate the same key. What is built
+    /// on this therefore needs a fence of its own.
+    #[cfg(feature = "keyed")]
+    pub mod sharding {
+        #[doc(inline)]
+        pub use mobula_keyed::sharding::*;
+    }
 }
 
 /// The examples of the README and of the manual compile and run.
@@ -204,8 +243,8 @@ mod manual {
     struct Observing;
     #[doc = include_str!("../docs/processes.md")]
     struct Processes;
-    #[doc = include_str!("../docs/services.md")]
-    struct Services;
+    #[doc = include_str!("../docs/extensions.md")]
+    struct Extensions;
     #[doc = include_str!("../docs/supervision.md")]
     struct Supervision;
     #[doc = include_str!("../docs/placement.md")]

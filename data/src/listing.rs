@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use mobula_actors::id::NodeId;
 use mobula_actors::protocol;
 use mobula_net::Verb;
-use mobula_node::{Service, StatusTable, StatusValue};
+use mobula_node::{Extension, StatusTable, StatusValue};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +50,7 @@ impl Pipelines {
     }
 }
 
-impl Service for Pipelines {
+impl Extension for Pipelines {
     type Msg = PipelinesMsg;
     type Status = ();
 

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use mobula_actors::id::NodeId;
-use mobula_node::{Member, Node, Standing, WeakNode, journal_hooks};
+use mobula_node::{Member, Node, Standing, WeakNode, extension};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -69,7 +69,7 @@ impl Runtime {
     }
 
     pub(crate) async fn reaches_majority(&self) -> bool {
-        let Some(answer) = self.node().map(|node| journal_hooks::reaches_majority(&node)) else {
+        let Some(answer) = self.node().map(|node| extension::reaches_majority(&node)) else {
             return false;
         };
         answer.await

@@ -14,7 +14,7 @@ use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, protocol};
 use mobula_http::{HttpError, Listener, Metrics, Server};
 use mobula_net::Verb;
-use mobula_node::{Service, WeakNode};
+use mobula_node::{Extension, WeakNode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -109,7 +109,7 @@ impl Dashboard {
     }
 }
 
-impl Service for Dashboard {
+impl Extension for Dashboard {
     type Msg = DashboardMsg;
     type Status = Option<String>;
 

@@ -9,7 +9,7 @@ use mobula_actors::{Fault, SpawnBoxed, protocol};
 use mobula_http::{Listener, Metrics, Server, shutdown_signal};
 use mobula_net::Verb;
 use mobula_node::limits::DRAIN_TIMEOUT_DEFAULT;
-use mobula_node::{Member, Node, NodeConfig, Service, Standing, WeakNode};
+use mobula_node::{Extension, Member, Node, NodeConfig, Standing, WeakNode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -36,7 +36,7 @@ impl Probes {
     }
 }
 
-impl Service for Probes {
+impl Extension for Probes {
     type Msg = ProbesMsg;
     type Status = ();
 

@@ -82,7 +82,7 @@ impl Source {
     async fn query(&self, node: &NodeStatus, query: Vec<u8>) -> Option<Vec<u8>> {
         let answer = match self {
             Self::Node(here) => {
-                let recorder = here.upgrade()?.service_on::<Recorder>(node.node)?;
+                let recorder = here.upgrade()?.extension_on::<Recorder>(node.node)?;
                 let call = recorder.call(|reply| RecorderMsg(Request::Query(query, reply)));
                 call.timeout(QUERY_TIMEOUT).await
             }

@@ -52,7 +52,7 @@ protocol!(Movable = "mobula.serve/1");
 impl Serving {
     /// Lists a service if the node has this part.
     pub(crate) fn add<M: Send + 'static>(node: &Node, balancer: &Arc<Balancer<M>>) {
-        let Some(serving) = node.service::<Self>() else { return };
+        let Some(serving) = node.extension::<Self>() else { return };
         let weak = Arc::downgrade(balancer);
         let status = move || {
             let balancer = weak.upgrade()?;
@@ -80,7 +80,7 @@ impl Serving {
     }
 }
 
-impl mobula_node::Service for Serving {
+impl mobula_node::Extension for Serving {
     type Msg = Movable;
     type Status = ();
 

@@ -11,7 +11,7 @@ use mobula_actors::observe::Gauge;
 use mobula_actors::{Fault, SpawnBoxed, Wire};
 use mobula_environments::{DriverRequest, Python};
 use mobula_net::{Rights, Verb};
-use mobula_node::{Node, NodeBuilder, Service, StatusTable, StatusValue, WeakNode};
+use mobula_node::{Extension, Node, NodeBuilder, StatusTable, StatusValue, WeakNode};
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 
@@ -46,7 +46,7 @@ pub trait TasksBuilder {
     fn tasks(self, tasks: Tasks) -> Self;
 }
 
-/// The running task service of a node. `observer.service::<TaskService>(..)` returns the
+/// The running task service of a node. `observer.extension::<TaskService>(..)` returns the
 /// [`TaskStatus`] of all nodes.
 pub struct TaskService {
     host: Arc<Host>,
@@ -107,7 +107,7 @@ impl TasksBuilder for NodeBuilder {
     }
 }
 
-impl Service for TaskService {
+impl Extension for TaskService {
     type Msg = TaskMsg;
     type Status = Vec<TaskStatus>;
 
@@ -121,7 +121,8 @@ impl Service for TaskService {
             return Err(Fault::new(format!("two tasks have the name {name:?}: rename one")));
         }
         let node = node.upgrade().ok_or(TaskError::Stopped)?;
-        let owner = Owner::new(&node, &self.host, self.handlers.clone(), Node::service_on::<Self>)?;
+        let owner =
+            Owner::new(&node, &self.host, self.handlers.clone(), Node::extension_on::<Self>)?;
         self.owner.set(Arc::new(owner)).map_err(|_| Fault::new("the service was started twice"))
     }
 
@@ -214,7 +215,7 @@ impl Drop for TaskService {
 }
 
 pub(crate) fn owner_of(node: &Node) -> Option<Arc<Owner>> {
-    node.service::<TaskService>()?.owner.get().cloned()
+    node.extension::<TaskService>()?.owner.get().cloned()
 }
 
 fn row(task: TaskStatus) -> [StatusValue; 8] {

@@ -6,7 +6,7 @@ use futures::FutureExt;
 use mobula::prelude::*;
 use mobula::store::LEASE;
 use mobula_actors::wire::encode;
-use mobula_node::hooks::carrier;
+use mobula_node::extension::carrier;
 
 use crate::puppet::{GateMsg, Make, Msg, Puppet, notes, shut_in};
 use crate::support::{PATIENCE, cluster};

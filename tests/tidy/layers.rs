@@ -20,7 +20,7 @@ const ORDER: [&str; 23] = [
     "placing",
     "trees",
     "observe",
-    "service",
+    "extension",
     "cluster",
     "builder",
     "config",
@@ -42,7 +42,7 @@ const AGAINST_IT: [(&str, &str, &str); 10] = [
     ("hosting", "trees", "a tree looks after the actors whose home died while they started"),
     ("placing", "trees", "a child keeps its place in its tree, and trees place their children"),
     ("observe", "cluster", "a status query reads the state of every module"),
-    ("service", "builder", "services are added to a builder"),
+    ("extension", "builder", "extensions are added to a builder"),
 ];
 
 /// Compares the imports against the order with those that have a reason.

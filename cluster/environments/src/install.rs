@@ -36,7 +36,7 @@ impl Environment {
     /// # Cancel safety
     /// Dropping the future ends a build. The next one starts over.
     pub async fn install(&self, node: &Node, into: Option<&Path>) -> Result<Installed> {
-        let own = node.service::<Python>().map(|python| python.interpreter().to_owned());
+        let own = node.extension::<Python>().map(|python| python.interpreter().to_owned());
         let packages =
             match (self.contents.packages.as_ref().zip(self.package_files.as_ref()), &own) {
                 (None, _) => None,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use mobula_actors::demand::Share;
-use mobula_node::{Node, hooks};
+use mobula_node::{Node, extension};
 use mobula_resources::process::ChildProcess;
 use mobula_resources::store::ObjectRef;
 use tokio::io::AsyncReadExt;
@@ -122,7 +122,7 @@ async fn run(node: &Node, mut command: Command) -> Result<String> {
         let mut output = Receiver::from_owned_fd(output.into())?;
         command.stdin(Stdio::null()).stdout(written.try_clone()?).stderr(written);
         let mut child =
-            ChildProcess::start(hooks::engine(node), command, Share::default(), None).await?;
+            ChildProcess::start(extension::engine(node), command, Share::default(), None).await?;
         let mut bytes = Vec::new();
         let (status, _) = tokio::try_join!(child.wait(), output.read_to_end(&mut bytes))?;
         io::Result::Ok((status, bytes))

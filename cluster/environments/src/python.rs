@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use mobula_actors::id::NodeId;
 use mobula_actors::protocol;
 use mobula_net::Verb;
-use mobula_node::{NodeBuilder, Service};
+use mobula_node::{Extension, NodeBuilder};
 use mobula_resources::store::secret;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -73,7 +73,7 @@ impl Python {
     }
 }
 
-impl Service for Python {
+impl Extension for Python {
     type Msg = PythonMsg;
     type Status = ();
 

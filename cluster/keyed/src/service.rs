@@ -7,7 +7,7 @@ use std::time::Duration;
 use mobula_actors::id::NodeId;
 use mobula_actors::{ActorRef, Fault, Kind, SpawnBoxed};
 use mobula_net::Verb;
-use mobula_node::{NoNode, Node, NodeBuilder, Service, StatusTable, WeakNode, hooks};
+use mobula_node::{Extension, NoNode, Node, NodeBuilder, StatusTable, WeakNode, extension};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
@@ -83,7 +83,7 @@ impl KeyedNode for Node {
     }
 
     fn keyed_status<A: Kind<Args = String>>(&self) -> Option<KeyedStatus> {
-        Some(self.service::<Keyed<A>>()?.share())
+        Some(self.extension::<Keyed<A>>()?.share())
     }
 }
 
@@ -121,7 +121,7 @@ impl<A: Kind> Keyed<A> {
     }
 }
 
-impl<A: Kind<Args = String>> Service for Keyed<A> {
+impl<A: Kind<Args = String>> Extension for Keyed<A> {
     type Msg = KeyedMsg<A>;
     type Status = KeyedStatus;
 
@@ -132,7 +132,7 @@ impl<A: Kind<Args = String>> Service for Keyed<A> {
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
         let node = node.upgrade().ok_or(NoNode)?;
         // A node that does not know the other hosts yet would start all keys without their state.
-        hooks::joined(&node).await;
+        extension::joined(&node).await;
         let replicas = Arc::<Replicas>::default();
         let shards = Arc::new(Shards {
             me: node.id().ok_or(NoNode)?,
@@ -140,9 +140,9 @@ impl<A: Kind<Args = String>> Service for Keyed<A> {
             directory: Directory::of(&node, self.activations.label()),
             activations: self.activations.clone(),
             introduced: false.into(),
-            service: Node::service_on::<Self>,
+            service: Node::extension_on::<Self>,
         });
-        let engine = hooks::engine(&node).clone();
+        let engine = extension::engine(&node).clone();
         let runner =
             Runner::<A> { engine, replicas, idle: self.idle, shards: Arc::downgrade(&shards) };
         self.activations.start(Some(&node), Arc::new(runner))?;

@@ -14,6 +14,7 @@ use tokio::task::AbortHandle;
 
 use crate::cluster::{Cluster, Foundation};
 use crate::error::NodeError;
+use crate::extension::Extensions;
 use crate::hosting::Offer;
 use crate::members::boot::{next_boot, unix_ms};
 use crate::members::member::VISITOR_LABEL;
@@ -26,7 +27,6 @@ use crate::placing::{NodeSpawner, Placer};
 use crate::programs::Programs;
 use crate::routing::inbound::NetworkHandler;
 use crate::routing::shapes::SHAPES;
-use crate::service::Services;
 use crate::{Inner, Node, System};
 use mobula_decisions::gossip::{Config, Input, SPEAKERS};
 use mobula_decisions::placement::{Capacity, Device, host};
@@ -57,7 +57,7 @@ pub struct NodeBuilder {
     limits: Limits,
     gossip: Config,
     network: Option<Handle>,
-    pub(crate) services: Services,
+    pub(crate) extensions: Extensions,
     pub(crate) preparations: Vec<Box<dyn Prepare>>,
 }
 
@@ -269,7 +269,7 @@ impl NodeBuilder {
             Err(failed) => return Err(NodeError::System(std::io::Error::other(failed))),
         };
         let node = assemble(cluster, net, engine, system, runtime, &self.limits);
-        if let Err((service, why)) = self.services.start(&node).await {
+        if let Err((service, why)) = self.extensions.start(&node).await {
             node.stop().await;
             return Err(NodeError::Start { service, why });
         }
@@ -314,7 +314,7 @@ impl NodeBuilder {
             membership: Membership::new(id, seeds, self.gossip.clone(), &self.labels),
             store,
             shared_memory: SharedMemory::new(!self.store.is_private()),
-            services: Arc::new(self.services.clone()),
+            extensions: Arc::new(self.extensions.clone()),
             message_bytes_max: self.limits.message_bytes_max,
         })
     }
@@ -410,7 +410,7 @@ fn assemble(
         handle.spawn_boxed(cluster.objects.clone().keep_door()),
         handle.spawn_boxed(cluster.revocations.clone().spread_revocations()),
         handle.spawn_boxed(cluster.trees.clone().keep_councils()),
-        handle.spawn_boxed(cluster.services.clone().keep_metrics()),
+        handle.spawn_boxed(cluster.extensions.clone().keep_metrics()),
     ];
     let tasks = tasks.iter().map(|task| task.abort_handle()).collect();
     let node = Node(Arc::new(Inner {

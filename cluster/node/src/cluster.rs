@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use mobula_actors::id::NodeId;
 use mobula_actors::{Engine, SpawnError};
 
+use crate::extension::Extensions;
 use crate::groups::exchange::Groups;
 use crate::groups::protocol::GroupMsg;
 use crate::hosting::protocol::HostingMsg;
@@ -27,7 +28,6 @@ use crate::observe::status::StatusQuery;
 use crate::placing::queue::WaitingDemand;
 use crate::routing::Routing;
 use crate::routing::protocol::RoutingMsg;
-use crate::service::Services;
 use crate::trees::Trees;
 use crate::trees::protocol::TreeMsg;
 use mobula_resources::store::Store;
@@ -45,7 +45,7 @@ pub(crate) struct Cluster {
     pub(crate) hosting: Arc<Hosting>,
     pub(crate) trees: Arc<Trees>,
     pub(crate) pending: Arc<WaitingDemand>,
-    pub(crate) services: Arc<Services>,
+    pub(crate) extensions: Arc<Extensions>,
 }
 
 /// The parts of a node that exist before its network.
@@ -57,14 +57,14 @@ pub(crate) struct Foundation {
     pub(crate) membership: Membership,
     pub(crate) store: Store,
     pub(crate) shared_memory: SharedMemory,
-    pub(crate) services: Arc<Services>,
+    pub(crate) extensions: Arc<Extensions>,
     pub(crate) message_bytes_max: usize,
 }
 
 impl Cluster {
     pub(crate) fn new(parts: Foundation) -> Arc<Self> {
         let Foundation { id, engine, system, offer, membership, .. } = parts;
-        let Foundation { store, shared_memory, services, message_bytes_max, .. } = parts;
+        let Foundation { store, shared_memory, extensions, message_bytes_max, .. } = parts;
         let changes = Arc::<Changes>::default();
         let peers = Arc::new(Peers::new(id, engine, system, membership, changes.clone()));
         let routing = Routing::new(peers.clone(), changes, message_bytes_max);
@@ -77,7 +77,7 @@ impl Cluster {
             objects: Objects::new(peers.clone(), store, shared_memory),
             trees: Trees::new(routing.clone(), hosting.clone()),
             pending: Arc::new(WaitingDemand::new(peers.clone())),
-            services,
+            extensions,
             peers,
             routing,
             hosting,
@@ -113,7 +113,7 @@ impl Cluster {
             weak(&self.hosting),
             weak(&self.trees),
             weak(&self.routing.children),
-            weak(&self.services),
+            weak(&self.extensions),
         ]
     }
 
@@ -129,7 +129,7 @@ impl Cluster {
         self.peers.receive::<ObjectMsg>(&self.objects).await?;
         self.peers.receive::<RevocationMsg>(&self.revocations).await?;
         self.peers.receive::<StatusQuery>(self).await?;
-        self.services.receive(&self.peers).await
+        self.extensions.receive(&self.peers).await
     }
 }
 

@@ -32,20 +32,16 @@ mod cluster;
 mod config;
 #[cfg(feature = "net")]
 mod error;
+#[cfg(feature = "net")]
+pub mod extension;
 #[cfg(feature = "fuzz")]
 #[doc(hidden)]
 pub mod fuzz;
 mod groups;
-#[cfg(feature = "net")]
-#[doc(hidden)]
-pub mod hooks;
 #[cfg(all(test, feature = "net"))]
 mod hostile;
 #[cfg(feature = "net")]
 mod hosting;
-#[cfg(feature = "net")]
-#[doc(hidden)]
-pub mod journal_hooks;
 #[cfg(feature = "net")]
 #[doc(hidden)]
 pub mod keys;
@@ -74,8 +70,6 @@ mod protocol;
 #[cfg(feature = "net")]
 mod routing;
 #[cfg(feature = "net")]
-mod service;
-#[cfg(feature = "net")]
 mod trees;
 
 use std::fmt;
@@ -100,6 +94,8 @@ pub use config::NodeConfig;
 #[cfg(feature = "net")]
 pub use error::NodeError;
 #[cfg(feature = "net")]
+pub use extension::{Extension, ExtensionStatus, WeakNode};
+#[cfg(feature = "net")]
 pub use hosting::drain::Drained;
 #[cfg(feature = "net")]
 pub use lifecycle::{Entrance, NotReady, ShutdownError};
@@ -117,19 +113,26 @@ pub use placing::queue::Unplaced;
 #[cfg(feature = "net")]
 pub use placing::supervised_gang::{Gang, GangArgs, GangMsg};
 #[cfg(feature = "net")]
-pub use service::{Service, ServiceStatus, WeakNode};
-#[cfg(feature = "net")]
 pub use trees::handle::{ClusterTree, ClusterTreeError};
 #[cfg(feature = "net")]
 pub use trees::lines::TreeLine;
 #[cfg(feature = "net")]
 pub use trees::requests::TreeStatus;
 
+// The names of earlier releases.
+#[cfg(feature = "net")]
+#[doc(hidden)]
+pub use self::{
+    extension as hooks, extension as journal_hooks,
+    extension::{Extension as Service, ExtensionStatus as ServiceStatus},
+};
+
 /// Limits and defaults of this crate, by name.
 #[cfg(feature = "net")]
 pub mod limits {
     pub use crate::access::authority::EPOCH_LEAP_MAX;
     pub use crate::access::rate_limit::{ASKED_BURST, ASKED_PER_SECOND};
+    pub use crate::extension::running::METRICS_INTERVAL;
     pub use crate::groups::roster::GROUP_JOINS_MAX;
     pub use crate::hosting::checkpoints::CHECKPOINT_TIMEOUT;
     pub use crate::hosting::drain::MOVING_MAX;
@@ -148,7 +151,6 @@ pub mod limits {
     pub use crate::routing::routes::ROUTES_MAX;
     pub use crate::routing::shapes::{NAME_BYTES_MAX, PROTOCOLS_MAX, SHAPES_BYTES_MAX};
     pub use crate::routing::successors::SUCCESSION_TIMEOUT;
-    pub use crate::service::METRICS_INTERVAL;
     pub use crate::trees::councils::{COUNCIL_BYTES_MAX, COUNCILS_MAX};
     pub use crate::trees::handle::TREE_REQUEST_TIMEOUT;
     pub use crate::trees::lines::TREE_LINES_MAX;
@@ -321,8 +323,8 @@ impl Node {
         #[cfg(feature = "net")]
         if let Some(clustered) = &self.0.cluster {
             self.drain(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
-            let services = &clustered.cluster.services;
-            services.stop(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
+            let extensions = &clustered.cluster.extensions;
+            extensions.stop(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
             clustered.cluster.trees.hand_over().await;
             clustered.cluster.trees.release_trees();
         }

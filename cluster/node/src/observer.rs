@@ -20,6 +20,7 @@ use crate::System;
 use crate::builder::NodeBuilder;
 use crate::cluster::Cluster;
 use crate::error::NodeError;
+use crate::extension::{Extension, ExtensionStatus};
 use crate::members::boot::unix_ms;
 use crate::members::member::Standing;
 use crate::members::peers::origin_of;
@@ -27,7 +28,6 @@ use crate::members::seeds::Seeds;
 use crate::observe::status::{NODES_PER_ANSWER, NodeStatus, StatusQuery, StoreStatus};
 use crate::placing::queue::Unplaced;
 use crate::routing::frames::REPLY;
-use crate::service::{Service, ServiceStatus};
 use crate::trees::lines::TreeLine;
 use mobula_net::{DialOutcome, Inbound, Link, Message, Net, NetError};
 
@@ -190,15 +190,15 @@ impl Observer {
         Ok(Pending { nodes, silent })
     }
 
-    /// Returns the status of a service's instances on all nodes in the view of the first node. If some do
+    /// Returns the status of an extension's instances on all nodes in the view of the first node. If some do
     /// not reply, this takes the full `timeout`.
     ///
     /// # Errors
     /// Returns [`ObserverError::Unanswered`] if the first node does not reply.
-    pub async fn service<S: Service>(
+    pub async fn extension<S: Extension>(
         &self,
         timeout: Duration,
-    ) -> Result<ServiceStatus<S::Status>, ObserverError> {
+    ) -> Result<ExtensionStatus<S::Status>, ObserverError> {
         let ask = |status| StatusQuery::Service { name: S::Msg::NAME.into(), status };
         let (answers, mut silent) = self.all(timeout, ask).await?;
         let mut nodes = BTreeMap::new();
@@ -206,18 +206,28 @@ impl Observer {
             let Some(status) = status else { continue };
             match postcard::from_bytes(&status) {
                 Ok(status) => drop(nodes.insert(node, status)),
-                // The node has another version of the service.
+                // The node has another version of the extension.
                 Err(_) => silent.push(node),
             }
         }
         silent.sort_unstable();
-        Ok(ServiceStatus::new(nodes, silent))
+        Ok(ExtensionStatus::new(nodes, silent))
+    }
+
+    #[doc(hidden)]
+    pub async fn service<S: Extension>(
+        &self,
+        timeout: Duration,
+    ) -> Result<ExtensionStatus<S::Status>, ObserverError> {
+        self.extension::<S>(timeout).await
     }
 
     /// Returns the nodes in the view of `node`, or of the first node, without querying them.
     ///
-    /// Internals: no promise of stability.
-    #[doc(hidden)]
+    /// Unstable.
+    ///
+    /// # Errors
+    /// Returns the errors of any call.
     pub async fn view(
         &self,
         node: Option<&NodeStatus>,
@@ -231,11 +241,13 @@ impl Observer {
         self.nodes(asked, deadline).await
     }
 
-    /// Sends an encoded query to the instance of a service on one node.
+    /// Sends an encoded query to the instance of an extension on one node.
     ///
-    /// Internals: no promise of stability.
-    #[doc(hidden)]
-    pub async fn query<S: Service>(
+    /// Unstable.
+    ///
+    /// # Errors
+    /// Returns the errors of any call.
+    pub async fn query<S: Extension>(
         &self,
         node: &NodeStatus,
         query: Vec<u8>,

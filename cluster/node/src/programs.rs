@@ -7,7 +7,8 @@ use mobula_actors::spawner::Hosted;
 
 impl crate::NodeBuilder {
     /// Hosts one of the kinds of an actor type that stands for several, as programs and tasks do.
-    #[doc(hidden)]
+    ///
+    /// Unstable.
     pub fn host_kind(mut self, kind: Hosted) -> Self {
         self.kinds.push(kind);
         self

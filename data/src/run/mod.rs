@@ -48,7 +48,7 @@ pub(crate) fn run(
     node: &Node,
 ) -> BoxFuture<'_, Result<Report>> {
     Box::pin(async move {
-        let Some(listed) = node.service::<Pipelines>().map(|all| all.add(&folder)) else {
+        let Some(listed) = node.extension::<Pipelines>().map(|all| all.add(&folder)) else {
             return supervise(definition, folder, node).await;
         };
         let (observer, observed) =

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use mobula_actors::SpawnBoxed;
 use mobula_node::Standing;
-use mobula_node::journal_hooks::{OwnershipAuthority, Permit};
+use mobula_node::extension::{OwnershipAuthority, Permit};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;

@@ -16,7 +16,7 @@ use mobula_actors::id::NodeId;
 use mobula_actors::observe::Gauge;
 use mobula_actors::{Fault, SpawnBoxed, Wire};
 use mobula_net::Verb;
-use mobula_node::{NoNode, Node, NodeBuilder, Service, StatusTable, WeakNode};
+use mobula_node::{Extension, NoNode, Node, NodeBuilder, StatusTable, WeakNode};
 use tokio::runtime::Handle;
 
 pub use self::node::{DurableNode, DurableTrees};
@@ -139,7 +139,7 @@ impl Durable {
     fn send_wake(node: &Node, owner: NodeId, actors: Vec<Name>) {
         let wake = DurableMsg(Request::Wake(actors));
         // If this is lost, the next scan of the owner finds the messages.
-        let _ = node.service_on::<Self>(owner).map(|service| service.cast(wake));
+        let _ = node.extension_on::<Self>(owner).map(|service| service.cast(wake));
     }
 }
 
@@ -150,7 +150,7 @@ impl DurableBuilder for NodeBuilder {
     }
 }
 
-impl Service for Durable {
+impl Extension for Durable {
     type Msg = DurableMsg;
     type Status = DurableStatus;
 

@@ -4,7 +4,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use mobula_actors::carrier::Address;
 use mobula_actors::{ActorRef, CallError, Protocol, Why};
 use mobula_keyed::sharding;
-use mobula_node::{Node, Standing, hooks};
+use mobula_node::{Node, Standing, extension};
 use mobula_supervision::{SuperviseError, SupervisorSpec, Tree};
 
 use super::Durable;
@@ -92,7 +92,7 @@ impl DurableTrees for Node {
         &self,
         spec: SupervisorSpec,
     ) -> Result<Option<Tree>, SuperviseError> {
-        let durable = self.service::<Durable>();
+        let durable = self.extension::<Durable>();
         let started = durable.as_ref().and_then(|durable| durable.started.get());
         let missing =
             || SuperviseError::Bound("its node has no journal: add `.durable(..)`".into());
@@ -104,10 +104,10 @@ impl DurableTrees for Node {
         tree: &str,
         path: &str,
     ) -> Result<Option<ActorRef<M>>, CallError> {
-        let carrier = hooks::carrier(self).ok_or(CallError::Rejected(Why::NoRoute))?;
+        let carrier = extension::carrier(self).ok_or(CallError::Rejected(Why::NoRoute))?;
         let found = tokio::time::timeout(REQUEST_TIMEOUT, find_child(self, tree, path)).await;
         let address = found.map_err(|_| CallError::Rejected(Why::NoRoute))??;
-        Ok(address.map(|address| ActorRef::at(hooks::engine(self), carrier, address)))
+        Ok(address.map(|address| ActorRef::at(extension::engine(self), carrier, address)))
     }
 }
 
@@ -120,7 +120,7 @@ async fn find_child(node: &Node, tree: &str, path: &str) -> Result<Option<Addres
         for member in node.members() {
             if member.standing != Standing::Gone
                 && member.labels.iter().any(|label| label.starts_with(JOURNAL_LABEL))
-                && let Some(service) = node.service_on::<Durable>(member.node)
+                && let Some(service) = node.extension_on::<Durable>(member.node)
             {
                 answers.push(service.call(request));
             }

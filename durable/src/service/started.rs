@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mobula_actors::{Fault, SpawnBoxed};
 use mobula_keyed::limits::VIEW_INTERVAL;
 use mobula_keyed::sharding::Directory;
-use mobula_node::{Node, Standing, hooks, journal_hooks};
+use mobula_node::{Node, Standing, extension};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
@@ -35,16 +35,13 @@ impl Started {
     pub(super) async fn new(durable: &Durable, node: &Node) -> Result<Self, Fault> {
         let (lock, witness) = prepare(durable).await?;
         let label = durable.journal_label();
-        hooks::joined(node).await;
+        extension::joined(node).await;
         check_journals(node, &label)?;
         let mut runtime = Runtime::new(durable.journal.clone(), Some(node), durable.clock);
         runtime.backlogs.max = durable.sink_backlog;
         let (runtime, directory) = (Arc::new(runtime), Directory::of(node, &label));
         durable.hosts.iter().try_for_each(|host| host.start(&runtime, Some(node)))?;
-        journal_hooks::set_authority(
-            node,
-            Arc::new(Authority::new(runtime.clone(), label.clone())),
-        );
+        extension::set_authority(node, Arc::new(Authority::new(runtime.clone(), label.clone())));
         let trees = Trees::new(runtime.clone(), directory.clone());
         let started = Self { runtime, witness: Arc::new(witness), directory, trees };
         let hosts = durable.hosts.clone();

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use mobula_actors::SpawnBoxed;
 use mobula_keyed::sharding::Directory;
-use mobula_node::journal_hooks::StoredRoot;
-use mobula_node::{Node, hooks};
+use mobula_node::extension::StoredRoot;
+use mobula_node::{Node, extension};
 use mobula_supervision::{SuperviseError, SupervisorSpec, Tree};
 use tokio::sync::{RwLock, SetOnce, oneshot};
 use tokio::time::{Instant, sleep};
@@ -57,7 +57,7 @@ impl Trees {
         let (caller, outcome) = oneshot::channel();
         let candidate =
             Candidate { site: site.clone(), spec, caller: Some(caller), roots: self.roots.clone() };
-        hooks::engine(node).runtime().spawn_boxed(async move {
+        extension::engine(node).runtime().spawn_boxed(async move {
             tokio::select! {
                 biased;
                 () = site.node_ended() => {}
@@ -81,7 +81,7 @@ impl Trees {
         Ok(Site {
             name: Name::checked(format::KIND, name).map_err(|error| error.to_string())?,
             me,
-            engine: hooks::engine(node).clone(),
+            engine: extension::engine(node).clone(),
             root,
             runtime: self.runtime.clone(),
             directory: self.directory.clone(),

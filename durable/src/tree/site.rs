@@ -8,7 +8,7 @@ use mobula_actors::Engine;
 use mobula_actors::id::NodeId;
 use mobula_keyed::limits::VIEW_INTERVAL;
 use mobula_keyed::sharding::Directory;
-use mobula_node::journal_hooks::StoredRoot;
+use mobula_node::extension::StoredRoot;
 use mobula_node::{Member, Standing};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep};

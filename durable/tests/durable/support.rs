@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mobula_durable::{Durable, DurableBuilder, DurableStatus, Journal, Status, Summary};
 use mobula_net::{ClusterKey, Identity};
-use mobula_node::{Node, NodeBuilder, Service};
+use mobula_node::{Extension, Node, NodeBuilder};
 use tempfile::TempDir;
 
 use crate::server::Server;
@@ -140,7 +140,7 @@ pub(crate) async fn incident(journal: &Journal, cause: &str) -> String {
 }
 
 pub(crate) async fn status(node: &Node) -> DurableStatus {
-    node.service::<Durable>().unwrap().status().await
+    node.extension::<Durable>().unwrap().status().await
 }
 
 /// Waits until a node has the labels of so many members.

@@ -100,7 +100,7 @@ async fn the_dashboard_lists_workflows() {
     let node = database.node(shop).await;
     open_order(&node, &database.journal().await, "7").await;
     eventually(async || {
-        let tables = node.service_tables().await;
+        let tables = node.extension_tables().await;
         tables.iter().any(|table| table.title == "Workflows" && table.rows[0][0] == "7".into())
     })
     .await;

@@ -104,7 +104,7 @@ impl<'a> JobClient<'a> {
         let (mut candidates, mut result) = (hosts(&self.node.members()), Ok(None));
         candidates.sort_by_key(|host| Some(*host) != self.preferred);
         for host in candidates {
-            let Some(jobs) = self.node.service_on::<Jobs>(host) else { break };
+            let Some(jobs) = self.node.extension_on::<Jobs>(host) else { break };
             self.preferred = Some(host);
             match jobs.call(&request).await {
                 Ok(None) => {}

@@ -10,7 +10,7 @@ use std::time::Duration;
 use mobula_actors::Fault;
 use mobula_actors::demand::{DeviceShare, Share};
 use mobula_environments::{EnvError, Environment, Installed, Loan, Python};
-use mobula_node::{Node, hooks};
+use mobula_node::{Node, extension};
 use mobula_resources::process::ChildProcess;
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
@@ -102,7 +102,8 @@ impl Prepared {
         let ((stdout, written), (stderr, complained)) = (io::pipe()?, io::pipe()?);
         command.stdin(Stdio::null()).stdout(written).stderr(complained);
         let before = Files::below(self.dir.path()).await;
-        let started = ChildProcess::start(hooks::engine(node), command, self.share, self.device);
+        let started =
+            ChildProcess::start(extension::engine(node), command, self.share, self.device);
         let mut child = match started.await {
             Ok(child) => child,
             Err(error) => {
@@ -123,7 +124,7 @@ impl Prepared {
 
     /// Lets `mobula.init()` in the job use this node, and give its tasks the environment of the job.
     fn offer_node(&self, node: &Node, command: &mut Command) -> io::Result<Option<Loan>> {
-        let Some(python) = node.service::<Python>() else { return Ok(None) };
+        let Some(python) = node.extension::<Python>() else { return Ok(None) };
         let Some(socket) = python.socket.get() else { return Ok(None) };
         // The output of a job is a pipe, and would otherwise appear only at its end.
         command.env("MOBULA_SOCKET", socket).env("PYTHONUNBUFFERED", "1");

@@ -46,7 +46,7 @@ impl Replicas {
 
     /// Repeats the update until it is answered, or returns `None` when the replica is gone.
     async fn send(&self, replica: NodeId, update: &Update) -> Option<bool> {
-        let jobs = self.node.service_on::<Jobs>(replica)?;
+        let jobs = self.node.extension_on::<Jobs>(replica)?;
         let answered = async {
             loop {
                 match jobs.call(|reply| JobMsg::Update(self.token, update.clone(), reply)).await {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use mobula_actors::Fault;
 use mobula_actors::id::NodeId;
 use mobula_net::Verb;
-use mobula_node::{Node, Service, StatusTable, StatusValue};
+use mobula_node::{Extension, Node, StatusTable, StatusValue};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -47,7 +47,7 @@ impl Jobs {
     }
 
     pub(super) fn of(node: &Node) -> Result<Arc<Self>, Fault> {
-        node.service().ok_or_else(|| Fault::new("this node does not accept jobs"))
+        node.extension().ok_or_else(|| Fault::new("this node does not accept jobs"))
     }
 
     /// Runs a task that ends with the node at the latest.
@@ -87,7 +87,7 @@ impl Jobs {
     }
 }
 
-impl Service for Jobs {
+impl Extension for Jobs {
     type Msg = JobMsg;
     type Status = ();
 

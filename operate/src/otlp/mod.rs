@@ -13,7 +13,7 @@ use std::sync::{Arc, mpsc};
 use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, protocol};
 use mobula_net::Verb;
-use mobula_node::{Node, Service, WeakNode, hooks};
+use mobula_node::{Extension, Node, WeakNode, extension};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -91,7 +91,7 @@ impl OtlpExporter {
     }
 }
 
-impl Service for OtlpExporter {
+impl Extension for OtlpExporter {
     type Msg = OtlpMsg;
     type Status = ();
 
@@ -114,7 +114,7 @@ impl Service for OtlpExporter {
             finished.send(())
         })?;
         *self.thread.lock() = Some(ExportThread { stop, stopped });
-        hooks::engine(&node).propagate_traces(traceparent);
+        extension::engine(&node).propagate_traces(traceparent);
         Ok(())
     }
 

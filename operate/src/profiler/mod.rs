@@ -14,7 +14,7 @@ use mobula_actors::SpawnBoxed;
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::protocol;
 use mobula_net::Verb;
-use mobula_node::Service;
+use mobula_node::Extension;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -86,7 +86,7 @@ impl Target {
     }
 }
 
-impl Service for Profiler {
+impl Extension for Profiler {
     type Msg = ProfilerMsg;
     type Status = ();
 

@@ -98,7 +98,7 @@ impl Records {
     fn profile(&self, node: &Node, actor: &str, after_us: u64) -> Option<Recording> {
         let actor = node.inspect(self.activity.resolve(actor)?)?.id;
         #[cfg(feature = "profiling")]
-        if let Some(profiler) = node.service::<crate::profiler::Profiler>() {
+        if let Some(profiler) = node.extension::<crate::profiler::Profiler>() {
             return Some(profiler.request(actor, after_us, self.activity.hot.profiled.clone()));
         }
         Some(Recording::NotAllowed)

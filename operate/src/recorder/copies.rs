@@ -136,7 +136,7 @@ async fn send(node: &WeakNode, peer: NodeId, batch: Batch) -> Option<()> {
     let recorder = node
         .upgrade()
         .filter(|node| node.grants(peer, Verb::Members))?
-        .service_on::<Recorder>(peer)?;
+        .extension_on::<Recorder>(peer)?;
     let call = recorder.call(|reply| RecorderMsg(Request::Keep(batch, reply)));
     call.timeout(SEND_TIMEOUT).await.ok()
 }

@@ -20,7 +20,7 @@ use mobula_actors::id::NodeId;
 use mobula_actors::observe::{Gauge, Probe};
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_net::Verb;
-use mobula_node::{Node, Service, Standing, WeakNode};
+use mobula_node::{Extension, Node, Standing, WeakNode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -99,7 +99,7 @@ impl Recorder {
     }
 }
 
-impl Service for Recorder {
+impl Extension for Recorder {
     type Msg = RecorderMsg;
     type Status = ();
 

@@ -19,7 +19,7 @@ pub(super) async fn of_topic(
     search: &str,
     limit: usize,
 ) -> Vec<StatusTable> {
-    let mut tables = node.service_tables().await;
+    let mut tables = node.extension_tables().await;
     tables.retain(|table| topic.is_none_or(|topic| topic == Topic::of(&table.title)));
     let matches = |value: &StatusValue| match value {
         StatusValue::Text(text) | StatusValue::Warning(text) => text.contains(search),
@@ -35,7 +35,7 @@ pub(super) async fn of_topic(
 pub(super) async fn entry(node: &Node, name: &str) -> Vec<StatusTable> {
     // The name of a pipeline is its output folder, of which the end is enough.
     let is_wanted = |other: &str| !name.is_empty() && Path::new(other).ends_with(name);
-    let mut tables = node.service_tables().await;
+    let mut tables = node.extension_tables().await;
     for table in &mut tables {
         select(table, |row| row_name(row).is_some_and(is_wanted), ENTRY_ROWS_MAX);
     }
@@ -45,7 +45,7 @@ pub(super) async fn entry(node: &Node, name: &str) -> Vec<StatusTable> {
 
 pub(super) async fn problems(node: &Node) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for mut table in node.service_tables().await {
+    for mut table in node.extension_tables().await {
         select(&mut table, |row| warning(row).is_some(), ROWS_MAX);
         problems.extend(table.rows.iter().map(|row| Problem {
             table: table.title.clone(),

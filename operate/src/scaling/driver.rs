@@ -126,7 +126,7 @@ impl Term {
     }
 
     async fn round(&mut self, node: &Node) {
-        let Some(scaling) = node.service::<Scaling>() else { return };
+        let Some(scaling) = node.extension::<Scaling>() else { return };
         let snapshot = self.snapshot(node).await;
         let decision = self.planner.decide(self.began.elapsed(), &snapshot);
         let is_new = std::mem::replace(&mut self.last_decision, decision.clone()) != decision;
@@ -208,7 +208,7 @@ async fn loads(node: &Node, members: &[Member]) -> BTreeMap<String, Option<NodeL
 }
 
 async fn load(node: &Node, member: &Member) -> Option<NodeLoad> {
-    node.service_on::<Scaling>(member.node)?
+    node.extension_on::<Scaling>(member.node)?
         .call(ScalingMsg::Load)
         .timeout(LOAD_TIMEOUT)
         .await
@@ -217,7 +217,7 @@ async fn load(node: &Node, member: &Member) -> Option<NodeLoad> {
 
 async fn drain(node: &Node, target: &str) -> Result<()> {
     let member = participants(node).into_iter().find(|member| name(member) == target);
-    let scaling = member.and_then(|member| node.service_on::<Scaling>(member.node));
+    let scaling = member.and_then(|member| node.extension_on::<Scaling>(member.node));
     let scaling = scaling.ok_or_else(|| OperateError::new("the node has left"))?;
     scaling.call(ScalingMsg::Drain).await.map_err(OperateError::new)
 }

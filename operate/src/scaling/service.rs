@@ -10,7 +10,7 @@ use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, Reply, SpawnBoxed, protocol};
 use mobula_net::Verb;
 use mobula_node::limits::DRAIN_TIMEOUT_DEFAULT;
-use mobula_node::{Member, Node, NodeStatus, Service, StatusTable, StatusValue, WeakNode};
+use mobula_node::{Extension, Member, Node, NodeStatus, StatusTable, StatusValue, WeakNode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -64,7 +64,7 @@ impl Scaling {
         let mut pending = node.pending();
         pending.truncate(ROWS_MAX);
         let has_work = free != total
-            || node.service::<Jobs>().is_some_and(|jobs| jobs.has_work())
+            || node.extension::<Jobs>().is_some_and(|jobs| jobs.has_work())
             || pending.iter().any(|group| group.waiting > 0)
             || node.store().objects().iter().any(|object| Some(object.id.owner) == node.id())
             || node.tree_lines().await.iter().any(|line| line.depth > 0 || line.actor.is_none());
@@ -83,7 +83,7 @@ impl Scaling {
     }
 }
 
-impl Service for Scaling {
+impl Extension for Scaling {
     type Msg = ScalingMsg;
     type Status = ();
 

@@ -16,7 +16,7 @@ use crate::worker::{Worker, WorkerMsg};
 
 pub(crate) async fn start(builder: NodeBuilder) -> (Node, String) {
     let node = builder.host::<Worker>().with(Recorder::new()).start().await.unwrap();
-    let url = node.service::<Dashboard>().unwrap().url().unwrap();
+    let url = node.extension::<Dashboard>().unwrap().url().unwrap();
     (node, url)
 }
 

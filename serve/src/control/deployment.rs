@@ -202,9 +202,9 @@ async fn start_replica<M: Protocol>(
 
 /// If a replica runs on another node, makes a drain there wait for it, and returns that node.
 async fn announce<M: Protocol>(home: &Home<M>, actor: &ActorRef<M>) -> Option<NodeId> {
-    let carrier = hooks::carrier(&home.node.upgrade()?)?;
+    let carrier = extension::carrier(&home.node.upgrade()?)?;
     let host = Some(actor.address(&carrier)?.node).filter(|&host| host != carrier.node())?;
-    let serving = home.node.upgrade()?.service_on::<Serving>(host)?;
+    let serving = home.node.upgrade()?.extension_on::<Serving>(host)?;
     // A node without this part refuses, and its drain does not wait.
     let _ = serving.call(|reply| Movable(actor.id(), reply)).await;
     Some(host)

@@ -43,7 +43,7 @@ impl<M: Protocol> Home<M> {
 
     /// Sets whether a drain of this node waits until the supervisor has ended.
     pub(crate) fn set_delays_drain(&self, delays: bool) {
-        if let Some(serving) = self.node.upgrade().and_then(|node| node.service::<Serving>()) {
+        if let Some(serving) = self.node.upgrade().and_then(|node| node.extension::<Serving>()) {
             serving.set_delays_drain(self.receiver, delays);
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mobula_actors::id::NodeId;
 use mobula_actors::spawner::{IntoSeed, Seed};
 use mobula_actors::{Actor, Restart, Settings, Spec};
-use mobula_node::{Node, hooks};
+use mobula_node::{Node, extension};
 use serde::{Deserialize, Serialize};
 
 use crate::error::ServiceError;
@@ -65,7 +65,7 @@ impl Version {
     }
 
     fn encode(&self, node: &Node) -> Result<StoredSpec, String> {
-        let carrier = hooks::carrier(node).ok_or("this node is not part of a cluster")?;
+        let carrier = extension::carrier(node).ok_or("this node is not part of a cluster")?;
         let seed = self.seed(node)?;
         let args = seed.encode(&carrier).ok_or("add `.anywhere()` to the spec")?;
         let args = args.map_err(|why| why.to_string())?;
@@ -87,7 +87,7 @@ impl Version {
 
 impl StoredSpec {
     fn seed(&self, node: &Node) -> Result<Arc<dyn Seed>, String> {
-        match hooks::hosted(node, &self.kind).zip(hooks::carrier(node)) {
+        match extension::hosted(node, &self.kind).zip(extension::carrier(node)) {
             Some((hosted, carrier)) => hosted.seed(&carrier, self.encoded_by, &self.args),
             None => Err(format!("each node that starts it must `host` the kind {:?}", self.kind)),
         }

@@ -41,7 +41,7 @@ async fn another_node_finds_a_service_scales_it_and_cancels_its_requests() {
     let requests = [hold().await, hold().await];
     let held = [scene.held().await, scene.held().await];
     assert_ne!(held[0].replica, held[1].replica);
-    assert_eq!(far.service_tables().await[0].rows[0][..2], ["worker".into(), 2_u64.into()]);
+    assert_eq!(far.extension_tables().await[0].rows[0][..2], ["worker".into(), 2_u64.into()]);
     drop(requests);
     soon(held[0].reply.abandoned()).await;
     assert_eq!(found.stop().await, Err(ServiceError::NotOwner));

@@ -69,7 +69,7 @@ async fn start(node: PythonNode) -> Result<Node, Fault> {
     use mobula::operate::{Dashboard, command};
 
     let tasks = node.tasks.on_request("dashboard", |request| async move {
-        let url = request.node.service::<Dashboard>().and_then(|dashboard| dashboard.url());
+        let url = request.node.extension::<Dashboard>().and_then(|dashboard| dashboard.url());
         Ok(serde_json::json!(url).to_string())
     });
     let builder = node.builder.tasks(tasks);

@@ -20,7 +20,7 @@ pub use python::{PythonArgs, PythonNode, python};
 /// # Errors
 /// Fails if no node accepts the observer.
 pub fn tasks(args: &ObserveArgs) -> Result<String, Box<dyn Error>> {
-    let status = args.query(async |peer, timeout| peer.service::<TaskService>(timeout).await)?;
+    let status = args.query(async |peer, timeout| peer.extension::<TaskService>(timeout).await)?;
     let nodes = status.nodes.iter();
     if args.json {
         let nodes = nodes.map(|(node, tasks)| json!({"node": node.to_string(), "tasks": tasks}));

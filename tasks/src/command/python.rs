@@ -204,7 +204,7 @@ async fn serve_driver(node: &Node, socket: UnixStream) -> Result<(), Fault> {
 /// Lets the jobs of a node that runs Python use it as their driver's node.
 fn serve_socket(node: &Node) -> Result<Option<Background>, Fault> {
     let (Some(python), Some(owner), Some(id)) =
-        (node.service::<Python>(), owner_of(node), node.id())
+        (node.extension::<Python>(), owner_of(node), node.id())
     else {
         return Ok(None);
     };

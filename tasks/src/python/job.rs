@@ -70,7 +70,7 @@ impl Jobs {
     /// Packs an environment, lays it over the default one, and keeps its job under `id`.
     pub(super) async fn define(&self, node: &Node, id: u64, json: &[u8]) -> Result<(), Fault> {
         let Described { recipe, inherited } = serde_json::from_slice(json)?;
-        let lent = inherited.and_then(|id| node.service::<Python>()?.borrow(&id));
+        let lent = inherited.and_then(|id| node.extension::<Python>()?.borrow(&id));
         let base = match lent {
             Some(environment) => environment,
             None => environment_of(&self.get(0)?.0).await?,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use mobula_actors::demand::Share;
 use mobula_actors::{ActorRef, SpawnBoxed};
-use mobula_node::{Node, hooks};
+use mobula_node::{Node, extension};
 use mobula_resources::process::{ChildProcess, ProcessGroup};
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
@@ -78,7 +78,8 @@ impl Worker {
         command.stdin(Stdio::null()).stdout(OwnedFd::from(theirs)).stderr(written);
         // Even without a core of its own, its libraries must not start a thread for each core.
         let share = Share { cpu_milli: grant.cpu_milli.max(1), memory_bytes: grant.memory_bytes };
-        let child = ChildProcess::start(hooks::engine(node), command, share, grant.device).await?;
+        let child =
+            ChildProcess::start(extension::engine(node), command, share, grant.device).await?;
         let (pid, group, mut all) = (child.id(), child.group(), owner.workers.subscribe());
         let (reader, outbox) = (Reader::new(read, owner.store.clone()), Outbox::new(owner));
         let (client, terminal) =

@@ -7,7 +7,7 @@ use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::NodeId;
 use mobula_actors::{Actor, Context, Engine, Fault, Protocol, SpawnError, Why, wire};
 use mobula_node::NodeBuilder;
-use mobula_node::hooks::{self, Prepare};
+use mobula_node::extension::{self, Prepare};
 use mobula_node::keys::{check_key, gateway_id};
 
 use super::activations::Activations;
@@ -20,7 +20,7 @@ const FULL_PAUSE: Duration = Duration::from_millis(1);
 
 /// Makes a node a host of the kind of `activations`.
 pub fn host<M: Protocol>(builder: NodeBuilder, activations: &Arc<Activations<M>>) -> NodeBuilder {
-    hooks::prepare(builder.label(activations.label()), Gateway(activations.clone()))
+    extension::prepare(builder.label(activations.label()), Gateway(activations.clone()))
 }
 
 struct Gateway<M>(Arc<Activations<M>>);

@@ -7,7 +7,7 @@ use mobula_actors::id::NodeId;
 use mobula_actors::wire::{self, Schema};
 use mobula_actors::{ActorRef, Protocol, Why};
 use mobula_node::keys::{Directory, KeyCarrier};
-use mobula_node::{Node, hooks};
+use mobula_node::{Node, extension};
 use serde::{Deserialize, Serialize};
 
 /// A message with its key, as a [`KeyCarrier`] encodes it.
@@ -38,7 +38,7 @@ pub fn reference<M: Protocol, Received: Protocol>(
     let to = KeyAddress { label: label.to_owned(), key: key.to_owned(), variant };
     let carrier = KeyCarrier::new(node, &to, Some(Schema::of::<Addressed<Received>>()));
     let carrier = carrier.expect("keys need a node from `Node::builder`, not from `Node::local`");
-    ActorRef::to_key(hooks::engine(node), to, carrier.into_route())
+    ActorRef::to_key(extension::engine(node), to, carrier.into_route())
 }
 
 /// Sends a message that arrived at the wrong node to the owner of its key.
@@ -51,7 +51,7 @@ pub(super) async fn forward<M: Protocol>(
     let to = KeyAddress { label: directory.label().to_owned(), key: key.to_owned(), variant: None };
     let encoded = directory.node().and_then(|node| {
         let carrier = KeyCarrier::new(&node, &to, Some(Schema::of::<Addressed<M>>()))?;
-        Some((wire::pass_on(&hooks::carrier(&node)?, &message).ok()?, carrier))
+        Some((wire::pass_on(&extension::carrier(&node)?, &message).ok()?, carrier))
     });
     if let Some((outgoing, carrier)) = encoded {
         let until = deadline.unwrap_or_else(|| Instant::now() + mobula_actors::DEADLINE_DEFAULT);

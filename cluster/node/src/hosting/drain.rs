@@ -72,8 +72,8 @@ impl Node {
         match self.cluster() {
             Some(cluster) => {
                 let (drained, ()) =
-                    tokio::join!(cluster.hosting.drain(timeout), cluster.services.drain(timeout));
-                // Services may have ended actors after those that can move had left.
+                    tokio::join!(cluster.hosting.drain(timeout), cluster.extensions.drain(timeout));
+                // Extensions may have ended actors after those that can move had left.
                 Drained { left: cluster.hosting.hosted_for_others(), ..drained }
             }
             None => Drained::default(),

@@ -16,7 +16,7 @@ use mobula_actors::{CallError, Engine, Exit, Why};
 use super::directory::Directory;
 use super::view::{Shard, digest};
 use super::{KEY_BYTES_MAX, VIEW_INTERVAL, WAITING_MAX};
-use crate::{Node, hooks};
+use crate::{Node, extension};
 
 /// The pause before a refused message is offered again.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
@@ -53,7 +53,7 @@ impl KeyCarrier {
     #[must_use]
     pub fn new(node: &Node, to: &KeyAddress, schema: Option<&'static Schema>) -> Option<Self> {
         Some(Self {
-            node: hooks::carrier(node)?,
+            node: extension::carrier(node)?,
             directory: Directory::of(node, &to.label),
             key: to.key.clone(),
             hash: digest(&[to.key.as_bytes()]),

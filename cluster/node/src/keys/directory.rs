@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::VIEW_INTERVAL;
 use super::view::{Shard, View, digest};
-use crate::{Member, Node, Standing, WeakNode, hooks};
+use crate::{Member, Node, Standing, WeakNode, extension};
 
 /// The number of directories from which unused ones are dropped. Peers can name any label.
 const CACHED_MAX: usize = 1_024;
@@ -31,7 +31,7 @@ impl Directory {
     /// Returns the directory that `node` keeps for a label.
     #[must_use]
     pub fn of(node: &Node, label: &str) -> Arc<Self> {
-        let all = hooks::engine(node).attached::<Mutex<HashMap<String, Arc<Self>>>>();
+        let all = extension::engine(node).attached::<Mutex<HashMap<String, Arc<Self>>>>();
         let mut all = all.lock();
         if let Some(directory) = all.get(label) {
             return directory.clone();
@@ -71,7 +71,8 @@ impl Directory {
     /// Returns the node, unless it has stopped or was declared dead.
     pub fn node(&self) -> Option<Node> {
         let node = self.node.upgrade()?;
-        let ended = hooks::engine(&node).is_stopping() || node.fenced().now_or_never().is_some();
+        let ended =
+            extension::engine(&node).is_stopping() || node.fenced().now_or_never().is_some();
         (!ended).then_some(node)
     }
 

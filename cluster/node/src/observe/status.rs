@@ -135,9 +135,9 @@ impl NodeProtocol for StatusQuery {
             Self::Trees { lines } => lines.send(tree_lines(&cluster).await),
             Self::Objects { objects } => objects.send(store(&cluster.objects.store)),
             Self::Pending { demand } => demand.send(cluster.pending.unplaced()),
-            Self::Service { name, status } => status.send(cluster.services.status(&name).await),
+            Self::Service { name, status } => status.send(cluster.extensions.status(&name).await),
             Self::Query { name, query, answer } => {
-                answer.send(cluster.services.query(&name, query.into()).await.map(Vec::from));
+                answer.send(cluster.extensions.query(&name, query.into()).await.map(Vec::from));
             }
         }
     }

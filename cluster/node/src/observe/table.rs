@@ -1,11 +1,11 @@
-//! Tables in which a service describes its state to people.
+//! Tables in which an extension describes its state to people.
 
 use std::time::{Duration, SystemTime};
 
 use mobula_actors::id::{ActorId, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// A table that a [`Service`](crate::Service) shows in the dashboard. Tables with the same title and
+/// A table that an [`Extension`](crate::Extension) shows in the dashboard. Tables with the same title and
 /// columns are merged across nodes.
 ///
 /// The first text of a row is its name. The dashboard has a page for each name with all its rows,

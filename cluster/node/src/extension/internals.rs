@@ -1,4 +1,4 @@
-//! Access to the internals of a node for Mobula's own additions, with no promise of stability.
+//! Access to the internals of a node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use mobula_actors::carrier::Carrier;
 use mobula_actors::spawner::Hosted;
 
 use crate::Node;
-use crate::builder::NodeBuilder;
-pub use crate::builder::Prepare;
+use crate::builder::{NodeBuilder, Prepare};
+use crate::hosting::exclusive::OwnershipAuthority;
 
 /// How long a starting node waits for the records of the other members.
 const RECORDS_WITHIN: Duration = Duration::from_secs(3);
@@ -48,4 +48,21 @@ pub async fn joined(node: &Node) {
         others.iter().all(|other| recorded.contains(&Some(*other)) || membership.is_gone(*other))
     };
     node.until(RECORDS_WITHIN, has_all_records).await;
+}
+
+/// Lets the node run exclusive actors in a cluster.
+pub fn set_authority(node: &Node, authority: Arc<dyn OwnershipAuthority>) {
+    if let Some(cluster) = node.cluster() {
+        // A node has one journal, so there is no second authority.
+        let _ = cluster.hosting.authority.set(authority);
+    }
+}
+
+/// Whether most of the known nodes answer. The future does not keep the node alive.
+pub fn reaches_majority(node: &Node) -> impl Future<Output = bool> + Send + use<> {
+    let peers = node.cluster().map(|cluster| cluster.peers.clone());
+    async move {
+        let Some(peers) = peers else { return true };
+        peers.most_are_there().await.is_ok()
+    }
 }
