@@ -126,6 +126,9 @@ pub use mobula_keyed as keyed;
 pub use mobula_net as net;
 pub use mobula_node as node;
 pub use mobula_node::Node;
+#[cfg(feature = "net")]
+#[doc(inline)]
+pub use mobula_node::testing;
 #[cfg(feature = "operate")]
 pub use mobula_operate as operate;
 #[cfg(feature = "device")]
@@ -245,6 +248,8 @@ mod manual {
     struct Processes;
     #[doc = include_str!("../docs/extensions.md")]
     struct Extensions;
+    #[doc = include_str!("../docs/testing.md")]
+    struct Testing;
     #[doc = include_str!("../docs/supervision.md")]
     struct Supervision;
     #[doc = include_str!("../docs/placement.md")]

@@ -10,10 +10,11 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::routing::{get, post};
 use mobula_http::{HttpError, Limits, Listener, Metrics, Server};
+use mobula_node::testing::eventually;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Barrier;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::{TlsConnector, rustls};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -44,15 +45,6 @@ async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &str
 async fn ask(address: SocketAddr, line: &str, rest: &str) -> String {
     let request = format!("{line} HTTP/1.1\r\nconnection: close\r\n{rest}\r\n\r\n");
     exchange(TcpStream::connect(address).await.unwrap(), &request).await.replace("HTTP/1.1 ", "")
-}
-
-async fn eventually(holds: impl AsyncFn() -> bool) {
-    let wait = async {
-        while !holds().await {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(PATIENCE, wait).await.unwrap();
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ use mobula::net::{Allowlist, Identity};
 use mobula::node::{Node, NodeBuilder, Standing};
 use mobula::placement::Capacity;
 use mobula::supervision::{ChildInfo, Tree};
+use mobula::testing;
 
 /// Longer than anything here takes; reached only by what hangs.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -73,27 +74,14 @@ pub async fn sees(node: &Node, n: usize) -> bool {
 
 /// Waits for what announces itself to nobody.
 pub async fn eventually(what: &str, holds: impl Fn() -> bool) {
-    let waited = tokio::time::timeout(PATIENCE, async {
-        let mut interval = tokio::time::interval(Duration::from_millis(5));
-        while !holds() {
-            interval.tick().await;
-        }
-    });
-    assert!(waited.await.is_ok(), "never: {what}");
+    testing::eventually(async || holds().then_some(()).ok_or(what)).await;
 }
 
 /// Waits until the children of a tree satisfy `enough`.
 pub async fn children_when(tree: &Tree, enough: impl Fn(&[ChildInfo]) -> bool) -> Vec<ChildInfo> {
-    let waited = tokio::time::timeout(PATIENCE, async {
-        let mut interval = tokio::time::interval(Duration::from_millis(5));
-        loop {
-            interval.tick().await;
-            let children = tree.children().await;
-            if enough(&children) {
-                return children;
-            }
-        }
-    });
-    let Ok(children) = waited.await else { panic!("never: {}", tree.print().await) };
-    children
+    testing::eventually(async || match tree.children().await {
+        children if enough(&children) => Ok(children),
+        _ => Err(tree.print().await),
+    })
+    .await
 }

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use mobula_actors::{Actor, ActorRef, CallError, Context, Fault, Reply, Why, kind, protocol};
 use mobula_keyed::limits::STATE_BYTES_MAX;
 use mobula_keyed::{KeyedBuilder, KeyedNode, KeyedStatus};
-use mobula_net::{ClusterKey, Identity};
+use mobula_node::testing::{Cluster, eventually};
 use mobula_node::{Node, NodeBuilder};
 use serde::{Deserialize, Serialize};
 
@@ -60,12 +60,8 @@ impl Actor for Note {
 }
 
 fn member() -> NodeBuilder {
-    static CLUSTER: LazyLock<ClusterKey> = LazyLock::new(ClusterKey::generate);
-    let key = Identity::generate();
-    Node::builder()
-        .members(CLUSTER.admit(key.peer_key(), Duration::from_hours(24)))
-        .key(key)
-        .listen("127.0.0.1:0")
+    static CLUSTER: LazyLock<Cluster> = LazyLock::new(Cluster::new);
+    CLUSTER.member()
 }
 
 async fn host(seed: &Node) -> Node {
@@ -76,18 +72,6 @@ async fn try_save(node: &Node, key: &str, text: &str) -> Result<String, CallErro
     node.keyed::<Note>(key).call(|reply| NoteMsg::Save(text.into(), reply)).within(PATIENCE).await
 }
 
-async fn eventually<T>(found: impl AsyncFn() -> Option<T>) -> T {
-    let search = async {
-        loop {
-            match found().await {
-                Some(found) => return found,
-                None => tokio::time::sleep(Duration::from_millis(10)).await,
-            }
-        }
-    };
-    tokio::time::timeout(2 * PATIENCE, search).await.unwrap()
-}
-
 async fn save(node: &Node, key: impl ToString, text: &str) -> String {
     eventually(async || try_save(node, &key.to_string(), text).await.ok()).await
 }
@@ -96,7 +80,10 @@ async fn settled(hosts: &[&Node]) -> Vec<KeyedStatus> {
     let is_settled =
         |status: &KeyedStatus| status.hosts == hosts.len() && status.unsettled_shards == 0;
     eventually(async || {
-        hosts.iter().map(|host| host.keyed_status::<Note>().filter(is_settled)).collect()
+        hosts
+            .iter()
+            .map(|host| host.keyed_status::<Note>().filter(is_settled))
+            .collect::<Option<_>>()
     })
     .await
 }

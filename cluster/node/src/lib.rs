@@ -15,7 +15,7 @@
 //!        ├─ groups      groups with members on many nodes
 //!        ├─ objects     which nodes hold which objects, and transfers between them
 //!        ├─ observe     answers to status queries, and the peers that send them
-//!        └─ service     services that an application adds to the node
+//!        └─ extension   the parts that features and applications add to the node
 //! ```
 //!
 //! Network, membership and supervision run on a small runtime of their own. A handler that never
@@ -69,6 +69,8 @@ mod programs;
 mod protocol;
 #[cfg(feature = "net")]
 mod routing;
+#[cfg(feature = "net")]
+pub mod testing;
 #[cfg(feature = "net")]
 mod trees;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use mobula_actors::{Actor, ActorRef, Call, CallError, Context, Fault, Lost};
 use mobula_actors::{Reply, StreamError, StreamSender, protocol};
-use mobula_net::{Allowlist, Identity};
 use mobula_node::Node;
+use mobula_node::testing::{Cluster, in_time as soon};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -46,17 +46,9 @@ struct Scene {
 
 impl Scene {
     async fn new(count: usize) -> Self {
-        let keys: Vec<_> = (0..count).map(|_| Identity::generate()).collect();
-        let mut members = Allowlist::new();
-        keys.iter().for_each(|key| members.insert(key.peer_key()).unwrap());
-        let (mut nodes, (sender, received)) = (Vec::<Node>::new(), unbounded_channel());
-        for key in keys {
-            let seeds = nodes.iter().flat_map(Node::addresses);
-            let builder = Node::builder().key(key).members(members.clone()).join(seeds);
-            nodes.push(builder.listen("/ip4/127.0.0.1/tcp/0").start().await.unwrap());
-        }
+        let nodes = Cluster::new().start(count, |_, node| node).await;
+        let (sender, received) = unbounded_channel();
         for (index, node) in nodes.iter().enumerate() {
-            assert!(node.until(PATIENCE, |members| members.len() == count).await);
             let probe = node.spawn(Probe::spec(Probe(sender.clone()))).await.unwrap();
             node.register(&index.to_string(), &probe).await.unwrap();
         }
@@ -101,13 +93,6 @@ impl Scene {
 }
 
 /// Unlike `timeout`, this fails if the future was ready but never woken.
-async fn soon<T>(future: impl Future<Output = T>) -> T {
-    tokio::select! {
-        biased;
-        () = tokio::time::sleep(PATIENCE) => panic!("timed out"),
-        value = future => value,
-    }
-}
 
 #[tokio::test]
 async fn dropping_a_call_abandons_its_reply_and_no_other() {

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{env, fs};
 
 use mobula_actors::{Actor, Context, Fault, Reply, Run, protocol};
@@ -15,6 +15,8 @@ use mobula_data::{BadRow, Batch, DataError, Pipeline, Report, read_parquet};
 use mobula_node::Node;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
+
+pub(crate) use mobula_node::testing::eventually_blocking as eventually;
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 const CHILD_VARIABLE: &str = "MOBULA_TEST_CHILD";
@@ -142,15 +144,6 @@ impl Actor for Applier {
         let StageMsg::Apply(batch, reply) = message;
         reply.send(self.0(batch)?);
         Ok(())
-    }
-}
-
-/// Blocks until the condition holds.
-pub(crate) fn eventually(holds: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < PATIENCE, "the condition never held");
-        std::thread::sleep(Duration::from_millis(5));
     }
 }
 

@@ -2,16 +2,14 @@
 
 use std::io::Write;
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use mobula_durable::{Durable, DurableBuilder, DurableStatus, Journal, Status, Summary};
-use mobula_net::{ClusterKey, Identity};
+use mobula_node::testing::Cluster;
+pub(crate) use mobula_node::testing::{PATIENCE, eventually, in_time};
 use mobula_node::{Extension, Node, NodeBuilder};
 use tempfile::TempDir;
 
 use crate::server::Server;
-
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 static SHARED: LazyLock<Option<Server>> = LazyLock::new(server);
 
@@ -73,38 +71,14 @@ impl Database {
     }
 }
 
-pub(crate) static CLUSTER: LazyLock<ClusterKey> = LazyLock::new(ClusterKey::generate);
+pub(crate) static CLUSTER: LazyLock<Cluster> = LazyLock::new(Cluster::new);
 
 pub(crate) fn member() -> NodeBuilder {
-    member_with(Identity::generate())
-}
-
-pub(crate) fn member_with(key: Identity) -> NodeBuilder {
-    member_of(&CLUSTER, key)
-}
-
-pub(crate) fn member_of(cluster: &ClusterKey, key: Identity) -> NodeBuilder {
-    Node::builder()
-        .members(cluster.admit(key.peer_key(), Duration::from_hours(24)))
-        .key(key)
-        .listen("127.0.0.1:0")
+    CLUSTER.member()
 }
 
 pub(crate) async fn start(durable: Durable) -> Node {
     member().durable(durable).start().await.unwrap()
-}
-
-pub(crate) async fn in_time<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.expect("the test ran out of time")
-}
-
-pub(crate) async fn eventually(mut holds: impl AsyncFnMut() -> bool) {
-    in_time(async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
 }
 
 /// Waits until the overview lists an actor with this status.

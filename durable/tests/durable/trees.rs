@@ -8,7 +8,7 @@ use mobula_net::Identity;
 use mobula_node::Node;
 use mobula_supervision::{Strategy, Supervisor, Tree};
 
-use crate::support::{Database, PATIENCE, eventually, incident, listed, meet, member, member_with};
+use crate::support::{CLUSTER, Database, PATIENCE, eventually, incident, listed, meet, member};
 use crate::till::{Till, TillMsg, add, host, open, spec, survives_a_fault, try_add};
 
 on_both_databases!(
@@ -94,7 +94,7 @@ async fn a_child_that_cannot_be_stored_is_refused_and_one_that_cannot_return_is_
 async fn cluster(database: &Database, keys: &[Identity]) -> (Vec<Node>, Tree) {
     let mut nodes = Vec::<Node>::new();
     for key in keys {
-        let builder = member_with(key.clone()).join(nodes.iter().flat_map(Node::addresses));
+        let builder = CLUSTER.member_with(key.clone()).join(nodes.iter().flat_map(Node::addresses));
         nodes.push(host(builder, database.journal().await).start().await.unwrap());
     }
     join_all(nodes.iter().map(|node| meet(node, keys.len()))).await;

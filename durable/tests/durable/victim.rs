@@ -3,12 +3,13 @@
 use std::process::{Child, Command, Stdio};
 
 use mobula_durable::{Durable, DurableBuilder, Journal};
-use mobula_net::{ClusterKey, Identity};
+use mobula_net::ClusterKey;
 use mobula_node::NodeBuilder;
+use mobula_node::testing::Cluster;
 use tempfile::TempDir;
 
 use crate::bank::bank;
-use crate::support::{CLUSTER, Database, member_of};
+use crate::support::{CLUSTER, Database};
 
 /// Has the cluster key, the journal and the seeds, one per line.
 const VARIABLE: &str = "MOBULA_VICTIM";
@@ -23,7 +24,7 @@ impl Victim {
     pub(crate) fn start(test: &str, database: &Database, seeds: &[String]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let key = folder.path().join("cluster.key");
-        CLUSTER.save(&key).unwrap();
+        CLUSTER.key().save(&key).unwrap();
         let orders = format!("{}\n{}\n{}", key.display(), database.location, seeds.join("\n"));
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args([test, "--exact", "--nocapture"]).env(VARIABLE, orders).stdout(Stdio::piped());
@@ -49,6 +50,6 @@ pub(crate) async fn builder() -> Option<(NodeBuilder, usize)> {
     let mut orders = orders.lines();
     let cluster = ClusterKey::load(orders.next()?).unwrap();
     let durable = bank(Durable::new(Journal::open(orders.next()?).await.unwrap()));
-    let builder = member_of(&cluster, Identity::generate()).join(orders.clone());
+    let builder = Cluster::from(cluster).member().join(orders.clone());
     Some((builder.durable(durable.sink_backlog(u64::MAX)), orders.count()))
 }

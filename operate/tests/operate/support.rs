@@ -5,8 +5,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use mobula_node::testing::eventually_blocking;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::{NamedTempFile, TempDir};
 
@@ -120,15 +121,10 @@ impl Cluster {
 /// Repeats `read` until its result contains `text`.
 #[track_caller]
 pub(crate) fn eventually(text: &str, mut read: impl FnMut() -> String) -> String {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let result = read();
-        if result.contains(text) {
-            return result;
-        }
-        assert!(Instant::now() < deadline, "{text:?} is missing from:\n{result}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    eventually_blocking(|| match read() {
+        result if result.contains(text) => Ok(result),
+        result => Err(format!("{text:?} is missing from:\n{result}")),
+    })
 }
 
 #[track_caller]

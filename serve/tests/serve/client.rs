@@ -1,13 +1,12 @@
 //! A minimal HTTP client, and ways to wait.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
+pub(crate) use mobula_node::testing::{PATIENCE, eventually, in_time as soon};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) const FORM: &str = "POST /size\r\ncontent-type: multipart/form-data; boundary=b";
 pub(crate) const FORM_BODY: &str = "\
     --b\r\ncontent-disposition: form-data; name=\"label\"\r\n\r\n007\r\n\
@@ -53,17 +52,4 @@ pub(crate) async fn read(mut stream: TcpStream) -> Response {
 
 pub(crate) async fn ask(at: SocketAddr, head: &str, body: &str) -> Response {
     read(send(at, head, body).await).await
-}
-
-pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.expect("timed out")
-}
-
-pub(crate) async fn eventually(holds: impl AsyncFn() -> bool) {
-    soon(async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
 }

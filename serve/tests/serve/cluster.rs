@@ -1,8 +1,8 @@
 //! Services on several nodes.
 
 use mobula_actors::demand::Demand;
-use mobula_net::{Allowlist, Identity};
-use mobula_node::{Member, Node, NodeBuilder};
+use mobula_node::testing::Cluster;
+use mobula_node::{Node, NodeBuilder};
 use mobula_serve::{Service, ServiceError, Serving};
 
 use crate::client::{PATIENCE, ask, eventually, read, send, soon};
@@ -10,20 +10,12 @@ use crate::worker::{Msg, Scene, Worker, listen};
 
 /// A cluster whose first node is labelled "near", and all others "far".
 pub(crate) async fn nodes<const N: usize>(add: impl Fn(NodeBuilder) -> NodeBuilder) -> [Node; N] {
-    let keys = [(); N].map(|()| Identity::generate());
-    let members: Allowlist = keys.iter().map(Identity::peer_key).collect();
-    let mut nodes: Vec<Node> = Vec::new();
-    for key in keys {
-        let builder = add(Node::builder().key(key).members(members.clone()).host::<Worker>())
-            .with(Serving::default())
-            .label(if nodes.is_empty() { "near" } else { "far" })
-            .join(nodes.iter().flat_map(Node::addresses));
-        nodes.push(builder.listen("/ip4/127.0.0.1/tcp/0").start().await.unwrap());
-    }
-    let all = |members: &[Member]| members.iter().filter(|m| !m.kinds.is_empty()).count() == N;
-    for node in &nodes {
-        assert!(node.until(PATIENCE, all).await);
-    }
+    let nodes = Cluster::new()
+        .start(N, |number, node| {
+            let label = if number == 0 { "near" } else { "far" };
+            add(node.host::<Worker>()).with(Serving::default()).label(label)
+        })
+        .await;
     nodes.try_into().unwrap()
 }
 

@@ -64,13 +64,13 @@ async fn a_gang_moves_as_a_whole_when_its_node_dies() {
     let tree = supervise(&nodes[0], gang).await;
     let victim = members(&tree).await[0].call(RankMsg::Locate).within(PATIENCE).await.unwrap();
     nodes.retain(|node| id(node) != victim);
-    eventually(|| placements() > 1).await;
+    eventually(async || placements() > 1).await;
     let moved: [_; 2] = members(&tree).await.try_into().unwrap();
     for member in moved {
         assert_eq!(member.call(RankMsg::Locate).within(PATIENCE).await, Ok(id(&nodes[1])));
     }
     tree.stop(PATIENCE).await;
-    eventually(|| is_idle(&nodes[1])).await;
+    eventually(async || is_idle(&nodes[1])).await;
 }
 
 #[tokio::test]
@@ -80,7 +80,7 @@ async fn one_failure_ends_all_members_and_the_restart_waits_until_the_gang_fits(
     let tree = supervise(&home, gang).await;
     let first = members(&tree).await;
     first[0].kill();
-    eventually(|| placements() > 1).await;
+    eventually(async || placements() > 1).await;
     assert_eq!(members(&tree).await.len(), 3);
     first[1].call(RankMsg::Locate).within(PATIENCE).await.unwrap_err();
 }

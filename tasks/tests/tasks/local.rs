@@ -33,7 +33,7 @@ async fn a_deadline_cancels_the_task() {
     let (promise, timeout) = (node.run(FOREVER, ()).here(), Duration::from_millis(10));
     assert_eq!(hanging(&node), 1);
     assert_eq!(promise.within(timeout).await, Err(TaskError::Deadline(timeout)));
-    eventually(|| hanging(&node) == 0).await;
+    eventually(async || hanging(&node) == 0).await;
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use crate::support::*;
 /// Takes the only core of `node`, so that tasks go elsewhere until the promise is dropped.
 async fn occupy(node: &Node) -> Promise<impl Sized + use<>> {
     let promise = node.run(HANG_ON, (id(node),)).needs(Demand::cpu(1.0)).here();
-    eventually(|| hanging(node) == 1).await;
+    eventually(async || hanging(node) == 1).await;
     promise
 }
 
@@ -19,7 +19,7 @@ async fn a_task_whose_node_dies_runs_again_unless_it_may_run_only_once() {
     let occupied = occupy(&owner).await;
     let retried = owner.run(HANG_ON, (id(&victim),)).anywhere();
     let once = owner.run(HANG_ON, (id(&victim),)).once().anywhere();
-    eventually(|| hanging(&victim) == 2).await;
+    eventually(async || hanging(&victim) == 2).await;
     drop((victim, occupied));
     assert_eq!(retried.within(PATIENCE).await, Ok(id(&owner)));
     let error = once.within(PATIENCE).await.unwrap_err();
@@ -45,16 +45,16 @@ async fn lost_results_are_computed_again_and_compared() {
 async fn tasks_end_with_their_owner() {
     let [owner, host] = cluster([0, 1]).await;
     let _promise = owner.run(HANG_ON, (id(&host),)).anywhere();
-    eventually(|| hanging(&host) == 1).await;
+    eventually(async || hanging(&host) == 1).await;
     drop(owner);
-    eventually(|| hanging(&host) == 0 && is_idle(&host)).await;
+    eventually(async || hanging(&host) == 0 && is_idle(&host)).await;
 }
 
 #[tokio::test]
 async fn stopping_a_node_fails_its_running_and_waiting_tasks() {
     let [owner, host] = cluster([0, 1]).await;
     let promises = [(); 2].map(|()| owner.run(HANG_ON, (id(&host),)).anywhere());
-    eventually(|| hanging(&host) == 1).await;
+    eventually(async || hanging(&host) == 1).await;
     owner.stop().await;
     for promise in promises {
         assert_eq!(promise.within(PATIENCE).await, Err(TaskError::Stopped));

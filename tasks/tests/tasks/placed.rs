@@ -15,7 +15,7 @@ async fn many_tasks_run_on_other_nodes_and_leave_no_lease() {
     assert_eq!(sums.next().await, None);
     let status = status(&nodes[0], ADD.name()).unwrap();
     assert_eq!((status.done, status.running, status.waiting_for_room), (1_000, 0, 0));
-    eventually(|| nodes.iter().all(is_idle)).await;
+    eventually(async || nodes.iter().all(is_idle)).await;
 }
 
 #[tokio::test]
@@ -60,19 +60,20 @@ async fn large_values_and_objects_reach_other_nodes() {
     let object = owner.put(bytes.clone()).await.unwrap();
     assert_eq!(owner.run(MEASURE, (object,)).anywhere().await, Ok((2 * LARGE, id(&host))));
     assert!(owner.run(ZERO, (bytes,)).anywhere().await.unwrap() == vec![0; 2 * LARGE]);
-    eventually(|| [&owner, &host].iter().all(|node| node.store().usage().objects == 0)).await;
+    eventually(async || [&owner, &host].iter().all(|node| node.store().usage().objects == 0)).await;
 }
 
 #[tokio::test]
 async fn dropping_a_promise_cancels_the_task_and_its_children_and_frees_its_room() {
     let [owner, host] = cluster([0, 1]).await;
     let parent = owner.run(HANG_ON, (id(&host),)).anywhere();
-    eventually(|| hanging(&host) == 1).await;
+    eventually(async || hanging(&host) == 1).await;
     let waiting = owner.run(ADD, (1, 2)).anywhere();
-    eventually(|| status(&owner, ADD.name()).is_some_and(|add| !add.missing.is_empty())).await;
+    eventually(async || status(&owner, ADD.name()).is_some_and(|add| !add.missing.is_empty()))
+        .await;
     drop(parent);
     assert_eq!(waiting.within(PATIENCE).await, Ok(3));
-    eventually(|| hanging(&host) == 0).await;
+    eventually(async || hanging(&host) == 0).await;
 }
 
 #[tokio::test]
@@ -93,7 +94,7 @@ async fn a_drained_node_finishes_its_running_task_and_takes_no_other() {
     let [owner, drained, other] = cluster([0, 1, 1]).await;
     let gate = drained.run(FOREVER, ()).here();
     let running = owner.run(PASS_GATE, ()).once().on(id(&drained));
-    eventually(|| hanging(&drained) == 2).await;
+    eventually(async || hanging(&drained) == 2).await;
     let mut drain = std::pin::pin!(drained.drain(PATIENCE));
     tokio::select! {
         biased;

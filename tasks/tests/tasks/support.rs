@@ -1,16 +1,14 @@
 //! The tasks and clusters that the tests share.
 
-use std::time::Duration;
-
 use mobula_actors::Fault;
 use mobula_actors::id::NodeId;
 use mobula_decisions::placement::Capacity;
-use mobula_net::{Allowlist, Identity};
+use mobula_node::testing::Cluster;
+pub(crate) use mobula_node::testing::{PATIENCE, eventually};
 use mobula_node::{Node, NodeBuilder};
 use mobula_resources::store::StoreConfig;
 use mobula_tasks::{Bytes, TaskStatus, Tasks, TasksBuilder, TasksNode, current_node, task};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 pub(crate) const LARGE: usize = 1 << 20;
 
 task!(pub(crate) ADD = add(u64, u64) -> u64, "test.add/1");
@@ -53,7 +51,7 @@ task!(pub(crate) PASS_GATE = pass_gate() -> NodeId, "test.pass-gate/1");
 async fn pass_gate() -> Result<NodeId, Fault> {
     let node = current_node()?;
     let _own = node.run(FOREVER, ()).here();
-    eventually(|| hanging(&node) == 1).await;
+    eventually(async move || hanging(&node) == 1).await;
     Ok(here())
 }
 
@@ -90,23 +88,16 @@ pub(crate) async fn cluster_with<const N: usize>(
     cores: [u32; N],
     configure: fn(NodeBuilder) -> NodeBuilder,
 ) -> [Node; N] {
-    let keys = cores.map(|_| Identity::generate());
-    let members: Allowlist = keys.iter().map(Identity::peer_key).collect();
-    let mut nodes: Vec<Node> = Vec::new();
-    for (key, cores) in keys.into_iter().zip(cores) {
-        let tasks = Tasks::new().host(ADD).host(PARSE).host(FIBONACCI).host(HANG_ON);
-        let node = configure(Node::builder())
-            .key(key)
-            .members(members.clone())
-            .listen("127.0.0.1:0")
-            .join(nodes.iter().flat_map(Node::addresses))
-            .capacity(Capacity { cpu_milli: cores * 1_000, actors: 100, ..Capacity::default() })
-            .store(StoreConfig::default().private())
-            .tasks(tasks.host(SIGN).host(ZERO).host(MEASURE).host(PASS_GATE));
-        nodes.push(node.start().await.unwrap());
-    }
-    let known = |node: &Node| node.members().iter().filter(|it| !it.kinds.is_empty()).count();
-    eventually(|| nodes.iter().all(|node| known(node) == N)).await;
+    let nodes = Cluster::new()
+        .start(N, |number, node| {
+            let tasks = Tasks::new().host(ADD).host(PARSE).host(FIBONACCI).host(HANG_ON);
+            let cpu_milli = cores[number] * 1_000;
+            configure(node)
+                .capacity(Capacity { cpu_milli, actors: 100, ..Capacity::default() })
+                .store(StoreConfig::default().private())
+                .tasks(tasks.host(SIGN).host(ZERO).host(MEASURE).host(PASS_GATE))
+        })
+        .await;
     nodes.try_into().unwrap()
 }
 
@@ -122,12 +113,4 @@ pub(crate) fn hanging(node: &Node) -> u64 {
 pub(crate) fn is_idle(node: &Node) -> bool {
     let (total, free) = node.members()[0].cpu_milli;
     total == free
-}
-
-pub(crate) async fn eventually(holds: impl Fn() -> bool) {
-    let began = std::time::Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < PATIENCE, "the condition never held");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
