@@ -9,18 +9,16 @@ def square(n):
 print(mobula.get([square.remote(n) for n in range(4)]))
 """
 
+import os as _os
 import sys as _sys
 from importlib import import_module as _import_module
 from importlib.util import find_spec as _find_spec
 from types import ModuleType as _ModuleType
 from typing import TYPE_CHECKING, Any
 
-from . import process
 from ._aliases import Aliases as _Aliases
 from ._errors import MobulaError
-from ._process.run import is_started_by_node as _is_started_by_node
-from ._process.run import report_exceptions as _report_exceptions
-from .process import Actor, Answer, CallError, Device, Err, Ok, Ref, Rejected, Reply, Unknown, batched, serve
+from ._process.actor import Actor
 
 __version__ = "0.1.0"
 
@@ -85,6 +83,7 @@ __all__ = [
 
 if TYPE_CHECKING:
     from . import data as data
+    from . import process as process
     from . import serving as serving
     from . import train as train
     from ._tasks.actors import actor
@@ -134,12 +133,18 @@ if TYPE_CHECKING:
         read_text,
         sql,
     )
+    from .process import Answer, CallError, Device, Err, Ok, Ref, Rejected, Reply, Unknown, batched, serve
 else:
+    _OF_PROCESS = "Actor Answer CallError Device Err Ok Ref Rejected Reply Unknown batched serve".split()
 
     def __getattr__(name: str) -> Any:
-        """Imports the rest at its first use, so that actors of Rust programs need no cloudpickle."""
+        """Imports each part at its first use.
+
+        Actors of Rust programs thus need no cloudpickle, and scripts and their workers start sooner.
+        """
         if name in __all__:
-            modules = (_import_module(f"{__name__}.{it}") for it in ("api", "data"))
+            parts = ["process"] if name in _OF_PROCESS else ["api", "data"]
+            modules = (_import_module(f"{__name__}.{it}") for it in parts)
             return globals().setdefault(name, next(getattr(it, name) for it in modules if name in it.__all__))
         if name.isidentifier() and not name.startswith("_") and _find_spec(f"{__name__}.{name}"):
             return _import_module(f"{__name__}.{name}")
@@ -159,10 +164,14 @@ else:
     actor = _sys.modules[Actor.__module__]
     actor.__class__ = _ActorModule
     if not _find_spec("cloudpickle"):
-        __all__ = ["MobulaError", *process.__all__]
+        __all__ = ["MobulaError", *_OF_PROCESS]
 
 _sys.meta_path.insert(0, _Aliases())
 
-if _is_started_by_node():
-    # Exceptions that end the program before it serves are reported, too.
-    _report_exceptions()
+# A node sets this variable for its process actors.
+if "MOBULA_FD" in _os.environ:
+    from ._process import run as _run
+
+    if _run.is_started_by_node():
+        # Exceptions that end the program before it serves are reported, too.
+        _run.report_exceptions()

@@ -9,7 +9,6 @@ import sys
 from contextlib import suppress
 from typing import NamedTuple
 
-from .._process.segments import memory
 from .errors import VersionError
 
 CODE_BYTES_MAX = 64 << 20
@@ -50,6 +49,8 @@ class Setup(NamedTuple):
         if folder:
             sys.path.insert(0, folder)
         if self.code:
+            from .._process.segments import memory
+
             # An archive without a name leaves nothing behind when the worker is killed.
             descriptor = memory()
             with open(descriptor, "wb", closefd=False) as file:
