@@ -113,6 +113,13 @@ impl Demand {
         Self { devices: Devices::Only(DeviceKind::Cuda), ..Self::device(devices) }
     }
 
+    /// Demands a share of a GPU for code that does not say how much of its memory it needs, or
+    /// nothing if the share is 0. One byte of the memory is reserved.
+    #[must_use]
+    pub fn gpu_share(share: f32) -> Self {
+        if share > 0.0 { Self::gpu(share).vram(1) } else { Self::default() }
+    }
+
     /// Accepts any kind of device and prefers this one where it has capacity.
     #[must_use]
     pub fn prefer(mut self, kind: DeviceKind) -> Self {

@@ -42,6 +42,12 @@ impl Engine {
         self.core().span_store.propagator.get_or_init(|| current);
     }
 
+    /// Whether [`propagate_traces`](Self::propagate_traces) has been called.
+    #[doc(hidden)]
+    pub fn propagates_traces(&self) -> bool {
+        self.core().span_store.propagator.get().is_some()
+    }
+
     /// Returns the `traceparent` for a message that is sent now.
     #[doc(hidden)]
     #[inline]

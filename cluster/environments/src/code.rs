@@ -63,12 +63,9 @@ async fn prepare(node: Node, code: PythonCode, module: &str) -> Result<Prepared,
     let (file, pickle) = (NamedTempFile::with_prefix("mobula-code-")?, fetch(&code.pickle).await?);
     let file =
         tokio::task::spawn_blocking(move || std::fs::write(&file, pickle).map(|()| file)).await??;
-    // The working directory is taken off the path, so that its files cannot replace the package.
-    let main = format!(
-        "import sys; sys.path = [p for p in sys.path if p]; \
-         import runpy; runpy.run_module('{module}', run_name='__main__')"
-    );
-    let program = Program::new(interpreter).args(["-u", "-c", &main]).arg(file.path());
+    let program = Program::new(interpreter)
+        .args(["-u", "-c", &crate::python::main_of(module)])
+        .arg(file.path());
     let threads =
         code.threads.map(|threads| ("OMP_NUM_THREADS".into(), threads.to_string().into()));
     // Placement chooses the GPU.

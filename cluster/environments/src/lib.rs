@@ -22,5 +22,5 @@ pub use code::{DriverRequest, DriverState, PythonCode, host_module};
 pub use environment::Environment;
 pub use error::EnvError;
 pub use install::Installed;
-pub use python::{Loan, Python};
+pub use python::{Loan, Python, SAFE_PATH, main_of};
 pub use recipe::Recipe;

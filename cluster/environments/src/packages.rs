@@ -21,8 +21,7 @@ pub(crate) const UV_LOCK: &str = "uv.lock";
 /// How much of the end of its output an error of `uv` has.
 const OUTPUT_BYTES_MAX: usize = 8 << 10;
 /// Prints the version and the path of the interpreter, and the folders of the packages that workers need.
-const DESCRIBE: &str = "import sys; sys.path = [p for p in sys.path if p]\n\
-    from importlib.util import find_spec\n\
+const DESCRIBE: &str = "from importlib.util import find_spec\n\
     folders = [find_spec(it).submodule_search_locations[0] for it in ('mobula', 'cloudpickle')]\n\
     print('', sys.version.split()[0], sys.executable, *folders, sep='\\0', end='\\0')";
 
@@ -44,7 +43,7 @@ pub(crate) async fn install(
     files: &ObjectRef,
 ) -> Result<InUse> {
     let mut describe = Command::new(interpreter);
-    describe.args(["-c", DESCRIBE]);
+    describe.args(["-c", &[crate::python::SAFE_PATH, DESCRIBE].concat()]);
     let description = run(node, describe).await?;
     let fields: Vec<_> = description.split('\0').skip(1).collect();
     let [_, interpreter, runtime @ .., _] = &fields[..] else {

@@ -15,6 +15,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::environment::Environment;
 
+/// The first line of each program that is passed to `python -c`. It takes the working directory off
+/// the path, so that its files cannot replace the package or the standard library.
+pub const SAFE_PATH: &str = "import sys; sys.path = [p for p in sys.path if p]\n";
+
+/// Returns the program for `python -c` that runs a module as `python -m` does, but with a safe path.
+#[must_use]
+pub fn main_of(module: &str) -> String {
+    format!("{SAFE_PATH}import runpy; runpy.run_module('{module}', run_name='__main__')")
+}
+
 /// The service of a node that runs Python: its interpreter, and what its jobs pass on to their tasks.
 pub struct Python {
     interpreter: PathBuf,

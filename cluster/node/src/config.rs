@@ -46,7 +46,7 @@ pub struct NodeConfig {
 
 impl NodeConfig {
     /// The prefix of the label that carries the name of a node.
-    pub const NAME_LABEL: &str = "node=";
+    pub const NAME_LABEL: &str = crate::members::member::NAME_LABEL;
 
     /// The variables that describe one node. A process that the node starts must not inherit them,
     /// or a node in that process would take its place.

@@ -63,6 +63,14 @@ impl Node {
         self.cluster().map(|cluster| cluster.peers.membership.members()).unwrap_or_default()
     }
 
+    /// Returns the [name](Member::name) of a node in the view of this one, or else the first digits
+    /// of its key.
+    #[must_use]
+    pub fn name_of(&self, node: NodeId) -> String {
+        let member = self.members().into_iter().find(|member| member.node == node);
+        member.map_or_else(|| node.key.to_string(), |member| member.name())
+    }
+
     /// Requests the view of another node: its members, itself first.
     ///
     /// # Errors

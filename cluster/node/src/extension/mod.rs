@@ -32,6 +32,7 @@ use crate::builder::NodeBuilder;
 pub use crate::builder::Prepare;
 pub use crate::hosting::exclusive::{OwnershipAuthority, Permit};
 pub use crate::observe::table::{StatusTable, StatusValue};
+pub use crate::observe::timeline::TimelineBar;
 pub use crate::trees::stored_root::StoredRoot;
 use crate::{Inner, Node};
 
@@ -125,6 +126,19 @@ pub trait Extension: Send + Sync + 'static {
     /// looks at them; at most 200 rows of each are shown.
     fn tables(&self) -> impl Future<Output = Vec<StatusTable>> + Send {
         ready(Vec::new())
+    }
+
+    /// Returns further tables for the page with this name, such as the steps of a workflow. Search
+    /// and `mobula why` also ask for names that [`tables`](Self::tables) does not list, and for
+    /// those of other extensions. Tables without rows are left out.
+    fn details(&self, _name: &str) -> impl Future<Output = Vec<StatusTable>> + Send {
+        ready(Vec::new())
+    }
+
+    /// Returns what this instance adds to the timeline of tasks. Of each node, the 200 bars that end
+    /// last are shown.
+    fn timeline(&self) -> Vec<TimelineBar> {
+        Vec::new()
     }
 
     /// Answers an encoded query of an observer, which must not change anything (OV-1).
@@ -227,6 +241,18 @@ impl Node {
     pub async fn extension_tables(&self) -> Vec<StatusTable> {
         let Some(cluster) = self.cluster() else { return Vec::new() };
         cluster.extensions.tables().await
+    }
+
+    /// Returns the [details](Extension::details) that the extensions on this node have for a name.
+    pub async fn extension_details(&self, name: &str) -> Vec<StatusTable> {
+        let Some(cluster) = self.cluster() else { return Vec::new() };
+        cluster.extensions.details(name).await
+    }
+
+    /// Returns the [timelines](Extension::timeline) of all extensions on this node.
+    #[must_use]
+    pub fn extension_timeline(&self) -> Vec<TimelineBar> {
+        self.cluster().map(|cluster| cluster.extensions.timeline()).unwrap_or_default()
     }
 
     /// Returns a reference to the instance of an extension on a node, which may be this one. Messages

@@ -17,6 +17,7 @@ use crate::access::rights;
 use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Peers;
 use crate::observe::table::StatusTable;
+use crate::observe::timeline::TimelineBar;
 use crate::protocol::{Received, module_id};
 
 /// The number of messages that may wait for an extension.
@@ -43,6 +44,15 @@ impl Extensions {
             tables.extend(part.tables().await);
         }
         tables
+    }
+
+    pub(super) async fn details(&self, name: &str) -> Vec<StatusTable> {
+        let tables = futures::future::join_all(self.0.iter().map(|part| part.details(name))).await;
+        tables.into_iter().flatten().filter(|table| !table.rows.is_empty()).collect()
+    }
+
+    pub(super) fn timeline(&self) -> Vec<TimelineBar> {
+        self.0.iter().flat_map(|part| part.timeline()).collect()
     }
 
     /// Starts the actors that receive the messages of the extensions. Messages wait until the
@@ -117,6 +127,8 @@ trait Part: Send + Sync {
     fn start(&self, node: WeakNode) -> BoxFuture<'_, Result<(), Fault>>;
     fn status(&self) -> BoxFuture<'_, Option<Vec<u8>>>;
     fn tables(&self) -> BoxFuture<'_, Vec<StatusTable>>;
+    fn details<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Vec<StatusTable>>;
+    fn timeline(&self) -> Vec<TimelineBar>;
     fn query(&self, query: Bytes) -> BoxFuture<'_, Option<Bytes>>;
     fn report_metrics(&self);
     fn node_died(&self, node: NodeId);
@@ -168,6 +180,14 @@ impl<S: Extension> Part for Running<S> {
 
     fn tables(&self) -> BoxFuture<'_, Vec<StatusTable>> {
         Box::pin(self.extension.tables())
+    }
+
+    fn details<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Vec<StatusTable>> {
+        Box::pin(self.extension.details(name))
+    }
+
+    fn timeline(&self) -> Vec<TimelineBar> {
+        self.extension.timeline()
     }
 
     fn query(&self, query: Bytes) -> BoxFuture<'_, Option<Bytes>> {

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// The label of a node that was built with `NodeBuilder::visitor`.
 pub(crate) const VISITOR_LABEL: &str = "mobula.visitor";
+/// The prefix of the label that carries the name of a node.
+pub(crate) const NAME_LABEL: &str = "node=";
 
 /// A node as seen by another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +33,12 @@ pub struct Member {
 }
 
 impl Member {
+    /// Returns the name that the node was given, or else the first digits of its key.
+    #[must_use]
+    pub fn name(&self) -> String {
+        name_in(self.node, &self.labels)
+    }
+
     /// Whether it is a [visitor](crate::NodeBuilder::visitor). This is false until its record has arrived.
     #[must_use]
     pub fn is_visitor(&self) -> bool {
@@ -49,6 +57,11 @@ pub enum Standing {
     Unreachable,
     /// The node has been declared dead, or has left.
     Gone,
+}
+
+pub(crate) fn name_in(node: NodeId, labels: &[String]) -> String {
+    let name = labels.iter().find_map(|label| label.strip_prefix(NAME_LABEL));
+    name.map_or_else(|| node.key.to_string(), str::to_owned)
 }
 
 pub(super) fn member(

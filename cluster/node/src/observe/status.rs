@@ -69,6 +69,14 @@ pub struct NodeStatus {
     pub actors: Option<u64>,
 }
 
+impl NodeStatus {
+    /// Returns the name that the node was given, or else the first digits of its key.
+    #[must_use]
+    pub fn name(&self) -> String {
+        crate::members::member::name_in(self.node, &self.labels)
+    }
+}
+
 /// The object store of a node, for observers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreStatus {

@@ -5,6 +5,9 @@ use std::time::{Duration, SystemTime};
 use mobula_actors::id::{ActorId, NodeId};
 use serde::{Deserialize, Serialize};
 
+/// How long a failure counts as a problem of the cluster.
+const RECENT: Duration = Duration::from_secs(600);
+
 /// A table that an [`Extension`](crate::Extension) shows in the dashboard. Tables with the same title and
 /// columns are merged across nodes.
 ///
@@ -67,6 +70,20 @@ impl StatusTable {
     /// Appends a row with one value for each column.
     pub fn push(&mut self, row: impl IntoIterator<Item = StatusValue>) {
         self.rows.push(row.into_iter().collect());
+    }
+}
+
+impl StatusValue {
+    /// Describes a failure that happened `age` ago: as a warning for ten minutes, and then as text.
+    pub fn failure(text: impl Into<String>, age: Duration) -> Self {
+        if age < RECENT { Self::Warning(text.into()) } else { Self::Text(text.into()) }
+    }
+}
+
+/// A missing value is an empty cell.
+impl<T: Into<Self>> From<Option<T>> for StatusValue {
+    fn from(value: Option<T>) -> Self {
+        value.map_or_else(|| "".into(), Into::into)
     }
 }
 
