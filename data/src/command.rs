@@ -11,7 +11,7 @@ use mobula_actors::demand::Demand;
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_decisions::placement::Device;
 use mobula_environments::{DriverRequest, PythonCode, host_module};
-use mobula_node::{Node, NodeBuilder, Standing};
+use mobula_node::{Node, NodeBuilder, NodeConfig, Standing};
 use mobula_resources::process::{Process, Program};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -212,13 +212,11 @@ impl Site<'_> {
 
 impl NodeOptions {
     fn builder(&self) -> NodeBuilder {
-        let mut node = Node::builder().join(&self.address);
-        node = (0..self.gpus)
-            .map(|_| Device::whole(NOMINAL_VRAM_BYTES))
-            .fold(node, NodeBuilder::device);
-        node = self.listen.iter().fold(node, NodeBuilder::listen);
-        node = self.key.iter().fold(node, NodeBuilder::key_file);
-        self.certificate.iter().fold(node, NodeBuilder::certificate)
+        let mut config = NodeConfig::default();
+        (config.join, config.listen) = (self.address.clone(), self.listen.clone());
+        (config.key_file, config.certificate_file) = (self.key.clone(), self.certificate.clone());
+        let gpus = (0..self.gpus).map(|_| Device::whole(NOMINAL_VRAM_BYTES));
+        gpus.fold(Node::builder().config(config), NodeBuilder::device)
     }
 }
 
@@ -251,8 +249,7 @@ impl PythonStage {
         let (cores, cores_of_node) = code.map_or((local, local), |_| site.cluster_cores());
         let replicas = self.replicas.0..=self.replicas.1.unwrap_or_else(|| cores.min(REPLICAS_MAX));
         let threads = (cores / replicas.end().max(&1)).min(cores_of_node).max(1);
-        let demand =
-            if self.gpus > 0.0 { Demand::gpu(self.gpus).vram(1) } else { Demand::default() };
+        let demand = Demand::gpu_share(self.gpus);
         let pipeline = match code {
             Some(code) => {
                 let code = PythonCode { threads: Some(threads as u32), ..code.clone() };

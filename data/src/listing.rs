@@ -17,8 +17,6 @@ use crate::error::Result;
 use crate::progress::{Progress, Report};
 
 const LISTED_MAX: usize = 50;
-/// How long a failure counts as a problem of the cluster.
-const RECENT: Duration = Duration::from_secs(600);
 
 /// An optional part of a node, `Node::builder().with(Pipelines::default())`, which lists its latest 50
 /// pipelines in the dashboard, each with its stages.
@@ -84,10 +82,7 @@ impl Listed {
             None if Arc::strong_count(self) == 1 => "cancelled".into(),
             None => "running".into(),
             Some((_, Ok(report))) => format!("finished: {report}").into(),
-            Some((at, Err(error))) if at.elapsed() < RECENT => {
-                StatusValue::Warning(error.to_string())
-            }
-            Some((_, Err(error))) => error.to_string().into(),
+            Some((at, Err(error))) => StatusValue::failure(error.to_string(), at.elapsed()),
         };
         let progress = self.progress.lock();
         let count = |of: fn(&Progress) -> u64| progress.as_ref().map_or(0, of).into();

@@ -1,15 +1,12 @@
 //! The latest failures of the tasks that a node has run. They outlast the programs that started them.
 
 use std::collections::VecDeque;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use mobula_node::{StatusTable, StatusValue};
 use parking_lot::Mutex;
 
 use crate::limits::{FAILURES_MAX, FAILURES_PER_NAME_MAX};
-
-/// How long a failure counts as a problem of the cluster.
-const RECENT: Duration = Duration::from_secs(600);
 
 /// The latest comes first.
 #[derive(Default)]
@@ -40,8 +37,7 @@ impl Failures {
         let columns = ["Task", "Error", "Time", "Traceback", "Output"];
         let mut table = StatusTable::new("Failed tasks", columns);
         for (time, Failure { task, error, traceback, output }) in self.0.lock().iter().cloned() {
-            let is_recent = time.elapsed().unwrap_or_default() < RECENT;
-            let error = if is_recent { StatusValue::Warning(error) } else { error.into() };
+            let error = StatusValue::failure(error, time.elapsed().unwrap_or_default());
             let [traceback, output] = [traceback, output].map(StatusValue::Detail);
             table.push([task.into(), error, StatusValue::Time(time), traceback, output]);
         }

@@ -45,6 +45,7 @@ mod schedule;
 mod scope;
 mod service;
 mod stats;
+mod timeline;
 mod value;
 
 use mobula_actors::Wire;

@@ -36,6 +36,8 @@ pub const EXIT_GRACE: Duration = Duration::from_secs(3);
 pub const FAILURES_MAX: usize = 100;
 /// The most of those with the same name.
 pub const FAILURES_PER_NAME_MAX: usize = 5;
+/// The most ended bars that a node keeps for the timeline of the dashboard.
+pub const TIMELINE_BARS_MAX: usize = 200;
 /// An unused Python worker ends after this time.
 pub const WORKER_IDLE: Duration = Duration::from_secs(60);
 /// The most unanswered calls of one handle to a Python actor, unless its concurrency is higher.

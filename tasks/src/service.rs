@@ -11,6 +11,7 @@ use mobula_actors::observe::Gauge;
 use mobula_actors::{Fault, SpawnBoxed, Wire};
 use mobula_environments::{DriverRequest, Python};
 use mobula_net::{Rights, Verb};
+use mobula_node::extension::TimelineBar;
 use mobula_node::{Extension, Node, NodeBuilder, StatusTable, StatusValue, WeakNode};
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
@@ -66,7 +67,7 @@ impl Tasks {
         let function: native::Function = Arc::new(move |inputs| {
             Box::pin(async move { encode(task.call(A::decode(&inputs)?).await?) })
         });
-        self.kinds.push((task.name(), native::executor(function)));
+        self.kinds.push((task.name(), native::executor(task.name(), function)));
         self
     }
 
@@ -156,6 +157,10 @@ impl Extension for TaskService {
         let mut table = StatusTable::new("Tasks", columns);
         self.tasks().into_iter().for_each(|task| table.push(row(task)));
         vec![table, self.host.failures.table()]
+    }
+
+    fn timeline(&self) -> Vec<TimelineBar> {
+        self.host.timeline.bars()
     }
 
     fn report_metrics(&self) {

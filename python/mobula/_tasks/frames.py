@@ -11,7 +11,7 @@ from queue import SimpleQueue
 from struct import Struct, pack, unpack_from
 from typing import Callable, Union
 
-VERSION = 2
+VERSION = 3
 # Larger data becomes an object in shared memory.
 INLINE_BYTES_MAX = 64 << 10
 SPLICE_BYTES_MIN = 4 << 20
@@ -30,7 +30,7 @@ class Request:
 
     HELLO, PLAN, PUT, SUBMIT, SPAWN, CALL, RELEASE, CANCEL, WATCH = range(9)
     FETCH, NAME, LOOKUP, STATUS, OUTPUT, RESULT, RAISED, RETURNED, WAITING = range(9, 18)
-    FAILURE, ENVIRONMENT, FEATURE, ASK = range(18, 22)
+    FAILURE, ENVIRONMENT, FEATURE, ASK, BEGAN = range(18, 23)
 
 
 class Notice:

@@ -52,6 +52,7 @@ class Worker(Session):
         self.outputs = Output(self, 1), Output(self, 2)
         self.pool: EventLoop | Threads | None = None
         self.futures: dict[int, Future[Any]] = {}
+        self.announced_name = ""
         # The numbers of attempts.
         self.running: int | None = None
         self.cancelled: int | None = None
@@ -105,12 +106,16 @@ class Worker(Session):
             number, values = self.queue.popleft()
         began, first_child = perf_counter(), next(self.numbers)
         try:
-            call = self.calls.prepare(values)
+            try:
+                call = self.calls.prepare(values)
+            finally:
+                if task_name.get() != self.announced_name:
+                    self._announce(number)
             if self.calls.is_async or self.calls.concurrency > 1:
                 return self._run_concurrently(number, call)
             result = self._call(number, call)
         except BaseException as error:
-            self._fail(number, error)
+            self._fail(number, error, began)
         else:
             # With the arguments released first, the caller's next object can reuse their warm pages.
             values.clear()
@@ -119,6 +124,12 @@ class Worker(Session):
         if self.cancelled == number:
             for child in [n for n in self.pending.copy() if first_child < n < FIRST_NODE_ID]:
                 self.writer.send(frame(Request.CANCEL, child))
+
+    def _announce(self, number: int) -> None:
+        """Tells the node the name of this call and of the following ones, for its timeline."""
+        self.announced_name = task_name.get()
+        name = self.announced_name[:200].encode(errors="replace")
+        self.writer.send_now(frame(Request.BEGAN, number, [name]))
 
     def _call(self, number: int, call: Callable[[], Any]) -> Any:
         try:
@@ -145,7 +156,7 @@ class Worker(Session):
         try:
             result = self.futures.pop(number).result()
         except BaseException as error:
-            self._fail(number, error)
+            self._fail(number, error, began)
         else:
             self._succeed(number, result, began)
 
@@ -154,19 +165,19 @@ class Worker(Session):
             parts, handles = pickling.dumps(result, "the result")
             references = self.numbers_of(handles) if handles else ()
         except Exception as error:
-            return self._fail(number, error)
+            return self._fail(number, error, began)
         self._answer(
             frame(Request.RESULT, number, parts, int((perf_counter() - began) * 1e6), (), references)
         )
 
-    def _fail(self, number: int, error: BaseException) -> None:
+    def _fail(self, number: int, error: BaseException, began: float) -> None:
         packed = raised.pack(error, task_name.get())
         is_cancelled = self.cancelled == number or type(error).__name__ == "CancelledError"
         if not is_cancelled and not isinstance(error, EndOfStream):
             self._end_lines()
             report = "\0".join([task_name.get()[:200], *raised.texts(packed)]).encode(errors="replace")
             self.writer.send(frame(Request.FAILURE, number, [report[:INLINE_BYTES_MAX]]))
-        self._answer(frame(Request.RAISED, number, [packed]))
+        self._answer(frame(Request.RAISED, number, [packed], int((perf_counter() - began) * 1e6)))
 
     def _end_lines(self) -> None:
         for output in self.outputs:

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use mobula_actors::id::NodeId;
 use mobula_command::{ObserveArgs, silent_text, table};
+use mobula_node::NodeStatus;
 use serde_json::json;
 
 use crate::service::TaskService;
@@ -20,7 +21,10 @@ pub use python::{PythonArgs, PythonNode, python};
 /// # Errors
 /// Fails if no node accepts the observer.
 pub fn tasks(args: &ObserveArgs) -> Result<String, Box<dyn Error>> {
-    let status = args.query(async |peer, timeout| peer.extension::<TaskService>(timeout).await)?;
+    let (status, view) = args.query(async |peer, timeout| {
+        let view = peer.view(None, timeout).await.unwrap_or_default();
+        Ok((peer.extension::<TaskService>(timeout).await?, view))
+    })?;
     let nodes = status.nodes.iter();
     if args.json {
         let nodes = nodes.map(|(node, tasks)| json!({"node": node.to_string(), "tasks": tasks}));
@@ -30,15 +34,19 @@ pub fn tasks(args: &ObserveArgs) -> Result<String, Box<dyn Error>> {
     let header =
         ["TASK", "OWNER", "WAITING", "RUNNING", "DONE", "FAILED", "RETRIED", "P50", "P99", "NOTE"];
     let mut rows = vec![header.map(String::from)];
-    rows.extend(nodes.flat_map(|(node, tasks)| tasks.iter().map(|task| row(*node, task))));
+    for (node, tasks) in nodes {
+        let known = view.iter().find(|known| known.node == *node);
+        let owner = known.map_or_else(|| node.key.to_string(), NodeStatus::name);
+        rows.extend(tasks.iter().map(|task| row(&owner, task)));
+    }
     Ok(table(&rows) + &silent_text(&status.silent))
 }
 
-fn row(owner: NodeId, task: &TaskStatus) -> [String; 10] {
+fn row(owner: &str, task: &TaskStatus) -> [String; 10] {
     let time = |us| format!("{:.1?}", Duration::from_micros(us));
     [
         printable(&task.name),
-        owner.key.to_string(),
+        printable(owner),
         task.waiting_for_arguments.saturating_add(task.waiting_for_room).to_string(),
         task.running.to_string(),
         task.done.to_string(),

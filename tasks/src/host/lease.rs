@@ -76,6 +76,7 @@ impl Actor for Lease {
             memory_bytes: ctx.share().memory_bytes,
             device: ctx.device(),
             failures: host.failures.clone(),
+            timeline: host.timeline.clone(),
             end: Box::new(ctx.ender()),
         }));
         let lease = ctx.me();

@@ -26,6 +26,7 @@ use crate::background::Background;
 use crate::error::TaskError;
 use crate::failures::{Failure, Failures};
 use crate::protocol::{Assignment, AttemptId, Finished, JobMsg, LeaseMsg, Report, exit_of};
+use crate::timeline::Timeline;
 use crate::value::Value;
 
 /// An unused lease ends after this time, in case its owner's request to stop was lost.
@@ -39,6 +40,7 @@ pub(crate) struct Host {
     kinds: HashMap<&'static str, Executor>,
     running: Mutex<HashMap<Secret, Running>>,
     pub(crate) failures: Arc<Failures>,
+    pub(crate) timeline: Arc<Timeline>,
 }
 
 struct Running {
@@ -92,12 +94,18 @@ pub(crate) struct Grant {
     pub(crate) memory_bytes: u64,
     pub(crate) device: Option<DeviceShare>,
     pub(crate) failures: Arc<Failures>,
+    pub(crate) timeline: Arc<Timeline>,
     end: Box<dyn Fn(Exit) + Send + Sync>,
 }
 
 impl Host {
     pub(crate) fn new(kinds: HashMap<&'static str, Executor>) -> Self {
-        Self { kinds, running: Mutex::default(), failures: Arc::default() }
+        Self {
+            kinds,
+            running: Mutex::default(),
+            failures: Arc::default(),
+            timeline: Arc::default(),
+        }
     }
 
     pub(crate) fn cancel(&self, lease: &Secret, attempt: AttemptId) {
@@ -156,6 +164,10 @@ impl Running {
 }
 
 impl Grant {
+    pub(crate) fn node_name(&self) -> String {
+        self.node.upgrade().map_or_else(|| self.here.to_string(), |node| node.name_of(self.here))
+    }
+
     /// Ends the lease, and with it the reservation.
     pub(crate) fn end(&self, why: &str) {
         (self.end)(Exit::ShutdownWith(why.to_owned()));

@@ -15,22 +15,26 @@ use crate::error::TaskError;
 use crate::limits::RECALL_AFTER;
 use crate::protocol::{Assignment, AttemptId, Report};
 use crate::scope::{SCOPE, Scope};
+use crate::timeline::Lane;
 use crate::value::Value;
 
 /// A function from encoded arguments to an encoded result.
 pub(crate) type Function =
     Arc<dyn Fn(Vec<Bytes>) -> BoxFuture<'static, Result<Bytes, TaskError>> + Send + Sync>;
 
-pub(crate) fn executor(function: Function) -> Executor {
+pub(crate) fn executor(task: &'static str, function: Function) -> Executor {
     Box::new(move |grant| {
-        let function = function.clone();
-        Box::pin(Native { function, grant, queue: VecDeque::new(), is_closed: false }.serve())
+        let (task, function, lane) = (task.into(), function.clone(), grant.timeline.free_lane());
+        let queue = VecDeque::new();
+        Box::pin(Native { task, function, grant, lane, queue, is_closed: false }.serve())
     })
 }
 
 struct Native {
+    task: Arc<str>,
     function: Function,
     grant: Grant,
+    lane: Lane,
     queue: VecDeque<Assignment>,
     is_closed: bool,
 }
@@ -40,6 +44,7 @@ impl Native {
         while !self.is_closed {
             if let Some(Assignment { id, inputs, reply }) = self.queue.pop_front() {
                 reply.send(self.run(id, inputs).await);
+                self.lane.set_running(None);
             } else {
                 let order = timeout(ABANDONED_AFTER, self.grant.orders.recv()).await;
                 self.obey(order.ok().flatten().unwrap_or(Order::Close));
@@ -53,11 +58,16 @@ impl Native {
         let call = call(self.function.clone(), self.grant.store.clone(), inputs);
         let mut call = pin!(SCOPE.scope(scope, call));
         let mut has_waited = false;
+        self.lane.set_running(Some((self.task.clone(), began)));
         loop {
             tokio::select! {
                 biased;
                 result = &mut call => return match result {
-                    Ok(result) => self.grant.report(result, began.elapsed()).await,
+                    Ok(result) => {
+                        let ended = Instant::now();
+                        self.lane.record(&self.task, began, ended, result.is_err());
+                        self.grant.report(result, ended - began).await
+                    }
                     Err(not_started) => *not_started,
                 },
                 Some(order) = self.grant.orders.recv() => match order {

@@ -43,7 +43,10 @@ impl Keeper {
     async fn keep(&mut self, location: &Publisher) -> TaskError {
         loop {
             match self.run(location).await {
-                Err(error) => return error,
+                Err(error) => {
+                    self.owner.record_refusal(&error);
+                    return error;
+                }
                 Ok(Some(cause)) if self.restarts == self.plan.retries => {
                     let why = format!("{cause}, and {} has no restarts left", self.plan.name);
                     return TaskError::ActorDied(why);

@@ -27,6 +27,8 @@ use self::names::Names;
 use self::placing::Placer;
 use self::recipes::Recipes;
 use self::scheduler::Scheduler;
+use crate::error::TaskError;
+use crate::failures::Failure;
 use crate::host::Host;
 use crate::limits::{RECIPE_BYTES_MAX, UNFINISHED_MAX};
 use crate::protocol::{Handlers, Request, TaskMsg};
@@ -90,6 +92,15 @@ impl Owner {
 
     pub(crate) fn awaits_report(&self, lease: ActorId) -> bool {
         self.scheduler.has_tasks_on(lease)
+    }
+
+    /// Lists a task that no node takes among the failures of this one, since no other knows of it.
+    fn record_refusal(&self, error: &TaskError) {
+        if let (TaskError::Rejected { task, why }, Some(host)) = (error, self.placer.host.upgrade())
+        {
+            let (task, error) = (task.clone(), why.clone());
+            host.failures.record(Failure { task, error, ..Failure::default() });
+        }
     }
 
     fn next_id(&self) -> u64 {

@@ -82,7 +82,9 @@ impl Placer {
         };
         match why {
             // Placement gives up early only if no node could ever hold the demand.
-            SpawnError::NoCapacity(why) if began.elapsed() < within / 2 => Err(why),
+            SpawnError::NoCapacity(why) if began.elapsed() < within / 2 => {
+                Err(format!("it needs {}; {why}", describe(&plan.class.demand)))
+            }
             SpawnError::Refused(why) => Err(why),
             _ => {
                 sleep_until(began + within).await;

@@ -101,6 +101,7 @@ impl Task {
                 Ok(Some(finished)) => break finished,
                 Ok(None) => progress.enter(Phase::Arguments),
                 Err(why) => {
+                    self.owner.record_refusal(&why);
                     break Finished { result: Err(why), took: Duration::ZERO, digest: None };
                 }
             }

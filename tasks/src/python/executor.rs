@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
@@ -22,6 +23,7 @@ use crate::host::{ABANDONED_AFTER, Executor, Grant, Order, Role};
 use crate::limits::{CANCEL_GRACE, RECALL_AFTER};
 use crate::owner::Owner;
 use crate::protocol::{Assignment, AttemptId, Report};
+use crate::timeline::Lane;
 use crate::value::Value;
 
 pub(crate) fn executor(owner: Arc<SetOnce<Arc<Owner>>>) -> Executor {
@@ -32,6 +34,7 @@ pub(crate) fn executor(owner: Arc<SetOnce<Arc<Owner>>>) -> Executor {
 struct Python {
     grant: Grant,
     worker: Worker,
+    lane: Lane,
     /// In the order in which the worker starts them.
     attempts: VecDeque<Attempt>,
     loading: FuturesOrdered<BoxFuture<'static, (AttemptId, Result<Vec<Loaded>, Box<Report>>)>>,
@@ -44,6 +47,8 @@ struct Python {
 struct Attempt {
     id: AttemptId,
     reply: Reply<Report>,
+    /// The name of its task, as far as the worker has told.
+    task: Option<Arc<str>>,
     is_sent: bool,
     cancelled: Option<Instant>,
 }
@@ -59,9 +64,9 @@ async fn serve(pool: Arc<Pool>, mut grant: Grant) {
         Err(why) => return refuse_all(grant, first, why).await,
     };
     let (attempts, loading) = Default::default();
-    let since = Instant::now();
+    let (since, lane) = (Instant::now(), grant.timeline.lane_of_process(worker.pid));
     let mut python =
-        Python { grant, worker, attempts, loading, since, has_sent: false, is_closed: false };
+        Python { grant, worker, lane, attempts, loading, since, has_sent: false, is_closed: false };
     python.accept(first);
     match python.run().await {
         Ok(()) => pool.give_back(&python.grant, python.worker),
@@ -131,7 +136,8 @@ impl Python {
         if self.attempts.is_empty() {
             self.since = Instant::now();
         }
-        self.attempts.push_back(Attempt { id, reply, is_sent: false, cancelled: None });
+        let task = self.worker.task.clone();
+        self.attempts.push_back(Attempt { id, reply, task, is_sent: false, cancelled: None });
         let store = self.grant.store.clone();
         self.loading.push_back(Box::pin(async move { (id, load(&store, inputs).await) }));
     }
@@ -141,6 +147,7 @@ impl Python {
             (Some(attempt), Ok(inputs)) => {
                 (attempt.is_sent, self.has_sent) = (true, true);
                 self.worker.outbox.send(Notice::Run, id, inputs);
+                self.show_running();
             }
             (Some(_), Err(report)) => self.finish(id, *report),
             (None, _) => {}
@@ -161,7 +168,9 @@ impl Python {
 
     async fn observe(&mut self, event: Event) -> Result<(), Death> {
         match event {
+            Event::Began(id, task) => self.name_from(id, task),
             Event::Finished(id, result, took) => {
+                self.record_run(id, took, result.is_err());
                 let report = self.grant.report(result, took).await;
                 self.finish(id, report);
             }
@@ -188,6 +197,31 @@ impl Python {
         }
         if let Some(attempt) = index.and_then(|index| self.attempts.remove(index)) {
             attempt.reply.send(report);
+        }
+        self.show_running();
+    }
+
+    fn name_from(&mut self, id: AttemptId, task: Arc<str>) {
+        for attempt in self.attempts.iter_mut().skip_while(|attempt| attempt.id != id) {
+            attempt.task = Some(task.clone());
+        }
+        // The start of the process does not count as time of its first task.
+        if self.worker.task.replace(task).is_none() {
+            self.since = Instant::now();
+        }
+        self.show_running();
+    }
+
+    fn show_running(&self) {
+        let first = self.attempts.front().filter(|first| first.is_sent);
+        self.lane.set_running(first.and_then(|first| Some((first.task.clone()?, self.since))));
+    }
+
+    fn record_run(&self, id: AttemptId, took: Duration, has_failed: bool) {
+        let attempt = self.attempts.iter().find(|attempt| attempt.id == id);
+        if let Some(task) = attempt.and_then(|attempt| attempt.task.as_ref()) {
+            let now = Instant::now();
+            self.lane.record(task, now.checked_sub(took).unwrap_or(now), now, has_failed);
         }
     }
 
@@ -216,7 +250,10 @@ impl Python {
     }
 
     fn report_death(self, Death(report, why): Death) {
-        let cause = format!("process {} on node {} {why}", self.worker.pid, self.grant.here);
+        if let Some(first) = self.attempts.front().filter(|first| first.is_sent) {
+            self.record_run(first.id, self.since.elapsed(), true);
+        }
+        let cause = format!("process {} on node {} {why}", self.worker.pid, self.grant.node_name());
         let is_concurrent = self.grant.terms.role == Role::ConcurrentActor;
         // A process that is still alive can start further attempts until the kill takes effect.
         let is_alive = !self.worker.events.is_closed();

@@ -11,7 +11,7 @@ use crate::error::TaskError;
 use crate::value::Data;
 
 /// The version of these frames, which a process states in its `Hello`.
-const VERSION: u64 = 2;
+const VERSION: u64 = 3;
 /// Kind, id, argument, number of inputs, number of references, length of the data.
 const HEADER_BYTES: usize = 1 + 8 + 8 + 4 + 4 + 8;
 
@@ -64,6 +64,9 @@ pub(super) enum Kind {
     Feature,
     /// From a worker, a question to its driver. From a driver, the answer.
     Ask,
+    /// An attempt has begun. The data is the name of its task, and of the following ones until the next
+    /// such frame.
+    Began,
 }
 
 /// What a node sends: kind, id, and the length of the values that follow.
@@ -106,7 +109,7 @@ pub(super) struct Reader {
 }
 
 impl Kind {
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 23] = [
         Self::Hello,
         Self::Plan,
         Self::Put,
@@ -129,6 +132,7 @@ impl Kind {
         Self::Environment,
         Self::Feature,
         Self::Ask,
+        Self::Began,
     ];
 }
 

@@ -47,9 +47,7 @@ pub(super) fn plan(owner: &Owner, jobs: &Jobs, json: &[u8]) -> Result<Plan, Task
         environment,
     } = options;
     let (job, has_environment) = jobs.get(environment)?;
-    // Python asks for a share of a GPU only, but a demand has to include some of its memory.
-    let device = if gpus > 0.0 { Demand::gpu(gpus).vram(1) } else { Demand::default() };
-    let demand = Demand { required_labels: labels, counters: resources, ..device };
+    let demand = Demand { required_labels: labels, counters: resources, ..Demand::gpu_share(gpus) };
     let demand = demand.cores(cpus).memory(memory);
     let demand = if has_environment { demand.label(Python::LABEL) } else { demand };
     demand.check().map_err(|why| TaskError::rejected(&name, why))?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mobula_actors::id::ActorId;
 use mobula_actors::{ActorRef, Fault, SpawnBoxed};
-use mobula_environments::Installed;
+use mobula_environments::{Installed, SAFE_PATH};
 use mobula_node::Node;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -25,9 +25,7 @@ use crate::limits::{READ_TIMEOUT, WORKER_IDLE};
 use crate::owner::Owner;
 use crate::protocol::JobMsg;
 
-/// The working directory is taken off the path, so that its files cannot replace the package.
-const PROGRAM: &str = "import sys; sys.path = [p for p in sys.path if p]; \
-                       from mobula._tasks.worker import main; main()";
+const PROGRAM: &str = "from mobula._tasks.worker import main; main()";
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Pool {
@@ -55,7 +53,7 @@ impl Pool {
         if let Some(worker) = key(grant).and_then(|key| self.take_idle(key, grant.memory_bytes)) {
             return Ok(worker);
         }
-        let here = |why: &dyn Display| format!("node {}: {why}", grant.here);
+        let here = |why: &dyn Display| format!("node {}: {why}", grant.node_name());
         let rejected = |why: &dyn Display| TaskError::rejected("in Python", here(why));
         let job = grant.terms.job.as_ref().ok_or_else(|| rejected(&"the lease has no driver"))?;
         let node = grant.node.upgrade().ok_or(TaskError::Stopped)?;
@@ -140,7 +138,10 @@ fn key(grant: &Grant) -> Option<Key> {
 fn command(installed: &Installed) -> Command {
     let mut command = Command::new(installed.interpreter.clone().unwrap_or_default());
     // `-u` also keeps C code from buffering its output.
-    command.args(["-u", "-c", PROGRAM]).env_clear().envs(Installed::inherited());
+    command
+        .args(["-u", "-c", &[SAFE_PATH, PROGRAM].concat()])
+        .env_clear()
+        .envs(Installed::inherited());
     installed.apply(&mut command);
     command
 }

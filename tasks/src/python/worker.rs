@@ -40,10 +40,14 @@ pub(super) struct Worker {
     pub(super) group: ProcessGroup,
     pub(super) outbox: Arc<Outbox>,
     pub(super) terminal: Terminal,
+    /// The name of the task that it has begun last.
+    pub(super) task: Option<Arc<str>>,
     pub(super) events: mpsc::UnboundedReceiver<Event>,
 }
 
 pub(super) enum Event {
+    /// This attempt and the following ones are tasks of this name.
+    Began(AttemptId, Arc<str>),
     Finished(AttemptId, Result<Value, TaskError>, Duration),
     Returned(AttemptId),
     Waiting(AttemptId),
@@ -106,7 +110,7 @@ impl Worker {
             connection.run(child, [writer, output], unwanted).await;
             drop(needs);
         });
-        Ok(Self { pid, group, outbox, terminal, events })
+        Ok(Self { pid, group, outbox, terminal, task: None, events })
     }
 }
 
@@ -175,6 +179,10 @@ impl Connection {
             Kind::Result => {
                 self.terminal.task_ended();
                 self.report(Event::Finished(id, self.client.value(&frame), took));
+            }
+            Kind::Began => {
+                let name = frame.inline().map(|name| String::from_utf8_lossy(name));
+                self.report(Event::Began(id, name.unwrap_or_default().into()));
             }
             Kind::Failure => self.record_failure(&frame),
             Kind::Raised => {
