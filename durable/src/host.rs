@@ -16,6 +16,8 @@ use crate::runtime::{Runtime, label};
 pub(crate) trait Behaviour: Send + Sync + 'static {
     type Msg: Protocol;
 
+    const IS_WORKFLOW: bool = false;
+
     fn serve<'a>(
         &'a self,
         run: &'a mut Run,
@@ -39,6 +41,7 @@ pub(crate) fn stuck() -> Why {
 
 pub(crate) trait Host: Send + Sync {
     fn kind(&self) -> &str;
+    fn is_workflow(&self) -> bool;
     fn register(&self, builder: NodeBuilder) -> NodeBuilder;
     fn start(&self, runtime: &Arc<Runtime>, node: Option<&Node>) -> Result<(), Fault>;
     /// Returns whether the actor had to be activated.
@@ -65,6 +68,10 @@ struct Hosted<B: Behaviour> {
 impl<B: Behaviour> Host for Hosted<B> {
     fn kind(&self) -> &str {
         &self.kind
+    }
+
+    fn is_workflow(&self) -> bool {
+        B::IS_WORKFLOW
     }
 
     fn register(&self, builder: NodeBuilder) -> NodeBuilder {

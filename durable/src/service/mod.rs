@@ -1,5 +1,6 @@
 //! The service that hosts entities, workflows and sinks on a node.
 
+mod details;
 mod node;
 mod protocol;
 mod started;
@@ -15,6 +16,7 @@ use futures::future::join_all;
 use mobula_actors::id::NodeId;
 use mobula_actors::observe::Gauge;
 use mobula_actors::{Fault, SpawnBoxed, Wire};
+use mobula_keyed::sharding::{Directory, shard_of};
 use mobula_net::Verb;
 use mobula_node::{Extension, NoNode, Node, NodeBuilder, StatusTable, WeakNode};
 use tokio::runtime::Handle;
@@ -29,6 +31,7 @@ use crate::entity::runner::Entities;
 use crate::host::{Host, host};
 use crate::journal::Journal;
 use crate::limits::SINK_BACKLOG_DEFAULT;
+use crate::runtime::label;
 use crate::sink::{self, Effect, Sink};
 use crate::time::Clock;
 use crate::upkeep;
@@ -189,6 +192,19 @@ impl Extension for Durable {
             tables.extend(status::workflows(&self.journal).await);
         }
         tables
+    }
+
+    async fn details(&self, name: &str) -> Vec<StatusTable> {
+        let node = self.started.get().and_then(|started| started.runtime.node());
+        let Some(node) = node else { return Vec::new() };
+        // Of the nodes with a kind, only the owner of the name reads the journal.
+        let owns = |kind| Directory::of(&node, &label(kind)).owns(shard_of(name));
+        let hosts = self.hosts.iter().filter(|host| owns(host.kind()));
+        let reads: Vec<_> =
+            hosts.map(|host| details::tables(&self.journal, &**host, name)).collect();
+        let tables = tokio::time::timeout(status::LIST_TIMEOUT, join_all(reads)).await;
+        // Trouble with the database is in the table of the journal.
+        tables.unwrap_or_default().into_iter().flatten().flatten().collect()
     }
 
     fn report_metrics(&self) {

@@ -10,12 +10,12 @@ use crate::inspect::Summary;
 use crate::journal::Journal;
 use crate::runtime::Runtime;
 use crate::status::Status;
-use crate::time::duration;
+use crate::time::{Millis, duration};
 
 /// The duration of a transaction from which the database counts as slow.
 const SLOW: Duration = Duration::from_secs(1);
 /// How long the dashboard waits for the list of workflows.
-const LIST_TIMEOUT: Duration = Duration::from_millis(800);
+pub(super) const LIST_TIMEOUT: Duration = Duration::from_millis(800);
 /// The number of workflows that the dashboard lists for each status.
 const LISTED_MAX: u32 = 25;
 
@@ -76,10 +76,13 @@ pub(super) async fn workflows(journal: &Journal) -> Option<StatusTable> {
     for Summary { id, kind, status, reason, remedy, since_ms, .. } in overview.actors {
         let reason =
             if status <= Status::Failing { StatusValue::Warning(reason) } else { reason.into() };
-        let since = since_ms.map(|time| SystemTime::UNIX_EPOCH + duration(time));
-        let since = since.map_or_else(|| "".into(), StatusValue::Time);
+        let since = since_ms.map(time).into();
         let remedy = remedy.unwrap_or_default().into();
         table.push([id.into(), kind.into(), status.as_str().into(), reason, remedy, since]);
     }
     Some(table)
+}
+
+pub(super) fn time(time: Millis) -> StatusValue {
+    StatusValue::Time(SystemTime::UNIX_EPOCH + duration(time))
 }

@@ -38,6 +38,8 @@ struct Workflows {
 impl Behaviour for Workflows {
     type Msg = FlowMsg;
 
+    const IS_WORKFLOW: bool = true;
+
     fn serve<'a>(
         &'a self,
         run: &'a mut Run,
