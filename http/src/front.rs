@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use http_body_util::Limited;
 use hyper::body::{Body, Incoming};
 use tower_service::Service;
-use tracing::{Instrument, Level, Span};
+use tracing::{Instrument, Level};
 
 use crate::error::HttpError;
 use crate::limits::Limits;
@@ -20,6 +20,7 @@ use crate::metrics::Metrics;
 use crate::sites::Sites;
 use crate::timeouts::Timed;
 use crate::tokens::Tokens;
+use crate::trace;
 
 /// The header that identifies a request to its handler, in its response and in the access log. An
 /// id of up to 128 bytes from the client is kept.
@@ -37,6 +38,7 @@ pub(crate) struct Front {
     pub(crate) metrics: Option<Metrics>,
     pub(crate) ready_checks: Vec<ReadyCheck>,
     pub(crate) alive_checks: Vec<ReadyCheck>,
+    pub(crate) begins_traces: bool,
     pub(crate) is_draining: AtomicBool,
 }
 
@@ -52,9 +54,10 @@ impl Front {
         let mut response = match self.probe(&request).or_else(|| self.refuse(&request)) {
             Some(response) => response,
             None => {
-                let span = trace_span(&request);
+                let span = trace::span(&request, self.begins_traces);
                 let routed = self.router.clone().call(self.limit(request, peer));
-                routed.instrument(span).await.unwrap_or_else(|never| match never {})
+                let Ok(response) = routed.instrument(span.clone()).await;
+                trace::until_end(response, span)
             }
         };
         if let Some(entry) = &mut entry {
@@ -136,13 +139,6 @@ fn identify(headers: &mut HeaderMap) -> HeaderValue {
             id
         }
     }
-}
-
-/// Returns a span that continues the client's trace, if it has sent one (W3C Trace Context).
-fn trace_span(request: &Request<Incoming>) -> Span {
-    let parent = request.headers().get("traceparent").and_then(|value| value.to_str().ok());
-    let Some(traceparent) = parent else { return Span::none() };
-    tracing::info_span!(target: "mobula::http", "request", traceparent, path = request.uri().path())
 }
 
 /// A line of the access log. It is written on drop, and so also if the client has left.

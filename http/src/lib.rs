@@ -33,6 +33,7 @@ mod sites;
 mod timeouts;
 mod tls;
 mod tokens;
+mod trace;
 
 /// The version of `axum` that the listener serves.
 pub use axum;

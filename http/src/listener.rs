@@ -37,6 +37,7 @@ pub struct Listener {
     origins: Vec<String>,
     hosts: Vec<String>,
     compresses: bool,
+    begins_traces: bool,
     limits: Limits,
     metrics: Option<Metrics>,
     ready_checks: Vec<ReadyCheck>,
@@ -54,6 +55,7 @@ impl Listener {
             origins: Vec::new(),
             hosts: Vec::new(),
             compresses: false,
+            begins_traces: false,
             limits: Limits::default(),
             metrics: None,
             ready_checks: Vec::new(),
@@ -98,6 +100,12 @@ impl Listener {
     /// Compresses responses for clients that accept gzip, except images and event streams.
     pub fn compression(self) -> Self {
         Self { compresses: true, ..self }
+    }
+
+    /// Gives every request a `tracing` span. By default, only those with the header `traceparent` get
+    /// one. The routes of a service do this by themselves if their node exports traces.
+    pub fn begin_traces(self) -> Self {
+        Self { begins_traces: true, ..self }
     }
 
     /// Replaces the default limits.
@@ -145,6 +153,7 @@ impl Listener {
             metrics,
             ready_checks,
             alive_checks,
+            begins_traces,
             ..
         } = self;
         let tls = tls_files.map(|(chain, key)| reloaded(move || tls::acceptor(&chain, &key)));
@@ -165,6 +174,7 @@ impl Listener {
             metrics,
             ready_checks,
             alive_checks,
+            begins_traces,
             is_draining,
         };
         Ok(Server::spawn(bound, front, tls))

@@ -43,6 +43,6 @@ pub use dashboard::Dashboard;
 pub use error::OperateError;
 pub use extensions::{OperateBuilder, OperateNode};
 #[cfg(feature = "otlp")]
-pub use otlp::{OtlpExporter, OtlpLayer, traceparent};
+pub use otlp::{OtlpExporter, OtlpLayer, traceparent, tracestate};
 pub use recorder::{LogLayer, Recorder};
 pub use scaling::{Autoscaler, Instance, Provider, providers};

@@ -12,14 +12,15 @@ use tracing_subscriber::registry::{LookupSpan, SpanRef};
 
 use super::context::SpanContext;
 use super::queue::Queue;
-use super::span::{Fields, SpanData};
+use super::span::{Fields, Parent, SpanData};
 
 const EVENTS_MAX: usize = 32;
 const LINKS_MAX: usize = 128;
 
 /// A `tracing` layer that records spans for an [`OtlpExporter`](crate::OtlpExporter).
 ///
-/// A span that is created with a field `traceparent` continues the trace of that W3C header.
+/// A span that is created with a field `traceparent` continues the trace of that W3C header, and
+/// passes on its field `tracestate`.
 pub struct OtlpLayer {
     pub(super) queue: Arc<Queue>,
     pub(super) sample_ratio: f64,
@@ -49,7 +50,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for OtlpLayer {
             if data.parent_id.is_none() && data.handler().is_some() {
                 data.set_parent(cause);
             } else if data.links.len() < LINKS_MAX {
-                data.links.push(cause);
+                data.links.push(cause.0);
             }
         });
     }
@@ -84,14 +85,24 @@ impl fmt::Debug for OtlpLayer {
 /// continue its trace. Returns `None` outside of a span, and without an [`OtlpLayer`].
 #[must_use]
 pub fn traceparent() -> Option<String> {
-    let context = Span::current().with_subscriber(|(id, dispatch)| {
-        context_of(dispatch.downcast_ref::<Registry>()?.span(id))
-    });
-    context.flatten().map(|context| context.to_string())
+    current().map(|(context, _)| context.to_string())
 }
 
-fn context_of<'a>(span: Option<SpanRef<'a, impl LookupSpan<'a>>>) -> Option<SpanContext> {
-    Some(span?.extensions().get::<SpanData>()?.context)
+/// Returns the W3C header `tracestate` to send along with [`traceparent`]: the one with which the
+/// trace of the current span has entered this process, if any.
+#[must_use]
+pub fn tracestate() -> Option<String> {
+    current()?.1.map(|state| state.to_string())
+}
+
+fn current() -> Option<Parent> {
+    Span::current().with_subscriber(|(id, dispatch)| {
+        context_of(dispatch.downcast_ref::<Registry>()?.span(id))
+    })?
+}
+
+fn context_of<'a>(span: Option<SpanRef<'a, impl LookupSpan<'a>>>) -> Option<Parent> {
+    span?.extensions().get::<SpanData>().map(|data| (data.context, data.state.clone()))
 }
 
 fn update<'a>(span: Option<SpanRef<'a, impl LookupSpan<'a>>>, change: impl FnOnce(&mut SpanData)) {

@@ -13,14 +13,13 @@ use std::sync::{Arc, mpsc};
 use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, protocol};
 use mobula_net::Verb;
-use mobula_node::{Extension, Node, WeakNode, extension};
+use mobula_node::{Extension, Member, Node, WeakNode, extension};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use crate::report::node_name;
 use client::Client;
-pub use layer::{OtlpLayer, traceparent};
+pub use layer::{OtlpLayer, traceparent, tracestate};
 use queue::Queue;
 use span::Fields;
 
@@ -85,7 +84,7 @@ impl OtlpExporter {
     }
 
     fn resource(&self, node: &Node) -> Fields {
-        let name = node.members().first().map(|me| node_name(me.node, &me.labels));
+        let name = node.members().first().map(Member::name);
         let instance = ("service.instance.id", name.unwrap_or_default());
         Fields([("service.name", self.service_name.clone()), instance].into())
     }

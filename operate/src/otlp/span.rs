@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
@@ -15,9 +16,14 @@ const SPAN_KIND_INTERNAL: u8 = 1;
 const SPAN_KIND_SERVER: u8 = 2;
 const STATUS_CODE_ERROR: u8 = 2;
 
+/// What a span passes on to its children: its context and its `tracestate`.
+pub(super) type Parent = (SpanContext, Option<Arc<str>>);
+
 pub(super) struct SpanData {
     pub(super) name: &'static str,
     pub(super) context: SpanContext,
+    /// The header `tracestate` with which the trace has entered this process.
+    pub(super) state: Option<Arc<str>>,
     pub(super) parent_id: Option<u64>,
     pub(super) start: SystemTime,
     pub(super) end: SystemTime,
@@ -44,6 +50,7 @@ impl SpanData {
         Self {
             name,
             context,
+            state: None,
             parent_id: None,
             start: now,
             end: now,
@@ -54,13 +61,15 @@ impl SpanData {
         }
     }
 
-    pub(super) fn set_parent(&mut self, parent: SpanContext) {
+    pub(super) fn set_parent(&mut self, (parent, state): Parent) {
+        self.state = state;
         self.context = SpanContext { span_id: self.context.span_id, ..parent };
         self.parent_id = Some(parent.span_id);
     }
 
-    pub(super) fn remote_parent(&self) -> Option<SpanContext> {
-        SpanContext::parse(self.fields.0.get("traceparent")?)
+    pub(super) fn remote_parent(&self) -> Option<Parent> {
+        let context = SpanContext::parse(self.fields.0.get("traceparent")?)?;
+        Some((context, self.fields.0.get("tracestate").map(|state| state.as_str().into())))
     }
 
     /// Returns the type of the actor, if this is the span of a handler.
@@ -71,7 +80,9 @@ impl SpanData {
     fn encode(&self) -> Value {
         let mut span = encode_ids(&self.context);
         span["name"] = self.handler().map_or_else(|| self.name.into(), text::type_name).into();
-        span["kind"] = self.remote_parent().map_or(SPAN_KIND_INTERNAL, |_| SPAN_KIND_SERVER).into();
+        let is_server = self.remote_parent().is_some()
+            || self.fields.0.get("otel.kind").is_some_and(|kind| kind == "server");
+        span["kind"] = if is_server { SPAN_KIND_SERVER } else { SPAN_KIND_INTERNAL }.into();
         span["startTimeUnixNano"] = encode_time(self.start);
         span["endTimeUnixNano"] = encode_time(self.end);
         span["attributes"] = self.fields.encode();
@@ -79,6 +90,9 @@ impl SpanData {
         span["links"] = self.links.iter().map(encode_ids).collect();
         if let Some(parent_id) = self.parent_id {
             span["parentSpanId"] = format!("{parent_id:016x}").into();
+        }
+        if let Some(state) = &self.state {
+            span["traceState"] = (**state).into();
         }
         if self.has_error {
             span["status"] = json!({ "code": STATUS_CODE_ERROR });

@@ -1,17 +1,25 @@
 //! Traces of real processes, as a collector receives them.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
 
+use axum::body::Body;
 use axum::http::StatusCode;
-use axum::routing::post;
+use axum::routing::{get, post};
 use axum::{Json, Router};
+use futures::{StreamExt, stream};
 use mobula_http::{Listener, Server};
-use mobula_node::Node;
-use mobula_operate::OtlpExporter;
+use mobula_node::{Node, testing};
+use mobula_operate::{OtlpExporter, tracestate};
+use mobula_serve::Http;
 use parking_lot::Mutex;
 use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tracing_subscriber::prelude::*;
 
 use crate::support::{Cluster, eventually};
 
@@ -54,6 +62,46 @@ async fn a_request_through_five_actors_on_three_nodes_is_one_trace() {
     assert_eq!(spans.iter().map(|(node, _)| node).collect::<BTreeSet<_>>().len(), 3);
     let (_, failed) = spans.iter().find(|(_, span)| span["status"]["code"] == 2).unwrap();
     assert_eq!(failed["events"][0]["name"], "the end of the chain");
+}
+
+#[tokio::test]
+async fn a_request_begins_or_continues_a_trace_and_its_span_lasts_as_long_as_its_stream() {
+    let spans = Spans::default();
+    let collector = collector(spans.clone()).await;
+    let exporter = OtlpExporter::new(collector.url());
+    let subscriber = tracing_subscriber::registry().with(exporter.layer(1.0));
+    let _subscribed = tracing::subscriber::set_default(subscriber);
+    let node = Node::builder().with(exporter).start().await.unwrap();
+    // The answer has the state for an outgoing request, and then the time at which the stream ends.
+    let answer = async || {
+        let state = tracing::info_span!("inner").in_scope(tracestate).unwrap_or_default();
+        let end = async { SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos().to_string() };
+        let parts = stream::iter([state + "|"]).chain(stream::once(end));
+        Body::from_stream(parts.map(Ok::<_, Infallible>))
+    };
+    let routes = Http::new().merge(Router::new().route("/{name}", get(answer)));
+    let server = routes.listen("0").on(&node).start().await.unwrap();
+
+    let parent = format!("traceparent: 00-{0:032}-{0:016}-01\r\n", 7);
+    let continued = parent + "tracestate: a=1\r\ntracestate: b=2\r\n";
+    for (path, headers, state) in
+        [("/new", "tracestate: a=1\r\n", ""), ("/old", &continued, "a=1,b=2")]
+    {
+        let (mut client, mut text) =
+            (TcpStream::connect(server.address()).await.unwrap(), String::new());
+        client.write_all(format!("GET {path} HTTP/1.0\r\n{headers}\r\n").as_bytes()).await.unwrap();
+        client.read_to_string(&mut text).await.unwrap();
+        let (passed_on, end) = text.split_once("\r\n\r\n").unwrap().1.split_once('|').unwrap();
+        let span = testing::eventually(async || {
+            let has_path =
+                |(_, span): &&(String, Value)| span["attributes"].to_string().contains(path);
+            spans.lock().iter().find(has_path).map(|(_, span)| span.clone())
+        })
+        .await;
+        assert_eq!((passed_on, span["traceState"].as_str().unwrap_or_default()), (state, state));
+        assert_eq!(span["traceId"] == format!("{:032}", 7), path == "/old");
+        assert!(span["kind"] == 2 && span["endTimeUnixNano"].as_str().unwrap() >= end, "{span}");
+    }
 }
 
 #[tokio::test]
