@@ -1,14 +1,14 @@
-//! Connecting to a running cluster as an observer.
+//! Connecting to a running cluster as a client.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use mobula_net::{Rights, Verb};
+use mobula_net::{Identity, Rights, Verb};
 use mobula_node::{Node, NodeBuilder, NodeConfig, Observer, ObserverError};
 
-use crate::launched::STATE_DEFAULT;
+use crate::launched::{Launched, STATE_DEFAULT};
 use crate::ticket::{INVITATION_VARIABLE, Ticket};
 
 /// The help text of subcommands that take [`ObserveArgs`].
@@ -19,36 +19,80 @@ own key (`mobula keygen`) and a certificate for it (`mobula admit PEER --may mem
 Nodes that do not reply in time are listed. ADDRESS is an address that a node's program gets from
 `node.addresses()`. If several are given, the first node that answers is used.
 
-  mobula status /ip4/10.0.0.1/tcp/7000/p2p/12D3... --key observer.key --certificate observer.cert";
+  mobula status --address /ip4/10.0.0.1/tcp/7000/p2p/12D3... --key observer.key --certificate observer.cert";
 
-/// The node to connect to, and the identity to use.
-#[derive(Clone, Debug, Args)]
-#[command(group = ArgGroup::new("cluster").required(!has_default_cluster()))]
-pub struct ObserveArgs {
-    /// The address of a node, /ip4/HOST/tcp/PORT/p2p/KEY.
-    #[arg(value_name = "ADDRESS", group = "cluster", requires_all = ["key", "membership"])]
-    addresses: Vec<String>,
-    /// The state directory of `mobula run` or `mobula up`, by default .mobula.
-    #[arg(long, value_name = "DIR", group = "cluster", conflicts_with_all = ["key", "membership", "revocations"])]
+/// The flags with which a client finds its cluster, and proves that it is a member.
+#[derive(Clone, Debug, Default, Args)]
+#[command(next_help_heading = "Cluster", group = ArgGroup::new("nodes").multiple(true))]
+pub struct ConnectArgs {
+    /// The state directory of `mobula run` or `mobula up`. By default MOBULA_INVITATION is used, or else .mobula.
+    #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
-    /// The secret key of this observer. It must not be the key of a running node.
-    #[arg(long, value_name = "FILE", requires = "addresses")]
+    /// The address of a node, /ip4/HOST/tcp/PORT/p2p/KEY. By default those in the state directory.
+    #[arg(long, group = "nodes")]
+    address: Vec<String>,
+    /// A secret key that no running node or command uses. By default one is made and admitted.
+    #[arg(long, value_name = "FILE", requires_all = ["nodes", "membership"])]
     key: Option<PathBuf>,
     /// The certificate for that key.
     #[arg(long, value_name = "FILE", group = "membership", requires = "key")]
     certificate: Option<PathBuf>,
     /// The allowlist, in a cluster without certificates.
-    #[arg(long, alias = "allowlist", value_name = "FILE", group = "membership", requires = "key")]
-    members: Option<PathBuf>,
+    #[arg(long, alias = "members", value_name = "FILE", group = "membership", requires = "key")]
+    allowlist: Option<PathBuf>,
     /// The revocation list, as written by `mobula revoke`.
-    #[arg(long, value_name = "FILE", conflicts_with = "members", requires = "key")]
+    #[arg(long, value_name = "FILE", conflicts_with = "allowlist", requires = "key")]
     revocations: Option<PathBuf>,
+}
+
+/// The flags of a subcommand that asks a cluster one question.
+#[derive(Clone, Debug, Args)]
+#[command(group = ArgGroup::new("some_cluster")
+    .args(["addresses", "address", "state"])
+    .multiple(true)
+    .required(!has_default_cluster()))]
+pub struct ObserveArgs {
+    /// The same as --address, together with --key.
+    #[arg(value_name = "ADDRESS", group = "nodes", requires = "key", conflicts_with = "state")]
+    addresses: Vec<String>,
     /// Time to wait for replies, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=600))]
     timeout: u64,
     /// Print the result as one JSON object.
     #[arg(long)]
     pub json: bool,
+    #[command(flatten)]
+    cluster: ConnectArgs,
+}
+
+impl ConnectArgs {
+    /// Returns the flags for the cluster of a state directory.
+    #[must_use]
+    pub fn of_state(state: PathBuf) -> Self {
+        Self { state: Some(state), ..Self::default() }
+    }
+
+    /// Returns the builder of a client, which gets `rights` if its certificate is made here.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the key cannot be read, or if the state directory has no cluster.
+    pub fn builder(&self, rights: Rights) -> Result<NodeBuilder, String> {
+        let Some(key) = &self.key else { return self.admitted(rights) };
+        let mut config = NodeConfig::default();
+        (config.join, config.certificate_file) = (self.address.clone(), self.certificate.clone());
+        (config.allowlist_file, config.revocations_file) =
+            (self.allowlist.clone(), self.revocations.clone());
+        Ok(Node::builder().key(load(key)?).config(config))
+    }
+
+    fn admitted(&self, rights: Rights) -> Result<NodeBuilder, String> {
+        if self.address.is_empty() {
+            return Ticket::find(self.state.as_deref(), rights).map(Ticket::builder);
+        }
+        let state = self.state.clone().unwrap_or_else(|| STATE_DEFAULT.into());
+        Launched { state, addresses: self.address.clone() }.admit(rights)
+    }
 }
 
 impl ObserveArgs {
@@ -63,27 +107,9 @@ impl ObserveArgs {
     ///
     /// Fails if the key file does not exist, or if the state directory has no cluster.
     pub fn builder(&self) -> Result<NodeBuilder, String> {
-        let Some(key) = &self.key else {
-            return Ticket::find(self.state.as_deref(), Rights::of([Verb::Members]))
-                .map(Ticket::builder);
-        };
-        if !key.exists() {
-            let key = key.display();
-            return Err(format!(
-                "{key}: the key file does not exist: create one with `mobula keygen`"
-            ));
-        }
-        let mut peer = Node::builder().key_file(key).join(self.addresses.clone());
-        if let Some(file) = &self.certificate {
-            peer = peer.certificate(file);
-        }
-        if let Some(file) = &self.members {
-            peer = peer.allowlist_file(file);
-        }
-        if let Some(file) = &self.revocations {
-            peer = peer.revocations(file);
-        }
-        Ok(peer)
+        let mut cluster = self.cluster.clone();
+        cluster.address.extend(self.addresses.iter().cloned());
+        cluster.builder(Rights::of([Verb::Members]))
     }
 
     /// Connects as an observer and runs `query` with the timeout, blocking the calling thread.
@@ -100,6 +126,16 @@ impl ObserveArgs {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(runtime.block_on(async { query(&peer.observe(timeout).await?, timeout).await })?)
     }
+}
+
+fn load(key: &Path) -> Result<Identity, String> {
+    let file = key.display();
+    if !key.exists() {
+        return Err(format!(
+            "{file}: the key file does not exist: create one with `mobula keygen`"
+        ));
+    }
+    Identity::load(key).map_err(|error| format!("{file}: {error}"))
 }
 
 fn has_default_cluster() -> bool {

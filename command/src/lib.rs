@@ -6,13 +6,15 @@
 mod connect;
 mod launched;
 mod member;
+mod needs;
 mod output;
-mod size;
 mod ticket;
+mod values;
 
-pub use connect::{OBSERVE_HELP, ObserveArgs};
+pub use connect::{ConnectArgs, OBSERVE_HELP, ObserveArgs};
 pub use launched::{Launched, PYTHON_MARK, STATE_DEFAULT};
 pub use member::{MemberArgs, learn_members, local_address_towards, python_beside_program};
+pub use needs::Needs;
 pub use output::{print, silent_text, table};
-pub use size::size;
 pub use ticket::{INVITATION_VARIABLE, Ticket};
+pub use values::{amount, name_and_value, size};

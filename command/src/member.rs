@@ -26,10 +26,10 @@ pub struct MemberArgs {
     #[arg(long, value_name = "FILE")]
     certificate: Option<PathBuf>,
     /// The allowlist, in a cluster without certificates.
-    #[arg(long, alias = "allowlist", value_name = "FILE", conflicts_with = "certificate")]
-    members: Option<PathBuf>,
+    #[arg(long, alias = "members", value_name = "FILE", conflicts_with = "certificate")]
+    allowlist: Option<PathBuf>,
     /// The revocation list, as written by `mobula revoke`.
-    #[arg(long, value_name = "FILE", conflicts_with = "members")]
+    #[arg(long, value_name = "FILE", conflicts_with = "allowlist")]
     revocations: Option<PathBuf>,
     /// The name of the node in the dashboard, which becomes its label node=NAME.
     #[arg(long)]
@@ -55,7 +55,7 @@ impl MemberArgs {
         (config.name, config.labels) = (flags.name, flags.label);
         (config.listen, config.announce, config.join) = (flags.listen, flags.announce, flags.join);
         (config.key_file, config.certificate_file) = (flags.key, flags.certificate);
-        (config.allowlist_file, config.revocations_file) = (flags.members, flags.revocations);
+        (config.allowlist_file, config.revocations_file) = (flags.allowlist, flags.revocations);
         Ok(config)
     }
 }

@@ -24,7 +24,7 @@ from ._tasks import features, parcel
 from ._tasks.driver import cluster_session
 from ._tasks.environment import Setup
 from ._tasks.errors import MobulaError, SerializationError
-from ._tasks.node import OWN_GROUP, find_binary
+from ._tasks.node import OWN_GROUP, find_binary, one_key_file
 from ._tasks.options import parse_bytes
 from ._tasks.session import Session
 from ._tasks.signatures import Signature
@@ -172,17 +172,20 @@ class Pipeline:
         gpus: int = 0,
         address: str | Sequence[str] = (),
         listen: str | None = None,
-        key: Path | None = None,
+        key_file: Path | None = None,
         certificate: Path | None = None,
+        key: Path | None = None,
     ) -> Report:
         """Runs the job, or continues it if the folder has a part of it. Raises `PipelineError` if it fails.
 
         This machine reads and writes. The stages run on the cluster of this program, if it has one of
-        `mobula node`. Otherwise, and with any of the last five arguments, the job has a node of its own.
+        `mobula node`. Otherwise, and with any argument from `gpus` on, the job has a node of its own.
         That offers `gpus` GPUs, and shares the work with the nodes at `address` that run the same job.
+        `key` is an alias of `key_file`.
         """
+        key = one_key_file(key_file, key)
         if (address or listen) and not (key and certificate):
-            raise ValueError("a cluster needs `key` and `certificate`: see `mobula admit --help`")
+            raise ValueError("a cluster needs `key_file` and `certificate`: see `mobula admit --help`")
         session = (
             None if gpus or address or listen or key or certificate else cluster_session("mobula.code.stage")
         )

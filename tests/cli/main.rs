@@ -155,6 +155,20 @@ fn every_help_explains_the_model() {
 }
 
 #[test]
+fn limits_take_cores_and_gpus_as_other_commands_do_or_thousandths_as_before() {
+    let folder = Folder::new("limits");
+    folder.ok("keygen --cluster cluster.key");
+    let peer = folder.ok("keygen a.key");
+    let rights = |limits: &str| {
+        let said =
+            folder.ok(&format!("admit {peer} --key cluster.key --days 7 {limits} --out a.cert"));
+        said.split_once("may ask").unwrap().1.to_owned()
+    };
+    assert_eq!(rights("--cpus 1.5 --gpus 0.3"), rights("--cpu-milli 1500 --gpu-milli 300"));
+    assert_ne!(rights("--cpus 1.5"), rights("--cpus 2"));
+}
+
+#[test]
 fn what_was_granted_is_shown_and_never_more_than_the_giver_may() {
     let folder = Folder::new("grants");
     folder.ok("keygen --cluster cluster.key");
@@ -290,6 +304,7 @@ async fn a_cluster_is_looked_at_with_a_key_that_may_do_nothing_else() {
     }
     let text = folder.ok(&line("status", "eyes", ""));
     assert!(text.contains("labels zone=a") && text.contains("2 nodes, as"), "{text}");
+    assert!(folder.ok(&line("status --address", "eyes", "")).contains("2 nodes, as"));
     let trees = json(folder.ok(&line("tree", "eyes", "--json")));
     let lines: Vec<_> = trees["nodes"]
         .as_array()

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use bytesize::ByteSize;
 use clap::Args;
 use mobula_command::STATE_DEFAULT;
+use mobula_command::{amount, name_and_value};
 use mobula_net::Identity;
 use serde_json::json;
 
 use super::render;
-use super::submit::{cores, variable};
 use crate::error::{Context, OperateError, Result};
 use crate::launch::state::{CERTIFICATE_LIFETIME, StateDir};
 
@@ -25,13 +25,14 @@ pub struct ManifestArgs {
     /// The container image of `mobula`, or of a program that calls `Node::from_env()`.
     image: String,
     /// The number of nodes.
-    #[arg(short = 'n', long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    #[arg(short = 'n', long = "nodes", alias = "replicas", value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=1000))]
     replicas: u16,
     /// Add keys for this many nodes, and let the pods scale their own StatefulSet.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    #[arg(long = "max-nodes", alias = "max-replicas", value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
     max_replicas: Option<u16>,
     /// The cores of each node.
-    #[arg(long, alias = "cpu", value_name = "CORES", default_value_t = 1.0, value_parser = cores)]
+    #[arg(long, alias = "cpu", value_name = "CORES", default_value_t = 1.0, value_parser = amount)]
     cpus: f32,
     /// The NVIDIA GPUs of each node. Pass the same number to `node --gpus`.
     #[arg(long, value_name = "N", default_value_t = 0)]
@@ -40,7 +41,7 @@ pub struct ManifestArgs {
     #[arg(long, value_name = "PORT", value_parser = http_port)]
     http_port: Option<u16>,
     /// An environment variable of the nodes. May be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
     env: Vec<(String, String)>,
     /// The memory of each node.
     #[arg(long, value_name = "SIZE", default_value = "2GiB")]
@@ -56,7 +57,7 @@ pub struct ManifestArgs {
 pub(super) fn manifest(args: &ManifestArgs) -> Result<()> {
     let ManifestArgs { name, replicas, cpus, .. } = args;
     if args.max_replicas.is_some_and(|max| max < *replicas) {
-        return Err(OperateError::new("--max-replicas must not be less than --replicas"));
+        return Err(OperateError::new("--max-nodes must not be less than --nodes"));
     }
     // Kubernetes expands `$(NAME)` in arguments, and reduces `$$` to `$`.
     let literal: Vec<_> = args.args.iter().map(|arg| arg.replace('$', "$$")).collect();

@@ -31,7 +31,7 @@ pub struct OperateArgs {
     /// The least number of added nodes, or on Kubernetes of all pods [default: 0, or -n of the manifest].
     #[arg(long, value_name = "N", requires = "provider")]
     min_nodes: Option<usize>,
-    /// The largest such number [default: 8, or --max-replicas of the manifest].
+    /// The largest such number [default: 8, or --max-nodes of the manifest].
     #[arg(long, value_name = "N", requires = "provider")]
     max_nodes: Option<usize>,
     /// How long an added node must be idle before it is removed [default: 300].
@@ -45,7 +45,7 @@ enum Provider {
     Local,
     /// The spare hosts of `mobula up`.
     Ssh,
-    /// The pods of `mobula manifest --max-replicas`.
+    /// The pods of `mobula manifest --max-nodes`.
     Kubernetes,
 }
 
@@ -76,7 +76,7 @@ impl OperateArgs {
                 needs("MOBULA_SPARES", "mobula up").map(|_| Autoscaler::new(SshHosts))?
             }
             (Some(Provider::Kubernetes), _) => {
-                let name = needs("MOBULA_STATEFUL_SET", "mobula manifest --max-replicas N")?;
+                let name = needs("MOBULA_STATEFUL_SET", "mobula manifest --max-nodes N")?;
                 Autoscaler::new(Kubernetes::stateful_set(name))
             }
             (None, Some(program)) => Autoscaler::new(JsonCommand::new([program])),

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
+use mobula_command::ConnectArgs;
 
-use super::connect::ConnectArgs;
+use super::connect::observe;
 use super::{render, watch};
 use crate::error::{Context, OperateError, Result};
 use crate::pages::model::Page;
@@ -24,7 +25,7 @@ pub struct ProfileArgs {
 }
 
 pub(super) async fn profile(args: ProfileArgs) -> Result<()> {
-    let source = args.cluster.observe().await?;
+    let source = observe(&args.cluster).await?;
     let ids = watch::resolve(&source, Some(args.actor)).await?;
     let [id] = &ids[..] else {
         return Err(ids.join(", ")).context("several actors match; choose one");

@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use mobula_command::ConnectArgs;
 use mobula_command::{PYTHON_MARK, STATE_DEFAULT};
 use mobula_http::shutdown_signal;
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
-use super::connect::ConnectArgs;
+use super::connect::observe;
 use super::render::{self, note};
 use super::tail::Tail;
 use crate::Dashboard;
@@ -199,7 +200,7 @@ fn clear(state: &StateDir) -> Result<()> {
 
 async fn serve_dashboard(state: StateDir, port: u16) {
     let start = async {
-        let source = Arc::new(ConnectArgs::of(&state).observe().await?);
+        let source = Arc::new(observe(&ConnectArgs::of_state(state.path.clone())).await?);
         let server = match Dashboard::new(port.to_string()).serve(source.clone()).await {
             Ok(server) => server,
             Err(_) => Dashboard::new("0").serve(source.clone()).await?,

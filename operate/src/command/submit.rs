@@ -5,10 +5,10 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use bytesize::ByteSize;
 use clap::Args;
 use mobula_actors::demand::Demand;
 use mobula_actors::id::NodeId;
+use mobula_command::{ConnectArgs, Needs, name_and_value};
 use mobula_decisions::placement::Capacity;
 use mobula_environments::{Environment, Python, Recipe};
 use mobula_http::shutdown_signal;
@@ -16,7 +16,6 @@ use mobula_net::{Identity, Rights};
 use mobula_node::Node;
 use mobula_resources::store::ObjectRef;
 
-use super::connect::ConnectArgs;
 use super::job_client::{JobClient, POLL_INTERVAL};
 use super::render::{self, note};
 use crate::error::{Context, OperateError, Result};
@@ -29,18 +28,8 @@ const INTERRUPTED: u8 = 130;
 /// The arguments of `mobula submit`.
 #[derive(Debug, Args)]
 pub struct SubmitArgs {
-    /// The cores to reserve, such as 0.5.
-    #[arg(long, alias = "cpu", value_name = "CORES", default_value_t = 0.0, value_parser = cores)]
-    cpus: f32,
-    /// The share of one GPU to reserve, from 0 to 1. The job then sees only that GPU.
-    #[arg(long, value_name = "SHARE", default_value_t = 0.0, value_parser = gpu_share)]
-    gpus: f32,
-    /// The memory to reserve, such as 2GiB.
-    #[arg(long, value_name = "SIZE")]
-    memory: Option<ByteSize>,
-    /// A label that the node must have. May be repeated.
-    #[arg(long)]
-    label: Vec<String>,
+    #[command(flatten)]
+    needs: Needs,
     /// A file to copy into the working directory of the job. May be repeated.
     #[arg(long)]
     file: Vec<PathBuf>,
@@ -54,7 +43,7 @@ pub struct SubmitArgs {
     #[arg(long, value_name = "REQUIREMENT")]
     package: Vec<String>,
     /// An environment variable of the job and its tasks. May be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
     env: Vec<(String, String)>,
     /// How often to run the program again if it fails or its node dies.
     #[arg(long, value_name = "N", default_value_t = 0)]
@@ -78,7 +67,8 @@ pub struct SubmitArgs {
 }
 
 pub(super) async fn submit(args: SubmitArgs) -> Result<ExitCode> {
-    let builder = args.cluster.builder(Rights::all())?.capacity(Capacity::default()).visitor();
+    let builder = args.cluster.builder(Rights::all()).map_err(OperateError::new)?;
+    let builder = builder.capacity(Capacity::default()).visitor();
     let node = builder.start().await.map_err(OperateError::new)?;
     let result = execute(&node, &args).await;
     node.stop().await;
@@ -146,15 +136,13 @@ async fn spec(node: &Node, args: &SubmitArgs, replicas: Vec<NodeId>) -> Result<J
 }
 
 fn demand(args: &SubmitArgs, environment: &Environment) -> Demand {
-    // A share of a GPU has to include some of its memory.
-    let device = if args.gpus > 0.0 { Demand::gpu(args.gpus).vram(1) } else { Demand::default() };
-    let demand = device.cores(args.cpus).memory(args.memory.map_or(0, |size| size.0));
+    let demand = args.needs.demand();
     let needs = [
-        (jobs::LABEL, args.gpus > 0.0 || !environment.is_empty()),
+        (jobs::LABEL, demand.needs_device() || !environment.is_empty()),
         (Python::LABEL, environment.has_packages()),
     ];
     let needed = needs.into_iter().filter_map(|(label, is_needed)| is_needed.then_some(label));
-    args.label.iter().map(String::as_str).chain(needed).fold(demand, Demand::label)
+    needed.fold(demand, Demand::label)
 }
 
 async fn upload(node: &Node, path: &Path) -> Result<(String, ObjectRef)> {
@@ -191,21 +179,4 @@ fn print(Chunk { stream, bytes, .. }: &Chunk) -> Result<ControlFlow<()>> {
             std::io::stderr().write_all(bytes).map(ControlFlow::Continue).context("standard error")
         }
     }
-}
-
-pub(super) fn cores(text: &str) -> Result<f32, &'static str> {
-    text.parse()
-        .ok()
-        .filter(|cores| (0.0..1e6).contains(cores))
-        .ok_or("expected a number of cores, such as 0.5")
-}
-
-pub(super) fn variable(text: &str) -> Result<(String, String), &'static str> {
-    let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
-    parts.map(|(name, value)| (name.into(), value.into())).ok_or("expected NAME=VALUE")
-}
-
-fn gpu_share(text: &str) -> Result<f32, &'static str> {
-    let share = text.parse().ok().filter(|share| (0.0..=1.0).contains(share));
-    share.ok_or("expected a share of one GPU, from 0 to 1; a job cannot reserve several")
 }

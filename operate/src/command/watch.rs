@@ -9,10 +9,11 @@ use std::time::Duration;
 use clap::Args;
 use mobula_actors::SpawnBoxed;
 use mobula_actors::id::NodeId;
+use mobula_command::ConnectArgs;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use super::connect::ConnectArgs;
+use super::connect::observe;
 use super::render;
 use crate::error::{OperateError, Result};
 use crate::pages::why::Evidence;
@@ -33,10 +34,10 @@ pub struct DashArgs {
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8300")]
     listen: String,
     /// The certificate chain for HTTPS, in PEM format.
-    #[arg(long, value_name = "FILE", requires = "tls_key")]
-    tls_certificate: Option<PathBuf>,
+    #[arg(long, alias = "tls-certificate", value_name = "FILE", requires = "tls_key")]
+    tls_cert: Option<PathBuf>,
     /// The key of that certificate.
-    #[arg(long, value_name = "FILE", requires = "tls_certificate")]
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
     /// The tokens with which visitors sign in, one on each line.
     #[arg(long, value_name = "FILE")]
@@ -93,13 +94,13 @@ pub struct WhyArgs {
 
 pub(super) async fn dash(args: DashArgs) -> Result<()> {
     let mut dashboard = Dashboard::new(args.listen);
-    if let Some((certificate, key)) = args.tls_certificate.zip(args.tls_key) {
+    if let Some((certificate, key)) = args.tls_cert.zip(args.tls_key) {
         dashboard = dashboard.tls(certificate, key);
     }
     if let Some(tokens) = args.tokens {
         dashboard = dashboard.tokens(tokens);
     }
-    let source = Arc::new(args.cluster.observe().await?);
+    let source = Arc::new(observe(&args.cluster).await?);
     let server = dashboard.serve(source.clone()).await?;
     Handle::current().spawn_boxed(async move { source.track_members().await });
     render::note(&format!("the dashboard is at {}", server.url()));
@@ -107,7 +108,7 @@ pub(super) async fn dash(args: DashArgs) -> Result<()> {
 }
 
 pub(super) async fn top(args: TopArgs) -> Result<()> {
-    let source = args.cluster.observe().await?;
+    let source = observe(&args.cluster).await?;
     let name = match args.by {
         Some(_) => PageName::Actors,
         None if args.services => PageName::Tables,
@@ -128,11 +129,11 @@ pub(super) async fn top(args: TopArgs) -> Result<()> {
 
 pub(super) async fn why(args: WhyArgs) -> Result<()> {
     let params = Params { actor: args.actor, level: Level::Warning, ..Params::default() };
-    print_measured(&args.cluster.observe().await?, PageName::Actor, &params).await
+    print_measured(&observe(&args.cluster).await?, PageName::Actor, &params).await
 }
 
 pub(super) async fn logs(args: LogsArgs) -> Result<()> {
-    let source = args.cluster.observe().await?;
+    let source = observe(&args.cluster).await?;
     let (actors, node) = (resolve(&source, args.actor).await?, args.node.unwrap_or_default());
     let mut filter =
         LogFilter { actors, node, level: args.level, limit: ROWS_MAX, ..LogFilter::default() };
@@ -170,7 +171,7 @@ pub(super) async fn resolve(source: &Source, actor: Option<String>) -> Result<Ve
     let ids = Evidence::gather(&source.survey().await?, &actor).await.ids();
     if ids.is_empty() {
         return Err(OperateError::new(format!(
-            "no actor matches {actor:?}: `mobula top --by busy` lists some"
+            "no actor matches {actor:?}: `mobula top --by busy` lists some, and `mobula why` shows the output of jobs and failed tasks"
         )));
     }
     Ok(ids)

@@ -16,7 +16,7 @@ use super::provider::{DynProvider, Instance};
 use super::service::{LABEL, Scaling, ScalingMsg, own_status};
 use super::snapshot::{NodeLoad, Offer, Snapshot};
 use crate::error::{Context as _, OperateError, Result};
-use crate::report::{NAME_LABEL, node_name};
+use crate::report::NAME_LABEL;
 use crate::text::plural;
 
 const NAME: &str = "mobula.autoscaler";
@@ -198,7 +198,7 @@ fn participants(node: &Node) -> Vec<Member> {
 }
 
 fn name(member: &Member) -> String {
-    node_name(member.node, &member.labels)
+    member.name()
 }
 
 async fn loads(node: &Node, members: &[Member]) -> BTreeMap<String, Option<NodeLoad>> {

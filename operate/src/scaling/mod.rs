@@ -46,14 +46,14 @@ impl Autoscaler {
     }
 
     /// Keeps at least this many nodes of the provider. The default is 0, or under
-    /// `mobula manifest --max-replicas` its `-n`.
+    /// `mobula manifest --max-nodes` its `-n`.
     pub fn min_nodes(mut self, nodes: usize) -> Self {
         self.0.policy.nodes_min = nodes;
         self
     }
 
     /// Never has more than this many nodes of the provider. The default is 8, or under
-    /// `mobula manifest` its `--max-replicas`.
+    /// `mobula manifest` its `--max-nodes`.
     pub fn max_nodes(mut self, nodes: usize) -> Self {
         self.0.policy.nodes_max = nodes;
         self

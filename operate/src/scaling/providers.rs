@@ -25,7 +25,7 @@ pub struct LocalProcesses;
 #[non_exhaustive]
 pub struct SshHosts;
 
-/// The pods of a StatefulSet from `mobula manifest --max-replicas`, scaled with `kubectl`.
+/// The pods of a StatefulSet from `mobula manifest --max-nodes`, scaled with `kubectl`.
 #[derive(Debug)]
 pub struct Kubernetes {
     name: String,

@@ -20,7 +20,7 @@ from .environment import Setup, pack_code, package_versions
 from .errors import MobulaError
 from .finding import Place, place_of
 from .frames import VERSION, Notice, Request, frame
-from .node import connect, start_node, using_key
+from .node import connect, one_key_file, start_node, using_key
 from .node import find_binary as find_binary
 from .notes import note
 from .options import parse_bytes, whole_resources
@@ -38,7 +38,7 @@ _starting = threading.RLock()
 def init(
     address: str | Sequence[str] = (),
     *,
-    key: Path | None = None,
+    key_file: Path | None = None,
     certificate: Path | None = None,
     listen: str | None = None,
     code: Path | None = None,
@@ -50,12 +50,13 @@ def init(
     spill: Path | None = None,
     env: Env | None = None,
     dashboard: bool | int = False,
+    key: Path | None = None,
 ) -> None:
     """Joins a cluster, or starts a private node. Without this call, the first task does so with the defaults.
 
     The first of these applies:
 
-    1. `address` is an invitation, or the address of a node together with `key` and `certificate`.
+    1. `address` is an invitation, or the address of a node together with `key_file` and `certificate`.
     2. `address` is `"local"`, or a capacity such as `cpus` is given: the node is private.
     3. MOBULA_SOCKET names a node of this machine, as it does in a job of `mobula submit`.
     4. MOBULA_INVITATION holds an invitation.
@@ -65,14 +66,15 @@ def init(
     `env` has the packages, variables and files of all tasks; `code` is a folder of which only the modules
     are sent. `cpus` is what the node itself offers: by default all cores, or none in a cluster. Objects take
     up to `store_memory` (30 % of the host's), and then go to the folder `spill`. `dashboard` is True or a
-    port. Raises `MobulaError` if the cluster does not answer within 20 s.
+    port. Raises `MobulaError` if the cluster does not answer within 20 s. `key` is an alias of `key_file`.
     """
+    key = one_key_file(key_file, key)
     if env is not None and not isinstance(env, Env):
         raise TypeError(f"`env` must be a `mobula.Env`, not {env!r}")
     has_own_node = any(it is not None for it in (cpus, gpus, resources, listen, key, certificate))
     place = place_of(address, may_search=not has_own_node)
     if place.seeds and (key is None or certificate is None):
-        raise ValueError("joining an address needs `key` and `certificate`; `mobula invite` needs neither")
+        raise ValueError("joining an address needs `key_file` and `certificate`, or use `mobula invite`")
     if not place.is_cluster and cpus == 0:
         raise ValueError("`cpus` must be at least 1 without a cluster")
     named = {"key": key, "certificate": certificate, "listen": listen, "gpus": gpus, "spill": spill}

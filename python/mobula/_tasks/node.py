@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     # Workers import this module too, and start sooner without what only drivers use.
     import subprocess
 
+    from .env import Path
+
 # In a process group of its own, the node does not get the terminal's Ctrl-C.
 OWN_GROUP: dict[str, Any] = (
     {"process_group": 0} if sys.version_info >= (3, 11) else {"start_new_session": True}
@@ -45,6 +47,13 @@ def start_node(
     with theirs:
         environment = {**os.environ, **variables}
         return ours, subprocess.Popen(command, stdin=theirs.fileno(), env=environment, **OWN_GROUP)
+
+
+def one_key_file(key_file: Path | None, key: Path | None) -> Path | None:
+    """Returns the argument `key_file`, or else its earlier name `key`."""
+    if key_file is not None and key is not None:
+        raise TypeError("`key` is an alias of `key_file`: pass only one of them")
+    return key if key_file is None else key_file
 
 
 @contextmanager
@@ -85,13 +94,12 @@ def connect(name: str) -> socket.socket:
 
 def find_binary() -> str:
     """Prefers the program that was installed with this package, whose folder may not be on PATH."""
-    import shutil
-
     packages = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
     folders = [f"{packages}/../../../bin", f"{packages}/bin", os.path.dirname(sys.executable)]
-    path = os.pathsep.join([*folders, *os.get_exec_path()])
     name = os.environ.get("MOBULA_BINARY") or "mobula"
-    found = shutil.which(name, path=path)
+    # Importing `shutil` for its `which` would delay the first task by several milliseconds.
+    paths = [name] if os.sep in name else [os.path.join(it, name) for it in [*folders, *os.get_exec_path()]]
+    found = next((path for path in paths if os.path.isfile(path) and os.access(path, os.X_OK)), None)
     if found is None:
         raise MobulaError(
             f"cannot find the program `{name}`: install a wheel that contains it, or build it with "

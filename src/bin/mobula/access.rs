@@ -12,7 +12,7 @@ use mobula::net::{
     self, Caps, Certificate, CertificateError, ClusterKey, Identity, Invitation, Revocations,
     Rights, Verb, parse_key,
 };
-use mobula_command::{Launched, STATE_DEFAULT, local_address_towards, size};
+use mobula_command::{Launched, STATE_DEFAULT, amount, local_address_towards, size};
 
 /// The longest lifetime of a certificate.
 const DAYS_MAX: i64 = 3_650;
@@ -127,14 +127,20 @@ struct RightsArgs {
     /// The kinds of actors that it may start, such as `shop.cart,shop.till`. By default all.
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     kinds: Option<Vec<String>>,
-    /// CPU limit for its actors on each node, in thousandths of a core.
-    #[arg(long, value_name = "MILLI")]
+    /// The most cores for its actors on each node, such as 0.5.
+    #[arg(long, value_name = "CORES", value_parser = thousandths)]
+    cpus: Option<u64>,
+    /// The same in thousandths of a core.
+    #[arg(long, value_name = "MILLI", conflicts_with = "cpus", hide = true)]
     cpu_milli: Option<u64>,
     /// Memory limit for its actors on each node, such as 4GiB.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory: Option<u64>,
-    /// GPU limit for its actors on each node, in thousandths of a GPU.
-    #[arg(long, value_name = "MILLI")]
+    /// The most GPUs for its actors on each node, such as 0.5.
+    #[arg(long, value_name = "GPUS", value_parser = thousandths)]
+    gpus: Option<u64>,
+    /// The same in thousandths of a GPU.
+    #[arg(long, value_name = "MILLI", conflicts_with = "gpus", hide = true)]
     gpu_milli: Option<u64>,
     /// Device memory limit for its actors on each node, such as 4GiB.
     #[arg(long, value_name = "SIZE", value_parser = size)]
@@ -156,9 +162,9 @@ impl RightsArgs {
             None => rights,
         };
         rights.caps(Caps {
-            cpu_milli: self.cpu_milli,
+            cpu_milli: self.cpus.or(self.cpu_milli),
             memory_bytes: self.memory,
-            gpu_milli: self.gpu_milli,
+            gpu_milli: self.gpus.or(self.gpu_milli),
             vram_bytes: self.vram,
             actors: self.actors,
         })
@@ -314,6 +320,10 @@ fn about_list(list: &Revocations) -> String {
 
 fn cluster_key(file: &Path) -> Result<ClusterKey, String> {
     ClusterKey::load(file).map_err(|error| format!("{}: {error}", file.display()))
+}
+
+fn thousandths(text: &str) -> Result<u64, &'static str> {
+    amount(text).map(|amount| (f64::from(amount) * 1_000.0).round() as u64)
 }
 
 fn verbs(text: &str) -> Result<Verbs, String> {

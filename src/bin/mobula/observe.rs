@@ -34,7 +34,7 @@ pub(crate) fn pending(flags: &ObserveArgs) -> Result<String, Box<dyn Error>> {
 }
 
 fn status_text(status: &Status) -> String {
-    let heads = ["node", "state", "record", "actors", "cpu", "memory", "devices", "places"];
+    let heads = ["node", "state", "record", "actors", "cpu", "memory", "devices", "places", "name"];
     let mut rows = vec![heads.map(String::from)];
     rows.extend(status.nodes.iter().map(row));
     let mut text = table(&rows);
@@ -59,7 +59,7 @@ fn status_text(status: &Status) -> String {
     text + &silent_text(&status.silent)
 }
 
-fn row(status: &NodeStatus) -> [String; 8] {
+fn row(status: &NodeStatus) -> [String; 9] {
     let NodeStatus { total, free, .. } = status;
     let unknown = || "-".to_owned();
     let known = |text: String| if status.record_age.is_some() { text } else { unknown() };
@@ -77,6 +77,7 @@ fn row(status: &NodeStatus) -> [String; 8] {
         known(format!("{} of {} MiB free", mib(free.memory_bytes), mib(total.memory_bytes))),
         known(format!("{} of {} free", devices(free), devices(total))),
         known(format!("{} of {} free", free.actors, total.actors)),
+        status.name(),
     ]
 }
 

@@ -34,7 +34,7 @@ const CORES_PER_THREAD: usize = 8;
 #[command(
     group = needed("address", &["listen"], "MOBULA_LISTEN"),
     group = needed("identity", &["key"], "MOBULA_KEY"),
-    group = needed("admission", &["certificate", "members"], "MOBULA_CERTIFICATE"),
+    group = needed("admission", &["certificate", "allowlist"], "MOBULA_CERTIFICATE"),
 )]
 pub struct PythonArgs {
     /// The Python of the workers. By default the one beside this program, or else `python3`.
