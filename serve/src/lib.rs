@@ -37,6 +37,7 @@ mod http;
 pub mod limits;
 mod service;
 mod serving;
+mod tables;
 
 pub use balance::dispatch::{RequestOptions, ServiceStream};
 pub use balance::status::{ServiceStatus, VersionStatus};

@@ -8,25 +8,13 @@ use std::time::Duration;
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_net::Verb;
-use mobula_node::{Node, StatusTable, StatusValue, WeakNode};
+use mobula_node::{Node, StatusTable, WeakNode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::balance::status::{ServiceStatus, VersionStatus};
 use crate::balance::{Balancer, STABLE};
 use crate::limits::SCALING_INTERVAL;
-
-const COLUMNS: [&str; 9] = [
-    "Service",
-    "Replicas",
-    "Open",
-    "Waiting",
-    "Answered",
-    "Failed",
-    "Refused",
-    "Service time",
-    "State",
-];
+use crate::tables::{Snapshot, overview};
 
 /// An optional part of a node: `Node::builder().with(Serving::default())`.
 ///
@@ -35,8 +23,8 @@ const COLUMNS: [&str; 9] = [
 #[derive(Default)]
 pub struct Serving {
     node: OnceLock<WeakNode>,
-    /// Each function returns the status of a service, and whether it is ready.
-    services: Mutex<Vec<(String, Box<dyn Fn() -> Option<(ServiceStatus, bool)> + Send>)>>,
+    /// A function returns `None` once its service has ended.
+    services: Mutex<Vec<Box<dyn Fn() -> Option<Snapshot> + Send>>>,
     /// The actors of this node whose end a drain waits for.
     movable: Mutex<BTreeSet<ActorId>>,
 }
@@ -56,11 +44,11 @@ impl Serving {
         let weak = Arc::downgrade(balancer);
         let status = move || {
             let balancer = weak.upgrade()?;
-            balancer.pools[STABLE].is_open().then(|| (balancer.status(), balancer.is_ready()))
+            balancer.pools[STABLE].is_open().then(|| Snapshot::of(&balancer))
         };
         let mut services = serving.services.lock();
-        services.retain(|(_, status)| status().is_some());
-        services.push((balancer.name.clone(), Box::new(status)));
+        services.retain(|status| status().is_some());
+        services.push(Box::new(status));
     }
 
     pub(crate) fn set_delays_drain(&self, actor: ActorId, delays: bool) {
@@ -69,6 +57,10 @@ impl Serving {
         } else {
             self.movable.lock().remove(&actor);
         }
+    }
+
+    fn snapshots(&self) -> Vec<Snapshot> {
+        self.services.lock().iter().filter_map(|snapshot| snapshot()).collect()
     }
 
     /// Forgets the actors that have ended, and returns how many remain.
@@ -109,15 +101,11 @@ impl mobula_node::Extension for Serving {
     async fn status(&self) {}
 
     async fn tables(&self) -> Vec<StatusTable> {
-        let mut table = StatusTable::new("Services", COLUMNS);
-        for (name, status) in self.services.lock().iter() {
-            let Some((ServiceStatus { stable, canary }, is_ready)) = status() else { continue };
-            table.push(row(name.clone(), stable, is_ready));
-            if let Some(canary) = canary {
-                table.push(row(format!("{name} (canary)"), canary, true));
-            }
-        }
-        vec![table]
+        vec![overview(&self.snapshots())]
+    }
+
+    async fn details(&self, name: &str) -> Vec<StatusTable> {
+        self.snapshots().iter().flat_map(|service| service.details(name)).collect()
     }
 }
 
@@ -125,18 +113,4 @@ impl fmt::Debug for Serving {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Serving").finish_non_exhaustive()
     }
-}
-
-fn row(name: String, status: VersionStatus, is_ready: bool) -> [StatusValue; COLUMNS.len()] {
-    [
-        name.into(),
-        status.replicas.into(),
-        status.open.into(),
-        status.waiting.into(),
-        status.answered.into(),
-        status.failed.into(),
-        status.refused.into(),
-        status.service_time.into(),
-        if is_ready { "ready".into() } else { StatusValue::Warning("no replica is ready".into()) },
-    ]
 }

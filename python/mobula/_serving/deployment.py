@@ -51,7 +51,7 @@ class Deployment:
 
         Raises `ServiceError` if the new class cannot be constructed. The old one then keeps answering.
         """
-        self._ask("Update", _described(cls, args, kwargs or {}))
+        self._ask("Update", self._packed(_described(cls, args, kwargs or {})))
 
     def wait(self) -> None:
         """Blocks until Ctrl-C, or until another thread calls `stop`.
@@ -79,8 +79,10 @@ class Deployment:
     def __repr__(self) -> str:
         return f"Deployment({self.name} at {self.url})"
 
-    def _ask(self, action: Any, code: Any = None) -> Any:
-        parcels = [] if code is None else [parcel.pack(code, self.name, self._session.setup)]
+    def _packed(self, code: Any) -> bytes:
+        return parcel.pack(code, self.name, self._session.setup)
+
+    def _ask(self, action: Any, *parcels: bytes) -> Any:
         try:
             request = {"name": self.name, "action": action}
             return features.ask(self._session, "services", request, parcels, self._env)
@@ -116,7 +118,8 @@ def start(
     bounds = f"{replicas}" if isinstance(replicas, int) else "{}..{}".format(*replicas)
     flags = [f"--replicas={bounds}", f"--listen={listen}", *_flags(settings)]
     deployment = Deployment(name or cls.__name__, env)
-    deployment.url = deployment._ask({"Start": {"flags": flags, "needs": demand.demand()}}, code)
+    action = {"Start": {"flags": flags, "needs": demand.demand()}}
+    deployment.url = deployment._ask(action, deployment._packed(code))
     return deployment
 
 

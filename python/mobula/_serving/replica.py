@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Iterator
 from decimal import Decimal
 from pathlib import Path
 from types import CoroutineType, ModuleType
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import quote
 from uuid import UUID
 
@@ -30,11 +30,23 @@ ASYNC_CONCURRENCY = 32
 Answer = dict[str, Any]
 
 
+class ClassFile(NamedTuple):
+    """What `mobula serve` sends to a replica on a cluster: the arguments of `Replica`."""
+
+    source: str
+    name: str
+    arguments: list[tuple[str, str]]
+    #: The content of the file, which the host of the replica may not have.
+    text: bytes | None
+
+
 class Replica(Actor):
     """The actor around an instance of the class. An exception fails one request, not the process."""
 
-    def __init__(self, source: str, name: str, arguments: list[tuple[str, str]]) -> None:
-        kind = getattr(load(source), name, None)
+    def __init__(
+        self, source: str, name: str, arguments: list[tuple[str, str]], text: bytes | None = None
+    ) -> None:
+        kind = getattr(load(source, text), name, None)
         if not isinstance(kind, type):
             raise LookupError(f"{source} has no class {name}")
         self._adopt(kind, construct(kind, arguments))
@@ -118,7 +130,7 @@ def stream_error(error: Exception) -> Err:
     return Err(encode(failure(error)["Err"]))
 
 
-def load(source: str) -> ModuleType:
+def load(source: str, text: bytes | None = None) -> ModuleType:
     if not source.endswith(".py"):
         return importlib.import_module(source)
     path = Path(source).resolve()
@@ -128,7 +140,7 @@ def load(source: str) -> ModuleType:
     module = sys.modules[name] = ModuleType(name)
     module.__file__ = str(path)
     # Cached bytecode could hide an edit that was made within the same second.
-    exec(compile(path.read_bytes(), path, "exec", dont_inherit=True), vars(module))
+    exec(compile(path.read_bytes() if text is None else text, path, "exec", dont_inherit=True), vars(module))
     return module
 
 

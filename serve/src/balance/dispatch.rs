@@ -3,11 +3,13 @@
 use std::fmt;
 use std::hash::Hash;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt};
 use mobula_actors::{Call, DEADLINE_MAX, Lost, Reply, ReplyStream, StreamSender, Why};
+use mobula_http::HttpError;
 use tokio::runtime::Handle;
 
 use crate::balance::pool::{Outcome, Permit, Ticket};
@@ -67,16 +69,40 @@ impl<M: Send + 'static> Balancer<M> {
     pub(crate) async fn call<In, T: Send + 'static>(
         &self,
         options: RequestOptions,
-        mut input: impl FnMut() -> Option<In>,
+        input: impl FnMut() -> Option<In>,
         message: impl Fn(In, Reply<T>) -> M,
     ) -> Result<T, RequestError> {
+        self.call_pool(options, input, message).await.map(|(answer, _)| answer)
+    }
+
+    /// Like [`call`](Self::call), for an answer that `output` may turn into an error response.
+    pub(crate) async fn try_call<In, T: Send + 'static, Out>(
+        &self,
+        options: RequestOptions,
+        input: impl FnMut() -> Option<In>,
+        message: impl Fn(In, Reply<T>) -> M,
+        output: impl FnOnce(T) -> Result<Out, HttpError>,
+    ) -> Result<Out, HttpError> {
+        let (answer, pool) = self.call_pool(options, input, message).await?;
+        output(answer).inspect_err(|error| self.pools[pool].note_answer(error))
+    }
+
+    /// Returns the answer, and the position of the pool that has given it.
+    async fn call_pool<In, T: Send + 'static>(
+        &self,
+        options: RequestOptions,
+        mut input: impl FnMut() -> Option<In>,
+        message: impl Fn(In, Reply<T>) -> M,
+    ) -> Result<(T, usize), RequestError> {
         let mut attempts = Attempts::new(self, options);
         loop {
             let permit = attempts.acquire().await?;
             let input = input().ok_or(RequestError::Unknown(Lost::Dropped))?;
             let call = permit.actor().call(|reply| message(input, reply)).timeout(attempts.rest());
+            let pool =
+                if Arc::ptr_eq(permit.pool(), &self.pools[STABLE]) { STABLE } else { CANARY };
             match OpenCall(Some((call, permit))).await {
-                Ok(answer) => return Ok(answer),
+                Ok(answer) => return Ok((answer, pool)),
                 Err(error) => attempts.retry_after(error)?,
             }
         }
@@ -211,6 +237,12 @@ impl<M: Send + 'static, T: Send + 'static> Drop for OpenCall<M, T> {
 }
 
 impl<M: Send + 'static, T> ServiceStream<M, T> {
+    /// Notes an error among the items.
+    #[cfg(feature = "cli")]
+    pub(crate) fn note_answer(&self, error: &HttpError) {
+        self.permit.iter().for_each(|permit| permit.pool().note_answer(error));
+    }
+
     /// Ends a stream that has delivered enough, which counts as answered and not as cancelled.
     pub(crate) fn finish(self) {
         drop(self.rest);

@@ -5,9 +5,11 @@
 //! room, and [`dispatch`] sends and retries.
 
 pub(crate) mod dispatch;
+pub(crate) mod listing;
 pub(crate) mod pool;
 pub(crate) mod replicas;
 pub(crate) mod status;
+pub(crate) mod traffic;
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,9 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::id::ActorId;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 
+use self::listing::Listing;
 use self::pool::Pool;
 use self::status::ServiceStatus;
 use crate::limits::{QUEUE_DEFAULT, TIMEOUT_DEFAULT};
@@ -57,6 +60,7 @@ pub(crate) struct Balancer<M> {
     pub(crate) id: u64,
     pub(crate) name: String,
     pub(crate) pools: [Arc<Pool<M>>; 2],
+    pub(crate) listing: Mutex<Listing>,
     policy: RwLock<Policy>,
 }
 
@@ -67,6 +71,7 @@ impl<M: Send + 'static> Balancer<M> {
             id: fastrand::u64(..),
             name: name.to_owned(),
             pools,
+            listing: Mutex::default(),
             policy: RwLock::new(policy),
         };
         balancer.change_policy(|_| {});

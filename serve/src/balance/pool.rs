@@ -9,22 +9,26 @@ use std::time::Instant;
 
 use mobula_actors::id::ActorId;
 use mobula_actors::{ActorRef, Why};
+use mobula_http::HttpError;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use self::queue::{Admission, Grant, Queue};
 pub(crate) use self::queue::{Outcome, Ticket};
 use crate::balance::status::{Meters, VersionStatus};
+use crate::balance::traffic::{Traffic, TrafficSummary};
 use crate::error::RequestError;
 
 pub(crate) struct Pool<M> {
     queue: Mutex<Queue<M>>,
     meters: Meters,
+    traffic: Mutex<Traffic>,
 }
 
 impl<M: Send + 'static> Pool<M> {
     pub(crate) fn new(service: &str, version: &'static str) -> Self {
-        Self { queue: Mutex::new(Queue::new()), meters: Meters::new(service, version) }
+        let (queue, meters) = (Mutex::new(Queue::new()), Meters::new(service, version));
+        Self { queue, meters, traffic: Mutex::default() }
     }
 
     /// Waits for room in a replica. Dropping the future withdraws the request.
@@ -78,12 +82,25 @@ impl<M: Send + 'static> Pool<M> {
         self.queue.lock().status()
     }
 
+    pub(crate) fn traffic(&self) -> TrafficSummary {
+        self.traffic.lock().summary(Instant::now())
+    }
+
+    /// Notes an error that a replica has answered with. Those of clients do not count.
+    pub(crate) fn note_answer(&self, error: &HttpError) {
+        if error.status().is_server_error() {
+            self.traffic.lock().add_error_answer(Instant::now());
+        }
+    }
+
     /// Ends a scaling interval. Returns how many requests should run at a time to keep up.
     pub(crate) fn measure(&self) -> f64 {
         let mut queue = self.queue.lock();
         let (before, demand) = (queue.measured, queue.measure(Instant::now()));
         let (now, times) = (queue.measured, std::mem::take(&mut queue.answer_times));
         drop(queue);
+        let unanswered = (now.failed - before.failed) + (now.refused - before.refused);
+        self.traffic.lock().add(&times, unanswered, Instant::now());
         // A service that never had a canary has no metrics for one.
         if [before, now] != [VersionStatus::default(); 2] {
             self.meters.report(&before, &now, &times);
@@ -102,6 +119,10 @@ pub(crate) struct Permit<M: Send + 'static> {
 impl<M: Send + 'static> Permit<M> {
     pub(crate) fn actor(&self) -> &ActorRef<M> {
         &self.grant.actor
+    }
+
+    pub(crate) fn pool(&self) -> &Arc<Pool<M>> {
+        &self.pool
     }
 
     pub(crate) fn finish(mut self, outcome: Outcome) {

@@ -3,13 +3,13 @@
 use std::fmt;
 
 use axum::routing::{MethodRouter, post};
-use futures::StreamExt;
+use futures::{StreamExt, stream};
 use mobula_actors::{Reply, StreamSender, protocol};
 use mobula_http::HttpError;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::balance::dispatch::RequestOptions;
+use crate::balance::dispatch::{RequestOptions, ServiceStream};
 use crate::error::Failure;
 use crate::http::openai::ChatRequest;
 use crate::http::openapi::Operation;
@@ -19,6 +19,7 @@ use crate::service::Service;
 
 /// JSON on one line, or an error for the client.
 type Answer = Result<String, Failure>;
+type Items = ServiceStream<ClassMsg, Answer>;
 
 /// Requests name their method. Python parses the body, so its numbers keep all their digits.
 #[derive(Serialize, Deserialize)]
@@ -87,13 +88,21 @@ impl Method {
                 Kind::Stream => {
                     let message = |body, sender| ClassMsg::Stream(name.clone(), body, sender);
                     let items = balancer.stream(options, body, message).await?;
-                    return events::respond(items.map(|item| Ok(item??)).boxed()).await;
+                    return events::respond(stream::unfold(items, next_event).boxed()).await;
                 }
             };
             let message = |body, reply| variant(name.clone(), body, reply);
-            balancer.call(options, body, message).await?.map(json_text).map_err(HttpError::from)
+            balancer.try_call(options, body, message, |answer| Ok(json_text(answer?))).await
         })
     }
+}
+
+async fn next_event(mut items: Items) -> Option<(Result<String, HttpError>, Items)> {
+    let event = match items.next().await? {
+        Ok(answer) => answer.map_err(HttpError::from).inspect_err(|error| items.note_answer(error)),
+        Err(error) => Err(error.into()),
+    };
+    Some((event, items))
 }
 
 /// Lists the routes, one on each line.

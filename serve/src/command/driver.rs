@@ -5,6 +5,7 @@ use std::sync::Arc;
 use clap::Parser;
 use mobula_actors::demand::Demand;
 use mobula_actors::{Fault, SpawnBoxed, Spec};
+use mobula_command::Needs;
 use mobula_environments::{DriverRequest, PythonCode, host_module};
 use mobula_http::Server;
 use mobula_node::NodeBuilder;
@@ -13,7 +14,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::runtime::Handle;
 
-use super::class::ClassMsg;
+use super::class::{Class, ClassMsg};
 use super::settings::Settings;
 use crate::service::Service;
 
@@ -28,18 +29,18 @@ struct Request {
 
 #[derive(Deserialize)]
 enum Action {
-    Start { flags: Vec<String>, needs: Needs },
+    Start {
+        flags: Vec<String>,
+        needs: Needs,
+    },
+    /// The same for `mobula serve`, whose flags have been parsed. The answer is what it prints.
+    Serve {
+        settings: Box<Settings>,
+        needs: Needs,
+    },
     Update,
     Status,
     Stop,
-}
-
-#[derive(Deserialize)]
-struct Needs {
-    cpus: f32,
-    gpus: f32,
-    memory: u64,
-    labels: Vec<String>,
 }
 
 /// A service that stops, after its open requests, when this is dropped.
@@ -62,7 +63,7 @@ pub fn host_replicas(builder: NodeBuilder) -> NodeBuilder {
 /// Fails if a setting is invalid, or if the replicas or the listener cannot start.
 pub async fn answer_driver(mut request: DriverRequest) -> Result<String, Fault> {
     let Request { name, action } = serde_json::from_slice(&request.json)?;
-    let (key, code) = (format!("service {name}"), request.code.pop());
+    let (key, code) = (key_of(&name), request.code.pop());
     let code = || code.ok_or_else(|| Fault::new("the request has no class"));
     let find = || {
         let state = request.state.lock();
@@ -71,14 +72,12 @@ pub async fn answer_driver(mut request: DriverRequest) -> Result<String, Fault> 
     };
     let answer = match action {
         Action::Start { flags, needs } => {
-            let (settings, demand) = (parse(flags)?, needs.demand());
-            let service = settings.service(&name, spec(code()?, &settings, &demand));
-            let (service, server, _) =
-                settings.start(&request.node, service, settings.listener()).await?;
-            let (url, runtime) = (server.url(), Handle::current());
-            let deployment = Arc::new(Deployment { service, server, settings, demand, runtime });
-            request.state.lock().insert(key, Box::new(deployment));
+            let (url, _) = start(&request, &name, code()?, parse(flags)?, &needs).await?;
             json!(url)
+        }
+        Action::Serve { settings, needs } => {
+            let (url, class) = start(&request, &name, code()?, *settings, &needs).await?;
+            json!(format!("listening on {url}\n{class}"))
         }
         Action::Update => {
             let Deployment { service, settings, demand, .. } = &*find()?;
@@ -101,6 +100,27 @@ pub async fn answer_driver(mut request: DriverRequest) -> Result<String, Fault> 
     Ok(answer.to_string())
 }
 
+async fn start(
+    request: &DriverRequest,
+    name: &str,
+    code: PythonCode,
+    settings: Settings,
+    needs: &Needs,
+) -> Result<(String, Class), Fault> {
+    let demand = needs.demand();
+    let service = settings.service(name, spec(code, &settings, &demand));
+    let (service, server, class) =
+        settings.start(&request.node, service, settings.listener()).await?;
+    let (url, runtime) = (server.url(), Handle::current());
+    let deployment = Arc::new(Deployment { service, server, settings, demand, runtime });
+    request.state.lock().insert(key_of(name), Box::new(deployment));
+    Ok((url, class))
+}
+
+fn key_of(service: &str) -> String {
+    format!("service {service}")
+}
+
 fn parse(flags: Vec<String>) -> Result<Settings, Fault> {
     Settings::try_parse_from([String::new()].into_iter().chain(flags)).map_err(|error| {
         let text = error.to_string();
@@ -118,15 +138,6 @@ fn spec(
         .needs(demand.clone())
         .anywhere()
         .start_timeout(settings.start_timeout)
-}
-
-impl Needs {
-    fn demand(self) -> Demand {
-        // A share of a GPU has to include some of its memory.
-        let device =
-            if self.gpus > 0.0 { Demand::gpu(self.gpus).vram(1) } else { Demand::default() };
-        Demand { required_labels: self.labels, ..device }.cores(self.cpus).memory(self.memory)
-    }
 }
 
 impl Drop for Deployment {

@@ -3,6 +3,7 @@
 mod args;
 mod class;
 mod driver;
+mod on_cluster;
 mod settings;
 
 use std::error::Error;
@@ -24,10 +25,14 @@ pub use self::driver::{answer_driver, host_replicas};
 use crate::service::Service;
 
 /// Serves until SIGTERM or SIGINT, blocking the calling thread. SIGHUP starts a rolling update.
+/// On a cluster, a Python program that does the same replaces this process.
 ///
 /// # Errors
 /// Fails if the class cannot be loaded or the listener cannot start.
 pub fn serve(args: &ServeArgs) -> Result<(), Box<dyn Error>> {
+    if args.has_cluster()? {
+        match on_cluster::exec(args)? {}
+    }
     log_to_stderr(args);
     tokio::runtime::Runtime::new()?.block_on(async {
         let hangups = signal(SignalKind::hangup())?;
@@ -64,7 +69,6 @@ async fn start(
     node: &Node,
     metrics: Metrics,
 ) -> Result<(Service<ClassMsg>, Server), Box<dyn Error>> {
-    args.check_python()?;
     let settings = &args.settings;
     let (service, listener) = (settings.service(args.name(), args.spec()), settings.listener());
     let started = settings.start(node, service, listener.metrics(metrics)).await;

@@ -1,20 +1,23 @@
 //! The settings of a served Python class, for `mobula serve` and for `mobula.serving.start`.
 
+use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, value_parser};
 use mobula_actors::{Actor, DEADLINE_MAX, Fault, Spec};
+use mobula_command::size;
 use mobula_http::{Limits, Listener, Server};
 use mobula_node::Node;
+use serde::{Deserialize, Serialize};
 
 use super::class::{Class, ClassMsg};
 use crate::limits::{QUEUE_DEFAULT, REPLICAS_MAX};
 use crate::service::{Service, ServiceBuilder};
 
 // A script passes its keyword arguments as these flags, so both have the same names, defaults and checks.
-#[derive(Clone, Debug, Parser)]
+#[derive(Clone, Debug, Parser, Serialize, Deserialize)]
 pub(super) struct Settings {
     /// The number of processes, or its range with both ends included. With 0, an idle service sleeps.
     #[arg(long, value_name = "N|MIN..MAX", default_value = "1", value_parser = replicas)]
@@ -37,9 +40,9 @@ pub(super) struct Settings {
     /// How long a process must be unnecessary before it is stopped.
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = seconds)]
     scale_down_after: Duration,
-    /// The largest body of a request, in MiB.
-    #[arg(long, value_name = "MIB", default_value_t = 16, value_parser = value_parser!(u16).range(1..=1024))]
-    max_body: u16,
+    /// The largest body of a request, such as 500KiB. A bare number counts MiB.
+    #[arg(long, value_name = "SIZE", default_value = "16MiB", value_parser = body_size)]
+    max_body: usize,
     /// The certificate chain for HTTPS, in PEM format.
     #[arg(long, alias = "tls-certificate", value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
@@ -97,9 +100,19 @@ impl Settings {
             .scale_down_after(self.scale_down_after)
     }
 
+    /// Returns the settings for a node with another working directory.
+    pub(super) fn with_absolute_paths(&self) -> io::Result<Self> {
+        let mut settings = self.clone();
+        let Self { tls_cert, tls_key, tokens, .. } = &mut settings;
+        for file in [tls_cert, tls_key, tokens].into_iter().flatten() {
+            *file = std::path::absolute(&file)?;
+        }
+        Ok(settings)
+    }
+
     pub(super) fn listener(&self) -> Listener {
         let mut limits = Limits::default();
-        limits.body_bytes_max = usize::from(self.max_body) << 20;
+        limits.body_bytes_max = self.max_body;
         limits.drain_delay = Duration::from_secs(self.drain_delay.into());
         let listener = Listener::new(&self.listen).limits(limits);
         let listener = self.allow_host.iter().fold(listener, Listener::allow_host);
@@ -122,8 +135,28 @@ fn replicas(text: &str) -> Result<RangeInclusive<usize>, String> {
     }
 }
 
+fn body_size(text: &str) -> Result<usize, &'static str> {
+    let bytes = text.parse().map(|mib: u32| u64::from(mib) << 20).or_else(|_| size(text))?;
+    let bytes = usize::try_from(bytes).ok().filter(|bytes| (1..=1 << 30).contains(bytes));
+    bytes.ok_or("expected a size above 0, and at most 1GiB")
+}
+
 fn seconds(text: &str) -> Result<Duration, &'static str> {
     let time = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     time.filter(|time| !time.is_zero() && *time <= DEADLINE_MAX)
         .ok_or("expected a number of seconds above 0, and at most a week")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_size_of_a_body_has_a_unit_or_counts_mib() {
+        assert_eq!(
+            ["16", "16MiB", "500 KiB"].map(body_size),
+            [16 << 20, 16 << 20, 500 << 10].map(Ok)
+        );
+        assert!(["0", "1025", "2GiB", "much"].into_iter().all(|text| body_size(text).is_err()));
+    }
 }

@@ -7,8 +7,10 @@ use mobula_node::{Node, STOP_TIMEOUT};
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior};
 
+use crate::balance::listing::Listing;
 use crate::balance::{Balancer, CANARY, STABLE};
 use crate::control::deployment::Deployment;
+use crate::control::history::History;
 use crate::control::home::{Home, is_leaving};
 use crate::control::orders::{Change, Confirmation, Control, Orders};
 use crate::control::reports::{Followers, Report, ReportMsg, Roster};
@@ -34,6 +36,7 @@ pub(crate) struct Controller<M> {
     home: Arc<Home<M>>,
     balancer: Arc<Balancer<M>>,
     deployments: [Deployment<M>; 2],
+    history: History,
     followers: Followers,
     reports: mpsc::Receiver<ReportMsg>,
     interval: Interval,
@@ -72,6 +75,7 @@ impl<M: Protocol> Controller<M> {
             home,
             balancer,
             deployments,
+            history: History::default(),
             followers,
             reports,
             interval,
@@ -85,7 +89,9 @@ impl<M: Protocol> Controller<M> {
         let Some(spec) = self.spec.clone() else { return };
         tracing::info!(target: "mobula::serve", service = self.balancer.name, "taking over");
         self.set_share(None);
-        self.deployments[STABLE].adopt(Version::Stored(Arc::new(spec)));
+        let version = Version::Stored(Arc::new(spec));
+        self.history.add(&version);
+        self.deployments[STABLE].adopt(version);
         for &follower in others {
             let in_use = self.balancer.in_use().into_keys().map(|id| (id, 0)).collect();
             self.followers.insert(Report { follower, in_use, ..Report::default() });
@@ -100,6 +106,7 @@ impl<M: Protocol> Controller<M> {
             _ = home.tree.wait() => End::Stopped(None),
             _ = home.name.ended(), if is_on_cluster => End::NameLost,
         };
+        *self.balancer.listing.lock() = Listing::default();
         match end {
             End::HandedOver => home.resign(self.balancer.pools[STABLE].actors()),
             End::NameLost => home.resign(Vec::new()),
@@ -125,6 +132,7 @@ impl<M: Protocol> Controller<M> {
             if is_last {
                 return End::Stopped(Some(confirmation));
             }
+            self.publish();
             confirmation.send(result);
         }
         // This starts nothing, so it cannot fail.
@@ -195,6 +203,7 @@ impl<M: Protocol> Controller<M> {
     }
 
     async fn deploy(&mut self, index: usize, version: Option<Version>) -> Result<(), ServiceError> {
+        version.iter().for_each(|version| self.history.add(version));
         self.deployments[index].rollout.deploy(version);
         self.deployments[index].reconcile(&self.followers);
         loop {
@@ -226,8 +235,13 @@ impl<M: Protocol> Controller<M> {
             deployment.measure(self.followers.demand(index), concurrency);
             deployment.leave_draining_nodes();
         }
+        self.publish();
         self.home.set_delays_drain(self.has_standby());
         self.should_hand_over = self.has_standby() && is_leaving(&self.home.node);
+    }
+
+    fn publish(&mut self) {
+        *self.balancer.listing.lock() = self.history.listing(&self.deployments, &self.followers);
     }
 
     fn has_standby(&self) -> bool {

@@ -3,15 +3,16 @@
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use mobula_actors::demand::Place;
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{ActorRef, Exit, Protocol, SpawnBoxed};
-use mobula_node::hooks;
+use mobula_node::extension;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
+use crate::balance::listing::ListedReplica;
 use crate::balance::pool::Pool;
 use crate::control::home::Home;
 use crate::control::reports::Followers;
@@ -23,6 +24,7 @@ use crate::serving::{Movable, Serving};
 
 pub(crate) struct Replica<M> {
     actor: ActorRef<M>,
+    node: Option<NodeId>,
     /// The other node that it runs on, if it could run elsewhere too.
     movable_from: Option<NodeId>,
 }
@@ -37,6 +39,7 @@ pub(crate) struct Deployment<M> {
     pub(crate) rollout: Rollout<Version>,
     /// At most three for each replica.
     pub(crate) events: mpsc::UnboundedReceiver<Event<M>>,
+    pub(crate) last_failure: Option<(SystemTime, String)>,
     sender: mpsc::UnboundedSender<Event<M>>,
     label: &'static str,
     scaler: Scaler,
@@ -44,7 +47,7 @@ pub(crate) struct Deployment<M> {
     pool: Arc<Pool<M>>,
     ready: BTreeMap<u64, Replica<M>>,
     /// With the time at which each is stopped even if it is in use.
-    draining: BTreeMap<u64, (ActorRef<M>, Duration)>,
+    draining: BTreeMap<u64, (Replica<M>, Duration)>,
     began: Instant,
 }
 
@@ -60,14 +63,28 @@ impl<M: Protocol> Deployment<M> {
         // The first replica stays for a while even if the service may sleep.
         scaler.observe(Duration::ZERO, 1.0);
         let (ready, draining, began) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
-        Self { rollout, events, sender, label, scaler, home, pool, ready, draining, began }
+        let last_failure = None;
+        Self {
+            rollout,
+            events,
+            last_failure,
+            sender,
+            label,
+            scaler,
+            home,
+            pool,
+            ready,
+            draining,
+            began,
+        }
     }
 
     /// Takes over the replicas in the pool, which an earlier controller has started.
     pub(crate) fn adopt(&mut self, version: Version) {
         for actor in self.pool.actors() {
             let number = self.rollout.adopt(version.clone());
-            self.add(number, Replica { actor, movable_from: None });
+            let node = node_of(&self.home, &actor);
+            self.add(number, Replica { actor, node, movable_from: None });
         }
         self.scaler.observe(self.began.elapsed(), self.ready.len() as f64);
         self.rollout.resume(version);
@@ -100,11 +117,13 @@ impl<M: Protocol> Deployment<M> {
                 if !(self.rollout.is_updating() && self.ready.is_empty()) {
                     tracing::warn!(target: "mobula::serve", service, %error, "a replica did not start");
                 }
+                self.last_failure = Some((SystemTime::now(), error.clone()));
                 self.rollout.start_failed(number, error, now);
             }
             Event::Ended(number, exit) => {
                 if self.ready.remove(&number).is_some() && exit.is_abnormal() {
                     tracing::warn!(target: "mobula::serve", service, %exit, "replacing a replica");
+                    self.last_failure = Some((SystemTime::now(), exit.to_string()));
                 }
                 self.draining.remove(&number);
                 self.rollout.ended(number, now);
@@ -120,7 +139,7 @@ impl<M: Protocol> Deployment<M> {
                 Action::Start(number, version) => self.start(number, version),
                 Action::Retire(number) => {
                     let Some(replica) = self.ready.remove(&number) else { continue };
-                    self.draining.insert(number, (replica.actor, now + DRAIN_TIMEOUT));
+                    self.draining.insert(number, (replica, now + DRAIN_TIMEOUT));
                 }
             }
         }
@@ -135,6 +154,30 @@ impl<M: Protocol> Deployment<M> {
         let open = BTreeMap::from_iter(self.pool.in_use());
         let ids = self.ready.values().map(|replica| replica.actor.id());
         ids.map(|id| (id, open.get(&id).copied().unwrap_or(0))).collect()
+    }
+
+    /// Describes all replicas, also those that start or stop.
+    pub(crate) fn listed(
+        &self,
+        number_of: impl Fn(&Version) -> u64,
+        followers: &Followers,
+    ) -> Vec<ListedReplica> {
+        let here = BTreeMap::from_iter(self.pool.in_use());
+        let open = |id| here.get(&id).copied().unwrap_or(0).saturating_add(followers.open(id));
+        let describe = |(number, version, state)| {
+            let draining = || self.draining.get(&number).map(|(replica, _)| replica);
+            let replica = self.ready.get(&number).or_else(draining);
+            let actor = replica.map(|replica| replica.actor.id());
+            ListedReplica {
+                name: self.child_id(number),
+                version: number_of(version),
+                state,
+                actor,
+                node: replica.and_then(|replica| replica.node),
+                open: actor.map_or(0, open),
+            }
+        };
+        self.rollout.replicas().map(describe).collect()
     }
 
     fn start(&self, number: u64, version: Version) {
@@ -164,10 +207,10 @@ impl<M: Protocol> Deployment<M> {
 
     fn stop_drained(&mut self, followers: &Followers, now: Duration) {
         let here = BTreeMap::from_iter(self.pool.in_use());
-        let drained = self.draining.extract_if(.., |_, (actor, until)| {
+        let drained = self.draining.extract_if(.., |_, (Replica { actor, .. }, until)| {
             now >= *until || !(here.contains_key(&actor.id()) || followers.may_use(actor.id()))
         });
-        for (number, (actor, _)) in drained.collect::<Vec<_>>() {
+        for (number, (Replica { actor, .. }, _)) in drained.collect::<Vec<_>>() {
             let (tree, id) = (self.home.tree.clone(), self.child_id(number));
             let sender = self.sender.clone();
             Handle::current().spawn_boxed(async move {
@@ -193,17 +236,26 @@ async fn start_replica<M: Protocol>(
 ) -> Result<Replica<M>, String> {
     let spec = version.spec(&home.node.upgrade().ok_or("the node has stopped")?)?;
     let actor = home.tree.spawn(id, spec).await.map_err(|error| error.to_string())?;
-    let movable_from = match version.settings().place {
-        Place::Anywhere => announce(home, &actor).await,
+    let (node, here) = (node_of(home, &actor), home.node.upgrade().and_then(|node| node.id()));
+    let movable_from = match node.filter(|_| node != here) {
+        Some(host) if version.settings().place == Place::Anywhere => {
+            announce(home, host, &actor).await
+        }
         _ => None,
     };
-    Ok(Replica { actor, movable_from })
+    Ok(Replica { actor, node, movable_from })
 }
 
-/// If a replica runs on another node, makes a drain there wait for it, and returns that node.
-async fn announce<M: Protocol>(home: &Home<M>, actor: &ActorRef<M>) -> Option<NodeId> {
-    let carrier = extension::carrier(&home.node.upgrade()?)?;
-    let host = Some(actor.address(&carrier)?.node).filter(|&host| host != carrier.node())?;
+fn node_of<M: Protocol>(home: &Home<M>, actor: &ActorRef<M>) -> Option<NodeId> {
+    Some(actor.address(&extension::carrier(&home.node.upgrade()?)?)?.node)
+}
+
+/// Makes a drain of another node wait for a replica there, and returns that node.
+async fn announce<M: Protocol>(
+    home: &Home<M>,
+    host: NodeId,
+    actor: &ActorRef<M>,
+) -> Option<NodeId> {
     let serving = home.node.upgrade()?.extension_on::<Serving>(host)?;
     // A node without this part refuses, and its drain does not wait.
     let _ = serving.call(|reply| Movable(actor.id(), reply)).await;

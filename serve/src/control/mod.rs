@@ -8,6 +8,7 @@
 pub(crate) mod controller;
 pub(crate) mod deployment;
 pub(crate) mod follower;
+mod history;
 pub(crate) mod home;
 pub(crate) mod orders;
 pub(crate) mod reports;

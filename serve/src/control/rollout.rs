@@ -64,6 +64,26 @@ impl<V: Clone + PartialEq> Rollout<V> {
         self.version.as_ref()
     }
 
+    /// Whether this version runs, is to run, or would return if an update failed.
+    pub(crate) fn uses(&self, version: &V) -> bool {
+        let previous = self.update.as_ref().and_then(|update| update.previous.as_ref());
+        let running = self.replicas.values().map(|(version, _)| version);
+        self.version.iter().chain(previous).chain(running).any(|used| used == version)
+    }
+
+    /// Returns each replica with its number, its version and its state in a few words.
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = (u64, &V, &'static str)> {
+        self.replicas.iter().map(|(&number, (version, phase))| {
+            let state = match phase {
+                Phase::Starting => "starting",
+                Phase::Ready => "ready",
+                Phase::Moving => "waiting for its replacement",
+                Phase::Retiring => "finishing its requests",
+            };
+            (number, version, state)
+        })
+    }
+
     pub(crate) fn is_updating(&self) -> bool {
         self.update.is_some()
     }

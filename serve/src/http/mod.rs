@@ -18,6 +18,7 @@ use axum::routing::{MethodRouter, get};
 use mobula_actors::Protocol;
 use mobula_actors::carrier::BoxFuture;
 use mobula_http::{HttpError, ListenError, Listener, Metrics, Server, ServerHandle};
+use mobula_node::extension::engine;
 use mobula_node::limits::DRAIN_TIMEOUT_DEFAULT;
 use mobula_node::{Entrance, Node, ShutdownError, WeakNode};
 
@@ -100,6 +101,9 @@ impl Http {
         }
         let router = described(router, &description).fallback(not_found);
         let mut listener = ready_checks.into_iter().fold(listener, Listener::ready_when);
+        if node.iter().filter_map(WeakNode::upgrade).any(|it| engine(&it).propagates_traces()) {
+            listener = listener.begin_traces();
+        }
         if let Some(node) = node.clone() {
             listener =
                 listener.alive_when(move || !node.upgrade().is_some_and(|node| node.is_fenced()));

@@ -92,8 +92,9 @@ impl Http {
     ) -> Self {
         let route = Arc::new((service.balancer.clone(), message));
         let handler = move |options: RequestOptions, upload: Upload| async move {
-            let answer = route.0.call(options, move || Some(upload.clone()), &route.1).await?;
-            respond(answer.map_err(E::into)?)
+            let input = move || Some(upload.clone());
+            let output = |answer: Result<Out, E>| respond(answer.map_err(E::into)?);
+            route.0.try_call(options, input, &route.1, output).await
         };
         self.route(path, service, Operation::upload().answers(schema_of::<Out>()), post(handler))
     }
@@ -115,7 +116,7 @@ impl Http {
             let options = RequestOptions::from_headers(request.headers())?;
             let body = json::body(request).await?;
             let input = repeatable(move || json::parse(&body))?;
-            respond(output(route.0.call(options, input, &route.1).await?)?)
+            route.0.try_call(options, input, &route.1, |answer| respond(output(answer)?)).await
         };
         let operation = Operation::json(schema_of::<In>()).answers(schema_of::<Out>());
         self.route(path, service, operation, post(handler))

@@ -1,0 +1,35 @@
+//! The versions and replicas of a service, as its controller publishes them for the dashboard.
+
+use std::time::SystemTime;
+
+use mobula_actors::id::{ActorId, NodeId};
+
+/// Empty on a node whose handle was found by name, or that only stands by.
+#[derive(Clone, Default)]
+pub(crate) struct Listing {
+    pub(crate) versions: Vec<ListedVersion>,
+    pub(crate) replicas: Vec<ListedReplica>,
+    /// When and why a replica has last crashed or failed to start.
+    pub(crate) last_failure: Option<(SystemTime, String)>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct ListedVersion {
+    /// Counts the deployments of one controller, from 1.
+    pub(crate) number: u64,
+    pub(crate) deployed: SystemTime,
+    /// The pool whose current version it is; `None` if it is being replaced.
+    pub(crate) pool: Option<usize>,
+}
+
+#[derive(Clone)]
+pub(crate) struct ListedReplica {
+    pub(crate) name: String,
+    pub(crate) version: u64,
+    pub(crate) state: &'static str,
+    /// `None` while it starts.
+    pub(crate) actor: Option<ActorId>,
+    pub(crate) node: Option<NodeId>,
+    /// Its open requests from all nodes.
+    pub(crate) open: usize,
+}
