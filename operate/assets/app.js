@@ -60,6 +60,9 @@ function show({ page, error, needsToken }) {
 function navigate() {
   const { page, params } = route();
   for (const tab of tabs) tab.ariaCurrent = tab.hash === `#${page}` ? "page" : null;
+  // On a narrow screen, the menu scrolls sideways.
+  const current = tabs.find((tab) => tab.ariaCurrent);
+  current?.parentElement.scrollTo({ left: current.offsetLeft - current.offsetWidth });
   filter.hidden = !Object.hasOwn(FILTERS, page);
   filter.search.placeholder = FILTERS[page] ?? "";
   filter.search.value = params.get("search") ?? "";

@@ -9,7 +9,7 @@ const TIME = new Intl.DateTimeFormat(undefined, {
 });
 
 export function render(section) {
-  return { verdict, charts, nodes, facts, flame, table, text }[section.type](section);
+  return { verdict, charts, nodes, facts, flame, timeline, table, text }[section.type](section);
 }
 
 export function route() {
@@ -103,6 +103,23 @@ function flameBar({ zoom, name, depth, left, width }) {
   }, label);
 }
 
+function timeline({ start, length, lanes }) {
+  const lane = ({ name, bars }) => [element("small", {}, name), element("div", { class: "lane" }, bars.map(laneBar))];
+  return element("section", {},
+    element("div", { class: "heading" }, element("h2", {}, "Timeline"), element("small", {}, `${length} from `, cell(start))),
+    element("div", { class: "card timeline" }, lanes.flatMap(lane)));
+}
+
+function laneBar({ label, details, left, width }) {
+  return element("a", {
+    class: label.tone,
+    href: href(label.link),
+    title: details,
+    "aria-label": details,
+    style: `--left: ${left}%; width: ${width}%`,
+  }, label.text);
+}
+
 function text(section) {
   return element("section", {},
     element("div", { class: "heading" }, element("h2", {}, section.title)),
@@ -113,7 +130,9 @@ function table({ title, columns, rows, empty, links }) {
   const layout = (index) => rows[0][index].style && `column-${rows[0][index].style}`;
   const heading = (column, index) => element("th",
     { scope: "col", class: layout(index), "aria-sort": column.style === "sorted" && "descending" }, cell(column));
-  const row = (cells) => element("tr", {}, cells.map((value, index) => element("td", { class: layout(index) }, cell(value))));
+  // On a narrow screen, each value has the title of its column before it.
+  const field = (value, index) => element("td", { class: layout(index), "data-title": value.text && columns[index].text }, cell(value));
+  const row = (cells) => element("tr", {}, cells.map(field));
   const content = rows.length === 0
     ? element("p", { class: "empty" }, empty)
     : element("table", { "aria-label": title },

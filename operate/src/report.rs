@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_decisions::placement::PendingDemand;
-use mobula_node::{StatusValue, TreeLine};
+use mobula_node::{StatusTable, StatusValue, TreeLine};
 use serde::{Deserialize, Serialize};
 
 /// The most rows of one list in an answer, which keeps it below the size limit of a message.
@@ -40,13 +40,23 @@ pub(crate) enum Query {
     /// `Option<Recording>`, from the node that runs the actor. It records a profile unless it has
     /// one that is newer than `after_us`.
     Profile { actor: String, after_us: u64 },
-    /// `Vec<Problem>`. Earlier releases know neither this nor the next.
+    /// `Vec<Problem>`. Earlier releases know neither this nor the following ones.
     Problems,
     /// `Vec<StatusTable>`: the rows with this name, including their details.
     Entry(String),
+    /// `Vec<StatusTable>`: the further tables that extensions have for this name.
+    Details(String),
+    /// `Vec<TimelineBar>`.
+    Timeline(NameFilter),
 }
 
-/// A row of the table of a service that has a warning.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum NameFilter {
+    Containing(String),
+    Exactly(String),
+}
+
+/// A row of the table of an extension that has a warning.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Problem {
     pub(crate) table: String,
@@ -56,7 +66,12 @@ pub(crate) struct Problem {
     pub(crate) time: Option<SystemTime>,
 }
 
-/// Returns the first time in a row of a service's table.
+/// Whether a table has text of many lines, which only the page behind a row shows.
+pub(crate) fn has_details(table: &StatusTable) -> bool {
+    table.rows.iter().flatten().any(|value| matches!(value, StatusValue::Detail(_)))
+}
+
+/// Returns the first time in a row of an extension's table.
 pub(crate) fn row_time(row: &[StatusValue]) -> Option<SystemTime> {
     row.iter().find_map(|value| match value {
         StatusValue::Time(time) => Some(*time),
@@ -64,7 +79,7 @@ pub(crate) fn row_time(row: &[StatusValue]) -> Option<SystemTime> {
     })
 }
 
-/// Returns the name of a row of a service's table, which is its first text.
+/// Returns the name of a row of an extension's table, which is its first text.
 pub(crate) fn row_name(row: &[StatusValue]) -> Option<&str> {
     row.iter().find_map(|value| match value {
         StatusValue::Text(text) if !text.is_empty() => Some(text.as_str()),
@@ -72,7 +87,7 @@ pub(crate) fn row_name(row: &[StatusValue]) -> Option<&str> {
     })
 }
 
-/// The page on which the table of a service appears.
+/// The page on which the table of an extension appears.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Topic {
     Tasks,
@@ -314,9 +329,3 @@ pub(crate) fn now_us() -> u64 {
 
 /// The prefix of the label that carries the name of a node.
 pub(crate) const NAME_LABEL: &str = mobula_node::NodeConfig::NAME_LABEL;
-
-/// Returns the name of a node, or the first digits of its key if it has none.
-pub(crate) fn node_name(node: NodeId, labels: &[String]) -> String {
-    let name = labels.iter().find_map(|label| label.strip_prefix(NAME_LABEL));
-    name.map_or_else(|| node.key.to_string(), str::to_owned)
-}

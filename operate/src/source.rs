@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::OperateError;
 use crate::recorder::{Recorder, RecorderMsg, Request};
-use crate::report::{Child, ChildFilter, LogEntry, LogFilter, Query, node_name};
+use crate::report::{Child, ChildFilter, LogEntry, LogFilter, Query};
 
 /// How long a node may take to answer.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,8 +42,7 @@ impl Source {
     pub(crate) async fn survey(&self) -> Result<Survey<'_>, OperateError> {
         let unreachable = || OperateError::new("no node of the cluster answers");
         let mut nodes = self.view().await.ok_or_else(unreachable)?;
-        let names: BTreeMap<_, _> =
-            nodes.iter().map(|node| (node.node, node_name(node.node, &node.labels))).collect();
+        let names: BTreeMap<_, _> = nodes.iter().map(|node| (node.node, node.name())).collect();
         // Clients such as `mobula submit` join without any capacity.
         nodes.retain(|node| node.standing != Standing::Gone && node.total != Default::default());
         nodes.sort_by_cached_key(|node| (names[&node.node].len(), &names[&node.node]));

@@ -186,8 +186,30 @@ def the_tour_shows_its_task_pipeline_and_service(page: Page, directory: str) -> 
             for link, text in [("Tasks", "square"), ("Tasks", "1,000 rows"), ("Services", "Scorer")]:
                 page.get_by_role("navigation").get_by_role("link", name=link).click()
                 expect(page.locator("main")).to_contain_text(text)
+            click(page, "Scorer")
+            expect(page.get_by_role("table", name="Replicas")).to_contain_text("replica-1")
+            screenshot(page, "service")
+            page.get_by_role("navigation").get_by_role("link", name="Tasks").click()
+            expect(page.locator(".timeline")).to_be_visible()
+            screenshot(page, "timeline")
+            page.locator(".timeline").get_by_role("link", name="square").first.focus()
+            page.keyboard.press("Enter")
+            expect(page.locator("h1")).to_have_text("square")
+            a_phone_needs_no_scrolling_sideways(page)
         finally:
             script.terminate()
+
+
+def a_phone_needs_no_scrolling_sideways(page: Page) -> None:
+    page.set_viewport_size({"width": 390, "height": 800})
+    overflowing = "all => all.filter(it => it.scrollWidth > it.clientWidth).length"
+    for link, text in [("Services", "Scorer"), ("Logs", "the node has started"), ("Tasks", "division")]:
+        page.get_by_role("navigation").get_by_role("link", name=link).click()
+        expect(page.locator("h1")).to_have_text(link)
+        expect(page.locator("#content")).to_contain_text(text)
+        assert page.locator("html, .card").evaluate_all(overflowing) == 0, link
+        assert page.locator("#content").evaluate("it => it.offsetTop") < 240, link
+    screenshot(page, "phone")
 
 
 def main() -> None:

@@ -4,9 +4,13 @@ use std::io::{self, ErrorKind, Write};
 use std::ops::ControlFlow;
 
 use crate::error::{Context, Result};
-use crate::pages::model::{Cell, FlameBar, Meter, NodeCard, Page, Section, Style, Table};
+use crate::pages::model::{
+    Cell, FlameBar, Lane, Meter, NodeCard, Page, Section, Style, Table, Tone,
+};
 use crate::report::LogEntry;
 use crate::text;
+
+const TRACK_WIDTH: usize = 60;
 
 /// Writes to standard output, and breaks if the reader has closed the pipe.
 pub(super) fn write(bytes: impl AsRef<[u8]>) -> Result<ControlFlow<()>> {
@@ -57,12 +61,31 @@ fn section(section: &Section) -> Vec<String> {
             facts.map(|(name, value)| format!("{name:17} {}", value.text)).collect()
         }
         Section::Flame { bars } => bars.iter().map(flame_bar).collect(),
+        Section::Timeline { start, length, lanes } => {
+            let title =
+                format!("Timeline: {length} from {} (# done, x failed, > running)", start.text);
+            let lanes = lanes.iter().map(|lane| [Cell::new(&lane.name), Cell::new(track(lane))]);
+            table(&Table::new(&title, ["Process", "Runs"], lanes))
+        }
         Section::Text { title, text } => [title.clone()]
             .into_iter()
             .chain(text.lines().map(|line| format!("  {line}")))
             .collect(),
         Section::Table(rows) => table(rows),
     }
+}
+
+/// Draws the bars of a lane with characters. Failures come last, so that nothing hides them.
+fn track(lane: &Lane) -> String {
+    let mut track = ['.'; TRACK_WIDTH];
+    let column =
+        |percent: f32| ((percent / 100.0 * TRACK_WIDTH as f32) as usize).min(TRACK_WIDTH - 1);
+    for (tone, mark) in [(Tone::Good, '#'), (Tone::Muted, '>'), (Tone::Bad, 'x')] {
+        for bar in lane.bars.iter().filter(|bar| bar.label.tone == Some(tone)) {
+            track[column(bar.left)..=column(bar.left + bar.width)].fill(mark);
+        }
+    }
+    track.iter().collect()
 }
 
 fn flame_bar(FlameBar { name, depth, width, .. }: &FlameBar) -> String {

@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use super::protocol::{Attempt, Chunk, Outcome, Position, Progress, Stream, Update};
 
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
+/// How much of the end of the output the dashboard shows.
+const TAIL_BYTES: usize = 8 << 10;
 const CHUNKS_PER_READ: usize = 32;
 
 #[derive(Default)]
@@ -77,6 +79,14 @@ impl Job {
             _ => None,
         };
         Progress { has_gap: self.last_discarded > after, chunks, outcome }
+    }
+
+    /// Returns the end of the output.
+    pub(super) fn tail(&self) -> String {
+        let backwards = self.chunks.iter().rev().flat_map(|chunk| chunk.bytes.iter().rev());
+        let mut bytes: Vec<u8> = backwards.copied().take(TAIL_BYTES).collect();
+        bytes.reverse();
+        String::from_utf8_lossy(&bytes).into_owned()
     }
 
     /// An attempt has only one runner. A later attempt shows that this replica is behind.

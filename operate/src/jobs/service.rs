@@ -14,7 +14,6 @@ use tokio::task::JoinSet;
 
 use super::job::{Job, State, describe};
 use super::protocol::{JobMsg, JobSpec, Token, Update};
-use crate::report::HISTORY;
 
 const CANCELLED: &str = "the job was cancelled";
 const JOBS_MAX: usize = 1_000;
@@ -118,6 +117,14 @@ impl Extension for Jobs {
         vec![table]
     }
 
+    async fn details(&self, id: &str) -> Vec<StatusTable> {
+        let mut table = StatusTable::new("Output of the job", ["Last lines"]);
+        table.rows.extend(
+            self.find(id).map(|entry| vec![StatusValue::Detail(entry.job.borrow().tail())]),
+        );
+        vec![table]
+    }
+
     async fn stop(&self) {
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
@@ -134,17 +141,17 @@ impl Entry {
     }
 
     fn row(&self) -> [StatusValue; 5] {
-        let is_old = self.ended.get().is_some_and(|ended| ended.elapsed() > HISTORY);
         let (state, node) = match &self.job.borrow().state {
             State::Waiting(_) => ("waiting for a node".into(), "".into()),
             State::Running(attempt) => ("running".into(), StatusValue::Node(attempt.node)),
             State::Finished(Ok(0)) => ("succeeded".into(), "".into()),
-            State::Finished(failure) if is_old || *failure == Err(CANCELLED.into()) => {
+            State::Finished(failure) if *failure == Err(CANCELLED.into()) => {
                 (describe(failure).into(), "".into())
             }
             State::Finished(failure) => {
                 let hint = format!("`mobula submit --attach {}` prints its output", self.id);
-                (StatusValue::Warning(format!("{}; {hint}", describe(failure))), "".into())
+                let age = self.ended.get().map_or(Duration::ZERO, Instant::elapsed);
+                (StatusValue::failure(format!("{}; {hint}", describe(failure)), age), "".into())
             }
         };
         let submitted = StatusValue::Time(self.submitted);

@@ -1,4 +1,4 @@
-//! The page behind the rows with one name: a task, a service, a pipeline, a job or a workflow.
+//! The page behind the rows with one name: a task, a service, a pipeline, a job, a workflow or an entity.
 
 use std::cmp::Reverse;
 
@@ -7,7 +7,8 @@ use mobula_node::{StatusTable, StatusValue};
 
 use super::model::{Cell, Page, Section, Table, Tone};
 use super::services::{self, cell};
-use crate::report::{Query, row_time};
+use super::timeline;
+use crate::report::{NameFilter, Query, has_details, row_time};
 use crate::source::Survey;
 
 /// The number of rows whose details are shown.
@@ -19,27 +20,47 @@ struct Row<'a> {
     values: &'a [StatusValue],
 }
 
-/// Returns `None` if no table has a row with this name.
+/// Returns `None` if no extension knows this name.
 pub(super) async fn page(survey: &Survey<'_>, name: &str) -> Option<Page> {
-    let tables = survey.rows_if_known::<StatusTable>(Query::Entry(name.into())).await;
-    let (detailed, plain): (Vec<_>, Vec<_>) = tables.into_iter().partition(|(_, table)| {
-        table.rows.iter().flatten().any(|value| matches!(value, StatusValue::Detail(_)))
-    });
-    let mut rows = Vec::new();
-    for (node, table) in &detailed {
-        rows.extend(table.rows.iter().map(|values| Row { node: *node, table, values }));
-    }
-    rows.sort_by_key(|row| Reverse(row_time(row.values)));
-    let mut sections: Vec<_> =
-        services::tables(survey, plain, usize::MAX).map(|table| table.or("")).collect();
-    sections.extend(rows.iter().take(DETAILED_MAX).flat_map(|row| row.sections(survey)));
-    (!sections.is_empty()).then(|| Page::new(name, sections))
+    let (listed, details, timeline) = tokio::join!(
+        survey.rows_if_known(Query::Entry(name.into())),
+        survey.rows_if_known(Query::Details(name.into())),
+        timeline::section(survey, NameFilter::Exactly(name.into())),
+    );
+    let mut all = sections(survey, listed);
+    all.extend(sections(survey, details));
+    all.extend(timeline);
+    (!all.is_empty()).then(|| Page::new(name, all))
 }
 
 pub(super) fn missing(name: &str) -> Page {
     let details = vec![Cell::new("It may have ended, or its node may have left.")];
     let headline = format!("{name} is no longer listed");
     Page::new(name, [Section::Verdict { tone: Tone::Muted, headline, details }])
+}
+
+/// Returns the plain tables, and then the latest rows that have details.
+fn sections(survey: &Survey<'_>, tables: Vec<(NodeId, StatusTable)>) -> Vec<Section> {
+    let (detailed, plain): (Vec<_>, Vec<_>) =
+        tables.into_iter().partition(|(_, table)| has_details(table));
+    let mut rows = Vec::new();
+    for (node, table) in &detailed {
+        rows.extend(table.rows.iter().map(|values| Row { node: *node, table, values }));
+    }
+    rows.sort_by_key(|row| Reverse(row_time(row.values)));
+    // Several nodes may have a copy of a row, as of the output of a job.
+    rows.dedup_by(|one, other| one.values == other.values);
+    let titles: Vec<_> = plain.iter().map(|(_, table)| table.title.clone()).collect();
+    let mut plain: Vec<_> = services::tables(survey, plain, usize::MAX).collect();
+    plain.sort_by_key(|table| titles.iter().position(|title| *title == table.title));
+    // The rows of this page have no pages of their own.
+    for cell in plain.iter_mut().flat_map(|table| &mut table.rows).flatten() {
+        if cell.links_to("entry") {
+            cell.link = None;
+        }
+    }
+    let detailed = rows.iter().take(DETAILED_MAX).flat_map(|row| row.sections(survey));
+    plain.into_iter().map(|table| table.or("")).chain(detailed).collect()
 }
 
 impl Row<'_> {

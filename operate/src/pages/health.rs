@@ -53,7 +53,7 @@ fn node_problems(survey: &Survey<'_>, summaries: &[(NodeId, Summary)]) -> Vec<Ce
     silent.chain(deaths.map(|node| problem(&node.name, "has died"))).collect()
 }
 
-/// Returns one problem for each name that a table of a service has with a warning: first those that
+/// Returns one problem for each name that a table of an extension has with a warning: first those that
 /// last, and then the latest.
 async fn service_problems(survey: &Survey<'_>) -> Vec<Cell> {
     let mut reported = survey.rows_if_known::<Problem>(Query::Problems).await;

@@ -11,6 +11,7 @@ mod overview;
 pub(crate) mod profile;
 mod resources;
 mod services;
+mod timeline;
 mod trees;
 pub(crate) mod why;
 

@@ -20,6 +20,7 @@ pub(crate) enum Section {
     Nodes { nodes: Vec<NodeCard> },
     Facts { facts: Vec<(&'static str, Cell)> },
     Flame { bars: Vec<FlameBar> },
+    Timeline { start: Cell, length: String, lanes: Vec<Lane> },
     Text { title: String, text: String },
     Table(Table),
 }
@@ -49,6 +50,22 @@ pub(crate) struct FlameBar {
     pub(crate) zoom: usize,
     pub(crate) name: String,
     pub(crate) depth: u8,
+    pub(crate) left: f32,
+    pub(crate) width: f32,
+}
+
+/// A row of a timeline.
+#[derive(Debug, Serialize)]
+pub(crate) struct Lane {
+    pub(crate) name: String,
+    pub(crate) bars: Vec<LaneBar>,
+}
+
+/// Its position and width are percentages.
+#[derive(Debug, Serialize)]
+pub(crate) struct LaneBar {
+    pub(crate) label: Cell,
+    pub(crate) details: String,
     pub(crate) left: f32,
     pub(crate) width: f32,
 }
@@ -209,7 +226,6 @@ impl Cell {
         self.link(page, "", "")
     }
 
-    #[cfg(feature = "cli")]
     pub(crate) fn links_to(&self, page: &str) -> bool {
         self.link.as_ref().is_some_and(|link| link.0 == page)
     }

@@ -1,4 +1,4 @@
-//! The tables that services provide, such as those of tasks, workflows and the autoscaler.
+//! The tables that extensions provide, such as those of tasks, workflows and the autoscaler.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,8 +6,8 @@ use mobula_actors::id::NodeId;
 use mobula_node::{StatusTable, StatusValue};
 
 use super::model::{Cell, Page, Table, Tone};
-use super::{PAGE_ROWS, Params};
-use crate::report::{Query, Topic, row_name, unix_us};
+use super::{PAGE_ROWS, Params, timeline};
+use crate::report::{NameFilter, Query, Topic, row_name, unix_us};
 use crate::source::Survey;
 use crate::text;
 
@@ -20,6 +20,11 @@ pub(super) async fn page(survey: &Survey<'_>, params: &Params, topic: Option<Top
     let sections = tables(survey, survey.rows(query).await, params.limit())
         .map(|table| table.page(params.page, PAGE_ROWS).or("There is nothing to show."));
     let (mut sections, (title, hint)) = (Vec::from_iter(sections), title_and_hint(topic));
+    if topic == Some(Topic::Tasks) {
+        let timeline =
+            timeline::section(survey, NameFilter::Containing(params.search.clone())).await;
+        sections.splice(0..0, timeline);
+    }
     if sections.is_empty() {
         sections.push(Table::new("Not in use", [], []).or(hint));
     }
@@ -53,9 +58,10 @@ fn title_and_hint(topic: Option<Topic>) -> (&'static str, &'static str) {
     match topic {
         Some(Topic::Tasks) => ("Tasks", "No node runs tasks or accepts jobs."),
         Some(Topic::Workflows) => ("Workflows", "No node has a journal."),
-        _ => {
-            ("Services", "No node has an autoscaler, keyed actors or the service Serving for HTTP.")
-        }
+        _ => (
+            "Services",
+            "No node has an autoscaler, keyed actors or the extension Serving for HTTP.",
+        ),
     }
 }
 

@@ -41,6 +41,8 @@ impl Records {
             Query::Profile { actor, after_us } => encode(&self.profile(node, &actor, after_us)),
             Query::Problems => encode(&tables::problems(node).await),
             Query::Entry(name) => encode(&tables::entry(node, &name).await),
+            Query::Details(name) => encode(&tables::details(node, &name).await),
+            Query::Timeline(filter) => encode(&tables::timeline(node, &filter)),
         };
         answer.ok()
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::log::{Lines, Log, NAME_BYTES_MAX};
 use super::{Recorder, RecorderMsg, Request};
-use crate::report::{Departure, LogEntry, LogFilter, LogLine, node_name, now_us};
+use crate::report::{Departure, LogEntry, LogFilter, LogLine, now_us};
 use crate::text;
 
 const COPIES: usize = 2;
@@ -108,7 +108,7 @@ impl Shipper {
             let confirmed = before.get(&peer).copied().unwrap_or(0);
             let lines = log.lines.lock().tail(confirmed, COPY_BYTES_MAX);
             let last = lines.last().map_or(confirmed, |line| line.number);
-            let name = node_name(me.node, &me.labels);
+            let name = me.name();
             let batch = Batch { name, lines, stopping: self.stopping };
             if last == confirmed || send(node, peer, batch).await.is_some() {
                 self.confirmed.insert(peer, last);

@@ -1,4 +1,4 @@
-//! The service that records what happens on a node and answers queries about it.
+//! The extension that records what happens on a node and answers queries about it.
 
 mod activity;
 mod answers;
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-use crate::report::{Level, node_name, now_us};
+use crate::report::{Level, now_us};
 use activity::Activity;
 use copies::{Batch, Copies, Shipper};
 use history::History;
@@ -39,7 +39,7 @@ const SHIP_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the trees are read while nobody asks and the number of supervisors stays the same.
 const TREES_INTERVAL_S: u64 = 30;
 
-/// The service behind the dashboard, `mobula top`, `mobula logs` and `mobula why`. It keeps the
+/// The extension behind the dashboard, `mobula top`, `mobula logs` and `mobula why`. It keeps the
 /// recent figures, log lines and failures of its node in memory.
 ///
 /// [`from_env`](crate::OperateNode::from_env) adds it by itself.
@@ -109,7 +109,7 @@ impl Extension for Recorder {
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
         if let Some(me) = node.upgrade().and_then(|node| node.members().into_iter().next()) {
-            self.records.name.get_or_init(|| node_name(me.node, &me.labels));
+            self.records.name.get_or_init(|| me.name());
         }
         self.records.node.get_or_init(|| node.clone());
         self.records.log().write(Level::Info, None, "the node has started".into());

@@ -1,10 +1,12 @@
-//! Answers the queries about the tables of a node's services.
+//! Answers the queries about the tables and timelines of a node's extensions.
 
+use std::cmp::Reverse;
 use std::path::Path;
 
+use mobula_node::extension::TimelineBar;
 use mobula_node::{Node, StatusTable, StatusValue};
 
-use crate::report::{Problem, ROWS_MAX, Topic, row_name, row_time};
+use crate::report::{NameFilter, Problem, ROWS_MAX, Topic, has_details, row_name, row_time};
 use crate::text;
 
 const CELL_BYTES_MAX: usize = 500;
@@ -41,6 +43,30 @@ pub(super) async fn entry(node: &Node, name: &str) -> Vec<StatusTable> {
     }
     tables.retain(|table| !table.rows.is_empty());
     tables
+}
+
+pub(super) async fn details(node: &Node, name: &str) -> Vec<StatusTable> {
+    let mut tables = node.extension_details(name).await;
+    for table in &mut tables {
+        let limit = if has_details(table) { ENTRY_ROWS_MAX } else { ROWS_MAX };
+        select(table, |_| true, limit);
+    }
+    tables
+}
+
+pub(super) fn timeline(node: &Node, filter: &NameFilter) -> Vec<TimelineBar> {
+    let mut bars = node.extension_timeline();
+    bars.retain(|bar| match filter {
+        NameFilter::Containing(part) => bar.name.contains(part),
+        NameFilter::Exactly(name) => bar.name == *name,
+    });
+    bars.sort_by_key(|bar| bar.end.map(Reverse));
+    bars.truncate(ROWS_MAX);
+    for bar in &mut bars {
+        text::truncate(&mut bar.name, CELL_BYTES_MAX);
+        text::truncate(&mut bar.lane, CELL_BYTES_MAX);
+    }
+    bars
 }
 
 pub(super) async fn problems(node: &Node) -> Vec<Problem> {

@@ -1,9 +1,12 @@
 //! The pages that show tasks, services and workflows.
 
-use mobula_actors::{Actor, Fault};
-use mobula_durable::{Durable, DurableBuilder, DurableNode, Flow, Journal, Workflow};
+use mobula_actors::{Actor, Fault, Reply, protocol};
+use mobula_durable::{Durable, DurableBuilder, DurableNode, Entity, Flow, Journal, Tx, Workflow};
+use mobula_node::testing::Cluster;
+use mobula_operate::{OperateBuilder, Recorder};
 use mobula_serve::{Service, ServiceTable};
 use mobula_tasks::{Tasks, TasksBuilder, TasksNode, task};
+use serde::{Deserialize, Serialize};
 
 use crate::dashboard::{alone, start};
 use crate::support::{PATIENCE, eventually, get};
@@ -77,6 +80,86 @@ async fn what_fails_in_a_journal_or_a_task_reaches_the_overview() {
         overview.contains("the bank is closed") && overview.contains("7 is not wanted"),
         "{overview}"
     );
+    let timeline = get(&url, "/api/tasks");
+    assert!(
+        timeline.contains("test.refuse/1: 1 run failed in") && timeline.contains("slot 1"),
+        "{timeline}"
+    );
+}
+
+struct Order;
+
+impl Workflow for Order {
+    const KIND: &'static str = "test.order/1";
+    type Input = String;
+    type Output = ();
+
+    async fn run(flow: &mut Flow, card: String) -> Result<(), Fault> {
+        flow.step("reserve", async |_| Ok(card.clone())).await?;
+        Failing::run(flow, ()).await
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Deposit(Reply<()>);
+protocol!(Deposit = "test.deposit/1");
+
+#[derive(Default, Serialize, Deserialize)]
+struct Account;
+
+impl Entity for Account {
+    const KIND: &'static str = "test.account";
+    type Msg = Deposit;
+    type Event = ();
+
+    fn apply(&mut self, (): ()) {}
+
+    async fn handle(&self, Deposit(reply): Deposit, tx: &mut Tx<Self>) -> Result<(), Fault> {
+        tx.persist(());
+        tx.reply(reply, ());
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn search_finds_the_steps_of_a_workflow_and_an_entity_on_another_node_but_not_their_data() {
+    let (cluster, journal) = (Cluster::new(), Journal::memory().await.unwrap());
+    let durable = Durable::new(journal).workflow::<Order>().entity::<Account>();
+    let host = cluster.member().with(Recorder::new()).durable(durable).start().await.unwrap();
+    let (_node, url) =
+        start(cluster.member().join(host.addresses()).dashboard("127.0.0.1:0")).await;
+    host.workflow::<Order>("order-9").start("4111-secret".into()).await.unwrap();
+    host.entity::<Account>("anna").call(Deposit).timeout(PATIENCE).await.unwrap();
+
+    let page = eventually("Steps of test.order/1", || {
+        Some(get(&url, "/api/actor?actor=order-9"))
+            .filter(|it| it.contains("closed"))
+            .unwrap_or_default()
+    });
+    let steps = page.split_once("Steps of").unwrap().1;
+    let positions =
+        ["charge", "the bank is closed", "reserve", "done"].map(|text| steps.find(text).unwrap());
+    assert!(positions.is_sorted() && !page.contains("secret"), "{page}");
+    let page = eventually("test.account", || get(&url, "/api/actor?actor=anna"));
+    assert!(page.contains("in memory") && !page.contains("test.order"), "{page}");
+    assert!(get(&url, "/api/actor?actor=ben").contains("was not found"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_canary_keeps_its_version_when_it_is_promoted() {
+    let (node, url) = start(alone().with(ServiceTable::default())).await;
+    let service = Service::new("checkout", Worker::spec(())).start(&node).await.unwrap();
+    let versions = async || {
+        let tables = node.extension_details("checkout").await;
+        let table = tables.into_iter().find(|table| table.title == "Versions").unwrap();
+        table.rows.into_iter().map(|row| row[..2].to_vec()).collect::<Vec<_>>()
+    };
+    service.canary(Worker::spec(()), 0.25).await.unwrap();
+    let canary = [2_u64.into(), "canary for 25.0% of the requests".into()];
+    assert_eq!(versions().await, [canary, [1_u64.into(), "current".into()]]);
+    eventually("canary-1", || get(&url, "/api/entry?name=checkout%20(canary)"));
+    service.promote().await.unwrap();
+    assert_eq!(versions().await, [[2_u64.into(), "current".into()]]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,157 @@
+"""The pages behind tasks, services and jobs of a Python cluster, and `mobula serve` on that cluster."""
+
+import json
+import os
+import re
+import signal
+from unittest import mock
+from urllib.error import HTTPError
+from urllib.parse import quote
+
+import mobula
+from support import PATIENCE_S, Launched, TestCase, eventually, get, post
+
+SERVED = """
+import os
+import helper
+
+class Cards:
+    def __init__(self, offset: int):
+        self.offset = offset
+
+    def look(self, n: int):
+        return [n + self.offset + helper.BONUS, os.getppid(), os.environ["CUDA_VISIBLE_DEVICES"]]
+"""
+
+
+class Dashboard(TestCase):
+    def launch(self, *flags, nodes):
+        self.cluster = Launched(self.folder, self.addCleanup, *flags, nodes=nodes)
+
+    def join(self, nodes):
+        self.launch(nodes=nodes)
+        with mock.patch.dict(os.environ, MOBULA_STATE=str(self.folder / ".mobula")):
+            mobula.init()
+        self.addCleanup(mobula.shutdown)
+
+    def sections(self, page):
+        return json.loads(self.cluster.page(page))["sections"]
+
+    def rows(self, name, title):
+        """Returns a table on the page of a name, with a dict for each row."""
+        tables = [it for it in self.sections(f"entry?name={quote(name)}") if it.get("title") == title]
+        return [
+            {column["text"]: cell["text"] for column, cell in zip(table["columns"], row)}
+            for table in tables
+            for row in table["rows"]
+        ]
+
+    def bars(self, page):
+        lanes = [lane for section in self.sections(page) for lane in section.get("lanes", [])]
+        return [(lane["name"], bar["details"]) for lane in lanes for bar in lane["bars"]]
+
+    def test_the_timeline_has_running_failed_and_short_tasks_even_after_their_script(self):
+        self.join(nodes=2)
+        gate = self.folder / "gate"
+
+        def square(n):
+            return n * n
+
+        def wait():
+            eventually(gate.exists)
+
+        def divide():
+            return 1 / 0
+
+        get([mobula.task(square).remote(n) for n in range(500)])
+        self.assertRaises(ZeroDivisionError, get, mobula.task(divide).remote())
+        waiting = mobula.task(wait).remote()
+        eventually(lambda: any("wait: 1 run running" in text for _, text in self.bars("tasks")))
+        gate.touch()
+        get(waiting)
+        mobula.shutdown()
+
+        bars = self.bars("tasks")
+        self.assertTrue(all(re.fullmatch(r"node-[12], process \d+", lane) for lane, _ in bars), bars)
+        runs = {}
+        for _, text in bars:
+            name, count, outcome = re.search(r"(\w+): (\d+) runs? (\w+)", text).groups()
+            runs[name, outcome] = runs.get((name, outcome), 0) + int(count)
+        self.assertEqual(runs, {("square", "done"): 500, ("divide", "failed"): 1, ("wait", "done"): 1})
+        ((_, failed),) = self.bars("tasks?search=divide")
+        self.assertRegex(self.cluster.run("mobula", "why", failed.split(":")[0])[0], r"process \d+ +x{60}")
+
+    def test_a_service_has_its_errors_versions_and_replicas_on_one_page(self):
+        class Inverse:
+            def of(self, n: int):
+                return 1 / n
+
+        class Broken(Inverse):
+            def __init__(self):
+                raise OSError("the model is missing")
+
+        self.join(nodes=2)
+        service = mobula.serving.start(Inverse, replicas=2, listen=0)
+        service.update(Inverse)
+        self.assertRaises(mobula.serving.ServiceError, service.update, Broken)
+        self.assertIn("the model is missing", self.cluster.page("entry?name=Inverse"))
+        self.assertEqual([post(f"{service.url}/of", n=2) for _ in range(8)], [0.5] * 8)
+        # Only the first of these is the fault of the service.
+        for n in (0, "text"):
+            self.assertRaises(HTTPError, post, f"{service.url}/of", n=n)
+
+        eventually(lambda: re.search(r"Inverse: 1 of \d+ requests failed", self.cluster.page("overview")))
+        eventually(lambda: [it["Role"] for it in self.rows("Inverse", "Versions")] == ["current"])
+        (row,) = self.rows("Inverse", "Services")
+        self.assertEqual((row["Errors"], row["Version"], row["Replicas"]), ("1", "2", "2"))
+        self.assertGreater(float(row["Requests/s"]), 0)
+        self.assertRegex(row["p99"], r"^[\d.]+ m?s$")
+        replicas = self.rows("Inverse", "Replicas")
+        self.assertEqual([(it["Version"], it["State"]) for it in replicas], [("2", "ready")] * 2)
+        self.assertLessEqual({it["Node"] for it in replicas}, {"node-1", "node-2"})
+        pages = [f"actor?actor={it['Actor and log']}" for it in replicas]
+        eventually(lambda: any("ZeroDivisionError" in self.cluster.page(page) for page in pages))
+
+    def test_why_explains_a_task_that_no_node_takes_and_shows_the_output_of_a_job(self):
+        self.join(nodes=1)
+        self.assertRaisesRegex(mobula.MobulaError, "needs 900 CPU", get, mobula.task(abs, cpus=900).remote(1))
+        self.assertIn("it needs 900 CPU", self.cluster.run("mobula", "why", "abs")[0])
+        errors = self.cluster.run("mobula", "submit", "--", "sh", "-c", "expr 6 \\* 7; exit 3", status=3)[1]
+        job = re.search(r"following the job (\w+)", errors)[1]
+        self.assertRegex(self.cluster.run("mobula", "why", job)[0], r"status 3(.|\n)*Last lines\n  42\n")
+
+    def test_mobula_serve_puts_its_replicas_on_the_cluster_and_each_on_a_gpu_of_its_own(self):
+        self.launch("--gpus=2", nodes=1)
+        (self.folder / "cards.py").write_text(SERVED)
+        (self.folder / "helper.py").write_text("BONUS = 0")
+        flags = ["--arg=offset=10", "--replicas=2", "--gpus=1", "--listen=0"]
+        with self.cluster.start("mobula", "serve", "cards.py:Cards", *flags) as server:
+            try:
+                url = server.stdout.readline().removeprefix("listening on ").strip()
+                self.assertEqual(server.stdout.readline(), "  POST /look\n")
+                seen = set()
+                eventually(lambda: seen.add(tuple(post(f"{url}/look", n=1))) or len(seen) == 2)
+                node = self.cluster.pid("node-1")
+                self.assertEqual(seen, {(11, node, "0"), (11, node, "1")})
+                self.assertIn("Cards", self.cluster.page("services"))
+                server.terminate()
+                self.assertEqual(server.wait(PATIENCE_S), 0)
+            finally:
+                server.kill()
+
+    def test_sighup_updates_mobula_serve_on_a_cluster_unless_the_file_is_broken(self):
+        self.launch(nodes=1)
+        file = self.folder / "answer.py"
+        file.write_text("class Answer:\n    def get(self): return 1")
+        with self.cluster.start("mobula", "serve", "answer.py:Answer", "--listen=0") as server:
+            try:
+                url = server.stdout.readline().removeprefix("listening on ").strip()
+                for body, report in [("return 2", "updated all replicas"), ("return (", "old replicas stay")]:
+                    file.write_text(f"class Answer:\n    def get(self): {body}")
+                    server.send_signal(signal.SIGHUP)
+                    self.assertTrue(any(report in line for line in server.stderr), report)
+                    self.assertEqual(post(f"{url}/get"), 2)
+            finally:
+                server.kill()
+        refusal = self.cluster.run("mobula", "serve", "answer.py:Answer", "--local", "--gpus=1", status=1)[1]
+        self.assertIn("need a cluster", refusal)
