@@ -95,7 +95,7 @@ impl Snapshot {
             StatusValue::Warning("no replica is ready".into())
         } else if errors > 0 {
             StatusValue::Warning(format!(
-                "{errors} of {requests} requests failed in the last minute"
+                "{errors} of {requests} requests got an error in the last minute"
             ))
         } else {
             "ready".into()

@@ -20,7 +20,8 @@ const BACKLOG_MIN: u64 = 8;
 /// The share of a thread from which an actor counts as limited by the CPU.
 const BUSY_PPM_MIN: u64 = 700_000;
 
-const NOT_FOUND: &str = "Nothing has this id, name or type. It may have ended normally.";
+const NOT_FOUND: &str =
+    "Nothing has this id, name or type. It may have ended normally, or have a longer name.";
 
 /// What the cluster knows under an id, a name, a path in a tree, a type or a kind.
 pub(crate) struct Evidence {

@@ -29,9 +29,10 @@ def main(request: dict[str, Any]) -> None:
     def update_in_background(*_: object) -> None:
         threading.Thread(target=_update, args=[deployment, request], daemon=True).start()
 
+    routes = deployment._ask({"Serve": request["service"]}, _packed(request))
     with deployment:
-        print(deployment._ask({"Serve": request["service"]}, _packed(request)), end="", flush=True)
         signal.signal(signal.SIGHUP, update_in_background)
+        print(routes, end="", flush=True)
         deployment.wait()
 
 
@@ -61,6 +62,8 @@ def _packed(request: dict[str, Any]) -> bytes:
 
 
 if __name__ == "__main__":
+    # The node of a program is named after it.
+    sys.argv[0] = "serve"
     try:
         main(json.loads(sys.argv[1]))
     except KeyboardInterrupt:

@@ -100,7 +100,7 @@ class Dashboard(TestCase):
         for n in (0, "text"):
             self.assertRaises(HTTPError, post, f"{service.url}/of", n=n)
 
-        eventually(lambda: re.search(r"Inverse: 1 of \d+ requests failed", self.cluster.page("overview")))
+        eventually(lambda: re.search(r"Inverse: 1 of \d+ requests got", self.cluster.page("overview")))
         eventually(lambda: [it["Role"] for it in self.rows("Inverse", "Versions")] == ["current"])
         (row,) = self.rows("Inverse", "Services")
         self.assertEqual((row["Errors"], row["Version"], row["Replicas"]), ("1", "2", "2"))
@@ -108,7 +108,7 @@ class Dashboard(TestCase):
         self.assertRegex(row["p99"], r"^[\d.]+ m?s$")
         replicas = self.rows("Inverse", "Replicas")
         self.assertEqual([(it["Version"], it["State"]) for it in replicas], [("2", "ready")] * 2)
-        self.assertLessEqual({it["Node"] for it in replicas}, {"node-1", "node-2"})
+        self.assertEqual({it["Node"] for it in replicas}, {"node-1", "node-2"})
         pages = [f"actor?actor={it['Actor and log']}" for it in replicas]
         eventually(lambda: any("ZeroDivisionError" in self.cluster.page(page) for page in pages))
 
@@ -138,6 +138,17 @@ class Dashboard(TestCase):
                 self.assertEqual(server.wait(PATIENCE_S), 0)
             finally:
                 server.kill()
+
+    def test_mobula_serve_says_why_it_cannot_start_on_a_cluster(self):
+        self.launch(nodes=1)
+        (self.folder / "answer.py").write_text("class Answer:\n    def get(self): return 1")
+        for arguments, cause in [
+            (["answer.py:Answr"], "has no class Answr"),
+            (["answer.py:Answer", "--arg=size=1"], "size"),
+            (["answer.py:Answer", "--gpus=1"], "(?i)gpu|device"),
+        ]:
+            errors = self.cluster.run("mobula", "serve", *arguments, "--listen=0", status=1)[1]
+            self.assertRegex(errors, cause)
 
     def test_sighup_updates_mobula_serve_on_a_cluster_unless_the_file_is_broken(self):
         self.launch(nodes=1)

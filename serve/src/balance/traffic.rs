@@ -56,7 +56,7 @@ impl Traffic {
         // An error answer is noted at once, and its time only at the end of the interval.
         let requests = errors.max(unanswered + times.count() as u64);
         let seconds = steps().next().map_or(0.0, |first| (now - first.began).as_secs_f64());
-        let p99 = times.quantile(0.99).ok().flatten().map(Duration::from_secs_f64);
+        let p99 = p99(&times);
         TrafficSummary { requests, errors, requests_per_s: requests as f64 / seconds.max(1.0), p99 }
     }
 
@@ -69,6 +69,14 @@ impl Traffic {
         let last = self.0.len() - 1;
         &mut self.0[last]
     }
+}
+
+/// The sketch rounds a rank down, which would hide the slowest of a few requests.
+fn p99(times: &DDSketch) -> Option<Duration> {
+    let count = times.count() as f64;
+    let rank = (0.99 * count).ceil() - 0.5;
+    let quantile = (rank / (count - 1.0)).clamp(0.0, 1.0);
+    times.quantile(quantile).ok().flatten().map(Duration::from_secs_f64)
 }
 
 #[cfg(test)]
@@ -87,5 +95,14 @@ mod tests {
         assert!(p99.unwrap().abs_diff(Duration::from_millis(99)) < Duration::from_millis(2));
         assert_eq!(traffic.summary(at(62)).requests, 510);
         assert_eq!(traffic.summary(at(70)), TrafficSummary::default());
+    }
+
+    #[test]
+    fn the_p99_of_a_few_requests_is_the_slowest() {
+        let (mut traffic, now) = (Traffic::default(), Instant::now());
+        for millis in [20, 1_000] {
+            traffic.add(&[Duration::from_millis(millis)], 0, now);
+            assert_eq!(traffic.summary(now).p99, Some(Duration::from_millis(millis)));
+        }
     }
 }

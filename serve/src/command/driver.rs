@@ -134,10 +134,12 @@ fn spec(
     settings: &Settings,
     demand: &Demand,
 ) -> Spec<Process<ClassMsg, PythonCode>> {
-    Process::hosted(REPLICA, code)
-        .needs(demand.clone())
-        .anywhere()
-        .start_timeout(settings.start_timeout)
+    let mut demand = demand.clone();
+    if *settings.replicas.end() > 1 {
+        // Each version has a tag of its own, so that the replicas it replaces do not count.
+        demand = demand.spread(format!("replica-{:08x}", fastrand::u32(..)));
+    }
+    Process::hosted(REPLICA, code).needs(demand).anywhere().start_timeout(settings.start_timeout)
 }
 
 impl Drop for Deployment {

@@ -21,7 +21,7 @@ use crate::service::{Service, ServiceBuilder};
 pub(super) struct Settings {
     /// The number of processes, or its range with both ends included. With 0, an idle service sleeps.
     #[arg(long, value_name = "N|MIN..MAX", default_value = "1", value_parser = replicas)]
-    replicas: RangeInclusive<usize>,
+    pub(super) replicas: RangeInclusive<usize>,
     /// The port on loopback, or HOST:PORT.
     #[arg(long, value_name = "ADDRESS", default_value = "8000")]
     listen: String,
