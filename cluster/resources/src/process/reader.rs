@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mobula_actors::carrier::{BoxFuture, InboundMessage, Monitor};
+use mobula_actors::id::ActorId;
 use mobula_actors::interchange::AnyRef;
 use mobula_actors::wire::{self, Payload, Payloads};
 use mobula_actors::{Exit, Fault, together};
@@ -22,6 +23,7 @@ use super::socket::Incoming;
 use super::watchdog::{Keep, Stage};
 
 pub(super) struct Reader {
+    actor: ActorId,
     link: Arc<Link>,
     stage: watch::Sender<Stage>,
     keep: Keep,
@@ -33,6 +35,7 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(
+        actor: ActorId,
         link: Arc<Link>,
         stage: watch::Sender<Stage>,
         keep: Keep,
@@ -41,7 +44,7 @@ impl Reader {
         let (sent, deliveries) = mpsc::channel(CREDIT as usize);
         // It ends when all is delivered, or its time is over.
         tokio::spawn(deliver(deliveries, Arc::downgrade(&link)));
-        Self { link, stage, keep, busy, sent }
+        Self { actor, link, stage, keep, busy, sent }
     }
 
     /// Listens until the child has said its last word, or has closed the socket.
@@ -97,7 +100,7 @@ impl Reader {
                     return Err(ProtocolError::Busy(busy_ms));
                 }
             }
-            LOG => log(frame.number, &frame.read()?),
+            LOG => log(self.actor, frame.number, &frame.read()?),
             _ => frame.unknown()?,
         }
         Ok(())
@@ -194,13 +197,13 @@ fn accepted_exit(exit: Exit) -> Exit {
     }
 }
 
-fn log(level: u64, line: &Line) {
+fn log(actor: ActorId, level: u64, line: &Line) {
     let Line { target, message } = line;
     match level {
-        1 => tracing::error!(target: "mobula::process", from = target, "{message}"),
-        2 => tracing::warn!(target: "mobula::process", from = target, "{message}"),
-        3 => tracing::info!(target: "mobula::process", from = target, "{message}"),
-        4 => tracing::debug!(target: "mobula::process", from = target, "{message}"),
-        _ => tracing::trace!(target: "mobula::process", from = target, "{message}"),
+        1 => tracing::error!(target: "mobula::process", %actor, from = target, "{message}"),
+        2 => tracing::warn!(target: "mobula::process", %actor, from = target, "{message}"),
+        3 => tracing::info!(target: "mobula::process", %actor, from = target, "{message}"),
+        4 => tracing::debug!(target: "mobula::process", %actor, from = target, "{message}"),
+        _ => tracing::trace!(target: "mobula::process", %actor, from = target, "{message}"),
     }
 }

@@ -60,8 +60,13 @@ impl Watchdog {
         let socket = Arc::new(socket);
         let (link, writing) = (self.link.clone(), socket.clone());
         let writing = tokio::spawn(async move { link.out.write(&writing).await });
-        let reader =
-            Reader::new(self.link.clone(), self.stage.clone(), self.keep, self.program.busy);
+        let reader = Reader::new(
+            self.actor,
+            self.link.clone(),
+            self.stage.clone(),
+            self.keep,
+            self.program.busy,
+        );
         let mut reading = tokio::spawn(reader.read_frames(socket.clone()));
 
         let mut liveness = LivenessCheck {
