@@ -147,7 +147,10 @@ impl Extension for Recorder {
         set("mobula_node_memory_used_bytes", now.memory_bytes as f64);
         set("mobula_store_used_bytes", store.memory_bytes as f64);
         set("mobula_store_capacity_bytes", store.memory_bytes_max as f64);
-        set("mobula_pending_actors", node.pending().iter().map(|group| group.waiting as f64).sum());
+        set(
+            "mobula_pending_actors",
+            node.pending().iter().map(|group| group.waiting).sum::<usize>() as f64,
+        );
         let members = node.members();
         let count = |wanted| members.iter().filter(|node| node.standing == wanted).count() as f64;
         set("mobula_members_alive", count(Standing::Alive));

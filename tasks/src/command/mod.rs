@@ -43,7 +43,8 @@ pub fn tasks(args: &ObserveArgs) -> Result<String, Box<dyn Error>> {
 }
 
 fn row(owner: &str, task: &TaskStatus) -> [String; 10] {
-    let time = |us| format!("{:.1?}", Duration::from_micros(us));
+    let time =
+        |us| if task.done == 0 { "-".into() } else { format!("{:.1?}", Duration::from_micros(us)) };
     [
         printable(&task.name),
         printable(owner),
