@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Source, crate_paths};
 
 /// The modules of `cluster/node/src`, each built on those before it.
-const ORDER: [&str; 23] = [
+const ORDER: [&str; 24] = [
     "error",
     "programs",
     "access",
@@ -22,6 +22,7 @@ const ORDER: [&str; 23] = [
     "observe",
     "extension",
     "cluster",
+    "running",
     "builder",
     "config",
     "member",

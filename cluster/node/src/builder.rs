@@ -7,10 +7,8 @@ use std::sync::Arc;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::{NodeId, PeerKey};
 use mobula_actors::spawner::Hosted;
-use mobula_actors::{Actor, ActorRef, Engine, Kind, SpawnBoxed, SpawnError, Spec};
-use parking_lot::Mutex;
+use mobula_actors::{Engine, Kind, SpawnError};
 use tokio::runtime::Handle;
-use tokio::task::AbortHandle;
 
 use crate::cluster::{Cluster, Foundation};
 use crate::error::NodeError;
@@ -22,13 +20,12 @@ use crate::members::membership::Membership;
 use crate::members::peers::origin_of;
 use crate::members::seeds::{Seeds, with_ip};
 use crate::objects::shared_memory::SharedMemory;
-use crate::placing::request::{reference, request};
-use crate::placing::{NodeSpawner, Placer};
 use crate::programs::Programs;
 use crate::routing::inbound::NetworkHandler;
 use crate::routing::shapes::SHAPES;
-use crate::{Inner, Node, System};
-use mobula_decisions::gossip::{Config, Input, SPEAKERS};
+use crate::running::assemble;
+use crate::{Node, System};
+use mobula_decisions::gossip::{Config, SPEAKERS};
 use mobula_decisions::placement::{Capacity, Device, host};
 use mobula_net::{self, Allowlist, Identity, Limits, Net, NetConfig, split_address};
 use mobula_resources::store::{Store, StoreConfig};
@@ -376,113 +373,6 @@ pub trait Prepare: std::fmt::Debug + Send + Sync + 'static {
         engine: &'a Engine,
         node: NodeId,
     ) -> BoxFuture<'a, Result<(), SpawnError>>;
-}
-
-fn assemble(
-    cluster: Arc<Cluster>,
-    net: Net,
-    engine: Engine,
-    system: Engine,
-    runtime: System,
-    limits: &Limits,
-) -> Node {
-    if let Some(address) = net.addresses().first() {
-        cluster.peers.membership.listens_at(address.clone());
-        cluster.hosting.listens_at(address.clone());
-    }
-    cluster.peers.set_net(Some(net));
-    let (routing, hosting) = (cluster.routing.clone(), cluster.hosting.clone());
-    let (trees, pending) = (cluster.trees.clone(), cluster.pending.clone());
-    let placer = Arc::new(Placer::new(routing, hosting.clone(), trees, pending));
-    cluster.trees.start_with(Arc::downgrade(&placer));
-    let handle = system.runtime();
-    let tasks = [
-        handle.spawn_boxed(cluster.peers.clone().keep_time()),
-        handle.spawn_boxed(cluster.peers.clone().keep_connected()),
-        handle.spawn_boxed(cluster.peers.clone().close_idle_links(limits.idle_timeout)),
-        handle.spawn_boxed(cluster.peers.clone().find_seeds()),
-        handle.spawn_boxed(cluster.peers.clone().warn_unless_joined()),
-        handle.spawn_boxed(cluster.hosting.clone().keep_books()),
-        handle.spawn_boxed(cluster.names.clone().keep_names()),
-        handle.spawn_boxed(cluster.groups.clone().keep_groups()),
-        handle.spawn_boxed(cluster.groups.clone().find_partners()),
-        handle.spawn_boxed(cluster.objects.clone().keep_leases()),
-        handle.spawn_boxed(cluster.objects.clone().keep_door()),
-        handle.spawn_boxed(cluster.revocations.clone().spread_revocations()),
-        handle.spawn_boxed(cluster.trees.clone().keep_councils()),
-        handle.spawn_boxed(cluster.extensions.clone().keep_metrics()),
-    ];
-    let tasks = tasks.iter().map(|task| task.abort_handle()).collect();
-    let node = Node(Arc::new(Inner {
-        spawner: Arc::new(NodeSpawner(placer.clone())),
-        store: cluster.objects.store.clone(),
-        engine,
-        system,
-        trees: cluster.trees.started.clone(),
-        cluster: Some(Clustered { cluster, placer, tasks }),
-        runtime: Mutex::new(runtime),
-        lifecycle: Default::default(),
-    }))
-    .attach();
-    // From now on other nodes start actors here, which may ask for their node.
-    hosting.publish();
-    node
-}
-
-/// The cluster side of a node.
-pub(crate) struct Clustered {
-    pub(crate) cluster: Arc<Cluster>,
-    pub(crate) placer: Arc<Placer>,
-    tasks: Vec<AbortHandle>,
-}
-
-impl Clustered {
-    #[cfg(test)]
-    pub(crate) fn cluster(&self) -> Arc<Cluster> {
-        self.cluster.clone()
-    }
-
-    pub(crate) async fn spawn<A: Actor, R>(
-        &self,
-        spec: Spec<A, R>,
-    ) -> Result<ActorRef<A::Msg>, SpawnError> {
-        let request = request(&self.cluster.peers, spec);
-        reference::<A>(self.placer.clone().place(request).await?)
-    }
-
-    pub(crate) async fn dismiss_hosted(&self) {
-        self.cluster.hosting.dismiss_hosted().await;
-    }
-
-    /// Called when the node is dropped: the hosted actors end with it, and their homes must not
-    /// take that for an ordinary end.
-    pub(crate) fn fall_silent(&self) {
-        self.cluster.hosting.leave();
-        self.cluster.trees.release_trees();
-    }
-
-    pub(crate) async fn leave(&self) {
-        self.cluster.routing.flush_outbox().await;
-        self.cluster.peers.gossip(Input::Leave);
-        if let Some(net) = self.cluster.peers.set_net(None) {
-            // `stop` needs a runtime with timers.
-            let stopped = self.cluster.peers.system.runtime().spawn(net.stop()).await;
-            if let Err(failed) = stopped {
-                tracing::warn!(target: "mobula::node", %failed, "the network was not shut down in order");
-            }
-        }
-        self.end();
-    }
-
-    fn end(&self) {
-        self.tasks.iter().for_each(AbortHandle::abort);
-    }
-}
-
-impl Drop for Clustered {
-    fn drop(&mut self) {
-        self.end();
-    }
 }
 
 #[cfg(test)]

@@ -70,6 +70,8 @@ mod protocol;
 #[cfg(feature = "net")]
 mod routing;
 #[cfg(feature = "net")]
+mod running;
+#[cfg(feature = "net")]
 pub mod testing;
 #[cfg(feature = "net")]
 mod trees;
@@ -174,7 +176,7 @@ struct Inner {
     trees: Arc<local_trees::LocalTrees>,
     store: Store,
     #[cfg(feature = "net")]
-    cluster: Option<builder::Clustered>,
+    cluster: Option<running::Clustered>,
     runtime: Mutex<System>,
     #[cfg(feature = "net")]
     lifecycle: lifecycle::Lifecycle,
