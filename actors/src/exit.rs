@@ -2,9 +2,11 @@
 //!
 //! Invariant **E-1**: every run ends with exactly one [`Exit`].
 
-use std::fmt;
+use std::any::type_name;
+use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
+use tokio::time::error::Elapsed;
 
 use crate::demand::device::DeviceLost;
 use crate::id::{ActorId, Epoch, NodeId};
@@ -19,29 +21,85 @@ pub struct Fault {
     /// Whether a [`DeviceLost`] is among the causes.
     #[serde(skip)]
     lost_device: bool,
+    /// Whether a timeout or a broken connection is among the causes.
+    #[serde(skip)]
+    was_cut_off: bool,
+    #[serde(skip)]
+    is_permanent: bool,
 }
+
+/// How Mobula's errors say that work may have been done. Only the text of a fault survives formatting,
+/// the wire and the journal.
+const UNKNOWN_PHRASES: [&str; 2] = ["outcome unknown", "may have run"];
+/// The errors after which a request may have arrived.
+const CUT_OFF: [io::ErrorKind; 4] = [
+    io::ErrorKind::ConnectionAborted,
+    io::ErrorKind::ConnectionReset,
+    io::ErrorKind::TimedOut,
+    io::ErrorKind::UnexpectedEof,
+];
 
 impl Fault {
     /// Creates a fault with this text.
     #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
-        Self { text: text.into(), lost_device: false }
+        Self { text: text.into(), lost_device: false, was_cut_off: false, is_permanent: false }
+    }
+
+    /// Creates a fault for work that may have been done, such as a request whose answer never came.
+    ///
+    /// # Examples
+    /// ```
+    /// use mobula_actors::Fault;
+    ///
+    /// let fault = Fault::unknown("the bank has not answered");
+    /// assert!(Fault::new(format!("order 7: {fault}")).is_unknown());
+    /// ```
+    #[must_use]
+    pub fn unknown(text: impl fmt::Display) -> Self {
+        Self::new(format!("outcome unknown: {text}"))
+    }
+
+    /// Creates a fault that no further attempt would cure, such as the status 400 of a request.
+    ///
+    /// A step of a workflow, a stored message and an effect are not retried after it. The mark is not
+    /// sent to other nodes.
+    #[must_use]
+    pub fn permanent(text: impl Into<String>) -> Self {
+        Self { is_permanent: true, ..Self::new(text) }
+    }
+
+    /// Whether the work that has failed may have been done nevertheless.
+    ///
+    /// This is true of [`unknown`](Self::unknown), of the errors of calls, tasks and services with an
+    /// unknown outcome, and of any fault that quotes one of them. It is also true if the fault was
+    /// made from a timeout or a broken connection, or from an error with one among its causes.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.was_cut_off || UNKNOWN_PHRASES.iter().any(|phrase| self.text.contains(phrase))
+    }
+
+    /// Whether the fault was made by [`permanent`](Self::permanent).
+    #[must_use]
+    pub fn is_permanent(&self) -> bool {
+        self.is_permanent
     }
 
     /// Creates a fault from an error and its causes.
     pub(crate) fn of(error: &dyn std::error::Error) -> Self {
-        let (mut text, mut lost_device) = (error.to_string(), false);
+        let mut fault = Self::new(error.to_string());
         let mut source = error.source();
         while let Some(cause) = source {
             // Many errors already end with the text of their source.
             let suffix = format!(": {cause}");
-            if !text.contains(&suffix) {
-                text.push_str(&suffix);
+            if !fault.text.contains(&suffix) {
+                fault.text.push_str(&suffix);
             }
-            lost_device |= cause.is::<DeviceLost>();
+            fault.lost_device |= cause.is::<DeviceLost>();
+            fault.was_cut_off |= is_cut_off(cause);
             source = cause.source();
         }
-        Self { text, lost_device }
+        fault
     }
 
     /// Returns the exit of a run whose handler has returned this fault.
@@ -53,8 +111,20 @@ impl Fault {
 
 impl<E: std::error::Error> From<E> for Fault {
     fn from(error: E) -> Self {
-        Self::of(&error)
+        let mut fault = Self::of(&error);
+        // The error itself need not be `'static`, so only its causes can be downcast.
+        fault.was_cut_off |= type_name::<E>() == type_name::<Elapsed>();
+        if type_name::<E>() == type_name::<io::Error>() {
+            let details = format!("{error:?}");
+            fault.was_cut_off |= CUT_OFF.iter().any(|kind| details.contains(&format!("{kind:?}")));
+        }
+        fault
     }
+}
+
+fn is_cut_off(cause: &(dyn std::error::Error + 'static)) -> bool {
+    let kind = cause.downcast_ref().map(io::Error::kind);
+    cause.is::<Elapsed>() || kind.is_some_and(|kind| CUT_OFF.contains(&kind))
 }
 
 impl fmt::Debug for Fault {
@@ -199,6 +269,30 @@ mod tests {
         let exit = Fault::from(NoScores(DeviceLost("error 700".into()))).exit();
         assert!(matches!(&exit, Exit::DeviceLost(why) if why.contains("error 700")), "{exit}");
         assert_eq!(Fault::new("why").exit(), Exit::Failed(Fault::new("why")));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unknown_outcome_is_told_from_a_failure() {
+        use crate::{CallError, Lost, Why};
+
+        #[derive(Debug, thiserror::Error)]
+        #[error("cannot pay")]
+        struct Request(#[source] io::Error);
+
+        let late = tokio::time::timeout(std::time::Duration::ZERO, std::future::pending::<()>());
+        let unknown = [
+            Fault::from(late.await.unwrap_err()),
+            Request(io::ErrorKind::ConnectionReset.into()).into(),
+            io::Error::from(io::ErrorKind::TimedOut).into(),
+            Fault::new(format!("order 7: {}", CallError::Unknown(Lost::Deadline))),
+        ];
+        let failed = [
+            Fault::new("declined"),
+            io::Error::from(io::ErrorKind::ConnectionRefused).into(),
+            Request(io::ErrorKind::ConnectionRefused.into()).into(),
+            CallError::Rejected(Why::Expired).into(),
+        ];
+        assert!(unknown.iter().all(Fault::is_unknown) && !failed.iter().any(Fault::is_unknown));
     }
 
     #[test]

@@ -25,18 +25,19 @@ impl Changes {
     }
 
     /// Returns when the hosts change, and at the next interval if the journal has changed or `due` is
-    /// near. Cancel safe.
-    pub(crate) async fn next(&mut self, due: Option<Millis>) {
+    /// near. The result says whether the hosts have changed. Cancel safe.
+    pub(crate) async fn next(&mut self, due: Option<Millis>) -> bool {
         while !self.hosts_change_within_interval().await {
             let commits = self.runtime.committer.health.commits.load(Ordering::Relaxed);
             let now = self.runtime.journal.store.version().await.map(|version| (version, commits));
             let has_changed = std::mem::replace(&mut self.seen, now) != now || now.is_none();
             if has_changed || due.is_some_and(|due| due <= self.runtime.clock.horizon()) {
-                return;
+                return false;
             }
         }
         // The last commit of a dead node is never announced, and may still be under way.
         self.seen = None;
+        true
     }
 
     async fn hosts_change_within_interval(&mut self) -> bool {

@@ -6,6 +6,7 @@
 //! - layout 1: a nonce of 12 bytes, and the content sealed with AES-256-GCM. The key is the keyed
 //!   BLAKE3 hash of the place, so that a body cannot be moved to another actor or record.
 
+use std::borrow::Cow;
 use std::path::Path;
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -136,17 +137,30 @@ impl Sealer {
         slot: Slot,
         body: &[u8],
     ) -> Result<T> {
+        decode(&self.unseal(actor, slot, body)?)
+    }
+
+    /// Returns the content of a body.
+    pub(crate) fn unseal<'a>(
+        &self,
+        actor: &Name,
+        slot: Slot,
+        body: &'a [u8],
+    ) -> Result<Cow<'a, [u8]>> {
         let damaged = || JournalError::Unreadable("its checksum is wrong".into());
         let place = place(actor, slot);
         match (body, self.key(&place)) {
             ([PLAIN, rest @ ..], None) => {
                 let (sum, content) = rest.split_first_chunk().ok_or_else(damaged)?;
-                if *sum == checksum(&place, content) { decode(content) } else { Err(damaged()) }
+                if *sum == checksum(&place, content) { Ok(content.into()) } else { Err(damaged()) }
             }
             ([ENCRYPTED, rest @ ..], Some(key)) => {
                 let (nonce, sealed) = rest.split_first_chunk::<NONCE_LEN>().ok_or_else(damaged)?;
                 let (nonce, mut sealed) = (Nonce::assume_unique_for_key(*nonce), sealed.to_vec());
-                decode(key.open_in_place(nonce, Aad::empty(), &mut sealed).map_err(|_| damaged())?)
+                let content = key.open_in_place(nonce, Aad::empty(), &mut sealed);
+                let length = content.map_err(|_| damaged())?.len();
+                sealed.truncate(length);
+                Ok(sealed.into())
             }
             _ => Err(damaged()),
         }

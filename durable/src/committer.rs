@@ -1,7 +1,8 @@
 //! Group commit: everything that is submitted during one transaction shares the next one.
 //!
 //! A failed request is repeated until the database works again, so callers only see a delay. Each
-//! active actor has at most one request under way, which bounds the queue.
+//! active actor has at most one request under way, which bounds the queue. Only a request whose data
+//! the database refuses is given up: its commit counts as fenced, and its statements return no rows.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::error::Result;
+use crate::error::{JournalError, Result};
 use crate::limits::{GROUP_BYTES, GROUP_COMMITS_MAX};
 use crate::store::{Batch, Commit, Row, Statement, Store, Written};
 
@@ -99,25 +100,59 @@ async fn write_groups(
     health: Arc<Health>,
 ) {
     while let Some(first) = queue.recv().await {
-        let (batch, waiters) = gather(first, &mut queue);
+        let waiting = std::iter::from_fn(|| queue.try_recv().ok());
+        let mut groups = vec![gather(std::iter::once(first).chain(waiting))];
         let began = *health.timing.lock().1.insert(Instant::now());
-        while !waiters.are_gone() {
-            health.requests.fetch_add(1, Ordering::Relaxed);
-            if let Some(written) = note(&health.write_error, store.write(batch.clone()).await) {
-                health.commits.fetch_add(batch.commits.len() as u64, Ordering::Relaxed);
-                waiters.answer(written);
-                break;
+        while let Some((batch, waiters)) = groups.pop() {
+            match write(&*store, &batch, &waiters, &health).await {
+                Ok(written) => waiters.answer(written),
+                Err(_) if waiters.count() > 1 => groups.extend(split(&batch, waiters)),
+                Err(error) => {
+                    tracing::error!(target: "mobula::durable", %error, "the database refuses the data of one actor");
+                    waiters.answer(Written { stored: vec![false], rows: Vec::new() });
+                }
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
         }
         *health.timing.lock() = (began.elapsed(), None);
     }
 }
 
-fn gather(first: Job, queue: &mut mpsc::UnboundedReceiver<Job>) -> (Arc<Batch>, Waiters) {
+/// Repeats a transaction until it succeeds, unless the database refuses its data.
+async fn write(
+    store: &dyn Store,
+    batch: &Arc<Batch>,
+    waiters: &Waiters,
+    health: &Health,
+) -> Result<Written> {
+    while !waiters.are_gone() {
+        health.requests.fetch_add(1, Ordering::Relaxed);
+        let result = store.write(batch.clone()).await;
+        if matches!(result, Err(JournalError::Invalid(_))) {
+            return result;
+        }
+        if let Some(written) = note(&health.write_error, result) {
+            health.commits.fetch_add(batch.commits.len() as u64, Ordering::Relaxed);
+            return Ok(written);
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    Ok(Written { stored: Vec::new(), rows: Vec::new() })
+}
+
+/// Makes a group of each job, the last one first.
+fn split(batch: &Batch, waiters: Waiters) -> impl Iterator<Item = (Arc<Batch>, Waiters)> {
+    let (mut statements, mut jobs) = (batch.statements.iter().cloned(), Vec::new());
+    let commits = batch.commits.iter().cloned().zip(waiters.commits);
+    jobs.extend(commits.map(|(commit, done)| Job::Commit(commit, done)));
+    for (count, done) in waiters.statements {
+        jobs.push(Job::Execute(statements.by_ref().take(count).collect(), done));
+    }
+    jobs.into_iter().rev().map(|job| gather([job]))
+}
+
+fn gather(jobs: impl IntoIterator<Item = Job>) -> (Arc<Batch>, Waiters) {
     let (mut batch, mut waiters, mut bytes) = (Batch::default(), Waiters::default(), 0);
-    let waiting = std::iter::from_fn(|| queue.try_recv().ok());
-    for job in std::iter::once(first).chain(waiting).take(GROUP_COMMITS_MAX) {
+    for job in jobs.into_iter().take(GROUP_COMMITS_MAX) {
         match job {
             Job::Commit(commit, done) => {
                 bytes +=
@@ -145,6 +180,10 @@ struct Waiters {
 }
 
 impl Waiters {
+    fn count(&self) -> usize {
+        self.commits.len() + self.statements.len()
+    }
+
     fn are_gone(&self) -> bool {
         self.commits.iter().all(oneshot::Sender::is_closed)
             && self.statements.iter().all(|(_, done)| done.is_closed())

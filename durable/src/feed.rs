@@ -41,15 +41,21 @@ pub struct Feed<E> {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum FeedError {
-    /// The handler of an entity has failed.
+    /// An item is invalid, or its entity has failed or is stuck.
     #[error(
-        "the item at offset {offset} failed: {fault}; correct the handler, or leave the item out"
+        "the item at offset {offset} failed: {fault}; correct the cause, or leave the item out"
     )]
     Item {
         /// The offset of the item.
         offset: u64,
-        /// The fault of the handler.
+        /// The cause, such as the fault of the handler.
         fault: String,
+    },
+    /// The database has lost earlier batches, as after a failover. Nothing of this one was sent.
+    #[error("the journal has lost items: read the source again from offset {position}")]
+    Rewound {
+        /// The new [position](Feed::position).
+        position: u64,
     },
     /// An entity could not be reached for 30 s.
     #[error(transparent)]
@@ -68,15 +74,7 @@ impl<E: Entity> Feed<E> {
     /// Fails if the name is invalid or the journal cannot be read.
     pub async fn open(node: &Node, journal: &Journal, name: &str) -> Result<Self, JournalError> {
         let Name { kind, name } = Name::checked(E::KIND, name)?;
-        let rows = journal
-            .store
-            .read(sql!(
-                "SELECT next_offset FROM mobula_feed WHERE kind = $1 AND name = $2",
-                kind,
-                &*name
-            ))
-            .await?;
-        let position = rows.first().map_or(Ok(0), |row| row.integer(0))?.cast_unsigned();
+        let position = stored_position(journal, &kind, &name).await?;
         Ok(Self {
             node: node.downgrade(),
             journal: journal.clone(),
@@ -106,33 +104,47 @@ impl<E: Entity> Feed<E> {
         batch: impl IntoIterator<Item = (u64, String, E::Msg)>,
     ) -> Result<(), FeedError> {
         let (by_key, next) = Self::group(batch)?;
+        // An entity that sees a later offset would skip the items that the database has lost.
+        self.check_position().await?;
         let sends: Vec<_> =
             by_key.into_iter().map(|(key, items)| self.send_to(key, items)).collect();
         stream::iter(sends).buffer_unordered(CONCURRENT_KEYS_MAX).try_collect::<()>().await?;
         let position = next.max(self.position);
         let store = sql!(
-            "INSERT INTO mobula_feed VALUES ($1, $2, $3) ON CONFLICT (kind, name) DO UPDATE SET next_offset = $3",
+            "INSERT INTO mobula_feed AS f VALUES ($1, $2, $3) ON CONFLICT (kind, name)
+             DO UPDATE SET next_offset = $3 WHERE f.next_offset >= $4 AND f.next_offset < $3",
             E::KIND,
             &*self.name,
             position.cast_signed(),
+            self.position.cast_signed(),
         );
         self.journal.execute(vec![store]).await?;
         self.position = position;
         Ok(())
     }
 
+    async fn check_position(&mut self) -> Result<(), FeedError> {
+        let stored = stored_position(&self.journal, E::KIND, &self.name).await?;
+        if stored < self.position {
+            self.position = stored;
+            return Err(FeedError::Rewound { position: stored });
+        }
+        Ok(())
+    }
+
     fn group(
         batch: impl IntoIterator<Item = (u64, String, E::Msg)>,
-    ) -> Result<(BTreeMap<String, Items>, u64), JournalError> {
+    ) -> Result<(BTreeMap<String, Items>, u64), FeedError> {
         let (mut by_key, mut next) = (BTreeMap::<_, Items>::new(), 0);
         for (offset, key, message) in batch {
             if offset < next {
-                return Err(JournalError::Invalid(format!(
-                    "offsets must increase, but {offset} follows {}",
-                    next - 1
-                )));
+                let why = format!("offsets must increase, but {offset} follows {}", next - 1);
+                return Err(JournalError::Invalid(why).into());
             }
-            by_key.entry(key).or_default().push((offset, encode(&message)?));
+            let invalid = |fault| FeedError::Item { offset, fault };
+            sharding::check_key(&key).map_err(invalid)?;
+            let message = encode(&message).map_err(|error| invalid(error.to_string()))?;
+            by_key.entry(key).or_default().push((offset, message));
             next = offset.saturating_add(1);
         }
         Ok((by_key, next))
@@ -146,12 +158,25 @@ impl<E: Entity> Feed<E> {
         for chunk in items.chunks((VALUE_BYTES_MAX / largest).clamp(1, BATCH_MESSAGES_MAX)) {
             let input =
                 |reply| Input::Feed { feed: self.name.clone(), items: chunk.to_vec(), reply };
-            request::call(&entity, input)
-                .await?
-                .map_err(|(offset, fault)| FeedError::Item { offset, fault })?;
+            let (offset, fault) = match request::call(&entity, input).await {
+                Ok(Ok(())) => continue,
+                Ok(Err(failed)) => failed,
+                Err(error @ CallError::Rejected(Why::Denied(_))) => {
+                    (chunk[0].0, format!("the entity {key:?}: {error}"))
+                }
+                Err(error) => return Err(error.into()),
+            };
+            return Err(FeedError::Item { offset, fault });
         }
         Ok(())
     }
+}
+
+async fn stored_position(journal: &Journal, kind: &str, name: &str) -> Result<u64, JournalError> {
+    let query =
+        sql!("SELECT next_offset FROM mobula_feed WHERE kind = $1 AND name = $2", kind, name);
+    let rows = journal.store.read(query).await?;
+    Ok(rows.first().map_or(Ok(0), |row| row.integer(0))?.cast_unsigned())
 }
 
 pub(crate) fn inputs_of<E: Entity>(node: &Node, key: &str) -> ActorRef<Input<E::Msg>> {

@@ -13,6 +13,8 @@ use crate::store::{Row, Statement, sql};
 use crate::workflow::format::Entry;
 use crate::workflow::history::{History, StepState};
 
+const HELD_UP: &str = "it is retried, and later messages wait; correct the cause, or drop it with `mobula flows skip`";
+
 /// The workflows of a journal, and everything else in it that needs attention.
 #[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
@@ -39,7 +41,7 @@ pub struct Summary {
     pub status: Status,
     /// What it waits for, or what went wrong.
     pub reason: String,
-    /// What an operator can do if it is stuck.
+    /// What an operator can do if it is stuck, or held up by a message.
     pub remedy: Option<String>,
     /// When the status was set, in Unix milliseconds.
     pub since_ms: Option<i64>,
@@ -209,19 +211,24 @@ fn set_aside(limit: u32) -> Statement {
     sql!(
         "SELECT kind, name, 'stuck', 'messages set aside (' || count(*) || '): ' || min(error) || $1
          FROM mobula_message WHERE due_at IS NULL GROUP BY kind, name LIMIT $2",
-        "\ncorrect the cause, then use `mobula flows retry`", i64::from(limit),
+        "\ncorrect the cause, then use `mobula flows retry`; or drop them with `mobula flows skip`", i64::from(limit),
     )
 }
 
 fn summary(row: &Row) -> Result<Summary> {
     let (status, text) = (Status::parse(row.text(2)?), row.text(3)?);
     let parts = text.rsplit_once('\n').filter(|_| status == Status::Stuck);
+    // A workflow that is failing has a time for its next attempt.
+    let is_held_up = status == Status::Failing && row.optional(5).is_none();
     Ok(Summary {
         kind: row.text(0)?.to_owned(),
         id: row.text(1)?.to_owned(),
         status,
         reason: parts.map_or(text, |(reason, _)| reason).to_owned(),
-        remedy: parts.map(|(_, remedy)| remedy.to_owned()),
+        remedy: parts
+            .map(|(_, remedy)| remedy)
+            .or_else(|| is_held_up.then_some(HELD_UP))
+            .map(str::to_owned),
         since_ms: row.optional(4),
         until_ms: row.optional(5).filter(|at| (1..i64::MAX).contains(at)),
     })

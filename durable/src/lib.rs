@@ -9,6 +9,7 @@
 //!
 //! Programs use this crate as `mobula::durable`. The manual is `docs/durable.md`.
 
+mod attempts;
 mod backlog;
 mod changes;
 mod codec;
@@ -31,6 +32,7 @@ mod run;
 mod runtime;
 mod service;
 mod sink;
+mod sink_names;
 mod status;
 mod store;
 mod time;

@@ -16,8 +16,12 @@ pub const BATCH_MESSAGES_MAX: usize = 256;
 pub const GROUP_COMMITS_MAX: usize = 4_096;
 /// The size from which nothing more is added to a commit or a group of commits.
 pub const GROUP_BYTES: usize = 4 << 20;
-/// How often a stored message is handled without success before it is set aside.
+/// The least number of attempts before a stored message is set aside, unless its fault is permanent.
 pub const DELIVERY_ATTEMPTS: u32 = 3;
+/// The default time for which a stored message is retried before it is set aside.
+pub const RETRY_FOR_DEFAULT: Duration = Duration::from_secs(90);
+/// The longest pause before a stored message is retried.
+pub const DELIVERY_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The number of effects that may wait for a sink by default before entities wait to emit more.
 pub const SINK_BACKLOG_DEFAULT: u64 = 100_000;
 /// How long a lease is respected after its last renewal.

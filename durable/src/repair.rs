@@ -9,7 +9,9 @@ use crate::journal::{Journal, Outgoing, queries};
 use crate::status::Status;
 use crate::store::{Statement, sql};
 use crate::time::Clock;
-use crate::workflow::format::{Command, Entry, Operation, Signal, Start};
+use crate::workflow::format::{
+    Command, DatedCommand, DatedSignal, Entry, Operation, Signal, Start,
+};
 
 impl Journal {
     /// Stores a signal for a workflow.
@@ -27,7 +29,8 @@ impl Journal {
         self.command_open(Name::checked(kind, id)?, Command::Signal(signal)).await
     }
 
-    /// Cancels a workflow and its children.
+    /// Cancels a workflow and its children. If it is listed with a step in doubt, that step counts as
+    /// cancelled, whatever its effect was.
     ///
     /// # Errors
     /// Fails if the workflow does not exist or has ended.
@@ -73,6 +76,24 @@ impl Journal {
             )));
         }
         Ok(())
+    }
+
+    /// Deletes the message or effect that an entity or a sink is retrying. If there is none, deletes
+    /// those of its messages that were set aside. Returns the error of each.
+    ///
+    /// # Errors
+    /// Fails if the actor has no such message.
+    pub async fn skip(&self, kind: &str, id: &str) -> Result<Vec<String>> {
+        for delete in [
+            "DELETE FROM mobula_message WHERE kind = $1 AND name = $2 AND due_at >= 0 AND error <> '' RETURNING error",
+            "DELETE FROM mobula_message WHERE kind = $1 AND name = $2 AND due_at IS NULL RETURNING error",
+        ] {
+            let rows = self.intervene(vec![sql!(delete, kind, id)]).await?.swap_remove(0);
+            if !rows.is_empty() {
+                return rows.iter().map(|row| Ok(row.text(0)?.trim_end().to_owned())).collect();
+            }
+        }
+        Err(JournalError::Invalid(format!("no message of {id:?} is failing or was set aside")))
     }
 
     /// Starts the workflow `new_id` with the input of `id` and the results of its steps before the
@@ -134,7 +155,11 @@ impl Journal {
         self.command(workflow, &Command::Settle { step, attempt, output }).await
     }
 
-    pub(crate) async fn command(&self, workflow: Name, command: &Command) -> Result<()> {
+    pub(crate) async fn command(
+        &self,
+        workflow: Name,
+        command: &(impl Serialize + Sync),
+    ) -> Result<()> {
         let message = Outgoing::now(workflow, encode_unbounded(command)?);
         self.intervene(vec![self.insert(&message)]).await.map(drop)
     }
@@ -146,7 +171,13 @@ impl Journal {
                 workflow.name
             )));
         }
-        self.command(workflow, &command).await
+        match command {
+            Command::Signal(signal) => {
+                let signal = DatedSignal::new(signal, Some(Clock::System.now()));
+                self.command(workflow, &DatedCommand::Signal(signal)).await
+            }
+            command => self.command(workflow, &command).await,
+        }
     }
 }
 

@@ -7,10 +7,12 @@ use mobula_node::{Member, Node, Standing, WeakNode, extension};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::attempts::Attempts;
 use crate::backlog::Backlogs;
 use crate::codec::Name;
 use crate::committer::Committer;
-use crate::journal::Journal;
+use crate::journal::{Journal, ONE_MORE_ATTEMPT};
+use crate::sink_names::SinkNames;
 use crate::store::sql;
 use crate::time::{Clock, Millis};
 
@@ -22,6 +24,8 @@ pub(crate) struct Runtime {
     pub(crate) committer: Committer,
     pub(crate) clock: Clock,
     pub(crate) backlogs: Backlogs,
+    pub(crate) attempts: Attempts,
+    pub(crate) sinks: SinkNames,
     /// The name of this node in the journal.
     pub(crate) me: String,
     node: Option<WeakNode>,
@@ -46,6 +50,8 @@ impl Runtime {
             node: node.map(Node::downgrade),
             step_observer: None,
             backlogs: Backlogs::default(),
+            attempts: Attempts::default(),
+            sinks: SinkNames::default(),
             wakes: Mutex::default(),
             has_wakes: Notify::new(),
         }
@@ -110,6 +116,12 @@ impl Runtime {
 
     pub(crate) async fn stuck(&self, kind: &str) -> Vec<String> {
         self.names(sql!("SELECT name FROM mobula_actor WHERE status <> 'idle' AND status = 'stuck' AND kind = $1", kind)).await
+    }
+
+    /// Gives each message of a kind that was set aside one more attempt.
+    pub(crate) async fn offer_set_aside(&self, kind: &str) {
+        let offer = "UPDATE mobula_message SET due_at = $2 WHERE kind = $1 AND due_at IS NULL";
+        self.committer.execute(vec![sql!(offer, kind, ONE_MORE_ATTEMPT)]).await;
     }
 
     /// Logs an incident and stores it for `mobula flows`.

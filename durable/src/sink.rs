@@ -11,9 +11,10 @@ use tokio::time::timeout;
 use crate::codec::{Name, encode, unique_id};
 use crate::error::{Result, catch_panic};
 use crate::host::Behaviour;
-use crate::journal::Outgoing;
+use crate::journal::{ONE_MORE_ATTEMPT, Outgoing};
+use crate::limits::BACKOFF_MIN;
 use crate::run::{Halt, Run, Stored};
-use crate::status::{Condition, Status};
+use crate::status::Condition;
 use crate::time::backoff;
 
 /// How long a sink stays active without an effect.
@@ -77,32 +78,44 @@ impl<T: Wire> Behaviour for Sink<T> {
 }
 
 impl<T: Wire> Sink<T> {
-    /// Retries one effect until it is delivered or the sink moves. Later effects wait.
+    /// Retries one effect until it is delivered or skipped, or the sink moves. Later effects wait.
     async fn deliver(&self, run: &mut Run, stored: &Stored, inbox: &Inbox<NoMessage>) {
         let mut retries = 0;
         while !inbox.is_evicted() {
-            let effect = match run.open(stored) {
-                Ok(effect) => effect,
-                Err(error) => return run.set_aside(stored, &error.to_string()),
+            let delivered = match run.open(stored) {
+                Ok(effect) => self.attempt(effect).await,
+                Err(error) => Err(Fault::permanent(error.to_string())),
             };
-            let Err(error) = self.attempt(effect).await else {
-                run.set_condition(Condition::IDLE);
-                return run.consume(stored);
-            };
-            run.set_condition(Condition::new(Status::Failing, &error, None));
-            run.flush().await;
-            let evicted = async { while !matches!(inbox.next().await, Event::Evicted) {} };
-            // The loop checks for the eviction either way.
-            let _ = timeout(backoff(retries), evicted).await;
-            retries += 1;
+            match delivered {
+                Ok(()) => run.consume(stored),
+                Err(fault) if fault.is_permanent() || stored.due_at == ONE_MORE_ATTEMPT => {
+                    run.set_aside(stored, &fault.to_string());
+                }
+                Err(fault) => {
+                    run.mark_failing(stored, &fault.to_string());
+                    run.flush().await;
+                    let _ = timeout(backoff(retries), skipped_or_evicted(run, stored, inbox)).await;
+                    retries += 1;
+                    if run.still_has(stored).await {
+                        continue;
+                    }
+                }
+            }
+            return run.set_condition(Condition::IDLE);
         }
     }
 
-    async fn attempt(&self, effect: Effect<T>) -> Result<(), String> {
+    async fn attempt(&self, effect: Effect<T>) -> Result<(), Fault> {
         let delivered =
             timeout(DELIVERY_TIMEOUT, catch_panic(async { (self.0)(effect).await })).await;
-        delivered
-            .map_err(|_| format!("no result within {DELIVERY_TIMEOUT:?}"))??
-            .map_err(|fault| fault.to_string())
+        let late = |_| Fault::new(format!("no result within {DELIVERY_TIMEOUT:?}"));
+        delivered.map_err(late)?.map_err(Fault::new)?
+    }
+}
+
+/// Each scan wakes a sink for which effects wait.
+async fn skipped_or_evicted(run: &Run, effect: &Stored, inbox: &Inbox<NoMessage>) {
+    while !matches!(inbox.next().await, Event::Evicted) && run.still_has(effect).await {
+        tokio::time::sleep(BACKOFF_MIN).await;
     }
 }

@@ -22,14 +22,18 @@ const NAMES_MAX: usize = 1_024;
 
 /// Scans for the work of one kind whenever there may be some.
 pub(crate) async fn scan(runtime: Arc<Runtime>, host: Arc<dyn Host>, mut changes: Changes) {
-    // This node may have the code that stuck actors were waiting for.
-    wake_all(&runtime, &*host, &runtime.stuck(host.kind()).await).await;
+    // This node may have the code that stuck actors and messages were waiting for.
+    runtime.offer_set_aside(host.kind()).await;
+    let mut has_new_keys = true;
     loop {
+        if has_new_keys {
+            wake_all(&runtime, &*host, &runtime.stuck(host.kind()).await).await;
+        }
         // In this order, no timer falls between the two queries.
         let later = runtime.next_due(host.kind()).await;
         let due = runtime.due(host.kind()).await;
         wake_all(&runtime, &*host, &due).await;
-        changes.next(if due.is_empty() { later } else { Some(0) }).await;
+        has_new_keys = changes.next(if due.is_empty() { later } else { Some(0) }).await;
     }
 }
 

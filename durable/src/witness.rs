@@ -60,7 +60,8 @@ impl Witness {
             let age = stored.map(|stored| format!("{:?} ", duration(seen.saturating_sub(stored))));
             return Err(JournalError::Invalid(format!(
                 "the journal is {}older than this node last saw it ({}), as after a restore: use a \
-                 newer copy, or give up the difference with `mobula journal accept`",
+                 newer copy, or give up the difference with `mobula journal accept`; replace an SQLite \
+                 file only with `mobula journal restore`",
                 age.unwrap_or_default(),
                 file.display()
             )));

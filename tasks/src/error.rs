@@ -61,7 +61,7 @@ pub enum TaskError {
     #[error("the task was cancelled")]
     Cancelled,
     /// The task did not finish in time and was cancelled.
-    #[error("the task did not finish within {0:?}")]
+    #[error("the task did not finish within {0:?}, and may have run")]
     Deadline(Duration),
     /// The node has stopped.
     #[error("the node has stopped")]

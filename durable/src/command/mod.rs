@@ -48,7 +48,7 @@ enum FlowAction {
         #[arg(value_parser = parse_json, allow_negative_numbers = true)]
         value: Value,
     },
-    /// Cancel a workflow and its children.
+    /// Cancel a workflow and its children. A step that is listed as in doubt is given up.
     Cancel { id: String },
     /// Decide a step whose outcome is unknown.
     Settle {
@@ -70,6 +70,8 @@ enum FlowAction {
     },
     /// Load a stuck workflow or entity again, and deliver messages that were set aside.
     Retry { id: String },
+    /// Delete the message that an entity or a sink is retrying, or else those that were set aside.
+    Skip { id: String },
 }
 
 /// The arguments of `mobula journal`.
@@ -85,6 +87,8 @@ pub struct JournalArgs {
 enum JournalAction {
     /// Write a consistent copy of an SQLite journal to a new file, even while it is in use.
     Backup { file: PathBuf },
+    /// Replace an SQLite journal with a backup, without what came later. Stop its node first.
+    Restore { file: PathBuf },
     /// Copy the journal to an empty one, for example in PostgreSQL. Stop all nodes first.
     Copy { target: OsString },
     /// Delete all data of one entity or workflow.
@@ -124,48 +128,68 @@ pub fn flows(args: &FlowsArgs) -> Result<String> {
 /// # Errors
 /// Fails if the journal cannot be opened or the action is not possible.
 pub fn journal(args: &JournalArgs) -> Result<String> {
-    block_on(async { Ok(args.act(&args.source.open().await?).await? + "\n") })
+    block_on(async { Ok(args.act().await? + "\n") })
 }
 
 impl JournalArgs {
-    async fn act(&self, journal: &Journal) -> Result<String> {
-        use JournalAction::{Accept, Backup, Copy, Erase, Migrate};
+    async fn act(&self) -> Result<String> {
+        use JournalAction::{Accept, Backup, Copy, Erase, Migrate, Restore};
+        let journal = self.source.open();
         Ok(match &self.action {
             Backup { file } => {
-                journal.backup(file).await.map(|()| format!("wrote {}", file.display()))?
+                journal.await?.backup(file).await.map(|()| format!("wrote {}", file.display()))?
+            }
+            Restore { file } => {
+                match self.source.options().restore(file, self.source.location()?).await? {
+                    Some(kept) => {
+                        format!("restored; the replaced journal is kept as {}", kept.display())
+                    }
+                    None => "restored".into(),
+                }
             }
             Copy { target } => {
-                let target = self.source.options().open(target).await?;
+                let (journal, target) = (journal.await?, self.source.options().open(target).await?);
                 format!("copied {} rows", journal.copy_to(&target).await?)
             }
-            Erase { kind, id } if journal.erase(kind, id).await? => format!("erased {id:?}"),
             Erase { kind, id } => {
-                return Err(format!("the journal has no {id:?} of the kind {kind}").into());
+                if !journal.await?.erase(kind, id).await? {
+                    return Err(format!("the journal has no {id:?} of the kind {kind}").into());
+                }
+                format!("erased {id:?}")
             }
-            Migrate => match journal.migrate().await? {
+            Migrate => match journal.await?.migrate().await? {
                 FORMAT => format!("the journal already has format {FORMAT}"),
                 found => format!("migrated from format {found} to {FORMAT}"),
             },
-            Accept => journal.accept().await.map(|()| "nodes can start on this journal".into())?,
+            Accept => {
+                journal.await?.accept().await.map(|()| "nodes can start on this journal".into())?
+            }
         })
     }
 }
 
 impl FlowsArgs {
     async fn act(&self, journal: &Journal, action: &FlowAction) -> Result<String> {
-        use FlowAction::{Cancel, Fork, Retry, Settle, Show, Signal};
+        use FlowAction::{Cancel, Fork, Retry, Settle, Show, Signal, Skip};
         let (Show { id }
         | Signal { id, .. }
         | Cancel { id }
         | Settle { id, .. }
         | Fork { id, .. }
-        | Retry { id }) = action;
+        | Retry { id }
+        | Skip { id }) = action;
         let kind = &self.kind_of(journal, id).await?;
         match action {
             Show { .. } => return self.render(&journal.report(kind, id).await?, text::report),
             Signal { name, value, .. } => {
                 let warning = signal::send(journal, Name::checked(kind, id)?, name, value).await?;
                 return self.render_signal(warning);
+            }
+            Skip { .. } => {
+                let errors = journal.skip(kind, id).await?;
+                let line = |error: &String| format!("skipped: {}\n", text::printable(error));
+                let json = serde_json::json!({ "skipped": errors }).to_string() + "\n";
+                return Ok(if self.json { json } else { errors.iter().map(line).collect() });
             }
             Cancel { .. } => journal.cancel(kind, id).await?,
             Settle { done: Some(output), .. } => journal.settle(kind, id, output).await?,
@@ -215,9 +239,13 @@ impl Source {
         self.journal_key.iter().fold(Journal::options(), JournalOptions::key_file)
     }
 
-    async fn open(&self) -> Result<Journal> {
+    fn location(&self) -> Result<OsString> {
         let location = self.journal.clone().or_else(|| std::env::var_os("MOBULA_JOURNAL"));
-        let location = location.ok_or("name the journal with --journal or MOBULA_JOURNAL")?;
+        Ok(location.ok_or("name the journal with --journal or MOBULA_JOURNAL")?)
+    }
+
+    async fn open(&self) -> Result<Journal> {
+        let location = self.location()?;
         Ok(self.options().must_exist().open(location).await?)
     }
 }

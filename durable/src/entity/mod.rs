@@ -1,5 +1,7 @@
 //! Entities: actors with a permanent name, whose state is the result of their stored events.
 
+mod fields;
+mod retries;
 pub(crate) mod runner;
 mod state;
 
@@ -12,6 +14,7 @@ use serde::Serialize;
 use crate::codec::{Name, encode};
 use crate::error::{JournalError, Result};
 use crate::journal::Outgoing;
+use crate::limits::RETRY_FOR_DEFAULT;
 use crate::sink;
 use crate::time::Clock;
 
@@ -70,6 +73,14 @@ pub trait Entity: Default + Wire + Sync {
     /// Whether events are kept after two snapshots have covered them. With all events, the state can
     /// be rebuilt even if its type changes completely.
     const KEEP_EVENTS: bool = false;
+    /// How long a stored message or timer whose handler fails is retried before it is set aside (default
+    /// 90 s). The later stored messages of the entity wait meanwhile, but calls are answered.
+    const RETRY_FOR: Duration = RETRY_FOR_DEFAULT;
+    /// The names of fields that earlier code has stored, and that were removed or renamed on purpose.
+    ///
+    /// Any other stored field that this code does not know may belong to a later release, as after a
+    /// rollback. The entity then keeps all its events and takes no snapshot, which would erase the field.
+    const REMOVED_FIELDS: &'static [&'static str] = &[];
 
     /// The messages of the entity.
     type Msg: Protocol;
@@ -77,7 +88,7 @@ pub trait Entity: Default + Wire + Sync {
     type Event: Wire;
 
     /// Changes the state. This runs again whenever the entity is loaded, so it must depend on nothing
-    /// but the state and the event.
+    /// but the state and the event. If it panics, the message that has caused the event has no effect.
     fn apply(&mut self, event: Self::Event);
 
     /// Handles one message.
@@ -137,7 +148,8 @@ impl<E: Entity> Tx<E> {
     /// Passes a value to the [sink](crate::Durable::sink) with this name.
     ///
     /// # Errors
-    /// Fails if the name is invalid, or if the value is too large or cannot be encoded.
+    /// Fails if the name is invalid, or if the value is too large or cannot be encoded. If the journal
+    /// has sinks, but no node has ever had one with this name, the handler fails when it returns.
     pub fn emit(&mut self, sink: &str, value: &impl Serialize) -> Result<()> {
         self.messages.push(sink::effect(sink, value)?);
         Ok(())

@@ -10,17 +10,19 @@ use mobula_keyed::sharding::{Event, Inbox};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
+use super::retries::Retries;
 use super::state::{Record, State};
 use super::{Answer, Entity, Tx};
 use crate::codec::{decode, encode};
-use crate::error::catch_panic;
+use crate::error::{JournalError, catch_panic};
 use crate::host::{Behaviour, stuck};
-use crate::limits::{BATCH_MESSAGES_MAX, DELIVERY_ATTEMPTS, GROUP_BYTES, TRANSACTION_BYTES_MAX};
+use crate::journal::ONE_MORE_ATTEMPT;
+use crate::limits::{BATCH_MESSAGES_MAX, GROUP_BYTES, TRANSACTION_BYTES_MAX};
 use crate::run::{Halt, Run, Stored};
 use crate::sink;
 use crate::status::Condition;
 use crate::store::sql;
-use crate::time::{Millis, backoff};
+use crate::time::Millis;
 
 /// The index of [`Input::Message`].
 pub(crate) const MESSAGE_VARIANT: u8 = 0;
@@ -57,7 +59,8 @@ impl<E: Entity> Behaviour for Entities<E> {
             run.set_condition(Condition::IDLE);
             run.flush().await;
             let next_due = run.had_messages.then_some(0);
-            Active { run, state, batch: Batch::default(), next_due }.serve(inbox).await
+            let (batch, retries) = Default::default();
+            Active { run, state, batch, next_due, retries }.serve(inbox).await
         })
     }
 
@@ -87,7 +90,11 @@ struct Active<'a, E> {
     batch: Batch,
     /// When to look at the stored messages again.
     next_due: Option<Millis>,
+    retries: Retries,
 }
+
+/// The fault of a handler harms only its message.
+type Handled = Result<Result<(), Fault>, Halt>;
 
 /// The handled messages that are not committed yet.
 #[derive(Default)]
@@ -120,7 +127,7 @@ impl<E: Entity> Active<'_, E> {
             if first.is_none() || self.next_due.is_some_and(|due| due <= clock.now()) {
                 Box::pin(self.handle_stored()).await?;
             }
-            self.handle_waiting(first, inbox).await;
+            self.handle_waiting(first, inbox).await?;
             for (sink, effects) in std::mem::take(&mut self.batch.emitted) {
                 Box::pin(wait_for_room(self.run, &sink, effects, inbox)).await;
             }
@@ -132,9 +139,9 @@ impl<E: Entity> Active<'_, E> {
 
     /// Stores the batch and sends its replies. Returns the request to erase the entity, if any.
     async fn commit(&mut self) -> Result<Option<Reply<()>>, Halt> {
-        let Batch { record, answers, must_commit, erase, .. } = std::mem::take(&mut self.batch);
+        let Batch { mut record, answers, must_commit, erase, .. } = std::mem::take(&mut self.batch);
         if must_commit || !record.events.is_empty() || self.run.has_staged() {
-            self.state.commit(self.run, &record).await?;
+            self.state.commit(self.run, &mut record).await?;
         }
         answers.into_iter().for_each(|answer| answer());
         tokio::task::coop::consume_budget().await;
@@ -145,74 +152,123 @@ impl<E: Entity> Active<'_, E> {
         &mut self,
         mut first: Option<Input<E::Msg>>,
         inbox: &Inbox<Input<E::Msg>>,
-    ) {
+    ) -> Result<(), Halt> {
         for _ in 0..BATCH_MESSAGES_MAX {
             match first.take().or_else(|| inbox.try_next()) {
                 Some(Input::Message(message)) => {
-                    if let Err(fault) = self.handle(message).await {
+                    if let Err(fault) = self.handle(message).await? {
                         tracing::warn!(target: "mobula::durable", kind = E::KIND, name = self.run.name.name, %fault, "a message failed and has no effect");
                     }
                 }
                 Some(Input::Feed { feed, items, reply }) => {
-                    let result = self.handle_feed(&feed, items).await;
+                    let result = self.handle_feed(&feed, items).await?;
                     self.batch.answers.push(Box::new(move || reply.send(result)));
                 }
                 Some(Input::Erase(reply)) => self.batch.erase = Some(reply),
-                None => return,
+                None => break,
             }
             if self.batch.bytes >= GROUP_BYTES || self.batch.erase.is_some() {
-                return;
+                break;
             }
         }
+        Ok(())
     }
 
     async fn handle_feed(
         &mut self,
         feed: &str,
         items: Vec<(u64, ByteBuf)>,
-    ) -> Result<(), (u64, String)> {
+    ) -> Result<Result<(), (u64, String)>, Halt> {
+        // Even items that are skipped: after a failover, the offsets in memory may be ahead of the journal.
+        self.batch.must_commit = true;
         for (offset, message) in items {
             if self.state.offsets.get(feed).is_some_and(|handled| *handled >= offset) {
                 continue;
             }
-            let message = decode(&message).map_err(|error| (offset, error.to_string()))?;
-            self.handle(message).await.map_err(|fault| (offset, fault.to_string()))?;
+            if let Err(fault) = self.handle_decoded(decode(&message)).await? {
+                return Ok(Err((offset, fault.to_string())));
+            }
             self.state.offsets.insert(feed.to_owned(), offset);
             self.batch.record.offsets.insert(feed.to_owned(), offset);
-            self.batch.must_commit = true;
         }
-        Ok(())
+        Ok(Ok(()))
     }
 
+    /// Handles the stored messages in their order, up to one that has to be retried.
     async fn handle_stored(&mut self) -> Result<(), Halt> {
         let messages = self.run.messages().await?;
         self.next_due = (messages.len() == BATCH_MESSAGES_MAX).then_some(0);
         for message in messages {
-            if message.due_at > self.run.runtime.clock.now() || self.batch.bytes >= GROUP_BYTES {
-                self.next_due = Some(message.due_at);
-                break;
+            if self.batch.cancelled_timers.contains(&message.timer) {
+                continue;
             }
-            if !self.batch.cancelled_timers.contains(&message.timer) {
-                match self.deliver(&message).await {
-                    Ok(()) => self.run.consume(&message),
-                    Err(fault) => self.run.set_aside(&message, &fault.to_string()),
+            let mut retry_at = self.retries.next_at(message.id);
+            let due_at = retry_at.unwrap_or(message.due_at);
+            if due_at <= self.run.runtime.clock.now() && self.batch.bytes < GROUP_BYTES {
+                retry_at = self.deliver(&message).await?;
+                if retry_at.is_none() {
+                    continue;
                 }
             }
+            self.next_due = Some(retry_at.unwrap_or(due_at));
+            if retry_at.is_some() {
+                return Ok(());
+            }
+            break;
         }
+        self.run.set_condition(Condition::IDLE);
         Ok(())
     }
 
-    async fn deliver(&mut self, message: &Stored) -> Result<(), Fault> {
-        for retry in 0..DELIVERY_ATTEMPTS - 1 {
-            if self.handle(self.run.open(message)?).await.is_ok() {
-                return Ok(());
-            }
-            tokio::time::sleep(backoff(retry)).await;
+    /// Returns the time of the next attempt if the message needs one.
+    async fn deliver(&mut self, message: &Stored) -> Result<Option<Millis>, Halt> {
+        let Err(fault) = self.handle_decoded(self.run.open(message)).await? else {
+            self.run.consume(message);
+            return Ok(None);
+        };
+        let is_first_failure = self.retries.next_at(message.id).is_none();
+        let may_retry = !fault.is_permanent() && message.due_at != ONE_MORE_ATTEMPT;
+        let now = self.run.runtime.clock.now();
+        let retry_at =
+            may_retry.then(|| self.retries.failed(message.id, now, E::RETRY_FOR)).flatten();
+        match retry_at {
+            Some(_) if is_first_failure => self.run.mark_failing(message, &fault.to_string()),
+            Some(_) => {}
+            None => self.run.set_aside(message, &fault.to_string()),
         }
-        self.handle(self.run.open(message)?).await
+        Ok(retry_at)
     }
 
-    async fn handle(&mut self, message: E::Msg) -> Result<(), Fault> {
+    async fn handle_decoded(&mut self, message: Result<E::Msg, JournalError>) -> Handled {
+        match message {
+            Ok(message) => self.handle(message).await,
+            Err(error) => Ok(Err(error.into())),
+        }
+    }
+
+    async fn handle(&mut self, message: E::Msg) -> Handled {
+        let (mut tx, events, bytes) = match self.run_handler(message).await {
+            Ok(handled) => handled,
+            Err(fault) => return Ok(Err(fault)),
+        };
+        let (entity, decoded) = (&mut self.state.entity, std::mem::take(&mut tx.events));
+        let apply = async { decoded.into_iter().for_each(|event| entity.apply(event)) };
+        if let Err(panic) = catch_panic(apply).await {
+            // The state may be half changed.
+            self.state = Box::pin(State::load_with(self.run, &self.batch.record)).await?;
+            return Ok(Err(Fault::permanent(format!("`apply` {panic}"))));
+        }
+        self.batch.bytes += bytes;
+        self.batch.record.events.extend(events);
+        self.accept(tx);
+        Ok(Ok(()))
+    }
+
+    /// Returns what the handler wants, its encoded events, and the size of all that it stores.
+    async fn run_handler(
+        &mut self,
+        message: E::Msg,
+    ) -> Result<(Tx<E>, Vec<ByteBuf>, usize), Fault> {
         let mut tx = Tx::new(self.run.name.clone(), self.run.runtime.clock);
         catch_panic(self.state.entity.handle(message, &mut tx)).await.map_err(Fault::new)??;
         let encoded = tx.events.iter().map(encode).collect::<Result<Vec<_>, _>>()?;
@@ -223,16 +279,17 @@ impl<E: Entity> Active<'_, E> {
                 "the handler stores {bytes} bytes; the limit is {TRANSACTION_BYTES_MAX}"
             )));
         }
+        for effect in tx.messages.iter().filter(|it| it.to.kind.starts_with(sink::KIND_PREFIX)) {
+            if !self.run.runtime.sinks.has(&effect.to.name) {
+                Box::pin(self.run.runtime.check_sink(&effect.to.name)).await?;
+            }
+        }
         // Applying the decoded events gives the same state now as after a restart.
         tx.events = encoded.iter().map(|event| decode(event)).collect::<Result<_, _>>()?;
-        self.batch.bytes += bytes;
-        self.batch.record.events.extend(encoded);
-        self.accept(tx);
-        Ok(())
+        Ok((tx, encoded, bytes))
     }
 
     fn accept(&mut self, tx: Tx<E>) {
-        tx.events.into_iter().for_each(|event| self.state.entity.apply(event));
         for timer in tx.cancelled_timers {
             self.run.stage(sql!(
                 "DELETE FROM mobula_message WHERE kind = $1 AND name = $2 AND timer = $3",

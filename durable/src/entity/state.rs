@@ -1,11 +1,13 @@
 //! The stored form of an entity: records and snapshots. The names of fields are part of the format.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use super::Entity;
+use super::fields::{self, Fields};
 use crate::codec::{Slot, decode, encode_unbounded};
 use crate::error::{JournalError, Result};
 use crate::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_EVENTS};
@@ -18,6 +20,9 @@ pub(super) struct Record {
     /// The latest offset of each feed that has contributed to this record.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) offsets: BTreeMap<String, u64>,
+    /// The fields of the state in the code that has written this, if no earlier record names them.
+    #[serde(default, skip_serializing_if = "Fields::is_empty")]
+    fields: Fields,
 }
 
 /// An entity in memory, and the content of its snapshots.
@@ -25,6 +30,10 @@ pub(super) struct Record {
 pub(super) struct State<E> {
     pub(super) entity: E,
     pub(super) offsets: BTreeMap<String, u64>,
+    /// The fields that the state has had in any code since the last snapshot. A field that is derived
+    /// from old events appears nowhere else.
+    #[serde(default, skip_serializing_if = "Fields::is_empty")]
+    fields: Fields,
     #[serde(skip)]
     log: Log,
 }
@@ -36,6 +45,9 @@ struct Log {
     snapshot_bytes: usize,
     events: usize,
     bytes: usize,
+    /// The fields of the snapshot and the events that were dropped when they were decoded.
+    lost: Fields,
+    has_stated_fields: bool,
 }
 
 impl Log {
@@ -53,7 +65,7 @@ impl<E: Entity> State<E> {
             return Ok(Self::default());
         }
         let (mut state, skipped) = Self::from_snapshot(run).await?;
-        match (run.replay(state.log.snapshot, |record| state.replay(record)).await, skipped) {
+        match (run.replay(state.log.snapshot, |record| state.replay(&record)).await, skipped) {
             (Err(Halt::Stuck(reason)), Some(skipped)) => {
                 Err(Halt::Stuck(format!("{skipped}, and {reason}")))
             }
@@ -61,9 +73,20 @@ impl<E: Entity> State<E> {
         }
     }
 
+    /// Like [`load`](Self::load), and applies a record that has not been committed yet.
+    pub(super) async fn load_with(run: &Run, record: &Record) -> Result<Self, Halt> {
+        let mut state = Self::load(run).await?;
+        state.apply(record)?;
+        Ok(state)
+    }
+
     /// Commits a record whose events are already applied, with a snapshot if the events since the
     /// last one outweigh it.
-    pub(super) async fn commit(&mut self, run: &mut Run, record: &Record) -> Result<(), Halt> {
+    pub(super) async fn commit(&mut self, run: &mut Run, record: &mut Record) -> Result<(), Halt> {
+        if !std::mem::replace(&mut self.log.has_stated_fields, true) {
+            record.fields = &Self::own_fields() - &self.fields;
+            self.fields.extend(record.fields.iter().cloned());
+        }
         self.log.count(record);
         if self.log.events >= SNAPSHOT_EVENTS && self.log.bytes >= self.log.snapshot_bytes {
             (self.log.events, self.log.bytes) = (0, 0);
@@ -84,8 +107,15 @@ impl<E: Entity> State<E> {
         for row in run.runtime.committer.read(query).await {
             let (snapshot, body) = (row.integer(0)?, row.bytes(1)?);
             let log = Log { snapshot, snapshot_bytes: body.len(), ..Log::default() };
-            match run.runtime.journal.sealer.open(&run.name, Slot::Snapshot(snapshot), body) {
-                Ok(state) => return Ok((Self { log, ..state }, skipped)),
+            let content =
+                run.runtime.journal.sealer.unseal(&run.name, Slot::Snapshot(snapshot), body);
+            let decode = |content: Cow<'_, [u8]>| {
+                decode::<Self>(&content).map(|state| (fields::lost(&content, &state), state))
+            };
+            match content.and_then(decode) {
+                Ok((lost, state)) => {
+                    return Ok((Self { log: Log { lost, ..log }, ..state }, skipped));
+                }
                 Err(error) => {
                     tracing::warn!(target: "mobula::durable", kind = E::KIND, name = run.name.name, %error, "a snapshot is skipped");
                     skipped = Some(format!("snapshot {snapshot} cannot be read: {error}"));
@@ -95,17 +125,43 @@ impl<E: Entity> State<E> {
         Ok((Self::default(), skipped))
     }
 
-    fn replay(&mut self, record: Record) -> Result<()> {
-        self.log.count(&record);
-        for event in &record.events {
-            self.entity.apply(decode(event)?);
+    fn replay(&mut self, record: &Record) -> Result<()> {
+        self.log.count(record);
+        self.fields.extend(record.fields.iter().cloned());
+        self.apply(record)
+    }
+
+    fn apply(&mut self, record: &Record) -> Result<()> {
+        for stored in &record.events {
+            let event = decode(stored)?;
+            self.log.lost.extend(fields::lost(stored, &event));
+            self.entity.apply(event);
         }
-        self.offsets.extend(record.offsets);
+        self.offsets.extend(record.offsets.clone());
+        Ok(())
+    }
+
+    fn own_fields() -> Fields {
+        fields::of(&encode_unbounded(&E::default()).unwrap_or_default())
+    }
+
+    /// Refuses a snapshot that would erase what other code has stored.
+    fn check_fields(&mut self) -> Result<()> {
+        let own = Self::own_fields();
+        let mut unknown = self.fields.difference(&own).chain(&self.log.lost);
+        if let Some(field) = unknown.find(|field| !fields::is_among(field, E::REMOVED_FIELDS)) {
+            return Err(JournalError::Invalid(format!(
+                "other code has stored the field {field}; if it was removed or renamed on purpose, \
+                 add it to `REMOVED_FIELDS`"
+            )));
+        }
+        self.fields = own;
         Ok(())
     }
 
     /// The previous snapshot and the records from there on are kept in case this one gets damaged.
     fn stage_snapshot(&mut self, run: &mut Run) -> Result<()> {
+        self.check_fields()?;
         let content = encode_unbounded(self)?;
         self.log.snapshot_bytes = content.len();
         if content.len() > SNAPSHOT_BYTES_MAX {

@@ -2,6 +2,7 @@
 
 mod open;
 pub(crate) mod queries;
+mod restore;
 mod transfer;
 
 use std::fmt;
@@ -20,6 +21,10 @@ use crate::time::Millis;
 
 /// How long a starting node waits for its predecessor to release an SQLite file.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The `due_at` of a message that was set aside, and that gets one more attempt because a node has
+/// started. It comes before all others.
+pub(crate) const ONE_MORE_ATTEMPT: Millis = -1;
 
 /// The database in which entities and workflows are stored. Cloning is cheap.
 ///
@@ -76,9 +81,13 @@ impl Journal {
     /// Keeps other nodes from using the SQLite file while the result exists.
     pub(crate) async fn lock(&self) -> Result<Option<File>> {
         let Some(path) = &self.file else { return Ok(None) };
-        let failed = |error| JournalError::Store(format!("journal {}: {error}", path.display()));
-        lock(&path.with_added_extension("lock")).await.map(Some).map_err(failed)
+        lock_file(path).await.map(Some)
     }
+}
+
+async fn lock_file(journal: &Path) -> Result<File> {
+    let failed = |error| JournalError::Store(format!("journal {}: {error}", journal.display()));
+    lock(&journal.with_added_extension("lock")).await.map_err(failed)
 }
 
 async fn lock(path: &Path) -> io::Result<File> {

@@ -108,7 +108,8 @@ impl JournalOptions {
     }
 
     /// Connects to PostgreSQL with TLS, and verifies the server with the certificates in this PEM
-    /// file. The default is the file named by the environment variable `PGSSLROOTCERT`.
+    /// file, unless the location has `sslrootcert`. The default is the file named by the environment
+    /// variable `PGSSLROOTCERT`, or else the certificates of the operating system.
     pub fn root_certificates(mut self, file: impl Into<PathBuf>) -> Self {
         self.root_certificates = Some(file.into());
         self
@@ -127,7 +128,9 @@ impl JournalOptions {
     pub async fn open(&self, location: impl AsRef<OsStr>) -> Result<Journal> {
         let sealer =
             self.key_file.as_deref().map(Sealer::from_key_file).transpose()?.unwrap_or_default();
-        if let Some(url) = location.as_ref().to_str().filter(|text| is_postgres(text)) {
+        if let Some(url) = location.as_ref().to_str()
+            && is_postgres(url)?
+        {
             return self.attach(self.postgres(url)?, sealer, None).await;
         }
         let path = Path::new(location.as_ref());
@@ -145,6 +148,7 @@ impl JournalOptions {
         sealer: Sealer,
         file: Option<PathBuf>,
     ) -> Result<Journal> {
+        store.check().await?;
         let mut journal = Journal { store, sealer: Arc::new(sealer), id: String::new(), file };
         if !journal.store.has_tables().await? || journal.meta("format").await?.is_none() {
             if self.must_exist {
@@ -164,10 +168,9 @@ impl JournalOptions {
 
     #[cfg(feature = "postgres")]
     fn postgres(&self, url: &str) -> Result<Arc<dyn Store>> {
-        let roots = self
-            .root_certificates
-            .clone()
-            .or_else(|| std::env::var_os("PGSSLROOTCERT").map(PathBuf::from));
+        let roots = self.root_certificates.clone().or_else(|| {
+            std::env::var_os("PGSSLROOTCERT").filter(|it| !it.is_empty()).map(PathBuf::from)
+        });
         Ok(Arc::new(crate::store::postgres::Postgres::new(url, roots.as_deref())?))
     }
 
@@ -177,7 +180,42 @@ impl JournalOptions {
     }
 }
 
-fn is_postgres(location: &str) -> bool {
-    let marks = ["postgres://", "postgresql://", "host=", "hostaddr=", "dbname="];
-    location.split_whitespace().any(|word| marks.iter().any(|mark| word.starts_with(mark)))
+/// Whether a location is a connection string. One for another database is refused, because it would
+/// become the name of a file.
+pub(super) fn is_postgres(location: &str) -> Result<bool> {
+    const OPTIONS: &str = "application_name connect_timeout dbname host hostaddr options password port \
+                           service sslmode sslrootcert user";
+    let text = location.trim_start();
+    let has_option = |(before, _): (&str, &str)| {
+        before.split_whitespace().last().is_some_and(|name| OPTIONS.split(' ').any(|it| it == name))
+    };
+    let has_options = text.match_indices('=').any(|(at, _)| has_option(text.split_at(at)));
+    match text.split_once("://").map(|(scheme, _)| scheme).filter(|it| !it.contains(['/', '='])) {
+        Some("postgres" | "postgresql") => Ok(true),
+        Some(scheme) if !Path::new(location).exists() => Err(JournalError::Invalid(format!(
+            "a journal cannot be at {scheme}://: give the path of an SQLite file, or a URL that \
+             begins with postgres://"
+        ))),
+        _ => Ok(has_options && !Path::new(location).exists()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_connection_string_becomes_a_file() {
+        for location in
+            ["postgres://db", " postgresql:///a", "service=shop", "host = db", "user=a dbname=b"]
+        {
+            assert_eq!(is_postgres(location), Ok(true), "{location}");
+        }
+        for location in ["shop.db", "data/host=a/shop.db", "year=2026.db"] {
+            assert_eq!(is_postgres(location), Ok(false), "{location}");
+        }
+        for location in ["mysql://db", "jdbc:postgresql://db", "sqlite://shop.db"] {
+            assert!(is_postgres(location).is_err(), "{location}");
+        }
+    }
 }

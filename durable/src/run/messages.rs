@@ -7,6 +7,7 @@ use crate::codec::Slot;
 use crate::error::{Result, storable};
 use crate::journal::Outgoing;
 use crate::limits::BATCH_MESSAGES_MAX;
+use crate::status::{Condition, Status};
 use crate::store::{Row, sql};
 use crate::time::Millis;
 
@@ -55,7 +56,22 @@ impl Run {
         ));
     }
 
-    /// Keeps a message that cannot be handled until an operator retries it.
+    /// Whether an operator has not skipped the message.
+    pub(crate) async fn still_has(&self, message: &Stored) -> bool {
+        let query = sql!("SELECT id FROM mobula_message WHERE id = $1", message.id);
+        !self.runtime.committer.read(query).await.is_empty()
+    }
+
+    /// Lists the actor as failing, and marks the message that holds it up for `mobula flows skip`.
+    pub(crate) fn mark_failing(&mut self, message: &Stored, error: &str) {
+        let condition = Condition::new(Status::Failing, error, None);
+        let mark = "UPDATE mobula_message SET error = $2 WHERE id = $1";
+        // An empty text would be no mark.
+        self.stage(sql!(mark, message.id, format!("{} ", condition.reason)));
+        self.set_condition(condition);
+    }
+
+    /// Keeps a message that cannot be handled until a node starts, or an operator retries or skips it.
     pub(crate) fn set_aside(&mut self, message: &Stored, error: &str) {
         tracing::error!(target: "mobula::durable", kind = self.name.kind, name = self.name.name, error, "a stored message is set aside");
         self.stage(sql!(

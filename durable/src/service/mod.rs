@@ -87,7 +87,8 @@ impl Durable {
     /// one of the nodes that have this sink.
     ///
     /// An effect is retried until `deliver` succeeds within 60 s, and recent effects are repeated after
-    /// a crash. The receiver recognises repeats by [`Effect::key`].
+    /// a crash. The receiver recognises repeats by [`Effect::key`]. After a [permanent](Fault::permanent)
+    /// fault, the effect is set aside and the next one follows.
     pub fn sink<T: Wire, Fut>(
         mut self,
         name: &str,
@@ -216,6 +217,8 @@ impl Extension for Durable {
     }
 
     async fn drain(&self, _: Duration) {
+        let Some(started) = self.started.get() else { return };
+        started.runtime.attempts.drain().await;
         join_all(self.hosts.iter().map(|host| host.drained())).await;
     }
 

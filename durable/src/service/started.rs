@@ -18,7 +18,7 @@ use crate::runtime::{Runtime, label};
 use crate::store::sql;
 use crate::tree::Trees;
 use crate::witness::Witness;
-use crate::{upkeep, waker};
+use crate::{sink_names, upkeep, waker};
 
 /// The start of the label that names the journal of a node.
 pub(super) const JOURNAL_LABEL: &str = "journal:";
@@ -67,11 +67,14 @@ impl Started {
 
 /// Locks, migrates and checks the journal.
 async fn prepare(
-    Durable { journal, witness_file, .. }: &Durable,
+    Durable { journal, witness_file, hosts, .. }: &Durable,
 ) -> Result<(Option<File>, Witness), Fault> {
     let lock = journal.lock().await?;
     journal.migrate().await?;
     let witness = Witness::check(journal, witness_file.clone()).await?;
+    journal
+        .execute(hosts.iter().filter_map(|host| sink_names::register(host.kind())).collect())
+        .await?;
     if lock.is_some() {
         // The lock proves that all earlier holders have ended.
         journal

@@ -3,10 +3,6 @@
 
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;
-#[cfg(feature = "postgres")]
-mod postgres_connect;
-#[cfg(feature = "postgres")]
-mod postgres_session;
 pub(crate) mod sqlite;
 
 use std::sync::Arc;
@@ -22,6 +18,11 @@ pub(crate) const MIGRATIONS: [&str; 2] =
 pub(crate) const FORMAT: u32 = MIGRATIONS.len() as u32;
 
 pub(crate) trait Store: Send + Sync + 'static {
+    /// Refuses a database on which a journal would not work.
+    fn check(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Whether the database contains a journal.
     fn has_tables(&self) -> BoxFuture<'_, Result<bool>>;
 
@@ -32,7 +33,8 @@ pub(crate) trait Store: Send + Sync + 'static {
     fn read(&self, query: Statement) -> BoxFuture<'_, Result<Vec<Row>>>;
 
     /// Runs the commits and then the statements in one transaction, and returns once that is on
-    /// disk. After an error it is unknown whether the transaction took effect.
+    /// disk. After an error it is unknown whether the transaction took effect. The error is
+    /// [`JournalError::Invalid`] if no repetition could succeed.
     fn write(&self, batch: Arc<Batch>) -> BoxFuture<'_, Result<Written>>;
 
     /// Returns a number that changes with every announced write, without reading a table. `None` means
@@ -63,6 +65,7 @@ pub(crate) struct Batch {
 
 /// Appends a record, provided that `run` is still the token of the actor and that no earlier
 /// commit was lost. Repeating a stored commit succeeds and changes nothing.
+#[derive(Clone)]
 pub(crate) struct Commit {
     pub(crate) actor: i64,
     pub(crate) run: i64,

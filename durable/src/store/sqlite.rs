@@ -16,6 +16,11 @@ use crate::error::{JournalError, Result};
 /// How long a write waits for another process, such as the command `mobula`.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// NFS, SMB, SMB2, CIFS, Ceph and Lustre, as `statfs` reports them.
+const ON_NETWORK: [u32; 6] = [0x6969, 0x517b, 0xfe53_4d42, 0xff53_4d42, 0x00c3_6400, 0x0bd0_0bd0];
+/// FUSE and 9p, which containers and virtual machines also use for local disks.
+const MAYBE_ON_NETWORK: [u32; 2] = [0x6573_5546, 0x0102_1997];
+
 const SETTINGS: &str =
     "PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA secure_delete = ON;
     PRAGMA cache_size = -16384; PRAGMA wal_autocheckpoint = 4096;";
@@ -30,6 +35,7 @@ pub(crate) struct Sqlite {
     writer: Arc<Mutex<Connection>>,
     /// A connection of its own, so that reads do not wait for a commit.
     reader: Arc<Mutex<Connection>>,
+    risk: Option<&'static str>,
 }
 
 impl Sqlite {
@@ -37,7 +43,8 @@ impl Sqlite {
         let name = path.display().to_string();
         // An absolute path is never taken for a URI or for the name of a temporary database.
         let path = std::path::absolute(path).map_err(|error| failed(&name, error))?;
-        if path.parent().is_some_and(is_on_network) {
+        let file_system = file_system(&path).unwrap_or(0);
+        if ON_NETWORK.contains(&file_system) {
             return Err(failed(
                 &name,
                 "SQLite is not safe on a network file system: use a local disk or PostgreSQL",
@@ -45,7 +52,11 @@ impl Sqlite {
         }
         let connect =
             || Connection::open(&path).and_then(configure).map_err(|error| refused(&name, &error));
-        Ok(Self { writer: connect()?, reader: connect()?, name })
+        let risk = MAYBE_ON_NETWORK.contains(&file_system).then_some(
+            "the journal is on FUSE or 9p, where SQLite may lose or damage data: use a local disk",
+        );
+        risk.inspect(|risk| tracing::warn!(target: "mobula::durable", "{risk}"));
+        Ok(Self { writer: connect()?, reader: connect()?, name, risk })
     }
 
     pub(crate) fn memory() -> Result<Self> {
@@ -53,7 +64,7 @@ impl Sqlite {
         let writer = Connection::open_in_memory()
             .and_then(configure)
             .map_err(|error| failed(&name, error))?;
-        Ok(Self { name, reader: writer.clone(), writer })
+        Ok(Self { name, reader: writer.clone(), writer, risk: None })
     }
 
     async fn on<T: Send + 'static>(
@@ -111,6 +122,10 @@ impl Store for Sqlite {
         });
         Box::pin(async { version.await.ok() })
     }
+
+    fn risk(&self) -> Option<&'static str> {
+        self.risk
+    }
 }
 
 fn configure(connection: Connection) -> rusqlite::Result<Arc<Mutex<Connection>>> {
@@ -166,7 +181,7 @@ fn refused(name: &str, error: &rusqlite::Error) -> JournalError {
         Some(ErrorCode::ReadOnly | ErrorCode::CannotOpen) => {
             "this user must be able to write to the file and its folder"
         }
-        Some(ErrorCode::DatabaseCorrupt) => "stop the node and restore a backup",
+        Some(ErrorCode::DatabaseCorrupt) => "stop the node, and use `mobula journal restore`",
         _ => return failed(name, error),
     };
     failed(name, format_args!("{error}: {remedy}"))
@@ -176,16 +191,16 @@ fn failed(name: &str, error: impl Display) -> JournalError {
     JournalError::Store(format!("journal {name}: {error}"))
 }
 
+/// Returns the type of the file system of a file, or of its folder if it does not exist. Both follow links.
 #[cfg(target_os = "linux")]
-fn is_on_network(folder: &Path) -> bool {
-    /// NFS, SMB, SMB2, CIFS, Ceph and Lustre, as `statfs` reports them.
-    const TYPES: [u32; 6] = [0x6969, 0x517b, 0xfe53_4d42, 0xff53_4d42, 0x00c3_6400, 0x0bd0_0bd0];
-    rustix::fs::statfs(folder).is_ok_and(|system| TYPES.contains(&(system.f_type as u32)))
+fn file_system(path: &Path) -> Option<u32> {
+    let found = [path, path.parent()?].into_iter().find_map(|path| rustix::fs::statfs(path).ok());
+    found.map(|system| system.f_type as u32)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn is_on_network(_: &Path) -> bool {
-    false
+fn file_system(_: &Path) -> Option<u32> {
+    None
 }
 
 #[cfg(test)]

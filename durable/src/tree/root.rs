@@ -78,7 +78,7 @@ impl Root {
         loop {
             tokio::select! {
                 () = state.changed.notified() => state.save(run).await?,
-                () = changes.next(None) => run.check().await?,
+                _ = changes.next(None) => run.check().await?,
                 ending = self.ending.wait() => {
                     run.set_condition(ending.condition());
                     return state.save(run).await.map(|()| ending.clone());

@@ -110,7 +110,8 @@ impl<W: Workflow> WorkflowRef<W> {
     }
 
     /// Cancels the workflow and its children. Running steps are dropped; they and all later ones fail
-    /// with [`StepError::Cancelled`].
+    /// with [`StepError::Cancelled`]. A [`once`](crate::Flow::once) step that has begun runs to its end,
+    /// and if it is in doubt, it stays so.
     ///
     /// # Errors
     /// Fails if the workflow does not exist, or if no host answers.

@@ -13,8 +13,9 @@ use tokio::time::{Instant, sleep_until};
 use super::client::{FlowMsg, Outcome, WorkflowError};
 use super::execution::Execution;
 use super::flow::{Flow, Workflow};
-use super::format::{Command, Entry, StepError};
+use super::format::{Command, DatedCommand, Entry, StepError};
 use super::history::History;
+use super::versions;
 use crate::codec::{decode, encode, encode_unbounded};
 use crate::error::{catch_panic, storable};
 use crate::host::{Behaviour, Host, host};
@@ -22,6 +23,7 @@ use crate::journal::Outgoing;
 use crate::limits::{BATCH_MESSAGES_MAX, SIGNALS_MAX};
 use crate::run::{Halt, Run};
 use crate::status::Status;
+use crate::time::Millis;
 
 /// How often a waiting workflow checks whether it can leave memory.
 const IDLE: Duration = Duration::from_secs(5);
@@ -152,7 +154,7 @@ impl Driver<'_> {
                     }
                 }
                 event = inbox.next(), if listens => match event {
-                    Event::Message(message) => self.handle(message),
+                    Event::Message(message) => self.handle(message).await,
                     Event::Woken => self.has_messages = true,
                     Event::Evicted => {}
                 },
@@ -177,10 +179,12 @@ impl Driver<'_> {
             // The end of the code shows in the state.
             let _ = self.code.as_mut().poll(cx);
             let state = self.execution.state();
-            let has_changes =
-                !state.unsaved.is_empty() || !self.acks.is_empty() || self.run.has_staged();
-            let is_ready =
-                has_changes || state.is_over() || state.condition(self.keep) != self.run.condition;
+            let has_entries = !state.unsaved.is_empty() || !state.outgoing.is_empty();
+            let has_changes = has_entries || !self.acks.is_empty() || self.run.has_staged();
+            let is_ready = has_changes
+                || state.wants_messages
+                || state.is_over()
+                || state.condition(self.keep) != self.run.condition;
             if is_ready { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
@@ -188,50 +192,72 @@ impl Driver<'_> {
 
     /// Takes what has arrived, so that code that never waits for long still sees it.
     async fn receive(&mut self, inbox: &Inbox<FlowMsg>) -> Result<(), Halt> {
-        if inbox.take_wake() || self.has_messages {
+        let is_wanted = self.execution.state().wants_messages;
+        if inbox.take_wake() || self.has_messages || is_wanted {
             let messages = self.run.messages().await?;
             self.has_messages = messages.len() == BATCH_MESSAGES_MAX;
             for message in &messages {
                 match self.run.open(message) {
                     // Code that is stuck does not resume, so this is left to the next activation.
-                    Ok(Command::Settle { .. }) if self.execution.state().stuck.is_some() => {
+                    Ok(Command::Settle { .. } | Command::Cancel)
+                        if self.execution.state().stuck.is_some() =>
+                    {
                         self.has_messages = false
                     }
                     Ok(command) => {
-                        self.apply(command);
+                        if matches!(command, Command::Cancel) {
+                            self.note_stored_cancel();
+                        }
+                        let dated = self.run.open(message).ok();
+                        self.apply(
+                            command,
+                            dated.and_then(|DatedCommand::Signal(signal)| signal.at),
+                        );
                         self.run.consume(message);
                     }
                     Err(error) => self.run.set_aside(message, &error.to_string()),
                 }
             }
         }
-        std::iter::from_fn(|| inbox.try_next())
-            .take(BATCH_MESSAGES_MAX)
-            .for_each(|message| self.handle(message));
+        if is_wanted && !self.has_messages {
+            self.execution.state().wants_messages = false;
+            self.execution.changed.notify_waiters();
+        }
+        for message in std::iter::from_fn(|| inbox.try_next()).take(BATCH_MESSAGES_MAX) {
+            self.handle(message).await;
+        }
         self.execution.state().evicted = inbox.is_evicted();
         Ok(())
     }
 
-    fn handle(&mut self, message: FlowMsg) {
+    /// A stored cancellation of a workflow without a parent comes from an operator.
+    fn note_stored_cancel(&self) {
+        let mut state = self.execution.state();
+        let is_root = state.history.start.as_ref().is_some_and(|start| start.parent.is_none());
+        state.gives_up_doubt |= is_root && self.run.condition.status == Status::Stuck;
+    }
+
+    async fn handle(&mut self, message: FlowMsg) {
+        if self.execution.state().history.start.is_none()
+            && let Some(other) = versions::started_as(self.run).await
+        {
+            return versions::pass_on(&self.run.runtime, other, message).await;
+        }
         match message {
             FlowMsg::Watch(reply) => self.watchers.push(reply),
             FlowMsg::Command(command, reply) => {
                 let admitted = admit(&self.execution.state().history, &command);
                 if admitted.is_ok() {
-                    self.apply(command);
+                    self.apply(command, Some(self.run.runtime.clock.now()));
                 }
                 self.acks.push((reply, admitted));
             }
         }
     }
 
-    fn apply(&self, command: Command) {
+    fn apply(&self, command: Command, at: Option<Millis>) {
         let mut state = self.execution.state();
-        let Some(entry) = state.history.decide(command) else { return };
-        if matches!(entry, Entry::Cancelled) {
-            let children = state.history.running_children();
-            state.outgoing.extend(children.into_iter().map(|child| (child, Command::Cancel)));
-        }
+        let Some(entry) = state.history.decide(command, at) else { return };
         state.record(entry);
         // The workflow counts as running until its steps have seen the entry and wait again.
         state.waits.clear();
@@ -263,9 +289,10 @@ impl Driver<'_> {
 
     /// The code of a stuck workflow cannot react to a cancellation.
     fn end_if_cancelled_while_stuck(&self) {
-        let state = self.execution.state();
-        let is_stuck = state.stuck.is_some() && !state.stuck_in_cleanup && state.busy == 0;
+        let mut state = self.execution.state();
+        let is_stuck = state.stuck.is_some() && !state.must_be_settled && state.busy == 0;
         if is_stuck && state.history.cancelled && state.history.end.is_none() {
+            state.cancel_children();
             drop(state);
             self.execution.end(Err(StepError::Cancelled));
         }

@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use super::format::{Amounts, Command, Entry, Site, StepError, StepResult};
 use super::history::History;
+use super::options::Options;
 use crate::codec::{Name, decode};
 use crate::limits::STEPS_MAX;
 use crate::runtime::Runtime;
@@ -38,8 +39,12 @@ pub(super) struct State {
     pub(super) waits: BTreeMap<u32, Condition>,
     pub(super) stuck: Option<String>,
     /// The step that is stuck has to be settled even if the workflow is cancelled.
-    pub(super) stuck_in_cleanup: bool,
+    pub(super) must_be_settled: bool,
+    /// An operator has cancelled the workflow while it was listed as stuck.
+    pub(super) gives_up_doubt: bool,
     pub(super) evicted: bool,
+    /// The code waits until the driver has read the stored messages once more.
+    pub(super) wants_messages: bool,
 }
 
 impl State {
@@ -50,6 +55,11 @@ impl State {
 
     pub(super) fn finish(&mut self, step: u32, result: StepResult) {
         self.record(Entry::Finished { step, result, spent: Amounts::new() });
+    }
+
+    pub(super) fn cancel_children(&mut self) {
+        let children = self.history.running_children();
+        self.outgoing.extend(children.into_iter().map(|child| (child, Command::Cancel)));
     }
 
     /// Whether no further attempt may begin in this activation.
@@ -128,6 +138,12 @@ impl Execution {
         found
     }
 
+    /// Returns when the driver has applied all messages that are stored by now.
+    pub(super) async fn receive_stored(&self) {
+        self.state().wants_messages = true;
+        self.until(|state| (!state.wants_messages).then_some(())).await;
+    }
+
     /// Stops the code for good. The second line of `reason` is the remedy.
     pub(super) async fn get_stuck<T>(&self, reason: String) -> T {
         self.state().stuck.get_or_insert(reason);
@@ -135,7 +151,7 @@ impl Execution {
     }
 
     /// Records a step, or compares it with the history. Returns when it was first reached.
-    pub(super) async fn reach(&self, step: u32, site: &Site) -> Millis {
+    pub(super) async fn reach(&self, step: u32, site: &Site, options: &Options) -> Millis {
         let known = self
             .state()
             .history
@@ -149,6 +165,10 @@ impl Execution {
                 self.get_stuck(format!("it has more than {STEPS_MAX} steps\ncancel it, and split the work over child workflows")).await
             }
             None => {
+                if let Some(option) = options.ineffective(site.operation) {
+                    let reason = format!("{option} has no effect on step {step}, {site}");
+                    return self.get_stuck(format!("{reason}\nremove the option, and deploy")).await;
+                }
                 let at = self.runtime.clock.now();
                 self.state().record(Entry::Reached { step, site: site.clone(), at });
                 at

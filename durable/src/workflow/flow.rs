@@ -11,7 +11,8 @@ use tokio::sync::Semaphore;
 
 use super::execution::Execution;
 use super::format::{Operation, Site, StepError, StepResult};
-use super::step::{Options, Step, StepRun};
+use super::options::Options;
+use super::step::{Step, StepRun};
 use crate::codec::encode;
 use crate::limits::CONCURRENT_STEPS_MAX;
 use crate::time::{Millis, duration, millis};
@@ -56,7 +57,7 @@ use crate::time::{Millis, duration, millis};
 /// ```
 pub trait Workflow: 'static {
     /// The name and version under which workflows of this type are stored, such as `"shop.refund/1"`.
-    /// Code with other steps needs another version.
+    /// Code with other steps needs another version. An id names one workflow across all versions.
     const KIND: &'static str;
     /// How long a workflow is kept after its end. Its id is then free again.
     const KEEP: Duration = Duration::from_hours(7 * 24);
@@ -79,7 +80,8 @@ pub trait Workflow: 'static {
 /// Runs the steps of a [`Workflow`].
 ///
 /// Each step borrows the flow, so steps cannot race in a way that a replay could not repeat. Options
-/// such as [`retries`](Self::retries) apply to the next step only. All steps can fail with a [`StepError`].
+/// such as [`retries`](Self::retries) apply to the next step only, and one that could have no
+/// effect on it leaves the workflow stuck. All steps can fail with a [`StepError`].
 /// They are not cancel safe: await each to its end, and use [`timeout`](Self::timeout) for timeouts.
 pub struct Flow {
     execution: Arc<Execution>,
@@ -96,6 +98,7 @@ impl Flow {
     }
 
     /// Retries the next step up to `times` (default 10), after pauses that double from 200 ms to 5 min.
+    /// A [permanent](Fault::permanent) fault is not retried.
     #[doc(alias = "retry")]
     pub fn retries(&mut self, times: u32) -> &mut Self {
         self.options.retries = Some(times);
@@ -119,8 +122,9 @@ impl Flow {
         self.timeout(timeout)
     }
 
-    /// Never repeats the next step. If a crash, panic or timeout leaves its outcome unknown, the
-    /// workflow is stuck until an operator [settles](crate::Journal::settle) the step.
+    /// Never repeats the next step. If a crash, a panic, a timeout or its [fault](Fault::is_unknown)
+    /// leaves its outcome unknown, the workflow is stuck until an operator
+    /// [settles](crate::Journal::settle) the step. A cancellation does not interrupt it.
     pub fn once(&mut self) -> &mut Self {
         self.options.once = true;
         self
@@ -128,6 +132,7 @@ impl Flow {
 
     /// Takes `amount` from a [budget](crate::WorkflowRef::budget) before each attempt of the next
     /// step, which does not run if less is left. For a child, the amount becomes its budget.
+    /// If the workflow has budgets, but none for this unit, it is stuck.
     pub fn reserve(&mut self, unit: &str, amount: u64) -> &mut Self {
         self.options.reserve.insert(unit.to_owned(), amount);
         self
@@ -199,8 +204,8 @@ impl Flow {
         Box::pin(async move { self.wait(&site, &options, duration).await.map(drop) })
     }
 
-    /// Returns the next signal with this name, which may have arrived earlier, or `None` after
-    /// `timeout`. A signal that is not a valid `T` is skipped, which `mobula flows` shows.
+    /// Returns the next signal with this name, which may have arrived earlier, or `None` if none was
+    /// stored within `timeout`. A signal that is not a valid `T` is skipped, which `mobula flows` shows.
     #[track_caller]
     pub fn signal<T: Wire>(
         &mut self,
@@ -209,7 +214,7 @@ impl Flow {
     ) -> BoxFuture<'_, Result<Option<T>, StepError>> {
         let (site, options) = self.prepare(Operation::Signal, name);
         Box::pin(async move {
-            let deadline = self.reach(&site).await.saturating_add(millis(timeout));
+            let deadline = self.reach(&site, &options).await.saturating_add(millis(timeout));
             let step = self.numbered(self.steps, &site, &options);
             let value = step
                 .wait_until(deadline, |value| crate::codec::decode::<T>(value).map(drop))
@@ -225,8 +230,10 @@ impl Flow {
     /// Returns the time at which the workflow first got here, to the millisecond.
     #[track_caller]
     pub fn now(&mut self) -> BoxFuture<'_, SystemTime> {
-        let (site, _) = self.prepare(Operation::Now, "");
-        Box::pin(async move { SystemTime::UNIX_EPOCH + duration(self.reach(&site).await) })
+        let (site, options) = self.prepare(Operation::Now, "");
+        Box::pin(
+            async move { SystemTime::UNIX_EPOCH + duration(self.reach(&site, &options).await) },
+        )
     }
 
     /// Runs another workflow, on any node that hosts it, and returns its output. Cancelling this
@@ -254,8 +261,8 @@ impl Flow {
                 step.start_child(W::KIND, input).await;
             }
             let mut results = Vec::new();
-            for step in &steps {
-                results.push(match step.join_child().await {
+            for (step, result) in steps.iter().zip(Step::join_children(&steps).await) {
+                results.push(match result {
                     Ok(output) => Ok(step.execution.output(step.number, &output).await),
                     Err(error) => Err(error),
                 });
@@ -280,9 +287,9 @@ impl Flow {
         (site, std::mem::take(&mut self.options))
     }
 
-    async fn reach(&mut self, site: &Site) -> Millis {
+    async fn reach(&mut self, site: &Site, options: &Options) -> Millis {
         self.steps += 1;
-        self.execution.reach(self.steps, site).await
+        self.execution.reach(self.steps, site, options).await
     }
 
     /// Compares all steps of a group with the history before any of them runs.
@@ -294,7 +301,7 @@ impl Flow {
     ) -> Vec<Step<'a>> {
         let first = self.steps + 1;
         for _ in 0..count {
-            self.reach(site).await;
+            self.reach(site, options).await;
         }
         (first..=self.steps).map(|number| self.numbered(number, site, options)).collect()
     }
@@ -304,7 +311,7 @@ impl Flow {
     }
 
     async fn wait(&mut self, site: &Site, options: &Options, duration: Duration) -> StepResult {
-        let deadline = self.reach(site).await.saturating_add(millis(duration));
+        let deadline = self.reach(site, options).await.saturating_add(millis(duration));
         self.numbered(self.steps, site, options).wait_until(deadline, |_| Ok(())).await
     }
 }

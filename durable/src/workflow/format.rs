@@ -36,6 +36,20 @@ pub enum StepError {
     Cancelled,
 }
 
+impl StepError {
+    /// Whether the step may have had its effect although it has no output: an attempt has timed out,
+    /// was interrupted, or has failed with an [unknown outcome](mobula_actors::Fault::is_unknown).
+    /// A [`once`](crate::Flow::once) step never ends this way, but waits to be settled.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        matches!(self, Self::Failed(text) if is_unknown(text))
+    }
+}
+
+pub(crate) fn is_unknown(error: &str) -> bool {
+    mobula_actors::Fault::new(error).is_unknown()
+}
+
 /// A fact in the history of a workflow. A record is a list of entries. Steps are numbered from 1.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Entry {
@@ -75,7 +89,7 @@ pub(crate) enum Entry {
         result: StepResult,
         spent: Amounts,
     },
-    Signalled(Signal),
+    Signalled(DatedSignal),
     Cancelled,
     Ended {
         result: StepResult,
@@ -125,6 +139,30 @@ impl Signal {
     pub(crate) fn new(name: &str, value: ByteBuf) -> Self {
         Self { id: unique_id(), name: name.to_owned(), value }
     }
+}
+
+/// A signal with the time at which it was stored. The wire has no room for that in a [`Signal`], as
+/// which this can also be read.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct DatedSignal {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) value: ByteBuf,
+    /// `None` if it counts as in time for any wait, as those of earlier releases do.
+    #[serde(default)]
+    pub(crate) at: Option<Millis>,
+}
+
+impl DatedSignal {
+    pub(crate) fn new(Signal { id, name, value }: Signal, at: Option<Millis>) -> Self {
+        Self { id, name, value, at }
+    }
+}
+
+/// The stored message that is read as a [`Command::Signal`].
+#[derive(Serialize, Deserialize)]
+pub(crate) enum DatedCommand {
+    Signal(DatedSignal),
 }
 
 /// A step as the code states it. A replay must find the same operation and name.

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, HashSet};
 
 use super::format::{
-    Amounts, Command, Entry, Operation, Signal, Site, Start, StepError, StepResult,
+    Amounts, Command, DatedSignal, Entry, Operation, Signal, Site, Start, StepError, StepResult,
+    is_unknown,
 };
 use crate::codec::Name;
 use crate::time::Millis;
@@ -13,7 +14,7 @@ pub(crate) struct History {
     pub(crate) start: Option<Start>,
     pub(crate) steps: BTreeMap<u32, StepState>,
     /// The signals that no step has received yet, oldest first.
-    pub(crate) signals: Vec<Signal>,
+    pub(crate) signals: Vec<DatedSignal>,
     signal_ids: HashSet<String>,
     /// What is spent or reserved.
     pub(crate) used: Amounts,
@@ -32,6 +33,8 @@ pub(crate) struct Progress {
     pub(crate) attempts: u32,
     pub(crate) failures: u32,
     pub(crate) interruptions: u32,
+    /// Whether one of the attempts that have ended may have had its effect.
+    pub(crate) may_have_run: bool,
     /// The reservation of an attempt whose end is not recorded.
     pub(crate) open: Option<Amounts>,
     pub(crate) child: Option<Name>,
@@ -48,6 +51,8 @@ impl History {
         match entry {
             Entry::Started(start) => self.start = Some(start),
             Entry::Reached { step, site, at } => {
+                // Whatever the clocks say, these have come before the deadline of this step.
+                self.signals.iter_mut().for_each(|signal| signal.at = None);
                 self.steps.insert(
                     step,
                     StepState { site, reached_at: at, progress: Progress::default() },
@@ -63,13 +68,13 @@ impl History {
         }
     }
 
-    /// Returns the entry for a command, or `None` if it changes nothing.
-    pub(crate) fn decide(&self, command: Command) -> Option<Entry> {
+    /// Returns the entry for a command, or `None` if it changes nothing. `at` is its time.
+    pub(crate) fn decide(&self, command: Command, at: Option<Millis>) -> Option<Entry> {
         match command {
             Command::Start(start) => self.start.is_none().then_some(Entry::Started(start)),
             _ if self.start.is_none() || self.end.is_some() => None,
             Command::Signal(signal) => {
-                (!self.has_seen(&signal)).then_some(Entry::Signalled(signal))
+                (!self.has_seen(&signal)).then(|| Entry::Signalled(DatedSignal::new(signal, at)))
             }
             Command::Cancel => (!self.cancelled).then_some(Entry::Cancelled),
             Command::ChildEnded { step, child, result, spent } => {
@@ -106,7 +111,7 @@ impl History {
         open.filter_map(|state| state.progress.child.clone()).collect()
     }
 
-    /// Checks a reservation. A unit without a budget is counted, but not limited.
+    /// Checks a reservation. A workflow without any budget counts all units, and limits none.
     pub(crate) fn afford(&self, amounts: &Amounts) -> Result<(), StepError> {
         for (unit, &needed) in amounts {
             match self.left(unit) {
@@ -145,15 +150,19 @@ impl History {
             }
             Entry::Failed { error, retry_at, .. } => {
                 progress.failures += 1;
+                progress.may_have_run |= is_unknown(&error);
                 progress.retry = Some((error, retry_at));
             }
-            Entry::Interrupted { .. } => progress.interruptions += 1,
+            Entry::Interrupted { .. } => {
+                progress.interruptions += 1;
+                progress.may_have_run = true;
+            }
             Entry::Settled { output, .. } => {
                 (progress.interruptions, progress.settled) = (0, output.is_some());
-                progress.result = output.map(Ok);
+                (progress.result, progress.may_have_run) = (output.map(Ok), false);
             }
             Entry::Finished { result, .. } => {
-                let is_received = |signal: &Signal| {
+                let is_received = |signal: &DatedSignal| {
                     signal.name == site.name && result.as_ref() == Ok(&signal.value)
                 };
                 if site.operation == Operation::Signal

@@ -10,5 +10,7 @@ mod execution;
 pub(crate) mod flow;
 pub(crate) mod format;
 pub(crate) mod history;
+mod options;
 pub(crate) mod step;
+mod versions;
 mod waits;

@@ -13,8 +13,9 @@ use serde_bytes::ByteBuf;
 use tracing::Instrument;
 
 use super::execution::Execution;
-use super::format::{Amounts, Entry, Site, StepError, StepResult};
+use super::format::{self, Amounts, Entry, Site, StepError, StepResult};
 use super::history::{History, Progress};
+use super::options::Options;
 use crate::error::{JournalError, catch_panic, storable};
 use crate::limits::{INTERRUPTIONS_MAX, RETRIES_DEFAULT};
 use crate::status::{Condition, Status};
@@ -48,30 +49,14 @@ impl StepRun {
     }
 }
 
-/// The options of the next step.
-#[derive(Default)]
-pub(super) struct Options {
-    pub(super) retries: Option<u32>,
-    pub(super) timeout: Option<Duration>,
-    pub(super) once: bool,
-    pub(super) reserve: Amounts,
-    pub(super) despite_cancel: bool,
-}
-
-impl Options {
-    pub(super) fn is_cancelled(&self, history: &History) -> bool {
-        history.cancelled && !self.despite_cancel
-    }
-}
-
 /// An attempt's fault, or its output, which may have failed to encode.
 pub(super) type Attempt<'a> = BoxFuture<'a, Result<Result<ByteBuf, JournalError>, Fault>>;
 
 enum Ending {
     Final(StepResult),
-    Fault(String),
-    /// The body did not return, so it is unknown how far it got.
-    Aborted(String),
+    Fault(Fault),
+    /// The body did not return, or does not know how far it got.
+    Unknown(Fault),
 }
 
 /// A step that the code has reached.
@@ -93,8 +78,9 @@ impl Step<'_> {
                 return result;
             }
             self.recover(&progress).await;
+            let delays_drain = self.execution.runtime.attempts.admit(self.options.once).await;
             if self.begin(None).await {
-                let _busy = Busy::new(self.execution);
+                let busy = Busy::new(self.execution);
                 let commits = self.execution.state().commits;
                 self.execution.until(|state| (state.commits > commits).then_some(())).await;
                 let run = StepRun {
@@ -103,7 +89,9 @@ impl Step<'_> {
                     spent: Arc::default(),
                 };
                 let ending = self.attempt(body(run.clone())).await;
-                self.conclude(ending, progress.failures, std::mem::take(&mut run.spent.lock()));
+                drop((busy, delays_drain));
+                let spent = std::mem::take(&mut *run.spent.lock());
+                self.conclude(ending, spent).await;
             }
         }
     }
@@ -112,6 +100,7 @@ impl Step<'_> {
     pub(super) async fn begin(&self, child: Option<crate::codec::Name>) -> bool {
         let (step, reserved) = (self.number, self.options.reserve.clone());
         self.execution.until(|state| (!state.is_halted()).then_some(())).await;
+        self.check_units().await;
         let mut state = self.execution.state();
         let cancelled = self.options.is_cancelled(&state.history).then_some(StepError::Cancelled);
         if let Some(error) = cancelled.or_else(|| state.history.afford(&reserved).err()) {
@@ -122,17 +111,34 @@ impl Step<'_> {
         true
     }
 
+    /// A misspelt unit would have no limit.
+    async fn check_units(&self) {
+        let units: Vec<_> = {
+            let history = &self.execution.state().history;
+            let budget = history.start.iter().flat_map(|start| start.budget.keys());
+            budget.filter(|_| !self.options.is_cancelled(history)).cloned().collect()
+        };
+        let unknown = self.options.reserve.keys().find(|unit| !units.contains(unit));
+        if let Some(unit) = unknown.filter(|_| !units.is_empty()) {
+            let Self { number: step, site, .. } = self;
+            self.execution.get_stuck(format!(
+                "step {step}, {site}, reserves {unit:?}, but its budget has only {units:?}\n\
+                 correct the unit and deploy; for no limit, start workflows with a budget of u64::MAX"
+            )).await
+        }
+    }
+
     /// Deals with the previous attempt, which has failed or was interrupted.
     async fn recover(&self, progress: &Progress) {
         let Self { execution, number: step, site, options } = *self;
-        if progress.open.is_some() && !options.is_cancelled(&execution.state().history) {
+        if progress.open.is_some() {
+            let is_cancelled = options.is_cancelled(&execution.state().history);
+            let is_given_up = is_cancelled && (!options.once || execution.state().gives_up_doubt);
+            if is_given_up {
+                return;
+            }
             if options.once || progress.interruptions >= INTERRUPTIONS_MAX {
-                execution.state().stuck_in_cleanup = options.despite_cancel;
-                let (attempt, key) = (progress.attempts, execution.key(step));
-                return execution.get_stuck(format!(
-                    "in doubt: attempt {attempt} of step {step}, {site}, began with the key {key}, and its outcome is unknown\n\
-                     find out what happened, then use `mobula flows settle` with --done or --again"
-                )).await;
+                return self.stay_in_doubt(progress.attempts, "").await;
             }
             execution.state().record(Entry::Interrupted { step });
         }
@@ -143,24 +149,39 @@ impl Step<'_> {
         }
     }
 
+    async fn stay_in_doubt(&self, attempt: u32, cause: &str) {
+        let Self { execution, number: step, site, options } = *self;
+        execution.state().must_be_settled = options.once || options.despite_cancel;
+        let key = execution.key(step);
+        execution.get_stuck(format!(
+            "in doubt: attempt {attempt} of step {step}, {site}, began with the key {key}, and its outcome is unknown{cause}\n\
+             find out what happened, then use `mobula flows settle` with --done or --again"
+        )).await
+    }
+
     async fn attempt(&self, body: Attempt<'_>) -> Ending {
         let span = tracing::info_span!(target: "mobula::durable", "step", workflow = self.execution.name.name, name = self.site.name);
         let timeout = self.options.timeout.unwrap_or(Duration::MAX);
         let cancelled =
             self.execution.until(|state| self.options.is_cancelled(&state.history).then_some(()));
         tokio::select! {
-            biased;
-            () = cancelled => Ending::Final(Err(StepError::Cancelled)),
-            ended = catch_panic(body).instrument(span) => match ended {
-                Ok(Ok(output)) => Ending::Final(output.map_err(|error| StepError::Failed(error.to_string()))),
-                Ok(Err(fault)) => Ending::Fault(storable(&fault.to_string())),
-                Err(panic) => Ending::Aborted(storable(&panic)),
-            },
-            () = tokio::time::sleep(timeout) => Ending::Aborted(format!("no result within {timeout:?}")),
+                    biased;
+                    // A step that may run only once runs to its end, so that its outcome is known.
+                    () = cancelled, if !self.options.once => Ending::Final(Err(StepError::Cancelled)),
+                    ended = catch_panic(body).instrument(span) => match ended {
+                        Ok(Ok(Ok(output))) => Ending::Final(Ok(output)),
+                        Ok(Ok(Err(error))) => {
+         Ending::Unknown(Fault::permanent(format!("its output is lost: {error}")))
         }
+                        Ok(Err(fault)) if fault.is_unknown() => Ending::Unknown(fault),
+                        Ok(Err(fault)) => Ending::Fault(fault),
+                        Err(panic) => Ending::Unknown(Fault::new(panic)),
+                    },
+                    () = tokio::time::sleep(timeout) => Ending::Unknown(Fault::new(format!("no result within {timeout:?}"))),
+                }
     }
 
-    fn conclude(&self, ending: Ending, failures: u32, spent: Amounts) {
+    async fn conclude(&self, ending: Ending, spent: Amounts) {
         let Self { execution, number: step, options, site } = *self;
         if let Some(observe) = &execution.runtime.step_observer {
             let output = if let Ending::Final(Ok(output)) = &ending {
@@ -170,21 +191,39 @@ impl Step<'_> {
             };
             observe(&execution.name, step, &site.name, output);
         }
-        let may_retry = !options.once && failures < options.retries.unwrap_or(RETRIES_DEFAULT);
-        execution.state().record(match ending {
-            Ending::Final(result) => Entry::Finished { step, result, spent },
-            // The attempt stays open, which puts the step in doubt.
-            Ending::Aborted(_) if options.once => return,
-            Ending::Fault(error) | Ending::Aborted(error) if may_retry => Entry::Failed {
-                step,
-                error,
-                spent,
-                retry_at: execution.runtime.clock.after(backoff(failures)),
-            },
-            Ending::Fault(error) | Ending::Aborted(error) => {
-                Entry::Finished { step, result: Err(StepError::Failed(error)), spent }
+        let progress = execution.state().history.progress(step);
+        let (fault, is_unknown) = match ending {
+            Ending::Final(result) => {
+                return execution.state().record(Entry::Finished { step, result, spent });
             }
+            Ending::Fault(fault) => (fault, false),
+            Ending::Unknown(fault) => (fault, true),
+        };
+        if is_unknown && options.once {
+            // The attempt stays open.
+            let cause = format!(" ({})", storable(&fault.to_string()).replace('\n', " "));
+            return self.stay_in_doubt(progress.attempts, &format!("{cause:.500}")).await;
+        }
+        let may_retry = !options.once
+            && !fault.is_permanent()
+            && progress.failures < options.retries.unwrap_or(RETRIES_DEFAULT);
+        let error = describe(&fault, is_unknown, progress.may_have_run && !may_retry);
+        execution.state().record(if may_retry {
+            let retry_at = execution.runtime.clock.after(backoff(progress.failures));
+            Entry::Failed { step, error, spent, retry_at }
+        } else {
+            Entry::Finished { step, result: Err(StepError::Failed(error)), spent }
         });
+    }
+}
+
+/// Returns the text that is stored for a fault. It says so if the step may have had its effect.
+fn describe(fault: &Fault, is_unknown: bool, follows_unknown: bool) -> String {
+    let text = storable(&fault.to_string());
+    match (format::is_unknown(&text), is_unknown, follows_unknown) {
+        (false, true, _) => Fault::unknown(text).to_string(),
+        (false, _, true) => format!("an earlier attempt may have run, and the last failed: {text}"),
+        _ => text,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use serde_bytes::ByteBuf;
 
+use super::execution::State;
 use super::format::{Command, Operation, Start, StepError, StepResult};
 use super::history::History;
 use super::step::Step;
@@ -23,18 +24,25 @@ impl Step<'_> {
         if let Some(result) = self.execution.state().history.progress(self.number).result {
             return result;
         }
+        let awaits_signal = self.site.operation == Operation::Signal;
         let arrived = |history: &History| {
             if self.options.is_cancelled(history) {
                 return Some(Err(StepError::Cancelled));
             }
             let named = history.signals.iter().filter(|signal| {
-                self.site.operation == Operation::Signal && signal.name == self.site.name
+                let is_in_time = signal.at.is_none_or(|at| at <= deadline);
+                awaits_signal && signal.name == self.site.name && is_in_time
             });
             named.map(|signal| &signal.value).find(|value| check(value).is_ok()).cloned().map(Ok)
         };
         let describe =
             |history: &History| self.waiting(&self.unreceived(history, check), Some(deadline));
-        let result = self.execution.wait(self.number, describe, arrived).await;
+        let mut result = self.execution.wait(self.number, describe, arrived).await;
+        if result.is_none() && awaits_signal {
+            // A signal may have been stored in time, and not been noticed yet.
+            self.execution.receive_stored().await;
+            result = arrived(&self.execution.state().history);
+        }
         let result = result.unwrap_or_else(|| Ok(ByteBuf::new()));
         self.execution.state().finish(self.number, result.clone());
         result
@@ -70,13 +78,30 @@ impl Step<'_> {
         }
     }
 
-    /// Waits for the end of the child, even after a cancellation: children end first.
-    pub(super) async fn join_child(&self) -> StepResult {
-        let ended = |history: &History| history.progress(self.number).result;
-        self.execution
-            .wait(self.number, |_| self.waiting("", None), ended)
-            .await
-            .unwrap_or(Err(StepError::Cancelled))
+    /// Waits for the end of a group of children, even after a cancellation: children end first.
+    pub(super) async fn join_children(steps: &[Self]) -> Vec<StepResult> {
+        let Some(Step { execution, options, .. }) = steps.first() else { return Vec::new() };
+        let pass_cancellation_on = async {
+            let cancel = |state: &mut State| {
+                options.is_cancelled(&state.history).then(|| state.cancel_children())
+            };
+            execution.until(cancel).await;
+            std::future::pending().await
+        };
+        let join = async {
+            let mut results = Vec::new();
+            for step in steps {
+                let ended = |history: &History| history.progress(step.number).result;
+                let result = execution.wait(step.number, |_| step.waiting("", None), ended).await;
+                results.push(result.unwrap_or(Err(StepError::Cancelled)));
+            }
+            results
+        };
+        tokio::select! {
+            biased;
+            results = join => results,
+            never = pass_cancellation_on => never,
+        }
     }
 
     /// Explains why the latest signal does not end this wait, if it is one for a signal.

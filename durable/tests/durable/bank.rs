@@ -34,6 +34,7 @@ pub(crate) struct Account {
 
 impl Entity for Account {
     const KIND: &'static str = "test.account";
+    const RETRY_FOR: Duration = Duration::ZERO;
     type Msg = AccountMsg;
     type Event = Booked;
 

@@ -2,10 +2,12 @@
 
 use clap::Parser;
 use mobula_durable::command::{FlowsArgs, JournalArgs, flows, journal};
+use mobula_durable::{Durable, Journal};
 
+use crate::bank::{balance, bank, deposit};
 use crate::journals::restored;
 use crate::shop::shop;
-use crate::support::Database;
+use crate::support::{Database, start};
 use crate::workflows::open_order;
 
 #[derive(Parser)]
@@ -52,6 +54,7 @@ fn actions_are_stored_or_refused_with_a_reason() {
         ("flows settle open --again", "no step in doubt"),
         ("flows fork open other --from 6", "step 5 has not finished"),
         ("flows fork open copy --from 1", "is taken"),
+        ("flows skip done", "is failing or was set aside"),
         ("flows show nobody", "no workflow has the id"),
         ("journal erase test.account anna", "has no"),
     ] {
@@ -72,6 +75,33 @@ async fn a_signal_with_a_wrong_name_or_type_is_reported() {
     // A busy node can take longer than the command waits.
     let refusal = (0..20).find_map(|_| signal("flows signal 7 tip true").err()).unwrap();
     assert!(refusal.contains("not a valid u64"), "{refusal}");
+}
+
+#[test]
+fn a_backup_replaces_a_journal_whose_node_has_crashed() {
+    let (database, backup, crashed) = (Database::sqlite(), Database::sqlite(), Database::sqlite());
+    let restore = format!("journal restore {}", backup.location);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let node = runtime.block_on(database.node(bank));
+    runtime.block_on(deposit(&node, "anna", 1)).unwrap();
+    run(&database, &format!("journal backup {}", backup.location)).unwrap();
+    runtime.block_on(deposit(&node, "anna", 10)).unwrap();
+    assert!(run(&database, &restore).unwrap_err().contains("a running node uses it"));
+    // A crash leaves the files as they are while the node runs.
+    for suffix in ["", "-wal", "-shm", ".witness"] {
+        std::fs::copy(database.location.clone() + suffix, crashed.location.clone() + suffix)
+            .unwrap();
+    }
+    let no_backup = format!("journal restore {}.witness", crashed.location);
+    assert!(run(&crashed, &no_backup).unwrap_err().contains("not a database"));
+
+    let said = run(&crashed, &restore).unwrap();
+    let kept = said.trim_end().rsplit_once("kept as ").unwrap().1;
+    runtime.block_on(async {
+        assert_eq!(balance(&crashed.node(bank).await, "anna").await, Ok(1));
+        let replaced = start(bank(Durable::new(Journal::open(kept).await.unwrap()))).await;
+        assert_eq!(balance(&replaced, "anna").await, Ok(11));
+    });
 }
 
 #[test]

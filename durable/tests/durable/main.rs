@@ -28,12 +28,16 @@ mod cluster;
 mod command;
 #[cfg(feature = "test-util")]
 mod crash_points;
+mod deploys;
 mod entities;
 mod exclusive;
 mod faults;
 mod idle;
 mod journals;
 mod kills;
+mod order;
+mod outcomes;
+mod providers;
 mod proxy;
 mod server;
 mod shop;

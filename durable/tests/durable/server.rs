@@ -1,4 +1,4 @@
-//! A private PostgreSQL server that listens only on a Unix socket.
+//! A private PostgreSQL server that listens on a Unix socket.
 
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
@@ -45,7 +45,21 @@ impl Server {
     }
 
     pub(crate) fn start(&self) {
-        self.run(r#"pg_ctl start --log log --options "-c listen_addresses= -c max_connections=200 -k $PGHOST""#, &[]);
+        self.control("start", "");
+    }
+
+    /// Restarts the server with these further options.
+    pub(crate) fn restart(&self, options: &str) {
+        self.control("restart", options);
+    }
+
+    /// Returns the folder with the socket.
+    pub(crate) fn folder(&self) -> String {
+        self.shell.folder.display().to_string()
+    }
+
+    pub(crate) fn command(&self, script: &str) -> Command {
+        self.shell.command(script)
     }
 
     /// Creates an empty database and returns its URL.
@@ -60,6 +74,11 @@ impl Server {
         let output = self.shell.command(script).args(arguments).output().unwrap();
         assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    fn control(&self, action: &str, options: &str) {
+        let script = r#"pg_ctl "$1" --log log --options "-c listen_addresses= -c max_connections=200 -k $PGHOST $2""#;
+        self.run(script, &[action, options]);
     }
 }
 

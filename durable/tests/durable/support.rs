@@ -16,12 +16,14 @@ static SHARED: LazyLock<Option<Server>> = LazyLock::new(server);
 pub(crate) fn server() -> Option<Server> {
     let server = cfg!(feature = "postgres").then(Server::new).flatten();
     if server.is_none() {
-        // Unlike `eprintln`, this is shown for a test that passes.
-        std::io::stderr()
-            .write_all(b"SKIPPED: tests that need PostgreSQL and the feature `postgres`\n")
-            .unwrap();
+        skip("tests that need PostgreSQL and the feature `postgres`");
     }
     server
+}
+
+pub(crate) fn skip(what: &str) {
+    // Unlike `eprintln`, this is shown for a test that passes.
+    std::io::stderr().write_all(format!("SKIPPED: {what}\n").as_bytes()).unwrap();
 }
 
 pub(crate) struct Database {

@@ -5,6 +5,7 @@ mod bare;
 mod load;
 mod ours;
 #[path = "../../../../durable/tests/durable/server.rs"]
+#[expect(dead_code, reason = "the tests use more of it")]
 mod server;
 
 use std::cell::LazyCell;

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error};
 
-use super::{Batch, Commit, Row, Statement, Value, Written, sql};
+use crate::store::{Batch, Commit, Row, Statement, Value, Written, sql};
 
 /// Appends a group of records. The row lock orders each commit before or after a takeover. A repeat that
 /// overlaps with its original fails on the primary key, and the next one finds the record.

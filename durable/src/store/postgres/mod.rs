@@ -1,16 +1,22 @@
 //! A journal in PostgreSQL, with one connection for writes and one for reads.
 
+mod connect;
+mod options;
+mod session;
+mod tls;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio_postgres::Error;
 
-use super::postgres_connect::{Connector, failed};
-use super::postgres_session::Session;
+use self::connect::{Connector, failed};
+use self::options::invalid;
+use self::session::Session;
 use super::{Batch, Row, Statement, Store, Written, schema, sql};
 use crate::codec::unique_id;
 use crate::error::{JournalError, Result};
@@ -18,16 +24,30 @@ use crate::error::{JournalError, Result};
 /// How long a request may take before its connection is given up.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Counts the standbys if none of them is synchronous.
-const ASYNCHRONOUS: &str = "SELECT count(*) FROM pg_stat_replication
-    WHERE current_setting('synchronous_standby_names') = ''";
+/// How long a notification may take from one connection to another.
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The first timeout releases the locks of a node that was paused inside a transaction. Plans are
+/// cached, so one that was made for empty tables must still use the indexes. A commit has to wait for
+/// the disk, and for the synchronous standbys.
+const SETTINGS: &str = "SET idle_in_transaction_session_timeout = '10s'; SET lock_timeout = '20s';
+    SET default_transaction_isolation = 'read committed';
+    SET enable_seqscan = off; SET jit = off; SET plan_cache_mode = force_generic_plan;
+    SELECT set_config('synchronous_commit', 'on', false)
+    WHERE current_setting('synchronous_commit') IN ('off', 'local')";
+
+/// Counts the standbys if none of them is synchronous. Backups and change capture are no standbys.
+const ASYNCHRONOUS: &str = "SELECT count(*) FROM pg_stat_replication r
+    WHERE current_setting('synchronous_standby_names') = '' AND state IS DISTINCT FROM 'backup'
+    AND application_name NOT IN ('pg_basebackup', 'pg_receivewal', 'barman_receive_wal')
+    AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'logical' AND active_pid = r.pid)";
 
 pub(crate) struct Postgres {
     connector: Connector,
     writer: Mutex<Option<Session>>,
     reader: Mutex<Option<Arc<Session>>>,
     /// Counts announcements, and new connections that may have missed some.
-    version: Arc<AtomicU64>,
+    version: watch::Sender<u64>,
     /// The name under which the transactions of this process are counted.
     process: String,
     acknowledged: AtomicI64,
@@ -43,11 +63,48 @@ impl Postgres {
     }
 
     async fn connect(&self) -> Result<Session> {
-        let session =
-            Session::new(in_time(Box::pin(self.connector.connect(self.version.clone()))).await?);
+        let session = Session::new(self.connector.connect(&self.version).await?);
+        in_time(session.client.batch_execute(SETTINGS)).await?;
         self.check_settings(&session).await?;
         self.check_progress(&session).await?;
         Ok(session)
+    }
+
+    /// After a switchover, the reader may still be connected to the old primary.
+    async fn connect_writer(&self) -> Result<Session> {
+        let session = self.connect().await?;
+        self.reader.lock().await.take();
+        Ok(session)
+    }
+
+    /// A pooler that shares sessions would lose prepared statements and notifications, and would pass
+    /// settings on to other programs. This check leaves none of them behind.
+    async fn check_sessions(&self) -> Result<()> {
+        let (count, channel) = (watch::Sender::default(), format!("mobula_{}", unique_id()));
+        let (listener, _task) = self.connector.connect(&count).await?;
+        let (sender, _task) = self.connector.connect(&watch::Sender::default()).await?;
+        in_time(listener.batch_execute(&format!("LISTEN {channel}"))).await?;
+        in_time(sender.batch_execute(&format!("NOTIFY {channel}"))).await?;
+        let mut count = count.subscribe();
+        if tokio::time::timeout(NOTIFY_TIMEOUT, count.wait_for(|count| *count > 0)).await.is_err() {
+            return Err(invalid(
+                "notifications do not arrive, as through a pooler in transaction mode: connect to the \
+                 server directly, or use pool_mode = session",
+            ));
+        }
+        Ok(())
+    }
+
+    /// In any other encoding, some keys and error texts could never be stored.
+    async fn check_encoding(&self) -> Result<()> {
+        let rows = self.read(sql!("SELECT current_setting('server_encoding')")).await?;
+        match rows.first().map_or(Ok("UTF8"), |row| row.text(0))? {
+            "UTF8" | "SQL_ASCII" => Ok(()),
+            other => Err(invalid(format!(
+                "the database has the encoding {other}: create one with ENCODING 'UTF8', and move an \
+                 existing journal there with pg_dump"
+            ))),
+        }
     }
 
     async fn check_settings(&self, session: &Session) -> Result<()> {
@@ -96,12 +153,19 @@ impl Postgres {
         }
         let session = self.connect().await?;
         in_time(session.client.batch_execute("LISTEN mobula")).await?;
-        self.version.fetch_add(1, Ordering::SeqCst);
+        self.version.send_modify(|version| *version += 1);
         Ok(reader.insert(Arc::new(session)).clone())
     }
 }
 
 impl Store for Postgres {
+    fn check(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async {
+            self.check_sessions().await?;
+            self.check_encoding().await
+        })
+    }
+
     fn has_tables(&self) -> BoxFuture<'_, Result<bool>> {
         let query = sql!("SELECT 1::bigint WHERE to_regclass('mobula_meta') IS NOT NULL");
         Box::pin(async { Ok(!self.read(query).await?.is_empty()) })
@@ -134,10 +198,15 @@ impl Store for Postgres {
             // The session is put back only after success, so no transaction is ever left open.
             let session = match writer.take().filter(|session| !session.client.is_closed()) {
                 Some(session) => session,
-                None => self.connect().await?,
+                None => self.connect_writer().await?,
             };
             let number = self.acknowledged.load(Ordering::SeqCst) + 1;
-            let written = in_time(session.write(&batch, (&self.process, number))).await?;
+            let written = session.write(&batch, (&self.process, number));
+            let Ok(written) = tokio::time::timeout(ANSWER_TIMEOUT, written).await else {
+                self.connector.cancel(&session.client).await;
+                return Err(late());
+            };
+            let written = written.map_err(failed)?;
             if !batch.commits.is_empty() {
                 self.acknowledged.store(number, Ordering::SeqCst);
             }
@@ -149,7 +218,7 @@ impl Store for Postgres {
     fn version(&self) -> BoxFuture<'_, Option<u64>> {
         Box::pin(async {
             let is_listening = !self.reader.lock().await.as_ref()?.client.is_closed();
-            is_listening.then(|| self.version.load(Ordering::SeqCst))
+            is_listening.then(|| *self.version.borrow())
         })
     }
 
@@ -172,7 +241,9 @@ async fn number(session: &Session, query: Statement) -> Result<i64> {
 }
 
 async fn in_time<T>(request: impl Future<Output = Result<T, Error>>) -> Result<T> {
-    let late =
-        |_| JournalError::Store(format!("PostgreSQL did not answer within {ANSWER_TIMEOUT:?}"));
-    tokio::time::timeout(ANSWER_TIMEOUT, request).await.map_err(late)?.map_err(failed)
+    tokio::time::timeout(ANSWER_TIMEOUT, request).await.map_err(|_| late())?.map_err(failed)
+}
+
+fn late() -> JournalError {
+    JournalError::Store(format!("PostgreSQL did not answer within {ANSWER_TIMEOUT:?}"))
 }

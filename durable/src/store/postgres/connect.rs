@@ -1,0 +1,106 @@
+//! Opens connections to PostgreSQL.
+
+use std::future::poll_fn;
+use std::path::Path;
+use std::time::Duration;
+
+use mobula_actors::Fault;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_postgres::config::{SslMode, TargetSessionAttrs};
+use tokio_postgres::{AsyncMessage, Client, Config, Error};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::options::Options;
+use super::tls::Tls;
+use crate::error::{JournalError, Result};
+
+/// The default for each host, from the first packet until the server is ready.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// An idle node sends no queries, so only TCP can notice that the server is gone.
+const KEEPALIVE: Duration = Duration::from_secs(10);
+
+pub(super) struct Connector {
+    hosts: Vec<Config>,
+    tls: MakeRustlsConnect,
+}
+
+/// A client and the task that drives it. Dropping the task closes the connection.
+pub(super) type Connection = (Client, JoinSet<()>);
+
+impl Connector {
+    pub(super) fn new(url: &str, root_certificates: Option<&Path>) -> Result<Self> {
+        let mut options = Options::parse(url)?;
+        let tls = Tls::take(&mut options, root_certificates)?;
+        let mut hosts = options.configs()?;
+        for config in &mut hosts {
+            if let (None, Ok(password)) = (config.get_password(), std::env::var("PGPASSWORD")) {
+                config.password(password);
+            }
+            config.keepalives_idle(config.get_keepalives_idle().min(KEEPALIVE));
+            config.keepalives_interval(config.get_keepalives_interval().unwrap_or(KEEPALIVE));
+            let mode = tls.ssl_mode(config);
+            config.ssl_mode(mode).target_session_attrs(TargetSessionAttrs::ReadWrite);
+        }
+        let uses_tls = hosts.iter().any(|config| config.get_ssl_mode() != SslMode::Disable);
+        Ok(Self { hosts, tls: tls.connector(uses_tls)? })
+    }
+
+    /// Connects to the first host that allows writes, and counts its notifications.
+    pub(super) async fn connect(&self, notifications: &watch::Sender<u64>) -> Result<Connection> {
+        let mut errors = Vec::new();
+        for config in &self.hosts {
+            let limit = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
+            match timeout(limit, Box::pin(self.connect_to(config, notifications.clone()))).await {
+                Ok(Ok(connection)) => return Ok(connection),
+                Ok(Err(error)) => errors.push(with_remedy(Fault::from(error).to_string())),
+                Err(_) => errors.push(format!("no answer within {limit:?}")),
+            }
+        }
+        Err(JournalError::Store(format!("PostgreSQL: {}", errors.join("; the next host: "))))
+    }
+
+    /// Ends what the server does for a connection. Closing that does not end a wait for a standby.
+    pub(super) async fn cancel(&self, client: &Client) {
+        // A server that does not answer has nothing to cancel.
+        let _ =
+            timeout(CONNECT_TIMEOUT, client.cancel_token().cancel_query(self.tls.clone())).await;
+    }
+
+    async fn connect_to(
+        &self,
+        config: &Config,
+        notifications: watch::Sender<u64>,
+    ) -> Result<Connection, Error> {
+        let (client, mut connection) = config.connect(self.tls.clone()).await?;
+        let mut task = JoinSet::new();
+        // The client reports the end of the connection with its next request.
+        task.spawn(async move {
+            while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
+                if matches!(message, AsyncMessage::Notification(_)) {
+                    notifications.send_modify(|count| *count += 1);
+                }
+            }
+        });
+        Ok((client, task))
+    }
+}
+
+/// Errors of the classes 22 and 54 are about the data of a statement, so it would fail again.
+pub(super) fn failed(error: Error) -> JournalError {
+    let is_permanent =
+        error.code().is_some_and(|it| matches!(it.code().get(..2), Some("22" | "54")));
+    let text = format!("PostgreSQL: {}", Fault::from(error));
+    if is_permanent { JournalError::Invalid(text) } else { JournalError::Store(text) }
+}
+
+fn with_remedy(error: String) -> String {
+    if error.contains("invalid peer certificate") {
+        error + " (name the root certificate of the server with sslrootcert=FILE or PGSSLROOTCERT)"
+    } else if error.contains("does not support TLS") {
+        error + " (add sslmode=disable if the network is private)"
+    } else {
+        error
+    }
+}

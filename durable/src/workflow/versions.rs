@@ -1,0 +1,116 @@
+//! Makes an id name one workflow across the versions of its kind, such as `shop.refund/1` and `/2`.
+//!
+//! Each version is an actor of its own. One that has not been started looks for the others before it
+//! takes a request. Its own row is committed by then, so of two versions that are started at the same
+//! time, at least one sees the other. That one deletes the other's row, which fences it, unless its
+//! start has been committed first.
+
+use mobula_keyed::sharding::{self, Directory};
+
+use super::client::{FlowMsg, WorkflowError};
+use super::format::Command;
+use crate::codec::Name;
+use crate::run::Run;
+use crate::runtime::{Runtime, label};
+use crate::store::{Row, sql};
+
+/// Selects the kind and status of each other actor with a name, except idle entities that have records.
+/// The only index begins with the kind, so this steps from one kind to the next.
+const NAMESAKES: &str = "
+    WITH RECURSIVE kinds(kind) AS (
+        SELECT min(kind) FROM mobula_actor
+        UNION ALL
+        SELECT (SELECT min(a.kind) FROM mobula_actor a WHERE a.kind > k.kind) FROM kinds k
+        WHERE k.kind IS NOT NULL
+    )
+    SELECT kind, coalesce((
+        SELECT status FROM mobula_actor a WHERE a.kind = k.kind AND a.name = $2
+        AND (status <> 'idle' OR NOT EXISTS (SELECT 1 FROM mobula_record WHERE actor = a.id))
+    ), '')
+    FROM kinds k WHERE kind <> $1";
+
+/// Returns the other version under which the id of this run has been started, if there is one.
+pub(super) async fn started_as(run: &Run) -> Option<Name> {
+    let (Name { kind, name }, committer) = (&run.name, &run.runtime.committer);
+    loop {
+        let rows = committer.read(sql!(NAMESAKES, &**kind, &**name)).await;
+        let versions: Vec<_> = rows.iter().filter_map(|row| version(row, kind)).collect();
+        if let Some((other, _)) = versions.iter().find(|(_, status)| *status != "idle") {
+            return Some(Name::new(other, name));
+        }
+        let fence = |(other, _): &(&str, &str)| {
+            sql!(
+                "DELETE FROM mobula_actor WHERE kind = $1 AND name = $2 AND status = 'idle'
+                 AND NOT EXISTS (SELECT 1 FROM mobula_record WHERE actor = mobula_actor.id)",
+                *other,
+                &**name,
+            )
+        };
+        if versions.is_empty() {
+            return None;
+        }
+        committer.execute(versions.iter().map(fence).collect()).await;
+    }
+}
+
+/// Lets the version that has the id answer a request.
+pub(super) async fn pass_on(runtime: &Runtime, workflow: Name, message: FlowMsg) {
+    if let FlowMsg::Command(Command::Start(_), reply) = message {
+        return reply.send(Ok(()));
+    }
+    let Some(node) = runtime.node() else { return };
+    let label = label(&workflow.kind);
+    if Directory::of(&node, &label).view().hosts.is_empty() {
+        return answer_from_journal(runtime, &workflow, message).await;
+    }
+    let actor = sharding::reference::<_, FlowMsg>(&node, &label, &workflow.name, None);
+    // The client repeats a request whose reply is dropped.
+    let _ = actor.cast(message);
+}
+
+async fn answer_from_journal(runtime: &Runtime, workflow: &Name, message: FlowMsg) {
+    let Ok((_, history)) = runtime.journal.history(workflow).await else { return };
+    let unhosted = || {
+        let kind = &workflow.kind;
+        WorkflowError::Stuck(format!(
+            "it runs as {kind}, which no node hosts\nhost that version too"
+        ))
+    };
+    match (message, history.end) {
+        (FlowMsg::Watch(reply), Some((result, _))) => {
+            reply.send(Some(result.map_err(WorkflowError::from_end)));
+        }
+        (FlowMsg::Watch(reply), None) => reply.send(Some(Err(unhosted()))),
+        (FlowMsg::Command(Command::Cancel, reply), Some(_)) => reply.send(Ok(())),
+        (FlowMsg::Command(_, reply), Some(_)) => reply.send(Err(WorkflowError::Ended)),
+        (FlowMsg::Command(_, reply), None) => reply.send(Err(unhosted())),
+    }
+}
+
+/// Returns the kind and status in a row if it is that of another version of `kind`.
+fn version<'a>(row: &'a Row, kind: &str) -> Option<(&'a str, &'a str)> {
+    let (other, status) = (row.text(0).ok()?, row.text(1).ok()?);
+    (!status.is_empty() && unversioned(other) == unversioned(kind)).then_some((other, status))
+}
+
+/// A version is a number after the last slash, such as `2`, `v2` or `2.1`.
+fn unversioned(kind: &str) -> &str {
+    let is_version = |text: &str| {
+        let mut parts = text.strip_prefix('v').unwrap_or(text).split('.');
+        parts.all(|part| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit()))
+    };
+    kind.rsplit_once('/').filter(|(_, version)| is_version(version)).map_or(kind, |(name, _)| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_number_after_the_last_slash_is_a_version() {
+        let versions = ["shop/refund", "shop/refund/1", "shop/refund/v2", "shop/refund/2.10"];
+        assert_eq!(versions.map(unversioned), ["shop/refund"; 4]);
+        let others = ["shop/order", "shop/v", "shop/", "shop/1a"];
+        assert_eq!(others.map(unversioned), others);
+    }
+}
