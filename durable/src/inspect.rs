@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::codec::{Name, Slot, decode};
+use crate::entity::Entity;
 use crate::error::{JournalError, Result};
 use crate::journal::{Journal, queries};
 use crate::status::Status;
@@ -126,6 +127,27 @@ impl Journal {
             .select(sql!("SELECT cause, times, last_at, detail FROM mobula_incident"), incident)
             .await?;
         Ok(Overview { counts, actors, backlog, incidents })
+    }
+
+    /// Returns the keys of up to `limit` entities of the type `E` that have stored something, in the
+    /// order of the database. `after` is `None` for the first page, and its last key for the next.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read.
+    pub async fn entities<E: Entity>(
+        &self,
+        after: Option<&str>,
+        limit: u32,
+    ) -> Result<Vec<String>> {
+        let keys = sql!(
+            "SELECT name FROM mobula_actor a WHERE kind = $1 AND name >= $2 AND (name > $2 OR $3 = CAST(1 AS BIGINT))
+             AND EXISTS (SELECT 1 FROM mobula_record WHERE actor = a.id) ORDER BY name LIMIT $4",
+            E::KIND,
+            after.unwrap_or_default(),
+            i64::from(after.is_none()),
+            i64::from(limit),
+        );
+        self.select(keys, |row| Ok(row.text(0)?.to_owned())).await
     }
 
     /// Returns the history of a workflow.

@@ -16,6 +16,7 @@ mod codec;
 #[cfg(feature = "cli")]
 pub mod command;
 mod committer;
+mod context;
 #[cfg(feature = "test-util")]
 mod crash_test;
 mod entity;

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use mobula_actors::id::NodeId;
-use mobula_node::{Member, Node, Standing, WeakNode, extension};
+use mobula_node::{Member, Node, Standing, extension};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -11,6 +11,7 @@ use crate::attempts::Attempts;
 use crate::backlog::Backlogs;
 use crate::codec::Name;
 use crate::committer::Committer;
+use crate::context::Context;
 use crate::journal::{Journal, ONE_MORE_ATTEMPT};
 use crate::sink_names::SinkNames;
 use crate::store::sql;
@@ -28,7 +29,7 @@ pub(crate) struct Runtime {
     pub(crate) sinks: SinkNames,
     /// The name of this node in the journal.
     pub(crate) me: String,
-    node: Option<WeakNode>,
+    pub(crate) context: Context,
     pub(crate) step_observer: Option<StepObserver>,
     /// The actors for which messages were stored. Waking them only saves the wait for the next scan.
     wakes: Mutex<HashSet<Name>>,
@@ -41,13 +42,14 @@ pub(crate) fn label(kind: &str) -> String {
 }
 
 impl Runtime {
-    pub(crate) fn new(journal: Journal, node: Option<&Node>, clock: Clock) -> Self {
+    pub(crate) fn new(journal: Journal, context: Context, clock: Clock) -> Self {
+        let id = context.node().ok().and_then(|node| node.id());
         Self {
             committer: Committer::start(journal.store.clone()),
             journal,
             clock,
-            me: node.and_then(Node::id).as_ref().map(NodeId::to_string).unwrap_or_default(),
-            node: node.map(Node::downgrade),
+            me: id.as_ref().map(NodeId::to_string).unwrap_or_default(),
+            context,
             step_observer: None,
             backlogs: Backlogs::default(),
             attempts: Attempts::default(),
@@ -58,7 +60,7 @@ impl Runtime {
     }
 
     pub(crate) fn node(&self) -> Option<Node> {
-        self.node.as_ref()?.upgrade()
+        self.context.node().ok()
     }
 
     pub(crate) fn members(&self) -> Vec<Member> {

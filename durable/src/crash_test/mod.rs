@@ -3,9 +3,10 @@
 mod simulation;
 mod store;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use mobula_actors::Fault;
@@ -13,15 +14,15 @@ use serde::Serialize;
 
 use self::simulation::Simulation;
 use crate::codec::{Name, decode, encode};
-use crate::host::Host;
+use crate::context::Context;
+use crate::service::Durable;
 use crate::time::{Millis, millis};
 use crate::workflow::client::WorkflowError;
-use crate::workflow::driver::host_workflow;
 use crate::workflow::flow::Workflow;
 use crate::workflow::format::{Amounts, Command, Signal, Start};
 
 /// Runs a workflow once without a crash, and then once for each point at which its process can die:
-/// before and after every commit. Time is virtual, so days pass at once; steps should use mocks.
+/// before and after every commit. Time is virtual, so days pass at once; steps should use [mocks](Self::with).
 ///
 /// A [`once`](crate::Flow::once) step that a crash leaves in doubt is settled with what really
 /// happened. All methods panic if a value cannot be stored.
@@ -50,7 +51,7 @@ use crate::workflow::format::{Amounts, Command, Signal, Start};
 pub struct CrashTest<W> {
     start: Start,
     script: Vec<(Millis, Command)>,
-    hosts: Vec<fn() -> Arc<dyn Host>>,
+    setups: AssertUnwindSafe<Vec<Box<dyn Fn(Durable) -> Durable + Send + Sync>>>,
     workflow: PhantomData<fn() -> W>,
 }
 
@@ -78,7 +79,8 @@ impl<W: Workflow> CrashTest<W> {
     /// Creates a test of the workflow with this input.
     pub fn new(input: W::Input) -> Self {
         let start = Start::new(encode(&input).expect("the input can be stored"), Amounts::new());
-        Self { start, script: Vec::new(), hosts: vec![host_workflow::<W>], workflow: PhantomData }
+        let (script, setups) = Default::default();
+        Self { start, script, setups, workflow: PhantomData }.child::<W>()
     }
 
     /// Gives the workflow a budget.
@@ -88,10 +90,15 @@ impl<W: Workflow> CrashTest<W> {
     }
 
     /// Hosts another type of workflow, which this one starts as a child.
-    pub fn child<C: Workflow>(mut self) -> Self {
-        if C::KIND != W::KIND {
-            self.hosts.push(host_workflow::<C>);
-        }
+    pub fn child<C: Workflow>(self) -> Self {
+        self.with(Durable::workflow::<C>)
+    }
+
+    /// Hosts what `setup` adds: entities, sinks, other workflows, and mocks as [state](Durable::state).
+    /// The commits of all of them are crash points, and an execution ends when their messages and
+    /// effects have been handled. `setup` is called for each process, so again after a crash.
+    pub fn with(mut self, setup: impl Fn(Durable) -> Durable + Send + Sync + 'static) -> Self {
+        self.setups.push(Box::new(setup));
         self
     }
 
@@ -145,8 +152,13 @@ impl<W: Workflow> CrashTest<W> {
         let mut simulation = Simulation::new(Name::new(W::KIND, "test"), script).await?;
         let mut crash = None;
         let result = loop {
-            let hosts: Vec<_> = self.hosts.iter().map(|host| host()).collect();
-            match simulation.run(&hosts, crash_at).await? {
+            let empty = Durable::new(simulation.journal.clone());
+            let Durable { hosts, states, .. } =
+                self.setups.iter().fold(empty, |durable, setup| setup(durable));
+            let hosts: BTreeMap<_, _> =
+                hosts.into_iter().map(|it| (it.kind().to_owned(), it)).collect();
+            let hosts = Vec::from_iter(hosts.into_values());
+            match simulation.run(&hosts, Context::new(None, states), crash_at).await? {
                 Some(Ok(output)) => break Ok(decode(&output)?),
                 Some(Err(error)) => break Err(WorkflowError::from_end(error)),
                 None => crash = crash_at.take(),

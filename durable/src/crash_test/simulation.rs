@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::store::Crashing;
 use crate::codec::Name;
+use crate::context::Context;
 use crate::host::Host;
 use crate::journal::Journal;
 use crate::runtime::Runtime;
@@ -51,10 +52,11 @@ impl Simulation {
     pub(super) async fn run(
         &mut self,
         hosts: &[Arc<dyn Host>],
+        context: Context,
         crash_at: Option<usize>,
     ) -> Result<Option<StepResult>, Fault> {
         let store = Crashing::new(self.journal.store.clone(), crash_at);
-        let runtime = self.runtime(store.clone());
+        let runtime = self.runtime(store.clone(), context);
         hosts.iter().try_for_each(|host| host.start(&runtime, None))?;
         for _ in 0..TICKS_MAX {
             self.tick(&runtime, hosts).await?;
@@ -62,21 +64,24 @@ impl Simulation {
                 hosts.iter().for_each(|host| host.abort());
                 return Ok(None);
             }
+            if hosts.iter().any(|host| host.is_workflow() && host.active() > 0) {
+                continue;
+            }
+            self.settle().await?;
+            if let Some(result) = self.result().await? {
+                return Ok(Some(result));
+            }
             if hosts.iter().all(|host| host.active() == 0) {
-                if let Some((result, _)) = self.journal.history(&self.root).await?.1.end {
-                    return Ok(Some(result));
-                }
-                self.settle().await?;
                 self.skip_ahead(hosts).await?;
             }
         }
         Err(Fault::new("the workflow does not end"))
     }
 
-    fn runtime(&self, store: Arc<Crashing>) -> Arc<Runtime> {
+    fn runtime(&self, store: Arc<Crashing>, context: Context) -> Arc<Runtime> {
         let (mut journal, executed) = (self.journal.clone(), self.executed.clone());
         journal.store = store;
-        let mut runtime = Runtime::new(journal, None, self.clock);
+        let mut runtime = Runtime::new(journal, context, self.clock);
         runtime.step_observer = Some(Box::new(move |workflow, step, name, output| {
             let (workflow, name) = (workflow.clone(), name.to_owned());
             executed.lock().push(Executed {
@@ -102,6 +107,15 @@ impl Simulation {
         Ok(())
     }
 
+    /// Returns the result of the workflow once nothing that it has caused is left to do.
+    async fn result(&self) -> Result<Option<StepResult>, Fault> {
+        let due =
+            sql!("SELECT id FROM mobula_message WHERE due_at <= $1 LIMIT 1", self.clock.now());
+        let has_backlog = !self.journal.store.read(due).await?.is_empty();
+        let end = self.journal.history(&self.root).await?.1.end;
+        Ok(end.filter(|_| !has_backlog).map(|(result, _)| result))
+    }
+
     /// Settles steps in doubt as an operator would who knows what has happened.
     async fn settle(&self) -> Result<(), Fault> {
         for actor in self.journal.overview(u32::MAX).await?.actors {
@@ -109,7 +123,8 @@ impl Simulation {
                 continue;
             }
             let workflow = Name::new(&actor.kind, &actor.id);
-            let doubt = self.journal.history(&workflow).await?.1.in_doubt();
+            let history = self.journal.history(&workflow).await;
+            let doubt = history.ok().and_then(|(_, history)| history.in_doubt());
             // There is one crash, so a second attempt in doubt is the fault of the step.
             let Some((step, 1)) = doubt.filter(|_| actor.reason.starts_with("in doubt")) else {
                 return Err(Fault::new(format!("{} is stuck: {}", actor.kind, actor.reason)));
@@ -135,7 +150,7 @@ impl Simulation {
             work.iter().find(|(kind, _)| hosts.iter().all(|host| host.kind() != kind))
         {
             return Err(Fault::new(format!(
-                "the child {kind} is not hosted: add it with `CrashTest::child`"
+                "{kind} is not hosted: add it with `CrashTest::child` or `CrashTest::with`"
             )));
         }
         let times =

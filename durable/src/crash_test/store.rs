@@ -56,7 +56,10 @@ impl Store for Crashing {
 
     fn write(&self, batch: Arc<Batch>) -> BoxFuture<'_, Result<Written>> {
         Box::pin(async move {
-            if batch.commits.is_empty() && !self.has_crashed() {
+            // A sink has no records, and only deletes the effects that it has delivered.
+            let consumes =
+                batch.statements.iter().any(|it| it.sql.starts_with("DELETE FROM mobula_message"));
+            if batch.commits.is_empty() && !consumes && !self.has_crashed() {
                 return self.store.write(batch).await;
             }
             self.pass_point()?;

@@ -6,15 +6,19 @@ pub(crate) mod runner;
 mod state;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::{Fault, Protocol, Reply, Wire};
+use mobula_node::Node;
 use serde::Serialize;
 
 use crate::codec::{Name, encode};
+use crate::context::Context;
 use crate::error::{JournalError, Result};
 use crate::journal::Outgoing;
 use crate::limits::RETRY_FOR_DEFAULT;
+use crate::runtime::Runtime;
 use crate::sink;
 use crate::time::Clock;
 
@@ -109,10 +113,11 @@ pub(crate) type Answer = Box<dyn FnOnce() + Send>;
 /// The consequences of one message to an [`Entity`]. They take effect together or not at all.
 pub struct Tx<E: Entity> {
     me: Name,
-    clock: Clock,
+    pub(crate) clock: Clock,
+    context: Context,
     events: Vec<E::Event>,
     answers: Vec<Answer>,
-    messages: Vec<Outgoing>,
+    pub(crate) messages: Vec<Outgoing>,
     cancelled_timers: Vec<String>,
     must_commit: bool,
 }
@@ -122,6 +127,22 @@ impl<E: Entity> Tx<E> {
     #[must_use]
     pub fn key(&self) -> &str {
         &self.me.name
+    }
+
+    /// Returns the node on which this handler runs. Use it only to ask for information.
+    ///
+    /// # Errors
+    /// Fails if the node has ended, and in a `CrashTest`, which has none.
+    pub fn node(&self) -> Result<Node, Fault> {
+        self.context.node()
+    }
+
+    /// Returns the value of this type that was passed to [`Durable::state`](crate::Durable::state).
+    ///
+    /// # Errors
+    /// Fails if this node has none.
+    pub fn state<S: Send + Sync + 'static>(&self) -> Result<Arc<S>, Fault> {
+        self.context.state()
     }
 
     /// Stores an event of at most 512 KiB. It is applied when the handler returns.
@@ -151,7 +172,7 @@ impl<E: Entity> Tx<E> {
     /// Fails if the name is invalid, or if the value is too large or cannot be encoded. If the journal
     /// has sinks, but no node has ever had one with this name, the handler fails when it returns.
     pub fn emit(&mut self, sink: &str, value: &impl Serialize) -> Result<()> {
-        self.messages.push(sink::effect(sink, value)?);
+        self.messages.push(sink::effect(sink, &self.me, value)?);
         Ok(())
     }
 
@@ -188,9 +209,10 @@ impl<E: Entity> Tx<E> {
         self.must_commit = true;
     }
 
-    fn new(me: Name, clock: Clock) -> Self {
+    fn new(me: Name, runtime: &Runtime) -> Self {
+        let (clock, context) = (runtime.clock, runtime.context.clone());
         let (events, answers, messages, cancelled_timers) = Default::default();
-        Self { me, clock, events, answers, messages, cancelled_timers, must_commit: false }
+        Self { me, clock, context, events, answers, messages, cancelled_timers, must_commit: false }
     }
 }
 

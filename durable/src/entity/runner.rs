@@ -269,7 +269,7 @@ impl<E: Entity> Active<'_, E> {
         &mut self,
         message: E::Msg,
     ) -> Result<(Tx<E>, Vec<ByteBuf>, usize), Fault> {
-        let mut tx = Tx::new(self.run.name.clone(), self.run.runtime.clock);
+        let mut tx = Tx::new(self.run.name.clone(), &self.run.runtime);
         catch_panic(self.state.entity.handle(message, &mut tx)).await.map_err(Fault::new)??;
         let encoded = tx.events.iter().map(encode).collect::<Result<Vec<_>, _>>()?;
         let sent = tx.messages.iter().map(|message| message.content.len());

@@ -56,12 +56,6 @@ impl Run {
         ));
     }
 
-    /// Whether an operator has not skipped the message.
-    pub(crate) async fn still_has(&self, message: &Stored) -> bool {
-        let query = sql!("SELECT id FROM mobula_message WHERE id = $1", message.id);
-        !self.runtime.committer.read(query).await.is_empty()
-    }
-
     /// Lists the actor as failing, and marks the message that holds it up for `mobula flows skip`.
     pub(crate) fn mark_failing(&mut self, message: &Stored, error: &str) {
         let condition = Condition::new(Status::Failing, error, None);
@@ -78,6 +72,15 @@ impl Run {
             "UPDATE mobula_message SET due_at = NULL, error = $2 WHERE id = $1",
             message.id,
             storable(error)
+        ));
+    }
+
+    /// Makes the messages of this actor that were set aside due again.
+    pub(crate) fn restore_set_aside(&mut self) {
+        self.stage(sql!(
+            "UPDATE mobula_message SET due_at = 0, error = '' WHERE kind = $1 AND name = $2 AND due_at IS NULL",
+            &*self.name.kind,
+            &*self.name.name,
         ));
     }
 }

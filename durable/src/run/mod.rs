@@ -170,6 +170,7 @@ impl Run {
     pub(crate) async fn flush(&mut self) {
         if self.has_staged() {
             self.runtime.committer.execute(std::mem::take(&mut self.staged)).await;
+            self.receivers.drain(..).for_each(|receiver| self.runtime.wake(receiver));
         }
     }
 

@@ -26,13 +26,15 @@ use self::protocol::{DurableMsg, Request};
 use self::started::{JOURNAL_LABEL, Started};
 pub use self::status::DurableStatus;
 use crate::codec::Name;
+use crate::context::States;
 use crate::entity::Entity;
 use crate::entity::runner::Entities;
 use crate::host::{Host, host};
 use crate::journal::Journal;
 use crate::limits::SINK_BACKLOG_DEFAULT;
 use crate::runtime::label;
-use crate::sink::{self, Effect, Sink};
+use crate::sink::delivery::Sink;
+use crate::sink::{self, Effect};
 use crate::time::Clock;
 use crate::upkeep;
 use crate::workflow::driver::host_workflow;
@@ -43,7 +45,8 @@ use crate::workflow::flow::Workflow;
 #[must_use]
 pub struct Durable {
     journal: Journal,
-    hosts: Vec<Arc<dyn Host>>,
+    pub(crate) hosts: Vec<Arc<dyn Host>>,
+    pub(crate) states: States,
     clock: Clock,
     sink_backlog: u64,
     witness_file: Option<PathBuf>,
@@ -64,6 +67,7 @@ impl Durable {
         Self {
             journal,
             hosts: Vec::new(),
+            states: States::new(),
             clock: Clock::System,
             sink_backlog: SINK_BACKLOG_DEFAULT,
             witness_file: None,
@@ -90,15 +94,59 @@ impl Durable {
     /// a crash. The receiver recognises repeats by [`Effect::key`]. After a [permanent](Fault::permanent)
     /// fault, the effect is set aside and the next one follows.
     pub fn sink<T: Wire, Fut>(
-        mut self,
+        self,
         name: &str,
         deliver: impl Fn(Effect<T>) -> Fut + Send + Sync + 'static,
     ) -> Self
     where
         Fut: Future<Output = Result<(), Fault>> + Send + 'static,
     {
-        self.hosts
-            .push(host(&sink::kind(name), Sink(Box::new(move |effect| Box::pin(deliver(effect))))));
+        self.concurrent_sink(name, 1, deliver)
+    }
+
+    /// Adds a [sink](Self::sink) that delivers up to `concurrency` effects at a time (at least 1). The
+    /// effects of one entity keep their order, and one that is retried holds up only that entity's.
+    ///
+    /// The sink looks at its 256 oldest effects, so no more than those are delivered at a time.
+    pub fn concurrent_sink<T: Wire, Fut>(
+        mut self,
+        name: &str,
+        concurrency: usize,
+        deliver: impl Fn(Effect<T>) -> Fut + Send + Sync + 'static,
+    ) -> Self
+    where
+        Fut: Future<Output = Result<(), Fault>> + Send + 'static,
+    {
+        let deliver = move |effect| Box::pin(deliver(effect)) as _;
+        let sink = Sink { deliver: Arc::new(deliver), concurrency: concurrency.max(1) };
+        self.hosts.push(host(&sink::kind(name), sink));
+        self
+    }
+
+    /// Shares a value, such as a pool of connections or an HTTP client, with the
+    /// [steps](crate::StepRun::state), [handlers](crate::Tx::state) and [sinks](Effect::state) on this
+    /// node. They find it by its type, and a later value of the same type replaces it.
+    ///
+    /// The value must not hold the [`Node`], which would then never end when its last clone is dropped.
+    ///
+    /// # Examples
+    /// ```
+    /// use mobula_actors::Fault;
+    /// use mobula_durable::{Durable, Effect, Journal};
+    ///
+    /// struct Mailer { sender: &'static str }
+    ///
+    /// async fn mail(effect: Effect<String>) -> Result<(), Fault> {
+    ///     println!("{}: {}", effect.state::<Mailer>()?.sender, effect.value);
+    ///     Ok(())
+    /// }
+    ///
+    /// fn durable(journal: Journal) -> Durable {
+    ///     Durable::new(journal).state(Mailer { sender: "shop" }).sink("mail", mail)
+    /// }
+    /// ```
+    pub fn state<T: Send + Sync + 'static>(mut self, value: T) -> Self {
+        self.states.push(Arc::new(value));
         self
     }
 

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use mobula_actors::{Fault, SpawnBoxed};
 use mobula_keyed::limits::VIEW_INTERVAL;
 use mobula_keyed::sharding::Directory;
@@ -12,6 +13,7 @@ use tokio::task::JoinSet;
 
 use super::Durable;
 use crate::changes::Changes;
+use crate::context::Context;
 use crate::exclusive::Authority;
 use crate::host::Host;
 use crate::runtime::{Runtime, label};
@@ -37,7 +39,8 @@ impl Started {
         let label = durable.journal_label();
         extension::joined(node).await;
         check_journals(node, &label)?;
-        let mut runtime = Runtime::new(durable.journal.clone(), Some(node), durable.clock);
+        let context = Context::new(Some(node), durable.states.clone());
+        let mut runtime = Runtime::new(durable.journal.clone(), context, durable.clock);
         runtime.backlogs.max = durable.sink_backlog;
         let (runtime, directory) = (Arc::new(runtime), Directory::of(node, &label));
         durable.hosts.iter().try_for_each(|host| host.start(&runtime, Some(node)))?;
@@ -55,7 +58,9 @@ impl Started {
         for host in hosts {
             let directories = [Directory::of(node, &label(host.kind())), self.directory.clone()];
             let changes = Changes::new(runtime.clone(), &directories);
-            tasks.spawn(waker::scan(runtime.clone(), host.clone(), changes));
+            let scan = waker::scan(runtime.clone(), host.clone(), changes);
+            // The work that continues now may need tasks, services or other parts of the node.
+            tasks.spawn(extension::started(node).then(|()| scan));
         }
         tasks.spawn(waker::notify(runtime.clone(), node.downgrade(), Durable::send_wake));
         tasks.spawn(upkeep::announce_commits(runtime.clone(), self.witness.clone()));

@@ -1,6 +1,7 @@
 //! Runs a workflow: polls its code, handles requests, and commits whenever the code waits.
 
 use std::future::poll_fn;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -13,15 +14,15 @@ use tokio::time::{Instant, sleep_until};
 use super::client::{FlowMsg, Outcome, WorkflowError};
 use super::execution::Execution;
 use super::flow::{Flow, Workflow};
-use super::format::{Command, DatedCommand, Entry, StepError};
+use super::format::{Command, DatedCommand, Entry, Start, StepError};
 use super::history::History;
 use super::versions;
-use crate::codec::{decode, encode, encode_unbounded};
+use crate::codec::{Name, decode, encode, encode_unbounded};
 use crate::error::{catch_panic, storable};
 use crate::host::{Behaviour, Host, host};
 use crate::journal::Outgoing;
 use crate::limits::{BATCH_MESSAGES_MAX, SIGNALS_MAX};
-use crate::run::{Halt, Run};
+use crate::run::{Halt, Run, Stored};
 use crate::status::Status;
 use crate::time::Millis;
 
@@ -197,25 +198,8 @@ impl Driver<'_> {
             let messages = self.run.messages().await?;
             self.has_messages = messages.len() == BATCH_MESSAGES_MAX;
             for message in &messages {
-                match self.run.open(message) {
-                    // Code that is stuck does not resume, so this is left to the next activation.
-                    Ok(Command::Settle { .. } | Command::Cancel)
-                        if self.execution.state().stuck.is_some() =>
-                    {
-                        self.has_messages = false
-                    }
-                    Ok(command) => {
-                        if matches!(command, Command::Cancel) {
-                            self.note_stored_cancel();
-                        }
-                        let dated = self.run.open(message).ok();
-                        self.apply(
-                            command,
-                            dated.and_then(|DatedCommand::Signal(signal)| signal.at),
-                        );
-                        self.run.consume(message);
-                    }
-                    Err(error) => self.run.set_aside(message, &error.to_string()),
+                if self.receive_stored(message).await?.is_break() {
+                    break;
                 }
             }
         }
@@ -230,6 +214,66 @@ impl Driver<'_> {
         Ok(())
     }
 
+    /// Breaks if the stored messages have to be read again before the next one is taken.
+    async fn receive_stored(&mut self, message: &Stored) -> Result<ControlFlow<()>, Halt> {
+        let command = match self.run.open(message) {
+            Ok(command) => command,
+            Err(error) => {
+                self.run.set_aside(message, &error.to_string());
+                return Ok(ControlFlow::Continue(()));
+            }
+        };
+        let dated: Option<DatedCommand> = self.run.open(message).ok();
+        let is_from_outside =
+            matches!(&command, Command::Start(Start { parent: None, .. }) | Command::Signal(_));
+        if is_from_outside && let Some(other) = self.other_version().await {
+            if let Some(signal) = dated {
+                self.run.send(Outgoing::now(other, encode_unbounded(&signal)?));
+            }
+            self.run.consume(message);
+            return Ok(ControlFlow::Continue(()));
+        }
+        let admitted = admit(&self.execution.state().history, &command);
+        match (&command, admitted) {
+            // Code that is stuck does not resume, so this is left to the next activation.
+            (Command::Settle { .. } | Command::Cancel, _)
+                if self.execution.state().stuck.is_some() =>
+            {
+                self.has_messages = false;
+            }
+            (Command::Signal(signal), Err(error)) if error != WorkflowError::Ended => {
+                self.run
+                    .set_aside(message, &format!("the signal {:?} waits: {error}", signal.name));
+                self.run.had_messages = true;
+            }
+            _ => {
+                if matches!(command, Command::Cancel) {
+                    self.note_stored_cancel();
+                }
+                self.run.consume(message);
+                if self.apply(command, dated.and_then(|DatedCommand::Signal(signal)| signal.at)) {
+                    self.restore_early_signals();
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Signals that were stored before the start of the workflow have been set aside.
+    fn restore_early_signals(&mut self) {
+        self.run.restore_set_aside();
+        self.has_messages = true;
+    }
+
+    /// Returns the version of the kind under which this id has been started, if that is another one.
+    async fn other_version(&mut self) -> Option<Name> {
+        if self.execution.state().history.start.is_some() {
+            return None;
+        }
+        versions::started_as(self.run).await
+    }
+
     /// A stored cancellation of a workflow without a parent comes from an operator.
     fn note_stored_cancel(&self) {
         let mut state = self.execution.state();
@@ -238,30 +282,32 @@ impl Driver<'_> {
     }
 
     async fn handle(&mut self, message: FlowMsg) {
-        if self.execution.state().history.start.is_none()
-            && let Some(other) = versions::started_as(self.run).await
-        {
+        if let Some(other) = self.other_version().await {
             return versions::pass_on(&self.run.runtime, other, message).await;
         }
         match message {
             FlowMsg::Watch(reply) => self.watchers.push(reply),
             FlowMsg::Command(command, reply) => {
                 let admitted = admit(&self.execution.state().history, &command);
-                if admitted.is_ok() {
-                    self.apply(command, Some(self.run.runtime.clock.now()));
+                let now = self.run.runtime.clock.now();
+                if admitted.is_ok() && self.apply(command, Some(now)) && self.run.had_messages {
+                    self.restore_early_signals();
                 }
                 self.acks.push((reply, admitted));
             }
         }
     }
 
-    fn apply(&self, command: Command, at: Option<Millis>) {
+    /// Returns whether the command has started a workflow without a parent.
+    fn apply(&self, command: Command, at: Option<Millis>) -> bool {
         let mut state = self.execution.state();
-        let Some(entry) = state.history.decide(command, at) else { return };
+        let Some(entry) = state.history.decide(command, at) else { return false };
+        let is_start = matches!(entry, Entry::Started(Start { parent: None, .. }));
         state.record(entry);
         // The workflow counts as running until its steps have seen the entry and wait again.
         state.waits.clear();
         self.execution.changed.notify_waiters();
+        is_start
     }
 
     async fn save(&mut self) -> Result<(), Halt> {
@@ -283,6 +329,7 @@ impl Driver<'_> {
         for (to, command) in state.outgoing.drain(..) {
             self.run.send(Outgoing::now(to, encode_unbounded(&command)?));
         }
+        state.messages.drain(..).for_each(|message| self.run.send(message));
         self.run.set_condition(state.condition(self.keep));
         Ok(std::mem::take(&mut state.unsaved))
     }

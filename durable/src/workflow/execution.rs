@@ -13,6 +13,7 @@ use super::format::{Amounts, Command, Entry, Site, StepError, StepResult};
 use super::history::History;
 use super::options::Options;
 use crate::codec::{Name, decode};
+use crate::journal::Outgoing;
 use crate::limits::STEPS_MAX;
 use crate::runtime::Runtime;
 use crate::status::{Condition, Status};
@@ -32,6 +33,8 @@ pub(super) struct State {
     pub(super) history: History,
     pub(super) unsaved: Vec<Entry>,
     pub(super) outgoing: Vec<(Name, Command)>,
+    /// The unsaved messages to entities.
+    pub(super) messages: Vec<Outgoing>,
     pub(super) commits: u64,
     /// The number of attempts under way.
     pub(super) busy: usize,

@@ -276,7 +276,7 @@ impl Flow {
     }
 
     #[track_caller]
-    fn prepare(&mut self, operation: Operation, name: &str) -> (Site, Options) {
+    pub(super) fn prepare(&mut self, operation: Operation, name: &str) -> (Site, Options) {
         let caller = Location::caller();
         let file = caller.file().rsplit(['/', '\\']).next().unwrap_or_default();
         let site = Site {
@@ -287,7 +287,7 @@ impl Flow {
         (site, std::mem::take(&mut self.options))
     }
 
-    async fn reach(&mut self, site: &Site, options: &Options) -> Millis {
+    pub(super) async fn reach(&mut self, site: &Site, options: &Options) -> Millis {
         self.steps += 1;
         self.execution.reach(self.steps, site, options).await
     }
@@ -306,7 +306,12 @@ impl Flow {
         (first..=self.steps).map(|number| self.numbered(number, site, options)).collect()
     }
 
-    fn numbered<'a>(&'a self, number: u32, site: &'a Site, options: &'a Options) -> Step<'a> {
+    pub(super) fn numbered<'a>(
+        &'a self,
+        number: u32,
+        site: &'a Site,
+        options: &'a Options,
+    ) -> Step<'a> {
         Step { execution: &self.execution, number, site, options }
     }
 

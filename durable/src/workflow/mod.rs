@@ -6,6 +6,7 @@
 
 pub(crate) mod client;
 pub(crate) mod driver;
+mod entities;
 mod execution;
 pub(crate) mod flow;
 pub(crate) mod format;

@@ -13,6 +13,8 @@ pub(super) struct Options {
     pub(super) once: bool,
     pub(super) reserve: Amounts,
     pub(super) despite_cancel: bool,
+    /// The step sends a message to an entity, and has no body.
+    pub(super) is_message: bool,
 }
 
 impl Options {
@@ -22,9 +24,9 @@ impl Options {
 
     /// Returns an option that would have no effect on this operation.
     pub(super) fn ineffective(&self, operation: Operation) -> Option<&'static str> {
-        let has_body = operation == Operation::Step;
-        // A child is started once in any case.
-        let does_work = has_body || operation == Operation::Child;
+        let has_body = operation == Operation::Step && !self.is_message;
+        // A child is started once in any case, and a message is sent once.
+        let does_work = matches!(operation, Operation::Step | Operation::Child);
         let has_retries = self.retries.is_some_and(|retries| retries > 0);
         let checks = [
             ("`retries`", has_retries && !has_body),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use mobula_actors::Fault;
+use mobula_node::Node;
 use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
 use tracing::Instrument;
@@ -16,6 +17,7 @@ use super::execution::Execution;
 use super::format::{self, Amounts, Entry, Site, StepError, StepResult};
 use super::history::{History, Progress};
 use super::options::Options;
+use crate::context::Context;
 use crate::error::{JournalError, catch_panic, storable};
 use crate::limits::{INTERRUPTIONS_MAX, RETRIES_DEFAULT};
 use crate::status::{Condition, Status};
@@ -27,6 +29,7 @@ pub struct StepRun {
     key: String,
     attempt: u32,
     spent: Arc<Mutex<Amounts>>,
+    context: Context,
 }
 
 impl StepRun {
@@ -40,6 +43,22 @@ impl StepRun {
     #[must_use]
     pub fn attempt(&self) -> u32 {
         self.attempt
+    }
+
+    /// Returns the node on which this step runs. Do not store it.
+    ///
+    /// # Errors
+    /// Fails if the node has ended, and in a `CrashTest`, which has none.
+    pub fn node(&self) -> Result<Node, Fault> {
+        self.context.node()
+    }
+
+    /// Returns the value of this type that was passed to [`Durable::state`](crate::Durable::state).
+    ///
+    /// # Errors
+    /// Fails if this node has none.
+    pub fn state<S: Send + Sync + 'static>(&self) -> Result<Arc<S>, Fault> {
+        self.context.state()
     }
 
     /// States what the attempt has cost in total. The rest of its reservation returns to the budget;
@@ -87,6 +106,7 @@ impl Step<'_> {
                     key: self.execution.key(self.number),
                     attempt: progress.attempts + 1,
                     spent: Arc::default(),
+                    context: self.execution.runtime.context.clone(),
                 };
                 let ending = self.attempt(body(run.clone())).await;
                 drop((busy, delays_drain));
@@ -165,20 +185,18 @@ impl Step<'_> {
         let cancelled =
             self.execution.until(|state| self.options.is_cancelled(&state.history).then_some(()));
         tokio::select! {
-                    biased;
-                    // A step that may run only once runs to its end, so that its outcome is known.
-                    () = cancelled, if !self.options.once => Ending::Final(Err(StepError::Cancelled)),
-                    ended = catch_panic(body).instrument(span) => match ended {
-                        Ok(Ok(Ok(output))) => Ending::Final(Ok(output)),
-                        Ok(Ok(Err(error))) => {
-         Ending::Unknown(Fault::permanent(format!("its output is lost: {error}")))
+            biased;
+            // A step that may run only once runs to its end, so that its outcome is known.
+            () = cancelled, if !self.options.once => Ending::Final(Err(StepError::Cancelled)),
+            ended = catch_panic(body).instrument(span) => match ended {
+                Ok(Ok(Ok(output))) => Ending::Final(Ok(output)),
+                Ok(Ok(Err(error))) => Ending::Unknown(Fault::permanent(format!("its output is lost: {error}"))),
+                Ok(Err(fault)) if fault.is_unknown() => Ending::Unknown(fault),
+                Ok(Err(fault)) => Ending::Fault(fault),
+                Err(panic) => Ending::Unknown(Fault::new(panic)),
+            },
+            () = tokio::time::sleep(timeout) => Ending::Unknown(Fault::new(format!("no result within {timeout:?}"))),
         }
-                        Ok(Err(fault)) if fault.is_unknown() => Ending::Unknown(fault),
-                        Ok(Err(fault)) => Ending::Fault(fault),
-                        Err(panic) => Ending::Unknown(Fault::new(panic)),
-                    },
-                    () = tokio::time::sleep(timeout) => Ending::Unknown(Fault::new(format!("no result within {timeout:?}"))),
-                }
     }
 
     async fn conclude(&self, ending: Ending, spent: Amounts) {

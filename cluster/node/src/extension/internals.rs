@@ -38,6 +38,13 @@ pub fn hosted(node: &Node, kind: &str) -> Option<Hosted> {
     node.cluster()?.hosting.kinds.get(kind).cloned()
 }
 
+/// Waits until all extensions of the node have started, which they do one after the other. Never
+/// await this in [`Extension::start`](super::Extension::start).
+pub fn started(node: &Node) -> impl Future<Output = ()> + Send + use<> {
+    let extensions = node.cluster().map(|cluster| cluster.extensions.clone()).unwrap_or_default();
+    async move { extensions.started().await }
+}
+
 /// Waits until the node has met its seeds and has the labels of all members that they know. Gives
 /// up after a few seconds, because a node starts even if its seeds are missing.
 pub async fn joined(node: &Node) {

@@ -73,6 +73,12 @@ impl Extensions {
         Ok(())
     }
 
+    pub(super) async fn started(&self) {
+        for part in &self.0 {
+            part.started().wait().await;
+        }
+    }
+
     /// Returns the encoded status of an extension, or `None` if this node does not have it.
     pub(crate) async fn status(&self, name: &str) -> Option<Vec<u8>> {
         let part = self.0.iter().find(|part| part.name() == name)?;
@@ -125,6 +131,7 @@ trait Part: Send + Sync {
     fn receive<'a>(self: Arc<Self>, peers: &'a Arc<Peers>)
     -> BoxFuture<'a, Result<(), SpawnError>>;
     fn start(&self, node: WeakNode) -> BoxFuture<'_, Result<(), Fault>>;
+    fn started(&self) -> &SetOnce<()>;
     fn status(&self) -> BoxFuture<'_, Option<Vec<u8>>>;
     fn tables(&self) -> BoxFuture<'_, Vec<StatusTable>>;
     fn details<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Vec<StatusTable>>;
@@ -172,6 +179,10 @@ impl<S: Extension> Part for Running<S> {
             let _ = self.started.set(());
             Ok(())
         })
+    }
+
+    fn started(&self) -> &SetOnce<()> {
+        &self.started
     }
 
     fn status(&self) -> BoxFuture<'_, Option<Vec<u8>>> {
