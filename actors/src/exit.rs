@@ -2,11 +2,9 @@
 //!
 //! Invariant **E-1**: every run ends with exactly one [`Exit`].
 
-use std::any::type_name;
-use std::{fmt, io};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use tokio::time::error::Elapsed;
 
 use crate::demand::device::DeviceLost;
 use crate::id::{ActorId, Epoch, NodeId};
@@ -21,29 +19,29 @@ pub struct Fault {
     /// Whether a [`DeviceLost`] is among the causes.
     #[serde(skip)]
     lost_device: bool,
-    /// Whether a timeout or a broken connection is among the causes.
-    #[serde(skip)]
-    was_cut_off: bool,
     #[serde(skip)]
     is_permanent: bool,
 }
 
-/// How Mobula's errors say that work may have been done. Only the text of a fault survives formatting,
-/// the wire and the journal.
-const UNKNOWN_PHRASES: [&str; 2] = ["outcome unknown", "may have run"];
-/// The errors after which a request may have arrived.
-const CUT_OFF: [io::ErrorKind; 4] = [
-    io::ErrorKind::ConnectionAborted,
-    io::ErrorKind::ConnectionReset,
-    io::ErrorKind::TimedOut,
-    io::ErrorKind::UnexpectedEof,
+/// How errors say that work may have been done: those of Mobula, and those of the standard library,
+/// tokio and HTTP clients. Their types may be private, and only the text of a fault survives
+/// formatting, the wire and the journal.
+const UNKNOWN_PHRASES: [&str; 8] = [
+    "outcome unknown",
+    "may have run",
+    "timed out",
+    "deadline has elapsed",
+    "connection abort",
+    "connection closed",
+    "connection reset",
+    "unexpected end of file",
 ];
 
 impl Fault {
     /// Creates a fault with this text.
     #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
-        Self { text: text.into(), lost_device: false, was_cut_off: false, is_permanent: false }
+        Self { text: text.into(), lost_device: false, is_permanent: false }
     }
 
     /// Creates a fault for work that may have been done, such as a request whose answer never came.
@@ -72,11 +70,12 @@ impl Fault {
     /// Whether the work that has failed may have been done nevertheless.
     ///
     /// This is true of [`unknown`](Self::unknown), of the errors of calls, tasks and services with an
-    /// unknown outcome, and of any fault that quotes one of them. It is also true if the fault was
-    /// made from a timeout or a broken connection, or from an error with one among its causes.
+    /// unknown outcome, and of any fault that quotes one of them. It is also true if the text speaks of
+    /// a timeout or a broken connection in the usual words, such as "timed out" or "connection reset".
     #[must_use]
     pub fn is_unknown(&self) -> bool {
-        self.was_cut_off || UNKNOWN_PHRASES.iter().any(|phrase| self.text.contains(phrase))
+        let text = self.text.to_ascii_lowercase();
+        UNKNOWN_PHRASES.iter().any(|phrase| text.contains(phrase))
     }
 
     /// Whether the fault was made by [`permanent`](Self::permanent).
@@ -96,7 +95,6 @@ impl Fault {
                 fault.text.push_str(&suffix);
             }
             fault.lost_device |= cause.is::<DeviceLost>();
-            fault.was_cut_off |= is_cut_off(cause);
             source = cause.source();
         }
         fault
@@ -111,20 +109,8 @@ impl Fault {
 
 impl<E: std::error::Error> From<E> for Fault {
     fn from(error: E) -> Self {
-        let mut fault = Self::of(&error);
-        // The error itself need not be `'static`, so only its causes can be downcast.
-        fault.was_cut_off |= type_name::<E>() == type_name::<Elapsed>();
-        if type_name::<E>() == type_name::<io::Error>() {
-            let details = format!("{error:?}");
-            fault.was_cut_off |= CUT_OFF.iter().any(|kind| details.contains(&format!("{kind:?}")));
-        }
-        fault
+        Self::of(&error)
     }
-}
-
-fn is_cut_off(cause: &(dyn std::error::Error + 'static)) -> bool {
-    let kind = cause.downcast_ref().map(io::Error::kind);
-    cause.is::<Elapsed>() || kind.is_some_and(|kind| CUT_OFF.contains(&kind))
 }
 
 impl fmt::Debug for Fault {
@@ -273,6 +259,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_unknown_outcome_is_told_from_a_failure() {
+        use std::io;
+
         use crate::{CallError, Lost, Why};
 
         #[derive(Debug, thiserror::Error)]
@@ -284,6 +272,7 @@ mod tests {
             Fault::from(late.await.unwrap_err()),
             Request(io::ErrorKind::ConnectionReset.into()).into(),
             io::Error::from(io::ErrorKind::TimedOut).into(),
+            Fault::new("error sending request: Connection reset by peer"),
             Fault::new(format!("order 7: {}", CallError::Unknown(Lost::Deadline))),
         ];
         let failed = [

@@ -10,7 +10,7 @@ use crate::status::Status;
 use crate::store::{Statement, sql};
 use crate::time::Clock;
 use crate::workflow::format::{
-    Command, DatedCommand, DatedSignal, Entry, Operation, Signal, Start,
+    Command, DatedCommand, DatedSignal, Entry, GIVES_UP_DOUBT, Operation, Signal, Start,
 };
 
 impl Journal {
@@ -78,22 +78,26 @@ impl Journal {
         Ok(())
     }
 
-    /// Deletes the message or effect that an entity or a sink is retrying. If there is none, deletes
-    /// those of its messages that were set aside. Returns the error of each.
+    /// Deletes one message or effect of an entity or a sink, and returns its error: the oldest that is
+    /// being retried, or else the oldest that was set aside.
     ///
     /// # Errors
     /// Fails if the actor has no such message.
-    pub async fn skip(&self, kind: &str, id: &str) -> Result<Vec<String>> {
-        for delete in [
-            "DELETE FROM mobula_message WHERE kind = $1 AND name = $2 AND due_at >= 0 AND error <> '' RETURNING error",
-            "DELETE FROM mobula_message WHERE kind = $1 AND name = $2 AND due_at IS NULL RETURNING error",
-        ] {
-            let rows = self.intervene(vec![sql!(delete, kind, id)]).await?.swap_remove(0);
-            if !rows.is_empty() {
-                return rows.iter().map(|row| Ok(row.text(0)?.trim_end().to_owned())).collect();
-            }
+    pub async fn skip(&self, kind: &str, id: &str) -> Result<String> {
+        let delete = sql!(
+            "DELETE FROM mobula_message WHERE id = (
+                 SELECT id FROM mobula_message WHERE kind = $1 AND name = $2 AND (error <> '' OR due_at IS NULL)
+                 ORDER BY due_at IS NULL, id LIMIT 1
+             ) RETURNING error",
+            kind,
+            id,
+        );
+        match self.intervene(vec![delete]).await?.iter().flatten().next() {
+            Some(row) => Ok(row.text(0)?.trim_end().to_owned()),
+            None => Err(JournalError::Invalid(format!(
+                "no message of {id:?} is failing or was set aside"
+            ))),
         }
-        Err(JournalError::Invalid(format!("no message of {id:?} is failing or was set aside")))
     }
 
     /// Starts the workflow `new_id` with the input of `id` and the results of its steps before the
@@ -165,7 +169,8 @@ impl Journal {
     }
 
     pub(crate) async fn command_open(&self, workflow: Name, command: Command) -> Result<()> {
-        if self.history(&workflow).await?.1.end.is_some() {
+        let (summary, history) = self.history(&workflow).await?;
+        if history.end.is_some() {
             return Err(JournalError::Invalid(format!(
                 "the workflow {:?} has already ended",
                 workflow.name
@@ -175,6 +180,11 @@ impl Journal {
             Command::Signal(signal) => {
                 let signal = DatedSignal::new(signal, Some(Clock::System.now()));
                 self.command(workflow, &DatedCommand::Signal(signal)).await
+            }
+            Command::Cancel if summary.status == Status::Stuck => {
+                let cancel = Outgoing::now(workflow, encode_unbounded(&command)?);
+                let cancel = Outgoing { timer: GIVES_UP_DOUBT.into(), ..cancel };
+                self.intervene(vec![self.insert(&cancel)]).await.map(drop)
             }
             command => self.command(workflow, &command).await,
         }

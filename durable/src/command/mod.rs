@@ -70,7 +70,7 @@ enum FlowAction {
     },
     /// Load a stuck workflow or entity again, and deliver messages that were set aside.
     Retry { id: String },
-    /// Delete the message that an entity or a sink is retrying, or else those that were set aside.
+    /// Delete the oldest message that an entity or a sink is retrying, or else has set aside.
     Skip { id: String },
 }
 
@@ -186,10 +186,13 @@ impl FlowsArgs {
                 return self.render_signal(warning);
             }
             Skip { .. } => {
-                let errors = journal.skip(kind, id).await?;
-                let line = |error: &String| format!("skipped: {}\n", text::printable(error));
-                let json = serde_json::json!({ "skipped": errors }).to_string() + "\n";
-                return Ok(if self.json { json } else { errors.iter().map(line).collect() });
+                let error = journal.skip(kind, id).await?;
+                let json = serde_json::json!({ "skipped": error }).to_string() + "\n";
+                return Ok(if self.json {
+                    json
+                } else {
+                    format!("skipped: {}\n", text::printable(&error))
+                });
             }
             Cancel { .. } => journal.cancel(kind, id).await?,
             Settle { done: Some(output), .. } => journal.settle(kind, id, output).await?,

@@ -25,7 +25,7 @@ use crate::workflow::format::{Amounts, Command, Signal, Start};
 /// before and after every commit. Time is virtual, so days pass at once; steps should use [mocks](Self::with).
 ///
 /// A [`once`](crate::Flow::once) step that a crash leaves in doubt is settled with what really
-/// happened. All methods panic if a value cannot be stored.
+/// happened; one whose body has no output, as after a timeout, runs again. All methods panic if a value cannot be stored.
 ///
 /// # Examples
 /// ```

@@ -59,7 +59,8 @@ impl Run {
     /// Lists the actor as failing, and marks the message that holds it up for `mobula flows skip`.
     pub(crate) fn mark_failing(&mut self, message: &Stored, error: &str) {
         let condition = Condition::new(Status::Failing, error, None);
-        let mark = "UPDATE mobula_message SET error = $2 WHERE id = $1";
+        // A timer would be overtaken by messages, which are due at 0.
+        let mark = "UPDATE mobula_message SET error = $2, due_at = 0 WHERE id = $1";
         // An empty text would be no mark.
         self.stage(sql!(mark, message.id, format!("{} ", condition.reason)));
         self.set_condition(condition);
@@ -72,15 +73,6 @@ impl Run {
             "UPDATE mobula_message SET due_at = NULL, error = $2 WHERE id = $1",
             message.id,
             storable(error)
-        ));
-    }
-
-    /// Makes the messages of this actor that were set aside due again.
-    pub(crate) fn restore_set_aside(&mut self) {
-        self.stage(sql!(
-            "UPDATE mobula_message SET due_at = 0, error = '' WHERE kind = $1 AND name = $2 AND due_at IS NULL",
-            &*self.name.kind,
-            &*self.name.name,
         ));
     }
 }

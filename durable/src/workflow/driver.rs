@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use super::client::{FlowMsg, Outcome, WorkflowError};
 use super::execution::Execution;
 use super::flow::{Flow, Workflow};
-use super::format::{Command, DatedCommand, Entry, Start, StepError};
+use super::format::{Command, DatedCommand, Entry, GIVES_UP_DOUBT, Start, StepError};
 use super::history::History;
 use super::versions;
 use crate::codec::{Name, decode, encode, encode_unbounded};
@@ -241,29 +241,21 @@ impl Driver<'_> {
             {
                 self.has_messages = false;
             }
-            (Command::Signal(signal), Err(error)) if error != WorkflowError::Ended => {
+            (Command::Signal(signal), Err(error @ WorkflowError::NotFound)) => {
                 self.run
                     .set_aside(message, &format!("the signal {:?} waits: {error}", signal.name));
                 self.run.had_messages = true;
             }
             _ => {
-                if matches!(command, Command::Cancel) {
-                    self.note_stored_cancel();
-                }
+                self.execution.state().gives_up_doubt |= message.timer == GIVES_UP_DOUBT;
                 self.run.consume(message);
                 if self.apply(command, dated.and_then(|DatedCommand::Signal(signal)| signal.at)) {
-                    self.restore_early_signals();
+                    self.has_messages = true;
                     return Ok(ControlFlow::Break(()));
                 }
             }
         }
         Ok(ControlFlow::Continue(()))
-    }
-
-    /// Signals that were stored before the start of the workflow have been set aside.
-    fn restore_early_signals(&mut self) {
-        self.run.restore_set_aside();
-        self.has_messages = true;
     }
 
     /// Returns the version of the kind under which this id has been started, if that is another one.
@@ -272,13 +264,6 @@ impl Driver<'_> {
             return None;
         }
         versions::started_as(self.run).await
-    }
-
-    /// A stored cancellation of a workflow without a parent comes from an operator.
-    fn note_stored_cancel(&self) {
-        let mut state = self.execution.state();
-        let is_root = state.history.start.as_ref().is_some_and(|start| start.parent.is_none());
-        state.gives_up_doubt |= is_root && self.run.condition.status == Status::Stuck;
     }
 
     async fn handle(&mut self, message: FlowMsg) {
@@ -290,8 +275,8 @@ impl Driver<'_> {
             FlowMsg::Command(command, reply) => {
                 let admitted = admit(&self.execution.state().history, &command);
                 let now = self.run.runtime.clock.now();
-                if admitted.is_ok() && self.apply(command, Some(now)) && self.run.had_messages {
-                    self.restore_early_signals();
+                if admitted.is_ok() && self.apply(command, Some(now)) {
+                    self.has_messages |= self.run.had_messages;
                 }
                 self.acks.push((reply, admitted));
             }
@@ -299,7 +284,7 @@ impl Driver<'_> {
     }
 
     /// Returns whether the command has started a workflow without a parent.
-    fn apply(&self, command: Command, at: Option<Millis>) -> bool {
+    fn apply(&mut self, command: Command, at: Option<Millis>) -> bool {
         let mut state = self.execution.state();
         let Some(entry) = state.history.decide(command, at) else { return false };
         let is_start = matches!(entry, Entry::Started(Start { parent: None, .. }));
@@ -307,6 +292,9 @@ impl Driver<'_> {
         // The workflow counts as running until its steps have seen the entry and wait again.
         state.waits.clear();
         self.execution.changed.notify_waiters();
+        if is_start {
+            self.run.stage(versions::restore_early_signals(&self.run.name));
+        }
         is_start
     }
 
@@ -337,7 +325,10 @@ impl Driver<'_> {
     /// The code of a stuck workflow cannot react to a cancellation.
     fn end_if_cancelled_while_stuck(&self) {
         let mut state = self.execution.state();
-        let is_stuck = state.stuck.is_some() && !state.must_be_settled && state.busy == 0;
+        // Code that is stuck at an earlier step has not seen the attempt whose outcome is unknown.
+        let has_doubt = state.history.open_attempt().is_some() && !state.gives_up_doubt;
+        let is_stuck =
+            state.stuck.is_some() && !state.must_be_settled && !has_doubt && state.busy == 0;
         if is_stuck && state.history.cancelled && state.history.end.is_none() {
             state.cancel_children();
             drop(state);

@@ -41,7 +41,7 @@ pub(super) struct State {
     /// What each waiting step waits for.
     pub(super) waits: BTreeMap<u32, Condition>,
     pub(super) stuck: Option<String>,
-    /// The step that is stuck has to be settled even if the workflow is cancelled.
+    /// The step that is stuck has to be settled or corrected even if the workflow is cancelled.
     pub(super) must_be_settled: bool,
     /// An operator has cancelled the workflow while it was listed as stuck.
     pub(super) gives_up_doubt: bool,
@@ -169,6 +169,7 @@ impl Execution {
             }
             None => {
                 if let Some(option) = options.ineffective(site.operation) {
+                    self.state().must_be_settled = options.despite_cancel;
                     let reason = format!("{option} has no effect on step {step}, {site}");
                     return self.get_stuck(format!("{reason}\nremove the option, and deploy")).await;
                 }

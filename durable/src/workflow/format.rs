@@ -10,6 +10,9 @@ use thiserror::Error;
 use crate::codec::{Name, unique_id};
 use crate::time::Millis;
 
+/// The `timer` of a stored cancellation by an operator who has seen that the workflow is stuck.
+pub(crate) const GIVES_UP_DOUBT: &str = "gives up doubt";
+
 /// Amounts by unit, such as tokens or cents.
 pub(crate) type Amounts = BTreeMap<String, u64>;
 pub(crate) type StepResult = Result<ByteBuf, StepError>;
@@ -40,6 +43,9 @@ impl StepError {
     /// Whether the step may have had its effect although it has no output: an attempt has timed out,
     /// was interrupted, or has failed with an [unknown outcome](mobula_actors::Fault::is_unknown).
     /// A [`once`](crate::Flow::once) step never ends this way, but waits to be settled.
+    ///
+    /// Only [`Failed`](Self::Failed) tells. A step that is cancelled, or whose budget allows no
+    /// further attempt, may also have run before.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         matches!(self, Self::Failed(text) if is_unknown(text))

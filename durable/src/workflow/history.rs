@@ -98,12 +98,13 @@ impl History {
     /// Returns the step and attempt that an operator can settle: the first without a recorded end, or
     /// the last step if its settled output has to be corrected.
     pub(crate) fn in_doubt(&self) -> Option<(u32, u32)> {
-        let open = self
-            .steps
-            .iter()
-            .find(|(_, state)| state.progress.open.is_some() && state.progress.child.is_none());
         let settled = self.steps.last_key_value().filter(|(_, state)| state.progress.settled);
-        open.or(settled).map(|(step, state)| (*step, state.progress.attempts))
+        self.open_attempt().or(settled).map(|(step, state)| (*step, state.progress.attempts))
+    }
+
+    /// Returns the first step whose body has begun and has no recorded end.
+    pub(crate) fn open_attempt(&self) -> Option<(&u32, &StepState)> {
+        self.steps.iter().find(|(_, it)| it.progress.open.is_some() && it.progress.child.is_none())
     }
 
     pub(crate) fn running_children(&self) -> Vec<Name> {

@@ -141,6 +141,7 @@ impl Step<'_> {
         let unknown = self.options.reserve.keys().find(|unit| !units.contains(unit));
         if let Some(unit) = unknown.filter(|_| !units.is_empty()) {
             let Self { number: step, site, .. } = self;
+            self.execution.state().must_be_settled = self.options.despite_cancel;
             self.execution.get_stuck(format!(
                 "step {step}, {site}, reserves {unit:?}, but its budget has only {units:?}\n\
                  correct the unit and deploy; for no limit, start workflows with a budget of u64::MAX"

@@ -12,7 +12,7 @@ use super::format::Command;
 use crate::codec::Name;
 use crate::run::Run;
 use crate::runtime::{Runtime, label};
-use crate::store::{Row, sql};
+use crate::store::{Row, Statement, sql};
 
 /// Selects the kind and status of each other actor with a name, except idle entities that have records.
 /// The only index begins with the kind, so this steps from one kind to the next.
@@ -51,6 +51,16 @@ pub(super) async fn started_as(run: &Run) -> Option<Name> {
         }
         committer.execute(versions.iter().map(fence).collect()).await;
     }
+}
+
+/// Makes the signals due again that were set aside, under any version, before this workflow started.
+pub(super) fn restore_early_signals(Name { kind, name }: &Name) -> Statement {
+    sql!(
+        "UPDATE mobula_message SET due_at = 0, error = '' WHERE name = $1 AND due_at IS NULL
+         AND substr(kind || '/', 1, length($2)) = $2",
+        &**name,
+        format!("{}/", unversioned(kind)),
+    )
 }
 
 /// Lets the version that has the id answer a request.

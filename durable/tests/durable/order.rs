@@ -94,7 +94,7 @@ async fn nothing_overtakes_a_message_that_is_retried_until_it_succeeds_or_is_ski
     assert_eq!(block(&node, [4]).await, [1]);
     eventually(async || listed(&journal, Status::Failing).await.reason == "4 is blocked").await;
     assert_eq!(block(&node, [4]).await, [1, 2, 3]);
-    assert_eq!(journal.skip(List::KIND, "ben").await.unwrap(), ["4 is blocked"]);
+    assert_eq!(journal.skip(List::KIND, "ben").await.unwrap(), "4 is blocked");
     eventually(async || block(&node, [4]).await == [1, 2, 3, 5]).await;
     assert!(journal.overview(9).await.unwrap().actors.is_empty());
     assert!(journal.skip(List::KIND, "ben").await.is_err());
@@ -107,7 +107,7 @@ async fn a_panic_in_apply_costs_only_its_message(database: &Database) {
     assert_eq!(stuck.reason, "messages set aside (1): `apply` panicked: bad luck");
     node.entity::<List>("ben").send(ListMsg::Push(13)).await.unwrap();
     assert_eq!(block(&node, []).await, [1, 2]);
-    assert_eq!(journal.skip(List::KIND, "ben").await.unwrap().len(), 1);
+    assert!(journal.skip(List::KIND, "ben").await.unwrap().starts_with("`apply`"));
     node.stop().await;
     assert_eq!(block(&database.node(Durable::entity::<List>).await, []).await, [1, 2]);
 }
@@ -132,7 +132,7 @@ async fn a_refused_effect_is_set_aside_or_can_be_skipped(database: &Database) {
     }
     let failing = listed(&journal, Status::Failing).await;
     assert!(failing.remedy.unwrap().contains("flows skip") && *delivered.lock() == [2]);
-    assert_eq!(journal.skip(&failing.kind, &failing.id).await.unwrap(), ["500"]);
+    assert_eq!(journal.skip(&failing.kind, &failing.id).await.unwrap(), "500");
     eventually(async || *delivered.lock() == [2, 4]).await;
     assert_eq!(listed(&journal, Status::Stuck).await.reason, "messages set aside (1): 422");
 }

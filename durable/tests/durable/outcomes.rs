@@ -4,12 +4,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, SystemTime};
 
 use mobula_actors::{CallError, Fault, Lost};
-use mobula_durable::{Durable, DurableNode, Journal, StepError, Workflow, WorkflowError};
+use mobula_durable::{
+    Durable, DurableNode, Flow, Journal, Status, StepError, Workflow, WorkflowError,
+};
 use mobula_node::Node;
 use tokio::sync::Semaphore;
 
 use crate::shop::workflow;
-use crate::support::{PATIENCE, eventually, in_time, start};
+use crate::support::{PATIENCE, eventually, in_time, listed, start};
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -130,6 +132,42 @@ async fn a_cancellation_lets_a_once_step_finish_or_leaves_it_in_doubt() {
         (in_time(payout.result()).await, PAID.load(SeqCst)),
         (Err(WorkflowError::Cancelled), 0)
     );
+}
+
+async fn pay_in_doubt(flow: &mut Flow) -> Result<u64, Fault> {
+    Ok(flow.once().step("pay", |_| async { Err(Fault::unknown("no answer")) }).await?)
+}
+
+#[tokio::test]
+async fn only_an_operator_gives_up_a_step_in_doubt_even_in_a_child_or_after_a_deploy() {
+    workflow!(Before = "doubt", |flow, n| {
+        flow.now().await;
+        if n == 0 { pay_in_doubt(flow).await } else { Ok(flow.child::<Self>(0).await?) }
+    });
+    workflow!(Changed = "doubt", |flow, _| { pay_in_doubt(flow).await });
+    let (node, journal) = hosting::<Before>().await;
+    let parent = node.workflow::<Before>("parent").start(1).await.unwrap();
+    journal.cancel(Before::KIND, &listed(&journal, Status::Stuck).await.id).await.unwrap();
+    assert!(matches!(in_time(parent.result()).await, Err(WorkflowError::Failed(_))));
+
+    stuck(run::<Before>(&node, 0).await);
+    node.workflow::<Before>("0").cancel().await.unwrap();
+    node.stop().await;
+    let node = start(Durable::new(journal.clone()).workflow::<Changed>()).await;
+    assert!(stuck(run::<Changed>(&node, 0).await).contains("code has changed"));
+    journal.cancel(Changed::KIND, "0").await.unwrap();
+    eventually(async || run::<Changed>(&node, 0).await == Err(WorkflowError::Cancelled)).await;
+}
+
+#[tokio::test]
+async fn a_cancellation_does_not_drop_a_cleanup_with_a_wrong_option() {
+    workflow!(Cleans = "cleans", |flow, _| {
+        flow.sleep(DAY).await.unwrap_err();
+        Ok(flow.despite_cancel().once().retries(3).step("refund", |_| async { Ok(1) }).await?)
+    });
+    let (node, _) = hosting::<Cleans>().await;
+    node.workflow::<Cleans>("0").start(0).await.unwrap().cancel().await.unwrap();
+    assert!(stuck(run::<Cleans>(&node, 0).await).contains("no effect"));
 }
 
 #[tokio::test]

@@ -131,6 +131,10 @@ async fn what_an_entity_sends_reaches_the_version_that_has_the_id(database: &Dat
     tell(&node, "7", DeskMsg::Tip, 2).await;
     assert_eq!(earlier.result().await, Ok(42));
     assert_eq!(database.query("SELECT count(*) FROM mobula_actor WHERE status <> 'idle'"), 1);
+
+    tell(&node, "8", DeskMsg::Tip, 3).await;
+    listed(&database.journal().await, Status::Stuck).await;
+    assert_eq!(node.workflow::<Earlier>("8").start(40).await.unwrap().result().await, Ok(43));
 }
 
 async fn entities_are_listed_in_pages(database: &Database) {
