@@ -207,7 +207,7 @@ def a_phone_needs_no_scrolling_sideways(page: Page) -> None:
         page.get_by_role("navigation").get_by_role("link", name=link).click()
         expect(page.locator("h1")).to_have_text(link)
         expect(page.locator("#content")).to_contain_text(text)
-        assert page.locator("html, .card").evaluate_all(overflowing) == 0, link
+        assert page.locator("html, .card, td").evaluate_all(overflowing) == 0, link
         assert page.locator("#content").evaluate("it => it.offsetTop") < 240, link
     screenshot(page, "phone")
 
