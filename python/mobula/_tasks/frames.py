@@ -19,6 +19,7 @@ SPLICE_BYTES_MIN = 4 << 20
 FIRST_NODE_ID = 1 << 63
 
 REQUEST_HEADER = Struct("<BQQIIQ")
+HEADER_AND_INPUT = Struct(f"{REQUEST_HEADER.format}Q")
 NOTICE_HEADER = Struct("<BQQ")
 VALUE_HEADER = Struct("<QII")
 
@@ -48,6 +49,12 @@ def frame(
     references: Sequence[int] = (),
 ) -> bytes | list[Buffer]:
     """Encodes a frame. A large one stays in parts, so that its data is not copied."""
+    # Nearly every call and result has this shape, which is encoded in one go.
+    if len(parts) == 1 and not references and (size := len(parts[0])) <= INLINE_BYTES_MAX:
+        if not inputs:
+            return REQUEST_HEADER.pack(kind, number, argument, 0, 0, size) + parts[0]
+        if len(inputs) == 1:
+            return HEADER_AND_INPUT.pack(kind, number, argument, 1, 0, size, inputs[0]) + parts[0]
     size = sum(map(len, parts))
     head = REQUEST_HEADER.pack(kind, number, argument, len(inputs), len(references), size)
     if inputs or references:
@@ -129,20 +136,23 @@ class Writer:
             self._flush()
 
     def _flush(self) -> None:
-        # The reading thread reports a socket that has failed.
-        with self.lock, suppress(OSError):
-            batch: list[bytes] = []
-            released: list[int] = []
-            for _ in range(len(self.queue)):
-                item = self.queue.popleft()
-                if isinstance(item, bytes):
-                    batch.append(item)
-                elif isinstance(item, int):
-                    released.append(item)
-                else:
-                    self._write_batch(batch, released)
-                    item() if callable(item) else self._write_large(item)
-            self._write_batch(batch, released)
+        with self.lock:
+            try:
+                batch: list[bytes] = []
+                released: list[int] = []
+                for _ in range(len(self.queue)):
+                    item = self.queue.popleft()
+                    if isinstance(item, bytes):
+                        batch.append(item)
+                    elif isinstance(item, int):
+                        released.append(item)
+                    else:
+                        self._write_batch(batch, released)
+                        item() if callable(item) else self._write_large(item)
+                self._write_batch(batch, released)
+            except OSError:
+                # The reading thread reports a socket that has failed.
+                pass
 
     def _write_batch(self, batch: list[bytes], released: list[int]) -> None:
         if released:

@@ -87,7 +87,11 @@ class ObjectRef(Generic[T_co]):
         return handle.session.ask(Request.FETCH, inputs=[handle])
 
     def _get(self, deadline: Deadline, copy: bool) -> Any:
-        if self._handle.outcome is None:
+        outcome = self._handle.outcome
+        if outcome is not None and outcome[0] == Notice.VALUE:
+            self._handle.mark_read()
+            return pickling.loads(outcome[1][0], copy)
+        if outcome is None:
             (deadline.wait if self._is_task else deadline.wait_for_actor)(self._watched(), self._name)
         answer = self._fetch()
         if answer.outcome is None:

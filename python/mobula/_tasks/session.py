@@ -161,10 +161,10 @@ class Session:
         self.close(why)
 
     def _receive(self, kind: int, number: int, body: bytes) -> None:
-        values: list[Value] = [
-            (self.memory.view(loan, data) if loan else data, [Handle(self, n) for n in ids] if ids else ())
-            for loan, ids, data in values_in(body)
-        ]
+        values: list[Value] = []
+        for loan, ids, data in values_in(body):
+            handles = [Handle(self, n) for n in ids] if ids else ()
+            values.append((self.memory.view(loan, data) if loan else data, handles))
         if kind > Notice.RAISED:
             self.notify(kind, number, values)
         elif (handle := self.pending.pop(number, None)) is not None:

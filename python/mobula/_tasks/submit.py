@@ -74,9 +74,8 @@ class Submitter:
             value = self._dumps(header, list(args), dict(kwargs), inputs)
         plan = self.plans.get((session.identity, session.depth)) or self._define(session)
         handle, references = Handle(session), session.numbers_of(value[1]) if value[1] else ()
-        request = frame(
-            self.kind, handle.number, value[0], plan.number, session.numbers_of(inputs), references
-        )
+        numbers = session.numbers_of(inputs) if len(inputs) > 1 else [first.number]
+        request = frame(self.kind, handle.number, value[0], plan.number, numbers, references)
         handle.name, handle.callee = self.name, first.number
         session.expect(handle)
         session.writer.send(request)
