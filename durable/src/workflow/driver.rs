@@ -223,9 +223,10 @@ impl Driver<'_> {
                 return Ok(ControlFlow::Continue(()));
             }
         };
-        let dated: Option<DatedCommand> = self.run.open(message).ok();
+        let is_signal = matches!(command, Command::Signal(_));
+        let dated: Option<DatedCommand> = is_signal.then(|| self.run.open(message).ok()).flatten();
         let is_from_outside =
-            matches!(&command, Command::Start(Start { parent: None, .. }) | Command::Signal(_));
+            is_signal || matches!(command, Command::Start(Start { parent: None, .. }));
         if is_from_outside && let Some(other) = self.other_version().await {
             if let Some(signal) = dated {
                 self.run.send(Outgoing::now(other, encode_unbounded(&signal)?));
@@ -233,15 +234,13 @@ impl Driver<'_> {
             self.run.consume(message);
             return Ok(ControlFlow::Continue(()));
         }
-        let admitted = admit(&self.execution.state().history, &command);
-        match (&command, admitted) {
+        match &command {
             // Code that is stuck does not resume, so this is left to the next activation.
-            (Command::Settle { .. } | Command::Cancel, _)
-                if self.execution.state().stuck.is_some() =>
-            {
+            Command::Settle { .. } | Command::Cancel if self.execution.state().stuck.is_some() => {
                 self.has_messages = false;
             }
-            (Command::Signal(signal), Err(error @ WorkflowError::NotFound)) => {
+            Command::Signal(signal) if self.execution.state().history.start.is_none() => {
+                let error = WorkflowError::NotFound;
                 self.run
                     .set_aside(message, &format!("the signal {:?} waits: {error}", signal.name));
                 self.run.had_messages = true;
