@@ -19,6 +19,7 @@ mod outgoing;
 mod payload;
 mod shape;
 mod trace;
+mod translation;
 
 use std::any::TypeId;
 use std::fmt;
@@ -49,6 +50,8 @@ pub use crate::wire::payload::Payload;
 pub use crate::wire::shape::{Fit, Misfit, SHAPE_BYTES_MAX, Shape};
 pub use crate::wire::trace::INSTEAD;
 pub(crate) use crate::wire::trace::{ACTOR_REF, REPLY, made_up_reference, note_skipped};
+#[doc(hidden)]
+pub use crate::wire::translation::Translation;
 
 /// The maximum number of payloads of a message.
 pub const PAYLOADS_PER_MESSAGE_MAX: usize = 64;

@@ -116,6 +116,75 @@ async fn another_shape_is_refused_before_it_is_decoded_and_then_by_its_sender() 
     assert_eq!(same.call(other::SumMsg::Get).within(PATIENCE).await, Ok(7));
 }
 
+/// A release whose `Payment` may have a further field, with an actor that keeps the last one.
+macro_rules! payments {
+    ($module:ident { $($added:tt)* }) => {
+        mod $module {
+            use super::*;
+
+            #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+            pub struct Payment {
+                $($added)*
+                pub cents: i64,
+            }
+
+            #[derive(Serialize, Deserialize)]
+            pub enum TillMsg {
+                Pay(Payment, Payload, Reply<i64>),
+                Last(Reply<Payment>),
+                Total(Reply<i64>),
+            }
+            protocol!(TillMsg = "test.till/1");
+
+            #[derive(Default)]
+            pub struct Till(Payment, i64);
+
+            impl Actor for Till {
+                type Args = ();
+                type Msg = TillMsg;
+                async fn start((): (), _: &mut Context<Self>) -> Result<Self, Fault> {
+                    Ok(Self::default())
+                }
+                async fn handle(&mut self, msg: TillMsg, _: &mut Context<Self>) -> Result<(), Fault> {
+                    match msg {
+                        TillMsg::Pay(payment, receipt, reply) => {
+                            (self.1, self.0) = (self.1 + payment.cents, payment);
+                            reply.send(receipt.0.len() as i64);
+                        }
+                        TillMsg::Last(reply) => reply.send(self.0.clone()),
+                        TillMsg::Total(reply) => reply.send(self.1),
+                    }
+                    Ok(())
+                }
+            }
+        }
+    };
+}
+
+payments!(before {});
+payments!(after { #[serde(default)] pub merchant: String, });
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_with_an_added_field_passes_both_ways() {
+    let receipt = || Payload("abc".into());
+    let (nodes, _actor) = pair::<before::Till>().await;
+    let till = nodes[0].lookup::<after::TillMsg>("sum").await.unwrap();
+    for cents in 1..=20 {
+        let payment = after::Payment { merchant: "shop".into(), cents };
+        assert_eq!(till.call(|reply| after::TillMsg::Pay(payment, receipt(), reply)).await, Ok(3));
+    }
+    let refused = why(till.call(after::TillMsg::Last).await.map(|last| last.cents));
+    assert!(refused.contains("TillMsg.Last.0 is one answer for its receiver"), "{refused}");
+    assert_eq!((till.call(after::TillMsg::Total).await, nodes[1].incompatible()), (Ok(210), 1));
+
+    let (nodes, actor) = pair::<after::Till>().await;
+    let till = nodes[0].lookup::<before::TillMsg>("sum").await.unwrap();
+    let pay = |reply| before::TillMsg::Pay(before::Payment { cents: 7 }, receipt(), reply);
+    assert_eq!(till.call(pay).await, Ok(3));
+    let last = actor.call(after::TillMsg::Last).await;
+    assert_eq!(last, Ok(after::Payment { merchant: String::new(), cents: 7 }));
+}
+
 /// A value without a tag: only a format with types could carry it.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]

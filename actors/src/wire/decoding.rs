@@ -7,7 +7,9 @@ use std::sync::Arc;
 use scoped_tls::scoped_thread_local;
 use serde::de::DeserializeOwned;
 
+use super::erased::Erased;
 use super::trace::described;
+use super::translation::{Reader, Translation};
 use super::{CARRIER, Format, OUTSIDE, Payloads, discarding};
 use crate::carrier::Carrier;
 use crate::error::Why;
@@ -30,6 +32,13 @@ struct DecodeState {
     payloads: Payloads,
     /// The reason of a failure, since postcard does not keep the text of errors.
     refusal: Option<&'static str>,
+}
+
+#[derive(Clone, Copy)]
+enum Reading<'a> {
+    Plain(Format),
+    /// Postcard from a release whose types have other fields.
+    Translated(&'a Translation),
 }
 
 scoped_thread_local!(static DECODING: RefCell<DecodeState>);
@@ -79,9 +88,12 @@ pub(crate) fn decode_into<T: DeserializeOwned>(
     head: &[u8],
     payloads: Payloads,
 ) -> Result<(), String> {
-    decode_with(to, carrier, from, payloads, &mut |format| match format {
-        Format::Postcard => read_postcard(head, value),
-        Format::MessagePack => interchange::read(head).map(|read| *value = Some(read)),
+    decode_with(to, carrier, from, payloads, &mut |reading| match reading {
+        Reading::Plain(Format::Postcard) => read_postcard(head, value),
+        Reading::Plain(Format::MessagePack) => {
+            interchange::read(head).map(|read| *value = Some(read))
+        }
+        Reading::Translated(translation) => read_translated(translation, head, value),
     })
 }
 
@@ -91,11 +103,14 @@ fn decode_with(
     carrier: &Arc<dyn Carrier>,
     from: NodeId,
     payloads: Payloads,
-    read: &mut dyn FnMut(Format) -> Result<(), String>,
+    read: &mut dyn FnMut(Reading<'_>) -> Result<(), String>,
 ) -> Result<(), String> {
     let context = RefCell::new(DecodeState { from, to, payloads, refusal: None });
     let refused = || Why::Incompatible("the rest of the message could not be decoded".into());
-    let read = || CARRIER.set(carrier, || DECODING.set(&context, || read(Format::of(carrier))));
+    let translation = Translation::take();
+    let plain = || Reading::Plain(Format::of(carrier));
+    let reading = translation.as_deref().map_or_else(plain, Reading::Translated);
+    let read = || CARRIER.set(carrier, || DECODING.set(&context, || read(reading)));
     // Code of the type may panic on unexpected bytes, which must not end the node (W-2).
     match discarding(refused, || catch_unwind(AssertUnwindSafe(read))) {
         Ok(Ok(())) => Ok(()),
@@ -115,6 +130,21 @@ fn read_postcard<T: DeserializeOwned>(head: &[u8], value: &mut Option<T>) -> Res
             Err(extra_bytes(extra))
         }
     }
+}
+
+#[cold]
+fn read_translated<T: DeserializeOwned>(
+    translation: &Translation,
+    head: &[u8],
+    value: &mut Option<T>,
+) -> Result<(), String> {
+    let mut reader = Reader::new(translation, head);
+    let read = T::deserialize(Erased(&mut reader)).map_err(|error| error.to_string())?;
+    if !reader.rest.is_empty() {
+        return Err(extra_bytes(reader.rest.len()));
+    }
+    *value = Some(read);
+    Ok(())
 }
 
 #[cold]

@@ -82,7 +82,6 @@ impl Shape {
         Self(nodes)
     }
 
-    #[cfg(test)]
     pub(super) fn nodes(&self) -> &[Node] {
         &self.0
     }
@@ -197,12 +196,12 @@ fn fit(ours: &mut Walk<'_>, theirs: &mut Walk<'_>, way: &mut Vec<String>) -> Res
     Ok(all)
 }
 
-fn misfit(way: &[String], ours: String, theirs: String) -> Misfit {
+pub(super) fn misfit(way: &[String], ours: String, theirs: String) -> Misfit {
     let named = way.iter().filter(|part| !part.is_empty()).map(|part| shown(part));
     Misfit { place: named.collect::<Vec<_>>().join("."), ours, theirs }
 }
 
-fn quoted(label: &str) -> String {
+pub(super) fn quoted(label: &str) -> String {
     format!("`{}`", shown(label))
 }
 
@@ -212,7 +211,7 @@ fn shown(name: &str) -> String {
 }
 
 impl Node {
-    fn show(&self) -> String {
+    pub(super) fn show(&self) -> String {
         let (name, parts) = (shown(&self.name), self.parts);
         match self.what {
             What::Unknown => "unknown".into(),

@@ -252,7 +252,7 @@ impl Kept {
         let (from, messages) = (self.from, std::mem::take(&mut self.batch.messages));
         let own = hosting.routing.shapes.own(inbound.schema(), &hosting.peers.system);
         let understood = match &self.heard {
-            _ if self.batch.protocol == 0 => Ok(()),
+            _ if self.batch.protocol == 0 => Ok(None),
             Some(heard) => heard.judge(&own),
             None => Err("its sender has not announced its shape".into()),
         };
@@ -263,8 +263,12 @@ impl Kept {
             let deadline = rest.and_then(|rest| Instant::now().checked_add(rest));
             let payloads = payloads.into_iter().map(|payload| payload.0).collect();
             let inbox = InboundMessage { from, head: &head, payloads, deadline, credit: 0 };
-            let delivered = understood.clone().map_err(Why::Incompatible);
-            let delivered = delivered.and_then(|()| inbound.deliver(&carrier, inbox, extra));
+            let deliver = || inbound.deliver(&carrier, inbox, extra);
+            let delivered = match understood.clone() {
+                Ok(None) => deliver(),
+                Ok(Some(translation)) => hosting.routing.translating(from, translation, deliver),
+                Err(why) => Err(Why::Incompatible(why)),
+            };
             if let Err(why) = delivered {
                 hosting.routing.refuse(calls.into_iter(), &why);
             }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use mobula_actors::carrier::{Carrier, ExportedActor, InboundMessage};
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::wire::{INSTEAD, REPLIES_PER_MESSAGE_MAX, Schema};
+use mobula_actors::wire::{INSTEAD, REPLIES_PER_MESSAGE_MAX, Schema, Translation};
 use mobula_actors::{Control, Engine, Why};
 use mobula_net::{Link, MessageRef, Verb};
 use tracing::{Span, info_span};
@@ -71,8 +71,8 @@ impl<'a> Dispatcher<'a> {
         let Self { sender, carrier, .. } = self;
         let (head, behind) = split_head(&mut self.head, message.head)?;
         let (large, payloads) = head.parts.cut(behind, message.payload())?;
-        let target = match sender.admit(head, message.target, &mut self.target) {
-            Ok(target) => target,
+        let (target, translation) = match sender.admit(head, message.target, &mut self.target) {
+            Ok(admitted) => admitted,
             Err(refusal) => {
                 sender.refuse(head, *refusal);
                 return Some(());
@@ -83,7 +83,12 @@ impl<'a> Dispatcher<'a> {
             head.rest_us.and_then(|rest| Instant::now().checked_add(Duration::from_micros(rest)));
         let (from, body, credit) = (sender.node, large.as_deref().unwrap_or(behind), target.line);
         let inbox = InboundMessage { from, head: body, payloads, deadline, credit };
-        if let Err(why) = target.inbound.deliver_in(span, carrier, inbox, target.extra) {
+        let deliver = || target.inbound.deliver_in(span, carrier, inbox, target.extra);
+        let delivered = match translation {
+            None => deliver(),
+            Some(translation) => sender.routing.translating(from, translation, deliver),
+        };
+        if let Err(why) = delivered {
             sender.not_accepted(head, target, why);
         }
         Some(())
@@ -121,7 +126,7 @@ impl Sender<'_> {
         head: &MessageHead,
         shape: u64,
         last: &'t mut Option<Target>,
-    ) -> Result<&'t Target, Box<Refusal>> {
+    ) -> Result<(&'t Target, Option<Arc<Translation>>), Box<Refusal>> {
         let Self { routing, node, link } = self;
         if link.terms().observer && !is_status_query(routing.peers.id, *node, head) {
             return Err(Refusal::Violation(Violation::Meddles).into());
@@ -133,10 +138,10 @@ impl Sender<'_> {
             return Err(Refusal::Rejected(denied(Verb::Message)).into());
         }
         let understood = routing.understands(*node, shape, &*target.inbound);
-        understood.map_err(|text| Refusal::Rejected(Why::Incompatible(text)))?;
+        let translation = understood.map_err(|text| Refusal::Rejected(Why::Incompatible(text)))?;
         plausible(head.actor, head.epoch, target.control.epoch()).map_err(Refusal::Violation)?;
         self.charge(target).map_err(Refusal::NoCredit)?;
-        Ok(target)
+        Ok((target, translation))
     }
 
     /// The modules of a node need no credit, but their messages are limited in rate.

@@ -1,14 +1,16 @@
 //! Sends, compares and confirms the shapes of protocols (SP-1 to SP-3 of `shapes`).
 
+use std::sync::Arc;
+
 use mobula_actors::Why;
 use mobula_actors::carrier::ExportedActor;
 use mobula_actors::id::NodeId;
-use mobula_actors::wire::Schema;
+use mobula_actors::wire::{Schema, Translation};
 
 use crate::routing::Routing;
 use crate::routing::credit::SendWindow;
 use crate::routing::frames::{self, FITS, FitsHead, SHAPE, ShapeHead};
-use crate::routing::shapes::{Own, SHAPES, Standing};
+use crate::routing::shapes::{Own, SHAPES, Standing, Verdict};
 use mobula_net::{self, Lane, Link, Message};
 
 impl Routing {
@@ -66,25 +68,49 @@ impl Routing {
         from: NodeId,
         number: u64,
         inbound: &dyn ExportedActor,
-    ) -> Result<(), String> {
-        if number == 0 { Ok(()) } else { self.judge(from, number, inbound) }
+    ) -> Verdict {
+        if number == 0 { Ok(None) } else { self.judge(from, number, inbound) }
     }
 
-    fn judge(&self, from: NodeId, number: u64, inbound: &dyn ExportedActor) -> Result<(), String> {
+    fn judge(&self, from: NodeId, number: u64, inbound: &dyn ExportedActor) -> Verdict {
         let number = u32::try_from(number).unwrap_or(0);
         let own = self.shapes.own(inbound.schema(), &self.peers.system);
         let judged = self.shapes.judge(from, number, &own);
-        if judged.is_news {
-            let misfit = judged.verdict.as_ref().err().cloned();
-            self.push_control(from, frames::bare(FITS, &FitsHead { number, misfit }));
+        match &judged.verdict {
+            _ if !judged.is_news => {}
+            Ok(Some(_)) => tracing::info!(
+                target: "mobula::node", %from, protocol = own.name,
+                "the other node has more or fewer fields in its messages, so they are translated"
+            ),
+            verdict => {
+                let misfit = verdict.as_ref().err().cloned();
+                self.push_control(from, frames::bare(FITS, &FitsHead { number, misfit }));
+            }
         }
-        judged.verdict.inspect_err(|why| {
-            self.shapes.refused();
-            tracing::warn!(
-                target: "mobula::node", %from, why,
-                "refused an incompatible message: run compatible versions of its protocol on both nodes"
-            );
-        })
+        judged.verdict.inspect_err(|why| self.note_incompatible(from, why))
+    }
+
+    /// Runs `deliver` with a translation for its message.
+    #[cold]
+    pub(crate) fn translating(
+        &self,
+        from: NodeId,
+        translation: Arc<Translation>,
+        deliver: impl FnOnce() -> Result<(), Why>,
+    ) -> Result<(), Why> {
+        let delivered = translation.apply(deliver);
+        if let Err(Why::Incompatible(why)) = &delivered {
+            self.note_incompatible(from, why);
+        }
+        delivered
+    }
+
+    fn note_incompatible(&self, from: NodeId, why: &str) {
+        self.shapes.refused();
+        tracing::warn!(
+            target: "mobula::node", %from, why,
+            "refused an incompatible message: run compatible versions of its protocol on both nodes"
+        );
     }
 
     /// Handles the shape of a protocol that another node uses.

@@ -3,15 +3,16 @@
 //! Before its first message of a protocol to another node, a node sends the protocol's number, name and
 //! shape (`SHAPE`). The frames of the messages carry that number until the receiver has compared the shape
 //! with that of the destination's protocol and has reported the result (`FITS`). From then on, the messages
-//! carry no number and need no lookup, and incompatible messages are refused by their sender.
+//! carry no number and need no lookup, and incompatible messages are refused by their sender. If the shapes
+//! differ only in added fields, the receiver reports nothing, and translates each message by its number.
 //!
 //! Invariants:
 //! - **SP-1** If a peer supports shapes, none of its messages is decoded before its shape has been found to
-//!   fit the protocol of the receiving actor.
+//!   fit the protocol of the receiving actor, or to have a translation.
 //! - **SP-2** An incompatible message is refused with the protocol, the position of the difference, and the
 //!   type that each side has there. The message has not run.
 //! - **SP-3** For each node, at most [`PROTOCOLS_MAX`] protocols and [`SHAPES_BYTES_MAX`] of shapes that
-//!   have not been compared yet are stored, until the connection ends.
+//!   are translated or have not been compared yet are stored, until the connection ends.
 
 use std::any::TypeId;
 use std::collections::HashMap;
@@ -21,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use mobula_actors::Engine;
 use mobula_actors::id::NodeId;
-use mobula_actors::wire::{Fit, INSTEAD, SHAPE_BYTES_MAX, Schema, Shape};
+use mobula_actors::wire::{Fit, INSTEAD, Misfit, SHAPE_BYTES_MAX, Schema, Shape, Translation};
 use parking_lot::{Mutex, MutexGuard};
 
 /// The bit in the hello of nodes that support shapes.
@@ -82,16 +83,34 @@ pub(crate) enum Standing {
 /// The state of a protocol that another node has sent.
 #[derive(Clone)]
 pub(crate) enum Heard {
-    Said { name: String, shape: Bytes },
-    Fits { name: String, appended: bool },
-    Misfits { name: String, why: String },
+    Said {
+        name: String,
+        shape: Bytes,
+    },
+    Fits {
+        name: String,
+        appended: bool,
+    },
+    Misfits {
+        name: String,
+        why: String,
+    },
+    /// `bytes` is the size of its shape.
+    Translated {
+        name: String,
+        translation: Arc<Translation>,
+        bytes: usize,
+    },
 }
 
+/// Whether the messages of a protocol may be decoded, and how.
+pub(crate) type Verdict = Result<Option<Arc<Translation>>, String>;
+
 /// Whether messages under a number may be decoded.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct Judged {
-    pub(crate) verdict: Result<(), String>,
-    /// The result must be sent to the other node.
+    pub(crate) verdict: Verdict,
+    /// The shapes have just been compared.
     pub(crate) is_news: bool,
 }
 
@@ -193,19 +212,11 @@ impl Shapes {
         if let Err(why) = heard.names(own) {
             return known(Err(why));
         }
-        match heard {
-            Heard::Fits { .. } => known(Ok(())),
-            Heard::Misfits { why, .. } => known(Err(why.clone())),
-            Heard::Said { name, shape } => {
-                let (name, found) = (std::mem::take(name), compare(own, shape));
-                let verdict = found.as_ref().map(|_| ()).map_err(Clone::clone);
-                *heard = match found {
-                    Ok(fit) => Heard::Fits { name, appended: fit == Fit::Appended },
-                    Err(why) => Heard::Misfits { name, why },
-                };
-                Judged { verdict, is_news: true }
-            }
+        let is_news = matches!(heard, Heard::Said { .. });
+        if let Heard::Said { shape, .. } = heard {
+            *heard = compare(own, shape);
         }
+        Judged { verdict: heard.judge(own), is_news }
     }
 
     /// Returns what `node` has sent about a protocol, for messages that may be decoded after it has
@@ -244,11 +255,12 @@ impl Shapes {
 
 impl Heard {
     /// Returns an error that explains the difference if it does not fit `own`.
-    pub(crate) fn judge(&self, own: &Own) -> Result<(), String> {
+    pub(crate) fn judge(&self, own: &Own) -> Verdict {
         self.names(own)?;
         match self {
-            Self::Said { shape, .. } => compare(own, shape).map(|_| ()),
-            Self::Fits { .. } => Ok(()),
+            Self::Said { shape, .. } => compare(own, shape).judge(own),
+            Self::Fits { .. } => Ok(None),
+            Self::Translated { translation, .. } => Ok(Some(translation.clone())),
             Self::Misfits { why, .. } => Err(why.clone()),
         }
     }
@@ -263,14 +275,18 @@ impl Heard {
 
     fn name(&self) -> &str {
         match self {
-            Self::Said { name, .. } | Self::Fits { name, .. } | Self::Misfits { name, .. } => name,
+            Self::Said { name, .. }
+            | Self::Fits { name, .. }
+            | Self::Misfits { name, .. }
+            | Self::Translated { name, .. } => name,
         }
     }
 
-    /// The size of the shape, if it has not been compared yet.
+    /// The size of the shape, if it is still kept.
     fn bytes(&self) -> usize {
         match self {
             Self::Said { shape, .. } => shape.len(),
+            Self::Translated { bytes, .. } => *bytes,
             _ => 0,
         }
     }
@@ -285,15 +301,23 @@ fn obstacles(schema: &Schema, engine: &Engine) -> Option<String> {
 }
 
 /// Compares two shapes. Both sides see the text of an error, so it names sender and receiver.
-fn compare(own: &Own, theirs: &[u8]) -> Result<Fit, String> {
-    let name = own.name;
-    let theirs = Shape::decode(theirs)
-        .ok_or_else(|| format!("{name}: the shape from the sender is malformed"))?;
-    own.shape.fit(&theirs).map_err(|misfit| {
-        let (place, ours, theirs) = (misfit.place, misfit.ours, misfit.theirs);
-        let why = format!("{name}: {place} is {ours} for its receiver and {theirs} for its sender");
-        why.chars().take(TEXT_CHARS_MAX).collect()
-    })
+fn compare(own: &Own, encoded: &[u8]) -> Heard {
+    let name = own.name.to_owned();
+    let Some(theirs) = Shape::decode(encoded) else {
+        let why = format!("{name}: the shape from the sender is malformed");
+        return Heard::Misfits { name, why };
+    };
+    if let Ok(fit) = own.shape.fit(&theirs) {
+        return Heard::Fits { name, appended: fit == Fit::Appended };
+    }
+    match Translation::new(&own.shape, &theirs) {
+        Ok(it) => Heard::Translated { name, translation: Arc::new(it), bytes: encoded.len() },
+        Err(Misfit { place, ours, theirs }) => {
+            let why =
+                format!("{name}: {place} is {ours} for its receiver and {theirs} for its sender");
+            Heard::Misfits { name, why: why.chars().take(TEXT_CHARS_MAX).collect() }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -351,17 +375,17 @@ mod tests {
     /// SP-1, SP-2.
     #[tokio::test]
     async fn compatible_messages_are_accepted_and_others_are_refused_with_both_views() {
-        let fits = Judged { verdict: Ok(()), is_news: true };
+        let fits = |judged| matches!(judged, Judged { verdict: Ok(None), is_news: true });
         let (receiver, equal) = judged::<Old>().await;
-        assert_eq!(equal, fits);
+        assert!(fits(equal));
         assert!(!receiver.differs(node(1), "test.sum/1"));
         assert!(!receiver.judge(node(1), 1, &own::<Old>(&receiver)).is_news, "reported once");
         let (receiver, appended) = judged::<newer::Old>().await;
-        assert_eq!(appended, fits);
+        assert!(fits(appended));
         assert!(receiver.differs(node(1), "test.sum/1"));
         let (_, other) = judged::<other::Old>().await;
         let why = "test.sum/1: Old.Add.0 is i64 for its receiver and u64 for its sender";
-        assert_eq!(other, Judged { verdict: Err(why.into()), is_news: true });
+        assert_eq!((other.verdict.unwrap_err().as_str(), other.is_news), (why, true));
     }
 
     #[tokio::test]
