@@ -12,6 +12,8 @@
 //!   that another actor has forwarded returns `Unknown`, because its original message was handled.
 
 mod decoding;
+#[doc(hidden)]
+pub mod detached;
 mod discard;
 mod encoding;
 pub(crate) mod erased;

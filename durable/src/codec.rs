@@ -84,6 +84,8 @@ pub(crate) enum Slot {
     Record(i64),
     Snapshot(i64),
     Message,
+    /// With a hash of its idempotency key.
+    Answer(i64),
 }
 
 fn place(actor: &Name, slot: Slot) -> Vec<u8> {
@@ -91,6 +93,7 @@ fn place(actor: &Name, slot: Slot) -> Vec<u8> {
         Slot::Record(sequence) => (b'r', sequence),
         Slot::Snapshot(sequence) => (b's', sequence),
         Slot::Message => (b'm', 0),
+        Slot::Answer(key) => (b'a', key),
     };
     [&[table][..], &sequence.to_le_bytes(), actor.kind.as_bytes(), &[0], actor.name.as_bytes()]
         .concat()

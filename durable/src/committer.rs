@@ -55,10 +55,15 @@ enum Job {
 }
 
 impl Committer {
-    pub(crate) fn start(store: Arc<dyn Store>) -> Self {
+    pub(crate) fn start(store: Arc<dyn Store>, node: &str) -> Self {
         let (jobs, queue) = mpsc::unbounded_channel();
         let health = Arc::<Health>::default();
-        Handle::current().spawn_boxed(write_groups(store.clone(), queue, health.clone()));
+        Handle::current().spawn_boxed(write_groups(
+            store.clone(),
+            node.to_owned(),
+            queue,
+            health.clone(),
+        ));
         Self { store, jobs, health }
     }
 
@@ -96,12 +101,13 @@ impl Committer {
 
 async fn write_groups(
     store: Arc<dyn Store>,
+    node: String,
     mut queue: mpsc::UnboundedReceiver<Job>,
     health: Arc<Health>,
 ) {
     while let Some(first) = queue.recv().await {
         let waiting = std::iter::from_fn(|| queue.try_recv().ok());
-        let mut groups = vec![gather(std::iter::once(first).chain(waiting))];
+        let mut groups = vec![gather(&node, std::iter::once(first).chain(waiting))];
         let began = *health.timing.lock().1.insert(Instant::now());
         while let Some((batch, waiters)) = groups.pop() {
             match write(&*store, &batch, &waiters, &health).await {
@@ -147,11 +153,12 @@ fn split(batch: &Batch, waiters: Waiters) -> impl Iterator<Item = (Arc<Batch>, W
     for (count, done) in waiters.statements {
         jobs.push(Job::Execute(statements.by_ref().take(count).collect(), done));
     }
-    jobs.into_iter().rev().map(|job| gather([job]))
+    jobs.into_iter().rev().map(|job| gather(&batch.node, [job]))
 }
 
-fn gather(jobs: impl IntoIterator<Item = Job>) -> (Arc<Batch>, Waiters) {
-    let (mut batch, mut waiters, mut bytes) = (Batch::default(), Waiters::default(), 0);
+fn gather(node: &str, jobs: impl IntoIterator<Item = Job>) -> (Arc<Batch>, Waiters) {
+    let mut batch = Batch { node: node.to_owned(), ..Batch::default() };
+    let (mut waiters, mut bytes) = (Waiters::default(), 0);
     for job in jobs.into_iter().take(GROUP_COMMITS_MAX) {
         match job {
             Job::Commit(commit, done) => {

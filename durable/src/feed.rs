@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use mobula_actors::{ActorRef, CallError, Why};
+use mobula_actors::{CallError, Why};
 use mobula_keyed::sharding;
 use mobula_node::{Node, WeakNode};
 use serde_bytes::ByteBuf;
@@ -12,12 +12,12 @@ use thiserror::Error;
 
 use crate::codec::{Name, encode};
 use crate::entity::Entity;
-use crate::entity::runner::Input;
+use crate::entity::client::EntityRef;
+use crate::entity::input::Input;
 use crate::error::JournalError;
 use crate::journal::Journal;
 use crate::limits::{BATCH_MESSAGES_MAX, VALUE_BYTES_MAX};
 use crate::request;
-use crate::runtime::label;
 use crate::store::sql;
 
 /// The number of entities to which a batch is sent at the same time.
@@ -132,7 +132,7 @@ impl<E: Entity> Feed<E> {
         Ok(())
     }
 
-    fn group(
+    pub(crate) fn group(
         batch: impl IntoIterator<Item = (u64, String, E::Msg)>,
     ) -> Result<(BTreeMap<String, Items>, u64), FeedError> {
         let (mut by_key, mut next) = (BTreeMap::<_, Items>::new(), 0);
@@ -152,7 +152,7 @@ impl<E: Entity> Feed<E> {
 
     /// Sends one chunk at a time, so that an entity never sees an offset before an earlier one.
     async fn send_to(&self, key: String, items: Items) -> Result<(), FeedError> {
-        let entity = self.node.upgrade().map(|node| inputs_of::<E>(&node, &key));
+        let entity = self.node.upgrade().map(|node| EntityRef::<E>::new(&node, &key).inputs);
         let entity = entity.ok_or(CallError::Rejected(Why::Stopped))?;
         let largest = items.iter().map(|(_, message)| message.len()).fold(1, usize::max);
         for chunk in items.chunks((VALUE_BYTES_MAX / largest).clamp(1, BATCH_MESSAGES_MAX)) {
@@ -177,8 +177,4 @@ async fn stored_position(journal: &Journal, kind: &str, name: &str) -> Result<u6
         sql!("SELECT next_offset FROM mobula_feed WHERE kind = $1 AND name = $2", kind, name);
     let rows = journal.store.read(query).await?;
     Ok(rows.first().map_or(Ok(0), |row| row.integer(0))?.cast_unsigned())
-}
-
-pub(crate) fn inputs_of<E: Entity>(node: &Node, key: &str) -> ActorRef<Input<E::Msg>> {
-    sharding::reference::<_, Input<E::Msg>>(node, &label(E::KIND), key, None)
 }

@@ -1,14 +1,19 @@
-//! A kind of entity, workflow or sink on a node, with its types erased.
+//! A kind of entity, workflow, sink or projection on a node, with its types erased.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+#[cfg(feature = "test-util")]
+use mobula_actors::wire::detached;
 use mobula_actors::{Fault, Protocol, Why};
 use mobula_keyed::sharding::{self, Activate, Activations, Inbox};
 use mobula_node::{Node, NodeBuilder};
 
 use crate::codec::Name;
 use crate::error::catch_panic;
+#[cfg(feature = "test-util")]
+use crate::run::Records;
 use crate::run::{Halt, Run};
 use crate::runtime::{Runtime, label};
 
@@ -17,6 +22,8 @@ pub(crate) trait Behaviour: Send + Sync + 'static {
     type Msg: Protocol;
 
     const IS_WORKFLOW: bool = false;
+    /// For a projection, the kind of its entities.
+    const PROJECTS: Option<&'static str> = None;
 
     fn serve<'a>(
         &'a self,
@@ -33,6 +40,12 @@ pub(crate) trait Behaviour: Send + Sync + 'static {
     ) -> BoxFuture<'a, ()> {
         Box::pin(async { inbox.reject(stuck) })
     }
+
+    /// Returns the encoded state of an entity.
+    #[cfg(feature = "test-util")]
+    fn stored_state<'a>(&self, _: Records<'a>) -> BoxFuture<'a, Option<Vec<u8>>> {
+        Box::pin(async { None })
+    }
 }
 
 pub(crate) fn stuck() -> Why {
@@ -42,6 +55,7 @@ pub(crate) fn stuck() -> Why {
 pub(crate) trait Host: Send + Sync {
     fn kind(&self) -> &str;
     fn is_workflow(&self) -> bool;
+    fn projects(&self) -> Option<&'static str>;
     fn register(&self, builder: NodeBuilder) -> NodeBuilder;
     fn start(&self, runtime: &Arc<Runtime>, node: Option<&Node>) -> Result<(), Fault>;
     /// Returns whether the actor had to be activated.
@@ -52,6 +66,22 @@ pub(crate) trait Host: Send + Sync {
     /// Makes all actors leave memory.
     fn reload(&self);
     fn abort(&self);
+    /// Queues a [detached] call without a node. Returns `None` if the kind cannot take it.
+    #[cfg(feature = "test-util")]
+    fn deliver(&self, name: &str, message: &[u8]) -> Option<detached::Answer>;
+    #[cfg(feature = "test-util")]
+    fn stored_state<'a>(&self, records: Records<'a>) -> BoxFuture<'a, Option<Vec<u8>>>;
+}
+
+/// Returns the kinds of the projections among the hosts, by the kind of their entities.
+pub(crate) fn projections(hosts: &[Arc<dyn Host>]) -> BTreeMap<&'static str, Vec<String>> {
+    let mut projections = BTreeMap::<_, Vec<_>>::new();
+    for host in hosts {
+        if let Some(entities) = host.projects() {
+            projections.entry(entities).or_default().push(host.kind().to_owned());
+        }
+    }
+    projections
 }
 
 pub(crate) fn host<B: Behaviour>(kind: &str, behaviour: B) -> Arc<dyn Host> {
@@ -72,6 +102,10 @@ impl<B: Behaviour> Host for Hosted<B> {
 
     fn is_workflow(&self) -> bool {
         B::IS_WORKFLOW
+    }
+
+    fn projects(&self) -> Option<&'static str> {
+        B::PROJECTS
     }
 
     fn register(&self, builder: NodeBuilder) -> NodeBuilder {
@@ -106,6 +140,17 @@ impl<B: Behaviour> Host for Hosted<B> {
 
     fn abort(&self) {
         self.activations.close();
+    }
+
+    #[cfg(feature = "test-util")]
+    fn deliver(&self, name: &str, message: &[u8]) -> Option<detached::Answer> {
+        let (message, answer) = detached::receive(|| crate::codec::decode(message));
+        self.activations.push(name, message.ok()?, None).ok().and(answer)
+    }
+
+    #[cfg(feature = "test-util")]
+    fn stored_state<'a>(&self, records: Records<'a>) -> BoxFuture<'a, Option<Vec<u8>>> {
+        self.behaviour.stored_state(records)
     }
 }
 

@@ -54,7 +54,8 @@ pub struct Summary {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Incident {
-    /// `"fenced"`, `"lost commits"`, `"lease lost"`, `"clock set back"` or `"child not restored"`.
+    /// `"fenced"`, `"lost commits"`, `"lease lost"`, `"clock set back"`, `"child not restored"` or
+    /// `"unknown unit"`.
     pub cause: String,
     /// How often it has happened.
     pub times: i64,
@@ -265,7 +266,9 @@ fn incident(row: &Row) -> Result<Incident> {
     })
 }
 
-fn step_report((number, StepState { site, reached_at, progress }): (u32, StepState)) -> StepReport {
+fn step_report(
+    (number, StepState { site, reached_at, progress, .. }): (u32, StepState),
+) -> StepReport {
     let (output, error) = match progress.result {
         Some(Ok(output)) => (Some(json(&output)), None),
         Some(Err(error)) => (None, Some(error.to_string())),

@@ -4,6 +4,7 @@
 //! - A [`Workflow`] is an async function whose steps are recorded, so that it continues after a crash.
 //! - A [`Feed`] brings a stream to entities exactly once, and a [sink](Durable::sink) takes their
 //!   effects out.
+//! - A [`Projection`] keeps a table of your own up to date with entities.
 //! - [`DurableTrees`] are supervision trees that come back after a full stop.
 //! - A [`Journal`] is the database, and [`Durable`] runs all of this on a node.
 //!
@@ -24,9 +25,11 @@ mod error;
 mod exclusive;
 mod feed;
 mod host;
+mod idempotency;
 mod inspect;
 mod journal;
 pub mod limits;
+mod projection;
 mod repair;
 mod request;
 mod run;
@@ -44,16 +47,24 @@ mod witness;
 mod workflow;
 
 #[cfg(feature = "test-util")]
-pub use crash_test::{CrashRun, CrashTest};
+pub use crash_test::{CrashRun, CrashTest, NoWorkflow};
+pub use entity::client::EntityRef;
+pub use entity::events::{EventId, Events};
+pub use entity::input::EntityError;
 pub use entity::{Entity, Tx};
 pub use error::JournalError;
 pub use feed::{Feed, FeedError};
+pub use idempotency::IdempotencyKey;
 pub use inspect::{Incident, Overview, StepReport, Summary, WorkflowReport};
 pub use journal::{Journal, JournalOptions};
+pub use projection::{Change, Projection};
 pub use service::{Durable, DurableBuilder, DurableNode, DurableStatus, DurableTrees};
 pub use sink::Effect;
 pub use status::Status;
-pub use workflow::client::{WorkflowError, WorkflowRef};
+pub use workflow::children::Child;
+pub use workflow::client::WorkflowRef;
+pub use workflow::first::First;
 pub use workflow::flow::{Flow, Workflow};
 pub use workflow::format::StepError;
+pub use workflow::protocol::{WorkflowError, WorkflowStatus};
 pub use workflow::step::StepRun;

@@ -44,5 +44,9 @@ pub const BACKOFF_MIN: Duration = Duration::from_millis(200);
 pub const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// How often a step may be interrupted by the end of its node before the workflow is stuck.
 pub const INTERRUPTIONS_MAX: u32 = 10;
+/// How long a request for the events of an entity waits for some.
+pub const FOLLOW_WAIT: Duration = Duration::from_secs(10);
+/// The number of entities that one projection updates at the same time on a node.
+pub const PROJECTION_CONCURRENCY: usize = 16;
 /// How long requests to a workflow and batches of a feed are retried.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,15 +3,14 @@
 use serde::Serialize;
 use serde_bytes::ByteBuf;
 
-use crate::codec::{Name, Slot, encode, encode_unbounded};
+use crate::codec::{Name, Slot, encode, encode_unbounded, unique_id};
 use crate::error::{JournalError, Result};
 use crate::journal::{Journal, Outgoing, queries};
+use crate::runtime::projection_kind;
 use crate::status::Status;
 use crate::store::{Statement, sql};
 use crate::time::Clock;
-use crate::workflow::format::{
-    Command, DatedCommand, DatedSignal, Entry, GIVES_UP_DOUBT, Operation, Signal, Start,
-};
+use crate::workflow::format::{Command, Entry, GIVES_UP_DOUBT, Operation, Signal, Start};
 
 impl Journal {
     /// Stores a signal for a workflow.
@@ -25,7 +24,7 @@ impl Journal {
         name: &str,
         value: impl Serialize,
     ) -> Result<()> {
-        let signal = Signal::new(name, encode(&value)?);
+        let signal = Signal::new(name, encode(&value)?, Some(Clock::System.now()));
         self.command_open(Name::checked(kind, id)?, Command::Signal(signal)).await
     }
 
@@ -143,8 +142,25 @@ impl Journal {
     /// # Errors
     /// Fails if the database cannot be written.
     pub async fn erase(&self, kind: &str, id: &str) -> Result<bool> {
-        let rows = self.intervene(queries::erase(&Name::checked(kind, id)?)).await?;
+        let rows =
+            self.intervene(queries::erase(&Name::checked(kind, id)?, self.format().await?)).await?;
         Ok(rows.iter().any(|rows| !rows.is_empty()))
+    }
+
+    /// Makes the [projection](crate::Projection) with this name go through all entities again. Running
+    /// nodes begin within a few seconds. Its table is not emptied; do that first if you need to.
+    ///
+    /// # Errors
+    /// Fails if no node has ever had such a projection.
+    pub async fn rebuild(&self, projection: &str) -> Result<()> {
+        let renew = "UPDATE mobula_meta SET value = $2 WHERE name = $1 RETURNING name";
+        let renew = sql!(renew, projection_kind(projection), unique_id());
+        if self.intervene(vec![renew]).await?.iter().all(Vec::is_empty) {
+            return Err(JournalError::Invalid(format!(
+                "no node has had a projection with the name {projection:?}"
+            )));
+        }
+        Ok(())
     }
 
     pub(crate) async fn resolve(&self, workflow: Name, output: Option<ByteBuf>) -> Result<()> {
@@ -159,11 +175,7 @@ impl Journal {
         self.command(workflow, &Command::Settle { step, attempt, output }).await
     }
 
-    pub(crate) async fn command(
-        &self,
-        workflow: Name,
-        command: &(impl Serialize + Sync),
-    ) -> Result<()> {
+    pub(crate) async fn command(&self, workflow: Name, command: &Command) -> Result<()> {
         let message = Outgoing::now(workflow, encode_unbounded(command)?);
         self.intervene(vec![self.insert(&message)]).await.map(drop)
     }
@@ -177,10 +189,6 @@ impl Journal {
             )));
         }
         match command {
-            Command::Signal(signal) => {
-                let signal = DatedSignal::new(signal, Some(Clock::System.now()));
-                self.command(workflow, &DatedCommand::Signal(signal)).await
-            }
             Command::Cancel if summary.status == Status::Stuck => {
                 let cancel = Outgoing::now(workflow, encode_unbounded(&command)?);
                 let cancel = Outgoing { timer: GIVES_UP_DOUBT.into(), ..cancel };

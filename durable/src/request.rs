@@ -1,20 +1,43 @@
-//! Calls that are safe to repeat.
+//! Calls that are repeated while nodes fail.
 
+use std::time::Duration;
+
+use mobula_actors::limits::DEADLINE_MAX;
 use mobula_actors::{ActorRef, CallError, Lost, Reply, Why};
 use tokio::time::Instant;
 
 use crate::limits::{BACKOFF_MIN, REQUEST_TIMEOUT};
+
+/// When a failed call is made again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Repeat {
+    Always,
+    /// Only if it has certainly not been handled.
+    IfRejected,
+}
 
 /// Repeats an idempotent call while its actor moves or its node is replaced.
 pub(crate) async fn call<M: Send + 'static, T: Send + 'static>(
     actor: &ActorRef<M>,
     request: impl Fn(Reply<T>) -> M,
 ) -> Result<T, CallError> {
-    let (deadline, mut unknown) = (Instant::now() + REQUEST_TIMEOUT, None);
+    call_within(actor, REQUEST_TIMEOUT, Repeat::Always, request).await
+}
+
+pub(crate) async fn call_within<M: Send + 'static, T: Send + 'static>(
+    actor: &ActorRef<M>,
+    timeout: Duration,
+    repeat: Repeat,
+    request: impl Fn(Reply<T>) -> M,
+) -> Result<T, CallError> {
+    let (deadline, mut unknown) = (Instant::now() + timeout.min(DEADLINE_MAX), None);
     loop {
         let error = match actor.call(&request).timeout(deadline - Instant::now()).await {
-            Ok(answer) => return Ok(answer),
+            Err(error @ CallError::Unknown(_)) if repeat == Repeat::IfRejected => {
+                return Err(error);
+            }
             Err(error) => error,
+            Ok(answer) => return Ok(answer),
         };
         let is_final = matches!(
             error,

@@ -1,6 +1,6 @@
 //! What the entities, workflows and sinks of one node share.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use mobula_actors::id::NodeId;
 use mobula_node::{Member, Node, Standing, extension};
@@ -27,6 +27,8 @@ pub(crate) struct Runtime {
     pub(crate) backlogs: Backlogs,
     pub(crate) attempts: Attempts,
     pub(crate) sinks: SinkNames,
+    /// The kinds of the projections on this node, by the kind of their entities.
+    pub(crate) projections: BTreeMap<&'static str, Vec<String>>,
     /// The name of this node in the journal.
     pub(crate) me: String,
     pub(crate) context: Context,
@@ -34,6 +36,11 @@ pub(crate) struct Runtime {
     /// The actors for which messages were stored. Waking them only saves the wait for the next scan.
     wakes: Mutex<HashSet<Name>>,
     has_wakes: Notify,
+}
+
+/// Returns the kind of the actors of a projection, which is also its name in `mobula_meta`.
+pub(crate) fn projection_kind(name: &str) -> String {
+    format!("projection:{name}")
 }
 
 /// Returns the label of the nodes that host a kind.
@@ -44,16 +51,18 @@ pub(crate) fn label(kind: &str) -> String {
 impl Runtime {
     pub(crate) fn new(journal: Journal, context: Context, clock: Clock) -> Self {
         let id = context.node().ok().and_then(|node| node.id());
+        let me = id.as_ref().map(NodeId::to_string).unwrap_or_default();
         Self {
-            committer: Committer::start(journal.store.clone()),
+            committer: Committer::start(journal.store.clone(), &me),
             journal,
             clock,
-            me: id.as_ref().map(NodeId::to_string).unwrap_or_default(),
+            me,
             context,
             step_observer: None,
             backlogs: Backlogs::default(),
             attempts: Attempts::default(),
             sinks: SinkNames::default(),
+            projections: BTreeMap::new(),
             wakes: Mutex::default(),
             has_wakes: Notify::new(),
         }

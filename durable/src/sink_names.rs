@@ -9,7 +9,7 @@ use parking_lot::RwLock;
 
 use crate::runtime::{Runtime, label};
 use crate::sink::KIND_PREFIX;
-use crate::store::{Statement, sql};
+use crate::store::sql;
 
 /// The names that have passed the check on this node.
 #[derive(Default)]
@@ -19,12 +19,6 @@ impl SinkNames {
     pub(crate) fn has(&self, name: &str) -> bool {
         self.0.read().contains(name)
     }
-}
-
-/// Returns the statement that records a kind if it is that of a sink.
-pub(crate) fn register(kind: &str) -> Option<Statement> {
-    let insert = "INSERT INTO mobula_meta VALUES ($1, '') ON CONFLICT DO NOTHING";
-    kind.starts_with(KIND_PREFIX).then(|| sql!(insert, kind))
 }
 
 impl Runtime {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::entity::answers;
 use crate::host::Host;
 use crate::limits::SCAN_INTERVAL;
 use crate::runtime::Runtime;
@@ -25,6 +26,18 @@ pub(crate) async fn announce_commits(runtime: Arc<Runtime>, witness: Arc<Witness
         let commits = runtime.committer.health.commits.load(Ordering::Relaxed);
         if std::mem::replace(&mut announced, commits) != commits {
             announce(&runtime, &witness).await;
+        }
+    }
+}
+
+/// Deletes old answers while new commits are made.
+pub(crate) async fn expire_answers(runtime: Arc<Runtime>) {
+    let mut seen = 0;
+    loop {
+        sleep(SCAN_INTERVAL).await;
+        let commits = runtime.committer.health.commits.load(Ordering::Relaxed);
+        if std::mem::replace(&mut seen, commits) != commits {
+            answers::delete_expired(&runtime).await;
         }
     }
 }

@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
+use crate::endless::until_closing;
 use crate::error::HttpError;
 use crate::files::Reloaded;
 use crate::front::Front;
@@ -121,9 +122,10 @@ impl Connection {
         stream: impl AsyncRead + AsyncWrite + Unpin,
     ) -> hyper::Result<()> {
         let (front, peer, is_admitted) = (&*self.front, self.peer, self.permit.is_some());
+        let closing = &self.closing.clone();
         let service = service_fn(move |request| async move {
             Ok::<_, Infallible>(match is_admitted {
-                true => front.answer(request, peer).await,
+                true => until_closing(front.answer(request, peer).await, closing),
                 false => too_many_connections().into_response(),
             })
         });

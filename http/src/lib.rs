@@ -22,6 +22,7 @@
 //! ```
 
 mod connections;
+mod endless;
 mod error;
 mod files;
 mod front;
@@ -37,6 +38,7 @@ mod trace;
 
 /// The version of `axum` that the listener serves.
 pub use axum;
+pub use endless::Endless;
 pub use error::{HttpError, ListenError};
 pub use front::REQUEST_ID;
 pub use limits::Limits;

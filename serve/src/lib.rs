@@ -44,8 +44,12 @@ pub use balance::status::{ServiceStatus, VersionStatus};
 pub use deadline::ServeContext;
 pub use error::{Failure, RequestError, ServiceError};
 pub use http::Http;
+#[cfg(feature = "durable")]
+pub use http::keys::{entities::EntityRoutes, workflows::WorkflowRoutes};
+#[cfg(feature = "keyed")]
+pub use http::keys::{keyed::KeyedRoutes, messages::MessageRoutes};
 pub use http::openai::{ChatMessage, ChatRequest};
 pub use http::upload::{Part, Upload};
-pub use mobula_http::{HttpError, Limits, ListenError, Listener, Metrics, Server, axum};
+pub use mobula_http::{Endless, HttpError, Limits, ListenError, Listener, Metrics, Server, axum};
 pub use service::{Service, ServiceBuilder};
 pub use serving::{ServiceTable, Serving};

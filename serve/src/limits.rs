@@ -10,6 +10,8 @@ pub const CONCURRENCY_MAX: usize = 65_536;
 pub const QUEUE_DEFAULT: usize = 4_096;
 /// The default for the longest time that a request may take.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
+/// The longest time that a request to an entity, a workflow or a keyed actor may take.
+pub const KEY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default time for which a replica must be unnecessary before it is stopped.
 pub const SCALE_DOWN_DEFAULT: Duration = Duration::from_secs(60);
 /// How often the load is measured and the number of replicas adjusted.

@@ -15,7 +15,7 @@ use crate::mailbox::sync::{AtomicBool, AtomicU64, Ordering, fence};
 use crate::mailbox::{Slot, Waiting};
 use crate::wire::{
     CallId, DecodeContext, EncodeContext, Outgoing, Payloads, REPLIES_PER_MESSAGE_MAX, Rollback,
-    Wire, decode, encode, unanswered,
+    Wire, decode, detached, encode, unanswered,
 };
 
 /// Allows an actor to answer one call, once.
@@ -98,6 +98,13 @@ impl<T: Send + 'static> Reply<T> {
             Side::Remote(remote) => remote.carrier.reply(remote.call, remote.encode(&value)),
             Side::Spent => {}
         }
+    }
+
+    /// Whether the answer is only noted, and stored or passed on later.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_detached(&self) -> bool {
+        matches!(&self.0, Side::Local(slot) if slot.about().target() == detached::TARGET)
     }
 }
 

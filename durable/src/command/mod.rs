@@ -93,6 +93,8 @@ enum JournalAction {
     Copy { target: OsString },
     /// Delete all data of one entity or workflow.
     Erase { kind: String, id: String },
+    /// Make a projection go through all entities again, while the nodes run.
+    Rebuild { projection: String },
     /// Bring the tables to the format of this version. A starting node does so, too.
     Migrate,
     /// Let nodes start on a journal that was restored from a backup, without what came later.
@@ -133,7 +135,7 @@ pub fn journal(args: &JournalArgs) -> Result<String> {
 
 impl JournalArgs {
     async fn act(&self) -> Result<String> {
-        use JournalAction::{Accept, Backup, Copy, Erase, Migrate, Restore};
+        use JournalAction::{Accept, Backup, Copy, Erase, Migrate, Rebuild, Restore};
         let journal = self.source.open();
         Ok(match &self.action {
             Backup { file } => {
@@ -156,6 +158,9 @@ impl JournalArgs {
                     return Err(format!("the journal has no {id:?} of the kind {kind}").into());
                 }
                 format!("erased {id:?}")
+            }
+            Rebuild { projection } => {
+                journal.await?.rebuild(projection).await.map(|()| STORED.into())?
             }
             Migrate => match journal.await?.migrate().await? {
                 FORMAT => format!("the journal already has format {FORMAT}"),

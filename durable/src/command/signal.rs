@@ -9,7 +9,8 @@ use super::text::printable;
 use crate::codec::{Name, encode};
 use crate::journal::Journal;
 use crate::limits::{BACKOFF_MIN, SCAN_INTERVAL};
-use crate::workflow::format::{Command, Operation, Signal};
+use crate::time::Clock;
+use crate::workflow::format::{Command, Operation, Signal, Site};
 use crate::workflow::history::History;
 
 /// Stores a signal. Returns `None` once the workflow has received it, and otherwise why it has not.
@@ -19,18 +20,22 @@ pub(super) async fn send(
     name: &str,
     value: &Value,
 ) -> Result<Option<String>> {
-    let signal = Signal::new(name, encode(value)?);
+    let signal = Signal::new(name, encode(value)?, Some(Clock::System.now()));
     journal.command_open(workflow.clone(), Command::Signal(signal.clone())).await?;
     let deadline = Instant::now() + 2 * SCAN_INTERVAL;
     while Instant::now() < deadline {
         let (_, history) = journal.history(&workflow).await?;
         let has_arrived = history.has_seen(&signal);
-        if has_arrived && history.signals.iter().all(|waiting| waiting.id != signal.id) {
+        if has_arrived && history.signals.iter().all(|(_, waiting)| waiting.id != signal.id) {
             return Ok(None);
         }
         match awaited(&history) {
-            Some(other) if other != name => {
-                return Ok(Some(format!("it waits for {other:?}, not for {name:?}")));
+            Some(site) if !site.awaits_signal(name) => {
+                let other = match site.operation {
+                    Operation::Signal => format!("{:?}", site.name),
+                    _ => printable(&site.name),
+                };
+                return Ok(Some(format!("it waits for {other}, not for {name:?}")));
             }
             Some(_) if has_arrived => {
                 let reason = printable(&journal.entries(&workflow).await?.0.reason);
@@ -43,8 +48,8 @@ pub(super) async fn send(
     Ok(Some("no node has picked it up so far".into()))
 }
 
-fn awaited(history: &History) -> Option<&str> {
+fn awaited(history: &History) -> Option<&Site> {
     let (_, step) = history.steps.last_key_value()?;
-    (step.site.operation == Operation::Signal && step.progress.result.is_none())
-        .then_some(&step.site.name)
+    let is_wait = matches!(step.site.operation, Operation::Signal | Operation::First);
+    (is_wait && step.progress.result.is_none()).then_some(&step.site)
 }

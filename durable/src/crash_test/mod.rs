@@ -1,25 +1,31 @@
-//! Tests a workflow by crashing it at every commit.
+//! Tests workflows and entities by crashing them at every commit.
 
+mod script;
 mod simulation;
 mod store;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::marker::PhantomData;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
-use mobula_actors::Fault;
+use mobula_actors::{Fault, Reply, Wire};
 use serde::Serialize;
 
+use self::script::{Action, Answer};
 use self::simulation::Simulation;
-use crate::codec::{Name, decode, encode};
+use crate::codec::{Name, decode, encode, encode_unbounded};
 use crate::context::Context;
+use crate::entity::Entity;
+use crate::entity::client::read_answer;
+use crate::entity::input::{EntityError, Request};
+use crate::feed::Feed;
 use crate::service::Durable;
 use crate::time::{Millis, millis};
-use crate::workflow::client::WorkflowError;
-use crate::workflow::flow::Workflow;
+use crate::workflow::flow::{Flow, Workflow};
 use crate::workflow::format::{Amounts, Command, Signal, Start};
+use crate::workflow::protocol::WorkflowError;
 
 /// Runs a workflow once without a crash, and then once for each point at which its process can die:
 /// before and after every commit. Time is virtual, so days pass at once; steps should use [mocks](Self::with).
@@ -50,7 +56,7 @@ use crate::workflow::format::{Amounts, Command, Signal, Start};
 #[must_use = "nothing is tested until `run` is called"]
 pub struct CrashTest<W> {
     start: Start,
-    script: Vec<(Millis, Command)>,
+    script: Vec<(Millis, Action)>,
     setups: AssertUnwindSafe<Vec<Box<dyn Fn(Durable) -> Durable + Send + Sync>>>,
     workflow: PhantomData<fn() -> W>,
 }
@@ -65,6 +71,22 @@ pub struct CrashRun<T> {
     pub crash: Option<usize>,
     /// The names of the steps whose bodies have run, including repeats and the steps of children.
     pub steps: Vec<String>,
+    answers: BTreeMap<usize, Answer>,
+    states: HashMap<Name, Vec<u8>>,
+}
+
+/// The workflow of a test that has only entities. It ends at once.
+#[derive(Debug)]
+pub struct NoWorkflow;
+
+impl Workflow for NoWorkflow {
+    const KIND: &'static str = "mobula.nothing";
+    type Input = ();
+    type Output = ();
+
+    async fn run(_: &mut Flow, (): ()) -> Result<(), Fault> {
+        Ok(())
+    }
 }
 
 impl<T> CrashRun<T> {
@@ -72,6 +94,33 @@ impl<T> CrashRun<T> {
     #[must_use]
     pub fn count(&self, step: &str) -> usize {
         self.steps.iter().filter(|name| *name == step).count()
+    }
+
+    /// Returns the stored state of an entity at the end, which is the default if it has stored nothing.
+    #[must_use]
+    pub fn entity<E: Entity>(&self, key: &str) -> E {
+        let state = self.states.get(&Name::new(E::KIND, key));
+        state.map(|state| decode(state).expect("the state can be read")).unwrap_or_default()
+    }
+
+    /// Returns the answer to a [call](CrashTest::call). They are numbered from 0, as they were added.
+    ///
+    /// # Errors
+    /// Fails if the handler has failed, or if the answer is no `A`.
+    ///
+    /// # Panics
+    /// Panics if there is no such call.
+    #[track_caller]
+    pub fn answer<A: Wire>(&self, call: usize) -> Result<A, EntityError> {
+        read_answer(&self.answers.get(&call).expect("the test has such a call").clone()?)
+    }
+}
+
+impl CrashTest<NoWorkflow> {
+    /// Creates a test that begins with [calls](Self::call), [messages](Self::send) or [feeds](Self::feed)
+    /// instead of a workflow.
+    pub fn entities() -> Self {
+        Self::new(())
     }
 }
 
@@ -94,7 +143,7 @@ impl<W: Workflow> CrashTest<W> {
         self.with(Durable::workflow::<C>)
     }
 
-    /// Hosts what `setup` adds: entities, sinks, other workflows, and mocks as [state](Durable::state).
+    /// Hosts what `setup` adds: entities, sinks, projections, other workflows, and mocks as [state](Durable::state).
     /// The commits of all of them are crash points, and an execution ends when their messages and
     /// effects have been handled. `setup` is called for each process, so again after a crash.
     pub fn with(mut self, setup: impl Fn(Durable) -> Durable + Send + Sync + 'static) -> Self {
@@ -103,16 +152,52 @@ impl<W: Workflow> CrashTest<W> {
     }
 
     /// Sends a signal at this time after the start.
-    pub fn signal(mut self, after: Duration, name: &str, value: impl Serialize) -> Self {
-        let signal = Signal::new(name, encode(&value).expect("the signal can be stored"));
-        self.script.push((millis(after), Command::Signal(signal)));
-        self
+    pub fn signal(self, after: Duration, name: &str, value: impl Serialize) -> Self {
+        let value = encode(&value).expect("the signal can be stored");
+        self.add(after, Self::command(&Command::Signal(Signal::new(name, value, None))))
     }
 
     /// Cancels the workflow at this time after the start.
-    pub fn cancel(mut self, after: Duration) -> Self {
-        self.script.push((millis(after), Command::Cancel));
-        self
+    pub fn cancel(self, after: Duration) -> Self {
+        self.add(after, Self::command(&Command::Cancel))
+    }
+
+    /// Sends a message to an entity at this time after the start, exactly once.
+    pub fn send<E: Entity>(self, after: Duration, key: &str, message: E::Msg) -> Self {
+        let message = encode(&message).expect("the message can be stored");
+        self.add(after, Action::Store(Name::new(E::KIND, key), message.into_vec()))
+    }
+
+    /// Calls an entity at this time after the start, [with an idempotency key](crate::EntityRef::call_once)
+    /// and again after a crash. [`CrashRun::answer`] has the answer.
+    pub fn call<E: Entity, A: Wire>(
+        self,
+        after: Duration,
+        key: &str,
+        message: impl FnOnce(Reply<A>) -> E::Msg,
+    ) -> Self {
+        let calls =
+            self.script.iter().filter(|(_, action)| matches!(action, Action::Call(..))).count();
+        let request = Request::new(message, Some(calls.to_string().into()));
+        let request = request.expect("the message can be stored");
+        self.add(after, Action::Call(Name::new(E::KIND, key), request, calls))
+    }
+
+    /// Sends a batch of a [`Feed`] at this time after the start, and again if a crash interrupts it.
+    pub fn feed<E: Entity>(
+        self,
+        after: Duration,
+        feed: &str,
+        batch: impl IntoIterator<Item = (u64, String, E::Msg)>,
+    ) -> Self {
+        let (by_key, _) = Feed::<E>::group(batch).expect("the batch is valid");
+        let batch = by_key.into_iter().map(|(key, items)| (Name::new(E::KIND, &key), items));
+        self.add(after, Action::Feed(feed.to_owned(), batch.collect()))
+    }
+
+    /// Keeps each execution going until this time after the start, so that the timers of entities fire.
+    pub fn wait(self, until: Duration) -> Self {
+        self.add(until, Action::Wait)
     }
 
     /// Passes each execution to `check`, and returns the number of crash points.
@@ -146,10 +231,24 @@ impl<W: Workflow> CrashTest<W> {
         }
     }
 
+    fn add(mut self, after: Duration, action: Action) -> Self {
+        self.script.push((millis(after), action));
+        self
+    }
+
+    fn root() -> Name {
+        Name::new(W::KIND, "test")
+    }
+
+    fn command(command: &Command) -> Action {
+        Action::Store(Self::root(), encode_unbounded(command).expect("a command can be stored"))
+    }
+
     async fn execute(&self, mut crash_at: Option<usize>) -> Result<CrashRun<W::Output>, Fault> {
         let start = Command::Start(Start::new(self.start.input.clone(), self.start.budget.clone()));
-        let script = std::iter::once((0, start)).chain(self.script.clone()).collect();
-        let mut simulation = Simulation::new(Name::new(W::KIND, "test"), script).await?;
+        let script =
+            std::iter::once((0, Self::command(&start))).chain(self.script.clone()).collect();
+        let mut simulation = Simulation::new(Self::root(), script).await?;
         let mut crash = None;
         let result = loop {
             let empty = Durable::new(simulation.journal.clone());
@@ -165,7 +264,13 @@ impl<W: Workflow> CrashTest<W> {
             }
         };
         let steps = simulation.executed.lock().iter().map(|step| step.name.clone()).collect();
-        Ok(CrashRun { result, crash, steps })
+        Ok(CrashRun {
+            result,
+            crash,
+            steps,
+            answers: simulation.answers,
+            states: simulation.states,
+        })
     }
 }
 

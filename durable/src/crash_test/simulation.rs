@@ -1,5 +1,6 @@
 //! One execution of a workflow in virtual time, with at most one crash.
 
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,16 +9,18 @@ use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
 use tokio::time::{Instant, sleep};
 
+use super::script::{Action, Answer, Process, not_hosted};
 use super::store::Crashing;
 use crate::codec::Name;
 use crate::context::Context;
-use crate::host::Host;
-use crate::journal::Journal;
+use crate::host::{Host, projections};
+use crate::journal::{Journal, Outgoing};
+use crate::run::Records;
 use crate::runtime::Runtime;
 use crate::status::Status;
 use crate::store::sql;
 use crate::time::{Clock, Millis, duration};
-use crate::workflow::format::{Command, StepResult};
+use crate::workflow::format::StepResult;
 
 const TICK: Duration = Duration::from_millis(500);
 /// The number of ticks after which a workflow is taken to run forever. Sleeping takes none.
@@ -36,16 +39,20 @@ pub(super) struct Simulation {
     pub(super) executed: Arc<Mutex<Vec<Executed>>>,
     root: Name,
     clock: Clock,
-    /// The commands that are still to be sent, the earliest last.
-    script: Vec<(Millis, Command)>,
+    /// What is still to be sent, the earliest last.
+    script: Vec<(Millis, Action)>,
+    pub(super) answers: BTreeMap<usize, Answer>,
+    /// The encoded states of the entities at the end.
+    pub(super) states: HashMap<Name, Vec<u8>>,
 }
 
 impl Simulation {
-    pub(super) async fn new(root: Name, mut script: Vec<(Millis, Command)>) -> Result<Self, Fault> {
+    pub(super) async fn new(root: Name, mut script: Vec<(Millis, Action)>) -> Result<Self, Fault> {
         script.sort_by_key(|(at, _)| *at);
         script.reverse();
         let (journal, clock) = (Journal::memory().await?, Clock::Virtual(Instant::now()));
-        Ok(Self { journal, executed: Arc::default(), root, clock, script })
+        let (executed, answers, states) = Default::default();
+        Ok(Self { journal, executed, root, clock, script, answers, states })
     }
 
     /// Runs one process until the workflow ends. Returns `None` if the process crashes first.
@@ -56,10 +63,11 @@ impl Simulation {
         crash_at: Option<usize>,
     ) -> Result<Option<StepResult>, Fault> {
         let store = Crashing::new(self.journal.store.clone(), crash_at);
-        let runtime = self.runtime(store.clone(), context);
+        let runtime = self.runtime(store.clone(), context, hosts);
         hosts.iter().try_for_each(|host| host.start(&runtime, None))?;
         for _ in 0..TICKS_MAX {
-            self.tick(&runtime, hosts).await?;
+            self.play(Process { hosts, store: &store }).await?;
+            tick(&runtime, hosts).await;
             if store.has_crashed() {
                 hosts.iter().for_each(|host| host.abort());
                 return Ok(None);
@@ -69,6 +77,7 @@ impl Simulation {
             }
             self.settle().await?;
             if let Some(result) = self.result().await? {
+                self.read_states(&runtime, hosts).await?;
                 return Ok(Some(result));
             }
             if hosts.iter().all(|host| host.active() == 0) {
@@ -78,10 +87,16 @@ impl Simulation {
         Err(Fault::new("the workflow does not end"))
     }
 
-    fn runtime(&self, store: Arc<Crashing>, context: Context) -> Arc<Runtime> {
+    fn runtime(
+        &self,
+        store: Arc<Crashing>,
+        context: Context,
+        hosts: &[Arc<dyn Host>],
+    ) -> Arc<Runtime> {
         let (mut journal, executed) = (self.journal.clone(), self.executed.clone());
         journal.store = store;
         let mut runtime = Runtime::new(journal, context, self.clock);
+        runtime.projections = projections(hosts);
         runtime.step_observer = Some(Box::new(move |workflow, step, name, output| {
             let (workflow, name) = (workflow.clone(), name.to_owned());
             executed.lock().push(Executed {
@@ -94,16 +109,42 @@ impl Simulation {
         Arc::new(runtime)
     }
 
-    async fn tick(&mut self, runtime: &Runtime, hosts: &[Arc<dyn Host>]) -> Result<(), Fault> {
-        while let Some((_, command)) = self.script.pop_if(|(at, _)| *at <= self.clock.now()) {
-            self.journal.command(self.root.clone(), &command).await?;
+    /// Sends what is due. What a crash interrupts stays in the script.
+    async fn play(&mut self, process: Process<'_>) -> Result<(), Fault> {
+        while let Some((_, action)) = self.script.last().filter(|(at, _)| *at <= self.clock.now()) {
+            match action {
+                Action::Store(to, content) => {
+                    let message = Outgoing::now(to.clone(), content.clone());
+                    self.journal.execute(vec![self.journal.insert(&message)]).await?;
+                }
+                Action::Call(entity, request, position) => {
+                    let Some(answer) = process.call(entity, request).await? else { break };
+                    self.answers.insert(*position, answer);
+                }
+                Action::Feed(feed, batch) => {
+                    let Some(()) = process.feed(feed, batch).await? else { break };
+                }
+                Action::Wait => {}
+            }
+            self.script.pop();
         }
+        Ok(())
+    }
+
+    async fn read_states(
+        &mut self,
+        runtime: &Runtime,
+        hosts: &[Arc<dyn Host>],
+    ) -> Result<(), Fault> {
         for host in hosts {
-            for name in runtime.due(host.kind()).await {
-                host.wake(&name);
+            let names = sql!("SELECT kind, name FROM mobula_actor WHERE kind = $1", host.kind());
+            let names: Vec<_> =
+                self.journal.select(names, |row| Ok(Name::new(row.text(0)?, row.text(1)?))).await?;
+            for name in &names {
+                let Some(records) = Records::find(runtime, name).await else { continue };
+                self.states.extend(host.stored_state(records).await.map(|it| (name.clone(), it)));
             }
         }
-        sleep(TICK).await;
         Ok(())
     }
 
@@ -111,7 +152,11 @@ impl Simulation {
     async fn result(&self) -> Result<Option<StepResult>, Fault> {
         let due =
             sql!("SELECT id FROM mobula_message WHERE due_at <= $1 LIMIT 1", self.clock.now());
-        let has_backlog = !self.journal.store.read(due).await?.is_empty();
+        // A command after the end of the workflow would change nothing.
+        let is_for_others =
+            |action: &Action| !matches!(action, Action::Store(to, _) if *to == self.root);
+        let has_backlog = !self.journal.store.read(due).await?.is_empty()
+            || self.script.iter().any(|(_, action)| is_for_others(action));
         let end = self.journal.history(&self.root).await?.1.end;
         Ok(end.filter(|_| !has_backlog).map(|(result, _)| result))
     }
@@ -149,9 +194,7 @@ impl Simulation {
         if let Some((kind, _)) =
             work.iter().find(|(kind, _)| hosts.iter().all(|host| host.kind() != kind))
         {
-            return Err(Fault::new(format!(
-                "{kind} is not hosted: add it with `CrashTest::child` or `CrashTest::with`"
-            )));
+            return Err(not_hosted(kind));
         }
         let times =
             work.iter().filter_map(|(_, at)| *at).chain(self.script.last().map(|(at, _)| *at));
@@ -161,4 +204,13 @@ impl Simulation {
         tokio::time::advance(duration(next - self.clock.now())).await;
         Ok(())
     }
+}
+
+async fn tick(runtime: &Runtime, hosts: &[Arc<dyn Host>]) {
+    for host in hosts {
+        for name in runtime.due(host.kind()).await {
+            host.wake(&name);
+        }
+    }
+    sleep(TICK).await;
 }

@@ -1,9 +1,13 @@
 //! Entities: actors with a permanent name, whose state is the result of their stored events.
 
+pub(crate) mod answers;
+pub(crate) mod client;
+pub(crate) mod events;
 mod fields;
+pub(crate) mod input;
 mod retries;
 pub(crate) mod runner;
-mod state;
+pub(crate) mod state;
 
 use std::fmt;
 use std::sync::Arc;
@@ -77,6 +81,9 @@ pub trait Entity: Default + Wire + Sync {
     /// Whether events are kept after two snapshots have covered them. With all events, the state can
     /// be rebuilt even if its type changes completely.
     const KEEP_EVENTS: bool = false;
+    /// How long the answer to a request with an [idempotency key](crate::EntityRef::call_once) is kept at
+    /// least (default 24 hours). After that, a repeat counts as a new request.
+    const KEEP_ANSWERS: Duration = Duration::from_hours(24);
     /// How long a stored message or timer whose handler fails is retried before it is set aside (default
     /// 90 s). The later stored messages of the entity wait meanwhile, but calls are answered.
     const RETRY_FOR: Duration = RETRY_FOR_DEFAULT;
@@ -152,6 +159,10 @@ impl<E: Entity> Tx<E> {
 
     /// Answers a call once the events of this message and all earlier ones are on disk.
     pub fn reply<T: Send + 'static>(&mut self, reply: Reply<T>, value: T) {
+        if reply.is_detached() {
+            // The answer becomes part of the commit.
+            return reply.send(value);
+        }
         self.answers.push(Box::new(move || reply.send(value)));
     }
 

@@ -4,45 +4,28 @@ use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
 use futures::future::BoxFuture;
-use mobula_actors::{Fault, Protocol, Reply, wire};
+use mobula_actors::wire::{self, detached};
+use mobula_actors::{CallError, Fault, Lost, Reply, Why};
 use mobula_keyed::limits::VIEW_INTERVAL;
 use mobula_keyed::sharding::{Event, Inbox};
-use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
+use super::answers::{Answers, StoredAnswer};
+use super::events::Followers;
+use super::input::{EntityError, Input, Request};
 use super::retries::Retries;
 use super::state::{Record, State};
 use super::{Answer, Entity, Tx};
 use crate::codec::{decode, encode};
-use crate::error::{JournalError, catch_panic};
+use crate::error::{JournalError, catch_panic, storable};
 use crate::host::{Behaviour, stuck};
 use crate::journal::ONE_MORE_ATTEMPT;
-use crate::limits::{BATCH_MESSAGES_MAX, GROUP_BYTES, TRANSACTION_BYTES_MAX};
+use crate::limits::{BATCH_MESSAGES_MAX, GROUP_BYTES, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::run::{Halt, Run, Stored};
 use crate::sink;
 use crate::status::Condition;
 use crate::store::sql;
 use crate::time::Millis;
-
-/// The index of [`Input::Message`].
-pub(crate) const MESSAGE_VARIANT: u8 = 0;
-
-/// What the host of an entity receives.
-#[derive(Serialize, Deserialize)]
-pub(crate) enum Input<M> {
-    Message(M),
-    /// Encoded messages with their offsets in a feed.
-    Feed {
-        feed: String,
-        items: Vec<(u64, ByteBuf)>,
-        reply: Reply<Result<(), (u64, String)>>,
-    },
-    Erase(Reply<()>),
-}
-
-impl<M: Protocol> Protocol for Input<M> {
-    const NAME: &'static str = M::NAME;
-}
 
 pub(crate) struct Entities<E>(pub(crate) PhantomData<E>);
 
@@ -55,12 +38,19 @@ impl<E: Entity> Behaviour for Entities<E> {
         inbox: &'a Inbox<Self::Msg>,
     ) -> BoxFuture<'a, Result<(), Halt>> {
         Box::pin(async move {
-            let state = State::<E>::load(run).await?;
+            let state = State::<E>::load(run.records()).await?;
             run.set_condition(Condition::IDLE);
             run.flush().await;
             let next_due = run.had_messages.then_some(0);
-            let (batch, retries) = Default::default();
-            Active { run, state, batch, next_due, retries }.serve(inbox).await
+            let (batch, retries, followers) = Default::default();
+            Active { run, state, batch, next_due, retries, followers }.serve(inbox).await
+        })
+    }
+
+    #[cfg(feature = "test-util")]
+    fn stored_state<'a>(&self, records: crate::run::Records<'a>) -> BoxFuture<'a, Option<Vec<u8>>> {
+        Box::pin(async move {
+            crate::codec::encode_unbounded(&State::<E>::load(records).await.ok()?.entity).ok()
         })
     }
 
@@ -91,16 +81,18 @@ struct Active<'a, E> {
     /// When to look at the stored messages again.
     next_due: Option<Millis>,
     retries: Retries,
+    followers: Followers,
 }
 
-/// The fault of a handler harms only its message.
-type Handled = Result<Result<(), Fault>, Halt>;
+/// The encoded answer to a [`Request`], if there is one. The fault of a handler harms only its message.
+type Handled = Result<Result<Option<ByteBuf>, Fault>, Halt>;
 
 /// The handled messages that are not committed yet.
 #[derive(Default)]
 struct Batch {
     record: Record,
     answers: Vec<Answer>,
+    stored_answers: Answers,
     cancelled_timers: Vec<String>,
     /// The number of effects for each kind of sink.
     emitted: BTreeMap<String, u64>,
@@ -141,7 +133,11 @@ impl<E: Entity> Active<'_, E> {
     async fn commit(&mut self) -> Result<Option<Reply<()>>, Halt> {
         let Batch { mut record, answers, must_commit, erase, .. } = std::mem::take(&mut self.batch);
         if must_commit || !record.events.is_empty() || self.run.has_staged() {
+            if !record.events.is_empty() {
+                self.run.notify_projections();
+            }
             self.state.commit(self.run, &mut record).await?;
+            self.followers.publish(self.run.sequence, record.events);
         }
         answers.into_iter().for_each(|answer| answer());
         tokio::task::coop::consume_budget().await;
@@ -156,8 +152,8 @@ impl<E: Entity> Active<'_, E> {
         for _ in 0..BATCH_MESSAGES_MAX {
             match first.take().or_else(|| inbox.try_next()) {
                 Some(Input::Message(message)) => {
-                    if let Err(fault) = self.handle(message).await? {
-                        tracing::warn!(target: "mobula::durable", kind = E::KIND, name = self.run.name.name, %fault, "a message failed and has no effect");
+                    if let Err(fault) = self.handle(message, None).await? {
+                        self.warn_of(&fault);
                     }
                 }
                 Some(Input::Feed { feed, items, reply }) => {
@@ -165,6 +161,11 @@ impl<E: Entity> Active<'_, E> {
                     self.batch.answers.push(Box::new(move || reply.send(result)));
                 }
                 Some(Input::Erase(reply)) => self.batch.erase = Some(reply),
+                Some(Input::Request(request, reply)) => {
+                    let result = Box::pin(self.handle_request(request)).await?;
+                    self.batch.answers.push(Box::new(move || reply.send(result)));
+                }
+                Some(Input::Events(after, reply)) => self.followers.add(self.run, after, reply),
                 None => break,
             }
             if self.batch.bytes >= GROUP_BYTES || self.batch.erase.is_some() {
@@ -172,6 +173,48 @@ impl<E: Entity> Active<'_, E> {
             }
         }
         Ok(())
+    }
+
+    async fn handle_request(
+        &mut self,
+        Request { message, id }: Request,
+    ) -> Result<Result<ByteBuf, EntityError>, Halt> {
+        let unanswered = CallError::Unknown(Lost::Dropped).into();
+        if let Some(id) = &id {
+            match self.batch.stored_answers.find(self.run, &id.key).await {
+                Ok(None) => {}
+                Ok(Some(StoredAnswer { fingerprint, answer })) if fingerprint == id.fingerprint => {
+                    return Ok(answer.ok_or(unanswered));
+                }
+                Ok(Some(_)) => return Ok(Err(EntityError::KeyReused)),
+                Err(error) => {
+                    return Ok(
+                        Err(CallError::Unknown(Lost::Undecodable(error.to_string())).into()),
+                    );
+                }
+            }
+        }
+        let answer = match detached::receive(|| decode(&message)) {
+            (Ok(message), pending) => match self.handle(message, pending).await? {
+                Ok(answer) => answer,
+                Err(fault) => {
+                    self.warn_of(&fault);
+                    return Ok(Err(EntityError::Failed(storable(&fault.to_string()))));
+                }
+            },
+            (Err(error), _) => {
+                let why = Why::Incompatible(format!("for its receiver, the message is {error}"));
+                return Ok(Err(CallError::Rejected(why).into()));
+            }
+        };
+        if let Some(id) = id {
+            self.batch.stored_answers.stage(self.run, id, answer.clone(), E::KEEP_ANSWERS)?;
+        }
+        Ok(answer.ok_or(unanswered))
+    }
+
+    fn warn_of(&self, fault: &Fault) {
+        tracing::warn!(target: "mobula::durable", kind = E::KIND, name = self.run.name.name, %fault, "a message failed and has no effect");
     }
 
     async fn handle_feed(
@@ -241,14 +284,18 @@ impl<E: Entity> Active<'_, E> {
 
     async fn handle_decoded(&mut self, message: Result<E::Msg, JournalError>) -> Handled {
         match message {
-            Ok(message) => self.handle(message).await,
+            Ok(message) => self.handle(message, None).await,
             Err(error) => Ok(Err(error.into())),
         }
     }
 
-    async fn handle(&mut self, message: E::Msg) -> Handled {
+    async fn handle(&mut self, message: E::Msg, pending: Option<detached::Answer>) -> Handled {
         let (mut tx, events, bytes) = match self.run_handler(message).await {
             Ok(handled) => handled,
+            Err(fault) => return Ok(Err(fault)),
+        };
+        let answer = match pending.map_or(Ok(None), take_answer) {
+            Ok(answer) => answer,
             Err(fault) => return Ok(Err(fault)),
         };
         let (entity, decoded) = (&mut self.state.entity, std::mem::take(&mut tx.events));
@@ -258,10 +305,10 @@ impl<E: Entity> Active<'_, E> {
             self.state = Box::pin(State::load_with(self.run, &self.batch.record)).await?;
             return Ok(Err(Fault::permanent(format!("`apply` {panic}"))));
         }
-        self.batch.bytes += bytes;
+        self.batch.bytes += bytes + answer.as_ref().map_or(0, |answer| answer.len());
         self.batch.record.events.extend(events);
         self.accept(tx);
-        Ok(Ok(()))
+        Ok(Ok(answer))
     }
 
     /// Returns what the handler wants, its encoded events, and the size of all that it stores.
@@ -307,6 +354,16 @@ impl<E: Entity> Active<'_, E> {
         }
         self.batch.answers.extend(tx.answers);
         self.batch.must_commit |= tx.must_commit;
+    }
+}
+
+fn take_answer(mut pending: detached::Answer) -> Result<Option<ByteBuf>, Fault> {
+    match pending.take().transpose().map_err(Fault::new)? {
+        Some(answer) if answer.len() > VALUE_BYTES_MAX => Err(Fault::new(format!(
+            "its answer has {} bytes; the limit is {VALUE_BYTES_MAX}",
+            answer.len()
+        ))),
+        answer => Ok(answer.map(ByteBuf::from)),
     }
 }
 

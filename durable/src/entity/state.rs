@@ -11,7 +11,7 @@ use super::fields::{self, Fields};
 use crate::codec::{Slot, decode, encode_unbounded};
 use crate::error::{JournalError, Result};
 use crate::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_EVENTS};
-use crate::run::{Halt, Run};
+use crate::run::{Halt, Records, Run};
 use crate::store::sql;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -27,8 +27,8 @@ pub(super) struct Record {
 
 /// An entity in memory, and the content of its snapshots.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct State<E> {
-    pub(super) entity: E,
+pub(crate) struct State<E> {
+    pub(crate) entity: E,
     pub(super) offsets: BTreeMap<String, u64>,
     /// The fields that the state has had in any code since the last snapshot. A field that is derived
     /// from old events appears nowhere else.
@@ -60,12 +60,12 @@ impl Log {
 }
 
 impl<E: Entity> State<E> {
-    pub(super) async fn load(run: &Run) -> Result<Self, Halt> {
-        if run.sequence == 0 {
+    pub(crate) async fn load(records: Records<'_>) -> Result<Self, Halt> {
+        if records.sequence == 0 {
             return Ok(Self::default());
         }
-        let (mut state, skipped) = Self::from_snapshot(run).await?;
-        match (run.replay(state.log.snapshot, |record| state.replay(&record)).await, skipped) {
+        let (mut state, skipped) = Self::from_snapshot(records).await?;
+        match (state.catch_up(records, state.log.snapshot).await, skipped) {
             (Err(Halt::Stuck(reason)), Some(skipped)) => {
                 Err(Halt::Stuck(format!("{skipped}, and {reason}")))
             }
@@ -73,9 +73,14 @@ impl<E: Entity> State<E> {
         }
     }
 
+    /// Applies the records after the number `after`.
+    pub(crate) async fn catch_up(&mut self, records: Records<'_>, after: i64) -> Result<(), Halt> {
+        records.replay(after, |record| self.replay(&record)).await
+    }
+
     /// Like [`load`](Self::load), and applies a record that has not been committed yet.
     pub(super) async fn load_with(run: &Run, record: &Record) -> Result<Self, Halt> {
-        let mut state = Self::load(run).await?;
+        let mut state = Self::load(run.records()).await?;
         state.apply(record)?;
         Ok(state)
     }
@@ -98,17 +103,18 @@ impl<E: Entity> State<E> {
     }
 
     /// Returns the latest snapshot that can be read, and what is wrong with a later one.
-    async fn from_snapshot(run: &Run) -> Result<(Self, Option<String>)> {
+    async fn from_snapshot(records: Records<'_>) -> Result<(Self, Option<String>)> {
         let query = sql!(
-            "SELECT sequence, body FROM mobula_snapshot WHERE actor = $1 ORDER BY sequence DESC",
-            run.id
+            "SELECT sequence, body FROM mobula_snapshot WHERE actor = $1 AND sequence <= $2 ORDER BY sequence DESC",
+            records.id,
+            records.sequence,
         );
         let mut skipped = None;
-        for row in run.runtime.committer.read(query).await {
+        for row in records.runtime.committer.read(query).await {
             let (snapshot, body) = (row.integer(0)?, row.bytes(1)?);
             let log = Log { snapshot, snapshot_bytes: body.len(), ..Log::default() };
             let content =
-                run.runtime.journal.sealer.unseal(&run.name, Slot::Snapshot(snapshot), body);
+                records.runtime.journal.sealer.unseal(records.name, Slot::Snapshot(snapshot), body);
             let decode = |content: Cow<'_, [u8]>| {
                 decode::<Self>(&content).map(|state| (fields::lost(&content, &state), state))
             };
@@ -117,7 +123,7 @@ impl<E: Entity> State<E> {
                     return Ok((Self { log: Log { lost, ..log }, ..state }, skipped));
                 }
                 Err(error) => {
-                    tracing::warn!(target: "mobula::durable", kind = E::KIND, name = run.name.name, %error, "a snapshot is skipped");
+                    tracing::warn!(target: "mobula::durable", kind = E::KIND, name = records.name.name, %error, "a snapshot is skipped");
                     skipped = Some(format!("snapshot {snapshot} cannot be read: {error}"));
                 }
             }

@@ -57,7 +57,7 @@ impl Outgoing {
 impl Journal {
     /// Runs statements in one transaction, without retries.
     pub(crate) async fn execute(&self, statements: Vec<Statement>) -> Result<Vec<Vec<Row>>> {
-        Ok(self.store.write(Arc::new(Batch { commits: Vec::new(), statements })).await?.rows)
+        Ok(self.store.write(Arc::new(Batch { statements, ..Batch::default() })).await?.rows)
     }
 
     /// Like `execute`, for a change that running nodes have to notice.

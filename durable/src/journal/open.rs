@@ -73,7 +73,7 @@ impl Journal {
         self.migrate().await.map(drop)
     }
 
-    async fn format(&self) -> Result<u32> {
+    pub(crate) async fn format(&self) -> Result<u32> {
         match self.meta("format").await?.and_then(|format| format.parse().ok()) {
             Some(known @ 1..=FORMAT) => Ok(known),
             Some(found @ 1..) => Err(JournalError::Format { found, supported: FORMAT }),

@@ -5,16 +5,21 @@ use crate::store::{Statement, sql};
 
 /// Selects the next records of an actor after the number `after`.
 pub(crate) fn records(actor: i64, after: i64) -> Statement {
+    some_records(actor, after, 512)
+}
+
+pub(crate) fn some_records(actor: i64, after: i64, limit: i64) -> Statement {
     sql!(
-        "SELECT sequence, body FROM mobula_record WHERE actor = $1 AND sequence > $2 ORDER BY sequence LIMIT 512",
+        "SELECT sequence, body FROM mobula_record WHERE actor = $1 AND sequence > $2 ORDER BY sequence LIMIT $3",
         actor,
-        after
+        after,
+        limit,
     )
 }
 
 /// Deletes everything about an actor. The first statement fences a run that is still active, and
 /// returns a row if the actor exists.
-pub(crate) fn erase(actor: &Name) -> Vec<Statement> {
+pub(crate) fn erase(actor: &Name, format: u32) -> Vec<Statement> {
     let statements = [
         "UPDATE mobula_actor SET run = 0 WHERE kind = $1 AND name = $2 RETURNING id",
         "DELETE FROM mobula_record WHERE actor = (SELECT id FROM mobula_actor WHERE kind = $1 AND name = $2)",
@@ -22,5 +27,19 @@ pub(crate) fn erase(actor: &Name) -> Vec<Statement> {
         "DELETE FROM mobula_message WHERE kind = $1 AND name = $2",
         "DELETE FROM mobula_actor WHERE kind = $1 AND name = $2",
     ];
-    statements.map(|sql| sql!(sql, &*actor.kind, &*actor.name)).into()
+    let (kind, name) = (&*actor.kind, &*actor.name);
+    let mut statements = Vec::from(statements.map(|sql| sql!(sql, kind, name)));
+    if format >= 3 {
+        statements.extend([
+            sql!("DELETE FROM mobula_answer WHERE kind = $1 AND name = $2", kind, name),
+            sql!("UPDATE mobula_projected SET sequence = -1, erasures = erasures + 1 WHERE kind = $1 AND name = $2", kind, name),
+            // A projection does not read the bodies of its messages.
+            sql!(
+                "INSERT INTO mobula_message (kind, name, due_at, body)
+                 SELECT projection, name, 0, $3 FROM mobula_projected WHERE kind = $1 AND name = $2",
+                kind, name, Vec::new(),
+            ),
+        ]);
+    }
+    statements
 }

@@ -9,13 +9,16 @@ use crate::store::{Statement, Value, sql};
 /// How a table is copied. The query starts with the columns by which it is paged, which are not
 /// inserted: the target numbers its actors and messages itself.
 struct Table {
+    /// The first format that has it.
+    since: u32,
     keys: usize,
     select: &'static str,
     insert: &'static str,
 }
 
-const TABLES: [Table; 5] = [
+const TABLES: [Table; 6] = [
     Table {
+        since: 1,
         keys: 1,
         select: "SELECT id, kind, name, status, reason, changed_at, wake_at FROM mobula_actor
                  WHERE id > $1 ORDER BY id LIMIT 1000",
@@ -23,18 +26,21 @@ const TABLES: [Table; 5] = [
                  VALUES ($1, $2, $3, $4, $5, $6)",
     },
     Table {
+        since: 1,
         keys: 2,
         select: "SELECT actor, sequence, kind, name, sequence, body FROM mobula_record JOIN mobula_actor ON id = actor
                  WHERE (actor, sequence) > ($1, $2) ORDER BY 1, 2 LIMIT 1000",
         insert: "INSERT INTO mobula_record SELECT id, $3, $4 FROM mobula_actor WHERE kind = $1 AND name = $2",
     },
     Table {
+        since: 1,
         keys: 2,
         select: "SELECT actor, sequence, kind, name, sequence, body FROM mobula_snapshot JOIN mobula_actor ON id = actor
                  WHERE (actor, sequence) > ($1, $2) ORDER BY 1, 2 LIMIT 16",
         insert: "INSERT INTO mobula_snapshot SELECT id, $3, $4 FROM mobula_actor WHERE kind = $1 AND name = $2",
     },
     Table {
+        since: 1,
         keys: 1,
         select: "SELECT id, kind, name, timer, due_at, error, body FROM mobula_message
                  WHERE id > $1 ORDER BY id LIMIT 1000",
@@ -42,9 +48,18 @@ const TABLES: [Table; 5] = [
                  VALUES ($1, $2, $3, $4, $5, $6)",
     },
     Table {
+        since: 1,
         keys: 0,
         select: "SELECT kind, name, next_offset FROM mobula_feed",
         insert: "INSERT INTO mobula_feed VALUES ($1, $2, $3)",
+    },
+    Table {
+        since: 3,
+        keys: 1,
+        select: "SELECT id, kind, name, request, expires_at, body FROM mobula_answer
+                 WHERE id > $1 ORDER BY id LIMIT 1000",
+        insert: "INSERT INTO mobula_answer (kind, name, request, expires_at, body)
+                 VALUES ($1, $2, $3, $4, $5)",
     },
 ];
 
@@ -70,7 +85,7 @@ impl Journal {
     }
 
     /// Copies everything into an empty journal with the same key, and returns the number of rows. No
-    /// node may use either journal in the meantime.
+    /// node may use either journal in the meantime. Projections are then built again.
     ///
     /// # Errors
     /// Fails if the target is not empty or has another key, or if a node uses an SQLite file.
@@ -89,8 +104,9 @@ impl Journal {
         }
         let _locks = (self.lock().await?, target.lock().await?);
         target.execute(vec![sql!("INSERT INTO mobula_meta VALUES ('incomplete', '')")]).await?;
-        let mut rows = 0;
-        for table in &TABLES {
+        target.migrate().await?;
+        let (format, mut rows) = (self.format().await?, 0);
+        for table in TABLES.iter().filter(|table| table.since <= format) {
             rows += self.copy_table(table, target).await?;
         }
         target.execute(vec![sql!("DELETE FROM mobula_meta WHERE name = 'incomplete'")]).await?;

@@ -3,7 +3,7 @@
 use serde::de::DeserializeOwned;
 
 use super::Run;
-use crate::codec::Slot;
+use crate::codec::{Name, Slot};
 use crate::error::{Result, storable};
 use crate::journal::Outgoing;
 use crate::limits::BATCH_MESSAGES_MAX;
@@ -44,6 +44,14 @@ impl Run {
         self.stage(self.runtime.journal.insert(&message));
         if message.due_at <= self.runtime.clock.horizon() {
             self.receivers.push(message.to);
+        }
+    }
+
+    /// Tells the projections of this entity that it has new events.
+    pub(crate) fn notify_projections(&mut self) {
+        let projections = self.runtime.projections.get(&*self.name.kind).cloned();
+        for kind in projections.into_iter().flatten() {
+            self.send(Outgoing::now(Name { kind, name: self.name.name.clone() }, Vec::new()));
         }
     }
 

@@ -5,21 +5,22 @@
 //! commits of an actor therefore form one sequence in which each has seen all earlier ones.
 
 mod messages;
+mod records;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_keyed::sharding::Inbox;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 pub(crate) use self::messages::Stored;
+pub(crate) use self::records::Records;
 use crate::codec::{Name, Slot, encode_unbounded, random};
 use crate::error::{JournalError, Result};
 use crate::journal::queries;
 use crate::runtime::Runtime;
 use crate::status::{Condition, Status};
-use crate::store::{Commit, Row, Statement, sql};
+use crate::store::{Commit, FORMAT, Row, Statement, sql};
 
 /// The pause before another attempt to take an actor that a living node still runs.
 const HANDOVER_PAUSE: Duration = Duration::from_millis(100);
@@ -90,36 +91,8 @@ impl Run {
         if self.runtime.committer.read(query).await.is_empty() { Err(Halt::Fenced) } else { Ok(()) }
     }
 
-    /// Passes the records after the number `after` to `apply`.
-    pub(crate) async fn replay<R: DeserializeOwned>(
-        &self,
-        mut after: i64,
-        mut apply: impl FnMut(R) -> Result<()>,
-    ) -> Result<(), Halt> {
-        let stuck = |sequence, why: &dyn std::fmt::Display| {
-            Halt::Stuck(format!(
-                "record {sequence} cannot be read: {why}\ndeploy code that reads it, or restore a backup"
-            ))
-        };
-        while after < self.sequence {
-            let rows = self.runtime.committer.read(queries::records(self.id, after)).await;
-            if rows.is_empty() {
-                return Err(Halt::Fenced);
-            }
-            for row in rows {
-                after += 1;
-                if row.integer(0)? != after {
-                    return Err(stuck(after, &"it is missing"));
-                }
-                let record = self.runtime.journal.sealer.open(
-                    &self.name,
-                    Slot::Record(after),
-                    row.bytes(1)?,
-                );
-                record.and_then(&mut apply).map_err(|error| stuck(after, &error))?;
-            }
-        }
-        Ok(())
+    pub(crate) fn records(&self) -> Records<'_> {
+        Records { runtime: &self.runtime, name: &self.name, id: self.id, sequence: self.sequence }
     }
 
     pub(crate) fn stage(&mut self, statement: Statement) {
@@ -176,7 +149,7 @@ impl Run {
 
     /// Deletes the actor, unless this run is fenced.
     pub(crate) async fn erase(&mut self) -> Result<(), Halt> {
-        self.staged = queries::erase(&self.name);
+        self.staged = queries::erase(&self.name, FORMAT);
         self.commit(&()).await
     }
 

@@ -32,7 +32,9 @@ use crate::entity::runner::Entities;
 use crate::host::{Host, host};
 use crate::journal::Journal;
 use crate::limits::SINK_BACKLOG_DEFAULT;
-use crate::runtime::label;
+use crate::projection::Projection;
+use crate::projection::runner::Projector;
+use crate::runtime::{label, projection_kind};
 use crate::sink::delivery::Sink;
 use crate::sink::{self, Effect};
 use crate::time::Clock;
@@ -120,6 +122,15 @@ impl Durable {
         let deliver = move |effect| Box::pin(deliver(effect)) as _;
         let sink = Sink { deliver: Arc::new(deliver), concurrency: concurrency.max(1) };
         self.hosts.push(host(&sink::kind(name), sink));
+        self
+    }
+
+    /// Keeps a [`Projection`] up to date, for up to 16 entities at a time on each node that has it.
+    ///
+    /// Give it to every node that hosts its entities. Changes on other nodes are found only by searching
+    /// all entities, which takes seconds or longer.
+    pub fn projection<P: Projection>(mut self, projection: P) -> Self {
+        self.hosts.push(host(&projection_kind(P::NAME), Projector::new(projection)));
         self
     }
 
@@ -248,7 +259,7 @@ impl Extension for Durable {
         let Some(node) = node else { return Vec::new() };
         // Of the nodes with a kind, only the owner of the name reads the journal.
         let owns = |kind| Directory::of(&node, &label(kind)).owns(shard_of(name));
-        let hosts = self.hosts.iter().filter(|host| owns(host.kind()));
+        let hosts = self.hosts.iter().filter(|host| host.projects().is_none() && owns(host.kind()));
         let reads: Vec<_> =
             hosts.map(|host| details::tables(&self.journal, &**host, name)).collect();
         let tables = tokio::time::timeout(status::LIST_TIMEOUT, join_all(reads)).await;

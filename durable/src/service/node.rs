@@ -11,12 +11,13 @@ use super::Durable;
 use super::protocol::{DurableMsg, Request};
 use super::started::JOURNAL_LABEL;
 use crate::entity::Entity;
-use crate::entity::runner::{Input, MESSAGE_VARIANT};
+use crate::entity::client::EntityRef;
+use crate::entity::input::{Input, MESSAGE_VARIANT};
 use crate::limits::{BACKOFF_MIN, REQUEST_TIMEOUT};
+use crate::request;
 use crate::runtime::label;
 use crate::workflow::client::WorkflowRef;
 use crate::workflow::flow::Workflow;
-use crate::{feed, request};
 
 /// Adds entities and workflows to a [`Node`], which need not host them. Keys and ids have at most 255
 /// bytes and no NUL. All methods panic if the node was created by [`Node::local`].
@@ -83,7 +84,7 @@ impl DurableNode for Node {
     }
 
     async fn erase<E: Entity>(&self, key: &str) -> Result<(), CallError> {
-        request::call(&feed::inputs_of::<E>(self, key), Input::Erase).await
+        request::call(&EntityRef::<E>::new(self, key).inputs, Input::Erase).await
     }
 }
 

@@ -16,11 +16,13 @@ use crate::changes::Changes;
 use crate::context::Context;
 use crate::exclusive::Authority;
 use crate::host::Host;
+use crate::projection::sweep::Sweeper;
 use crate::runtime::{Runtime, label};
+use crate::sink::KIND_PREFIX;
 use crate::store::sql;
 use crate::tree::Trees;
 use crate::witness::Witness;
-use crate::{sink_names, upkeep, waker};
+use crate::{host, upkeep, waker};
 
 /// The start of the label that names the journal of a node.
 pub(super) const JOURNAL_LABEL: &str = "journal:";
@@ -42,6 +44,7 @@ impl Started {
         let context = Context::new(Some(node), durable.states.clone());
         let mut runtime = Runtime::new(durable.journal.clone(), context, durable.clock);
         runtime.backlogs.max = durable.sink_backlog;
+        runtime.projections = host::projections(&durable.hosts);
         let (runtime, directory) = (Arc::new(runtime), Directory::of(node, &label));
         durable.hosts.iter().try_for_each(|host| host.start(&runtime, Some(node)))?;
         extension::set_authority(node, Arc::new(Authority::new(runtime.clone(), label.clone())));
@@ -61,9 +64,16 @@ impl Started {
             let scan = waker::scan(runtime.clone(), host.clone(), changes);
             // The work that continues now may need tasks, services or other parts of the node.
             tasks.spawn(extension::started(node).then(|()| scan));
+            if let Some(entities) = host.projects() {
+                let kinds = [host.kind(), entities].map(str::to_owned);
+                let directories = kinds.each_ref().map(|kind| Directory::of(node, &label(kind)));
+                let sweeper = Sweeper { runtime: runtime.clone(), kinds, directories };
+                tasks.spawn(extension::started(node).then(|()| sweeper.run()));
+            }
         }
         tasks.spawn(waker::notify(runtime.clone(), node.downgrade(), Durable::send_wake));
         tasks.spawn(upkeep::announce_commits(runtime.clone(), self.witness.clone()));
+        tasks.spawn(upkeep::expire_answers(runtime.clone()));
         tasks.spawn(upkeep::watch_losses(runtime.clone(), hosts.to_vec()));
         tasks.spawn(upkeep::watch_clock(runtime.clone()));
         tasks
@@ -77,9 +87,11 @@ async fn prepare(
     let lock = journal.lock().await?;
     journal.migrate().await?;
     let witness = Witness::check(journal, witness_file.clone()).await?;
-    journal
-        .execute(hosts.iter().filter_map(|host| sink_names::register(host.kind())).collect())
-        .await?;
+    // Effects and rebuilds for other names are refused.
+    let named =
+        hosts.iter().filter(|it| it.kind().starts_with(KIND_PREFIX) || it.projects().is_some());
+    let register = "INSERT INTO mobula_meta VALUES ($1, '') ON CONFLICT DO NOTHING";
+    journal.execute(named.map(|host| sql!(register, host.kind())).collect()).await?;
     if lock.is_some() {
         // The lock proves that all earlier holders have ended.
         journal

@@ -23,7 +23,7 @@ use crate::time::backoff;
 /// How long a sink stays active without an effect.
 const IDLE: Duration = Duration::from_secs(10);
 /// How long the delivery of one effect may take.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a sink that still has work stores its progress and looks for further effects.
 const READ_INTERVAL: Duration = Duration::from_millis(100);
 

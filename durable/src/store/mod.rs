@@ -12,8 +12,8 @@ use futures::future::BoxFuture;
 use crate::error::{JournalError, Result};
 
 /// The scripts that lead to each format from the one before it.
-pub(crate) const MIGRATIONS: [&str; 2] =
-    [include_str!("format-1.sql"), include_str!("format-2.sql")];
+pub(crate) const MIGRATIONS: [&str; 3] =
+    [include_str!("format-1.sql"), include_str!("format-2.sql"), include_str!("format-3.sql")];
 /// The format that this version writes.
 pub(crate) const FORMAT: u32 = MIGRATIONS.len() as u32;
 
@@ -59,6 +59,8 @@ pub(crate) trait Store: Send + Sync + 'static {
 
 #[derive(Default)]
 pub(crate) struct Batch {
+    /// The node that runs the actors of the commits.
+    pub(crate) node: String,
     pub(crate) commits: Vec<Commit>,
     pub(crate) statements: Vec<Statement>,
 }

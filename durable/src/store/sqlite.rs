@@ -89,6 +89,7 @@ impl Store for Sqlite {
         Box::pin(self.on(&self.writer, move |connection| {
             let transaction =
                 connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+            let script = script.split("-- PostgreSQL only:").next().unwrap_or_default();
             transaction.execute_batch(&schema(
                 script,
                 "INTEGER PRIMARY KEY AUTOINCREMENT",
@@ -214,7 +215,7 @@ mod tests {
         store.migrate(crate::store::MIGRATIONS[0]).await.unwrap();
         store.migrate("CREATE TABLE note (body {bytes})").await.unwrap();
         store.read(sql!(fault)).await.unwrap();
-        let committer = Committer::start(store.clone());
+        let committer = Committer::start(store.clone(), "");
         let insert = sql!("INSERT INTO note VALUES ($1) RETURNING rowid", vec![0; 100_000]);
         let operate = async {
             while !committer.health.problem().is_some_and(|problem| problem.contains(remedy)) {

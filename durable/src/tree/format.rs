@@ -57,7 +57,7 @@ impl Record {
         let first = sql!("SELECT min(sequence) FROM mobula_record WHERE actor = $1", run.id);
         let first = run.runtime.committer.read(first).await.first().and_then(|row| row.optional(0));
         let mut tree = Self::default();
-        run.replay(first.unwrap_or(1) - 1, |record| tree.apply(record)).await?;
+        run.records().replay(first.unwrap_or(1) - 1, |record| tree.apply(record)).await?;
         Ok(Self { is_whole: true, ..tree })
     }
 

@@ -3,17 +3,16 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use mobula_actors::{ActorRef, CallError, Lost, Reply, Why, protocol};
+use mobula_actors::{ActorRef, CallError, Lost, Why};
 use mobula_keyed::sharding;
 use mobula_node::Node;
-use serde::{Deserialize, Serialize};
-use serde_bytes::ByteBuf;
-use thiserror::Error;
+use serde::Serialize;
 
 use super::flow::Workflow;
-use super::format::{Amounts, Command, Signal, Start, StepError};
-use crate::codec::{decode, encode};
-use crate::error::JournalError;
+use super::format::{Amounts, Start};
+use super::protocol::{FlowMsg, SentCommand, SentSignal, WorkflowError, WorkflowStatus};
+use crate::codec::{decode, encode, unique_id};
+use crate::idempotency::{IdempotencyKey, RequestId};
 use crate::request;
 use crate::runtime::label;
 
@@ -26,58 +25,6 @@ pub struct WorkflowRef<W> {
     budget: Amounts,
     workflow: PhantomData<fn() -> W>,
 }
-
-/// A failed request to a workflow, or the reason why it has no output.
-#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum WorkflowError {
-    /// The code of the workflow has returned this fault.
-    #[error("the workflow failed: {0}")]
-    Failed(String),
-    /// The workflow was cancelled.
-    #[error("the workflow was cancelled")]
-    Cancelled,
-    /// The workflow needs a person. The text has the reason and the remedy.
-    #[error("the workflow is stuck: {0}")]
-    Stuck(String),
-    /// No workflow has the id.
-    #[error("no workflow has this id: it was never started, or was deleted after its end")]
-    NotFound,
-    /// The signal came too late.
-    #[error("the workflow has ended and takes no more signals")]
-    Ended,
-    /// A value cannot be stored or read, or a limit is reached.
-    #[error("{0}")]
-    Invalid(String),
-    /// No node that hosts the workflow has answered.
-    #[error("no node that hosts the workflow has answered: {0}")]
-    Call(CallError),
-}
-
-impl WorkflowError {
-    pub(crate) fn from_end(error: StepError) -> Self {
-        match error {
-            StepError::Cancelled => Self::Cancelled,
-            error => Self::Failed(error.to_string()),
-        }
-    }
-}
-
-impl From<JournalError> for WorkflowError {
-    fn from(error: JournalError) -> Self {
-        Self::Invalid(error.to_string())
-    }
-}
-
-pub(crate) type Outcome = Result<ByteBuf, WorkflowError>;
-
-#[derive(Serialize, Deserialize)]
-pub(crate) enum FlowMsg {
-    Command(Command, Reply<Result<(), WorkflowError>>),
-    /// Answered at the end, or with `None` after a few seconds.
-    Watch(Reply<Option<Outcome>>),
-}
-protocol!(FlowMsg = "mobula.workflow/1");
 
 impl<W: Workflow> WorkflowRef<W> {
     /// Limits what the steps and children of the workflow may [reserve](crate::Flow::reserve) of a
@@ -95,7 +42,7 @@ impl<W: Workflow> WorkflowRef<W> {
     /// Fails if the input cannot be stored, or if no host answers.
     pub async fn start(self, input: W::Input) -> Result<Self, WorkflowError> {
         let start = Start::new(encode(&input)?, self.budget.clone());
-        self.command(Command::Start(start)).await?;
+        self.command(SentCommand::Start(start)).await?;
         Ok(self)
     }
 
@@ -105,18 +52,58 @@ impl<W: Workflow> WorkflowRef<W> {
     /// # Errors
     /// Fails if the workflow does not exist or has ended, or if no host answers.
     pub async fn signal(&self, name: &str, value: impl Serialize) -> Result<(), WorkflowError> {
-        let signal = Signal::new(name, encode(&value)?);
-        self.command(Command::Signal(signal)).await
+        let signal = SentSignal { id: unique_id(), name: name.to_owned(), value: encode(&value)? };
+        self.command(SentCommand::Signal(signal)).await
+    }
+
+    /// Like [`signal`](Self::signal), but the workflow gets one signal however often this is called with
+    /// the same key. A repeat also succeeds after the workflow has ended.
+    ///
+    /// # Errors
+    /// As for [`signal`](Self::signal), and if the key is invalid or was used for another signal.
+    pub async fn signal_once(
+        &self,
+        key: impl Into<IdempotencyKey>,
+        name: &str,
+        value: impl Serialize,
+    ) -> Result<(), WorkflowError> {
+        let value = encode(&value)?;
+        let id = key.into().identify(&[name.as_bytes(), &[0], &value].concat());
+        let RequestId { key, fingerprint } = id.map_err(WorkflowError::Invalid)?;
+        let signal =
+            SentSignal { id: format!("{key}\0{fingerprint}"), name: name.to_owned(), value };
+        self.command(SentCommand::Signal(signal)).await
+    }
+
+    /// Returns where the workflow stands, without waiting for its end.
+    ///
+    /// # Errors
+    /// Fails if the workflow does not exist or cannot be read, or if no host answers.
+    pub async fn status(&self) -> Result<WorkflowStatus<W::Output>, WorkflowError> {
+        let WorkflowStatus { status, reason, output } =
+            request::call(&self.actor, FlowMsg::Status).await.map_err(WorkflowError::Call)??;
+        let output = output.map(|output| decode(&output)).transpose()?;
+        Ok(WorkflowStatus { status, reason, output })
+    }
+
+    /// Returns the input with which the workflow was started.
+    ///
+    /// # Errors
+    /// As for [`status`](Self::status).
+    pub async fn input(&self) -> Result<W::Input, WorkflowError> {
+        let input =
+            request::call(&self.actor, FlowMsg::Input).await.map_err(WorkflowError::Call)??;
+        Ok(decode(&input)?)
     }
 
     /// Cancels the workflow and its children. Running steps are dropped; they and all later ones fail
-    /// with [`StepError::Cancelled`]. A [`once`](crate::Flow::once) step that has begun runs to its end,
+    /// with [`StepError::Cancelled`](crate::StepError::Cancelled). A [`once`](crate::Flow::once) step that has begun runs to its end,
     /// and if it is in doubt, it stays so.
     ///
     /// # Errors
     /// Fails if the workflow does not exist, or if no host answers.
     pub async fn cancel(&self) -> Result<(), WorkflowError> {
-        self.command(Command::Cancel).await
+        self.command(SentCommand::Cancel).await
     }
 
     /// Waits, without a time limit, until the workflow has ended or is stuck.
@@ -140,7 +127,7 @@ impl<W: Workflow> WorkflowRef<W> {
         Self { actor, budget: Amounts::new(), workflow: PhantomData }
     }
 
-    async fn command(&self, command: Command) -> Result<(), WorkflowError> {
+    async fn command(&self, command: SentCommand) -> Result<(), WorkflowError> {
         request::call(&self.actor, |reply| FlowMsg::Command(command.clone(), reply))
             .await
             .map_err(WorkflowError::Call)?

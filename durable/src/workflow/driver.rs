@@ -11,11 +11,11 @@ use mobula_actors::Reply;
 use mobula_keyed::sharding::{Event, Inbox};
 use tokio::time::{Instant, sleep_until};
 
-use super::client::{FlowMsg, Outcome, WorkflowError};
 use super::execution::Execution;
 use super::flow::{Flow, Workflow};
-use super::format::{Command, DatedCommand, Entry, GIVES_UP_DOUBT, Start, StepError};
+use super::format::{Command, Entry, GIVES_UP_DOUBT, Start, StepError};
 use super::history::History;
+use super::protocol::{FlowMsg, Outcome, WorkflowError, WorkflowStatus};
 use super::versions;
 use crate::codec::{Name, decode, encode, encode_unbounded};
 use crate::error::{catch_panic, storable};
@@ -23,8 +23,7 @@ use crate::host::{Behaviour, Host, host};
 use crate::journal::Outgoing;
 use crate::limits::{BATCH_MESSAGES_MAX, SIGNALS_MAX};
 use crate::run::{Halt, Run, Stored};
-use crate::status::Status;
-use crate::time::Millis;
+use crate::status::{Condition, Status};
 
 /// How often a waiting workflow checks whether it can leave memory.
 const IDLE: Duration = Duration::from_secs(5);
@@ -50,11 +49,12 @@ impl Behaviour for Workflows {
     ) -> BoxFuture<'a, Result<(), Halt>> {
         Box::pin(async move {
             let mut history = History::default();
-            run.replay(0, |entries: Vec<Entry>| {
-                entries.into_iter().for_each(|entry| history.apply(entry));
-                Ok(())
-            })
-            .await?;
+            run.records()
+                .replay(0, |entries: Vec<Entry>| {
+                    entries.into_iter().for_each(|entry| history.apply(entry));
+                    Ok(())
+                })
+                .await?;
             let age = history
                 .end
                 .as_ref()
@@ -77,13 +77,9 @@ impl Behaviour for Workflows {
         inbox: &'a Inbox<FlowMsg>,
         reason: &'a str,
     ) -> BoxFuture<'a, ()> {
-        let stuck = || WorkflowError::Stuck(reason.to_owned());
         Box::pin(async move {
             while let Some(message) = inbox.try_next() {
-                match message {
-                    FlowMsg::Command(_, reply) => reply.send(Err(stuck())),
-                    FlowMsg::Watch(reply) => reply.send(Some(Err(stuck()))),
-                }
+                message.refuse(WorkflowError::Stuck(reason.to_owned()));
             }
         })
     }
@@ -119,6 +115,7 @@ async fn run_code<W: Workflow>(execution: Arc<Execution>) {
             .await;
     }
     let cancelled = execution.state().history.cancelled;
+    flow.end_children().await;
     execution.end(result.map_err(|fault| {
         if cancelled {
             StepError::Cancelled
@@ -133,8 +130,8 @@ struct Driver<'a> {
     execution: Arc<Execution>,
     code: BoxFuture<'static, ()>,
     keep: Duration,
-    /// The answers to commands, which wait for the next commit.
-    acks: Vec<(Reply<Result<(), WorkflowError>>, Result<(), WorkflowError>)>,
+    /// The answers to requests, which wait for the next commit.
+    acks: Vec<Box<dyn FnOnce(&History, &Condition) + Send + Sync>>,
     /// The callers that wait for the end.
     watchers: Vec<Reply<Option<Outcome>>>,
     has_messages: bool,
@@ -179,7 +176,8 @@ impl Driver<'_> {
         poll_fn(|cx| {
             // The end of the code shows in the state.
             let _ = self.code.as_mut().poll(cx);
-            let state = self.execution.state();
+            let mut state = self.execution.state();
+            state.pass_cancellation_on();
             let has_entries = !state.unsaved.is_empty() || !state.outgoing.is_empty();
             let has_changes = has_entries || !self.acks.is_empty() || self.run.has_staged();
             let is_ready = has_changes
@@ -224,12 +222,11 @@ impl Driver<'_> {
             }
         };
         let is_signal = matches!(command, Command::Signal(_));
-        let dated: Option<DatedCommand> = is_signal.then(|| self.run.open(message).ok()).flatten();
         let is_from_outside =
             is_signal || matches!(command, Command::Start(Start { parent: None, .. }));
         if is_from_outside && let Some(other) = self.other_version().await {
-            if let Some(signal) = dated {
-                self.run.send(Outgoing::now(other, encode_unbounded(&signal)?));
+            if is_signal {
+                self.run.send(Outgoing::now(other, encode_unbounded(&command)?));
             }
             self.run.consume(message);
             return Ok(ControlFlow::Continue(()));
@@ -248,7 +245,7 @@ impl Driver<'_> {
             _ => {
                 self.execution.state().gives_up_doubt |= message.timer == GIVES_UP_DOUBT;
                 self.run.consume(message);
-                if self.apply(command, dated.and_then(|DatedCommand::Signal(signal)| signal.at)) {
+                if self.apply(command) {
                     self.has_messages = true;
                     return Ok(ControlFlow::Break(()));
                 }
@@ -272,20 +269,27 @@ impl Driver<'_> {
         match message {
             FlowMsg::Watch(reply) => self.watchers.push(reply),
             FlowMsg::Command(command, reply) => {
+                let command = command.received_at(self.run.runtime.clock.now());
                 let admitted = admit(&self.execution.state().history, &command);
-                let now = self.run.runtime.clock.now();
-                if admitted.is_ok() && self.apply(command, Some(now)) {
+                if admitted.is_ok() && self.apply(command) {
                     self.has_messages |= self.run.had_messages;
                 }
-                self.acks.push((reply, admitted));
+                self.acks.push(Box::new(|_, _| reply.send(admitted)));
             }
+            FlowMsg::Status(reply) => self.acks.push(Box::new(|history, condition| {
+                reply.send(WorkflowStatus::of(history, condition.status, &condition.reason));
+            })),
+            FlowMsg::Input(reply) => self.acks.push(Box::new(|history, _| {
+                let input = history.start.as_ref().map(|start| start.input.clone());
+                reply.send(input.ok_or(WorkflowError::NotFound));
+            })),
         }
     }
 
     /// Returns whether the command has started a workflow without a parent.
-    fn apply(&mut self, command: Command, at: Option<Millis>) -> bool {
+    fn apply(&mut self, command: Command) -> bool {
         let mut state = self.execution.state();
-        let Some(entry) = state.history.decide(command, at) else { return false };
+        let Some(entry) = state.history.decide(command) else { return false };
         let is_start = matches!(entry, Entry::Started(Start { parent: None, .. }));
         state.record(entry);
         // The workflow counts as running until its steps have seen the entry and wait again.
@@ -307,7 +311,8 @@ impl Driver<'_> {
         self.run.flush().await;
         self.execution.state().commits += 1;
         self.execution.changed.notify_waiters();
-        self.acks.drain(..).for_each(|(reply, answer)| reply.send(answer));
+        let state = self.execution.state();
+        self.acks.drain(..).for_each(|answer| answer(&state.history, &self.run.condition));
         Ok(())
     }
 
@@ -325,11 +330,13 @@ impl Driver<'_> {
     fn end_if_cancelled_while_stuck(&self) {
         let mut state = self.execution.state();
         // Code that is stuck at an earlier step has not seen the attempt whose outcome is unknown.
-        let has_doubt = state.history.open_attempt().is_some() && !state.gives_up_doubt;
+        let has_doubt = state.history.open_attempt().is_some();
+        let needs_operator = (has_doubt || state.awaits_other_code) && !state.gives_up_doubt;
         let is_stuck =
-            state.stuck.is_some() && !state.must_be_settled && !has_doubt && state.busy == 0;
+            state.stuck.is_some() && !state.must_be_settled && !needs_operator && state.busy == 0;
         if is_stuck && state.history.cancelled && state.history.end.is_none() {
-            state.cancel_children();
+            let steps = Vec::from_iter(state.history.steps.keys().copied());
+            state.cancel_children(&steps);
             drop(state);
             self.execution.end(Err(StepError::Cancelled));
         }
@@ -360,6 +367,7 @@ fn admit(history: &History, command: &Command) -> Result<(), WorkflowError> {
         Command::Start(start) if start.parent.is_none() => Ok(()),
         _ if history.start.is_none() => Err(WorkflowError::NotFound),
         Command::Signal(signal) if history.has_seen(signal) => Ok(()),
+        Command::Signal(signal) if history.has_seen_key_of(signal) => Err(WorkflowError::KeyReused),
         Command::Signal(_) if history.end.is_some() => Err(WorkflowError::Ended),
         Command::Signal(_) if history.signals.len() >= SIGNALS_MAX => Err(WorkflowError::Invalid(
             format!("the workflow has not received its last {SIGNALS_MAX} signals"),

@@ -3,13 +3,10 @@
 
 use futures::future::BoxFuture;
 use serde::Serialize;
-use serde_bytes::ByteBuf;
 
+use super::execution::State;
 use super::flow::{Flow, Workflow};
-use super::format::{
-    Amounts, Command, DatedCommand, DatedSignal, Operation, Signal, Start, StepError, StepResult,
-};
-use super::step::Step;
+use super::format::{Command, Operation, Signal, Start, StepError};
 use crate::codec::{Name, encode, encode_unbounded};
 use crate::entity::{Entity, Tx};
 use crate::error::Result;
@@ -22,8 +19,21 @@ impl<E: Entity> Tx<E> {
     /// # Errors
     /// Fails if the id is invalid, or if the input cannot be stored.
     pub fn start<W: Workflow>(&mut self, id: &str, input: W::Input) -> Result<()> {
-        let start = Command::Start(Start::new(encode(&input)?, Amounts::new()));
-        self.command::<W>(id, &start)
+        self.start_with_budget::<W>(id, input, &[])
+    }
+
+    /// Like [`start`](Self::start), with a [budget](crate::WorkflowRef::budget) for each of these units.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start).
+    pub fn start_with_budget<W: Workflow>(
+        &mut self,
+        id: &str,
+        input: W::Input,
+        budget: &[(&str, u64)],
+    ) -> Result<()> {
+        let budget = budget.iter().map(|&(unit, amount)| (unit.to_owned(), amount)).collect();
+        self.command::<W>(id, &Command::Start(Start::new(encode(&input)?, budget)))
     }
 
     /// Sends a [signal](Flow::signal) to a workflow, exactly once. It has no effect on one that has
@@ -37,11 +47,11 @@ impl<E: Entity> Tx<E> {
         name: &str,
         value: impl Serialize,
     ) -> Result<()> {
-        let signal = DatedSignal::new(Signal::new(name, encode(&value)?), Some(self.clock.now()));
-        self.command::<W>(id, &DatedCommand::Signal(signal))
+        let signal = Signal::new(name, encode(&value)?, Some(self.clock.now()));
+        self.command::<W>(id, &Command::Signal(signal))
     }
 
-    fn command<W: Workflow>(&mut self, id: &str, command: &impl Serialize) -> Result<()> {
+    fn command<W: Workflow>(&mut self, id: &str, command: &Command) -> Result<()> {
         self.messages.push(Outgoing::now(Name::checked(W::KIND, id)?, encode_unbounded(command)?));
         Ok(())
     }
@@ -60,29 +70,35 @@ impl Flow {
         key: &str,
         message: E::Msg,
     ) -> BoxFuture<'_, Result<(), StepError>> {
-        let (site, mut options) = self.prepare(Operation::Step, &format!("send to {}", E::KIND));
-        options.is_message = true;
         let message = Name::checked(E::KIND, key)
-            .and_then(|to| Ok((Outgoing::now(to, encode(&message)?.into_vec()), encode(&())?)));
-        Box::pin(async move {
-            self.reach(&site, &options).await;
-            self.numbered(self.steps, &site, &options).send(message).await.map(drop)
+            .and_then(|to| Ok(Outgoing::now(to, encode(&message)?.into_vec())));
+        self.message_step(&format!("send to {}", E::KIND), |state| {
+            message.map(|message| state.messages.push(message))
         })
     }
-}
 
-impl Step<'_> {
-    /// Records the message and the output of the step in one commit, unless that has happened before.
-    async fn send(&self, message: Result<(Outgoing, ByteBuf)>) -> StepResult {
-        let recorded = || self.execution.state().history.progress(self.number).result;
-        if recorded().is_none() && self.begin(None).await {
-            let mut state = self.execution.state();
-            let result = message.map(|(message, output)| {
-                state.messages.push(message);
-                output
-            });
-            state.finish(self.number, result.map_err(|error| StepError::Failed(error.to_string())));
-        }
-        recorded().unwrap_or(Err(StepError::Cancelled))
+    /// A step that records what `send` adds and its own output in one commit, unless that has happened before.
+    #[track_caller]
+    pub(super) fn message_step<'a>(
+        &'a mut self,
+        name: &str,
+        send: impl FnOnce(&mut State) -> Result<()> + Send + 'a,
+    ) -> BoxFuture<'a, Result<(), StepError>> {
+        let (site, mut options) = self.prepare(Operation::Step, name);
+        options.is_message = true;
+        Box::pin(async move {
+            self.reach(&site, &options).await;
+            let step = self.numbered(self.steps, &site, &options);
+            let recorded = || step.execution.state().history.progress(step.number).result;
+            if recorded().is_none() && step.begin(None).await {
+                let mut state = step.execution.state();
+                let result = send(&mut state).and_then(|()| encode(&()));
+                state.finish(
+                    step.number,
+                    result.map_err(|error| StepError::Failed(error.to_string())),
+                );
+            }
+            recorded().unwrap_or(Err(StepError::Cancelled)).map(drop)
+        })
     }
 }

@@ -45,6 +45,10 @@ pub(super) struct State {
     pub(super) must_be_settled: bool,
     /// An operator has cancelled the workflow while it was listed as stuck.
     pub(super) gives_up_doubt: bool,
+    /// Other code could continue the workflow, and clean up after a cancellation.
+    pub(super) awaits_other_code: bool,
+    /// The steps whose children are to be cancelled with this workflow.
+    pub(super) dependent_children: Vec<u32>,
     pub(super) evicted: bool,
     /// The code waits until the driver has read the stored messages once more.
     pub(super) wants_messages: bool,
@@ -57,12 +61,20 @@ impl State {
     }
 
     pub(super) fn finish(&mut self, step: u32, result: StepResult) {
-        self.record(Entry::Finished { step, result, spent: Amounts::new() });
+        self.record(Entry::Finished { step, result, spent: Amounts::new(), at: None });
     }
 
-    pub(super) fn cancel_children(&mut self) {
-        let children = self.history.running_children();
-        self.outgoing.extend(children.into_iter().map(|child| (child, Command::Cancel)));
+    /// Cancels the children of these steps, as far as they run.
+    pub(super) fn cancel_children(&mut self, steps: &[u32]) {
+        let children = steps.iter().filter_map(|step| self.history.running_child(*step));
+        self.outgoing.extend(children.map(|child| (child, Command::Cancel)));
+    }
+
+    pub(super) fn pass_cancellation_on(&mut self) {
+        if self.history.cancelled {
+            let steps = std::mem::take(&mut self.dependent_children);
+            self.cancel_children(&steps);
+        }
     }
 
     /// Whether no further attempt may begin in this activation.
@@ -181,6 +193,7 @@ impl Execution {
     }
 
     pub(super) async fn code_changed<T>(&self, step: u32, difference: String) -> T {
+        self.state().awaits_other_code = true;
         self.get_stuck(format!(
             "its code has changed: step {step} {difference}\n\
              deploy the code that began it, or use `mobula flows fork --from {step}`"
@@ -198,7 +211,7 @@ impl Execution {
 
     /// Records the end of the workflow and tells its parent.
     pub(super) fn end(&self, result: StepResult) {
-        let mut state = self.state();
+        let (mut state, at) = (self.state(), self.runtime.clock.now());
         if let Some(start) = &state.history.start
             && let Some((parent, step)) = start.parent.clone()
         {
@@ -209,10 +222,11 @@ impl Execution {
                 child: self.name.clone(),
                 result: result.clone(),
                 spent,
+                at: Some(at),
             };
             state.outgoing.push((parent, ended));
         }
-        state.record(Entry::Ended { result, at: self.runtime.clock.now() });
+        state.record(Entry::Ended { result, at });
     }
 
     /// Returns the idempotency key of a step.

@@ -1,5 +1,6 @@
 //! The interface for the code of a workflow.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::panic::Location;
 use std::sync::Arc;
@@ -10,10 +11,11 @@ use mobula_actors::{Fault, Wire};
 use tokio::sync::Semaphore;
 
 use super::execution::Execution;
-use super::format::{Operation, Site, StepError, StepResult};
+use super::format::{Entry, Operation, Site, StepError};
 use super::options::Options;
 use super::step::{Step, StepRun};
-use crate::codec::encode;
+use super::waits::Awaited;
+use crate::codec::{decode, encode};
 use crate::limits::CONCURRENT_STEPS_MAX;
 use crate::time::{Millis, duration, millis};
 
@@ -57,7 +59,8 @@ use crate::time::{Millis, duration, millis};
 /// ```
 pub trait Workflow: 'static {
     /// The name and version under which workflows of this type are stored, such as `"shop.refund/1"`.
-    /// Code with other steps needs another version. An id names one workflow across all versions.
+    /// Code with other steps needs another version or a [patch](Flow::patched).
+    /// An id names one workflow across all versions.
     const KIND: &'static str;
     /// How long a workflow is kept after its end. Its id is then free again.
     const KEEP: Duration = Duration::from_hours(7 * 24);
@@ -84,9 +87,13 @@ pub trait Workflow: 'static {
 /// effect on it leaves the workflow stuck. All steps can fail with a [`StepError`].
 /// They are not cancel safe: await each to its end, and use [`timeout`](Self::timeout) for timeouts.
 pub struct Flow {
-    execution: Arc<Execution>,
+    pub(super) execution: Arc<Execution>,
     /// The number of steps reached so far.
     pub(super) steps: u32,
+    /// The steps whose children run beside the code.
+    pub(super) spawned: Vec<u32>,
+    /// The patches that this workflow has passed before they existed.
+    unpatched: BTreeSet<String>,
     options: Options,
 }
 
@@ -201,7 +208,10 @@ impl Flow {
     #[track_caller]
     pub fn sleep(&mut self, duration: Duration) -> BoxFuture<'_, Result<(), StepError>> {
         let (site, options) = self.prepare(Operation::Sleep, "");
-        Box::pin(async move { self.wait(&site, &options, duration).await.map(drop) })
+        Box::pin(async move {
+            let deadline = self.reach(&site, &options).await.saturating_add(millis(duration));
+            self.numbered(self.steps, &site, &options).wait_until(deadline, &[]).await.map(drop)
+        })
     }
 
     /// Returns the next signal with this name, which may have arrived earlier, or `None` if none was
@@ -216,13 +226,11 @@ impl Flow {
         Box::pin(async move {
             let deadline = self.reach(&site, &options).await.saturating_add(millis(timeout));
             let step = self.numbered(self.steps, &site, &options);
-            let value = step
-                .wait_until(deadline, |value| crate::codec::decode::<T>(value).map(drop))
-                .await?;
-            Ok(if value.is_empty() {
-                None
-            } else {
-                Some(self.execution.output(self.steps, &value).await)
+            let awaited =
+                [Awaited::Signal(site.name.clone(), |value| decode::<T>(value).map(drop))];
+            Ok(match step.wait_until(deadline, &awaited).await? {
+                Some((_, value)) => Some(self.execution.output(self.steps, &value).await),
+                None => None,
             })
         })
     }
@@ -236,43 +244,35 @@ impl Flow {
         )
     }
 
-    /// Runs another workflow, on any node that hosts it, and returns its output. Cancelling this
-    /// workflow cancels the child.
-    #[track_caller]
-    pub fn child<W: Workflow>(
-        &mut self,
-        input: W::Input,
-    ) -> BoxFuture<'_, Result<W::Output, StepError>> {
-        let children = self.children::<W>([input]);
-        Box::pin(async { children.await.remove(0) })
-    }
-
-    /// Runs a [child](Self::child) for each input at the same time.
-    #[track_caller]
-    pub fn children<W: Workflow>(
-        &mut self,
-        inputs: impl IntoIterator<Item = W::Input>,
-    ) -> BoxFuture<'_, Vec<Result<W::Output, StepError>>> {
-        let (site, options) = self.prepare(Operation::Child, W::KIND);
-        let inputs: Vec<_> = inputs.into_iter().map(|input| encode(&input)).collect();
-        Box::pin(async move {
-            let steps = self.reach_all(inputs.len(), &site, &options).await;
-            for (step, input) in steps.iter().zip(inputs) {
-                step.start_child(W::KIND, input).await;
-            }
-            let mut results = Vec::new();
-            for (step, result) in steps.iter().zip(Step::join_children(&steps).await) {
-                results.push(match result {
-                    Ok(output) => Ok(step.execution.output(step.number, &output).await),
-                    Err(error) => Err(error),
-                });
-            }
-            results
-        })
+    /// Lets the code gain or lose steps without a new version. It is false for workflows that had passed
+    /// this place before the patch existed, and true for all others. The first answer holds for the whole
+    /// workflow. Once the old workflows have ended, delete the call together with the old branch.
+    ///
+    /// # Examples
+    /// ```
+    /// # async fn run(flow: &mut mobula_durable::Flow) -> Result<(), mobula_actors::Fault> {
+    /// if flow.patched("screening") {
+    ///     flow.step("screen", |_| async { Ok(()) }).await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn patched(&mut self, name: &str) -> bool {
+        let (mut state, step) = (self.execution.state(), self.steps + 1);
+        if state.history.patches.contains(name) {
+            return true;
+        }
+        if self.unpatched.contains(name) || state.history.steps.contains_key(&step) {
+            self.unpatched.insert(name.to_owned());
+            return false;
+        }
+        state.record(Entry::Patched { name: name.to_owned(), step });
+        true
     }
 
     pub(super) fn new(execution: Arc<Execution>) -> Self {
-        Self { execution, steps: 0, options: Options::default() }
+        let (spawned, unpatched, options) = Default::default();
+        Self { execution, steps: 0, spawned, unpatched, options }
     }
 
     #[track_caller]
@@ -293,7 +293,7 @@ impl Flow {
     }
 
     /// Compares all steps of a group with the history before any of them runs.
-    async fn reach_all<'a>(
+    pub(super) async fn reach_all<'a>(
         &'a mut self,
         count: usize,
         site: &'a Site,
@@ -313,11 +313,6 @@ impl Flow {
         options: &'a Options,
     ) -> Step<'a> {
         Step { execution: &self.execution, number, site, options }
-    }
-
-    async fn wait(&mut self, site: &Site, options: &Options, duration: Duration) -> StepResult {
-        let deadline = self.reach(site, options).await.saturating_add(millis(duration));
-        self.numbered(self.steps, site, options).wait_until(deadline, |_| Ok(())).await
     }
 }
 

@@ -94,8 +94,24 @@ pub(crate) enum Entry {
         step: u32,
         result: StepResult,
         spent: Amounts,
+        /// When the child of the step has ended.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        at: Option<Millis>,
     },
-    Signalled(DatedSignal),
+    /// A wait for several things has ended with the one at this position, which is a child or the signal
+    /// with this id and value.
+    Chose {
+        step: u32,
+        position: u32,
+        signal: Option<String>,
+        value: ByteBuf,
+    },
+    /// The workflow takes the new branch of a patch, which comes before this step.
+    Patched {
+        name: String,
+        step: u32,
+    },
+    Signalled(Signal),
     Cancelled,
     Ended {
         result: StepResult,
@@ -111,6 +127,8 @@ impl Entry {
             | Self::Failed { step, .. }
             | Self::Interrupted { step }
             | Self::Settled { step, .. }
+            | Self::Chose { step, .. }
+            | Self::Patched { step, .. }
             | Self::Finished { step, .. } => Some(*step),
             Self::Started(_) | Self::Signalled(_) | Self::Cancelled | Self::Ended { .. } => None,
         }
@@ -135,40 +153,20 @@ impl Start {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Signal {
-    /// Tells a repeated delivery from a further signal.
+    /// Tells a repeated delivery from a further signal. An idempotency key is followed by NUL and the
+    /// fingerprint of its request.
     pub(crate) id: String,
     pub(crate) name: String,
     pub(crate) value: ByteBuf,
-}
-
-impl Signal {
-    pub(crate) fn new(name: &str, value: ByteBuf) -> Self {
-        Self { id: unique_id(), name: name.to_owned(), value }
-    }
-}
-
-/// A signal with the time at which it was stored. The wire has no room for that in a [`Signal`], as
-/// which this can also be read.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct DatedSignal {
-    pub(crate) id: String,
-    pub(crate) name: String,
-    pub(crate) value: ByteBuf,
-    /// `None` if it counts as in time for any wait, as those of earlier releases do.
+    /// When it was stored. `None` counts as in time for any wait, as those of earlier releases do.
     #[serde(default)]
     pub(crate) at: Option<Millis>,
 }
 
-impl DatedSignal {
-    pub(crate) fn new(Signal { id, name, value }: Signal, at: Option<Millis>) -> Self {
-        Self { id, name, value, at }
+impl Signal {
+    pub(crate) fn new(name: &str, value: ByteBuf, at: Option<Millis>) -> Self {
+        Self { id: unique_id(), name: name.to_owned(), value, at }
     }
-}
-
-/// The stored message that is read as a [`Command::Signal`].
-#[derive(Serialize, Deserialize)]
-pub(crate) enum DatedCommand {
-    Signal(DatedSignal),
 }
 
 /// A step as the code states it. A replay must find the same operation and name.
@@ -187,6 +185,19 @@ pub(crate) enum Operation {
     Signal,
     Child,
     Now,
+    /// Its name lists what it waits for.
+    First,
+}
+
+impl Site {
+    #[cfg(feature = "cli")]
+    pub(crate) fn awaits_signal(&self, name: &str) -> bool {
+        match self.operation {
+            Operation::Signal => self.name == name,
+            Operation::First => self.name.contains(&format!("signal {name:?}")),
+            _ => false,
+        }
+    }
 }
 
 impl fmt::Display for Site {
@@ -198,18 +209,30 @@ impl fmt::Display for Site {
             Operation::Signal => write!(f, "signal {name:?} ({location})"),
             Operation::Child => write!(f, "child {name:?} ({location})"),
             Operation::Now => write!(f, "now ({location})"),
+            Operation::First => write!(f, "{name} ({location})"),
         }
     }
 }
 
-/// A request to a workflow, sent directly or stored as a message. Repeating one changes nothing.
+/// A request to a workflow, as it is stored. Repeating one changes nothing.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Command {
     Start(Start),
     Signal(Signal),
     Cancel,
-    ChildEnded { step: u32, child: Name, result: StepResult, spent: Amounts },
-    Settle { step: u32, attempt: u32, output: Option<ByteBuf> },
+    ChildEnded {
+        step: u32,
+        child: Name,
+        result: StepResult,
+        spent: Amounts,
+        #[serde(default)]
+        at: Option<Millis>,
+    },
+    Settle {
+        step: u32,
+        attempt: u32,
+        output: Option<ByteBuf>,
+    },
 }
 
 #[cfg(test)]

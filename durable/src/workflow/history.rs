@@ -1,10 +1,9 @@
 //! The state of a workflow that follows from its entries. It has no clock and does no I/O.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::format::{
-    Amounts, Command, DatedSignal, Entry, Operation, Signal, Site, Start, StepError, StepResult,
-    is_unknown,
+    Amounts, Command, Entry, Operation, Signal, Site, Start, StepError, StepResult, is_unknown,
 };
 use crate::codec::Name;
 use crate::time::Millis;
@@ -14,17 +13,29 @@ pub(crate) struct History {
     pub(crate) start: Option<Start>,
     pub(crate) steps: BTreeMap<u32, StepState>,
     /// The signals that no step has received yet, oldest first.
-    pub(crate) signals: Vec<DatedSignal>,
-    signal_ids: HashSet<String>,
+    pub(crate) signals: Vec<(Arrival, Signal)>,
+    signal_ids: BTreeSet<String>,
+    pub(crate) patches: BTreeSet<String>,
+    /// The number of entries.
+    length: u64,
     /// What is spent or reserved.
     pub(crate) used: Amounts,
     pub(crate) cancelled: bool,
     pub(crate) end: Option<(StepResult, Millis)>,
 }
 
+/// When a signal or a result has come. Earlier entries are smaller.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Arrival {
+    entry: u64,
+    at: Option<Millis>,
+}
+
 pub(crate) struct StepState {
     pub(crate) site: Site,
     pub(crate) reached_at: Millis,
+    /// The number of the entry that says so.
+    reached_with: u64,
     pub(crate) progress: Progress,
 }
 
@@ -41,6 +52,9 @@ pub(crate) struct Progress {
     /// The latest error, and the time of the next attempt.
     pub(crate) retry: Option<(String, Millis)>,
     pub(crate) result: Option<StepResult>,
+    pub(crate) finished: Arrival,
+    /// Which of several things has ended the wait.
+    pub(crate) chosen: Option<u32>,
     /// The share of this step in what is spent or reserved.
     pub(crate) used: Amounts,
     settled: bool,
@@ -48,39 +62,37 @@ pub(crate) struct Progress {
 
 impl History {
     pub(crate) fn apply(&mut self, entry: Entry) {
+        self.length += 1;
         match entry {
             Entry::Started(start) => self.start = Some(start),
             Entry::Reached { step, site, at } => {
-                // Whatever the clocks say, these have come before the deadline of this step.
-                self.signals.iter_mut().for_each(|signal| signal.at = None);
-                self.steps.insert(
-                    step,
-                    StepState { site, reached_at: at, progress: Progress::default() },
-                );
+                let (reached_with, progress) = (self.length, Progress::default());
+                self.steps.insert(step, StepState { site, reached_at: at, reached_with, progress });
             }
             Entry::Signalled(signal) => {
                 self.signal_ids.insert(signal.id.clone());
-                self.signals.push(signal);
+                self.signals.push((Arrival { entry: self.length, at: signal.at }, signal));
             }
+            Entry::Patched { name, .. } => drop(self.patches.insert(name)),
             Entry::Cancelled => self.cancelled = true,
             Entry::Ended { result, at } => self.end = Some((result, at)),
             entry => self.apply_to_step(entry),
         }
     }
 
-    /// Returns the entry for a command, or `None` if it changes nothing. `at` is its time.
-    pub(crate) fn decide(&self, command: Command, at: Option<Millis>) -> Option<Entry> {
+    /// Returns the entry for a command, or `None` if it changes nothing.
+    pub(crate) fn decide(&self, command: Command) -> Option<Entry> {
         match command {
             Command::Start(start) => self.start.is_none().then_some(Entry::Started(start)),
             _ if self.start.is_none() || self.end.is_some() => None,
             Command::Signal(signal) => {
-                (!self.has_seen(&signal)).then(|| Entry::Signalled(DatedSignal::new(signal, at)))
+                (!self.has_seen(&signal)).then_some(Entry::Signalled(signal))
             }
             Command::Cancel => (!self.cancelled).then_some(Entry::Cancelled),
-            Command::ChildEnded { step, child, result, spent } => {
+            Command::ChildEnded { step, child, result, spent, at } => {
                 let progress = self.progress(step);
                 (progress.open.is_some() && progress.child == Some(child))
-                    .then_some(Entry::Finished { step, result, spent })
+                    .then_some(Entry::Finished { step, result, spent, at })
             }
             Command::Settle { step, attempt, output } => (self.in_doubt() == Some((step, attempt)))
                 .then_some(Entry::Settled { step, output }),
@@ -89,6 +101,19 @@ impl History {
 
     pub(crate) fn has_seen(&self, signal: &Signal) -> bool {
         self.signal_ids.contains(&signal.id)
+    }
+
+    /// Whether another signal has come with the idempotency key of this one.
+    pub(crate) fn has_seen_key_of(&self, signal: &Signal) -> bool {
+        let Some(end) = signal.id.find('\0') else { return false };
+        let key = &signal.id[..=end];
+        self.signal_ids.range(key.to_owned()..).next().is_some_and(|id| id.starts_with(key))
+    }
+
+    /// Whatever the clocks say, what has come before a step was reached is in time for it.
+    pub(crate) fn is_in_time(&self, arrival: Arrival, step: u32, deadline: Millis) -> bool {
+        let is_earlier = self.steps.get(&step).is_some_and(|it| arrival.entry < it.reached_with);
+        is_earlier || arrival.at.is_none_or(|at| at <= deadline)
     }
 
     pub(crate) fn progress(&self, step: u32) -> Progress {
@@ -107,9 +132,9 @@ impl History {
         self.steps.iter().find(|(_, it)| it.progress.open.is_some() && it.progress.child.is_none())
     }
 
-    pub(crate) fn running_children(&self) -> Vec<Name> {
-        let open = self.steps.values().filter(|state| state.progress.open.is_some());
-        open.filter_map(|state| state.progress.child.clone()).collect()
+    pub(crate) fn running_child(&self, step: u32) -> Option<Name> {
+        let progress = &self.steps.get(&step)?.progress;
+        progress.child.clone().filter(|_| progress.open.is_some())
     }
 
     /// Checks a reservation. A workflow without any budget counts all units, and limits none.
@@ -162,8 +187,9 @@ impl History {
                 (progress.interruptions, progress.settled) = (0, output.is_some());
                 (progress.result, progress.may_have_run) = (output.map(Ok), false);
             }
-            Entry::Finished { result, .. } => {
-                let is_received = |signal: &DatedSignal| {
+            Entry::Finished { result, at, .. } => {
+                progress.finished = Arrival { entry: self.length, at };
+                let is_received = |(_, signal): &(Arrival, Signal)| {
                     signal.name == site.name && result.as_ref() == Ok(&signal.value)
                 };
                 if site.operation == Operation::Signal
@@ -172,6 +198,10 @@ impl History {
                     self.signals.remove(at);
                 }
                 progress.result = Some(result);
+            }
+            Entry::Chose { position, signal, value, .. } => {
+                self.signals.retain(|(_, waiting)| Some(&waiting.id) != signal.as_ref());
+                (progress.chosen, progress.result) = (Some(position), Some(Ok(value)));
             }
             _ => {}
         }

@@ -13,7 +13,7 @@ pub(super) struct Options {
     pub(super) once: bool,
     pub(super) reserve: Amounts,
     pub(super) despite_cancel: bool,
-    /// The step sends a message to an entity, and has no body.
+    /// The step sends a message to an entity or a child, and has no body.
     pub(super) is_message: bool,
 }
 

@@ -111,7 +111,8 @@ impl Step<'_> {
                 let ending = self.attempt(body(run.clone())).await;
                 drop((busy, delays_drain));
                 let spent = std::mem::take(&mut *run.spent.lock());
-                self.conclude(ending, spent).await;
+                self.conclude(ending, spent.clone()).await;
+                self.report_units(&spent).await;
             }
         }
     }
@@ -133,20 +134,31 @@ impl Step<'_> {
 
     /// A misspelt unit would have no limit.
     async fn check_units(&self) {
-        let units: Vec<_> = {
-            let history = &self.execution.state().history;
-            let budget = history.start.iter().flat_map(|start| start.budget.keys());
-            budget.filter(|_| !self.options.is_cancelled(history)).cloned().collect()
-        };
-        let unknown = self.options.reserve.keys().find(|unit| !units.contains(unit));
-        if let Some(unit) = unknown.filter(|_| !units.is_empty()) {
+        let is_cancelled = self.options.is_cancelled(&self.execution.state().history);
+        if let Some(unit) = self.unknown_unit(&self.options.reserve).filter(|_| !is_cancelled) {
             let Self { number: step, site, .. } = self;
             self.execution.state().must_be_settled = self.options.despite_cancel;
             self.execution.get_stuck(format!(
-                "step {step}, {site}, reserves {unit:?}, but its budget has only {units:?}\n\
+                "step {step}, {site}, reserves {unit}\n\
                  correct the unit and deploy; for no limit, start workflows with a budget of u64::MAX"
             )).await
         }
+    }
+
+    /// The attempt has run, so it is too late to refuse it.
+    async fn report_units(&self, spent: &Amounts) {
+        if let Some(unit) = self.unknown_unit(spent) {
+            let detail = format!("{}: {} has spent {unit}", self.execution.name.kind, self.site);
+            self.execution.runtime.report("unknown unit", detail).await;
+        }
+    }
+
+    /// Describes a unit that the budgets of the workflow lack, if it has any.
+    fn unknown_unit(&self, amounts: &Amounts) -> Option<String> {
+        let state = self.execution.state();
+        let budget = &state.history.start.as_ref().filter(|start| !start.budget.is_empty())?.budget;
+        let unit = amounts.keys().find(|unit| !budget.contains_key(*unit))?;
+        Some(format!("{unit:?}, but its budget has only {:?}", Vec::from_iter(budget.keys())))
     }
 
     /// Deals with the previous attempt, which has failed or was interrupted.
@@ -213,7 +225,7 @@ impl Step<'_> {
         let progress = execution.state().history.progress(step);
         let (fault, is_unknown) = match ending {
             Ending::Final(result) => {
-                return execution.state().record(Entry::Finished { step, result, spent });
+                return execution.state().record(Entry::Finished { step, result, spent, at: None });
             }
             Ending::Fault(fault) => (fault, false),
             Ending::Unknown(fault) => (fault, true),
@@ -231,7 +243,7 @@ impl Step<'_> {
             let retry_at = execution.runtime.clock.after(backoff(progress.failures));
             Entry::Failed { step, error, spent, retry_at }
         } else {
-            Entry::Finished { step, result: Err(StepError::Failed(error)), spent }
+            Entry::Finished { step, result: Err(StepError::Failed(error)), spent, at: None }
         });
     }
 }

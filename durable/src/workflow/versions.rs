@@ -7,8 +7,7 @@
 
 use mobula_keyed::sharding::{self, Directory};
 
-use super::client::{FlowMsg, WorkflowError};
-use super::format::Command;
+use super::protocol::{FlowMsg, SentCommand, WorkflowError, WorkflowStatus};
 use crate::codec::Name;
 use crate::run::Run;
 use crate::runtime::{Runtime, label};
@@ -65,7 +64,7 @@ pub(super) fn restore_early_signals(Name { kind, name }: &Name) -> Statement {
 
 /// Lets the version that has the id answer a request.
 pub(super) async fn pass_on(runtime: &Runtime, workflow: Name, message: FlowMsg) {
-    if let FlowMsg::Command(Command::Start(_), reply) = message {
+    if let FlowMsg::Command(SentCommand::Start(_), reply) = message {
         return reply.send(Ok(()));
     }
     let Some(node) = runtime.node() else { return };
@@ -79,21 +78,26 @@ pub(super) async fn pass_on(runtime: &Runtime, workflow: Name, message: FlowMsg)
 }
 
 async fn answer_from_journal(runtime: &Runtime, workflow: &Name, message: FlowMsg) {
-    let Ok((_, history)) = runtime.journal.history(workflow).await else { return };
+    let Ok((summary, history)) = runtime.journal.history(workflow).await else { return };
     let unhosted = || {
         let kind = &workflow.kind;
         WorkflowError::Stuck(format!(
             "it runs as {kind}, which no node hosts\nhost that version too"
         ))
     };
-    match (message, history.end) {
+    match (message, history.end.clone()) {
         (FlowMsg::Watch(reply), Some((result, _))) => {
             reply.send(Some(result.map_err(WorkflowError::from_end)));
         }
-        (FlowMsg::Watch(reply), None) => reply.send(Some(Err(unhosted()))),
-        (FlowMsg::Command(Command::Cancel, reply), Some(_)) => reply.send(Ok(())),
+        (FlowMsg::Status(reply), Some(_)) => {
+            reply.send(WorkflowStatus::of(&history, summary.status, &summary.reason));
+        }
+        (FlowMsg::Input(reply), _) => {
+            reply.send(history.start.map(|start| start.input).ok_or(WorkflowError::NotFound));
+        }
+        (FlowMsg::Command(SentCommand::Cancel, reply), Some(_)) => reply.send(Ok(())),
         (FlowMsg::Command(_, reply), Some(_)) => reply.send(Err(WorkflowError::Ended)),
-        (FlowMsg::Command(_, reply), None) => reply.send(Err(unhosted())),
+        (message, None) => message.refuse(unhosted()),
     }
 }
 

@@ -1,128 +1,108 @@
-//! The steps without a body: waiting for a time, a signal or a child.
+//! The steps that wait for a time, for signals or for children.
 
 use serde_bytes::ByteBuf;
 
-use super::execution::State;
-use super::format::{Command, Operation, Start, StepError, StepResult};
-use super::history::History;
+use super::format::{Entry, Operation, StepError};
+use super::history::{Arrival, History};
 use super::step::Step;
-use crate::codec::{Name, unique_id};
 use crate::error::JournalError;
 use crate::status::{Condition, Status};
 use crate::time::Millis;
 
-/// The length of the part of a child's id that is taken from its parent's.
-const PARENT_ID_BYTES: usize = 200;
+/// Something that ends a wait before its deadline.
+pub(super) enum Awaited {
+    /// A signal with this name whose value passes the check.
+    Signal(String, fn(&[u8]) -> Result<(), JournalError>),
+    /// The end of the child of this step.
+    Child(u32),
+}
+
+impl Awaited {
+    /// Returns its first arrival that is in time, with the id and the value if it is a signal.
+    fn find(
+        &self,
+        history: &History,
+        is_in_time: impl Fn(Arrival) -> bool,
+    ) -> Option<(Arrival, Option<String>, ByteBuf)> {
+        match self {
+            Self::Signal(name, check) => {
+                let (arrival, signal) = history.signals.iter().find(|(arrival, signal)| {
+                    signal.name == *name && is_in_time(*arrival) && check(&signal.value).is_ok()
+                })?;
+                Some((*arrival, Some(signal.id.clone()), signal.value.clone()))
+            }
+            Self::Child(step) => {
+                let progress = &history.steps.get(step)?.progress;
+                let has_ended = progress.result.is_some() && is_in_time(progress.finished);
+                has_ended.then(|| (progress.finished, None, ByteBuf::new()))
+            }
+        }
+    }
+}
 
 impl Step<'_> {
-    /// Waits for the signal of this step, if it has one. The output is empty at the deadline.
+    /// Returns the position of what has come first with its value, or `None` at the deadline.
     pub(super) async fn wait_until(
         &self,
         deadline: Millis,
-        check: fn(&[u8]) -> Result<(), JournalError>,
-    ) -> StepResult {
-        if let Some(result) = self.execution.state().history.progress(self.number).result {
-            return result;
-        }
-        let awaits_signal = self.site.operation == Operation::Signal;
-        let arrived = |history: &History| {
-            if self.options.is_cancelled(history) {
-                return Some(Err(StepError::Cancelled));
-            }
-            let named = history.signals.iter().filter(|signal| {
-                let is_in_time = signal.at.is_none_or(|at| at <= deadline);
-                awaits_signal && signal.name == self.site.name && is_in_time
-            });
-            named.map(|signal| &signal.value).find(|value| check(value).is_ok()).cloned().map(Ok)
-        };
-        let describe =
-            |history: &History| self.waiting(&self.unreceived(history, check), Some(deadline));
-        let mut result = self.execution.wait(self.number, describe, arrived).await;
-        if result.is_none() && awaits_signal {
-            // A signal may have been stored in time, and not been noticed yet.
-            self.execution.receive_stored().await;
-            result = arrived(&self.execution.state().history);
-        }
-        let result = result.unwrap_or_else(|| Ok(ByteBuf::new()));
-        self.execution.state().finish(self.number, result.clone());
-        result
-    }
-
-    /// Starts the child of this step, unless that has happened before.
-    pub(super) async fn start_child(&self, kind: &str, input: Result<ByteBuf, JournalError>) {
-        let (progress, parent) =
-            (self.execution.state().history.progress(self.number), &self.execution.name);
-        if progress.child.is_some() || progress.result.is_some() {
-            return;
-        }
-        let input = match input {
-            Ok(input) => input,
-            Err(error) => {
-                return self
-                    .execution
-                    .state()
-                    .finish(self.number, Err(StepError::Failed(error.to_string())));
-            }
-        };
-        let prefix = &parent.name[..parent.name.floor_char_boundary(PARENT_ID_BYTES)];
-        let child = Name::new(kind, &format!("{prefix}/{}-{:.16}", self.number, unique_id()));
-        if self.begin(Some(child.clone())).await {
-            let mut state = self.execution.state();
-            // A unit that limits the parent also limits the child, to what was reserved for it.
-            let limited = state.history.start.iter().flat_map(|start| start.budget.keys());
-            let budget =
-                limited.map(|unit| (unit.clone(), 0)).chain(self.options.reserve.clone()).collect();
-            let start =
-                Start { parent: Some((parent.clone(), self.number)), ..Start::new(input, budget) };
-            state.outgoing.push((child, Command::Start(start)));
-        }
-    }
-
-    /// Waits for the end of a group of children, even after a cancellation: children end first.
-    pub(super) async fn join_children(steps: &[Self]) -> Vec<StepResult> {
-        let Some(Step { execution, options, .. }) = steps.first() else { return Vec::new() };
-        let pass_cancellation_on = async {
-            let cancel = |state: &mut State| {
-                options.is_cancelled(&state.history).then(|| state.cancel_children())
+        awaited: &[Awaited],
+    ) -> Result<Option<(usize, ByteBuf)>, StepError> {
+        let progress = || self.execution.state().history.progress(self.number);
+        if progress().result.is_none() {
+            let arrived = |history: &History| self.arrived(history, deadline, awaited);
+            let describe = |history: &History| {
+                let reason = format!("{}{}", self.site, unreceived(history, awaited));
+                Condition::new(Status::Waiting, &reason, Some(deadline))
             };
-            execution.until(cancel).await;
-            std::future::pending().await
-        };
-        let join = async {
-            let mut results = Vec::new();
-            for step in steps {
-                let ended = |history: &History| history.progress(step.number).result;
-                let result = execution.wait(step.number, |_| step.waiting("", None), ended).await;
-                results.push(result.unwrap_or(Err(StepError::Cancelled)));
+            let mut entry = self.execution.wait(self.number, describe, arrived).await;
+            if entry.is_none() && !awaited.is_empty() {
+                // Something may have been stored in time, and not been noticed yet.
+                self.execution.receive_stored().await;
+                entry = arrived(&self.execution.state().history);
             }
-            results
-        };
-        tokio::select! {
-            biased;
-            results = join => results,
-            never = pass_cancellation_on => never,
+            self.execution
+                .state()
+                .record(entry.unwrap_or_else(|| self.finished(Ok(ByteBuf::new()))));
         }
+        let progress = progress();
+        let value = progress.result.unwrap_or(Err(StepError::Cancelled))?;
+        let position = progress.chosen.or_else(|| (!value.is_empty()).then_some(0));
+        Ok(position.map(|position| (position as usize, value)))
     }
 
-    /// Explains why the latest signal does not end this wait, if it is one for a signal.
-    fn unreceived(
-        &self,
-        history: &History,
-        check: fn(&[u8]) -> Result<(), JournalError>,
-    ) -> String {
-        match history.signals.last().filter(|_| self.site.operation == Operation::Signal) {
-            Some(signal) if signal.name != self.site.name => {
-                format!("; got {:?} instead", signal.name)
-            }
-            Some(signal) => check(&signal.value)
-                .err()
-                .map(|error| format!("; got one that is {error}"))
-                .unwrap_or_default(),
-            None => String::new(),
+    /// Returns the entry that ends the wait, if its cause has come.
+    fn arrived(&self, history: &History, deadline: Millis, awaited: &[Awaited]) -> Option<Entry> {
+        if self.options.is_cancelled(history) {
+            return Some(self.finished(Err(StepError::Cancelled)));
         }
+        let is_in_time = |arrival| history.is_in_time(arrival, self.number, deadline);
+        let found =
+            (0..).zip(awaited).filter_map(|(at, it)| Some((it.find(history, is_in_time)?, at)));
+        let ((_, signal, value), position) = found.min_by_key(|((arrival, ..), _)| *arrival)?;
+        Some(match self.site.operation {
+            Operation::First => Entry::Chose { step: self.number, position, signal, value },
+            _ => self.finished(Ok(value)),
+        })
     }
 
-    fn waiting(&self, remark: &str, deadline: Option<Millis>) -> Condition {
-        Condition::new(Status::Waiting, &format!("{}{remark}", self.site), deadline)
+    fn finished(&self, result: Result<ByteBuf, StepError>) -> Entry {
+        Entry::Finished { step: self.number, result, spent: Default::default(), at: None }
     }
+}
+
+/// Explains why the latest signal does not end a wait for signals.
+fn unreceived(history: &History, awaited: &[Awaited]) -> String {
+    let Some((_, signal)) = history.signals.last() else { return String::new() };
+    let mut remark = String::new();
+    for awaited in awaited {
+        match awaited {
+            Awaited::Signal(name, check) if *name == signal.name => {
+                let error = check(&signal.value).err();
+                return error.map(|error| format!("; got one that is {error}")).unwrap_or_default();
+            }
+            Awaited::Signal(..) => remark = format!("; got {:?} instead", signal.name),
+            Awaited::Child(_) => {}
+        }
+    }
+    remark
 }

@@ -29,12 +29,14 @@ pub(crate) struct Booked {
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Account {
-    cents: i64,
+    pub(crate) cents: i64,
 }
 
 impl Entity for Account {
     const KIND: &'static str = "test.account";
     const RETRY_FOR: Duration = Duration::ZERO;
+    /// The fixtures contain answers.
+    const KEEP_ANSWERS: Duration = Duration::from_hours(100 * 365 * 24);
     type Msg = AccountMsg;
     type Event = Booked;
 

@@ -2,10 +2,10 @@
 
 use futures::future::join_all;
 use mobula_actors::CallError;
-use mobula_durable::{Durable, DurableBuilder, DurableNode, Journal};
+use mobula_durable::{Durable, DurableBuilder, DurableNode, Entity, Journal};
 use mobula_node::Node;
 
-use crate::bank::{balance, bank, deposit};
+use crate::bank::{Account, balance, bank, deposit};
 use crate::shop::{Order, shop};
 use crate::support::{Database, PATIENCE, eventually, incident, member, start};
 use crate::workflows::open_order;
@@ -77,4 +77,28 @@ async fn a_node_with_another_journal_is_refused() {
     let first = start(durable().await).await;
     let refused = member().join(first.addresses()).durable(durable().await).start().await;
     assert!(refused.unwrap_err().to_string().contains("uses another journal"));
+}
+
+/// The commits of known runs do not look at the rows of their actors.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn in_a_group_of_commits_only_those_of_actors_that_were_taken_are_refused() {
+    let Some(database) = Database::postgres() else { return };
+    let (old, new) = (database.node(bank).await, database.node(bank).await);
+    let keys = Vec::from_iter((0..60).map(|key| key.to_string()));
+    let deposit_all = async |node, keys: &[String]| {
+        Vec::from_iter(
+            join_all(keys.iter().map(|key| deposit(node, key, 1)))
+                .await
+                .into_iter()
+                .map(Result::ok),
+        )
+    };
+    for cents in 1..=2 {
+        assert_eq!(deposit_all(&old, &keys[..50]).await, [Some(cents); 50]);
+    }
+    assert_eq!(balance(&new, "0").await, Ok(2));
+    assert_eq!(database.journal().await.erase(Account::KIND, "1").await, Ok(true));
+    let expected = [&[None; 2][..], &[Some(3); 48], &[Some(1); 10]].concat();
+    assert_eq!(deposit_all(&old, &keys).await, expected);
+    assert_eq!(database.query("SELECT count(*) FROM mobula_record"), 2 + 3 * 48 + 10);
 }

@@ -108,6 +108,6 @@ fn a_backup_replaces_a_journal_whose_node_has_crashed() {
 fn only_a_node_or_the_command_migrates_a_journal() {
     let database = restored("format-1.sqlite");
     run(&database, "flows").unwrap();
-    assert_eq!(run(&database, "journal migrate").unwrap(), "migrated from format 1 to 2\n");
-    assert_eq!(run(&database, "journal migrate").unwrap(), "the journal already has format 2\n");
+    assert_eq!(run(&database, "journal migrate").unwrap(), "migrated from format 1 to 3\n");
+    assert_eq!(run(&database, "journal migrate").unwrap(), "the journal already has format 3\n");
 }

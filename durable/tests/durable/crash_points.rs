@@ -4,8 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use mobula_actors::Fault;
-use mobula_durable::{CrashTest, StepError, WorkflowError};
+use mobula_durable::{CrashTest, Effect, StepError, WorkflowError};
 
+use crate::bank::{Account, AccountMsg, bank};
+use crate::projections::Balances;
 use crate::shop::{Double, Order, workflow};
 
 const DAY: Duration = Duration::from_hours(24);
@@ -87,6 +89,32 @@ fn a_cancellation_ends_the_whole_tree_from_its_leaves() {
         assert_eq!(run.result, Err(WorkflowError::Cancelled));
         assert_eq!(run.steps, ["clean 0", "clean 1", "clean 2"]);
     });
+}
+
+#[test]
+fn calls_feeds_timers_and_projections_take_effect_once() {
+    let (table, second) = (Balances::default(), Duration::from_secs(1));
+    let projection = table.clone();
+    let credits = [(3, "anna", 10), (4, "ben", 20), (6, "anna", 30)];
+    let credits =
+        credits.map(|(offset, key, cents)| (offset, key.into(), AccountMsg::Credit(cents)));
+    let points = CrashTest::entities()
+        .with(move |it| {
+            bank(it).sink("receipts", async |_: Effect<i64>| Ok(())).projection(projection.clone())
+        })
+        .feed::<Account>(Duration::ZERO, "credits", credits)
+        .call::<Account, _>(second, "anna", |reply| AccountMsg::Pay("ben".into(), 5, reply))
+        .send::<Account>(second, "carl", AccountMsg::Schedule("gift".into(), DAY, 7))
+        .wait(2 * DAY)
+        .run(|run| {
+            let cents = ["anna", "ben", "carl"].map(|key| run.entity::<Account>(key).cents);
+            assert_eq!((cents, run.answer(0)), ([35, 25, 7], Ok(35)));
+            assert_eq!(
+                Vec::from_iter(std::mem::take(&mut *table.rows.lock()).into_values()),
+                cents
+            );
+        });
+    assert!(points > 20, "{points}");
 }
 
 #[test]

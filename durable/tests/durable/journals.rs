@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use mobula_actors::Actor;
 use mobula_durable::{
-    Durable, DurableBuilder, DurableNode, Effect, Feed, Journal, JournalError, JournalOptions,
-    Workflow, WorkflowError,
+    Durable, DurableBuilder, DurableNode, Effect, EntityRef, Feed, Journal, JournalError,
+    JournalOptions, Workflow, WorkflowError,
 };
+use mobula_node::Node;
 
 use crate::bank::{Account, AccountMsg, balance, bank, deposit};
-use crate::shop::{Order, Payment, shop};
+use crate::projections::Balances;
+use crate::shop::{Double, Order, Payment, shop, workflow};
 use crate::support::{Database, eventually, in_time, member, start};
 use crate::till::{self, Till};
 use crate::workflows::open_order;
@@ -65,6 +67,48 @@ async fn fill_tree(journal: &Journal) {
     node.stop().await;
 }
 
+fn since_format_3(journal: &Journal, table: &Balances) -> Durable {
+    let durable = bank(Durable::new(journal.clone())).projection(table.clone());
+    durable.workflow::<Vote>().workflow::<Double>()
+}
+
+workflow!(Vote = "test.vote/1", |flow, n| {
+    let bonus = if flow.patched("bonus") { 100 } else { 0 };
+    let child = flow.spawn::<Double>(n).await?;
+    let first = flow.first(Duration::MAX).signal("no", |()| 0).signal("yes", |n: u64| n).await?;
+    let doubled = flow.join(&child).await?;
+    Ok(bonus + doubled + first.unwrap_or(0) + flow.signal("yes", Duration::MAX).await?.unwrap_or(0))
+});
+
+async fn deposit_once(node: &Node) -> i64 {
+    let ben = EntityRef::<Account>::new(node, "ben");
+    ben.call_once("key", |reply| AccountMsg::Deposit(3, reply)).await.unwrap()
+}
+
+/// Writes what the fixtures contain from format 3 on.
+async fn fill_answers_and_choices(journal: &Journal) {
+    let table = Balances::default();
+    let node = start(since_format_3(journal, &table)).await;
+    deposit_once(&node).await;
+    let vote = node.workflow::<Vote>("vote").start(5).await.unwrap();
+    vote.signal_once("key", "yes", 1).await.unwrap();
+    eventually(async || journal.report(Vote::KIND, "vote").await.unwrap().steps.len() == 4).await;
+    eventually(async || table.rows.lock().len() == 2).await;
+    node.stop().await;
+}
+
+async fn verify_answers_and_choices(journal: &Journal) {
+    let table = Balances::default();
+    let node = start(since_format_3(journal, &table)).await;
+    assert_eq!((deposit_once(&node).await, deposit(&node, "ben", 1).await), (3, Ok(4)));
+    let vote = node.workflow::<Vote>("vote");
+    vote.signal_once("key", "yes", 1).await.unwrap();
+    vote.signal("yes", 2).await.unwrap();
+    assert_eq!(in_time(vote.result()).await, Ok(113));
+    eventually(async || table.rows.lock().get("ben") == Some(&4)).await;
+    node.stop().await;
+}
+
 async fn verify_tree(journal: &Journal) {
     let (_node, tree) = till::open(journal.clone()).await;
     assert_eq!(
@@ -113,17 +157,38 @@ async fn journals_of_format_2_continue() {
 }
 
 #[tokio::test]
-async fn nodes_that_start_together_migrate_postgres_from_format_1() {
-    let Some(database) = Database::postgres() else { return };
-    let source = restored("format-1.sqlite");
-    source.journal().await.copy_to(&database.journal().await).await.unwrap();
-    database.query(
-        "DROP TABLE mobula_lease, mobula_permit, mobula_progress;
-         UPDATE mobula_meta SET value = '1' WHERE name = 'format' RETURNING 1",
-    );
-    futures::future::join_all((0..3).map(|_| database.node(|durable| durable))).await;
-    assert_eq!(database.journal().await.migrate().await, Ok(2));
-    verify(&database.journal().await).await;
+async fn journals_of_format_3_continue() {
+    for (name, options) in
+        [("format-3.sqlite", Journal::options()), ("format-3-encrypted.sqlite", encrypted())]
+    {
+        let database = restored(name);
+        let journal = options.open(&database.location).await.unwrap();
+        let copy = Database::sqlite();
+        let copy = options.open(&copy.location).await.unwrap();
+        journal.copy_to(&copy).await.unwrap();
+        verify_answers_and_choices(&copy).await;
+        verify_answers_and_choices(&journal).await;
+        verify(&journal).await;
+        verify_tree(&journal).await;
+    }
+}
+
+#[tokio::test]
+async fn nodes_that_start_together_migrate_postgres_from_each_format() {
+    let since_2 = ", mobula_lease, mobula_permit, mobula_progress";
+    for (format, later_tables) in [(1, since_2), (2, "")] {
+        let Some(database) = Database::postgres() else { return };
+        let source = restored(&format!("format-{format}.sqlite"));
+        source.journal().await.copy_to(&database.journal().await).await.unwrap();
+        database.query(&format!(
+            "DROP TABLE mobula_answer, mobula_projected{later_tables};
+             UPDATE mobula_meta SET value = '{format}' WHERE name = 'format' RETURNING 1"
+        ));
+        assert_eq!(database.journal().await.erase("test.account", "nobody").await, Ok(false));
+        futures::future::join_all((0..3).map(|_| database.node(|durable| durable))).await;
+        assert_eq!(database.journal().await.migrate().await, Ok(3));
+        verify(&database.journal().await).await;
+    }
 }
 
 /// With `MOBULA_NEW_FIXTURE=format-N`, this also writes the fixtures of a new format.
@@ -134,6 +199,7 @@ async fn a_backup_continues_and_encryption_hides_its_bodies() {
         let journal = options.open(&original.location).await.unwrap();
         fill(&journal).await;
         fill_tree(&journal).await;
+        fill_answers_and_choices(&journal).await;
         journal.backup(&backup.location).await.unwrap();
         if let Ok(name) = std::env::var("MOBULA_NEW_FIXTURE") {
             journal.backup(fixture(&format!("{name}{suffix}.sqlite"))).await.unwrap();
@@ -158,10 +224,10 @@ async fn a_copy_of_format_1_continues(database: &Database) {
 
 async fn a_later_format_is_refused(database: &Database) {
     database.journal().await;
-    database.query("UPDATE mobula_meta SET value = '3' WHERE name = 'format' RETURNING 1");
+    database.query("UPDATE mobula_meta SET value = '4' WHERE name = 'format' RETURNING 1");
     assert_eq!(
         Journal::open(&database.location).await.unwrap_err(),
-        JournalError::Format { found: 3, supported: 2 }
+        JournalError::Format { found: 4, supported: 3 }
     );
 }
 

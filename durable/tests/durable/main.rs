@@ -23,6 +23,7 @@ macro_rules! on_both_databases {
 }
 
 mod bank;
+mod choices;
 mod cluster;
 #[cfg(feature = "cli")]
 mod command;
@@ -37,8 +38,10 @@ mod journals;
 mod kills;
 mod order;
 mod outcomes;
+mod projections;
 mod providers;
 mod proxy;
+mod requests;
 mod rollout;
 mod server;
 mod shop;

@@ -11,7 +11,7 @@ use mobula_node::Node;
 use tokio::sync::Semaphore;
 
 use crate::shop::workflow;
-use crate::support::{PATIENCE, eventually, in_time, listed, start};
+use crate::support::{PATIENCE, eventually, in_time, incident, listed, start};
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -168,6 +168,21 @@ async fn a_cancellation_does_not_drop_a_cleanup_with_a_wrong_option() {
     let (node, _) = hosting::<Cleans>().await;
     node.workflow::<Cleans>("0").start(0).await.unwrap().cancel().await.unwrap();
     assert!(stuck(run::<Cleans>(&node, 0).await).contains("no effect"));
+}
+
+#[tokio::test]
+async fn a_step_that_spends_a_misspelt_unit_keeps_its_result_and_is_reported() {
+    workflow!(Spends = "spends", |flow, _| {
+        let step = flow.once().reserve("tokens", 10).step("ask", |run| async move {
+            run.spent("token", 3);
+            Ok(u64::from(run.attempt()))
+        });
+        Ok(step.await?)
+    });
+    let (node, journal) = hosting::<Spends>().await;
+    let workflow = node.workflow::<Spends>("0").budget("tokens", 50).start(0).await.unwrap();
+    assert_eq!(in_time(workflow.result()).await, Ok(1));
+    assert!(incident(&journal, "unknown unit").await.contains(r#"has spent "token""#));
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ use crate::limits::ATTEMPTS_MAX;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct RequestOptions {
-    timeout: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     is_idempotent: bool,
     pub(crate) affinity: Option<u64>,
     canary_key: Option<u64>,

@@ -9,7 +9,7 @@ use mobula_http::HttpError;
 
 /// Events that are ready at the same time share one write, up to this many.
 const EVENTS_PER_WRITE_MAX: usize = 32;
-const HEADERS: [(&str, &str); 3] = [
+pub(super) const HEADERS: [(&str, &str); 3] = [
     ("content-type", "text/event-stream"),
     ("cache-control", "no-cache"),
     // Without it, nginx holds events back.
@@ -25,7 +25,7 @@ pub(crate) async fn respond(
     Ok((HEADERS, Body::from_stream(writes.map(encode).map(Ok::<_, Infallible>))).into_response())
 }
 
-fn encode(items: Vec<Result<String, HttpError>>) -> String {
+pub(super) fn encode(items: Vec<Result<String, HttpError>>) -> String {
     let mut text = String::new();
     for item in items {
         match item {

@@ -1,8 +1,10 @@
-//! Routes that lead to services.
+//! Routes that lead to services, and in `keys` to entities, workflows and keyed actors.
 
 pub(crate) mod events;
 mod headers;
 mod json;
+#[cfg(feature = "keyed")]
+pub(crate) mod keys;
 pub(crate) mod openai;
 pub(crate) mod openapi;
 mod routes;
@@ -68,7 +70,7 @@ impl Http {
 
     /// Makes the listener an [entrance](Entrance) of a node. It then finishes its requests before a
     /// [shutdown](Node::shut_down) drains the node, and `/healthz` fails if the cluster declares the
-    /// node dead. [`serve`](Self::serve) and the first route to a service do this by themselves.
+    /// node dead. [`serve`](Self::serve) and the first route do this by themselves.
     pub fn on(self, node: &Node) -> Self {
         Self { node: Some(node.downgrade()), ..self }
     }

@@ -70,6 +70,16 @@ impl Operation {
         self
     }
 
+    /// Adds a text that is read from the path or from a header.
+    #[cfg(feature = "keyed")]
+    pub(crate) fn parameter(mut self, place: &str, name: &str) -> Self {
+        let mut parameters = self.fields["parameters"].as_array().cloned().unwrap_or_default();
+        let (required, schema) = (place == "path", json!({"type": "string"}));
+        parameters.push(json!({"name": name, "in": place, "required": required, "schema": schema}));
+        self.fields["parameters"] = parameters.into();
+        self
+    }
+
     fn post(content: Value) -> Self {
         Self { method: "post", fields: json!({"requestBody": {"content": content}}) }
     }

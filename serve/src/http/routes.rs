@@ -131,11 +131,11 @@ fn repeatable<In>(
     Ok(move || first.take().or_else(|| parse().ok()))
 }
 
-fn query<In: DeserializeOwned>(uri: &Uri) -> Result<In, HttpError> {
+pub(super) fn query<In: DeserializeOwned>(uri: &Uri) -> Result<In, HttpError> {
     let query = Query::try_from_uri(uri).map(|Query(input)| input);
     query.map_err(|error| HttpError::new(StatusCode::UNPROCESSABLE_ENTITY, error.body_text()))
 }
 
-fn respond(answer: impl Wire) -> Result<Response, HttpError> {
+pub(super) fn respond(answer: impl Wire) -> Result<Response, HttpError> {
     json::encode(&answer).map(json::json_text)
 }

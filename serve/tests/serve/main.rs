@@ -3,6 +3,8 @@
 mod client;
 mod cluster;
 mod hops;
+#[cfg(feature = "durable")]
+mod keys;
 mod openai;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod python;

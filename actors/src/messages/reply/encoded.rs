@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use super::{Reply, Side};
 use crate::id::NodeId;
 use crate::interchange::{self, Extension, extension, is_reading};
-use crate::wire::{CallId, REPLY, Wire, note_skipped, with_decoding, with_encoding};
+use crate::wire::{CallId, REPLY, Wire, detached, note_skipped, with_decoding, with_encoding};
 
 enum EncodedReply {
     /// Most calls belong to the sending node, whose id is omitted.
@@ -21,20 +21,27 @@ enum EncodedReply {
 // These are not part of the traits, whose methods are compiled again for each format.
 impl<T: Wire> Reply<T> {
     fn encoded(&self) -> Result<EncodedReply, Cow<'static, str>> {
-        with_encoding(|context| {
+        let encoded = with_encoding(|context| {
             let CallId { origin, number } = self.register(context)?;
             Ok(match context.carrier.interchange() {
                 Some(_) => EncodedReply::ForProcess(number),
                 None if origin == context.carrier.node() => EncodedReply::ForNode(None, number),
                 None => EncodedReply::ForNode(Some(origin), number),
             })
-        })
+        });
+        match encoded {
+            Err(_) if detached::is_encoding() && self.is_detached() => {
+                Ok(EncodedReply::ForNode(None, 0))
+            }
+            encoded => encoded,
+        }
     }
 
     fn decoded(origin: Option<NodeId>, number: u64) -> Result<Self, &'static str> {
-        with_decoding(|context| {
+        let decoded = with_decoding(|context| {
             Ok(Self::received(context, CallId { origin: origin.unwrap_or(context.from), number }))
-        })
+        });
+        decoded.or_else(|why| detached::reply().ok_or(why))
     }
 }
 

@@ -139,8 +139,11 @@ impl<M: Protocol> Activations<M> {
         }
     }
 
-    /// Queues a message, or returns it if the inbox of the key is full.
-    pub(super) fn push(
+    /// Queues a message.
+    ///
+    /// # Errors
+    /// Returns it if the inbox of the key is full.
+    pub fn push(
         self: &Arc<Self>,
         key: &str,
         message: M,

@@ -4,6 +4,7 @@ mod connect;
 mod options;
 mod session;
 mod tls;
+mod writer;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use tokio_postgres::Error;
 use self::connect::{Connector, failed};
 use self::options::invalid;
 use self::session::Session;
+use self::writer::Writer;
 use super::{Batch, Row, Statement, Store, Written, schema, sql};
 use crate::codec::unique_id;
 use crate::error::{JournalError, Result};
@@ -44,7 +46,7 @@ const ASYNCHRONOUS: &str = "SELECT count(*) FROM pg_stat_replication r
 
 pub(crate) struct Postgres {
     connector: Connector,
-    writer: Mutex<Option<Session>>,
+    writer: Mutex<Option<Writer>>,
     reader: Mutex<Option<Arc<Session>>>,
     /// Counts announcements, and new connections that may have missed some.
     version: watch::Sender<u64>,
@@ -71,10 +73,10 @@ impl Postgres {
     }
 
     /// After a switchover, the reader may still be connected to the old primary.
-    async fn connect_writer(&self) -> Result<Session> {
+    async fn connect_writer(&self) -> Result<Writer> {
         let session = self.connect().await?;
         self.reader.lock().await.take();
-        Ok(session)
+        Ok(Writer::new(session))
     }
 
     /// A pooler that shares sessions would lose prepared statements and notifications, and would pass
@@ -194,23 +196,23 @@ impl Store for Postgres {
 
     fn write(&self, batch: Arc<Batch>) -> BoxFuture<'_, Result<Written>> {
         Box::pin(async move {
-            let mut writer = self.writer.lock().await;
+            let mut slot = self.writer.lock().await;
             // The session is put back only after success, so no transaction is ever left open.
-            let session = match writer.take().filter(|session| !session.client.is_closed()) {
-                Some(session) => session,
+            let mut writer = match slot.take().filter(|it| !it.session.client.is_closed()) {
+                Some(writer) => writer,
                 None => self.connect_writer().await?,
             };
             let number = self.acknowledged.load(Ordering::SeqCst) + 1;
-            let written = session.write(&batch, (&self.process, number));
+            let written = writer.write(&batch, (&self.process, number));
             let Ok(written) = tokio::time::timeout(ANSWER_TIMEOUT, written).await else {
-                self.connector.cancel(&session.client).await;
+                self.connector.cancel(&writer.session.client).await;
                 return Err(late());
             };
             let written = written.map_err(failed)?;
             if !batch.commits.is_empty() {
                 self.acknowledged.store(number, Ordering::SeqCst);
             }
-            *writer = Some(session);
+            *slot = Some(writer);
             Ok(written)
         })
     }

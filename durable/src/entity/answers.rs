@@ -1,0 +1,80 @@
+//! The stored answers to requests with an idempotency key. The names of fields are part of the format.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+
+use crate::codec::{Slot, encode_unbounded};
+use crate::error::Result;
+use crate::idempotency::RequestId;
+use crate::run::Run;
+use crate::runtime::Runtime;
+use crate::store::sql;
+
+/// The number of answers that one statement deletes.
+const EXPIRED_AT_A_TIME: i64 = 1_000;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct StoredAnswer {
+    pub(super) fingerprint: String,
+    /// `None` if the handler has not answered.
+    pub(super) answer: Option<ByteBuf>,
+}
+
+/// The answers that go with the next commit, by their keys.
+#[derive(Default)]
+pub(super) struct Answers(HashMap<String, StoredAnswer>);
+
+impl Answers {
+    pub(super) async fn find(&self, run: &Run, key: &str) -> Result<Option<StoredAnswer>> {
+        if let Some(staged) = self.0.get(key) {
+            return Ok(Some(staged.clone()));
+        }
+        let query = sql!(
+            "SELECT body FROM mobula_answer WHERE kind = $1 AND name = $2 AND request = $3",
+            &*run.name.kind,
+            &*run.name.name,
+            key,
+        );
+        let row = run.runtime.committer.read(query).await.pop();
+        row.map(|row| run.runtime.journal.sealer.open(&run.name, slot(key), row.bytes(0)?))
+            .transpose()
+    }
+
+    pub(super) fn stage(
+        &mut self,
+        run: &mut Run,
+        RequestId { key, fingerprint }: RequestId,
+        answer: Option<ByteBuf>,
+        keep: Duration,
+    ) -> Result<()> {
+        let stored = StoredAnswer { fingerprint, answer };
+        let body =
+            run.runtime.journal.sealer.seal(&run.name, slot(&key), &encode_unbounded(&stored)?);
+        run.stage(sql!(
+            "INSERT INTO mobula_answer (kind, name, request, expires_at, body) VALUES ($1, $2, $3, $4, $5)
+             ON CONFLICT DO NOTHING",
+            &*run.name.kind, &*run.name.name, &*key, run.runtime.clock.after(keep), body,
+        ));
+        self.0.insert(key, stored);
+        Ok(())
+    }
+}
+
+pub(crate) async fn delete_expired(runtime: &Runtime) {
+    let delete = sql!(
+        "DELETE FROM mobula_answer WHERE id IN (SELECT id FROM mobula_answer WHERE expires_at < $1 LIMIT $2)
+         RETURNING id",
+        runtime.clock.now(),
+        EXPIRED_AT_A_TIME,
+    );
+    while runtime.committer.execute(vec![delete.clone()]).await.len() as i64 == EXPIRED_AT_A_TIME {}
+}
+
+fn slot(key: &str) -> Slot {
+    let mut hash = [0; 8];
+    hash.copy_from_slice(&blake3::hash(key.as_bytes()).as_bytes()[..8]);
+    Slot::Answer(i64::from_le_bytes(hash))
+}
