@@ -117,6 +117,11 @@ impl Journal {
                 "step {step} has not finished: fork from there or earlier"
             )));
         }
+        if let Some(step) = history.child_cancelled_after(from) {
+            return Err(JournalError::Invalid(format!(
+                "the child of step {step} was cancelled later: fork from step {step} or earlier"
+            )));
+        }
         if self.entries(&fork).await.is_ok() {
             return Err(JournalError::Invalid(format!("the id {new_id:?} is taken")));
         }
@@ -142,8 +147,11 @@ impl Journal {
     /// # Errors
     /// Fails if the database cannot be written.
     pub async fn erase(&self, kind: &str, id: &str) -> Result<bool> {
-        let rows =
-            self.intervene(queries::erase(&Name::checked(kind, id)?, self.format().await?)).await?;
+        let (actor, format) = (Name::checked(kind, id)?, self.format().await?);
+        let rows = self.intervene(queries::erase(&actor, format)).await?;
+        if format >= 3 {
+            self.intervene(vec![queries::tell_late_projections(&actor)]).await?;
+        }
         Ok(rows.iter().any(|rows| !rows.is_empty()))
     }
 

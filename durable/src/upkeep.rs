@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::entity::answers;
 use crate::host::Host;
+use crate::journal::queries;
 use crate::limits::SCAN_INTERVAL;
 use crate::runtime::Runtime;
 use crate::time::duration;
@@ -57,6 +58,9 @@ pub(crate) async fn watch_losses(runtime: Arc<Runtime>, hosts: Vec<Arc<dyn Host>
         let losses = runtime.journal.store.losses();
         if std::mem::replace(&mut reported, losses) != losses {
             hosts.iter().for_each(|host| host.reload());
+            let distrust =
+                queries::after_loss().into_iter().chain(runtime.journal.store.announcement());
+            runtime.committer.execute(distrust.collect()).await;
             let what = "the database came back without them; replicate it synchronously";
             runtime.report("lost commits", format!("node {}: {what}", runtime.me)).await;
         }

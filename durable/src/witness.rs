@@ -7,18 +7,19 @@ use std::fs;
 use std::path::PathBuf;
 
 use crate::error::{JournalError, Result};
-use crate::journal::Journal;
+use crate::journal::{Journal, queries};
 use crate::store::sql;
 use crate::time::{Clock, Millis, duration};
 
 impl Journal {
     /// Lets nodes start on a journal that was restored from a backup. Everything since the backup is
-    /// lost, and steps that ran since then run again.
+    /// lost, steps that ran since then run again, and projections are built anew.
     ///
     /// # Errors
     /// Fails if the database cannot be written.
     pub async fn accept(&self) -> Result<()> {
         self.migrate().await?;
+        self.intervene(queries::after_loss()).await?;
         self.advance().await.map(drop)
     }
 

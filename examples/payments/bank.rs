@@ -2,8 +2,7 @@
 
 use mobula::durable::{Change, Effect, Projection};
 use mobula::prelude::*;
-use tokio_postgres::config::TargetSessionAttrs::ReadWrite;
-use tokio_postgres::{Client, Config, NoTls};
+use tokio_postgres::{Client, Config, NoTls, config::TargetSessionAttrs::ReadWrite};
 
 use super::card::Card;
 use super::payout::Payment;

@@ -11,8 +11,8 @@ pub(crate) enum CardMsg {
     Show((), Reply<Card>),
     TopUp(u32, Reply<()>),
     Block(bool, Reply<()>),
-    Transfer(Payment, Reply<Result<(), Failure>>),
-    /// Answered with the id of the payout.
+    /// This and the next are answered with the id of the payment.
+    Transfer(Payment, Reply<Result<String, Failure>>),
     PayOut(Payment, Reply<Result<String, Failure>>),
     Credit(u32),
 }
@@ -49,6 +49,7 @@ impl Entity for Card {
     }
 
     async fn handle(&self, message: CardMsg, tx: &mut Tx<Self>) -> Result<(), Fault> {
+        let id = format!("{}-{}", tx.key(), self.payments);
         match message {
             CardMsg::Show((), reply) => tx.reply(reply, self.clone()),
             CardMsg::Credit(cents) => tx.persist(CardEvent::Credited(cents)),
@@ -60,36 +61,24 @@ impl Entity for Card {
                 tx.persist(CardEvent::Blocked(is_blocked));
                 tx.reply(reply, ());
             }
+            CardMsg::Transfer(payment, reply) | CardMsg::PayOut(payment, reply)
+                if self.is_blocked || self.cents < payment.cents.into() =>
+            {
+                let refusal = format!("the card {} is blocked or has too little money", tx.key());
+                tx.emit("alerts", &refusal)?;
+                tx.reply(reply, Err(Failure::new(402, refusal)));
+            }
             CardMsg::Transfer(payment, reply) => {
-                let debited = self.debit(&payment, tx)?;
-                if debited.is_ok() {
-                    tx.send::<Self>(&payment.to, CardMsg::Credit(payment.cents))?;
-                }
-                tx.reply(reply, debited);
+                tx.send::<Self>(&payment.to, CardMsg::Credit(payment.cents))?;
+                tx.persist(CardEvent::Debited(payment));
+                tx.reply(reply, Ok(id));
             }
             CardMsg::PayOut(payment, reply) => {
-                let id = format!("{}-{}", tx.key(), self.payments);
-                let debited = self.debit(&payment, tx)?;
-                if debited.is_ok() {
-                    tx.start::<Payout>(&id, (tx.key().to_owned(), payment))?;
-                }
-                tx.reply(reply, debited.map(|()| id));
+                tx.start::<Payout>(&id, (tx.key().to_owned(), payment.clone()))?;
+                tx.persist(CardEvent::Debited(payment));
+                tx.reply(reply, Ok(id));
             }
         }
         Ok(())
-    }
-}
-
-impl Card {
-    /// Takes the money, or raises an alert and returns the refusal.
-    fn debit(&self, payment: &Payment, tx: &mut Tx<Self>) -> Result<Result<(), Failure>, Fault> {
-        if !self.is_blocked && self.cents >= payment.cents.into() {
-            tx.persist(CardEvent::Debited(payment.clone()));
-            return Ok(Ok(()));
-        }
-        let reason = if self.is_blocked { "is blocked" } else { "has too little money" };
-        let refusal = format!("the card {} {reason}", tx.key());
-        tx.emit("alerts", &refusal)?;
-        Ok(Err(Failure::new(402, refusal)))
     }
 }

@@ -1,5 +1,4 @@
-//! A payments service on PostgreSQL: cards, transfers, alerts, payouts that need an approval, and a list of
-//! blocked cards. `docs/examples.md` shows how to run and call it.
+//! A payments service on PostgreSQL. `docs/examples.md` shows how to run and call it.
 
 mod bank;
 mod card;

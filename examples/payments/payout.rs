@@ -41,8 +41,8 @@ async fn pay(flow: &mut Flow, payment: &Payment) -> Result<bool, StepError> {
         }
     }
     let id = &flow.id().to_owned();
-    flow.once()
-        .step("pay", |run| async move { run.state::<Bank>()?.pay(id, payment).await })
-        .await?;
+    // If a cancellation could end this step while it is in doubt, the card might get money that has gone out.
+    let flow = flow.despite_cancel().once();
+    flow.step("pay", |run| async move { run.state::<Bank>()?.pay(id, payment).await }).await?;
     Ok(true)
 }

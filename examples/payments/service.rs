@@ -1,7 +1,5 @@
 //! What each node runs.
 
-use std::env;
-
 use mobula::durable::{Durable, Journal};
 use mobula::prelude::*;
 use mobula::serve::Http;
@@ -12,7 +10,7 @@ use super::card::{Card, CardMsg};
 use super::payout::Payout;
 
 pub(crate) async fn run() -> Result<(), Fault> {
-    let url = env::var("DATABASE_URL").map_err(|_| Fault::new("set DATABASE_URL to PostgreSQL"))?;
+    let url = std::env::var("DATABASE_URL").map_err(|_| Fault::new("set DATABASE_URL"))?;
     let (journal, bank) = (Journal::open(&url).await?, Bank::open(&url).await?);
     let durable = Durable::new(journal).entity::<Card>().workflow::<Payout>();
     let durable = durable.sink("alerts", bank::alert).projection(bank.clone()).state(bank.clone());
@@ -33,7 +31,7 @@ pub(crate) async fn run() -> Result<(), Fault> {
             payout.status().signal::<()>("approve").signal::<()>("refuse").cancel()
         })
         .merge(Router::new().route("/blocked", get(blocked)).with_state(bank));
-    Ok(http.listen(env::var("LISTEN").as_deref().unwrap_or(port)).serve(&node).await?)
+    Ok(http.listen(std::env::var("LISTEN").as_deref().unwrap_or(port)).serve(&node).await?)
 }
 
 async fn blocked(State(bank): State<Bank>) -> Result<Json<Vec<String>>, StatusCode> {

@@ -46,8 +46,7 @@ async fn pay(flow: &mut Flow, payment: &Payment) -> Result<bool, StepError> {
         }
     }
     let id = &flow.id().to_owned();
-    flow.once()
-        .step("pay", |run| async move { run.state::<Bank>()?.pay(id, payment).await })
-        .await?;
+    let flow = flow.despite_cancel().once();
+    flow.step("pay", |run| async move { run.state::<Bank>()?.pay(id, payment).await }).await?;
     Ok(true)
 }

@@ -49,9 +49,9 @@ impl Translation {
     /// # Errors
     /// Returns the first difference that is not a matter of added fields.
     pub fn new(ours: &Shape, theirs: &Shape) -> Result<Self, Misfit> {
-        let (ours, theirs) = (Tree::of(ours), Tree::of(theirs));
+        let (ours, mut theirs) = (Tree::of(ours), Tree::of(theirs));
         let way = Vec::from_iter(ours.nodes.first().map(|root| root.name.clone()));
-        let (changes, changed_types) = Default::default();
+        let (changes, changed_types, unseen) = Default::default();
         let mut comparison = Comparison {
             ours: &ours,
             theirs: &theirs,
@@ -59,9 +59,11 @@ impl Translation {
             enums: Vec::new(),
             changes,
             changed_types,
+            unseen,
         };
         comparison.compare(0, 0)?;
-        let Comparison { changes, changed_types, .. } = comparison;
+        let Comparison { changes, changed_types, unseen, .. } = comparison;
+        unseen.into_iter().for_each(|at| theirs.nodes[at].what = What::Unknown);
         Ok(Self { theirs, changes, changed_types })
     }
 
@@ -101,6 +103,13 @@ impl Tree {
         self.parts[at].iter().map(|&part| self.nodes[part].label.as_str()).collect()
     }
 
+    /// Whether a value has parts that come after one that could not be traced, such as a UUID.
+    fn hides_parts(&self, at: usize) -> bool {
+        let is_unknown = |part: &usize| self.nodes[*part].what == What::Unknown;
+        let parts = &self.parts[at];
+        parts.iter().skip(1).any(is_unknown) || parts.iter().any(|&part| self.hides_parts(part))
+    }
+
     /// Whether each field has a name and a known type. An alias looks like a field of an unknown type.
     fn has_named_fields(&self, at: usize) -> bool {
         let is_named = |node: &Node| !node.label.is_empty() && node.what != What::Unknown;
@@ -116,12 +125,15 @@ struct Comparison<'a> {
     enums: Vec<&'a str>,
     changes: HashMap<usize, Change>,
     changed_types: HashSet<String>,
+    /// The places of the sender that could not be compared.
+    unseen: Vec<usize>,
 }
 
 impl Comparison<'_> {
     fn compare(&mut self, ours: usize, theirs: usize) -> Result<(), Misfit> {
         let (a, b) = (&self.ours.nodes[ours], &self.theirs.nodes[theirs]);
         if a.what == What::Unknown || b.what == What::Unknown {
+            self.unseen.push(theirs);
             return Ok(());
         }
         let has_fields = matches!(a.what, What::Struct | What::Variant);
@@ -139,7 +151,8 @@ impl Comparison<'_> {
             self.compare_part(number, ours, theirs)?;
         }
         self.enums.truncate(enums);
-        if a.name == REPLY && self.changes.len() > changes {
+        let is_hidden = || self.ours.hides_parts(ours) || self.theirs.hides_parts(theirs);
+        if a.name == REPLY && (self.changes.len() > changes || is_hidden()) {
             self.refuse(theirs, misfit(&self.way, "one answer".into(), "another".into()))?;
         }
         Ok(())

@@ -38,6 +38,8 @@ pub(super) struct Simulation {
     pub(super) journal: Journal,
     pub(super) executed: Arc<Mutex<Vec<Executed>>>,
     root: Name,
+    /// How the root has ended. A long script outlasts its history.
+    end: Option<StepResult>,
     clock: Clock,
     /// What is still to be sent, the earliest last.
     script: Vec<(Millis, Action)>,
@@ -51,8 +53,8 @@ impl Simulation {
         script.sort_by_key(|(at, _)| *at);
         script.reverse();
         let (journal, clock) = (Journal::memory().await?, Clock::Virtual(Instant::now()));
-        let (executed, answers, states) = Default::default();
-        Ok(Self { journal, executed, root, clock, script, answers, states })
+        let (executed, end, answers, states) = Default::default();
+        Ok(Self { journal, executed, root, end, clock, script, answers, states })
     }
 
     /// Runs one process until the workflow ends. Returns `None` if the process crashes first.
@@ -149,7 +151,7 @@ impl Simulation {
     }
 
     /// Returns the result of the workflow once nothing that it has caused is left to do.
-    async fn result(&self) -> Result<Option<StepResult>, Fault> {
+    async fn result(&mut self) -> Result<Option<StepResult>, Fault> {
         let due =
             sql!("SELECT id FROM mobula_message WHERE due_at <= $1 LIMIT 1", self.clock.now());
         // A command after the end of the workflow would change nothing.
@@ -157,8 +159,10 @@ impl Simulation {
             |action: &Action| !matches!(action, Action::Store(to, _) if *to == self.root);
         let has_backlog = !self.journal.store.read(due).await?.is_empty()
             || self.script.iter().any(|(_, action)| is_for_others(action));
-        let end = self.journal.history(&self.root).await?.1.end;
-        Ok(end.filter(|_| !has_backlog).map(|(result, _)| result))
+        if self.end.is_none() {
+            self.end = self.journal.history(&self.root).await?.1.end.map(|(result, _)| result);
+        }
+        Ok(self.end.clone().filter(|_| !has_backlog))
     }
 
     /// Settles steps in doubt as an operator would who knows what has happened.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mobula_actors::{Reply, SpawnBoxed};
 use serde::de::DeserializeOwned;
@@ -10,13 +11,14 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::state::Record;
 use crate::codec::decode;
 use crate::error::{JournalError, Result};
 use crate::journal::queries;
 use crate::limits::{FOLLOW_WAIT, VALUE_BYTES_MAX};
-use crate::run::{Records, Run};
+use crate::run::{Halt, Records, Run};
 
 /// The number of records that are read for one page.
 const PAGE_RECORDS: i64 = 32;
@@ -25,11 +27,14 @@ const EVENT_OVERHEAD_BYTES: usize = 20;
 
 /// A place in the history of one entity. Later places are greater, and the default is its beginning.
 ///
-/// As text, it is the number of a commit and of an event within it, such as `12.1`.
+/// As text, it is the number of a commit and of an event within it, such as `12.1`. For followers, a number
+/// comes first that changes when the entity is erased.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct EventId {
+    /// The row of the entity, or 0 for whichever it has.
+    life: i64,
     commit: i64,
     /// Events count from 1, so 0 stands for the place before the commit.
     event: u32,
@@ -51,8 +56,9 @@ pub struct Events<T> {
 pub(crate) type Page = Events<ByteBuf>;
 
 impl EventId {
-    pub(crate) fn after_commit(commit: i64) -> Self {
-        Self { commit: commit + 1, event: 0 }
+    /// Returns the place after a commit in the same history.
+    pub(crate) fn after_commit(self, commit: i64) -> Self {
+        Self { commit: commit + 1, event: 0, ..self }
     }
 
     /// Returns the latest commit whose events all lie before this place.
@@ -63,6 +69,9 @@ impl EventId {
 
 impl fmt::Display for EventId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.life != 0 {
+            write!(f, "{}.", self.life)?;
+        }
         write!(f, "{}.{}", self.commit, self.event)
     }
 }
@@ -72,14 +81,20 @@ impl FromStr for EventId {
 
     /// Also takes `0` for the beginning.
     fn from_str(text: &str) -> Result<Self> {
-        let parse = |(commit, event): (&str, &str)| {
-            Some(Self { commit: commit.parse().ok()?, event: event.parse().ok()? })
+        let numbers: Option<Vec<u64>> = text.split('.').map(|part| part.parse().ok()).collect();
+        let id = |life: u64, commit: u64, event: u64| {
+            let (life, commit) = (life.try_into().ok()?, commit.try_into().ok()?);
+            Some(Self { life, commit, event: event.try_into().ok()? })
         };
-        let id =
-            if text == "0" { Some(Self::default()) } else { text.split_once('.').and_then(parse) };
+        let id = match numbers.as_deref() {
+            Some([0]) => Some(Self::default()),
+            Some(&[commit, event]) => id(0, commit, event),
+            Some(&[life, commit, event]) => id(life, commit, event),
+            _ => None,
+        };
         let invalid =
-            || JournalError::Invalid("expected the id of an event, such as 12.1, or 0".into());
-        id.filter(|id| id.commit >= 0).ok_or_else(invalid)
+            || JournalError::Invalid("expected the id of an event, such as 7.12.1, or 0".into());
+        id.ok_or_else(invalid)
     }
 }
 
@@ -123,7 +138,8 @@ impl Page {
     /// Adds the events of a commit, and returns whether there was room for all of them.
     fn add(&mut self, commit: i64, events: &[ByteBuf], room: &mut usize) -> bool {
         for (event, bytes) in (1..).zip(events) {
-            let (id, size) = (EventId { commit, event }, bytes.len() + EVENT_OVERHEAD_BYTES);
+            let (id, size) =
+                (EventId { commit, event, ..self.next }, bytes.len() + EVENT_OVERHEAD_BYTES);
             if id <= self.next {
                 continue;
             }
@@ -133,14 +149,18 @@ impl Page {
             (*room, self.next) = (room.saturating_sub(size), id);
             self.events.push((id, bytes.clone()));
         }
-        self.next = EventId::after_commit(commit);
+        self.next = self.next.after_commit(commit);
         true
     }
 }
 
 /// Those who wait for the events of an active entity. Each has a task, so that none delays the entity.
 #[derive(Default)]
-pub(super) struct Followers(Option<watch::Sender<Latest>>);
+pub(super) struct Followers {
+    latest: Option<watch::Sender<Latest>>,
+    /// When the run was last known to have the entity.
+    confirmed_at: Option<Instant>,
+}
 
 /// The number of the latest commit, and its events if someone was following then.
 type Latest = (i64, Option<Arc<Vec<ByteBuf>>>);
@@ -148,16 +168,31 @@ type Latest = (i64, Option<Arc<Vec<ByteBuf>>>);
 impl Followers {
     /// Answers with the events after a place, or with none after a while. Without a place, this answers
     /// with the present one.
-    pub(super) fn add(
+    pub(super) async fn add(
         &mut self,
         run: &Run,
         after: Option<EventId>,
         reply: Reply<Result<Page, String>>,
-    ) {
+    ) -> Result<(), Halt> {
+        let present = EventId { life: run.id, ..EventId::default() }.after_commit(run.sequence);
         let Some(after) = after else {
-            return reply.send(Ok(Page::empty(EventId::after_commit(run.sequence))));
+            reply.send(Ok(Page::empty(present)));
+            return Ok(());
         };
-        let latest = self.0.get_or_insert_with(|| watch::Sender::new((run.sequence, None)));
+        // An entity without records gets another row each time it is loaded.
+        let has_begun = after.commit > 1 || after.event > 0;
+        let was_erased = has_begun && ![0, run.id].contains(&after.life);
+        let after = EventId { life: run.id, ..after };
+        let has_gap = was_erased || after.commit > present.commit;
+        if has_gap || self.confirmed_at.is_none_or(|at| at.elapsed() > FOLLOW_WAIT / 2) {
+            run.check().await?;
+            self.confirmed_at = Some(Instant::now());
+        }
+        if has_gap {
+            reply.send(Ok(Page { has_gap, ..Page::empty(present) }));
+            return Ok(());
+        }
+        let latest = self.latest.get_or_insert_with(|| watch::Sender::new((run.sequence, None)));
         let (runtime, name, id, mut latest) =
             (run.runtime.clone(), run.name.clone(), run.id, latest.subscribe());
         Handle::current().spawn_boxed(async move {
@@ -169,10 +204,18 @@ impl Followers {
             let records = Records { runtime: &runtime, name: &name, id, sequence };
             reply.send(next_page(records, events, after).await.map_err(|error| error.to_string()));
         });
+        Ok(())
     }
 
-    pub(super) fn publish(&self, sequence: i64, events: Vec<ByteBuf>) {
-        if let Some(latest) = &self.0 {
+    /// Returns how long the entity stays in memory without a message, so that followers can ask again.
+    pub(super) fn patience(&self) -> Duration {
+        let are_waiting = self.latest.as_ref().is_some_and(|latest| !latest.is_closed());
+        if are_waiting { 2 * FOLLOW_WAIT } else { Duration::ZERO }
+    }
+
+    pub(super) fn publish(&mut self, sequence: i64, events: Vec<ByteBuf>) {
+        if let Some(latest) = &self.latest {
+            self.confirmed_at = Some(Instant::now());
             latest.send_replace((sequence, Some(Arc::new(events))));
         }
     }
@@ -186,14 +229,13 @@ async fn next_page(
 ) -> Result<Page> {
     let (mut page, mut room) = (Page::empty(after), VALUE_BYTES_MAX);
     match latest {
-        _ if after.last_whole_commit() > records.sequence => page.has_gap = true,
         Some(events) if after.commit == records.sequence => {
             page.add(records.sequence, &events, &mut room);
         }
         _ => page = Page::read(records, after, room).await?,
     }
     if page.has_gap {
-        (page.events, page.next) = (Vec::new(), EventId::after_commit(records.sequence));
+        (page.events, page.next) = (Vec::new(), after.after_commit(records.sequence));
     }
     Ok(page)
 }

@@ -105,11 +105,12 @@ impl<E: Entity> Active<'_, E> {
     async fn serve(mut self, inbox: &Inbox<Input<E::Msg>>) -> Result<(), Halt> {
         let clock = self.run.runtime.clock;
         loop {
+            let idle = E::IDLE.max(self.followers.patience());
             let event = tokio::select! {
                 biased;
                 event = inbox.next() => event,
                 () = clock.reach(self.next_due) => Event::Woken,
-                () = tokio::time::sleep(E::IDLE), if self.next_due.is_none() => Event::Evicted,
+                () = tokio::time::sleep(idle), if self.next_due.is_none() => Event::Evicted,
             };
             let first = match event {
                 Event::Message(input) => Some(input),
@@ -165,7 +166,9 @@ impl<E: Entity> Active<'_, E> {
                     let result = Box::pin(self.handle_request(request)).await?;
                     self.batch.answers.push(Box::new(move || reply.send(result)));
                 }
-                Some(Input::Events(after, reply)) => self.followers.add(self.run, after, reply),
+                Some(Input::Events(after, reply)) => {
+                    Box::pin(self.followers.add(self.run, after, reply)).await?;
+                }
                 None => break,
             }
             if self.batch.bytes >= GROUP_BYTES || self.batch.erase.is_some() {

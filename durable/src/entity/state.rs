@@ -48,12 +48,14 @@ struct Log {
     /// The fields of the snapshot and the events that were dropped when they were decoded.
     lost: Fields,
     has_stated_fields: bool,
+    has_events: bool,
 }
 
 impl Log {
     fn count(&mut self, record: &Record) {
         /// The approximate size of a row without events.
         const ROW_BYTES: usize = 48;
+        self.has_events |= !record.events.is_empty();
         self.events += record.events.len().max(1);
         self.bytes += ROW_BYTES + record.events.iter().map(|event| event.len()).sum::<usize>();
     }
@@ -76,6 +78,11 @@ impl<E: Entity> State<E> {
     /// Applies the records after the number `after`.
     pub(crate) async fn catch_up(&mut self, records: Records<'_>, after: i64) -> Result<(), Halt> {
         records.replay(after, |record| self.replay(&record)).await
+    }
+
+    /// Whether it has never had an event, as after a refused request to a mistyped key.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.log.snapshot == 0 && !self.log.has_events
     }
 
     /// Like [`load`](Self::load), and applies a record that has not been committed yet.

@@ -1,6 +1,6 @@
 //! The statements that both nodes and operators use.
 
-use crate::codec::Name;
+use crate::codec::{Name, unique_id};
 use crate::store::{Statement, sql};
 
 /// Selects the next records of an actor after the number `after`.
@@ -42,4 +42,28 @@ pub(crate) fn erase(actor: &Name, format: u32) -> Vec<Statement> {
         ]);
     }
     statements
+}
+
+/// Tells the projections that have begun with an entity while its erasure was being committed.
+pub(crate) fn tell_late_projections(actor: &Name) -> Statement {
+    sql!(
+        "INSERT INTO mobula_message (kind, name, due_at, body) SELECT projection, name, 0, $3
+         FROM mobula_projected WHERE kind = $1 AND name = $2 AND sequence >= 0",
+        &*actor.kind,
+        &*actor.name,
+        Vec::new(),
+    )
+}
+
+/// Begins the name of a build that removes the rows of each entity first, since they may be ahead of it.
+pub(crate) const AFTER_LOSS: &str = "after a loss ";
+
+/// Makes projections and running nodes distrust what they know, because the journal has lost commits.
+pub(crate) fn after_loss() -> Vec<Statement> {
+    let build = format!("{AFTER_LOSS}{}", unique_id());
+    vec![
+        sql!("UPDATE mobula_meta SET value = $1 WHERE name LIKE 'projection:%'", build),
+        // A step of one could arrive just where a node had been.
+        sql!("UPDATE mobula_progress SET reached = reached + 1000000000 WHERE name LIKE 'node %'"),
+    ]
 }

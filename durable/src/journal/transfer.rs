@@ -16,7 +16,7 @@ struct Table {
     insert: &'static str,
 }
 
-const TABLES: [Table; 6] = [
+const TABLES: [Table; 7] = [
     Table {
         since: 1,
         keys: 1,
@@ -60,6 +60,16 @@ const TABLES: [Table; 6] = [
                  WHERE id > $1 ORDER BY id LIMIT 1000",
         insert: "INSERT INTO mobula_answer (kind, name, request, expires_at, body)
                  VALUES ($1, $2, $3, $4, $5)",
+    },
+    // An erasure reaches only the projections that have a row here.
+    Table {
+        since: 3,
+        keys: 1,
+        select: "SELECT id, kind, name, projection, sequence FROM mobula_projected JOIN (
+                     SELECT DISTINCT id, kind, name FROM mobula_actor JOIN mobula_projected USING (kind, name)
+                     WHERE id > $1 ORDER BY id LIMIT 1000
+                 ) AS page USING (kind, name) ORDER BY id",
+        insert: "INSERT INTO mobula_projected VALUES ($1, $2, $3, 'copied', $4, 0)",
     },
 ];
 

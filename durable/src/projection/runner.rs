@@ -15,6 +15,7 @@ use crate::entity::events::{EventId, Page};
 use crate::entity::state::State;
 use crate::error::catch_panic;
 use crate::host::Behaviour;
+use crate::journal::{Outgoing, queries};
 use crate::limits::{BATCH_MESSAGES_MAX, PROJECTION_CONCURRENCY};
 use crate::run::{Halt, Records, Run};
 use crate::sink::delivery::{DELIVERY_TIMEOUT, NoMessage};
@@ -85,11 +86,16 @@ impl<P: Projection> Projector<P> {
             let messages = run.messages().await?;
             let advanced =
                 catch_panic(self.advance(run, loaded)).await.map_err(Fault::new).flatten();
-            if !matches!(advanced, Ok(false)) {
-                messages.iter().for_each(|message| run.consume(message));
-                run.set_condition(
-                    advanced.as_ref().map_or_else(|fault| failing(run, fault), |_| Condition::IDLE),
-                );
+            if run.check().await.is_err() {
+                return start_over(run, P::Entity::KIND).await;
+            }
+            // While more is to do, one message stays for the case of a crash.
+            let left = usize::from(matches!(advanced, Ok(false)));
+            messages.iter().rev().skip(left).for_each(|message| run.consume(message));
+            match &advanced {
+                Ok(false) => {}
+                Ok(true) => run.set_condition(Condition::IDLE),
+                Err(fault) => stage_retry(run, fault),
             }
             run.flush().await;
             match advanced {
@@ -117,9 +123,16 @@ impl<P: Projection> Projector<P> {
         }
         let latest = load(records, loaded.take()).await?;
         let (_, state) = loaded.insert(latest);
+        if state.is_blank() {
+            cursor.stage(run, &entity, Some(records.sequence));
+            return Ok(true);
+        }
+        let beginning = EventId::default();
         let page = match P::Entity::KEEP_EVENTS {
-            true => Page::read(records, EventId::after_commit(cursor.sequence), usize::MAX).await?,
-            false => Page::empty(EventId::after_commit(records.sequence)),
+            true => {
+                Page::read(records, beginning.after_commit(cursor.sequence), usize::MAX).await?
+            }
+            false => Page::empty(beginning.after_commit(records.sequence)),
         };
         let (reached, version) = (page.next.last_whole_commit(), records.sequence);
         let change =
@@ -151,7 +164,11 @@ impl Cursor {
         }
         let row = rows.first().ok_or_else(|| Fault::new("its progress cannot be stored"))?;
         let (build, stored) = (row.text(0)?.to_owned(), row.integer(2)?);
-        let sequence = if build == row.text(1)? || stored == ERASED { stored } else { 0 };
+        let sequence = match row.text(1)? {
+            built if built == build || stored == ERASED => stored,
+            built if !built.is_empty() && build.starts_with(queries::AFTER_LOSS) => ERASED,
+            _ => 0,
+        };
         Ok(Self { build, sequence, erasures: row.integer(3)? })
     }
 
@@ -196,12 +213,31 @@ async fn in_time(write: impl Future<Output = Result<(), Fault>>) -> Result<(), F
     timeout(DELIVERY_TIMEOUT, write).await.map_err(late)?
 }
 
+/// A run that was taken over may have written after its successor, which has to write the rows anew.
+async fn start_over(run: &mut Run, kind: &str) -> Result<bool, Halt> {
+    run.stage(sql!(
+        "INSERT INTO mobula_projected AS p VALUES ($1, $2, $3, '', -1, 1)
+         ON CONFLICT (kind, name, projection) DO UPDATE SET sequence = -1, erasures = p.erasures + 1",
+        kind, &*run.name.name, &*run.name.kind,
+    ));
+    run.send(Outgoing::now(run.name.clone(), Vec::new()));
+    announce(run);
+    run.flush().await;
+    Err(Halt::Fenced)
+}
+
+/// Nodes scan only after a commit or an announcement.
+fn announce(run: &mut Run) {
+    run.runtime.journal.store.announcement().into_iter().for_each(|notice| run.stage(notice));
+}
+
 /// The first retry follows with the next scan.
-fn failing(run: &Run, fault: &Fault) -> Condition {
+fn stage_retry(run: &mut Run, fault: &Fault) {
     let is_first = run.condition.status != Status::Failing;
     if is_first {
         tracing::warn!(target: "mobula::durable", kind = run.name.kind, name = run.name.name, %fault, "a projection has failed and will be retried");
     }
     let retry_at = run.runtime.clock.after(if is_first { Duration::ZERO } else { RETRY_PAUSE });
-    Condition::new(Status::Failing, &fault.to_string(), Some(retry_at))
+    run.set_condition(Condition::new(Status::Failing, &fault.to_string(), Some(retry_at)));
+    announce(run);
 }

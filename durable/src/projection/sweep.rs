@@ -87,8 +87,8 @@ impl Sweeper {
             kind,
             &*last.name
         );
-        let rows =
-            runtime.committer.execute(names.iter().map(insert).chain([newest]).collect()).await;
+        let inserts = names.iter().map(insert).chain(runtime.journal.store.announcement());
+        let rows = runtime.committer.execute(inserts.chain([newest]).collect()).await;
         let waiting = sql!(
             "SELECT id FROM mobula_message WHERE kind = $1 AND due_at = 0 AND id <= $2 LIMIT 1",
             kind,

@@ -47,7 +47,7 @@ impl Run {
         }
     }
 
-    /// Tells the projections of this entity that it has new events.
+    /// Tells the projections of this entity that it has changed.
     pub(crate) fn notify_projections(&mut self) {
         let projections = self.runtime.projections.get(&*self.name.kind).cloned();
         for kind in projections.into_iter().flatten() {

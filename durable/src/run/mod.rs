@@ -150,6 +150,7 @@ impl Run {
     /// Deletes the actor, unless this run is fenced.
     pub(crate) async fn erase(&mut self) -> Result<(), Halt> {
         self.staged = queries::erase(&self.name, FORMAT);
+        self.notify_projections();
         self.commit(&()).await
     }
 

@@ -2,7 +2,7 @@
 --
 -- Format 3 also has actors of the kinds 'projection:NAME', and in the histories of workflows the operation
 -- `First` and the entries `Chose` and `Patched`. It reserves the entries `Wrote`, `Queued` and `Admitted`, the
--- command `Admit`, further fields with defaults in `Start`, and a snapshot row that names the first record
+-- command `Admit`, further fields with defaults in entries, and a snapshot row that names the first record
 -- of a workflow. Code that lacks one of these reports that workflow as stuck, and changes nothing.
 
 -- The answer of an entity to a request with an idempotency key, stored with the commit of that request.
@@ -54,5 +54,13 @@ DO $migration$ BEGIN
         END $$;
         CREATE TRIGGER mobula_lost AFTER DELETE ON mobula_record REFERENCING OLD TABLE AS deleted
         FOR EACH STATEMENT EXECUTE FUNCTION mobula_lost();
+
+        CREATE OR REPLACE FUNCTION mobula_emptied() RETURNS trigger LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+        BEGIN
+            UPDATE mobula_progress SET reached = reached + 1 WHERE name LIKE 'node %';
+            RETURN NULL;
+        END $$;
+        CREATE TRIGGER mobula_emptied AFTER TRUNCATE ON mobula_actor EXECUTE FUNCTION mobula_emptied();
+        CREATE TRIGGER mobula_emptied AFTER TRUNCATE ON mobula_record EXECUTE FUNCTION mobula_emptied();
     END IF;
 END $migration$;

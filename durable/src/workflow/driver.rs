@@ -15,13 +15,13 @@ use super::execution::Execution;
 use super::flow::{Flow, Workflow};
 use super::format::{Command, Entry, GIVES_UP_DOUBT, Start, StepError};
 use super::history::History;
-use super::protocol::{FlowMsg, Outcome, WorkflowError, WorkflowStatus};
+use super::protocol::{FlowMsg, Outcome, SentCommand, WorkflowError, WorkflowStatus, admit};
 use super::versions;
 use crate::codec::{Name, decode, encode, encode_unbounded};
 use crate::error::{catch_panic, storable};
 use crate::host::{Behaviour, Host, host};
 use crate::journal::Outgoing;
-use crate::limits::{BATCH_MESSAGES_MAX, SIGNALS_MAX};
+use crate::limits::BATCH_MESSAGES_MAX;
 use crate::run::{Halt, Run, Stored};
 use crate::status::{Condition, Status};
 
@@ -93,18 +93,16 @@ async fn run_code<W: Workflow>(execution: Arc<Execution>) {
     let input = match decode(&start.input) {
         Ok(input) => input,
         Err(error) => {
-            execution
-                .get_stuck(format!("its input is {error}\ndeploy the code that began it"))
-                .await
+            let reason = format!("its input is {error}\ndeploy the code that began it");
+            execution.await_other_code(reason).await
         }
     };
     let mut flow = Flow::new(execution.clone());
     let result = match catch_panic(W::run(&mut flow, input)).await {
         Ok(result) => result.and_then(|output| Ok(encode(&output)?)),
         Err(panic) => {
-            execution
-                .get_stuck(format!("its code {panic}\ndeploy corrected code, or cancel it"))
-                .await
+            let remedy = "deploy corrected code, or give it up with `mobula flows cancel`";
+            execution.await_other_code(format!("its code {panic}\n{remedy}")).await
         }
     };
     let skipped =
@@ -114,8 +112,8 @@ async fn run_code<W: Workflow>(execution: Arc<Execution>) {
             .code_changed(flow.steps + 1, format!("was {site}, and the code now ends before it"))
             .await;
     }
-    let cancelled = execution.state().history.cancelled;
     flow.end_children().await;
+    let cancelled = execution.state().history.cancelled;
     execution.end(result.map_err(|fault| {
         if cancelled {
             StepError::Cancelled
@@ -152,7 +150,7 @@ impl Driver<'_> {
                     }
                 }
                 event = inbox.next(), if listens => match event {
-                    Event::Message(message) => self.handle(message).await,
+                    Event::Message(message) => self.handle(message).await?,
                     Event::Woken => self.has_messages = true,
                     Event::Evicted => {}
                 },
@@ -193,22 +191,27 @@ impl Driver<'_> {
     async fn receive(&mut self, inbox: &Inbox<FlowMsg>) -> Result<(), Halt> {
         let is_wanted = self.execution.state().wants_messages;
         if inbox.take_wake() || self.has_messages || is_wanted {
-            let messages = self.run.messages().await?;
-            self.has_messages = messages.len() == BATCH_MESSAGES_MAX;
-            for message in &messages {
-                if self.receive_stored(message).await?.is_break() {
-                    break;
-                }
-            }
+            self.read_stored().await?;
         }
         if is_wanted && !self.has_messages {
             self.execution.state().wants_messages = false;
             self.execution.changed.notify_waiters();
         }
         for message in std::iter::from_fn(|| inbox.try_next()).take(BATCH_MESSAGES_MAX) {
-            self.handle(message).await;
+            self.handle(message).await?;
         }
         self.execution.state().evicted = inbox.is_evicted();
+        Ok(())
+    }
+
+    async fn read_stored(&mut self) -> Result<(), Halt> {
+        let messages = self.run.messages().await?;
+        self.has_messages = messages.len() == BATCH_MESSAGES_MAX;
+        for message in &messages {
+            if self.receive_stored(message).await?.is_break() {
+                break;
+            }
+        }
         Ok(())
     }
 
@@ -262,9 +265,15 @@ impl Driver<'_> {
         versions::started_as(self.run).await
     }
 
-    async fn handle(&mut self, message: FlowMsg) {
+    async fn handle(&mut self, message: FlowMsg) -> Result<(), Halt> {
         if let Some(other) = self.other_version().await {
-            return versions::pass_on(&self.run.runtime, other, message).await;
+            versions::pass_on(&self.run.runtime, other, message).await;
+            return Ok(());
+        }
+        // A signal must not overtake one that is stored. What is staged has just been read.
+        if matches!(message, FlowMsg::Command(SentCommand::Signal(_), _)) && !self.run.has_staged()
+        {
+            self.read_stored().await?;
         }
         match message {
             FlowMsg::Watch(reply) => self.watchers.push(reply),
@@ -284,6 +293,7 @@ impl Driver<'_> {
                 reply.send(input.ok_or(WorkflowError::NotFound));
             })),
         }
+        Ok(())
     }
 
     /// Returns whether the command has started a workflow without a parent.
@@ -335,8 +345,7 @@ impl Driver<'_> {
         let is_stuck =
             state.stuck.is_some() && !state.must_be_settled && !needs_operator && state.busy == 0;
         if is_stuck && state.history.cancelled && state.history.end.is_none() {
-            let steps = Vec::from_iter(state.history.steps.keys().copied());
-            state.cancel_children(&steps);
+            state.pass_cancellation_on();
             drop(state);
             self.execution.end(Err(StepError::Cancelled));
         }
@@ -359,20 +368,5 @@ impl Driver<'_> {
             (None, None) => state.history.start.is_none().then_some(Err(WorkflowError::NotFound)),
         };
         self.watchers.into_iter().for_each(|watcher| watcher.send(outcome.clone()));
-    }
-}
-
-fn admit(history: &History, command: &Command) -> Result<(), WorkflowError> {
-    match command {
-        Command::Start(start) if start.parent.is_none() => Ok(()),
-        _ if history.start.is_none() => Err(WorkflowError::NotFound),
-        Command::Signal(signal) if history.has_seen(signal) => Ok(()),
-        Command::Signal(signal) if history.has_seen_key_of(signal) => Err(WorkflowError::KeyReused),
-        Command::Signal(_) if history.end.is_some() => Err(WorkflowError::Ended),
-        Command::Signal(_) if history.signals.len() >= SIGNALS_MAX => Err(WorkflowError::Invalid(
-            format!("the workflow has not received its last {SIGNALS_MAX} signals"),
-        )),
-        Command::Signal(_) | Command::Cancel => Ok(()),
-        _ => Err(WorkflowError::Invalid("this command is only accepted from the journal".into())),
     }
 }

@@ -1,7 +1,7 @@
 //! The state that the code of a workflow shares with its driver. Both run in one task, and the code is
 //! not polled during a commit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +49,10 @@ pub(super) struct State {
     pub(super) awaits_other_code: bool,
     /// The steps whose children are to be cancelled with this workflow.
     pub(super) dependent_children: Vec<u32>,
+    /// Whether the children that the stuck code has not reached have been cancelled.
+    has_cancelled_the_rest: bool,
+    /// The patches that are recorded with the next step, since they mean nothing without it.
+    pub(super) new_patches: BTreeSet<String>,
     pub(super) evicted: bool,
     /// The code waits until the driver has read the stored messages once more.
     pub(super) wants_messages: bool,
@@ -71,10 +75,15 @@ impl State {
     }
 
     pub(super) fn pass_cancellation_on(&mut self) {
-        if self.history.cancelled {
-            let steps = std::mem::take(&mut self.dependent_children);
-            self.cancel_children(&steps);
+        if !self.history.cancelled {
+            return;
         }
+        let mut steps = std::mem::take(&mut self.dependent_children);
+        if self.stuck.is_some() && !std::mem::replace(&mut self.has_cancelled_the_rest, true) {
+            let dependent = self.history.steps.iter().filter(|(_, it)| !it.progress.despite_cancel);
+            steps = dependent.map(|(step, _)| *step).collect();
+        }
+        self.cancel_children(&steps);
     }
 
     /// Whether no further attempt may begin in this activation.
@@ -165,6 +174,12 @@ impl Execution {
         std::future::pending().await
     }
 
+    /// Like `get_stuck`, where a cancellation has to wait for code that can clean up.
+    pub(super) async fn await_other_code<T>(&self, reason: String) -> T {
+        self.state().awaits_other_code = true;
+        self.get_stuck(reason).await
+    }
+
     /// Records a step, or compares it with the history. Returns when it was first reached.
     pub(super) async fn reach(&self, step: u32, site: &Site, options: &Options) -> Millis {
         let known = self
@@ -183,18 +198,20 @@ impl Execution {
                 if let Some(option) = options.ineffective(site.operation) {
                     self.state().must_be_settled = options.despite_cancel;
                     let reason = format!("{option} has no effect on step {step}, {site}");
-                    return self.get_stuck(format!("{reason}\nremove the option, and deploy")).await;
+                    return self.await_other_code(format!("{reason}\nremove the option, and deploy")).await;
                 }
-                let at = self.runtime.clock.now();
-                self.state().record(Entry::Reached { step, site: site.clone(), at });
+                let (mut state, at) = (self.state(), self.runtime.clock.now());
+                for name in std::mem::take(&mut state.new_patches) {
+                    state.record(Entry::Patched { name, step });
+                }
+                state.record(Entry::Reached { step, site: site.clone(), at });
                 at
             }
         }
     }
 
     pub(super) async fn code_changed<T>(&self, step: u32, difference: String) -> T {
-        self.state().awaits_other_code = true;
-        self.get_stuck(format!(
+        self.await_other_code(format!(
             "its code has changed: step {step} {difference}\n\
              deploy the code that began it, or use `mobula flows fork --from {step}`"
         ))

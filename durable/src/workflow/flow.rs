@@ -11,7 +11,7 @@ use mobula_actors::{Fault, Wire};
 use tokio::sync::Semaphore;
 
 use super::execution::Execution;
-use super::format::{Entry, Operation, Site, StepError};
+use super::format::{Operation, Site, StepError};
 use super::options::Options;
 use super::step::{Step, StepRun};
 use super::waits::Awaited;
@@ -266,7 +266,7 @@ impl Flow {
             self.unpatched.insert(name.to_owned());
             return false;
         }
-        state.record(Entry::Patched { name: name.to_owned(), step });
+        state.new_patches.insert(name.to_owned());
         true
     }
 

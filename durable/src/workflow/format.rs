@@ -71,6 +71,9 @@ pub(crate) enum Entry {
         step: u32,
         reserved: Amounts,
         child: Option<Name>,
+        /// The child is not cancelled with its parent.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        despite_cancel: bool,
     },
     /// An attempt has failed, and another will follow. Units without an amount in `spent` count in
     /// full.

@@ -49,6 +49,7 @@ pub(crate) struct Progress {
     /// The reservation of an attempt whose end is not recorded.
     pub(crate) open: Option<Amounts>,
     pub(crate) child: Option<Name>,
+    pub(crate) despite_cancel: bool,
     /// The latest error, and the time of the next attempt.
     pub(crate) retry: Option<(String, Millis)>,
     pub(crate) result: Option<StepResult>,
@@ -137,6 +138,18 @@ impl History {
         progress.child.clone().filter(|_| progress.open.is_some())
     }
 
+    /// Returns an earlier step whose child was cancelled only after this step was reached.
+    pub(crate) fn child_cancelled_after(&self, step: u32) -> Option<u32> {
+        let reached_with = self.steps.get(&step)?.reached_with;
+        let is_cancelled_later = |Progress { child, result, finished, .. }: &Progress| {
+            child.is_some()
+                && *result == Some(Err(StepError::Cancelled))
+                && finished.entry > reached_with
+        };
+        let mut earlier = self.steps.range(..step);
+        earlier.find(|(_, it)| is_cancelled_later(&it.progress)).map(|(step, _)| *step)
+    }
+
     /// Checks a reservation. A workflow without any budget counts all units, and limits none.
     pub(crate) fn afford(&self, amounts: &Amounts) -> Result<(), StepError> {
         for (unit, &needed) in amounts {
@@ -170,8 +183,9 @@ impl History {
             book(&mut progress.used, &held, actual);
         }
         match entry {
-            Entry::Attempted { reserved, child, .. } => {
+            Entry::Attempted { reserved, child, despite_cancel, .. } => {
                 progress.attempts += 1;
+                progress.despite_cancel = despite_cancel;
                 (progress.open, progress.child, progress.retry) = (Some(reserved), child, None);
             }
             Entry::Failed { error, retry_at, .. } => {

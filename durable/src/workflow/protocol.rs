@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::format::{Command, Signal, Start, StepError};
 use super::history::History;
 use crate::error::JournalError;
+use crate::limits::SIGNALS_MAX;
 use crate::status::Status;
 use crate::time::Millis;
 
@@ -129,5 +130,21 @@ impl WorkflowStatus<ByteBuf> {
         history.start.as_ref().ok_or(WorkflowError::NotFound)?;
         let output = history.end.as_ref().and_then(|(result, _)| result.clone().ok());
         Ok(Self { status, reason: reason.to_owned(), output })
+    }
+}
+
+/// Decides whether a workflow takes a command from a caller.
+pub(super) fn admit(history: &History, command: &Command) -> Result<(), WorkflowError> {
+    match command {
+        Command::Start(start) if start.parent.is_none() => Ok(()),
+        _ if history.start.is_none() => Err(WorkflowError::NotFound),
+        Command::Signal(signal) if history.has_seen(signal) => Ok(()),
+        Command::Signal(signal) if history.has_seen_key_of(signal) => Err(WorkflowError::KeyReused),
+        Command::Signal(_) if history.end.is_some() => Err(WorkflowError::Ended),
+        Command::Signal(_) if history.signals.len() >= SIGNALS_MAX => Err(WorkflowError::Invalid(
+            format!("the workflow has not received its last {SIGNALS_MAX} signals"),
+        )),
+        Command::Signal(_) | Command::Cancel => Ok(()),
+        _ => Err(WorkflowError::Invalid("this command is only accepted from the journal".into())),
     }
 }

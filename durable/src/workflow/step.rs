@@ -128,7 +128,8 @@ impl Step<'_> {
             state.finish(step, Err(error));
             return false;
         }
-        state.record(Entry::Attempted { step, reserved, child });
+        let despite_cancel = self.options.despite_cancel && child.is_some();
+        state.record(Entry::Attempted { step, reserved, child, despite_cancel });
         true
     }
 

@@ -7,7 +7,7 @@
 
 use mobula_keyed::sharding::{self, Directory};
 
-use super::protocol::{FlowMsg, SentCommand, WorkflowError, WorkflowStatus};
+use super::protocol::{FlowMsg, SentCommand, WorkflowError, WorkflowStatus, admit};
 use crate::codec::Name;
 use crate::run::Run;
 use crate::runtime::{Runtime, label};
@@ -95,8 +95,9 @@ async fn answer_from_journal(runtime: &Runtime, workflow: &Name, message: FlowMs
         (FlowMsg::Input(reply), _) => {
             reply.send(history.start.map(|start| start.input).ok_or(WorkflowError::NotFound));
         }
-        (FlowMsg::Command(SentCommand::Cancel, reply), Some(_)) => reply.send(Ok(())),
-        (FlowMsg::Command(_, reply), Some(_)) => reply.send(Err(WorkflowError::Ended)),
+        (FlowMsg::Command(command, reply), Some(_)) => {
+            reply.send(admit(&history, &command.received_at(runtime.clock.now())));
+        }
         (message, None) => message.refuse(unhosted()),
     }
 }

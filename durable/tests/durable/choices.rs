@@ -123,3 +123,46 @@ async fn a_patch_leaves_old_workflows_alone_and_a_rollback_drops_no_cleanup() {
     let report = journal.report(After::KIND, "cancelled").await.unwrap();
     assert!(report.steps.last().unwrap().description.contains("clean up"));
 }
+
+workflow!(Parent = "test.parent/1", |flow, days| {
+    let cleanup = flow.despite_cancel().spawn::<Nap>(days).await?;
+    let slept = flow.child::<Nap>(days).await;
+    flow.cancel_child(&cleanup).await.ok();
+    Ok(slept?)
+});
+
+workflow!(Panicking = "test.parent/1", |flow, _days| { panic!("in {}", flow.id()) });
+
+#[tokio::test]
+async fn a_cancellation_reaches_the_children_of_a_stuck_parent_which_waits_for_its_code() {
+    let database = Database::sqlite();
+    let journal = database.journal().await;
+    let count = async |status| journal.overview(9).await.unwrap().counts.get(&status).copied();
+    let node = database.node(|it| it.workflow::<Parent>().workflow::<Nap>()).await;
+    node.workflow::<Parent>("7").start(1).await.unwrap();
+    eventually(async || count(Status::Waiting).await == Some(3)).await;
+    node.stop().await;
+
+    let node = database.node(|it| it.workflow::<Panicking>().workflow::<Nap>()).await;
+    node.workflow::<Panicking>("7").cancel().await.unwrap();
+    eventually(async || count(Status::Cancelled).await == Some(1)).await;
+    assert!(listed(&journal, Status::Stuck).await.reason.contains("panicked: in 7"));
+    assert_eq!(count(Status::Waiting).await, Some(1));
+    node.stop().await;
+
+    let node = database.node(|it| it.workflow::<Parent>().workflow::<Nap>()).await;
+    assert_eq!(in_time(node.workflow::<Parent>("7").result()).await, Err(WorkflowError::Cancelled));
+    let refusal = journal.fork(Parent::KIND, "7", "8", 2).await.unwrap_err().to_string();
+    assert!(refusal.contains("the child of step 1 was cancelled later"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_sent_signal_does_not_overtake_a_stored_one() {
+    let database = Database::sqlite();
+    let node = database.node(|it| it.workflow::<Before>()).await;
+    let workflow = node.workflow::<Before>("7").start(0).await.unwrap();
+    database.journal().await.signal(Before::KIND, "7", "go", 1).await.unwrap();
+    let sent = workflow.signal("go", 2).await;
+    assert!(matches!(sent, Ok(()) | Err(WorkflowError::Ended)));
+    assert_eq!(in_time(workflow.result()).await, Ok(1));
+}

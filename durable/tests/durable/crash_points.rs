@@ -105,7 +105,7 @@ fn calls_feeds_timers_and_projections_take_effect_once() {
         .feed::<Account>(Duration::ZERO, "credits", credits)
         .call::<Account, _>(second, "anna", |reply| AccountMsg::Pay("ben".into(), 5, reply))
         .send::<Account>(second, "carl", AccountMsg::Schedule("gift".into(), DAY, 7))
-        .wait(2 * DAY)
+        .wait(30 * DAY)
         .run(|run| {
             let cents = ["anna", "ben", "carl"].map(|key| run.entity::<Account>(key).cents);
             assert_eq!((cents, run.answer(0)), ([35, 25, 7], Ok(35)));

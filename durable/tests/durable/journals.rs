@@ -181,7 +181,8 @@ async fn nodes_that_start_together_migrate_postgres_from_each_format() {
         let source = restored(&format!("format-{format}.sqlite"));
         source.journal().await.copy_to(&database.journal().await).await.unwrap();
         database.query(&format!(
-            "DROP TABLE mobula_answer, mobula_projected{later_tables};
+            "DROP FUNCTION mobula_taken, mobula_lost, mobula_emptied CASCADE;
+             DROP TABLE mobula_answer, mobula_projected{later_tables};
              UPDATE mobula_meta SET value = '{format}' WHERE name = 'format' RETURNING 1"
         ));
         assert_eq!(database.journal().await.erase("test.account", "nobody").await, Ok(false));

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_durable::{
-    Change, Durable, DurableBuilder, DurableNode, Entity, EventId, Projection, Status, Tx,
+    Change, Durable, DurableBuilder, DurableNode, Entity, EntityRef, EventId, Projection, Status,
+    Tx,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::bank::{Account, bank, deposit};
+use crate::bank::{Account, AccountMsg, bank, deposit};
 use crate::support::{Database, PATIENCE, eventually, listed, meet, member};
 
 on_both_databases!(
@@ -75,11 +76,25 @@ async fn a_projection_begins_with_old_entities_follows_them_and_is_rebuilt(datab
         deposit(&node, "ben", 1).await.unwrap();
     }
     node.stop().await;
-    let _node = database.node(|it| bank(it).projection(table.clone())).await;
+    let node = database.node(|it| bank(it).projection(table.clone())).await;
     table.turns_into(&[("anna", 2_002), ("ben", 2)]).await;
     table.rows.lock().clear();
     journal.rebuild("balances").await.unwrap();
     table.turns_into(&[("anna", 2_002), ("ben", 2)]).await;
+
+    // As after a restore, the table is ahead of the journal. A key without events gets no row.
+    let stranger = EntityRef::<Account>::new(&node, "aaron");
+    assert_eq!(stranger.call_once("first", AccountMsg::Balance).await, Ok(0));
+    table.rows.lock().insert("ben".into(), 99);
+    journal.accept().await.unwrap();
+    table.turns_into(&[("anna", 2_002), ("ben", 2)]).await;
+    node.stop().await;
+
+    let copy = Database::sqlite();
+    journal.copy_to(&copy.journal().await).await.unwrap();
+    assert!(copy.journal().await.erase(Account::KIND, "ben").await.unwrap());
+    let _node = copy.node(|it| bank(it).projection(table.clone())).await;
+    table.turns_into(&[("anna", 2_002)]).await;
 }
 
 async fn a_failing_entity_holds_up_only_its_own_rows(database: &Database) {

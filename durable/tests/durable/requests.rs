@@ -180,5 +180,11 @@ async fn a_follower_misses_and_repeats_nothing(database: &Database) {
     assert!(late.has_gap && late.events.is_empty());
     assert_eq!(late.next, anna.events(None).await.unwrap().next);
     node.erase::<Account>("anna").await.unwrap();
-    assert!(anna.events(Some(late.next)).await.unwrap().has_gap);
+    let anew = anna.events(Some(late.next)).await.unwrap();
+    assert!(anew.has_gap);
+    deposit(&node, "anna", 1).await.unwrap();
+    let (_, after_one) = follow(&node, anew.next, 1).await;
+    node.erase::<Account>("anna").await.unwrap();
+    deposit(&node, "anna", 1).await.unwrap();
+    assert!(anna.events(Some(after_one)).await.unwrap().has_gap, "a new history is as long");
 }

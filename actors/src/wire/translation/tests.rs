@@ -132,6 +132,35 @@ fn a_renamed_field_or_another_type_is_no_matter_of_translation() {
     assert_eq!(translation::<old::Payment, retyped::Payment>().unwrap_err().place, "Payment.cents");
 }
 
+#[test]
+fn an_answer_that_may_hide_a_change_is_refused() {
+    #[derive(Deserialize)]
+    #[expect(dead_code, reason = "only its shape is used")]
+    enum Msg<Payment: crate::Wire> {
+        #[serde(bound = "")]
+        Pay(Payment),
+        Watch(crate::StreamSender<u8>),
+        #[serde(bound = "")]
+        Get(crate::Reply<(Untraceable, Payment)>),
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(try_from = "String")]
+    struct Untraceable;
+    impl TryFrom<String> for Untraceable {
+        type Error = String;
+        fn try_from(text: String) -> Result<Self, String> {
+            Err(text)
+        }
+    }
+    let changes = translation::<Msg<old::Payment>, Msg<new::Payment>>().unwrap().changes;
+    let refusals = changes.into_values().filter_map(|change| match change {
+        Change::Refused(why) => Some(why),
+        Change::Fields => None,
+    });
+    let refusals = Vec::from_iter(refusals);
+    assert!(matches!(&refusals[..], [only] if only.starts_with("Msg.Get")), "{refusals:?}");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..Default::default() })]
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::sync::{Mutex, watch};
 use tokio_postgres::Error;
+use tokio_postgres::error::SqlState;
 
 use self::connect::{Connector, failed};
 use self::options::invalid;
@@ -28,6 +29,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a notification may take from one connection to another.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An erasure or a takeover locks an actor and then its node, and that node locks them the other way round.
+const DEADLOCKS_MAX: u32 = 5;
 
 /// The first timeout releases the locks of a node that was paused inside a transaction. Plans are
 /// cached, so one that was made for empty tables must still use the indexes. A commit has to wait for
@@ -197,23 +201,30 @@ impl Store for Postgres {
     fn write(&self, batch: Arc<Batch>) -> BoxFuture<'_, Result<Written>> {
         Box::pin(async move {
             let mut slot = self.writer.lock().await;
-            // The session is put back only after success, so no transaction is ever left open.
-            let mut writer = match slot.take().filter(|it| !it.session.client.is_closed()) {
-                Some(writer) => writer,
-                None => self.connect_writer().await?,
-            };
-            let number = self.acknowledged.load(Ordering::SeqCst) + 1;
-            let written = writer.write(&batch, (&self.process, number));
-            let Ok(written) = tokio::time::timeout(ANSWER_TIMEOUT, written).await else {
-                self.connector.cancel(&writer.session.client).await;
-                return Err(late());
-            };
-            let written = written.map_err(failed)?;
-            if !batch.commits.is_empty() {
-                self.acknowledged.store(number, Ordering::SeqCst);
+            let mut deadlocks = 0;
+            loop {
+                // The session is put back only after success, so no transaction is ever left open.
+                let mut writer = match slot.take().filter(|it| !it.session.client.is_closed()) {
+                    Some(writer) => writer,
+                    None => self.connect_writer().await?,
+                };
+                let number = self.acknowledged.load(Ordering::SeqCst) + 1;
+                let written = writer.write(&batch, (&self.process, number));
+                let Ok(written) = tokio::time::timeout(ANSWER_TIMEOUT, written).await else {
+                    self.connector.cancel(&writer.session.client).await;
+                    return Err(late());
+                };
+                if deadlocks < DEADLOCKS_MAX && written.as_ref().is_err_and(is_deadlock) {
+                    deadlocks += 1;
+                    continue;
+                }
+                let written = written.map_err(failed)?;
+                if !batch.commits.is_empty() {
+                    self.acknowledged.store(number, Ordering::SeqCst);
+                }
+                *slot = Some(writer);
+                return Ok(written);
             }
-            *slot = Some(writer);
-            Ok(written)
         })
     }
 
@@ -244,6 +255,10 @@ async fn number(session: &Session, query: Statement) -> Result<i64> {
 
 async fn in_time<T>(request: impl Future<Output = Result<T, Error>>) -> Result<T> {
     tokio::time::timeout(ANSWER_TIMEOUT, request).await.map_err(|_| late())?.map_err(failed)
+}
+
+fn is_deadlock(error: &Error) -> bool {
+    error.code() == Some(&SqlState::T_R_DEADLOCK_DETECTED)
 }
 
 fn late() -> JournalError {

@@ -42,7 +42,7 @@ const APPEND_KNOWN: &str = "
         FROM unnest($1::bigint[], $3::bigint[], $4::bytea[]) AS c(actor, sequence, body)
         WHERE (SELECT reached FROM node) = $2::bigint + 1
     ), counted AS (
-        INSERT INTO mobula_progress AS p VALUES ($5::text, $6::bigint)
+        INSERT INTO mobula_progress AS p SELECT $5::text, $6::bigint FROM node WHERE reached = $2 + 1
         ON CONFLICT (name) DO UPDATE SET reached = greatest(p.reached, $6)
     )
     SELECT reached FROM node";

@@ -11,6 +11,7 @@ use mobula_actors::{Lost, Wire};
 use mobula_durable::{DurableNode, Workflow, WorkflowError, WorkflowRef, WorkflowStatus};
 use mobula_http::HttpError;
 use mobula_node::Node;
+use serde_json::Value;
 
 use super::Prefix;
 use super::request::{IDEMPOTENCY_KEY, KeyRequest};
@@ -82,7 +83,7 @@ impl<W: Workflow> WorkflowRoutes<W> {
                     Err(WorkflowError::Invalid(_)) => None,
                     input => serde_json::to_value(input.map_err(after_effect)?).ok(),
                 };
-                if stored != asked {
+                if !is_same::<W::Input>(asked.unwrap_or_default(), stored) {
                     let message = "a workflow with this id was started with another input";
                     return Err(HttpError::new(StatusCode::CONFLICT, message));
                 }
@@ -131,7 +132,7 @@ impl<W: Workflow> WorkflowRoutes<W> {
         })
     }
 
-    fn status_schema() -> serde_json::Value {
+    fn status_schema() -> Value {
         schema_of::<WorkflowStatus<W::Output>>()
     }
 
@@ -149,6 +150,28 @@ impl<W: Workflow> WorkflowRoutes<W> {
             Box::pin(async { answer.await.map_err(|_| RequestError::Unknown(Lost::Deadline))? })
         });
         Self { prefix, ..self }
+    }
+}
+
+/// Compares two values of a type. The order of a list counts, unless it is a set that has none.
+fn is_same<T: Wire>(asked: Value, stored: Option<Value>) -> bool {
+    /// A set of two comes out in the same order every other time.
+    const ROUND_TRIPS: usize = 64;
+    let Some(stored) = stored else { return false };
+    let round_trip = || serde_json::to_value(T::deserialize(&asked).ok()?).ok();
+    let has_no_order = || (0..ROUND_TRIPS).any(|_| round_trip().is_some_and(|it| it != asked));
+    asked == stored || (has_no_order() && sorted(asked) == sorted(stored))
+}
+
+fn sorted(value: Value) -> Value {
+    match value {
+        Value::Array(items) => {
+            let mut items: Vec<_> = items.into_iter().map(sorted).collect();
+            items.sort_by_cached_key(Value::to_string);
+            items.into()
+        }
+        Value::Object(fields) => fields.into_iter().map(|(name, it)| (name, sorted(it))).collect(),
+        other => other,
     }
 }
 
@@ -173,5 +196,21 @@ fn after_effect(error: WorkflowError) -> HttpError {
 impl<W> fmt::Debug for WorkflowRoutes<W> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("WorkflowRoutes").field(&self.prefix.path).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_order_of_a_list_counts_and_that_of_a_set_does_not() {
+        assert!(is_same::<HashSet<u8>>(json!([1, 2]), Some(json!([2, 1]))));
+        assert!(!is_same::<HashSet<u8>>(json!([1, 2]), Some(json!([3, 1]))));
+        assert!(!is_same::<Vec<u8>>(json!([1, 2]), Some(json!([2, 1]))));
     }
 }
