@@ -260,6 +260,9 @@ mod manual {
     #[cfg(feature = "crash-test")]
     #[doc = include_str!("../docs/durable.md")]
     struct Durable;
+    #[cfg(all(feature = "durable", feature = "serve"))]
+    #[doc = include_str!("../docs/durable-services.md")]
+    struct DurableServices;
     #[cfg(feature = "durable")]
     #[doc = include_str!("../docs/durable-trees.md")]
     struct DurableTrees;
