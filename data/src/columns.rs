@@ -1,5 +1,7 @@
 //! Compares schemas, and converts batches to the schema that was planned.
 
+use std::sync::Arc;
+
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{DataType, FieldRef, Fields, Schema, SchemaRef};
@@ -37,7 +39,11 @@ pub(crate) fn merged(first: &Schema, other: &Schema) -> Result<SchemaRef, String
         let found = other.field(index_of(other, field.name())?);
         match check_type(field.name(), found.data_type(), field.data_type()) {
             Err(_) if converts(field.data_type(), found.data_type()) => Ok(found.clone().into()),
-            checked => checked.map(|()| field.clone()),
+            Err(cause) => match common_type(field.data_type(), found.data_type()) {
+                Some(kind) => Ok(found.clone().with_data_type(kind).into()),
+                None => Err(cause),
+            },
+            Ok(()) => Ok(field.clone()),
         }
     };
     planned(&Schema::new(first.fields().iter().map(wider).collect::<Result<Fields, _>>()?))
@@ -65,6 +71,33 @@ pub(crate) fn check_type(name: &str, found: &DataType, wanted: &DataType) -> Res
         return Ok(());
     }
     Err(format!("the column `{name}` has the type {found}, expected {wanted}"))
+}
+
+/// Replaces each type that has no parts, in the order of the columns of Parquet.
+pub(crate) fn map_leaves(
+    fields: &Fields,
+    replace: &mut dyn FnMut(&DataType) -> DataType,
+) -> Fields {
+    fields.iter().map(|field| map_field(field, replace)).collect()
+}
+
+fn map_field(field: &FieldRef, replace: &mut dyn FnMut(&DataType) -> DataType) -> FieldRef {
+    use DataType::*;
+    let kind = match field.data_type() {
+        Struct(fields) => Struct(map_leaves(fields, replace)),
+        List(item) => List(map_field(item, replace)),
+        LargeList(item) => LargeList(map_field(item, replace)),
+        FixedSizeList(item, length) => FixedSizeList(map_field(item, replace), *length),
+        Map(entries, is_sorted) => Map(map_field(entries, replace), *is_sorted),
+        leaf => replace(leaf),
+    };
+    Arc::new(field.as_ref().clone().with_data_type(kind))
+}
+
+/// A third type that holds the values of both.
+fn common_type(first: &DataType, other: &DataType) -> Option<DataType> {
+    let candidates = [DataType::Int64, DataType::Utf8, DataType::Binary];
+    candidates.into_iter().find(|kind| converts(first, kind) && converts(other, kind))
 }
 
 /// Refuses integers that would be rounded in a column of floats.
@@ -114,6 +147,7 @@ fn converts(from: &DataType, to: &DataType) -> bool {
             };
             from.len() == to.len() && from.iter().zip(to).all(fits)
         }
+        (Timestamp(from, zone), Timestamp(to, same)) => from <= to && zone == same,
         (_, Int64) => from.is_integer() && *from != UInt64,
         (_, Float64) => from.is_integer() || from.is_floating(),
         _ => false,

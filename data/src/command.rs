@@ -107,6 +107,10 @@ struct Request {
     memory: u64,
     bad_rows_max: f64,
     piece_rows: Option<u64>,
+    #[serde(default)]
+    overwrite: bool,
+    #[serde(default)]
+    mix_versions: bool,
     node: NodeOptions,
     /// The working directory and the `AWS_` variables of the script, which its node may not share.
     directory: Option<PathBuf>,
@@ -162,6 +166,9 @@ enum Stage {
 #[derive(Deserialize)]
 struct PythonStage {
     name: String,
+    /// A digest of its code and its arguments.
+    #[serde(default)]
+    version: String,
     interpreter: PathBuf,
     /// The file with the pickled code, unless it was sent with the request at the position `sent`.
     code: String,
@@ -194,7 +201,9 @@ impl Request {
         let pipeline =
             (self.aws.into_iter().filter(|(name, _)| crate::storage::s3::is_option(name)))
                 .fold(pipeline, |pipeline, (name, value)| pipeline.s3_option(name, value));
-        Ok(pipeline.bad_rows_max(self.bad_rows_max).write_parquet(self.folder))
+        let job = pipeline.bad_rows_max(self.bad_rows_max).write_parquet(self.folder);
+        let job = if self.overwrite { job.overwrite() } else { job };
+        Ok(if self.mix_versions { job.mix_versions() } else { job })
     }
 }
 
@@ -237,7 +246,8 @@ impl Described {
             #[cfg(feature = "images")]
             Stage::Resize(width, height) => pipeline
                 .map(move |images| images.resized(width, height))
-                .named(format!("resize to {width} x {height}")),
+                .named(format!("resize to {width} x {height}"))
+                .version(1),
         }))
     }
 }
@@ -269,7 +279,11 @@ impl PythonStage {
                 )
             }
         };
-        pipeline.named(self.name).rows(self.rows).timeout(Duration::from_millis(self.timeout_ms))
+        pipeline
+            .named(self.name)
+            .having(format!("the code and the arguments {}", self.version))
+            .rows(self.rows)
+            .timeout(Duration::from_millis(self.timeout_ms))
     }
 
     /// The code gets the environment of its script, except that placement chooses its GPU.

@@ -26,9 +26,9 @@ pub enum DataError {
         /// What is wrong with it.
         cause: String,
     },
-    /// The output folder belongs to a job with other input, stages or columns.
+    /// The output folder belongs to a job with other input, stages, code or columns.
     #[error(
-        "{path} holds the output of another job: {difference}; remove it or name another folder"
+        "{path} holds the output of another job: {difference}; remove it or name another folder, or use `overwrite`"
     )]
     Changed {
         /// The folder.

@@ -84,7 +84,14 @@ impl Batch {
 
 /// The memory for decoding a file and for a rotated or converted copy, judging by its header.
 pub(crate) fn decoding_bytes(file: &[u8]) -> usize {
-    catch_panic(|| decoder(file).map_or(0, |it| 2 * it.total_bytes() as usize)).unwrap_or(0)
+    let bytes = |decoder: &dyn ImageDecoder| decoder.total_bytes() + copy_bytes(decoder);
+    catch_panic(|| decoder(file).map_or(0, |it| bytes(&it) as usize)).unwrap_or(0)
+}
+
+/// A grey image grows when it is converted to RGB.
+fn copy_bytes(decoder: &dyn ImageDecoder) -> u64 {
+    let (width, height) = decoder.dimensions();
+    decoder.total_bytes().max((u64::from(width) * u64::from(height)).saturating_mul(3))
 }
 
 fn checked_side(pixels: u32) -> Result<usize, Fault> {
@@ -100,7 +107,7 @@ fn decoder(file: &[u8]) -> Result<impl ImageDecoder, Fault> {
         return Err(Fault::new("the file is not a JPEG, PNG, WebP, GIF or BMP image; convert it"));
     }
     let decoder = reader.into_decoder()?;
-    if decoder.total_bytes() > DECODED_BYTES_MAX {
+    if copy_bytes(&decoder) > DECODED_BYTES_MAX {
         return Err(Fault::new("the image has more than 1 GiB of pixels; scale it down first"));
     }
     Ok(decoder)

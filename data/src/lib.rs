@@ -37,6 +37,7 @@ mod models;
 mod output;
 mod pipeline;
 mod progress;
+mod rules;
 mod run;
 mod source;
 mod stage;

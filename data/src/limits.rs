@@ -26,6 +26,8 @@ pub const FIRST_FAILURES_MAX: u64 = 100;
 pub const LINE_BYTES_MAX: usize = 16 << 20;
 /// The most rows that are read to find the types of a pipeline by sampling.
 pub const SAMPLE_ROWS_MAX: u64 = 1 << 20;
+/// The most files that a report names as left out.
+pub const LEFT_OUT_NAMES_MAX: usize = 100;
 /// A larger batch goes to another node through the object store.
 pub const INLINE_BYTES_MAX: usize = 256 << 10;
 /// How long a model or a Python process may take to start, which can include a download.

@@ -18,7 +18,8 @@ use crate::limits::{
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, REPLICAS_MAX,
 };
 use crate::progress::{Progress, Report};
-use crate::run::{Definition, run};
+use crate::rules::Rules;
+use crate::run::{Definition, Earlier, run};
 #[cfg(feature = "query")]
 use crate::source::query::Engine;
 use crate::source::{Format, Input, ReadOptions, chunks};
@@ -44,7 +45,7 @@ pub struct Job {
 }
 
 impl Pipeline {
-    /// Reads Parquet files, which must have the same columns.
+    /// Reads Parquet files, which must have the same columns. Folders such as `year=2024` add one.
     pub fn parquet(path: impl AsRef<Path>) -> Self {
         Self::read(Format::Parquet, path)
     }
@@ -151,11 +152,28 @@ impl Pipeline {
         self.require(set.is_some() && rows > 0, "`rows` must follow a stage, and be at least 1")
     }
 
-    /// Names the last stage. A job does not continue in a folder whose stages had other names, so
-    /// include the version of a model or function.
+    /// Names the last stage. A job does not continue in a folder whose stages had other names.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         let set = self.definition.stages.last_mut().map(|stage| stage.name = name.into());
         self.require(set.is_some(), "`named` must follow a stage")
+    }
+
+    /// States the version of the last stage, which must change whenever its results would. A job does not
+    /// continue in a folder that was begun with another.
+    ///
+    /// By default, each build of the program is another version. That does not cover values from outside,
+    /// such as flags, so include those.
+    ///
+    /// # Examples
+    /// ```
+    /// # use mobula_data::{Batch, Pipeline};
+    /// # let language = "en";
+    /// let reviews = Pipeline::parquet("reviews/")
+    ///     .map(move |reviews: Batch| reviews.filtered("language", language))
+    ///     .version(format!("1, {language}"));
+    /// ```
+    pub fn version(self, version: impl fmt::Display) -> Self {
+        self.having(format!("the version `{version}`"))
     }
 
     /// Sets how long an actor of the last stage may take for a batch (default 10 minutes). A missed
@@ -226,22 +244,34 @@ impl Pipeline {
         }
     }
 
+    /// Sets the version of the last stage, as the end of "the stage has …".
+    pub(crate) fn having(mut self, version: String) -> Self {
+        let set = self.definition.stages.last_mut().map(|stage| stage.version = Some(version));
+        self.require(set.is_some(), "`version` must follow a stage")
+    }
+
     pub(crate) fn read(format: Format, path: impl AsRef<Path>) -> Self {
         Self::new(Input::Files { format, pattern: path.as_ref().into(), text_columns: Vec::new() })
     }
 
     fn new(input: Input) -> Self {
         let (memory_bytes, bad_share) = (MEMORY_BYTES_DEFAULT, BAD_SHARE_DEFAULT);
-        let options =
-            ReadOptions { memory_bytes, bad_share, storage: Default::default(), excluded: None };
-        let (stages, piece_rows, observer) = (Vec::new(), None, None);
-        let definition =
-            Definition { input, options, stages, piece_rows, samples_types: false, observer };
+        let (storage, rules) = (Default::default(), Rules::LATEST);
+        let options = ReadOptions { memory_bytes, bad_share, storage, rules, excluded: None };
+        let definition = Definition {
+            input,
+            options,
+            stages: Vec::new(),
+            piece_rows: None,
+            samples_types: false,
+            observer: None,
+            earlier: Earlier::Continue,
+        };
         Self { definition, mistake: None }
     }
 
     fn stage(mut self, name: &str, rows_max: usize, work: Work<PoolSpec>) -> Self {
-        self.definition.stages.push(StageSpec { name: name.into(), rows_max, work });
+        self.definition.stages.push(StageSpec { name: name.into(), version: None, rows_max, work });
         self
     }
 
@@ -254,6 +284,18 @@ impl Pipeline {
 }
 
 impl Job {
+    /// Replaces what an earlier job has written to the folder, finished or not, once the input and the
+    /// stages have been checked. Other files stay. Of nodes that share a job, none may use this.
+    pub fn overwrite(self) -> Self {
+        self.with(Earlier::Overwrite)
+    }
+
+    /// Continues although a stage has another [version](Pipeline::version) or model. The finished pieces
+    /// keep the rows of the earlier one.
+    pub fn mix_versions(self) -> Self {
+        self.with(Earlier::MixVersions)
+    }
+
     /// Processes the pieces that the folder does not have yet, and returns when it has all. Nodes of a
     /// cluster that run the same job share the work.
     ///
@@ -268,12 +310,19 @@ impl Job {
             None => run(self.pipeline.definition, self.folder, node).await,
         }
     }
+
+    fn with(mut self, earlier: Earlier) -> Self {
+        let before = std::mem::replace(&mut self.pipeline.definition.earlier, earlier);
+        let agrees = [Earlier::Continue, earlier].contains(&before);
+        let pipeline = self.pipeline.require(agrees, "use either `overwrite` or `mix_versions`");
+        Self { pipeline, ..self }
+    }
 }
 
 /// Reads Parquet files, such as the output of a job, into one batch. No budget applies.
 ///
 /// # Errors
-/// Fails if there is no such file, or if one is damaged.
+/// Fails if there is no such file, if one is damaged, or if the job has not finished.
 pub async fn read_parquet(path: impl AsRef<Path>) -> Result<Batch, DataError> {
     let (path, control) = (path.as_ref().to_owned(), Control::new());
     let read = tokio::task::spawn_blocking(move || {

@@ -27,6 +27,10 @@ pub struct Report {
     pub bad_rows: u64,
     /// The folder with the bad rows, which exists only if there are any.
     pub bad_folder: PathBuf,
+    /// The number of files in the input's folder that were not read, because of their extension or a leading `_`.
+    pub files_left_out: usize,
+    /// The paths of the first 100 of them.
+    pub left_out: Vec<String>,
     /// All pieces.
     pub pieces: usize,
     /// The pieces that this run has written.
@@ -108,11 +112,18 @@ impl fmt::Display for Report {
         if self.bad_rows > 0 {
             write!(f, ", {} bad in {}", HumanCount(self.bad_rows), self.bad_folder.display())?;
         }
+        match (self.left_out.first(), self.files_left_out) {
+            (None, _) => {}
+            (Some(only), 1) => write!(f, ", without {only}")?,
+            (Some(first), all) => {
+                write!(f, ", without {} files such as {first}", HumanCount(all as u64))?
+            }
+        }
         write!(f, ", {:.*} s", usize::from(self.seconds < 10.0), self.seconds)?;
         match self.pieces - self.pieces_written {
             0 => Ok(()),
             others if others == self.pieces => {
-                f.write_str(" (all from other runs; remove the folder to repeat the job)")
+                f.write_str(" (all from other runs; use `overwrite` to repeat the job)")
             }
             others => write!(f, " ({others} of {} pieces are from other runs)", self.pieces),
         }

@@ -20,6 +20,7 @@ from functools import partial
 from importlib.util import find_spec
 from typing import Any, Callable, Union
 
+from ._data.version import version_of
 from ._tasks import features, parcel
 from ._tasks.driver import cluster_session
 from ._tasks.environment import Setup
@@ -65,6 +66,9 @@ class Report:
     memory_peak_bytes: int
     seconds: float
     text: str = field(repr=False)
+    #: How many files in the input's folder were not read, and the first 100 of them.
+    files_left_out: int = 0
+    left_out: Sequence[str] = field(default=(), hash=False)
 
     def __str__(self) -> str:
         return self.text
@@ -120,19 +124,28 @@ class Pipeline:
     stages: tuple[_Stage | dict[str, Any], ...] = ()
 
     def map(
-        self, function: Function, *, rows: int = 16_384, name: str | None = None, timeout: float = 600
+        self,
+        function: Function,
+        *,
+        rows: int = 16_384,
+        name: str | None = None,
+        version: str | None = None,
+        timeout: float = 600,
     ) -> Pipeline:
         """Adds a function from table to table, which runs in up to one process for each core.
 
         It gets at most `rows` rows at a time, and has `timeout` seconds for them. Consecutive functions
-        with the same limits share their processes.
+        with the same limits share their processes. `version` replaces the digest of its code and its values,
+        by which a folder notices a change.
         """
         if isinstance(function, type) or not callable(function):
             raise TypeError("`map` takes a function; use `ask` for a class")
-        new = _Stage(name or _name_of(function), (lambda: function,), (1, None), rows, 0, timeout)
+        versions = (function if version is None else version,)
+        new = _Stage(name or _name_of(function), (lambda: function,), (1, None), rows, 0, timeout, versions)
         last = self.stages[-1] if self.stages else None
         if isinstance(last, _Stage) and replace(last, name=new.name, makers=new.makers) == new:
-            fused = replace(new, name=f"{last.name}, {new.name}", makers=last.makers + new.makers)
+            makers, both = last.makers + new.makers, last.versions + versions
+            fused = replace(new, name=f"{last.name}, {new.name}", makers=makers, versions=both)
             return replace(self, stages=(*self.stages[:-1], fused))
         return replace(self, stages=(*self.stages, new))
 
@@ -146,6 +159,7 @@ class Pipeline:
         rows: int = 256,
         gpus: float = 0,
         name: str | None = None,
+        version: str | None = None,
         timeout: float = 600,
     ) -> Pipeline:
         """Adds a pool of processes, each of which makes `cls(*args, **kwargs)` and calls it with tables.
@@ -157,15 +171,17 @@ class Pipeline:
             raise TypeError(f"`ask` takes a class with `__call__(self, table)`, not an instance; {remedy}")
         Signature.of(cls, cls.__name__).check(args, kwargs or {})
         bounds = (replicas, replicas) if isinstance(replicas, int) else replicas
-        new = _Stage(
-            name or _name_of(cls), (partial(cls, *args, **(kwargs or {})),), bounds, rows, gpus, timeout
-        )
+        make = partial(cls, *args, **(kwargs or {}))
+        versions = (make if version is None else version,)
+        new = _Stage(name or _name_of(cls), (make,), bounds, rows, gpus, timeout, versions)
         return replace(self, stages=(*self.stages, new))
 
     def write_parquet(
         self,
         folder: Path,
         *,
+        overwrite: bool = False,
+        mix_versions: bool = False,
         memory: int | str = "1GiB",
         bad_rows_max: float = 0.01,
         piece_rows: int | None = None,
@@ -178,6 +194,9 @@ class Pipeline:
     ) -> Report:
         """Runs the job, or continues it if the folder has a part of it. Raises `PipelineError` if it fails.
 
+        A folder is refused if its job had other input, or other code or arguments in a stage. `overwrite`
+        replaces it in any case. `mix_versions` keeps its rows, and adds the rest with the new code.
+
         This machine reads and writes. The stages run on the cluster of this program, if it has one of
         `mobula node`. Otherwise, and with any argument from `gpus` on, the job has a node of its own.
         That offers `gpus` GPUs, and shares the work with the nodes at `address` that run the same job.
@@ -186,6 +205,8 @@ class Pipeline:
         key = one_key_file(key_file, key)
         if (address or listen) and not (key and certificate):
             raise ValueError("a cluster needs `key_file` and `certificate`: see `mobula admit --help`")
+        if overwrite and (address or listen):
+            raise ValueError("scripts that share a job would `overwrite` each other; remove the folder first")
         session = (
             None if gpus or address or listen or key or certificate else cluster_session("mobula.code.stage")
         )
@@ -199,7 +220,8 @@ class Pipeline:
             "certificate": certificate,
         }
         limits = {"memory": parse_bytes(memory), "bad_rows_max": bad_rows_max, "piece_rows": piece_rows}
-        request = {"folder": os.path.expanduser(folder), "node": node, **limits}
+        earlier = {"overwrite": overwrite, "mix_versions": mix_versions}
+        request = {"folder": os.path.expanduser(folder), "node": node, **limits, **earlier}
         answer = self._run_on(session, request) if session else self._run_alone(request)
         if "error" in answer:
             raise PipelineError(answer["error"])
@@ -245,6 +267,8 @@ class _Stage:
     rows: int
     gpus: float
     timeout: float
+    # For each function, itself or the version that was stated for it.
+    versions: tuple[Any, ...] = field(compare=False)
 
     def described(self, code: dict[str, Any]) -> dict[str, Any]:
         limits = {
@@ -253,7 +277,8 @@ class _Stage:
             "gpus": self.gpus,
             "timeout_ms": round(self.timeout * 1000),
         }
-        return {"Python": {"name": self.name, "interpreter": sys.executable, **code, **limits}}
+        identity = {"name": self.name, "version": version_of(self.versions)}
+        return {"Python": {"interpreter": sys.executable, **identity, **code, **limits}}
 
     def packed(self, setup: Setup) -> bytes:
         try:

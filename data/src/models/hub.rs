@@ -17,6 +17,16 @@ pub(super) struct Files {
     pub(super) tokenizer: PathBuf,
 }
 
+impl Files {
+    pub(super) fn digest(&self) -> Result<String, Fault> {
+        let mut digest = blake3::Hasher::new();
+        for file in [&self.weights, &self.tokenizer] {
+            digest.update_reader(File::open(file)?)?;
+        }
+        Ok(digest.finalize().to_string())
+    }
+}
+
 /// Blocks while another replica downloads the same model.
 pub(super) async fn files(name: &str) -> Result<Files, Fault> {
     if Path::new(name).is_dir() {

@@ -4,11 +4,16 @@ mod encoder;
 mod hub;
 mod runtime;
 
+use arrow::array::RecordBatch;
+use arrow::datatypes::{Fields, Schema};
 use mobula_actors::{Actor, Context, Fault, Reply, Run, Spec, kind, protocol};
 use serde::{Deserialize, Serialize};
 
 use self::encoder::Encoder;
 use crate::batch::Batch;
+use crate::output::MODEL_KEY;
+
+const COLUMN: &str = "embedding";
 
 /// An actor that adds the column `embedding` to a batch: for each text, the mean of a transformer's
 /// token vectors, scaled to length 1. A null text has a null embedding.
@@ -20,6 +25,8 @@ use crate::batch::Batch;
 pub struct Embedder {
     encoder: Encoder,
     column: String,
+    /// What decides its vectors.
+    version: String,
 }
 kind!(Embedder = "mobula.data.embedder");
 
@@ -72,7 +79,14 @@ impl Embedder {
     }
 
     fn embed(&mut self, batch: &Batch) -> Result<Batch, Fault> {
-        batch.with_column("embedding", self.encoder.encode(&batch.texts(&self.column)?)?)
+        let batch = batch.with_column(COLUMN, self.encoder.encode(&batch.texts(&self.column)?)?)?;
+        let rows = batch.arrow()?;
+        let fields = rows.schema_ref().fields().iter().map(|field| match field.as_ref().clone() {
+            field if field.name() != COLUMN => field,
+            field => field.with_metadata([(MODEL_KEY, &self.version)]),
+        });
+        let schema = Schema::new(fields.collect::<Fields>());
+        Ok(RecordBatch::try_new(schema.into(), rows.columns().to_vec())?.into())
     }
 }
 
@@ -85,10 +99,9 @@ impl Actor for Embedder {
         let environment = runtime::environment()?;
         let files = hub::files(&model.name).await?;
         let session = runtime::session(&environment, &files.weights, context.device())?;
-        Ok(Self {
-            encoder: Encoder::new(session, &files.tokenizer, model.tokens_max)?,
-            column: model.column,
-        })
+        let Model { column, tokens_max, .. } = model;
+        let version = format!("{:.12} with {tokens_max} tokens of `{column}`", files.digest()?);
+        Ok(Self { encoder: Encoder::new(session, &files.tokenizer, tokens_max)?, column, version })
     }
 
     async fn handle(&mut self, message: EmbedderMsg, _: &mut Context<Self>) -> Result<(), Fault> {

@@ -4,6 +4,7 @@
 //!   replaced, so nothing is lost or doubled, however many runs work on the piece.
 //! - DW-2: the bad rows of a piece are published before its file, whose footer names them. Other files
 //!   in `bad/` are left over from a crash, and are removed at the end.
+//! - DW-3: the parts of a finished job are all from one plan, which their footers name.
 
 mod parquet;
 mod part;
@@ -11,14 +12,16 @@ mod plan;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::io::{BufReader, Write};
+use std::io::{BufReader, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tempfile::NamedTempFile;
 
-pub(crate) use self::parquet::ParquetWriter;
+pub(crate) use self::parquet::{ParquetWriter, storable};
 pub(crate) use self::part::{Part, Summary};
+#[cfg(feature = "models")]
+pub(crate) use self::plan::MODEL_KEY;
 pub(crate) use self::plan::{Identity, Plan};
 use crate::error::{DataError, Result};
 use crate::storage::{self, DRAFT_PREFIX, Entry, Storage};
@@ -26,8 +29,9 @@ use crate::storage::{self, DRAFT_PREFIX, Entry, Storage};
 pub(crate) const PARQUET_EXTENSIONS: &[&str] = &["parquet", "pq"];
 pub(crate) const BAD: &str = "bad";
 pub(crate) const QUERY_PREFIX: &str = "_query-";
-const PLAN: &str = "_plan.json";
-const SUCCESS: &str = "_SUCCESS";
+pub(crate) const PLAN: &str = "_plan.json";
+pub(crate) const SUCCESS: &str = "_SUCCESS";
+const MIXED: &str = "_MIXED";
 
 pub(crate) struct Output {
     pub(crate) folder: PathBuf,
@@ -69,6 +73,37 @@ impl Output {
     pub(crate) fn missing(&self, plan: &Plan) -> Result<BTreeSet<usize>> {
         let names = self.names()?;
         Ok((0..plan.pieces()).filter(|piece| !names.contains(&part::name(*piece))).collect())
+    }
+
+    pub(crate) fn is_mixed(&self) -> Result<bool> {
+        Ok(self.find(MIXED)?.is_some())
+    }
+
+    pub(crate) fn mark_as_mixed(&self) -> Result<()> {
+        self.write(MIXED, &[])
+    }
+
+    pub(crate) fn has_parts(&self) -> Result<bool> {
+        Ok(self.names()?.iter().any(|name| part::is_name(name)))
+    }
+
+    /// Removes the files of an earlier job, and no others. After a crash, what is left is still that job.
+    pub(crate) fn clear(&self) -> Result<()> {
+        let names = self.names()?;
+        let is_own = |name: &&String| names.contains(PLAN) && part::is_name(name);
+        if let Some(other) = names.iter().find(|name| is_data(name) && !is_own(name)) {
+            return Err(
+                self.error(format!("no job has written {other}, so it is not replaced; remove it"))
+            );
+        }
+        let parts = names.get(SUCCESS).into_iter().chain(names.iter().filter(is_own));
+        for name in parts.chain(names.get(MIXED)).chain(names.get(PLAN)) {
+            match self.storage.remove(&self.folder.join(name)) {
+                Err(cause) if cause.kind() != ErrorKind::NotFound => return Err(self.error(cause)),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Marks the job as finished, and removes what crashed runs have left.

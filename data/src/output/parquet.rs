@@ -1,7 +1,8 @@
 //! Writes Parquet with a bounded buffer.
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
+use arrow::compute::{CastOptions, cast_with_options};
+use arrow::datatypes::{DataType, Metadata, Schema, SchemaRef, TimeUnit};
 use parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
 use parquet::basic::{Compression, ConvertedType, Encoding, Type};
 use parquet::errors::Result;
@@ -10,6 +11,7 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPrope
 use parquet::schema::types::ColumnDescPtr;
 use tempfile::NamedTempFile;
 
+use crate::columns::map_leaves;
 use crate::storage::evict;
 
 const ROW_GROUP_BYTES_MAX: usize = 32 << 20;
@@ -18,6 +20,7 @@ const FLOAT_DICTIONARY_BYTES: usize = 128 << 10;
 
 pub(crate) struct ParquetWriter {
     writer: ArrowWriter<NamedTempFile>,
+    schema: SchemaRef,
     buffer_bytes: usize,
 }
 
@@ -27,17 +30,31 @@ impl ParquetWriter {
         schema: &SchemaRef,
         buffer_bytes: usize,
     ) -> Result<Self> {
+        let metadata =
+            schema.metadata().iter().map(|(key, value)| KeyValue::new(key.clone(), value.clone()));
         let defaults = WriterProperties::builder()
+            .set_key_value_metadata(Some(metadata.collect()))
             .set_compression(Compression::SNAPPY)
             .set_dictionary_enabled(false);
         let properties =
             ArrowSchemaConverter::new().convert(schema)?.columns().iter().fold(defaults, tune);
         let writer = ArrowWriter::try_new(file, schema.clone(), Some(properties.build()))?;
-        Ok(Self { writer, buffer_bytes: buffer_bytes.min(ROW_GROUP_BYTES_MAX) })
+        Ok(Self {
+            writer,
+            schema: schema.clone(),
+            buffer_bytes: buffer_bytes.min(ROW_GROUP_BYTES_MAX),
+        })
     }
 
     pub(crate) fn write(&mut self, rows: &RecordBatch) -> Result<()> {
-        self.writer.write(rows)?;
+        let strict = CastOptions { safe: false, ..CastOptions::default() };
+        let columns = rows.columns().iter().zip(self.schema.fields());
+        let columns = columns.map(|(column, field)| match field.data_type() {
+            kind if kind == column.data_type() => Ok(column.clone()),
+            kind => cast_with_options(column, kind, &strict),
+        });
+        let columns = columns.collect::<Result<_, _>>()?;
+        self.writer.write(&RecordBatch::try_new(self.schema.clone(), columns)?)?;
         if self.buffered_bytes() >= self.buffer_bytes {
             self.writer.flush()?;
             evict(self.writer.inner().as_file());
@@ -55,6 +72,19 @@ impl ParquetWriter {
         }
         self.writer.into_inner()
     }
+}
+
+/// Replaces the kinds of time that Parquet lacks, and that other programs would read as integers.
+pub(crate) fn storable(schema: &Schema, metadata: Metadata) -> SchemaRef {
+    let fields = map_leaves(schema.fields(), &mut |kind| match kind {
+        DataType::Timestamp(TimeUnit::Second, zone) => {
+            DataType::Timestamp(TimeUnit::Millisecond, zone.clone())
+        }
+        DataType::Time32(TimeUnit::Second) => DataType::Time32(TimeUnit::Millisecond),
+        DataType::Date64 => DataType::Date32,
+        kind => kind.clone(),
+    });
+    Schema::new_with_metadata(fields, metadata).into()
 }
 
 /// By default the writer hashes every value into a dictionary, which is most of its time and pays only

@@ -9,7 +9,7 @@ use parquet::file::metadata::{KeyValue, ParquetMetaDataReader};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
-use super::{Output, ParquetWriter};
+use super::{Output, ParquetWriter, Plan};
 use crate::bad::BadRow;
 use crate::error::Result;
 use crate::storage::Entry;
@@ -22,24 +22,33 @@ pub(super) fn name(piece: usize) -> String {
     format!("part-{piece:06}.parquet")
 }
 
+pub(super) fn is_name(file: &str) -> bool {
+    let number = file.strip_prefix("part-").and_then(|rest| rest.strip_suffix(".parquet"));
+    number.and_then(|number| number.parse().ok()).is_some_and(|piece| name(piece) == file)
+}
+
 /// What the footer of a part says about its piece.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Summary {
     pub(crate) rows: u64,
     pub(crate) bad_rows: u64,
     pub(crate) bad_file: Option<String>,
+    /// The id of its plan, which earlier releases have left out.
+    plan: Option<String>,
 }
 
 impl Summary {
     /// `None` if the piece is not done.
-    pub(crate) fn of(output: &Output, piece: usize) -> Result<Option<Self>> {
+    pub(crate) fn of(output: &Output, plan: &Plan, piece: usize) -> Result<Option<Self>> {
         let Some(file) = output.find(&name(piece))? else { return Ok(None) };
-        Self::read(output, &file).map(Some).map_err(|cause| {
-            output.error(format!(
-                "{}: {cause}; if it is damaged, remove it and run again",
-                name(piece)
-            ))
-        })
+        let name = name(piece);
+        let summary = Self::read(output, &file).map_err(|cause| {
+            output.error(format!("{name}: {cause}; if it is damaged, remove it and run again"))
+        })?;
+        if summary.plan.as_ref().is_some_and(|id| *id != plan.id) {
+            return Err(output.changed(format!("{name} is from a job that may still be running")));
+        }
+        Ok(Some(summary))
     }
 
     fn read(output: &Output, file: &Entry) -> Result<Self, Fault> {
@@ -59,10 +68,16 @@ pub(crate) struct Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    pub(crate) fn new(output: &'a Output, schema: &SchemaRef, buffer_bytes: usize) -> Result<Self> {
+    pub(crate) fn new(
+        output: &'a Output,
+        plan: &Plan,
+        schema: &SchemaRef,
+        buffer_bytes: usize,
+    ) -> Result<Self> {
         let writer = ParquetWriter::new(output.draft()?, schema, buffer_bytes)
             .map_err(|it| output.error(it))?;
-        Ok(Self { output, writer, bad: None, summary: Summary::default() })
+        let summary = Summary { plan: Some(plan.id.clone()), ..Summary::default() };
+        Ok(Self { output, writer, bad: None, summary })
     }
 
     pub(crate) fn write(&mut self, rows: &RecordBatch) -> Result<()> {

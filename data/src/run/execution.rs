@@ -36,6 +36,8 @@ pub(super) struct Prepared {
     pub(super) stages: Vec<Stage>,
     /// Of the input of each stage, and of the output.
     pub(super) schemas: Vec<SchemaRef>,
+    /// The schema of the parts.
+    pub(super) stored: SchemaRef,
     pub(super) plan: Plan,
 }
 
@@ -167,7 +169,9 @@ impl<'a> Execution<'a> {
 
     /// Whether another run has done the piece.
     fn count_if_done(&self, piece: usize) -> Result<bool> {
-        let Some(summary) = Summary::of(self.output, piece)? else { return Ok(false) };
+        let Some(summary) = Summary::of(self.output, &self.job.plan, piece)? else {
+            return Ok(false);
+        };
         let (rows, file) = (self.job.plan.rows_of(piece), summary.bad_file.unwrap_or_default());
         self.counts.rows_done.add(rows.end - rows.start);
         self.tolerance

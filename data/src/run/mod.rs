@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Instant;
 
+use arrow::datatypes::{Metadata, SchemaRef};
 use futures::future::BoxFuture;
 use mobula_node::{Node, STOP_TIMEOUT};
 use mobula_supervision::{Strategy, Supervisor, Tree};
@@ -21,9 +22,11 @@ use self::claims::Claims;
 use self::execution::{Execution, Prepared, Totals};
 use crate::control::Control;
 use crate::error::{DataError, Result, catch_panic};
+use crate::limits::LEFT_OUT_NAMES_MAX;
 use crate::listing::Pipelines;
-use crate::output::{BAD, Identity, Output, Plan, Summary};
+use crate::output::{BAD, Identity, Output, Plan, Summary, storable};
 use crate::progress::{self, Observer, Report};
+use crate::rules::Rules;
 use crate::source::{Input, ReadOptions};
 use crate::stage::{self, StageSpec};
 
@@ -38,6 +41,15 @@ pub(crate) struct Definition {
     pub(crate) piece_rows: Option<u64>,
     pub(crate) samples_types: bool,
     pub(crate) observer: Option<Observer>,
+    pub(crate) earlier: Earlier,
+}
+
+/// What a job does with the output of earlier runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Earlier {
+    Continue,
+    MixVersions,
+    Overwrite,
 }
 
 /// Boxed, so that it is not compiled again in each crate that awaits it.
@@ -79,6 +91,7 @@ async fn supervise(definition: Definition, folder: PathBuf, node: &Node) -> Resu
         control,
         began,
         identity: OnceLock::new(),
+        left_out: OnceLock::new(),
     };
     let (sender, result) = oneshot::channel();
     let thread = std::thread::Builder::new().name("mobula-job".into()).stack_size(STACK_BYTES);
@@ -111,7 +124,9 @@ struct Run {
     tree: Tree,
     control: Control,
     began: Instant,
+    /// It is set once the folder may hold nothing but this job.
     identity: OnceLock<Identity>,
+    left_out: OnceLock<Vec<String>>,
 }
 
 impl Run {
@@ -136,30 +151,82 @@ impl Run {
     /// Checks all that can be checked before a row is written. `None` if the job is already finished.
     fn prepare(&self) -> Result<Option<Prepared>> {
         let Self { definition, output, control, .. } = self;
-        let opened = definition.input.open(&definition.options, control)?;
-        let (outline, names) =
-            (opened.outline(), definition.stages.iter().map(|it| it.name.clone()));
-        let identity = self.identity.get_or_init(|| {
-            Identity::new(&outline.description, &outline.files, &outline.schema, names.collect())
-        });
+        let overwrites = definition.earlier == Earlier::Overwrite;
+        let earlier = if overwrites { None } else { output.plan()? };
+        let rules = earlier.map_or(Rules::LATEST, |plan| plan.rules);
+        let options = ReadOptions { rules, ..definition.options.clone() };
+        let opened = definition.input.open(&options, control)?;
+        let outline = opened.outline();
+        self.left_out.get_or_init(|| outline.left_out.clone());
+        let identity = Identity::new(outline, &definition.stages);
+        let starts_anew = overwrites || self.is_corrected(&identity)?;
+        if !starts_anew {
+            self.identity.get_or_init(|| identity.clone());
+        }
         let finished = self.finished_plan()?;
         let stages = stage::start(&definition.stages, &self.tree, control)?;
         let known = (!definition.samples_types)
             .then(|| types::derive(&stages, vec![outline.schema.clone()]))
             .transpose()?;
         if let Some(plan) = finished {
-            let checked =
-                known.map_or(Ok(()), |schemas| plan.check_columns(&schemas[stages.len()]));
-            return checked.map(|()| None).map_err(|difference| output.changed(difference));
+            return known.map_or(Ok(()), |it| self.check_schemas(&plan, &it)).map(|()| None);
         }
-        let (source, skipped) = opened.into_source(output, control)?;
+        output.storage.check(&output.folder).map_err(|cause| output.error(cause))?;
+        let (source, skipped) = opened.into_source(output, starts_anew, control)?;
         let schemas = known.map_or_else(|| types::sample(&stages, &*source), Ok)?;
+        // Loading a model can take minutes, in which another node may have begun.
+        if overwrites || (starts_anew && self.is_corrected(&identity)?) {
+            output.clear()?;
+        }
+        let identity = self.identity.get_or_init(|| identity).clone();
         let piece_rows = definition
             .piece_rows
             .unwrap_or_else(|| cuts::piece_rows(&definition.input, &stages, source.outline()));
         let cuts = cuts::of(&source.outline().blocks, piece_rows);
-        let plan = output.agree_on(&Plan::new(identity.clone(), &schemas[stages.len()], cuts))?;
-        Ok(Some(Prepared { source, skipped, stages, schemas, plan }))
+        let plan = output.agree_on(&Plan::new(rules, identity.clone(), &schemas, cuts))?;
+        self.check_identity(&plan, &identity)?;
+        self.check_schemas(&plan, &schemas)?;
+        if plan.job.check_versions(&identity).is_err() || plan.check_models(&schemas).is_err() {
+            output.mark_as_mixed()?;
+        }
+        let stored = match &schemas[stages.len()] {
+            last if rules < Rules::FORMAT_2 => last.clone(),
+            last if stages.is_empty() => storable(last, source.outline().metadata.clone()),
+            last => storable(last, Metadata::new()),
+        };
+        Ok(Some(Prepared { source, skipped, stages, schemas, stored, plan }))
+    }
+
+    /// Whether the folder has earlier code that has finished no piece, so that nothing could be mixed.
+    fn is_corrected(&self, now: &Identity) -> Result<bool> {
+        let differs =
+            |plan: Plan| plan.job.check(now).is_ok() && plan.job.check_versions(now).is_err();
+        Ok(self.output.plan()?.is_some_and(differs) && !self.output.has_parts()?)
+    }
+
+    fn check_identity(&self, plan: &Plan, identity: &Identity) -> Result<()> {
+        plan.job.check(identity).map_err(|difference| self.output.changed(difference))?;
+        if self.output.is_mixed()? {
+            return self.unless_mixed(Err("it has rows of several versions".into()));
+        }
+        self.unless_mixed(plan.job.check_versions(identity))
+    }
+
+    fn check_schemas(&self, plan: &Plan, schemas: &[SchemaRef]) -> Result<()> {
+        let columns = plan.check_columns(&schemas[schemas.len() - 1]);
+        columns.map_err(|difference| self.output.changed(difference))?;
+        self.unless_mixed(plan.check_models(schemas))
+    }
+
+    fn unless_mixed(&self, checked: Result<(), String>) -> Result<()> {
+        match checked {
+            Err(difference) if self.definition.earlier != Earlier::MixVersions => {
+                Err(self.output.changed(format!(
+                    "{difference} (`mix_versions` would keep its rows and add the rest)"
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn execute(&self, job: Prepared, totals: &mut Totals) -> Result<()> {
@@ -178,23 +245,25 @@ impl Run {
 
     /// The stored plan if all its pieces are done. Fails if it is that of another job.
     fn finished_plan(&self) -> Result<Option<Plan>> {
-        let (Some(plan), Some(identity)) = (self.output.plan()?, self.identity.get()) else {
-            return Ok(None);
-        };
-        plan.job.check(identity).map_err(|difference| self.output.changed(difference))?;
+        let Some(identity) = self.identity.get() else { return Ok(None) };
+        let Some(plan) = self.output.plan()? else { return Ok(None) };
+        self.check_identity(&plan, identity)?;
         Ok(self.output.missing(&plan)?.is_empty().then_some(plan))
     }
 
     fn report(&self, plan: &Plan, totals: &Totals) -> Result<Report> {
-        let parts =
-            (0..plan.pieces()).filter_map(|piece| Summary::of(&self.output, piece).transpose());
+        let parts = (0..plan.pieces())
+            .filter_map(|piece| Summary::of(&self.output, plan, piece).transpose());
         let parts = parts.collect::<Result<Vec<_>>>()?;
         self.output.finish(&parts)?;
+        let left_out = self.left_out.get().map_or(&[][..], Vec::as_slice);
         Ok(Report {
             rows: parts.iter().map(|part| part.rows).sum(),
             input_rows: plan.rows(),
             bad_rows: parts.iter().map(|part| part.bad_rows).sum(),
             bad_folder: self.output.folder.join(BAD),
+            files_left_out: left_out.len(),
+            left_out: left_out.iter().take(LEFT_OUT_NAMES_MAX).cloned().collect(),
             pieces: plan.pieces(),
             pieces_written: totals.pieces_written,
             memory_peak_bytes: totals.memory_peak_bytes,

@@ -17,7 +17,7 @@ use crate::output::Part;
 use crate::source::Reader;
 
 pub(super) fn process(run: &Execution<'_>, reader: &mut dyn Reader, piece: usize) -> Result<()> {
-    let part = Part::new(run.output, &run.job.schemas[run.job.stages.len()], run.buffer_bytes)?;
+    let part = Part::new(run.output, &run.job.plan, &run.job.stored, run.buffer_bytes)?;
     let mut worker = Worker { run, account: run.budget.open(), part, unreported: 0 };
     if piece == 0 {
         worker.set_aside(&run.job.skipped)?;

@@ -31,7 +31,8 @@ pub(super) fn open(given: &[Batch]) -> Result<Arc<dyn Source>, Fault> {
     }
     let description =
         format!("batches with the digest {:.16}", digest.finalize().to_hex().as_str());
-    let outline = Outline { description, files: Vec::new(), schema, blocks };
+    let (files, left_out, metadata) = Default::default();
+    let outline = Outline { description, files, schema, blocks, left_out, metadata };
     Ok(Arc::new(Batches { index: BlockIndex::of(&outline.blocks), outline, batches }))
 }
 

@@ -1,15 +1,16 @@
 //! CSV files. A first pass over all rows finds the types, so that no late row contradicts them.
 
+use std::io::BufRead;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::{Field, Fields, Schema, SchemaRef};
 use mobula_actors::Fault;
 use mobula_tables::Table;
-use parquet::file::reader::Length;
 
 use super::Source;
 use super::cells::{Builder, Kind};
+use super::compression::{Content, content_of};
 use super::listing::Listing;
 use super::text::{self, Parsed, Parser, ended_early};
 use crate::columns;
@@ -36,10 +37,11 @@ pub(super) fn open(listing: Listing, text_columns: &[String]) -> Result<Arc<dyn 
 }
 
 fn scan(file: OpenFile) -> Result<(u64, Columns), Fault> {
-    if file.len() == 0 {
+    let mut content = content_of(file)?;
+    if content.fill_buf()?.is_empty() {
         return Ok((0, Vec::new()));
     }
-    let mut table = Table::open(file, &[])?;
+    let mut table = Table::open(content, &[])?;
     let mut columns: Columns =
         names(&table).into_iter().map(|name| (name, Kind::Missing)).collect();
     let (mut rows, mut last_error) = (0, None);
@@ -61,7 +63,7 @@ fn scan(file: OpenFile) -> Result<(u64, Columns), Fault> {
 }
 
 /// Empty and repeated names get the number of their column.
-fn names(table: &Table<OpenFile>) -> Vec<String> {
+fn names(table: &Table<Content>) -> Vec<String> {
     let mut names = Vec::new();
     for (number, name) in (1..).zip(table.layout().columns) {
         names.push(match name {
@@ -94,7 +96,7 @@ fn schema(columns: &Columns) -> Schema {
 }
 
 struct CsvParser {
-    table: Table<OpenFile>,
+    table: Table<Content>,
     schema: SchemaRef,
     /// Each with the position of its column in this file.
     builders: Vec<(usize, Builder)>,
@@ -102,7 +104,7 @@ struct CsvParser {
 
 impl CsvParser {
     fn open(file: OpenFile, schema: SchemaRef) -> Result<Self, Fault> {
-        let table = Table::open(file, &[])?;
+        let table = Table::open(content_of(file)?, &[])?;
         let names = names(&table);
         let builders = schema.fields().iter().map(|field| {
             Some((

@@ -8,8 +8,8 @@ use arrow::array::{LargeBinaryArray, RecordBatch, StringArray};
 use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{DataType, Field, Schema};
 
-use super::listing::{Format, Listing};
-use super::{Chunk, Outline, Reader, Source};
+use super::listing::Listing;
+use super::{Chunk, Format, Outline, Reader, Source};
 use crate::bad::BadRow;
 use crate::error::{DataError, Result};
 use crate::limits::BATCH_ROWS_MAX;

@@ -3,15 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::listing::{Format, Listing};
+use super::listing::Listing;
 #[cfg(feature = "query")]
 use super::query::{Engine, Query};
-use super::{Outline, Source, batches, csv, files, json, parquet, text};
+use super::{Format, Outline, Source, batches, csv, files, json, parquet, partitions, text};
 use crate::bad::BadRow;
 use crate::batch::Batch;
 use crate::control::Control;
 use crate::error::{DataError, Result};
 use crate::output::Output;
+use crate::rules::Rules;
 
 #[derive(Debug)]
 pub(crate) enum Input {
@@ -34,6 +35,7 @@ pub(crate) struct ReadOptions {
     pub(crate) memory_bytes: u64,
     pub(crate) bad_share: f64,
     pub(crate) storage: crate::storage::Settings,
+    pub(crate) rules: Rules,
     /// The output folder, which is never part of the input.
     pub(crate) excluded: Option<PathBuf>,
 }
@@ -66,20 +68,17 @@ impl Input {
     ) -> Result<Arc<dyn Source>> {
         match self {
             Self::Files { format, pattern, text_columns } => {
-                let listing = Listing::of(
-                    pattern,
-                    *format,
-                    &options.storage,
-                    options.excluded.as_deref(),
-                    control,
-                )?;
-                match format {
+                let listing = Listing::of(pattern, *format, options, control)?;
+                let base = listing.base.clone();
+                let source = match format {
                     Format::Parquet => parquet::open(listing),
                     Format::Csv => csv::open(listing, text_columns),
                     Format::JsonLines => json::open(listing),
                     Format::Text => text::open(listing),
                     Format::Files | Format::Images => files::open(listing, options.memory_bytes),
-                }
+                }?;
+                let has_partitions = format.is_table() && options.rules >= Rules::FORMAT_2;
+                Ok(if has_partitions { partitions::add(source, &base) } else { source })
             }
             Self::Batches(all) => batches::open(all)
                 .map_err(|cause| DataError::input(Path::new("the batches"), cause)),
@@ -109,6 +108,7 @@ impl Opened {
     pub(crate) fn into_source(
         self,
         output: &Output,
+        replaces_plan: bool,
         control: &Control,
     ) -> Result<(Arc<dyn Source>, Vec<BadRow>)> {
         match self {
@@ -116,7 +116,7 @@ impl Opened {
             #[cfg(feature = "query")]
             Self::Query(query) => {
                 let bad = query.bad_rows()?;
-                Ok((query.result(output, control)?, bad))
+                Ok((query.result(output, replaces_plan, control)?, bad))
             }
         }
     }

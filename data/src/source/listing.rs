@@ -4,102 +4,74 @@ use std::io;
 use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
 
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{Metadata, SchemaRef};
 use glob::{MatchOptions, Pattern};
 use mobula_actors::Fault;
-use serde::Deserialize;
 
-use super::{Block, Outline};
+use super::{Block, Format, Outline, ReadOptions, unreadable};
 use crate::control::{Control, cores};
 use crate::error::{DataError, Result};
-use crate::output::PARQUET_EXTENSIONS;
-use crate::storage::{self, Entry, OpenFile, Settings, Storage};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-pub(crate) enum Format {
-    Parquet,
-    Csv,
-    JsonLines,
-    Text,
-    Files,
-    Images,
-}
-
-impl Format {
-    /// The name in the plan of a job.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Parquet => "Parquet",
-            Self::Csv => "CSV",
-            Self::JsonLines => "JSON lines",
-            Self::Text => "text",
-            Self::Files => "files",
-            Self::Images => "images",
-        }
-    }
-
-    /// The files that are taken from a folder. Images without a decoder become bad rows, so that they
-    /// are not left out silently.
-    fn extensions(self) -> &'static [&'static str] {
-        match self {
-            Self::Parquet => PARQUET_EXTENSIONS,
-            Self::Csv => &["csv", "tsv"],
-            Self::JsonLines => &["jsonl", "ndjson", "json"],
-            Self::Text => &["txt", "md", "log"],
-            Self::Files => &[],
-            Self::Images => {
-                &["jpg", "jpeg", "jfif", "png", "webp", "gif", "bmp", "tif", "tiff", "heic", "avif"]
-            }
-        }
-    }
-
-    fn has_extension(self, path: &Path) -> bool {
-        let found = path.extension().unwrap_or_default();
-        self == Self::Files || self.extensions().iter().any(|it| found.eq_ignore_ascii_case(it))
-    }
-
-    /// By convention, `_` marks the metadata of a Parquet dataset.
-    fn hides(self, relative: &Path) -> bool {
-        let marks: &[char] = if self == Self::Parquet { &['.', '_'] } else { &['.'] };
-        relative.iter().any(|part| part.to_string_lossy().starts_with(marks))
-    }
-}
+use crate::output::{PLAN, SUCCESS};
+use crate::rules::Rules;
+use crate::storage::{self, Entry, OpenFile, Storage};
 
 /// At least one file, in the order of their paths.
 pub(super) struct Listing {
     pub(super) format: Format,
     pub(super) storage: Arc<dyn Storage>,
     pub(super) files: Vec<Entry>,
-    pub(super) control: Control,
+    /// The path that was named, up to its first wildcard.
+    pub(super) base: PathBuf,
+    left_out: Vec<Entry>,
+    pub(super) rules: Rules,
+    control: Control,
 }
 
 impl Listing {
     pub(super) fn of(
         pattern: &Path,
         format: Format,
-        settings: &Settings,
-        excluded: Option<&Path>,
+        options: &ReadOptions,
         control: &Control,
     ) -> Result<Self> {
-        let unreadable = |cause| DataError::input(pattern, cause);
-        let storage = storage::of(pattern, settings).map_err(unreadable)?;
-        let mut files = find(&*storage, settings, pattern, format).map_err(unreadable)?;
-        if files.is_empty() {
-            return Err(DataError::input(pattern, nothing_found(format)));
+        let (settings, failed) = (&options.storage, |cause| DataError::input(pattern, cause));
+        let storage = storage::of(pattern, settings).map_err(failed)?;
+        let mut listing = Self::given(format, storage, Vec::new(), options.rules, control);
+        let others = listing.find(pattern, settings).map_err(failed)?;
+        if listing.files.is_empty() {
+            return Err(DataError::input(pattern, listing.nothing_found()));
         }
-        if let Some(excluded) = excluded.and_then(|folder| resolved(settings.locate(folder)).ok()) {
-            files.retain(|file| {
-                !resolved(file.location()).is_ok_and(|it| it.starts_with(&excluded))
-            });
+        let excluded = options.excluded.as_ref().and_then(|it| resolved(settings.locate(it)).ok());
+        if let Some(excluded) = excluded {
+            let is_input =
+                |file: &Entry| !resolved(file.location()).is_ok_and(|it| it.starts_with(&excluded));
+            listing.files.retain(is_input);
+            listing.left_out.retain(is_input);
         }
-        if files.is_empty() {
+        if listing.files.is_empty() {
             return Err(DataError::input(
                 pattern,
                 "it is inside the output folder; write elsewhere",
             ));
         }
-        files.sort_by(|a, b| a.path.cmp(&b.path));
-        Ok(Self { format, storage, files, control: control.clone() })
+        listing.files.sort_by(|a, b| a.path.cmp(&b.path));
+        listing.left_out.sort_by(|a, b| a.path.cmp(&b.path));
+        if format == Format::Parquet && listing.rules >= Rules::FORMAT_2 {
+            unreadable::check(&*listing.storage, &listing.base, &listing.files, &others)?;
+        }
+        Ok(listing)
+    }
+
+    /// Takes these files, and no partitions from their paths.
+    pub(super) fn given(
+        format: Format,
+        storage: Arc<dyn Storage>,
+        files: Vec<Entry>,
+        rules: Rules,
+        control: &Control,
+    ) -> Self {
+        let (base, left_out) = Default::default();
+        Self { format, storage, files, base, left_out, rules, control: control.clone() }
     }
 
     /// Inspects each file, on all cores.
@@ -131,7 +103,66 @@ impl Listing {
     }
 
     pub(super) fn outline(self, schema: SchemaRef, blocks: Vec<Block>) -> Outline {
-        Outline { description: self.format.name().into(), files: self.files, schema, blocks }
+        Outline {
+            description: self.format.name().into(),
+            files: self.files,
+            schema,
+            blocks,
+            left_out: self.left_out.iter().map(Entry::name).collect(),
+            metadata: Metadata::new(),
+        }
+    }
+
+    /// Returns the paths of the markers and the metadata that it has seen. A path that exists is taken
+    /// literally, even if it looks like a pattern.
+    fn find(&mut self, path: &Path, settings: &storage::Settings) -> io::Result<Vec<PathBuf>> {
+        if let Some(file) = self.storage.find(path)? {
+            (self.base, self.files) = (file.path.clone(), vec![file]);
+            return Ok(Vec::new());
+        }
+        let is_folder = |path: &Path| !storage::is_s3(path) && settings.locate(path).is_dir();
+        let Some(base) = path.ancestors().find(|it| !has_wildcards(it) || is_folder(it)) else {
+            return Ok(Vec::new());
+        };
+        let (format, rules) = (self.format, self.rules);
+        let relative = |path: &Path| path.strip_prefix(base).map(PathBuf::from).unwrap_or_default();
+        let rest = relative(path);
+        let pattern = Pattern::new(&rest.to_string_lossy()).map_err(io::Error::other)?;
+        let is_recursive = base == path || pattern.as_str().contains("**");
+        let case_sensitive = format != Format::Images;
+        let options =
+            MatchOptions { case_sensitive, require_literal_separator: true, ..MatchOptions::new() };
+        let is_named = |file: &Path| match base == path {
+            true => format.has_extension(file, rules),
+            false => pattern.matches_with(&file.to_string_lossy(), options),
+        };
+        let asks_for_marked = rules >= Rules::FORMAT_2 && has_name(&rest, |it| it.starts_with('_'));
+        let (depth, mut others) =
+            (if is_recursive { usize::MAX } else { rest.iter().count() }, Vec::new());
+        for file in self.storage.list(base, depth)? {
+            let name = relative(&file.path);
+            let is_skipped = !asks_for_marked && has_name(&name, |it| format.skips(it, rules));
+            match (is_named(&name), is_skipped) {
+                _ if has_name(&name, |it| it.starts_with('.')) => {}
+                (true, false) => self.files.push(file),
+                _ if name.ends_with(PLAN) || name.ends_with(SUCCESS) => others.push(file.path),
+                (true, true) => self.left_out.push(file),
+                (false, false) if base == path => self.left_out.push(file),
+                (false, _) => others.push(file.path),
+            }
+        }
+        base.clone_into(&mut self.base);
+        Ok(others)
+    }
+
+    fn nothing_found(&self) -> String {
+        let kinds = match self.format.extensions() {
+            [] => String::new(),
+            extensions => format!(" with files that end in .{}", extensions.join(", .")),
+        };
+        let other = self.left_out.first().map(|it| format!(" ({} is left out)", it.name()));
+        let other = other.unwrap_or_default();
+        format!("no file matches{other}; name a file, a pattern with `*`, or a folder{kinds}")
     }
 }
 
@@ -139,46 +170,8 @@ pub(super) fn has_wildcards(path: impl AsRef<Path>) -> bool {
     path.as_ref().to_string_lossy().contains(['*', '?', '['])
 }
 
-/// A path that exists is taken literally, even if it looks like a pattern.
-fn find(
-    storage: &dyn Storage,
-    settings: &Settings,
-    path: &Path,
-    format: Format,
-) -> io::Result<Vec<Entry>> {
-    if let Some(file) = storage.find(path)? {
-        return Ok(vec![file]);
-    }
-    let is_folder = |path: &Path| !storage::is_s3(path) && settings.locate(path).is_dir();
-    let Some(base) = path.ancestors().find(|it| !has_wildcards(it) || is_folder(it)) else {
-        return Ok(Vec::new());
-    };
-    let relative = |path: &Path| path.strip_prefix(base).map(PathBuf::from).unwrap_or_default();
-    let rest = relative(path);
-    let pattern = Pattern::new(&rest.to_string_lossy()).map_err(io::Error::other)?;
-    let is_recursive = base == path || pattern.as_str().contains("**");
-    let case_sensitive = format != Format::Images;
-    let options =
-        MatchOptions { case_sensitive, require_literal_separator: true, ..MatchOptions::new() };
-    let is_named = |file: &Path| {
-        if base == path {
-            format.has_extension(file)
-        } else {
-            pattern.matches_with(&file.to_string_lossy(), options)
-        }
-    };
-    let mut files =
-        storage.list(base, if is_recursive { usize::MAX } else { rest.iter().count() })?;
-    files.retain(|file| is_named(&relative(&file.path)) && !format.hides(&relative(&file.path)));
-    Ok(files)
-}
-
-fn nothing_found(format: Format) -> String {
-    let kinds = match format.extensions() {
-        [] => String::new(),
-        extensions => format!(" with files that end in .{}", extensions.join(", .")),
-    };
-    format!("no file matches; name a file, a pattern with `*`, or a folder{kinds}")
+fn has_name(path: &Path, is_wanted: impl Fn(&str) -> bool) -> bool {
+    path.iter().any(|name| is_wanted(&name.to_string_lossy()))
 }
 
 /// The path without `..` and symbolic links, if it exists on this host.

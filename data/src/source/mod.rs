@@ -2,23 +2,28 @@
 
 mod batches;
 mod cells;
+mod compression;
 mod csv;
 mod files;
+mod format;
 mod input;
 mod json;
 mod listing;
 mod parquet;
+mod partitions;
 #[cfg(feature = "query")]
 pub(crate) mod query;
 mod text;
+mod unreadable;
 
 use std::ops::Range;
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{Metadata, SchemaRef};
 
+pub(crate) use self::format::Format;
 pub(crate) use self::input::{Input, ReadOptions};
-pub(crate) use self::listing::Format;
+
 use crate::bad::BadRow;
 use crate::error::Result;
 use crate::memory::bytes_of;
@@ -33,6 +38,12 @@ pub(crate) trait Source: Send + Sync {
     /// A reader of the same rows that may leave out all other columns than these.
     fn reader_of(&self, _columns: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_> {
         self.reader(chunk_bytes)
+    }
+
+    /// Whether any reader of Parquet would find the same rows in its files.
+    #[cfg(feature = "sql")]
+    fn is_plain_parquet(&self) -> bool {
+        false
     }
 }
 
@@ -54,6 +65,10 @@ pub(crate) struct Outline {
     pub(crate) files: Vec<Entry>,
     pub(crate) schema: SchemaRef,
     pub(crate) blocks: Vec<Block>,
+    /// The files beside them that were not taken.
+    pub(crate) left_out: Vec<String>,
+    /// What other programs have stored about the whole table.
+    pub(crate) metadata: Metadata,
 }
 
 /// Rows that are best read together: a row group, or a file.

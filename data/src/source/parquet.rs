@@ -2,21 +2,26 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{DataType, Metadata, Schema, SchemaRef, TimeUnit};
 use mobula_actors::Fault;
-use parquet::arrow::ProjectionMask;
+use parking_lot::Mutex;
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
     ParquetRecordBatchReaderBuilder,
 };
+use parquet::arrow::{ARROW_SCHEMA_META_KEY, ProjectionMask};
+use parquet::basic::Type;
 use parquet::file::metadata::{ColumnChunkMetaData, RowGroupMetaData};
+use serde_json::Value;
 
 use super::listing::Listing;
 use super::{Block, BlockIndex, Chunk, Outline, Reader, Source};
 use crate::columns;
 use crate::error::{DataError, Result, catch_panic};
 use crate::limits::BATCH_ROWS_MAX;
+use crate::rules::Rules;
 use crate::storage::{OpenFile, Storage};
 
 /// The usual size of a data page and a dictionary page together.
@@ -28,11 +33,17 @@ struct Files {
     index: BlockIndex,
     /// The file of each block, and its row group there.
     groups: Vec<(usize, usize)>,
+    rules: Rules,
+    #[cfg_attr(not(feature = "sql"), expect(dead_code))]
+    has_int96: bool,
 }
 
 pub(super) fn open(listing: Listing) -> Result<Arc<dyn Source>> {
+    let (rules, has_int96, shared) = (listing.rules, AtomicBool::new(false), Mutex::new(None));
     let footers = listing.scan(|file| {
-        let footer = footer(&file)?;
+        let footer = footer(&file, rules)?;
+        has_int96.fetch_or(int96_columns(&footer).any(|it| it), Ordering::Relaxed);
+        keep_common(&mut shared.lock(), footer.schema().metadata());
         let blocks: Vec<_> = footer.metadata().row_groups().iter().map(block).collect();
         Ok((columns::planned(footer.schema()).map_err(Fault::new)?, blocks))
     })?;
@@ -49,15 +60,61 @@ pub(super) fn open(listing: Listing) -> Result<Arc<dyn Source>> {
         blocks.extend(its_blocks);
     }
     let (storage, index) = (listing.storage.clone(), BlockIndex::of(&blocks));
-    Ok(Arc::new(Files { outline: listing.outline(schema, blocks), storage, index, groups }))
+    let metadata = shared.into_inner().unwrap_or_default();
+    let outline = Outline { metadata, ..listing.outline(schema, blocks) };
+    let has_int96 = has_int96.into_inner();
+    Ok(Arc::new(Files { outline, storage, index, groups, rules, has_int96 }))
 }
 
-fn footer(file: &OpenFile) -> Result<ArrowReaderMetadata, Fault> {
-    ArrowReaderMetadata::load(file, ArrowReaderOptions::new()).map_err(|cause| {
+fn footer(file: &OpenFile, rules: Rules) -> Result<ArrowReaderMetadata, Fault> {
+    let footer = ArrowReaderMetadata::load(file, ArrowReaderOptions::new()).map_err(|cause| {
         Fault::new(format!(
             "{cause}; if it is truncated or not Parquet, replace it or leave it out"
         ))
-    })
+    })?;
+    let mut stored = footer.metadata().file_metadata().key_value_metadata().into_iter().flatten();
+    let states_units = stored.any(|entry| entry.key == ARROW_SCHEMA_META_KEY);
+    if rules < Rules::FORMAT_2 || states_units || !int96_columns(&footer).any(|it| it) {
+        return Ok(footer);
+    }
+    // Nanoseconds end in 2262, and Spark's tables often have 9999-12-31.
+    let mut is_int96 = int96_columns(&footer);
+    let fields = columns::map_leaves(footer.schema().fields(), &mut |kind| match is_int96.next() {
+        Some(true) => DataType::Timestamp(TimeUnit::Microsecond, None),
+        _ => kind.clone(),
+    });
+    let schema = Schema::new_with_metadata(fields, footer.schema().metadata().clone());
+    let options = ArrowReaderOptions::new().with_schema(schema.into());
+    Ok(ArrowReaderMetadata::try_new(footer.metadata().clone(), options)?)
+}
+
+fn int96_columns(footer: &ArrowReaderMetadata) -> impl Iterator<Item = bool> {
+    footer.parquet_schema().columns().iter().map(|column| column.physical_type() == Type::INT96)
+}
+
+/// Keeps the metadata that is true of all files.
+fn keep_common(common: &mut Option<Metadata>, file: &Metadata) {
+    let Some(common) = common else {
+        let foreign = file.iter().filter(|(key, _)| !key.starts_with("mobula."));
+        *common = Some(foreign.map(|(key, value)| (key.clone(), value.clone())).collect());
+        return;
+    };
+    common.retain(|key, value| match file.get(key) {
+        Some(other) if key == "pandas" && other != value => {
+            *value = without_range(value);
+            *value == without_range(other)
+        }
+        other => other == Some(value),
+    });
+}
+
+/// pandas describes the row numbers of each file.
+fn without_range(metadata: &str) -> String {
+    let Ok(mut parsed) = serde_json::from_str::<Value>(metadata) else { return metadata.into() };
+    if let Some(Value::Array(indexes)) = parsed.get_mut("index_columns") {
+        indexes.retain(Value::is_string);
+    }
+    parsed.to_string()
 }
 
 /// Encoded columns can be far smaller than their values in memory.
@@ -82,6 +139,11 @@ impl Source for Files {
 
     fn reader_of(&self, columns: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_> {
         Box::new(FileReader { source: self, columns, chunk_bytes, file: None, cursor: None })
+    }
+
+    #[cfg(feature = "sql")]
+    fn is_plain_parquet(&self) -> bool {
+        !self.has_int96
     }
 }
 
@@ -157,7 +219,7 @@ impl FileReader<'_> {
             return Ok((file.clone(), footer.clone()));
         }
         let file = self.source.storage.open(&self.source.outline.files[number])?;
-        let footer = footer(&file)?;
+        let footer = footer(&file, self.source.rules)?;
         self.file = Some((number, file.clone(), footer.clone()));
         Ok((file, footer))
     }

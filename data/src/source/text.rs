@@ -11,6 +11,7 @@ use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use mobula_actors::Fault;
 use mobula_tables::{Lines, TableError};
 
+use super::compression::{Content, content_of};
 use super::listing::Listing;
 use super::{BlockIndex, Chunk, Outline, Reader, Source};
 use crate::bad::BadRow;
@@ -137,11 +138,11 @@ impl TextReader<'_> {
 }
 
 /// The lines of a file that are not blank, with their numbers. The inner error is a bad row.
-pub(super) struct NumberedLines(Lines<OpenFile>);
+pub(super) struct NumberedLines(Lines<Content>);
 
 impl NumberedLines {
     pub(super) fn open(file: OpenFile) -> Result<Self, Fault> {
-        Ok(Self(Lines::open(file, LINE_BYTES_MAX)?))
+        Ok(Self(Lines::open(content_of(file)?, LINE_BYTES_MAX)?))
     }
 
     pub(super) fn expect_next(&mut self) -> Result<Result<(u64, String), Parsed>, Fault> {

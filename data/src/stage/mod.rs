@@ -5,8 +5,9 @@ mod replica;
 mod scaler;
 
 use std::fmt::Display;
+use std::fs::File;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use arrow::array::RecordBatch;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -27,8 +28,20 @@ pub(crate) type Outcome = Result<RecordBatch, String>;
 
 pub(crate) struct StageSpec {
     pub(crate) name: String,
+    /// Completes "the stage has …". Without one, that of the program counts.
+    pub(crate) version: Option<String>,
     pub(crate) rows_max: usize,
     pub(crate) work: Work<PoolSpec>,
+}
+
+impl StageSpec {
+    pub(crate) fn version(&self) -> String {
+        static PROGRAM: LazyLock<String> = LazyLock::new(|| match program_digest() {
+            Ok(digest) => format!("the code of the build {:.8}", digest.to_hex().as_str()),
+            Err(_) => "the code of an unreadable program".into(),
+        });
+        self.version.as_ref().unwrap_or_else(|| &PROGRAM).clone()
+    }
 }
 
 pub(crate) enum Work<P> {
@@ -100,4 +113,10 @@ impl Stage {
     pub(crate) fn error(&self, cause: impl Display) -> DataError {
         DataError::Stage { stage: self.label.clone(), cause: cause.to_string() }
     }
+}
+
+/// A new build may have replaced the file of this process.
+fn program_digest() -> std::io::Result<blake3::Hash> {
+    let file = File::open("/proc/self/exe").or_else(|_| File::open(std::env::current_exe()?))?;
+    Ok(blake3::Hasher::new().update_reader(file)?.finalize())
 }

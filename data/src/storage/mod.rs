@@ -35,6 +35,11 @@ pub(crate) trait Storage: Send + Sync {
     fn publish(&self, draft: NamedTempFile, path: &Path) -> io::Result<bool>;
 
     fn remove(&self, path: &Path) -> io::Result<()>;
+
+    /// Fails if `publish` would replace files in `folder`.
+    fn check(&self, _folder: &Path) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// How a job reaches its files.
@@ -87,6 +92,9 @@ pub(crate) fn is_s3(path: &Path) -> bool {
 /// The storage that holds `path`. Call it within the context of a runtime.
 pub(crate) fn of(path: &Path, settings: &Settings) -> io::Result<Arc<dyn Storage>> {
     match path.to_string_lossy().split_once("://") {
+        None if path.starts_with("s3:") => Err(io::Error::other(
+            "one slash is missing after `s3:`; pass it as text, since `pathlib.Path` removes it",
+        )),
         None => Ok(Arc::new(local::Local { directory: settings.directory.clone() })),
         #[cfg(feature = "s3")]
         Some(("s3", rest)) => Ok(Arc::new(s3::Bucket::connect(rest, &settings.s3)?)),

@@ -1,5 +1,6 @@
 //! A bucket of S3, or of a compatible store that supports conditional writes.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::ops::Range;
@@ -62,8 +63,7 @@ impl Bucket {
 
     /// The client cannot complete an upload in parts conditionally, but it can copy conditionally.
     async fn publish_large(&self, file: File, path: &Path) -> io::Result<bool> {
-        let draft =
-            self.key(&path.with_file_name(format!("{DRAFT_PREFIX}{:x}", fastrand::u64(..))))?;
+        let draft = self.key(&path.with_file_name(draft_name()))?;
         let mut upload = self.client.put_multipart(&draft).await?;
         if let Err(cause) = upload_parts(&file, upload.as_mut()).await {
             // The first error says more than a failure to clean up.
@@ -71,7 +71,8 @@ impl Bucket {
             return Err(cause);
         }
         let copied = self.client.copy_if_not_exists(&draft, &self.key(path)?).await;
-        self.client.delete(&draft).await?;
+        // Without the right to delete, a hidden file stays.
+        let _ = self.client.delete(&draft).await;
         is_created(copied)
     }
 }
@@ -83,7 +84,13 @@ impl Storage for Bucket {
             1 => self.runtime.block_on(self.client.list_with_delimiter(Some(&prefix)))?.objects,
             _ => self.runtime.block_on(self.client.list(Some(&prefix)).try_collect())?,
         };
-        Ok(objects.iter().map(|object| self.entry(object)).collect())
+        // Consoles make an empty object for each folder, whose slash the client removes.
+        let entries: Vec<_> = objects.iter().map(|object| self.entry(object)).collect();
+        let folders: HashSet<_> =
+            entries.iter().flat_map(|it| it.path.ancestors().skip(1)).collect();
+        let is_marker =
+            |it: &Entry| it.bytes == 0 && (it.path == folder || folders.contains(&*it.path));
+        Ok(entries.iter().filter(|entry| !is_marker(entry)).cloned().collect())
     }
 
     fn find(&self, path: &Path) -> io::Result<Option<Entry>> {
@@ -122,6 +129,19 @@ impl Storage for Bucket {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         Ok(self.runtime.block_on(self.client.delete(&self.key(path)?))?)
+    }
+
+    fn check(&self, folder: &Path) -> io::Result<()> {
+        let probe = folder.join(draft_name());
+        let create = || self.publish(self.draft(folder)?, &probe);
+        let is_replaced = create()? && create()?;
+        let _ = self.remove(&probe);
+        if is_replaced {
+            return Err(io::Error::other(
+                "the store ignores `If-None-Match`, so rows could be lost or doubled; use another, or a local folder",
+            ));
+        }
+        Ok(())
     }
 }
 
@@ -182,6 +202,10 @@ async fn upload_parts(file: &File, upload: &mut dyn MultipartUpload) -> io::Resu
         }
         upload.put_part(part.into()).await?;
     }
+}
+
+fn draft_name() -> String {
+    format!("{DRAFT_PREFIX}{:x}", fastrand::u64(..))
 }
 
 fn is_created<T>(result: Result<T, Error>) -> io::Result<bool> {

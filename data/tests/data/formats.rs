@@ -107,7 +107,7 @@ async fn files_of_another_kind_are_refused_with_a_remedy() {
             "line 3: expected a closing",
         ),
         (Pipeline::json_lines(folder.write("array", "[{\"a\": 1}]")), "converts an array"),
-        (Pipeline::text(folder.write("packed", b"\x1f\x8b")), "unpack it first"),
+        (Pipeline::text(folder.write("packed", b"\x1f\x8b")), "cannot be unpacked"),
     ] {
         folder.assert_refused(pipeline, expected).await;
     }

@@ -75,3 +75,13 @@ async fn a_tensor_has_one_channel_after_the_other() {
     let expected = [1.0, 1.0, -1.0, -1.0, 2.0, 2.0].map(f32::to_ne_bytes).concat();
     assert_eq!(folder.output().await.bytes("tensor").unwrap().value(0), expected);
 }
+
+#[tokio::test]
+async fn a_grey_image_counts_with_its_size_in_colour() {
+    let (folder, mut jpeg) =
+        (Folder::new(), encoded(&picture().to_luma8().into(), ImageFormat::Jpeg));
+    let frame = jpeg.windows(2).position(|marker| marker == b"\xff\xc0").unwrap();
+    jpeg[frame + 5..frame + 9].copy_from_slice(&[32_000_u16.to_be_bytes(); 2].concat());
+    let images = Pipeline::images(folder.write("a.jpg", jpeg)).map(|it| it.resized(2, 2));
+    folder.assert_refused(images, "more than 1 GiB of pixels").await;
+}

@@ -2,6 +2,7 @@
 
 mod bad_rows;
 mod cluster;
+mod folders;
 mod formats;
 #[cfg(feature = "images")]
 mod images;
@@ -15,3 +16,5 @@ mod s3;
 #[cfg(feature = "sql")]
 mod sql;
 mod support;
+mod values;
+mod versions;

@@ -27,7 +27,9 @@ async fn texts_with_similar_meaning_have_similar_embeddings() {
             "has no onnx/model.onnx",
         )
         .await;
-    folder.run(pipeline(Model::new(name).column("body"))).await.unwrap();
+    let model = Model::new(name).column("body");
+    folder.run(pipeline(model.clone())).await.unwrap();
+    folder.assert_refused(pipeline(model.tokens_max(8)), "its models were").await;
     let vectors = folder.output().await.column("embedding").unwrap().as_fixed_size_list().clone();
     let vector = |row| vectors.value(row).as_primitive::<Float32Type>().values().to_vec();
     let cosine = |a, b| vector(a).iter().zip(vector(b)).map(|(a, b)| a * b).sum::<f32>();

@@ -14,6 +14,12 @@ import http.client, sys
 from moto.server import ThreadedMotoServer
 server = ThreadedMotoServer('127.0.0.1', 0, verbose=False)
 server.start()
+moto = server._server.app
+def app(request, respond):
+    if '/careless/' in request['PATH_INFO']:
+        request.pop('HTTP_IF_NONE_MATCH', None)
+    return moto(request, respond)
+server._server.app = app
 port = server.get_host_and_port()[1]
 connection = http.client.HTTPConnection('127.0.0.1', port)
 connection.request('PUT', '/shop')
@@ -25,7 +31,7 @@ sys.stdin.read()
 const PUT: &str = "
 import http.client, sys
 connection = http.client.HTTPConnection('127.0.0.1', int(sys.argv[1]))
-connection.request('PUT', '/shop/note.txt', sys.argv[2], {'x-amz-acl': 'public-read-write'})
+connection.request('PUT', '/shop/' + sys.argv[2], sys.argv[3], {'x-amz-acl': 'public-read-write'})
 assert connection.getresponse().status == 200
 ";
 
@@ -59,9 +65,13 @@ impl Moto {
         options.iter().fold(pipeline, |it, (name, value)| it.s3_option(*name, *value))
     }
 
-    fn put_note(&self, text: &str) {
+    fn put(&self, key: &str, text: &str) {
         assert!(
-            Command::new("python3").args(["-c", PUT, &self.port, text]).status().unwrap().success()
+            Command::new("python3")
+                .args(["-c", PUT, &self.port, key, text])
+                .status()
+                .unwrap()
+                .success()
         );
     }
 }
@@ -69,11 +79,11 @@ impl Moto {
 #[tokio::test]
 async fn an_object_that_is_replaced_during_a_run_ends_the_job() {
     let Some(moto) = Moto::start().map(Arc::new) else { return };
-    moto.put_note("old");
+    moto.put("note.txt", "old");
     let (notes, writer) = (moto.connect(Pipeline::text("s3://shop/note.txt")), moto.clone());
     // The first call checks the types, after the input has been listed.
     let replace = move |batch| {
-        writer.put_note("new");
+        writer.put("note.txt", "new");
         Ok(batch)
     };
     Folder::new().assert_refused(notes.map(replace), "has changed while the job was running").await;
@@ -96,4 +106,17 @@ async fn a_job_writes_to_a_bucket_and_another_reads_from_it() {
     let bad = Folder::new();
     bad.run(in_moto(Pipeline::json_lines("s3://shop/**/*.jsonl"))).await.unwrap();
     assert_eq!(bad.lines().await, ["batch 1|9 is unlucky|10|1 (map)|id=9"]);
+}
+
+#[tokio::test]
+async fn markers_of_folders_are_no_files_and_a_store_must_refuse_to_replace() {
+    let Some(moto) = Moto::start() else { return };
+    for (key, text) in [("in/", ""), ("in/may/", ""), ("in/may/empty", ""), ("in/may/note", "text")]
+    {
+        moto.put(key, text);
+    }
+    let files = || moto.connect(Pipeline::files("s3://shop/in"));
+    assert_eq!(Folder::new().run(files()).await.unwrap().rows, 2);
+    let refusal = files().write_parquet("s3://shop/careless/out").run(&Node::local()).await;
+    assert!(refusal.unwrap_err().to_string().contains("ignores `If-None-Match`"));
 }

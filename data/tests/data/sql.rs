@@ -73,3 +73,28 @@ async fn a_query_with_swapped_tables_is_another_job() {
     folder.run(query(&one, &two)).await.unwrap();
     folder.assert_refused(query(&two, &one), "its input was the query").await;
 }
+
+#[tokio::test]
+async fn the_stored_result_of_a_query_is_not_used_with_other_types() {
+    let folder = Folder::new();
+    let file = folder.write("a.csv", "version\n1.10");
+    let query = |table| Pipeline::sql("select * from t", [("t", table)]).sample_types();
+    folder
+        .assert_refused(query(Pipeline::csv(&file)).map(|it| it.select(&["x"])), "no column")
+        .await;
+    folder.run(query(Pipeline::csv(&file).keep_text("version"))).await.unwrap();
+    assert_eq!(folder.lines().await, ["1.10"]);
+}
+
+#[tokio::test]
+async fn a_query_replaces_an_output_only_once_it_has_worked() {
+    let (folder, node) = (Folder::new(), mobula_node::Node::local());
+    folder.run(numbers(0..2)).await.unwrap();
+    for (query, ids) in
+        [("select 6 / (id - 1) as id from t", [0, 1]), ("select id + 5 as id from t", [5, 6])]
+    {
+        let job = Pipeline::sql(query, [("t", numbers(0..2))]).write_parquet(folder.path("out"));
+        assert_eq!(job.overwrite().run(&node).await.is_ok(), ids[0] == 5);
+        folder.assert_ids(ids).await;
+    }
+}

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import logging
+import math
 import sys
 import traceback
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Callable
 
 from .._process.actor import Actor
@@ -75,12 +76,47 @@ def as_table(value: Any) -> pa.Table:
 
 
 def as_column(name: str, values: Any) -> Any:
-    """A numpy matrix becomes a column of vectors."""
     if isinstance(values, (str, bytes, int, float)):
         raise TypeError(f"`{name}` is a single value; a stage gets many rows, so return a list for them")
-    if getattr(values, "ndim", 1) == 2:
-        return pa.FixedSizeListArray.from_arrays(pa.array(values.reshape(-1)), values.shape[1])
-    return values
+    if isinstance(values, (pa.Array, pa.ChunkedArray)):
+        return values
+    try:
+        return as_array(values)
+    except (pa.ArrowException, TypeError, OverflowError) as error:
+        raise TypeError(f"the column `{name}` cannot be stored: {error}") from None
+
+
+def as_array(values: Any) -> Any:
+    """A matrix becomes a column of vectors, and an array with more dimensions one of tensors."""
+    values = as_numpy(values)
+    if isinstance(values, (list, tuple)):
+        rows = [as_numpy(row) for row in values] if "torch" in sys.modules else values
+        return nested(rows) if any(getattr(row, "ndim", 0) > 1 for row in rows) else pa.array(rows)
+    if getattr(values, "ndim", 1) < 2:
+        return pa.array(values)
+    flat, shape = pa.array(values.reshape(-1)), values.shape[1:]
+    vectors = pa.FixedSizeListArray.from_arrays(flat, math.prod(shape))
+    if len(shape) == 1:
+        return vectors
+    return pa.ExtensionArray.from_storage(pa.fixed_shape_tensor(flat.type, shape), vectors)
+
+
+def as_numpy(values: Any) -> Any:
+    torch = sys.modules.get("torch")
+    if torch is None or not isinstance(values, torch.Tensor):
+        return values
+    exact = values.float() if values.dtype == torch.bfloat16 else values
+    array = exact.detach().cpu().numpy()
+    return array if array.ndim else array[()]
+
+
+def nested(arrays: Sequence[Any]) -> pa.Array:
+    """Turns arrays, which may differ in their lengths, into lists of lists."""
+
+    def split(array: Any) -> Any:
+        return [split(part) for part in array] if getattr(array, "ndim", 0) > 1 else array
+
+    return pa.array([split(array) for array in arrays])
 
 
 def encode(table: pa.Table) -> memoryview:

@@ -1,5 +1,6 @@
 """Pipelines from Python."""
 
+import datetime
 import json
 import os
 import threading
@@ -96,3 +97,106 @@ class Pipelines(TestCase):
         self.assertEqual(self.run_program(source, KILL="yes", TMPDIR=str(self.folder)).returncode, -9)
         self.assertEqual(self.run_program(source, KILL="").stdout, "2\n")
         self.assertEqual(pq.read_table(self.out)["id"].to_pylist(), list(range(300)))
+
+    def test_other_code_or_arguments_are_refused_and_the_same_ones_continue(self):
+        source = """
+            import dataclasses, os, re, mobula
+            from random import choice
+            FACTOR = int(os.environ["FACTOR"])
+            @dataclasses.dataclass
+            class Scale:
+                words: set
+                pattern = re.compile("a+")
+                def __call__(self, table):
+                    ids = [n for n in table["id"].to_pylist() if n not in {"x", "y", "z"}]
+                    return {"id": [choice([FACTOR * n]) for n in ids]}
+            rows = mobula.read_parquet("in.parquet").ask(Scale, args=[set(os.environ["WORDS"])])
+            print(rows.write_parquet("out", piece_rows=70, OPTIONS).pieces_written)
+        """
+
+        def run(options="", text=source, factor="2", words="abcdef"):
+            done = self.run_program(text.replace("OPTIONS", options), FACTOR=factor, WORDS=words)
+            return done.stdout.strip() or done.stderr
+
+        self.assertEqual(run(), "5")
+        (self.out / "part-000004.parquet").unlink()
+        for refusal in [run(factor="3"), run(words="a"), run(text=source.replace("* n", "+ n"))]:
+            self.assertRegex(refusal, r"stage 1 \(Scale\) had the code .*`mix_versions`.*`overwrite`")
+        self.assertEqual(run(text="\n\n" + source), "1")
+        self.assertEqual(run("mix_versions=True", factor="3"), "0")
+        self.assertEqual(run("overwrite=True", factor="3"), "5")
+        self.assertEqual(pq.read_table(self.out)["id"].to_pylist(), list(range(0, 900, 3)))
+
+    def test_an_edit_in_a_module_that_a_stage_imports_is_noticed(self):
+        (self.folder / "steps.py").write_text("from limits import COUNT\ndef step(rows): return rows[:COUNT]")
+        source = "import mobula, steps; mobula.read_parquet('in.*').map(steps.step).write_parquet('out')"
+        for count, message in [(1, "^$"), (1, "^$"), (20, "had the code")]:
+            (self.folder / "limits.py").write_text(f"COUNT = {count}")
+            self.assertRegex(self.run_program(source).stderr, message)
+
+    def test_a_stated_version_replaces_that_of_its_function_only(self):
+        def run(start, count, version):
+            first = self.rows.map(lambda table: table if start else None, version=version)
+            return first.map(lambda table: table[:count]).write_parquet(self.out).pieces_written
+
+        self.assertEqual([run(1, 1, "a"), run(2, 1, "a")], [1, 0])
+        for arguments in [(1, 1, "b"), (1, 2, "a")]:
+            self.assertRaisesRegex(mobula.PipelineError, "had the code", run, *arguments)
+
+    def test_tensors_keep_their_shape(self):
+        import numpy as np
+
+        def masks(table):
+            ragged = [np.ones((n % 2 + 1, 2), "int8") for n in table["id"].to_pylist()]
+            return {"mask": np.ones((len(table), 2, 3), "float32"), "boxes": ragged}
+
+        self.rows.map(masks).write_parquet(self.out)
+        result = pq.read_table(self.out)
+        self.assertEqual(result["mask"].combine_chunks().to_numpy_ndarray().shape, (300, 2, 3))
+        self.assertEqual(result["boxes"].to_pylist()[:2], [[[1, 1]], [[1, 1], [1, 1]]])
+        with self.assertRaisesRegex(mobula.PipelineError, "the column `odd` cannot be stored"):
+            self.rows.map(lambda table: {"odd": [1, "a"]}).write_parquet(self.out, overwrite=True)
+
+    def test_times_are_read_and_written_as_times(self):
+        end, noon = datetime.datetime(9999, 12, 31), datetime.time(12)
+        spark = pa.table({"id": [1], "until": [end], "all": [{"ends": [end]}]})
+        pq.write_table(spark, self.folder / "in.parquet", flavor="spark", store_schema=False)
+        coarse = {
+            "second": pa.array([end], pa.timestamp("s")),
+            "day": pa.array([[end.date()]], pa.list_(pa.date64())),
+            "noon": pa.array([noon], pa.time32("s")),
+        }
+        self.rows.map(lambda table: {**table.to_pydict(), **coarse}).write_parquet(self.out)
+        expected = {**spark.to_pylist()[0], "second": end, "day": [end.date()], "noon": noon}
+        self.assertEqual(pq.read_table(self.out).to_pylist(), [expected])
+
+    def test_a_page_with_a_wrong_checksum_ends_the_job(self):
+        file = self.folder / "in.parquet"
+        pq.write_table(pa.table({"n": range(999)}), file, write_page_checksum=True, compression="none")
+        file.write_bytes(file.read_bytes().replace((500).to_bytes(8, "little"), (501).to_bytes(8, "little")))
+        with self.assertRaisesRegex(mobula.PipelineError, r"in\.parquet.*checksum"):
+            self.rows.write_parquet(self.out)
+
+    def test_the_metadata_that_all_files_share_is_kept(self):
+        for name in ["in", "more"]:
+            table = pa.table({"label": [1]}, metadata={"huggingface": "{}", "source": name})
+            pq.write_table(table, self.folder / f"{name}.parquet")
+        self.rows.write_parquet(self.out)
+        self.assertEqual(pq.read_table(self.out).schema.metadata, {b"huggingface": b"{}"})
+
+    @unittest.skipUnless(find_spec("pandas"), "needs pandas")
+    def test_pandas_reads_back_its_index_and_its_types(self):
+        import pandas as pd
+
+        frame = pd.DataFrame({"user": pd.array([2**60 + 1, None], "Int64")}, pd.Index(["a", "b"], name="key"))
+        frame.to_parquet(self.folder / "in.parquet")
+        self.rows.write_parquet(self.out, piece_rows=1)
+        pd.testing.assert_frame_equal(pd.read_parquet(self.out), frame)
+
+    def test_a_query_sees_the_columns_of_partitions(self):
+        table = pa.table({"amount": [5, 6, 7], "year": [2023, 2024, 2024]})
+        pq.write_to_dataset(table, self.folder / "sales", partition_cols=["year"])
+        (self.folder / "sales" / "notes.txt").touch()
+        query = mobula.sql("select sum(year) as years from t", t=mobula.read_parquet(self.folder / "sales"))
+        self.assertEqual(query.write_parquet(self.out).left_out, [str(self.folder / "sales" / "notes.txt")])
+        self.assertEqual(pq.read_table(self.out).to_pylist(), [{"years": 6071}])

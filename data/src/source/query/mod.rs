@@ -30,13 +30,15 @@ use self::engine::Failure;
 #[cfg(feature = "cli")]
 pub(crate) use self::python::InPython;
 use self::statement::{Attempt, Statement};
-use super::listing::{Format, Listing};
+use super::Format;
+use super::listing::Listing;
 use super::{Outline, ReadOptions, Source, chunks, parquet};
 use crate::bad::{BadRow, Tolerance};
 use crate::columns;
 use crate::control::Control;
 use crate::error::{DataError, Result};
 use crate::output::{Output, ParquetWriter, QUERY_PREFIX};
+use crate::rules::Rules;
 
 pub(crate) struct Query {
     pub(super) outline: Outline,
@@ -54,16 +56,20 @@ impl Query {
         control: &Control,
     ) -> Result<Self> {
         let files = tables.iter().flat_map(|(_, table)| table.outline().files.clone()).collect();
-        let names: Vec<_> =
-            tables.iter().map(|(name, table)| describe_table(name, table.outline())).collect();
+        let names: Vec<_> = tables
+            .iter()
+            .map(|(name, table)| describe_table(name, table.outline(), options.rules))
+            .collect();
         let description = format!("the query `{text}` over {}", names.join(", "));
+        let left_out = tables.iter().flat_map(|(_, it)| it.outline().left_out.clone()).collect();
         let memory_bytes = options.memory_bytes as usize;
         let statement = Statement { text: text.into(), tables, memory_bytes };
         let schema =
             engine.schema(&statement, control).map_err(|cause| refusal(&statement, cause))?;
         let schema = columns::planned(&schema).map_err(failed)?;
+        let (blocks, metadata) = Default::default();
         Ok(Self {
-            outline: Outline { description, files, schema, blocks: Vec::new() },
+            outline: Outline { description, files, schema, blocks, left_out, metadata },
             statement,
             engine,
             bad_share: options.bad_share,
@@ -85,15 +91,20 @@ impl Query {
     }
 
     /// Runs the query, unless an earlier run has stored its result.
-    pub(super) fn result(&self, output: &Output, control: &Control) -> Result<Arc<dyn Source>> {
+    pub(super) fn result(
+        &self,
+        output: &Output,
+        replaces_plan: bool,
+        control: &Control,
+    ) -> Result<Arc<dyn Source>> {
         let name = self.result_name();
-        if output.plan()?.is_none() && output.find(&name)?.is_none() {
+        if (replaces_plan || output.plan()?.is_none()) && output.find(&name)?.is_none() {
             output.publish(self.execute(output, control)?, &name)?;
         }
         let file =
             output.find(&name)?.ok_or_else(|| output.changed("some of its files were removed"))?;
-        let (storage, control) = (output.storage.clone(), control.clone());
-        parquet::open(Listing { format: Format::Parquet, storage, files: vec![file], control })
+        let storage = output.storage.clone();
+        parquet::open(Listing::given(Format::Parquet, storage, vec![file], Rules::LATEST, control))
     }
 
     fn result_name(&self) -> String {
@@ -159,9 +170,12 @@ fn failed(cause: impl Display) -> DataError {
     DataError::Query(cause.to_string())
 }
 
-/// Names the files of a table too, so that a job with two tables swapped counts as another job.
-fn describe_table(name: &str, outline: &Outline) -> String {
-    let files: Vec<String> = outline.files.iter().map(|file| file.name()).collect();
-    let digest = blake3::hash(files.join("\n").as_bytes()).to_hex();
+/// Names its files and types too, so that a job with two tables swapped or other types counts as another job.
+fn describe_table(name: &str, outline: &Outline, rules: Rules) -> String {
+    let mut parts: Vec<String> = outline.files.iter().map(|file| file.name()).collect();
+    if rules >= Rules::FORMAT_2 {
+        parts.extend(outline.schema.fields().iter().map(|field| field.data_type().to_string()));
+    }
+    let digest = blake3::hash(parts.join("\n").as_bytes()).to_hex();
     format!("{name} ({}, files {})", outline.description, &digest[..8])
 }

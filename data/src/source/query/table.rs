@@ -12,7 +12,6 @@ use datafusion::physical_plan::stream::RecordBatchReceiverStream;
 use datafusion::physical_plan::streaming::PartitionStream;
 use datafusion::prelude::{ParquetReadOptions, SessionContext};
 
-use super::is_parquet;
 use crate::source::listing::has_wildcards;
 use crate::source::{Source, chunks};
 use crate::storage::{Entry, is_s3};
@@ -24,7 +23,7 @@ pub(super) async fn provider(
 ) -> Result<Arc<dyn TableProvider>> {
     let outline = source.outline();
     let paths: Option<Vec<_>> = outline.files.iter().map(literal_path).collect();
-    if let Some(paths) = paths.filter(|_| is_parquet(&**source)) {
+    if let Some(paths) = paths.filter(|_| source.is_plain_parquet()) {
         let options = ParquetReadOptions::new().schema(&outline.schema).file_extension("");
         return Ok(session.read_parquet(paths, options).await?.into_view());
     }

@@ -1,0 +1,120 @@
+//! Adds the columns that only the names of folders hold, as in `year=2024/`.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray, UInt32Array};
+use arrow::compute::take;
+use arrow::datatypes::{Field, FieldRef, Schema, SchemaRef};
+use percent_encoding::percent_decode_str;
+
+use super::{Chunk, Outline, Reader, Source};
+use crate::error::{DataError, Result};
+use crate::memory::added_bytes;
+
+/// How Hive and Spark name the folder for null.
+const NULL: &str = "__HIVE_DEFAULT_PARTITION__";
+
+struct Partitioned {
+    files: Arc<dyn Source>,
+    outline: Outline,
+    /// Each with its value for each file.
+    columns: Vec<(FieldRef, ArrayRef)>,
+    numbers: HashMap<String, u32>,
+}
+
+/// Only the folders below `base` count. A column that the files have themselves stays as it is.
+pub(super) fn add(files: Arc<dyn Source>, base: &Path) -> Arc<dyn Source> {
+    let Outline { files: entries, schema, .. } = files.outline();
+    let found: Vec<_> = entries.iter().map(|file| partitions(&file.path, base)).collect();
+    let mut columns = Vec::<(FieldRef, ArrayRef)>::new();
+    for (name, _) in found.iter().flatten() {
+        let is_new = columns.iter().all(|(field, _)| field.name() != name);
+        if is_new && schema.fields().find(name).is_none() {
+            let values = column(name, &found);
+            columns.push((Field::new(name, values.data_type().clone(), true).into(), values));
+        }
+    }
+    if columns.is_empty() {
+        return files;
+    }
+    let mut outline = Outline { schema: extended(schema, &columns), ..files.outline().clone() };
+    // The others list all columns, so their readers would miss the new ones.
+    outline.metadata.retain(|key, _| key == "pandas");
+    let numbers = entries.iter().map(|file| file.name()).zip(0..).collect();
+    Arc::new(Partitioned { files, outline, columns, numbers })
+}
+
+impl Source for Partitioned {
+    fn outline(&self) -> &Outline {
+        &self.outline
+    }
+
+    fn reader(&self, chunk_bytes: usize) -> Box<dyn Reader + '_> {
+        Box::new(PartitionReader { source: self, rows: self.files.reader(chunk_bytes) })
+    }
+
+    fn reader_of(&self, columns: SchemaRef, chunk_bytes: usize) -> Box<dyn Reader + '_> {
+        // The first column keeps the number of rows if no other is wanted.
+        let stored = self.files.outline().schema.fields().iter().enumerate();
+        let wanted =
+            stored.filter(|(at, it)| *at == 0 || columns.fields().find(it.name()).is_some());
+        let wanted = Schema::new(wanted.map(|(_, field)| field.clone()).collect::<Vec<_>>());
+        let rows = self.files.reader_of(wanted.into(), chunk_bytes);
+        Box::new(PartitionReader { source: self, rows })
+    }
+}
+
+struct PartitionReader<'a> {
+    source: &'a Partitioned,
+    rows: Box<dyn Reader + 'a>,
+}
+
+impl Reader for PartitionReader<'_> {
+    fn read(&mut self, rows: Range<u64>) -> Result<Chunk> {
+        let (chunk, Partitioned { columns, numbers, .. }) = (self.rows.read(rows)?, self.source);
+        // All rows of a chunk are from one file.
+        let length = chunk.rows.num_rows();
+        let file = if length == 0 { String::new() } else { (chunk.place)(0).0 };
+        let indexes = UInt32Array::from_value(numbers.get(&file).copied().unwrap_or(0), length);
+        let added = columns.iter().map(|(_, values)| take(values, &indexes, None));
+        let all =
+            chunk.rows.columns().iter().cloned().map(Ok).chain(added).collect::<Result<_, _>>();
+        let rows = all
+            .and_then(|all| RecordBatch::try_new(extended(chunk.rows.schema_ref(), columns), all))
+            .map_err(|cause| DataError::input(Path::new(&file), cause))?;
+        Ok(Chunk { bytes: chunk.bytes + added_bytes(&chunk.rows, &rows), rows, ..chunk })
+    }
+}
+
+fn extended(schema: &Schema, columns: &[(FieldRef, ArrayRef)]) -> SchemaRef {
+    let fields = schema.fields().iter().chain(columns.iter().map(|(field, _)| field));
+    Schema::new(fields.cloned().collect::<Vec<_>>()).into()
+}
+
+fn partitions(file: &Path, base: &Path) -> Vec<(String, String)> {
+    let folders = file.strip_prefix(base).ok().and_then(Path::parent).into_iter().flatten();
+    let decode = |text: &str| {
+        percent_decode_str(text).decode_utf8().map_or_else(|_| text.to_owned(), String::from)
+    };
+    let pairs = folders.filter_map(|folder| folder.to_str()?.split_once('='));
+    pairs
+        .filter(|(name, _)| !name.is_empty())
+        .map(|(name, value)| (decode(name), decode(value)))
+        .collect()
+}
+
+/// It has integers only if that changes no value, so `007` and `01` stay text.
+fn column(name: &str, files: &[Vec<(String, String)>]) -> ArrayRef {
+    let values = files.iter().map(|pairs| {
+        let (_, value) = pairs.iter().rfind(|(key, _)| key == name)?;
+        (value != NULL).then_some(value)
+    });
+    let integer = |text: &String| text.parse::<i64>().ok().filter(|it| it.to_string() == *text);
+    if values.clone().flatten().all(|text| integer(text).is_some()) {
+        return Arc::new(values.map(|value| value.and_then(integer)).collect::<Int64Array>());
+    }
+    Arc::new(values.collect::<StringArray>())
+}

@@ -1,0 +1,56 @@
+//! Refuses folders whose Parquet files are not the rows of their table.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use crate::error::{DataError, Result};
+use crate::output::{PLAN, SUCCESS};
+use crate::storage::{Entry, Storage};
+
+/// Formats that keep deleted and replaced rows in their files: the name, a folder of their metadata, and
+/// the ending of a file in it.
+const TABLE_FORMATS: [(&str, &str, &str); 3] = [
+    ("Delta Lake", "_delta_log", ".json"),
+    ("Hudi", ".hoodie", "hoodie.properties"),
+    ("Iceberg", "metadata", ".metadata.json"),
+];
+
+/// Looking into a folder costs requests to S3.
+const FOLDERS_MAX: usize = 16;
+
+/// `markers` are the files that were seen beside `files` and are no data. A single file is never refused.
+pub(super) fn check(
+    storage: &dyn Storage,
+    base: &Path,
+    files: &[Entry],
+    markers: &[PathBuf],
+) -> Result<()> {
+    if matches!(files, [only] if only.path == base) {
+        return Ok(());
+    }
+    let folders: BTreeSet<_> = files.iter().flat_map(|it| it.path.ancestors().skip(1)).collect();
+    let markers: BTreeSet<_> = markers.iter().map(PathBuf::as_path).collect();
+    let has = |folder: &Path, name| markers.contains(&*folder.join(name));
+    if let Some(folder) = folders.iter().find(|it| has(it, PLAN) && !has(it, SUCCESS)) {
+        let cause = "the job that writes it is unfinished; run that job to its end";
+        return Err(DataError::input(folder, cause));
+    }
+    // A table can also be one level down, as in a warehouse.
+    let is_candidate = |it: &&Path| *it == base || (it.parent() == Some(base) && !is_partition(it));
+    for folder in folders.into_iter().filter(is_candidate).take(FOLDERS_MAX) {
+        for (format, metadata, ending) in TABLE_FORMATS {
+            let found = storage.list(&folder.join(metadata), 1).unwrap_or_default();
+            if found.iter().any(|file| file.name().ends_with(ending)) {
+                let cause = format!(
+                    "it is a table of {format}, whose files also hold deleted rows; export it as Parquet"
+                );
+                return Err(DataError::input(folder, cause));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn is_partition(folder: &Path) -> bool {
+    folder.file_name().is_some_and(|name| name.to_string_lossy().contains('='))
+}

@@ -1,0 +1,100 @@
+//! Stages that have changed, and folders of earlier releases.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use mobula_data::{DataError, Job, Pipeline, Report};
+use mobula_node::Node;
+
+use crate::support::{Folder, fail_on, keep, numbers};
+
+/// `id` and `5`. The plans have its size.
+const STORED_GZIP: &[u8] = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03\xcb\x4c\xe1\x32\xe5\x02\x00\x0b\x2c\x37\xa9\x05\x00\x00\x00";
+
+async fn run(
+    folder: &Folder,
+    pipeline: Pipeline,
+    how: fn(Job) -> Job,
+) -> Result<Report, DataError> {
+    how(pipeline.write_parquet(folder.path("out"))).run(&Node::local()).await
+}
+
+#[tokio::test]
+async fn another_version_is_refused_unless_it_replaces_or_may_mix() {
+    let folder = Folder::new();
+    let even = || numbers(0..8).map(keep(|id| id % 2 == 0)).piece_rows(4);
+    let odd = || numbers(0..8).map(keep(|id| id % 2 == 1)).version("odd");
+    folder.run(even()).await.unwrap();
+    folder.assert_refused(odd(), "stage 1 (map) had the code of the build").await;
+    fs::remove_file(folder.path("out/part-000001.parquet")).unwrap();
+    folder.assert_refused(odd(), "and now has the version `odd` (`mix_versions` would").await;
+    run(&folder, odd(), Job::mix_versions).await.unwrap();
+    folder.assert_ids([0, 2, 5, 7]).await;
+    folder.assert_refused(even(), "it has rows of several versions").await;
+
+    folder.write("out/notes.txt", "mine");
+    let broken = numbers(0..8).map(|batch| batch.select(&["name"]));
+    assert!(run(&folder, broken, Job::overwrite).await.is_err());
+    folder.assert_ids([0, 2, 5, 7]).await;
+    for _ in 0..2 {
+        assert_eq!(run(&folder, odd(), Job::overwrite).await.unwrap().pieces_written, 1);
+        folder.assert_ids([1, 3, 5, 7]).await;
+    }
+    assert!(folder.path("out/notes.txt").exists());
+    folder.write("out/mine.parquet", "");
+    let refusal = run(&folder, odd(), Job::overwrite).await.unwrap_err().to_string();
+    assert!(refusal.contains("no job has written mine.parquet"), "{refusal}");
+    assert!(folder.path("out/part-000000.parquet").exists());
+    let both = run(&folder, odd(), |job| job.overwrite().mix_versions()).await;
+    assert!(matches!(both, Err(DataError::Invalid(_))));
+}
+
+#[tokio::test]
+async fn code_that_has_finished_no_piece_is_simply_corrected() {
+    let folder = Folder::new();
+    let job =
+        |is_bad, version| numbers(0..8).map(fail_on(is_bad)).version(version).bad_rows_max(0.0);
+    folder.assert_refused(job(|id| id == 3, 1), "3 is unlucky").await;
+    folder.run(job(|_| false, 2)).await.unwrap();
+    folder.assert_ids(0..8).await;
+}
+
+/// DW-3.
+#[tokio::test]
+async fn a_part_from_the_job_that_was_replaced_is_noticed() {
+    let (folder, part) = (Folder::new(), "out/part-000000.parquet");
+    folder.run(numbers(0..8)).await.unwrap();
+    let late = fs::read(folder.path(part)).unwrap();
+    run(&folder, numbers(0..9), Job::overwrite).await.unwrap();
+    folder.write(part, late);
+    folder.assert_refused(numbers(0..9), "part-000000.parquet is from a job that").await;
+}
+
+#[tokio::test]
+async fn a_folder_of_each_format_continues_under_its_own_rules() {
+    let formats: [(_, &[_]); 2] = [(1, &["3", "4", "1", "2"]), (2, &["5|", "1|2023", "2|2023"])];
+    for (format, lines) in formats {
+        let folder = Folder::new();
+        for (name, content) in [
+            ("in/year=2023/a.csv", b"id\n1\n2\n".to_vec()),
+            ("in/_b.csv", b"id\n3\n4\n".to_vec()),
+            ("in/c.csv.gz", STORED_GZIP.to_vec()),
+        ] {
+            let file = File::open(folder.write(name, content)).unwrap();
+            file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000)).unwrap();
+        }
+        let fixture =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/fixtures/format-{format}"));
+        let plan = fs::read_to_string(fixture.join("_plan.json")).unwrap();
+        folder.write(
+            "out/_plan.json",
+            plan.replace("\"in/", &format!("\"{}", folder.path("in/").display())),
+        );
+        fs::copy(fixture.join("part-000000.parquet"), folder.path("out/part-000000.parquet"))
+            .unwrap();
+        let report = folder.run(Pipeline::csv(folder.path("in"))).await.unwrap();
+        assert_eq!((report.pieces, report.pieces_written), (2, 1));
+        assert_eq!(folder.lines().await, lines);
+    }
+}
