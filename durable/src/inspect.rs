@@ -81,6 +81,8 @@ pub struct WorkflowReport {
     pub used: BTreeMap<String, u64>,
     /// The steps that it has reached.
     pub steps: Vec<StepReport>,
+    /// The names of the signals that no step has received, oldest first.
+    pub unreceived: Vec<String>,
 }
 
 /// One step in a [`WorkflowReport`].
@@ -101,6 +103,8 @@ pub struct StepReport {
     pub output: Option<Value>,
     /// Its latest error, unless it has succeeded.
     pub error: Option<String>,
+    /// For a wait for several things, the position of the one that has ended it, from 1.
+    pub chosen: Option<u32>,
 }
 
 impl Journal {
@@ -164,6 +168,7 @@ impl Journal {
             output: history.end.and_then(|(result, _)| result.ok()).map(|output| json(&output)),
             used: history.used,
             steps: history.steps.into_iter().map(step_report).collect(),
+            unreceived: history.signals.into_iter().map(|(_, signal)| signal.name).collect(),
         })
     }
 
@@ -282,6 +287,7 @@ fn step_report(
         used: progress.used,
         output,
         error,
+        chosen: progress.chosen.map(|position| position + 1),
     }
 }
 

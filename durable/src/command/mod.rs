@@ -91,7 +91,8 @@ enum JournalAction {
     Restore { file: PathBuf },
     /// Copy the journal to an empty one, for example in PostgreSQL. Stop all nodes first.
     Copy { target: OsString },
-    /// Delete all data of one entity or workflow.
+    /// Delete all data of one entity or workflow. A node that has the entity in memory answers from there
+    /// until the entity is idle, and fails its next write.
     Erase { kind: String, id: String },
     /// Make a projection go through all entities again, while the nodes run.
     Rebuild { projection: String },

@@ -35,6 +35,9 @@ pub(super) fn report(report: &WorkflowReport) -> String {
     text.extend(
         report.used.iter().map(|(unit, amount)| format!("used: {amount} {}\n", printable(unit))),
     );
+    text.extend(
+        report.unreceived.iter().map(|name| format!("not received: {}\n", printable(name))),
+    );
     let header = ["STEP", "NAME", "REACHED", "ATTEMPTS", "RESULT"].map(String::from);
     let rows: Vec<_> = std::iter::once(header).chain(report.steps.iter().map(step)).collect();
     text + "\n" + &table(&rows)
@@ -65,6 +68,8 @@ fn summaries(actors: &[Summary]) -> String {
 fn step(step: &StepReport) -> [String; 5] {
     let error = step.error.as_ref().map(|error| format!("error: {}", printable(error)));
     let result = step.output.as_ref().map(value).or(error).unwrap_or_default();
+    let result =
+        step.chosen.iter().fold(result, |result, chosen| format!("choice {chosen}: {result}"));
     [
         step.number.to_string(),
         printable(&step.description),

@@ -234,6 +234,7 @@ impl Driver<'_> {
             self.run.consume(message);
             return Ok(ControlFlow::Continue(()));
         }
+        self.report_lost_start(&command).await;
         match &command {
             // Code that is stuck does not resume, so this is left to the next activation.
             Command::Settle { .. } | Command::Cancel if self.execution.state().stuck.is_some() => {
@@ -255,6 +256,17 @@ impl Driver<'_> {
             }
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    /// The entity that has sent a start cannot be told that its id was taken.
+    async fn report_lost_start(&mut self, command: &Command) {
+        let Command::Start(new) = command else { return };
+        if self.execution.state().history.start.as_ref().is_some_and(|it| it.input != new.input) {
+            let Name { kind, name } = &self.run.name;
+            let detail =
+                format!("{kind} {name:?} exists with another input, so a start had no effect");
+            self.run.runtime.report("id taken", detail).await;
+        }
     }
 
     /// Returns the version of the kind under which this id has been started, if that is another one.

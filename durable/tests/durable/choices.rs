@@ -77,6 +77,8 @@ async fn what_was_stored_first_and_in_time_wins_however_late_a_node_looks() {
     let later = || SystemTime::now() + 5 * DAY;
     let node = database.node(|it| it.workflow::<Race>().workflow::<Nap>().clock(later)).await;
     assert_eq!(in_time(node.workflow::<Race>("7").result()).await, Ok(419));
+    let steps = journal.report(Race::KIND, "7").await.unwrap().steps;
+    assert!(steps.iter().filter_map(|step| step.chosen).eq([2, 1, 3]));
 }
 
 workflow!(Before = "test.patch/1", |flow, n| {
@@ -163,6 +165,7 @@ async fn a_sent_signal_does_not_overtake_a_stored_one() {
     let workflow = node.workflow::<Before>("7").start(0).await.unwrap();
     database.journal().await.signal(Before::KIND, "7", "go", 1).await.unwrap();
     let sent = workflow.signal("go", 2).await;
-    assert!(matches!(sent, Ok(()) | Err(WorkflowError::Ended)));
     assert_eq!(in_time(workflow.result()).await, Ok(1));
+    let unreceived = database.journal().await.report(Before::KIND, "7").await.unwrap().unreceived;
+    assert_eq!(sent, if unreceived == ["go"] { Ok(()) } else { Err(WorkflowError::Ended) });
 }

@@ -100,6 +100,8 @@ async fn steps_handlers_and_sinks_get_the_node_and_the_state(database: &Database
     tell(&node, "7", DeskMsg::Open, 500).await;
     tell(&node, "7", DeskMsg::Tip, 5).await;
     assert_eq!(node.workflow::<Payout>("7").result().await, Ok(5));
+    let incidents = database.journal().await.overview(1).await.unwrap().incidents;
+    assert!(matches!(&incidents[..], [only] if only.cause == "id taken"), "{incidents:?}");
     eventually(async || *receipts.lock() == [122, 5]).await;
     assert_eq!(node.workflow::<Audit>("a").start(0).await.unwrap().result().await, Ok(127));
 

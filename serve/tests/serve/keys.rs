@@ -154,6 +154,7 @@ async fn a_keyed_actor_answers_and_refuses_a_key_that_it_could_not_honour() {
             ("POST /pockets/left/coins", "5", 200, "5"),
             ("POST /pockets/left/coins key=1", "5", 400, "stores no answers"),
             ("GET /pockets/left", "", 200, r#"["left",5]"#),
+            ("POST /pockets//coins", "5", 404, "is empty"),
         ],
     )
     .await;

@@ -43,6 +43,9 @@ impl KeyRequest {
         // An outer router may have parameters of its own, which come first.
         let path = Path::<Vec<String>>::from_request_parts(&mut parts, &()).await;
         let key = path.map_err(|error| invalid(error.body_text()))?.0.pop().unwrap_or_default();
+        if key.is_empty() {
+            return Err(HttpError::new(StatusCode::NOT_FOUND, "the key in the path is empty"));
+        }
         check_key(&key).map_err(invalid)?;
         let timeout = RequestOptions::from_headers(&parts.headers)?.timeout;
         let timeout = timeout.map_or(KEY_TIMEOUT, |timeout| timeout.min(KEY_TIMEOUT));
