@@ -9,6 +9,8 @@ use arrow::array::{
 use arrow::datatypes::{DataType, TimeUnit};
 use mobula_tables::{Cell, TableError, Time};
 
+use crate::rules::Rules;
+
 const DAY_S: f64 = 86_400.0;
 /// Larger whole numbers lose digits as floats.
 pub(super) const EXACT_MAX: u64 = 1 << 53;
@@ -18,6 +20,8 @@ pub(super) const EXACT_MAX: u64 = 1 << 53;
 pub(super) enum Kind {
     Missing,
     Boolean,
+    /// A number only beside other numbers, since "Infinity" is also a name.
+    Infinite,
     Integer,
     LongInteger,
     Float,
@@ -28,12 +32,15 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub(super) fn of(cell: &Cell<'_>) -> Self {
+    pub(super) fn of(cell: &Cell<'_>, rules: Rules) -> Self {
         if cell.is_missing() {
             return Self::Missing;
         }
         if ["true", "false"].iter().any(|word| cell.text().eq_ignore_ascii_case(word)) {
             return Self::Boolean;
+        }
+        if rules >= Rules::FORMAT_2 && infinity(cell).is_some() {
+            return Self::Infinite;
         }
         if let Ok(number) = cell.number::<f64>() {
             return Self::of_number(cell, number);
@@ -66,6 +73,7 @@ impl Kind {
             (narrow, wide) if narrow == wide => wide,
             (Self::Date | Self::LocalTime, Self::ZonedTime) => Self::Text,
             (Self::Missing | Self::Date | Self::LocalTime, wide) => wide,
+            (Self::Infinite, Self::Integer | Self::Float) => Self::Float,
             (Self::Integer, wide @ (Self::LongInteger | Self::Float)) => wide,
             _ => Self::Text,
         }
@@ -79,9 +87,15 @@ impl Kind {
             Self::Date => DataType::Date32,
             Self::LocalTime => DataType::Timestamp(TimeUnit::Microsecond, None),
             Self::ZonedTime => DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
-            Self::Missing | Self::Text => DataType::Utf8,
+            Self::Missing | Self::Infinite | Self::Text => DataType::Utf8,
         }
     }
+}
+
+/// Reads `inf`, `-Infinity` and the like.
+fn infinity(cell: &Cell<'_>) -> Option<f64> {
+    let text = cell.text();
+    text.ends_with(['f', 'F', 'y', 'Y']).then(|| text.parse().ok()).flatten()
 }
 
 pub(super) enum Builder {
@@ -115,7 +129,10 @@ impl Builder {
                 to.append_option(value.map(|it| it.text().eq_ignore_ascii_case("true")))
             }
             Self::Integer(to) => to.append_option(value.map(Cell::number).transpose()?),
-            Self::Float(to) => to.append_option(value.map(Cell::number).transpose()?),
+            Self::Float(to) => {
+                let number = |cell: &Cell<'_>| infinity(cell).map_or_else(|| cell.number(), Ok);
+                to.append_option(value.map(number).transpose()?);
+            }
             Self::Date(to) => to.append_option(seconds()?.map(|it| (it / DAY_S) as i32)),
             Self::Time(to) => to.append_option(seconds()?.map(|it| (it * 1e6).round() as i64)),
             Self::Text(to) => to.append_value(cell.raw()),

@@ -15,12 +15,14 @@ use super::listing::Listing;
 use super::text::{self, Parsed, Parser, ended_early};
 use crate::columns;
 use crate::error::{DataError, Result};
+use crate::rules::Rules;
 use crate::storage::OpenFile;
 
 type Columns = Vec<(String, Kind)>;
 
 pub(super) fn open(listing: Listing, text_columns: &[String]) -> Result<Arc<dyn Source>> {
-    let (rows, found): (Vec<_>, Vec<_>) = listing.scan(scan)?.into_iter().unzip();
+    let (rows, found): (Vec<_>, Vec<_>) =
+        listing.scan(|file| scan(file, listing.rules))?.into_iter().unzip();
     let in_first = |cause| DataError::input(&listing.files[0].path, cause);
     let mut all = found.iter().find(|columns| !columns.is_empty()).cloned().unwrap_or_default();
     for (file, columns) in listing.files.iter().zip(&found).filter(|(_, it)| !it.is_empty()) {
@@ -36,7 +38,7 @@ pub(super) fn open(listing: Listing, text_columns: &[String]) -> Result<Arc<dyn 
     }))
 }
 
-fn scan(file: OpenFile) -> Result<(u64, Columns), Fault> {
+fn scan(file: OpenFile, rules: Rules) -> Result<(u64, Columns), Fault> {
     let mut content = content_of(file)?;
     if content.fill_buf()?.is_empty() {
         return Ok((0, Vec::new()));
@@ -51,7 +53,7 @@ fn scan(file: OpenFile) -> Result<(u64, Columns), Fault> {
             Ok(Some(row)) => {
                 let typed =
                     columns.iter_mut().zip(row.cells()).filter(|(it, _)| it.1 != Kind::Text);
-                typed.for_each(|((_, kind), cell)| *kind = kind.merge(Kind::of(&cell)));
+                typed.for_each(|((_, kind), cell)| *kind = kind.merge(Kind::of(&cell, rules)));
                 last_error = None;
             }
             Err(error) if error.line().is_some() => last_error = Some(error),

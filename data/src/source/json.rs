@@ -15,15 +15,23 @@ use super::listing::Listing;
 use super::text::{self, NumberedLines, Parsed, Parser};
 use crate::error::{DataError, Result};
 use crate::limits::BATCH_ROWS_MAX;
+use crate::rules::Rules;
 use crate::storage::OpenFile;
 
 /// An object with more keys is a map rather than a record.
 const FIELDS_MAX: usize = 4_096;
+/// So is a nested one with more keys than this, of which each row has only a few.
+const SPARSE_FIELDS_MAX: usize = 256;
+/// "A few" is less than one in so many.
+const SPARSENESS: usize = 20;
 
 pub(super) fn open(listing: Listing) -> Result<Arc<dyn Source>> {
     let (rows, kinds): (Vec<_>, Vec<_>) = listing.scan(scan)?.into_iter().unzip();
-    let DataType::Struct(fields) = kinds.into_iter().fold(Kind::Null, Kind::merge).data_type()
-    else {
+    let mut kind = kinds.into_iter().fold(Kind::Null, Kind::merge);
+    if let (Kind::Object(columns, _), true) = (&mut kind, listing.rules >= Rules::FORMAT_2) {
+        columns.values_mut().for_each(Kind::keep_maps_as_text);
+    }
+    let DataType::Struct(fields) = kind.data_type() else {
         let cause = format!(
             "expected one JSON object in each line, with 1 to {FIELDS_MAX} keys in all; `jq -c '.[]'` converts an array"
         );
@@ -58,7 +66,8 @@ enum Kind {
     Float,
     Text,
     List(Box<Self>),
-    Object(BTreeMap<String, Self>),
+    /// With the most keys that one of the objects has.
+    Object(BTreeMap<String, Self>, usize),
 }
 
 impl Kind {
@@ -78,7 +87,11 @@ impl Kind {
                 Self::List(Box::new(items.into_iter().map(Self::of).fold(Self::Null, Self::merge)))
             }
             Value::Object(fields) => {
-                Self::Object(fields.into_iter().map(|(key, it)| (key, Self::of(it))).collect())
+                let keys = fields.len();
+                Self::Object(
+                    fields.into_iter().map(|(key, it)| (key, Self::of(it))).collect(),
+                    keys,
+                )
             }
         }
     }
@@ -93,14 +106,30 @@ impl Kind {
             }
             (Self::Integer | Self::Float, Self::Integer | Self::Float) => Self::Float,
             (Self::List(a), Self::List(b)) => Self::List(Box::new(a.merge(*b))),
-            (Self::Object(mut fields), Self::Object(more)) if fields.len() <= FIELDS_MAX => {
+            (Self::Object(mut fields, keys), Self::Object(more, more_keys))
+                if fields.len() <= FIELDS_MAX =>
+            {
                 for (key, kind) in more {
                     let known = fields.entry(key).or_insert(Self::Null);
                     *known = std::mem::replace(known, Self::Null).merge(kind);
                 }
-                Self::Object(fields)
+                Self::Object(fields, keys.max(more_keys))
             }
             _ => Self::Text,
+        }
+    }
+
+    /// Objects whose keys are ids would become thousands of columns that are nearly empty.
+    fn keep_maps_as_text(&mut self) {
+        match self {
+            Self::Object(fields, keys)
+                if fields.len() > SPARSE_FIELDS_MAX.max(*keys * SPARSENESS) =>
+            {
+                *self = Self::Text;
+            }
+            Self::Object(fields, _) => fields.values_mut().for_each(Self::keep_maps_as_text),
+            Self::List(item) => item.keep_maps_as_text(),
+            _ => {}
         }
     }
 
@@ -111,10 +140,10 @@ impl Kind {
             Self::Float => DataType::Float64,
             Self::List(item) => DataType::new_list(item.data_type(), true),
             // Parquet has no empty structs.
-            Self::Object(fields) if !fields.is_empty() => DataType::Struct(
+            Self::Object(fields, _) if !fields.is_empty() => DataType::Struct(
                 fields.iter().map(|(key, it)| Field::new(key, it.data_type(), true)).collect(),
             ),
-            Self::Null | Self::Text | Self::Object(_) => DataType::Utf8,
+            Self::Null | Self::Text | Self::Object(..) => DataType::Utf8,
         }
     }
 }

@@ -37,3 +37,20 @@ async fn files_that_differ_only_in_the_width_of_a_type_are_read_together() {
         assert_eq!(folder.lines().await, expected);
     }
 }
+
+#[tokio::test]
+async fn infinity_is_a_number_only_among_numbers() {
+    let folder = Folder::new();
+    let file = folder.write("a.csv", "ratio,name\n2,Infinity\n-Infinity,Infinity\ninf,inf");
+    folder.run(Pipeline::csv(file)).await.unwrap();
+    assert_eq!(folder.lines().await, ["2.0|Infinity", "-inf|Infinity", "inf|inf"]);
+}
+
+#[tokio::test]
+async fn an_object_whose_keys_are_ids_stays_text() {
+    let folder = Folder::new();
+    let line = |id| format!(r#"{{"post": {{"votes": {{"user{id}": 1}}}}}}"#);
+    let file = folder.write("a.jsonl", (0..300).map(line).collect::<Vec<_>>().join("\n"));
+    folder.run(Pipeline::json_lines(file)).await.unwrap();
+    assert_eq!(folder.lines().await[7], r#"{votes: {"user7":1}}"#);
+}
