@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{DataError, Result};
 
+/// How a stage in Python goes on after the summary of an exception.
+const TRACEBACK: &str = "\nTraceback (most recent call last):";
 const CAUSES_MAX: usize = 5;
 const VALUE_CHARS_MAX: usize = 200;
 
@@ -27,11 +29,26 @@ pub struct BadRow {
     pub reason: String,
     /// The start of each value that the stage received, except for bytes.
     pub values: String,
+    /// The traceback of an exception in Python, or nothing.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub traceback: String,
+}
+
+/// A bad row with the index of its stage and what that received, unless it could not be read.
+pub(crate) struct Failed {
+    pub(crate) row: BadRow,
+    pub(crate) input: Option<(usize, RecordBatch)>,
+}
+
+impl From<BadRow> for Failed {
+    fn from(row: BadRow) -> Self {
+        Self { row, input: None }
+    }
 }
 
 impl BadRow {
     pub(crate) fn unreadable(file: String, row: u64, reason: String) -> Self {
-        Self { file, row, stage: "read".into(), reason, values: String::new() }
+        Self { file, row, stage: "read".into(), reason, ..Self::default() }
     }
 
     /// A row whose place is not known yet.
@@ -40,17 +57,26 @@ impl BadRow {
         let values = columns
             .filter_map(|(field, column)| Some(format!("{}={}", field.name(), shown(column)?)));
         let values = values.collect::<Vec<_>>().join(", ");
-        Self { stage: stage.into(), reason, values, ..Self::default() }
+        let (reason, traceback) = reason.split_at(reason.find(TRACEBACK).unwrap_or(reason.len()));
+        let (reason, traceback) = (reason.into(), traceback.trim_start().into());
+        Self { stage: stage.into(), reason, values, traceback, ..Self::default() }
     }
 }
 
+/// One line, which `{:#}` follows with the traceback.
 impl fmt::Display for BadRow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.file.is_empty() {
             write!(f, "{}:{}: ", self.file, self.row)?;
         }
         write!(f, "stage {}: {}", self.stage, self.reason)?;
-        if self.values.is_empty() { Ok(()) } else { write!(f, " ({})", self.values) }
+        if !self.values.is_empty() {
+            write!(f, " ({})", self.values)?;
+        }
+        if f.alternate() && !self.traceback.is_empty() {
+            write!(f, "\n{}", self.traceback)?;
+        }
+        Ok(())
     }
 }
 
@@ -84,7 +110,8 @@ impl Tolerance {
         let mut found = self.found.lock();
         found.0 += rows;
         if rows > 0 && found.1.len() < CAUSES_MAX {
-            found.1.push(cause.to_string());
+            let cause = if found.1.is_empty() { format!("{cause:#}") } else { cause.to_string() };
+            found.1.push(cause);
         }
         drop(found);
         if self.count() > self.bad_max { Err(self.exceeded()) } else { Ok(()) }

@@ -119,6 +119,23 @@ impl Batch {
         Ok(rows.into())
     }
 
+    /// Adds a column of bytes that are arrays, such as `uint8 224 224 3`, so that Python can see them as such.
+    pub(crate) fn with_array(
+        &self,
+        name: &str,
+        values: LargeBinaryArray,
+        shape: &str,
+    ) -> Result<Self, Fault> {
+        self.with_column(name, values)?.with_metadata(name, "mobula.array", shape)
+    }
+
+    pub(crate) fn with_metadata(&self, name: &str, key: &str, value: &str) -> Result<Self, Fault> {
+        let (rows, index) = (self.arrow()?, self.index_of(name)?);
+        let mut fields = rows.schema().fields().to_vec();
+        fields[index] = fields[index].as_ref().clone().with_metadata([(key, value)]).into();
+        Ok(RecordBatch::try_new(Schema::new(fields).into(), rows.columns().to_vec())?.into())
+    }
+
     /// Fetches rows from the object store without blocking.
     pub(crate) async fn fetched(self) -> Result<Self, ObjectError> {
         let Content::Encoded(Encoded::Object(object), _) = &self.0 else { return Ok(self) };

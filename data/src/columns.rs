@@ -1,10 +1,14 @@
 //! Compares schemas, and converts batches to the schema that was planned.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{DataType, FieldRef, Fields, Schema, SchemaRef};
+
+/// Larger whole numbers lose digits as floats.
+pub(crate) const EXACT_MAX: u64 = 1 << 53;
 
 pub(crate) fn index_of(schema: &Schema, name: &str) -> Result<usize, String> {
     schema.fields().find(name).map(|(index, _)| index).ok_or_else(|| {
@@ -23,10 +27,9 @@ pub(crate) fn planned(schema: &Schema) -> Result<SchemaRef, String> {
     if schema.fields().is_empty() {
         return Err("there are no columns".into());
     }
-    for (index, field) in schema.fields().iter().enumerate() {
-        if index_of(schema, field.name())? != index {
-            return Err(format!("two columns are named `{}`; rename one", field.name()));
-        }
+    let mut names = HashSet::new();
+    if let Some(field) = schema.fields().iter().find(|field| !names.insert(field.name())) {
+        return Err(format!("two columns are named `{}`; rename one", field.name()));
     }
     let fields = schema.fields().iter().map(|field| field.as_ref().clone().with_nullable(true));
     Ok(Schema::new(fields.collect::<Fields>()).into())
@@ -101,7 +104,7 @@ fn common_type(first: &DataType, other: &DataType) -> Option<DataType> {
 }
 
 /// Refuses integers that would be rounded in a column of floats.
-fn check_exact(field: &FieldRef, column: &ArrayRef) -> Result<(), String> {
+pub(crate) fn check_exact(field: &FieldRef, column: &ArrayRef) -> Result<(), String> {
     if *field.data_type() != DataType::Float64 || !column.data_type().is_integer() {
         return Ok(());
     }

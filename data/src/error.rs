@@ -57,6 +57,9 @@ pub enum DataError {
         /// The first causes.
         causes: Vec<String>,
     },
+    /// A row is bad, and there is no folder in which to set it aside.
+    #[error("{0}\nSet `bad_rows_max` to skip such rows.")]
+    BadRow(String),
     /// The query is invalid or failed.
     #[error("the query failed: {0}")]
     Query(String),
@@ -78,9 +81,11 @@ pub(crate) type Result<T, E = DataError> = std::result::Result<T, E>;
 
 /// Runs code of the user, or a decoder of untrusted bytes, and returns the message if it panics.
 pub(crate) fn catch_panic<T>(body: impl FnOnce() -> T) -> Result<T, String> {
-    std::panic::catch_unwind(std::panic::AssertUnwindSafe(body)).map_err(|panic| {
-        let owned = panic.downcast_ref::<String>().map(String::as_str);
-        let text = owned.or_else(|| panic.downcast_ref::<&str>().copied());
-        format!("panicked: {}", text.unwrap_or("no message"))
-    })
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(body)).map_err(panic_message)
+}
+
+pub(crate) fn panic_message(panic: Box<dyn std::any::Any + Send>) -> String {
+    let owned = panic.downcast_ref::<String>().map(String::as_str);
+    let text = owned.or_else(|| panic.downcast_ref::<&str>().copied());
+    format!("panicked: {}", text.unwrap_or("no message"))
 }

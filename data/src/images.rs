@@ -11,6 +11,10 @@ use image::codecs::jpeg::JpegEncoder;
 use image::metadata::Orientation;
 use image::{DynamicImage, ExtendedColorType, ImageDecoder, ImageReader, RgbImage};
 use mobula_actors::Fault;
+use zune_jpeg::JpegDecoder;
+use zune_jpeg::zune_core::bytestream::ZCursor;
+use zune_jpeg::zune_core::colorspace::ColorSpace;
+use zune_jpeg::zune_core::options::DecoderOptions;
 
 use crate::batch::Batch;
 use crate::error::catch_panic;
@@ -32,8 +36,8 @@ impl Batch {
             resize(&mut resizer, &decode(file)?, (width, height), target)?;
         }
         let offsets = OffsetBuffer::from_lengths(std::iter::repeat_n(length, files.len()));
-        self.with_column("pixels", LargeBinaryArray::try_new(offsets, pixels.into(), None)?)?
-            .without("bytes")
+        let pixels = LargeBinaryArray::try_new(offsets, pixels.into(), None)?;
+        self.with_array("pixels", pixels, &format!("uint8 {height} {width} 3"))?.without("bytes")
     }
 
     /// Replaces `pixels` by `tensor`: the bytes of `f32` values, channel by channel. Each value is
@@ -120,9 +124,30 @@ fn decode(file: Option<&[u8]>) -> Result<RgbImage, Fault> {
     }
     let mut decoder = decoder(file)?;
     let orientation = decoder.orientation().unwrap_or(Orientation::NoTransforms);
-    let mut image = DynamicImage::from_decoder(decoder)?;
+    let mut image = match file.starts_with(b"\xff\xd8") {
+        true => decode_jpeg(file, decoder)?,
+        false => DynamicImage::from_decoder(decoder)?,
+    };
     image.apply_orientation(orientation);
     Ok(image.into_rgb8())
+}
+
+/// The decoder of `image` is lenient, and fills what it cannot read with grey.
+fn decode_jpeg(file: &[u8], lenient: impl ImageDecoder) -> Result<DynamicImage, Fault> {
+    let options = DecoderOptions::default().set_max_width(usize::MAX).set_max_height(usize::MAX);
+    let mut strict =
+        JpegDecoder::new_with_options(ZCursor::new(file), options.set_strict_mode(false));
+    // Cameras leave harmless oddities in the headers.
+    strict.decode_headers()?;
+    strict.set_options(options.set_strict_mode(true).jpeg_set_out_colorspace(ColorSpace::RGB));
+    let pixels = strict.decode().map_err(|cause| {
+        Fault::new(format!("the JPEG file is damaged ({cause}); copy it again"))
+    })?;
+    let (width, height) = lenient.dimensions();
+    match RgbImage::from_raw(width, height, pixels) {
+        Some(image) => Ok(image.into()),
+        None => Ok(DynamicImage::from_decoder(lenient)?),
+    }
 }
 
 /// The decoder would fill the missing part with grey. The segments before the first scan are skipped,

@@ -1,7 +1,7 @@
 //! Data pipelines and batch inference.
 //!
 //! A [`Pipeline`] reads Arrow record batches, passes them through functions and pools of actors, and
-//! writes Parquet. It keeps a memory budget, sets bad rows aside, and continues after a crash.
+//! writes them to a folder or hands them to a program. It keeps a memory budget, sets bad rows aside, and continues after a crash.
 //!
 //! ```no_run
 //! use mobula_data::{Batch, DataError, Pipeline};
@@ -20,6 +20,7 @@
 //!
 //! `docs/data.md` is the manual.
 
+mod annotations;
 mod bad;
 mod batch;
 mod columns;
@@ -31,6 +32,7 @@ mod error;
 mod images;
 pub mod limits;
 mod listing;
+mod media;
 mod memory;
 #[cfg(feature = "models")]
 mod models;
@@ -45,6 +47,7 @@ mod storage;
 #[cfg(any(feature = "models", feature = "s3"))]
 mod tls;
 mod transfer;
+mod widening;
 
 pub use arrow;
 #[cfg(feature = "images")]
@@ -55,6 +58,10 @@ pub use batch::Batch;
 pub use error::DataError;
 pub use listing::Pipelines;
 #[cfg(feature = "models")]
-pub use models::{Embedder, EmbedderMsg, Model};
-pub use pipeline::{Job, Pipeline, read_parquet};
+pub use models::{Embedder, EmbedderMsg, Model, Pooling};
+pub use pipeline::{Job, Pipeline, RowStream, read_parquet};
 pub use progress::{Activity, Progress, Report, StageProgress};
+
+#[cfg(feature = "fuzz")]
+#[doc(hidden)]
+pub mod fuzz;

@@ -32,3 +32,15 @@ pub const LEFT_OUT_NAMES_MAX: usize = 100;
 pub const INLINE_BYTES_MAX: usize = 256 << 10;
 /// How long a model or a Python process may take to start, which can include a download.
 pub const START_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// If only the first rows of a text are wanted, its types come from at least so many bytes.
+pub const PREVIEW_BYTES: u64 = 16 << 20;
+/// The most notes about guesses in a report.
+pub const NOTES_MAX: usize = 100;
+/// The pause before a row is passed to a stage again. It doubles each time, and varies by half.
+pub const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(500);
+/// The longest such pause.
+pub const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The most calls of an asynchronous function at a time.
+pub const CONCURRENCY_MAX: usize = 10_000;
+/// The most text in a compressed file that is shuffled, for which it is unpacked many times.
+pub const SHUFFLED_STREAM_BYTES_MAX: u64 = 256 << 20;

@@ -58,6 +58,15 @@ impl Account<'_> {
         self.book(&mut usage, bytes);
     }
 
+    /// Waits for something other than memory, during which this account does not hold up the others.
+    pub(crate) fn idle<T>(&mut self, wait: impl FnOnce() -> T) -> T {
+        self.budget.usage.lock().running -= 1;
+        self.budget.freed.notify_all();
+        let value = wait();
+        self.budget.usage.lock().running += 1;
+        value
+    }
+
     /// Records what this account already holds.
     pub(crate) fn set(&mut self, bytes: usize) {
         self.book(&mut self.budget.usage.lock(), bytes);

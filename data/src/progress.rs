@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use indicatif::{
@@ -13,6 +14,7 @@ use indicatif::{
 use parking_lot::Mutex;
 use serde::Serialize;
 
+const NOTES_SHOWN: usize = 5;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The result of a finished job. Rows and pieces include those of earlier runs and of other nodes.
@@ -31,6 +33,9 @@ pub struct Report {
     pub files_left_out: usize,
     /// The paths of the first 100 of them.
     pub left_out: Vec<String>,
+    /// What the job has guessed about its input, or changed in its output, each with the option for it. At
+    /// most 100 are kept.
+    pub notes: Vec<String>,
     /// All pieces.
     pub pieces: usize,
     /// The pieces that this run has written.
@@ -121,12 +126,17 @@ impl fmt::Display for Report {
         }
         write!(f, ", {:.*} s", usize::from(self.seconds < 10.0), self.seconds)?;
         match self.pieces - self.pieces_written {
-            0 => Ok(()),
+            0 => {}
             others if others == self.pieces => {
-                f.write_str(" (all from other runs; use `overwrite` to repeat the job)")
+                f.write_str(" (all from other runs; use `overwrite` to repeat the job)")?;
             }
-            others => write!(f, " ({others} of {} pieces are from other runs)", self.pieces),
+            others => write!(f, " ({others} of {} pieces are from other runs)", self.pieces)?,
         }
+        self.notes.iter().take(NOTES_SHOWN).try_for_each(|note| write!(f, "\nnote: {note}"))?;
+        if self.notes.len() > NOTES_SHOWN {
+            f.write_str("\nnote: the report has more in `notes`")?;
+        }
+        Ok(())
     }
 }
 
@@ -161,7 +171,7 @@ impl fmt::Display for StageProgress {
     }
 }
 
-pub(crate) type Observer = Box<dyn Fn(&Progress) + Send + Sync>;
+pub(crate) type Observer = Arc<dyn Fn(&Progress) + Send + Sync>;
 
 /// Shows a bar if standard error is a terminal. Otherwise writes lines to the program's `tracing`
 /// subscriber, or to standard error if that is a file.
@@ -170,7 +180,7 @@ pub(crate) fn display() -> Observer {
         .unwrap_or_else(|_| ProgressStyle::default_bar());
     let bar = ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear);
     let next_line = Mutex::new(Duration::ZERO);
-    Box::new(move |progress| {
+    Arc::new(move |progress| {
         if !bar.is_hidden() {
             bar.set_length(progress.input_rows);
             bar.set_position(progress.rows);

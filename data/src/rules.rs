@@ -14,5 +14,9 @@ impl Rules {
     /// INT96 is read as microseconds. Metadata is kept, and all times are written as times. CSV has
     /// infinite numbers, and JSON objects whose keys are ids stay text.
     pub(crate) const FORMAT_2: Self = Self(2);
-    pub(crate) const LATEST: Self = Self::FORMAT_2;
+    /// Doubts about the header, the quotes and the encoding of text are refused. Each column has its own
+    /// decimal mark, and times keep their nanoseconds. JSON may have `NaN`, and what is too deep or too wide
+    /// stays text. Columns keep their types of Parquet. A plan may name another layout than Parquet.
+    pub(crate) const FORMAT_3: Self = Self(3);
+    pub(crate) const LATEST: Self = Self::FORMAT_3;
 }

@@ -58,7 +58,7 @@ pub(crate) fn to_ipc(rows: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
 }
 
 /// The columns point into `bytes`, if the stream has a single batch.
-fn from_ipc(bytes: Bytes) -> Result<RecordBatch, Fault> {
+pub(crate) fn from_ipc(bytes: Bytes) -> Result<RecordBatch, Fault> {
     let (mut buffer, mut decoder) = (Buffer::from(bytes), StreamDecoder::new());
     let mut batches = Vec::new();
     while !buffer.is_empty() {

@@ -9,20 +9,26 @@ pub(crate) fn parts(date: &str) -> Option<(char, [&str; 3])> {
 
 /// `None` for a date that no calendar has.
 pub(crate) fn days(year: &str, month: &str, day: &str) -> Option<i64> {
+    let number = |text| digits(text, 0..=9_999);
+    days_of(number(year).filter(|_| year.len() == 4)?, number(month)?, number(day)?)
+}
+
+/// The days from the start of 1970 to a date.
+#[inline(always)]
+pub(crate) fn days_of(year: i64, month: i64, day: i64) -> Option<i64> {
     const BEFORE_MONTH: [i64; 12] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334];
-    if year.len() != 4 {
-        return None;
-    }
-    let (year, month) = (digits(year, 1..=9_999)?, digits(month, 1..=12)?);
-    let leap = (year % 4 == 0 && year % 100 != 0) || year % 400 == 0;
+    let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
     let length = match month {
         2 => 28 + i64::from(leap),
         4 | 6 | 9 | 11 => 30,
         _ => 31,
     };
-    let day = digits(day, 1..=length)?;
-    let leap_days = |years: i64| years / 4 - years / 100 + years / 400;
-    let years = (year - 1_970) * 365 + leap_days(year - 1) - leap_days(1_969);
+    if year < 1 || !(1..=12).contains(&month) || !(1..=length).contains(&day) {
+        return None;
+    }
+    // Unsigned division is faster.
+    let leap_days = |years: u32| i64::from(years / 4 - years / 100 + years / 400);
+    let years = (year - 1_970) * 365 + leap_days(year as u32 - 1) - leap_days(1_969);
     let before_month = BEFORE_MONTH[month as usize - 1] + i64::from(leap && month > 2);
     Some(years + before_month + day - 1)
 }

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use crate::error::{TableError, quoted};
 use crate::hints::Hints;
@@ -14,8 +15,18 @@ use crate::time::{self, Time};
 pub struct Cell<'a> {
     pub(crate) raw: &'a str,
     pub(crate) line: u64,
-    pub(crate) column: &'a str,
+    pub(crate) column: &'a Reading,
+}
+
+/// How the cells of a column are read.
+#[derive(Debug)]
+pub(crate) struct Reading {
+    pub(crate) name: String,
+    /// Where in a row it is.
+    pub(crate) place: usize,
     pub(crate) hints: Hints,
+    /// What was stated to mean a missing value.
+    pub(crate) missing: Option<Arc<[String]>>,
 }
 
 impl<'a> Cell<'a> {
@@ -25,6 +36,7 @@ impl<'a> Cell<'a> {
     }
 
     /// The text with the spaces around it.
+    #[inline]
     pub fn raw(&self) -> &'a str {
         self.raw
     }
@@ -34,9 +46,19 @@ impl<'a> Cell<'a> {
         self.text().is_empty()
     }
 
-    /// Whether it is empty or a usual marker of a missing value, such as `NA` or `NULL`.
+    /// Whether it is empty or a usual marker of a missing value, such as `NA` or `NULL`. The
+    /// option `missing` replaces these markers.
     pub fn is_missing(&self) -> bool {
-        is_missing(self.raw)
+        match self.column.missing {
+            Some(_) => self.is_empty() || self.is_stated_missing(),
+            None => is_missing(self.raw),
+        }
+    }
+
+    /// Whether it is one of the texts in the option `missing`.
+    #[inline]
+    pub fn is_stated_missing(&self) -> bool {
+        self.column.missing.as_ref().is_some_and(|all| all.iter().any(|it| it == self.text()))
     }
 
     /// The number in the notation of the table, such as `1289.5`, `1.289,5` or `1 289,5`.
@@ -71,7 +93,7 @@ impl<'a> Cell<'a> {
     /// [`TableError::Cell`] if it is no time, or can mean two: `03/04/2016` is read only if another date
     /// at the start of the table shows whether the month is first.
     pub fn time(&self) -> Result<Time, TableError> {
-        time::parse(self.text(), self.hints.decimals, self.hints.slashes)
+        time::parse(self.text(), self.column.hints.decimals, self.column.hints.slashes)
             .map_err(|expected| self.refused(expected))
     }
 
@@ -79,14 +101,14 @@ impl<'a> Cell<'a> {
     pub fn refused(&self, expected: impl Into<String>) -> TableError {
         TableError::Cell {
             line: self.line,
-            column: self.column.to_owned(),
+            column: self.column.name.clone(),
             expected: expected.into(),
             found: quoted(self.raw),
         }
     }
 
     fn parsed<T: FromStr>(&self, expected: impl Fn() -> String) -> Result<T, TableError> {
-        match number::plain(self.text(), self.hints.decimals) {
+        match number::plain(self.text(), self.column.hints.decimals) {
             Ok(plain) => plain.parse().map_err(|_| self.refused(expected())),
             Err(NoNumber::Text) => Err(self.refused(expected())),
             Err(NoNumber::Ambiguous([one, other])) => Err(self.refused(time::either(&one, &other))),

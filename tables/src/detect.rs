@@ -1,203 +1,155 @@
-//! Finds the separator and the header in the first rows of a table.
+//! Finds the header and the columns in the first rows of a table.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use csv::StringRecord;
 
-use crate::cell::bare;
+use crate::cell::{Reading, bare, is_missing};
 use crate::column::Column;
-use crate::encoding::Encoding;
-use crate::error::TableError;
-use crate::header::{is_header, is_value};
+use crate::error::{TableError, quoted};
+use crate::header::{Verdict, is_value, judge};
 use crate::hints::Hints;
-use crate::limits::HEAD_BYTES_MAX;
-use crate::number::Decimals;
-use crate::preamble::{self, NumberedRow};
-use crate::records::{Records, filled, shown};
-
-/// Where several would do, the last one is taken: commas occur in text and numbers, tabs hardly.
-const SEPARATORS: [u8; 4] = *b",|;\t";
+use crate::number::{self, Decimals, NoNumber};
+use crate::options::Options;
+use crate::preamble::NumberedRow;
+use crate::records::{Dialect, filled, shown};
+use crate::sample::Sample;
+use crate::segments::Segment;
 
 /// What the first rows say.
 #[derive(Debug)]
 pub(crate) struct Shape {
-    pub(crate) separator: u8,
-    /// Rows to pass over: titles and the header.
-    pub(crate) skipped: usize,
+    pub(crate) dialect: Dialect,
+    /// The rows that start up to this line are titles and the header.
+    pub(crate) last_skipped_line: u64,
     pub(crate) header_line: Option<u64>,
-    /// Where in a row the columns are: the wanted ones, then the others.
-    pub(crate) places: Vec<usize>,
-    /// Their names, in the same order.
-    pub(crate) names: Vec<String>,
+    /// The wanted columns, then the others.
+    pub(crate) columns: Vec<Reading>,
+    /// What the program calls the wanted ones.
+    pub(crate) wanted: Vec<String>,
+    /// Those of all columns together.
     pub(crate) hints: Hints,
+    pub(crate) guesses: Vec<String>,
 }
 
 impl Shape {
-    /// `head` is all of the text, or its first `HEAD_BYTES_MAX`.
+    /// `is_cut` says that the text goes on after `head`.
     pub(crate) fn of(
-        head: &[u8],
-        encoding: Option<Encoding>,
+        head: &Segment,
+        is_cut: bool,
         wanted: &[Column],
+        options: &Options,
     ) -> Result<Self, TableError> {
-        let sample = Sample::best(head, encoding, wanted)?;
-        let mut shape = match sample.header(wanted) {
-            Some(at) => sample.below(at, wanted)?,
-            None => sample.without_header(wanted)?,
+        let detection =
+            Detection { sample: Sample::best(head, is_cut, wanted, options)?, wanted, options };
+        match detection.header()? {
+            Some(at) => detection.below(at),
+            None => detection.without_header(),
+        }
+    }
+}
+
+struct Detection<'a> {
+    sample: Sample,
+    wanted: &'a [Column],
+    options: &'a Options,
+}
+
+impl Detection<'_> {
+    /// The index of the row with the names.
+    fn header(&self) -> Result<Option<usize>, TableError> {
+        let Sample { rows, width, separator, .. } = &self.sample;
+        if let Some(has_header) = self.options.header {
+            return Ok((has_header && !rows.is_empty()).then_some(0));
+        }
+        let found = self.sample.header(self.wanted);
+        if found.is_some() || !self.wanted.is_empty() || self.options.first_rules {
+            return Ok(found);
+        }
+        let at = self.titles();
+        let Some((line, row)) = rows.get(at).filter(|(_, row)| row.len() == *width) else {
+            return Ok(None);
         };
-        // Semicolons are usual where `1.250` means 1250, so in an unknown table it is ambiguous.
-        if wanted.is_empty() && shape.separator == b';' && shape.hints.decimals == Decimals::Unknown
-        {
-            shape.hints.decimals = Decimals::Mixed;
-        }
-        Ok(shape)
-    }
-}
-
-/// The first rows, if `separator` is the right one.
-struct Sample {
-    separator: u8,
-    rows: Vec<NumberedRow>,
-    /// What ended them early.
-    fault: Option<TableError>,
-    /// How many cells most rows have.
-    width: usize,
-    /// How many rows speak for the separator, because they have that many.
-    even_rows: usize,
-}
-
-impl Sample {
-    /// The first rows, split at the separator that fits best.
-    fn best(
-        head: &[u8],
-        encoding: Option<Encoding>,
-        wanted: &[Column],
-    ) -> Result<Self, TableError> {
-        let samples = SEPARATORS.map(|separator| Self::of(head, separator, encoding));
-        let best = samples.into_iter().max_by_key(|sample| sample.rank(wanted));
-        let best = best.ok_or_else(|| TableError::at(1, "a table", "nothing"))?;
-        if !wanted.is_empty() || best.separator != b',' {
-            return Ok(best);
-        }
-        if preamble::is_column_of_decimals(&best.rows) {
-            return Ok(Self::of(head, b';', encoding));
-        }
-        if preamble::may_be_column_of_sentences(&best.rows) {
-            let expected =
-                "quotes around text with commas, or an empty line if a title is above it";
-            return Err(TableError::at(best.rows[1].0, expected, shown(&best.rows[1].1, b',')));
-        }
-        Ok(best)
-    }
-
-    fn of(head: &[u8], separator: u8, encoding: Option<Encoding>) -> Self {
-        let mut records = Records::new(head, separator, encoding);
-        let mut rows = Vec::new();
-        let fault = loop {
-            let mut cells = StringRecord::new();
-            match records.next(&mut cells) {
-                Ok(Some(line)) => rows.push((line, cells)),
-                Ok(None) => break None,
-                Err(fault) => break Some(fault),
+        match judge(row, &self.sample.below(at)) {
+            Verdict::Header => Ok(Some(at)),
+            // What looked like a title has names for only some of the columns.
+            Verdict::Data if at == 1 && rows[0].1.len() == *width => Ok(Some(0)),
+            Verdict::Data => Ok(None),
+            Verdict::Doubt => {
+                let expected = "either names or data in the first row; set `header`";
+                Err(TableError::at(*line, expected, shown(row, *separator)))
             }
-        };
-        if fault.is_none() && head.len() == HEAD_BYTES_MAX {
-            // It may go on.
-            rows.pop();
         }
-        let mut widths = BTreeMap::<usize, usize>::new();
-        rows.iter().for_each(|(_, cells)| *widths.entry(cells.len()).or_default() += 1);
-        let most = widths.into_iter().max_by_key(|(width, rows)| (*rows, *width));
-        let (width, rows_of_it) = most.unwrap_or_default();
-        let even_rows = if width > 1 { rows_of_it } else { 0 };
-        Self { separator, rows, fault, width, even_rows }
     }
 
-    /// The separator with the highest rank is the right one: it shows the wanted columns, in as many
-    /// cells as the rows below have, and it occurs in many rows.
-    fn rank(&self, wanted: &[Column]) -> (bool, bool, usize) {
-        let header = self.header(wanted).filter(|_| !wanted.is_empty());
-        let cells = header.map_or(wanted.len(), |at| self.rows[at].1.len());
-        (header.is_some(), cells == self.width, self.even_rows)
-    }
-
-    /// The first row with all wanted columns. If none are wanted, the first row below title and
-    /// preamble, unless it looks like data or has another width than most.
-    fn header(&self, wanted: &[Column]) -> Option<usize> {
-        let mut rows = self.rows.iter().map(|(_, cells)| cells);
-        if !wanted.is_empty() {
-            return rows.position(|row| wanted.iter().all(|column| column.is_in(row)));
-        }
-        let at = rows.position(|row| !self.is_title(row))?;
-        if let Some(below) = preamble::header_below_preamble(&self.rows[at..]) {
-            return Some(at + below);
-        }
-        let row = &self.rows[at].1;
-        let below = self.rows[at + 1..].iter().map(|(_, cells)| cells);
-        if row.len() == self.width && is_header(row, &below.collect::<Vec<_>>()) {
-            return Some(at);
-        }
-        // pandas writes one column under an unnamed index, which looks like a title.
-        let above = &self.rows[at.checked_sub(1)?].1;
-        (self.width == 2 && above.len() == 2 && above[0].is_empty()).then_some(at - 1)
+    fn titles(&self) -> usize {
+        let titles = self.sample.rows.iter().take_while(|(_, row)| self.sample.is_title(row));
+        if self.options.header.is_some() { 0 } else { titles.count() }
     }
 
     /// The table below the header in row `at`.
-    fn below(&self, at: usize, wanted: &[Column]) -> Result<Shape, TableError> {
-        let (line, header) = &self.rows[at];
+    fn below(&self, at: usize) -> Result<Shape, TableError> {
+        let Sample { rows, separator, .. } = &self.sample;
+        let (line, header) = &rows[at];
         let width = self.width_from(at);
         let is_data = |row: &StringRecord| filled(row) == width && row.iter().any(is_value);
-        if let Some((above, row)) = self.rows[..at].iter().find(|(_, row)| is_data(row)) {
-            let expected = format!("nothing but a title above the header in line {line}");
-            return Err(TableError::at(*above, expected, shown(row, self.separator)));
+        if let Some((above, row)) = rows[..at].iter().find(|(_, row)| is_data(row)) {
+            let remedy = if self.wanted.is_empty() { "; set `skip_lines` or `header`" } else { "" };
+            let expected = format!("nothing but a title above the header in line {line}{remedy}");
+            return Err(TableError::at(*above, expected, shown(row, *separator)));
         }
         let place = |column: &Column| match column.places(header)[..] {
             [place] => Ok(place),
             _ => {
                 let expected = format!("only one column `{}`; rename the others", column.name());
-                Err(TableError::at(*line, expected, shown(header, self.separator)))
+                Err(TableError::at(*line, expected, shown(header, *separator)))
             }
         };
-        let mut places = wanted.iter().map(place).collect::<Result<Vec<_>, _>>()?;
+        let mut places = self.wanted.iter().map(place).collect::<Result<Vec<_>, _>>()?;
         let others = (0..width).filter(|place| !places.contains(place)).collect::<Vec<_>>();
         places.extend(others);
-        let names = places.iter().map(|place| name(&header[*place], *place)).collect();
-        Ok(self.shape(at + 1, Some(*line), places, names))
+        let columns = places.into_iter().map(|place| (name(&header[place], place), place));
+        Ok(self.shape(at + 1, Some(*line), columns.collect()))
     }
 
     /// The number of columns under the header in row `at`. The last ones may have values but no names.
     fn width_from(&self, at: usize) -> usize {
-        let header = &self.rows[at].1;
-        if header.len() != self.width {
+        let Sample { rows, width, .. } = &self.sample;
+        let header = &rows[at].1;
+        if header.len() != *width {
             return filled(header);
         }
-        let rows = self.rows[at..].iter().filter(|(_, row)| row.len() == self.width);
+        let rows = rows[at..].iter().filter(|(_, row)| row.len() == *width);
         rows.map(|(_, row)| filled(row)).max().unwrap_or(0)
     }
 
     /// Without names, as many values as there are wanted columns are in their order.
-    fn without_header(self, wanted: &[Column]) -> Result<Shape, TableError> {
-        let titles = self.rows.iter().take_while(|(_, row)| self.is_title(row)).count();
+    fn without_header(self) -> Result<Shape, TableError> {
+        let (rows, wanted, titles) = (&self.sample.rows, self.wanted, self.titles());
         let named = |(_, row): &&NumberedRow| wanted.iter().any(|c| c.is_in(row));
-        let first = self.rows.get(titles).map(|(_, row)| row);
-        let width = first.filter(|row| row.iter().any(is_value)).map_or(0, filled);
-        let clear = wanted.is_empty()
-            || (width == wanted.len() && !self.rows.iter().any(|row| named(&row)));
-        if width == 0 || !clear {
-            let near = self.rows.iter().find(named).or_else(|| self.rows.first()).cloned();
-            return Err(self.refusal(near, wanted));
-        }
-        let names = match wanted {
-            [] => (0..width).map(|place| name("", place)).collect(),
-            wanted => wanted.iter().map(|column| column.name().to_owned()).collect(),
+        let first = rows.get(titles).map(|(_, row)| row);
+        let width = match first.filter(|row| row.iter().any(is_value)) {
+            _ if self.options.header.is_some() => self.sample.width,
+            Some(row) if self.options.first_rules || !wanted.is_empty() => filled(row),
+            Some(row) if row.len() == self.sample.width => self.width_from(titles),
+            _ => 0,
         };
-        Ok(self.shape(titles, None, (0..width).collect(), names))
+        let clear =
+            wanted.is_empty() || (width == wanted.len() && !rows.iter().any(|row| named(&row)));
+        if width == 0 || !clear {
+            let near = rows.iter().find(named).or_else(|| rows.first()).cloned();
+            return Err(self.refusal(near));
+        }
+        let name = |place| wanted.get(place).map_or_else(|| name("", place), |it| it.name().into());
+        Ok(self.shape(titles, None, (0..width).map(|place| (name(place), place)).collect()))
     }
 
     /// What to say without a header, or with one, in `near`, that lacks columns.
-    fn refusal(self, near: Option<NumberedRow>, wanted: &[Column]) -> TableError {
+    fn refusal(self, near: Option<NumberedRow>) -> TableError {
+        let wanted = self.wanted;
         let Some((line, row)) = near else {
             let empty = || TableError::at(1, "a table with a header", "no text at all");
-            return self.fault.unwrap_or_else(empty);
+            return self.sample.fault.unwrap_or_else(empty);
         };
         let names = |columns: &mut dyn Iterator<Item = &Column>| {
             columns.map(Column::name).collect::<Vec<_>>().join(",")
@@ -205,31 +157,96 @@ impl Sample {
         let missing = names(&mut wanted.iter().filter(|column| !column.is_in(&row)));
         let all = names(&mut wanted.iter());
         let expected = if wanted.is_empty() {
-            "a header with as many names as most rows have cells".to_owned()
+            "a header with as many names as most rows have cells; set `header`, `separator` or `skip_lines`".to_owned()
         } else if missing == all {
             format!("the header `{all}`, in any order, above the values")
         } else {
             format!("also the columns `{missing}` in the header")
         };
-        TableError::at(line, expected, shown(&row, self.separator))
+        TableError::at(line, expected, shown(&row, self.sample.separator))
     }
 
+    /// `columns` are names with their places.
     fn shape(
         &self,
         skipped: usize,
         header_line: Option<u64>,
-        places: Vec<usize>,
-        names: Vec<String>,
+        columns: Vec<(String, usize)>,
     ) -> Shape {
-        let hints = Hints::of(self.rows[skipped..].iter().map(|(_, cells)| cells));
-        Shape { separator: self.separator, skipped, header_line, places, names, hints }
+        let (Sample { rows, separator, .. }, options) = (&self.sample, self.options);
+        let data = || rows[skipped..].iter().map(|(_, cells)| cells);
+        let mut hints = Hints::of(data().flatten());
+        // Semicolons are usual where `1.250` means 1250, so in an unknown table it is ambiguous.
+        if self.wanted.is_empty() && *separator == b';' && hints.decimals == Decimals::Unknown {
+            hints.decimals = Decimals::Mixed;
+        }
+        let lent = hints.lent_decimals(*separator, data().flatten());
+        let missing: Option<Arc<[String]>> = options.missing.clone().map(Arc::from);
+        let mut guesses = self.layout_guesses(skipped, header_line);
+        let mut reading = |(name, place): (String, usize)| {
+            let cells = || data().filter_map(|row| row.get(place));
+            let decimals = match (options.has_decimal_comma, Hints::of(cells()).decimals) {
+                (Some(true), _) => Decimals::Comma,
+                (Some(false), _) => Decimals::Point,
+                _ if options.first_rules => hints.decimals,
+                (None, Decimals::Unknown) => lent,
+                (None, own) => own,
+            };
+            if options.has_decimal_comma.is_none() {
+                guesses.extend(decimal_guess(&name, cells().collect(), decimals, *separator));
+            }
+            Reading { name, place, hints: Hints { decimals, ..hints }, missing: missing.clone() }
+        };
+        let columns = columns.into_iter().map(&mut reading).collect();
+        Shape {
+            dialect: Dialect {
+                separator: *separator,
+                quote: options.quote,
+                is_lenient: options.first_rules,
+            },
+            last_skipped_line: skipped.checked_sub(1).map_or(0, |last| rows[last].0),
+            header_line,
+            columns,
+            wanted: self.wanted.iter().map(|column| column.name().to_owned()).collect(),
+            hints,
+            guesses,
+        }
     }
 
-    /// Whether a row has one cell with words, in a table with several columns.
-    fn is_title(&self, row: &StringRecord) -> bool {
-        let mut cells = row.iter().filter(|cell| !cell.trim().is_empty());
-        self.width > 1 && cells.next().is_some_and(|cell| !is_value(cell)) && cells.next().is_none()
+    fn layout_guesses(&self, skipped: usize, header_line: Option<u64>) -> Vec<String> {
+        let mut guesses = Vec::new();
+        if skipped > usize::from(header_line.is_some()) {
+            let first = shown(&self.sample.rows[0].1, self.sample.separator);
+            guesses.push(format!("{first} is skipped as a title; set `skip_lines` or `header`"));
+        }
+        if header_line.is_none() && self.options.header.is_none() {
+            guesses.push("the first row is taken for data; set `header`".into());
+        }
+        guesses
     }
+}
+
+/// Says so if a column of numbers stays text, or has commas where other readers would see text.
+fn decimal_guess(
+    name: &str,
+    cells: Vec<&str>,
+    decimals: Decimals,
+    separator: u8,
+) -> Option<String> {
+    let present = || cells.iter().filter(|cell| !is_missing(cell));
+    if present().any(|cell| number::plain(cell, decimals) == Err(NoNumber::Text)) {
+        return None;
+    }
+    if let Some(cell) = present().find(|cell| number::plain(cell, decimals).is_err()) {
+        let cell = quoted(cell);
+        return Some(format!(
+            "`{name}` stays text, because {cell} can mean two numbers; set `decimal`"
+        ));
+    }
+    let is_doubtful =
+        (separator == b',' && decimals == Decimals::Comma) || decimals == Decimals::LikelyComma;
+    let cell = present().find(|it| is_doubtful && it.contains(','))?;
+    Some(format!("{} in `{name}` is read as a fraction; set `decimal`", quoted(cell)))
 }
 
 /// What a column is called, also if its header is empty.

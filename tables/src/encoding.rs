@@ -2,12 +2,20 @@
 
 use std::fmt;
 use std::io::{self, Chain, Cursor, Read};
+use std::str::FromStr;
 
-use encoding_rs::{Decoder, DecoderResult, UTF_16BE, UTF_16LE};
+use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 use crate::error::TableError;
 
 /// How the characters of a file are stored.
+///
+/// ```
+/// use mobula_tables::Encoding;
+///
+/// assert_eq!("latin-1".parse(), Ok(Encoding::Windows1252));
+/// assert_eq!("cp932".parse(), Ok(Encoding::Other("Shift_JIS")));
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Encoding {
@@ -19,6 +27,40 @@ pub enum Encoding {
     Utf16Be,
     /// The encoding of older Windows programs in Western Europe and America.
     Windows1252,
+    /// Another encoding that browsers know, by its name. These are never detected.
+    Other(&'static str),
+}
+
+/// Takes the names of the web and the usual ones of Python.
+impl FromStr for Encoding {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let label = name.to_ascii_lowercase().replace('_', "-");
+        let label = match label.as_str() {
+            "utf-8-sig" => "utf-8",
+            "utf-16-le" => "utf-16le",
+            "utf-16-be" => "utf-16be",
+            "latin-1" => "latin1",
+            "mac-roman" | "macroman" => "macintosh",
+            "cp932" => "shift_jis",
+            "cp936" => "gbk",
+            "cp949" => "euc-kr",
+            "cp950" => "big5",
+            other => other,
+        };
+        let find = |label: &str| encoding_rs::Encoding::for_label_no_replacement(label.as_bytes());
+        match find(label).or_else(|| find(name)) {
+            Some(found) if found == UTF_8 => Ok(Self::Utf8),
+            Some(found) if found == UTF_16LE => Ok(Self::Utf16Le),
+            Some(found) if found == UTF_16BE => Ok(Self::Utf16Be),
+            Some(found) if found == WINDOWS_1252 => Ok(Self::Windows1252),
+            Some(found) => Ok(Self::Other(found.name())),
+            None => Err(format!(
+                "the encoding `{name}` is unknown; name one such as `windows-1251`, `shift_jis` or `macintosh`"
+            )),
+        }
+    }
 }
 
 impl fmt::Display for Encoding {
@@ -28,6 +70,7 @@ impl fmt::Display for Encoding {
             Self::Utf16Le => "UTF-16 LE",
             Self::Utf16Be => "UTF-16 BE",
             Self::Windows1252 => "Windows-1252",
+            Self::Other(name) => name,
         })
     }
 }
@@ -40,13 +83,15 @@ const AS_UTF_8: &str = "save it as UTF-8";
 const UNPACK: &str = "unpack it first";
 
 /// How files start that people take for tables.
-const NOT_TEXT: [(&[u8], &str, &str); 8] = [
+const NOT_TEXT: [(&[u8], &str, &str); 10] = [
     (b"PK\x03\x04", "a workbook or a zip archive", AS_CSV),
     (b"\xd0\xcf\x11\xe0", "an old workbook", AS_CSV),
     (b"%PDF", "a PDF", AS_CSV),
     (b"PAR1", "a Parquet file", "read it as Parquet, or save the table as CSV"),
     (b"\x1f\x8b", "a gzip archive", UNPACK),
     (b"\x28\xb5\x2f\xfd", "a zstd archive", UNPACK),
+    (b"\xfd7zXZ\0", "an xz archive", UNPACK),
+    (b"\x04\x22\x4d\x18", "an LZ4 archive", UNPACK),
     (b"\xff\xfe\0\0", "UTF-32", AS_UTF_8),
     (b"\0\0\xfe\xff", "UTF-32", AS_UTF_8),
 ];
@@ -57,12 +102,15 @@ type Whole<R> = Chain<Cursor<Vec<u8>>, R>;
 pub(crate) enum Text<R> {
     /// UTF-8 or Windows-1252.
     Bytes(Whole<R>),
-    Utf16(Box<Utf16<Whole<R>>>),
+    Converted(Box<Converted<Whole<R>>>),
 }
 
 impl<R: Read> Text<R> {
-    /// The text, and its encoding if the first bytes tell.
-    pub(crate) fn open(mut bytes: R) -> Result<(Self, Option<Encoding>), TableError> {
+    /// The text, and its encoding if that is stated or the first bytes tell.
+    pub(crate) fn open(
+        mut bytes: R,
+        stated: Option<Encoding>,
+    ) -> Result<(Self, Option<Encoding>), TableError> {
         let mut start = Vec::new();
         bytes
             .by_ref()
@@ -70,16 +118,31 @@ impl<R: Read> Text<R> {
             .read_to_end(&mut start)
             .map_err(TableError::Unreadable)?;
         let (encoding, mark_bytes) = sniff(&start)?;
+        let encoding = if mark_bytes > 0 { encoding } else { stated.or(encoding) };
         let mut start = Cursor::new(start);
         start.set_position(mark_bytes);
         let whole = start.chain(bytes);
-        let utf16 = |whole, decoder| Self::Utf16(Box::new(Utf16::new(whole, decoder)));
-        let text = match encoding {
-            Some(Encoding::Utf16Le) => utf16(whole, UTF_16LE.new_decoder_without_bom_handling()),
-            Some(Encoding::Utf16Be) => utf16(whole, UTF_16BE.new_decoder_without_bom_handling()),
-            _ => Self::Bytes(whole),
+        let foreign = match encoding {
+            Some(Encoding::Utf16Le) => Some(UTF_16LE),
+            Some(Encoding::Utf16Be) => Some(UTF_16BE),
+            Some(Encoding::Other(name)) => encoding_rs::Encoding::for_label(name.as_bytes()),
+            _ => None,
+        };
+        let text = match foreign.map(encoding_rs::Encoding::new_decoder_without_bom_handling) {
+            Some(decoder) => Self::Converted(Box::new(Converted::new(whole, decoder))),
+            None => Self::Bytes(whole),
         };
         Ok((text, encoding))
+    }
+}
+
+impl<R> Text<R> {
+    /// Where the text starts in the file, unless its bytes are others than those of the file.
+    pub(crate) fn offset(&self) -> Option<u64> {
+        match self {
+            Self::Bytes(whole) => Some(whole.get_ref().0.position()),
+            Self::Converted(_) => None,
+        }
     }
 }
 
@@ -87,7 +150,7 @@ impl<R: Read> Read for Text<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Bytes(bytes) => bytes.read(into),
-            Self::Utf16(text) => text.read(into),
+            Self::Converted(text) => text.read(into),
         }
     }
 }
@@ -98,6 +161,10 @@ fn sniff(start: &[u8]) -> Result<(Option<Encoding>, u64), TableError> {
         return Err(TableError::NotText { found, remedy });
     }
     Ok(match start {
+        // The digit is the level of compression.
+        [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A', b'Y', b'&', ..] => {
+            return Err(TableError::NotText { found: "a bzip2 archive", remedy: UNPACK });
+        }
         [0xef, 0xbb, 0xbf, ..] => (Some(Encoding::Utf8), 3),
         [0xff, 0xfe, ..] => (Some(Encoding::Utf16Le), 2),
         [0xfe, 0xff, ..] => (Some(Encoding::Utf16Be), 2),
@@ -116,8 +183,8 @@ fn unmarked_utf16(start: &[u8]) -> Option<Encoding> {
     }
 }
 
-/// UTF-16 as UTF-8. Damaged text is an error of the kind `InvalidData` and never replaced.
-pub(crate) struct Utf16<R> {
+/// Another encoding as UTF-8. Damaged text is an error of the kind `InvalidData` and never replaced.
+pub(crate) struct Converted<R> {
     bytes: R,
     decoder: Decoder,
     text: String,
@@ -126,7 +193,7 @@ pub(crate) struct Utf16<R> {
     ended: bool,
 }
 
-impl<R: Read> Utf16<R> {
+impl<R: Read> Converted<R> {
     fn new(bytes: R, decoder: Decoder) -> Self {
         Self { bytes, decoder, text: String::new(), given: 0, ended: false }
     }
@@ -149,7 +216,7 @@ impl<R: Read> Utf16<R> {
     }
 }
 
-impl<R: Read> Read for Utf16<R> {
+impl<R: Read> Read for Converted<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.given == self.text.len() && !self.ended {
             self.refill()?;

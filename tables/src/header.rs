@@ -1,9 +1,12 @@
 //! Distinguishes the names of columns from a first row of data.
 
+use std::collections::BTreeSet;
+
 use csv::StringRecord;
 
 use crate::cell::is_missing;
 use crate::number::{self, Decimals, NoNumber};
+use crate::records::filled;
 use crate::time;
 
 /// A header has no numbers or dates, except for periods as in `country,2023,2024`.
@@ -17,6 +20,41 @@ pub(crate) fn is_header(row: &StringRecord, below: &[&StringRecord]) -> bool {
         && values.windows(2).all(|pair| are_successive(&row[pair[0]], &row[pair[1]]));
     // A single year could also be an amount.
     are_periods && (values.len() > 1 || names_values(row, below))
+}
+
+/// What a first row is, if it has values that are not clearly periods.
+#[derive(PartialEq)]
+pub(crate) enum Verdict {
+    Header,
+    Data,
+    Doubt,
+}
+
+/// Numbers can name columns, as in `region,2022` or `team,0,1,2`. One sign of that is a doubt, and two are
+/// proof.
+pub(crate) fn judge(row: &StringRecord, below: &[&StringRecord]) -> Verdict {
+    let values: Vec<_> = (0..row.len()).filter(|&at| is_value(&row[at])).collect();
+    let is_name = |at| values.contains(&at) || is_word(&row[at]) || (at == 0 && row[at].is_empty());
+    let are_names =
+        (0..filled(row)).all(is_name) && row.iter().collect::<BTreeSet<_>>().len() == row.len();
+    let is_label = |at| is_period(&row[at]) && mostly(below, at, |cell| !is_period(cell));
+    let are_periods = values.iter().copied().all(is_label);
+    let counts_from =
+        |first| (first..).zip(&values).all(|(number, &at)| row[at].trim().parse() == Ok(number));
+    let are_counted =
+        (values.len() >= 2 && counts_from(0_usize)) || (values.len() >= 5 && counts_from(1));
+    let is_fraction = |cell: &str| is_value(cell) && cell.contains(['.', ',']);
+    let differs = names_values(row, below)
+        || values.iter().any(|&at| mostly(below, at, |cell| is_word(cell) && !is_value(cell)));
+    let has_label = values.len() < row.len();
+    let stands_out = differs
+        || (are_counted && has_label && values.iter().all(|&at| mostly(below, at, is_fraction)));
+    match are_names && (are_periods || are_counted) {
+        true if stands_out => Verdict::Header,
+        true => Verdict::Doubt,
+        false if differs => Verdict::Doubt,
+        false => Verdict::Data,
+    }
 }
 
 /// Whether a row has a word above a column of numbers or dates.

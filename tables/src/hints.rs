@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use csv::StringRecord;
-
 use crate::number::{self, Decimals};
 use crate::time::{self, Slashes};
 
@@ -15,9 +13,9 @@ pub(crate) struct Hints {
 }
 
 impl Hints {
-    pub(crate) fn of<'a>(rows: impl Iterator<Item = &'a StringRecord>) -> Self {
+    pub(crate) fn of<'a>(cells: impl Iterator<Item = &'a str>) -> Self {
         let mut hints = Self::default();
-        for cell in rows.flatten() {
+        for cell in cells {
             hints.decimals = match (hints.decimals, number::evidence(cell)) {
                 (known, Decimals::Unknown) => known,
                 (Decimals::Unknown, new) => new,
@@ -32,6 +30,24 @@ impl Hints {
             };
         }
         hints
+    }
+
+    /// The decimal mark of a column that has no clear fraction of its own, given all cells of the table.
+    ///
+    /// `38,40` may be a list, and `3.10` a version, so such a cell must not multiply another column by 1,000.
+    pub(crate) fn lent_decimals<'a>(
+        self,
+        separator: u8,
+        mut cells: impl Iterator<Item = &'a str>,
+    ) -> Decimals {
+        let has_both = |cell: &str| cell.contains('.') && number::evidence(cell) == Decimals::Comma;
+        match self.decimals {
+            Decimals::Comma if cells.any(has_both) => Decimals::Comma,
+            Decimals::Comma | Decimals::Mixed if separator == b',' => Decimals::Unknown,
+            Decimals::Comma => Decimals::LikelyComma,
+            Decimals::Point if separator == b';' => Decimals::Unknown,
+            other => other,
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 //! separator (comma, semicolon, tab or `|`), the encoding (UTF-8, UTF-16 or Windows-1252), the line ends,
 //! the header with any title above it, the order of the columns, and how numbers and dates are written.
 //! The result is that of the clean file, or an error that says what is wrong, in which line and column,
-//! and what belongs there.
+//! and what belongs there. [`Options`] state what should not be guessed.
 //!
 //! ```
 //! use mobula_tables::{Column, Table};
@@ -27,35 +27,49 @@
 
 mod calendar;
 mod cell;
+mod charset;
 mod clock;
 mod column;
 mod detect;
 mod encoding;
 mod error;
+mod grid;
 mod header;
 mod hints;
 mod layout;
 mod lines;
+mod marks;
 mod number;
+mod options;
 mod preamble;
 mod records;
+mod sample;
+mod segments;
 mod table;
 mod time;
+mod value;
 
 pub use cell::Cell;
 pub use column::Column;
 pub use encoding::Encoding;
 pub use error::TableError;
+pub use grid::{Grid, Notation, Row};
 pub use layout::Layout;
-pub use lines::Lines;
-pub use table::{Row, Table};
+pub use lines::{Lines, SegmentLines};
+pub use options::{Options, Quote};
+pub use segments::{Place, Segment, Segments};
+pub use table::Table;
 pub use time::Time;
+pub use value::Value;
 
 /// The bounds of this crate.
 pub mod limits {
     /// The most bytes of a row.
-    pub const ROW_BYTES_MAX: usize = 1 << 20;
-    /// The header has to stand within so many bytes, and they show how the table is written.
+    pub const ROW_BYTES_MAX: usize = 16 << 20;
+    /// The usual size of a [`Segment`](crate::Segment). With its cells, it fits the cache of a core.
+    pub const SEGMENT_BYTES: usize = 256 << 10;
+    /// The header has to stand within so many bytes, and they show how the table is written. If they
+    /// have fewer than four lines, more are taken.
     pub const HEAD_BYTES_MAX: usize = 64 << 10;
     /// The latest time, in seconds since 1970: about the year 33,658. Larger numbers are milliseconds.
     pub const TIME_MAX_S: f64 = 1e12;

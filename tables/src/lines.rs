@@ -1,13 +1,15 @@
 //! Plain lines of text, in the same encodings as tables.
 
 use std::fmt;
-use std::io::{BufRead, BufReader, ErrorKind, Read};
+use std::io::Read;
+use std::ops::Range;
 
-use encoding_rs::WINDOWS_1252;
+use memchr::memchr2_iter;
 
-use crate::encoding::{Encoding, Text};
+use crate::charset::{damaged, decode};
 use crate::error::TableError;
-use crate::records::damaged;
+use crate::options::Options;
+use crate::segments::{Place, Segment, Segments, too_long};
 
 /// The lines of a text in UTF-8, UTF-16 or Windows-1252, which may end with LF, CRLF or CR.
 ///
@@ -18,12 +20,9 @@ use crate::records::damaged;
 /// # Ok::<(), mobula_tables::TableError>(())
 /// ```
 pub struct Lines<R> {
-    text: BufReader<Text<R>>,
-    /// `None` as long as all is ASCII.
-    encoding: Option<Encoding>,
-    line: u64,
-    line_bytes_max: usize,
-    is_after_return: bool,
+    segments: Segments<R>,
+    current: Option<SegmentLines>,
+    next: usize,
 }
 
 impl<R: Read> Lines<R> {
@@ -33,75 +32,89 @@ impl<R: Read> Lines<R> {
     ///
     /// [`TableError`] if the bytes are not text.
     pub fn open(bytes: R, line_bytes_max: usize) -> Result<Self, TableError> {
-        let (text, encoding) = Text::open(bytes)?;
-        Ok(Self {
-            text: BufReader::new(text),
-            encoding,
-            line: 0,
-            line_bytes_max,
-            is_after_return: false,
-        })
+        let segments = Segments::of_lines(bytes, line_bytes_max, &Options::default())?;
+        Ok(Self { segments, current: None, next: 0 })
     }
 
     /// Reads the next line that is not blank, and returns it with its number, from 1.
     ///
     /// # Errors
     ///
-    /// [`TableError::Line`] if the line is too long or in another encoding than earlier ones; the next
+    /// [`TableError::Line`] if the line is too long or in another encoding than the others; the next
     /// call continues after it. [`TableError::Unreadable`] if the rest cannot be read.
     pub fn next_line(&mut self) -> Result<Option<(u64, String)>, TableError> {
-        while let Some(bytes) = self.next_bytes()? {
-            self.line += 1;
-            if bytes.len() > self.line_bytes_max {
-                let expected = format!("a line of at most {} bytes", self.line_bytes_max);
-                return Err(TableError::at(self.line, expected, "a longer one"));
-            }
-            if !bytes.trim_ascii().is_empty() {
-                return Ok(Some((self.line, self.decode(bytes)?)));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Keeps only the start of a line that is too long.
-    fn next_bytes(&mut self) -> Result<Option<Vec<u8>>, TableError> {
-        let mut line = Vec::new();
         loop {
-            let buffer = match self.text.fill_buf() {
-                Ok([]) => return Ok((!line.is_empty()).then_some(line)),
-                Ok(buffer) => buffer,
-                Err(cause) if cause.kind() == ErrorKind::Interrupted => continue,
-                Err(cause) => return Err(TableError::Unreadable(cause)),
-            };
-            let start = usize::from(self.is_after_return && buffer[0] == b'\n');
-            let end = (start..buffer.len()).find(|at| matches!(buffer[*at], b'\n' | b'\r'));
-            if line.len() <= self.line_bytes_max {
-                line.extend_from_slice(&buffer[start..end.unwrap_or(buffer.len())]);
+            if let Some(line) = self.current.as_ref().and_then(|lines| lines.get(self.next)) {
+                self.next += 1;
+                return line.map(|(number, text)| Some((number, text.to_owned())));
             }
-            self.is_after_return = end.is_some_and(|end| buffer[end] == b'\r');
-            let used = end.map_or(buffer.len(), |end| end + 1);
-            self.text.consume(used);
-            if end.is_some() {
-                return Ok(Some(line));
-            }
+            let Some(segment) = self.segments.next_segment()? else { return Ok(None) };
+            (self.current, self.next) = (Some(segment.into_lines()), 0);
         }
-    }
-
-    /// The first line that is not ASCII decides between UTF-8 and Windows-1252.
-    fn decode(&mut self, bytes: Vec<u8>) -> Result<String, TableError> {
-        if self.encoding.is_none() && !bytes.is_ascii() {
-            let is_utf8 = str::from_utf8(&bytes).is_ok();
-            self.encoding = Some(if is_utf8 { Encoding::Utf8 } else { Encoding::Windows1252 });
-        }
-        if self.encoding == Some(Encoding::Windows1252) {
-            return Ok(WINDOWS_1252.decode_without_bom_handling(&bytes).0.into_owned());
-        }
-        String::from_utf8(bytes).map_err(|_| damaged(self.line, "UTF-8"))
     }
 }
 
 impl<R> fmt::Debug for Lines<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lines").field("line", &self.line).finish_non_exhaustive()
+        f.debug_struct("Lines").field("segments", &self.segments).finish_non_exhaustive()
+    }
+}
+
+/// The lines of a [`Segment`] that are not blank.
+#[derive(Debug)]
+pub struct SegmentLines {
+    place: Place,
+    text: String,
+    lines: Vec<(u64, Range<usize>)>,
+    damage: Vec<usize>,
+}
+
+impl Segment {
+    /// Splits it at LF, CRLF and CR.
+    pub fn into_lines(self) -> SegmentLines {
+        let (place, (text, damage)) = (self.place.clone(), decode(self.bytes, self.place.encoding));
+        let (bytes, mut lines) = (text.as_bytes(), Vec::new());
+        let (mut number, mut start) = (place.line, 0);
+        for end in memchr2_iter(b'\n', b'\r', bytes).chain([bytes.len()]) {
+            let is_second_half = end == start && end > 0 && bytes[end - 1..].starts_with(b"\r\n");
+            if !bytes[start..end].trim_ascii().is_empty() || place.omitted_to.is_some() {
+                lines.push((number, start..end));
+            }
+            (number, start) = (number + u64::from(!is_second_half), end + 1);
+        }
+        SegmentLines { place, text, lines, damage }
+    }
+}
+
+impl SegmentLines {
+    /// How many there are, including those that cannot be read.
+    pub fn count(&self) -> usize {
+        self.lines.len()
+    }
+
+    /// The number of a line and its text, or an error if it is too long or damaged; none after the last.
+    pub fn get(&self, index: usize) -> Option<Result<(u64, &str), TableError>> {
+        let (number, range) = self.lines.get(index)?.clone();
+        let next_damage = self.damage.get(self.damage.partition_point(|at| *at < range.start));
+        Some(match next_damage {
+            _ if range.len() > self.place.row_bytes_max || self.place.omitted_to.is_some() => {
+                Err(too_long(number..number, self.place.row_bytes_max))
+            }
+            Some(at) if *at < range.end => Err(damaged(number, "UTF-8")),
+            _ => Ok((number, &self.text[range])),
+        })
+    }
+
+    /// The lines with these indexes, as [`get`](Self::get) returns them.
+    pub fn range(
+        &self,
+        indexes: Range<usize>,
+    ) -> impl Iterator<Item = Result<(u64, &str), TableError>> {
+        indexes.map_while(|index| self.get(index))
+    }
+
+    /// The memory that they take.
+    pub fn memory_bytes(&self) -> usize {
+        self.text.capacity() + size_of_val(&self.lines[..])
     }
 }

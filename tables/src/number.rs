@@ -10,6 +10,8 @@ pub(crate) enum Decimals {
     Unknown,
     Point,
     Comma,
+    /// Only another column has commas, so `1.250` can still mean two things.
+    LikelyComma,
     /// Some have a point, some a comma.
     Mixed,
 }
@@ -77,7 +79,7 @@ fn moved<'a>(fraction: &'a str, exponent: &'a str) -> (&'a str, &'a str, &'a str
     }
 }
 
-/// What a number says about all numbers of its table.
+/// What a number says about the other numbers of its column.
 pub(crate) fn evidence(text: &str) -> Decimals {
     let digits = text.trim().trim_start_matches(SIGNS);
     let Some(at) = digits.rfind(['.', ',']) else { return Decimals::Unknown };
@@ -94,7 +96,7 @@ fn halves(digits: &str, decimals: Decimals) -> Result<(&str, &str), NoNumber> {
     let last = match decimals {
         Decimals::Point => digits.find('.'),
         Decimals::Comma => digits.find(','),
-        Decimals::Unknown | Decimals::Mixed => {
+        Decimals::Unknown | Decimals::LikelyComma | Decimals::Mixed => {
             digits.rfind(['.', ',']).filter(|at| !repeats(digits, *at))
         }
     };
@@ -102,6 +104,7 @@ fn halves(digits: &str, decimals: Decimals) -> Result<(&str, &str), NoNumber> {
     let halves = (&digits[..at], &digits[at + 1..]);
     let doubtful = match decimals {
         Decimals::Unknown => digits.as_bytes()[at] == b',',
+        Decimals::LikelyComma => digits.as_bytes()[at] == b'.',
         Decimals::Mixed => true,
         Decimals::Point | Decimals::Comma => false,
     };

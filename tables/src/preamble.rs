@@ -31,7 +31,7 @@ fn follows_preamble(rows: &[NumberedRow], at: usize) -> bool {
     (is_wider && (is_set_off || has_types)) || (at == 1 && is_set_off && has_types)
 }
 
-fn follows_empty_line(rows: &[NumberedRow], at: usize) -> bool {
+pub(crate) fn follows_empty_line(rows: &[NumberedRow], at: usize) -> bool {
     let (before, cells) = &rows[at - 1];
     let breaks = cells.as_slice().matches('\n').count() as u64;
     rows.get(at).is_some_and(|(line, _)| *line > before + breaks + 1)
@@ -59,7 +59,7 @@ pub(crate) fn may_be_column_of_sentences(rows: &[NumberedRow]) -> bool {
         && !names_values(&rows[1].1, &below)
 }
 
-fn starts_with_one_name(rows: &[NumberedRow]) -> bool {
+pub(crate) fn starts_with_one_name(rows: &[NumberedRow]) -> bool {
     matches!(rows, [(_, first), _, ..] if first.len() == 1 && !is_value(&first[0]))
         && !follows_empty_line(rows, 1)
 }

@@ -1,124 +1,262 @@
-//! Splits text into rows, with the line in which each starts.
+//! Splits a segment into rows and cells, with the line in which each row starts.
 
-use std::io::{self, Read};
+use std::ops::Range;
 
-use csv::{ByteRecord, ErrorKind, ReaderBuilder, StringRecord, Terminator};
-use encoding_rs::WINDOWS_1252;
+use csv::StringRecord;
 
-use crate::encoding::Encoding;
+use crate::charset::{damaged, decode};
 use crate::error::{TableError, quoted};
-use crate::limits::ROW_BYTES_MAX;
+use crate::marks::{Marks, line_breaks};
+use crate::options::Quote;
+use crate::segments::{Segment, unclosed};
 
-/// Follows the last line. If it does not come back as a row of its own, it is inside a quotation.
-const END: &[u8] = b"\n\x04";
-
-/// The rows of a text that have some text in them, one at a time.
-pub(crate) struct Records<R> {
-    reader: csv::Reader<Lines<R>>,
-    /// None as long as all is ASCII.
-    encoding: Option<Encoding>,
-    ended: bool,
+/// How cells are delimited.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Dialect {
+    pub(crate) separator: u8,
+    pub(crate) quote: Quote,
+    /// Text after a closing quote joins its cell, and all line breaks become LF.
+    pub(crate) is_lenient: bool,
 }
 
-impl<R: Read> Records<R> {
-    pub(crate) fn new(text: R, separator: u8, encoding: Option<Encoding>) -> Self {
-        let lines = Lines { text, end: END, returned: false, left: 0, ended: false };
-        let reader = ReaderBuilder::new()
-            .delimiter(separator)
-            .terminator(Terminator::Any(b'\n'))
-            .has_headers(false)
-            .flexible(true)
-            .from_reader(lines);
-        Self { reader, encoding, ended: false }
-    }
+/// The rows of a segment that have some text in them.
+#[derive(Debug, Default)]
+pub(crate) struct Records {
+    /// The segment, followed by the cells that differ from their place in it.
+    text: String,
+    cells: Vec<Range<u32>>,
+    pub(crate) rows: Vec<Record>,
+    /// The rows that cannot be read, by their index.
+    pub(crate) flaws: Vec<(usize, TableError)>,
+    /// The rows that had nothing but separators.
+    pub(crate) empty_rows: u64,
+    /// Why nobody can tell where the next row starts.
+    pub(crate) failure: Option<TableError>,
+}
 
-    /// UTF-8 as long as nothing speaks against it.
-    pub(crate) fn encoding(&self) -> Encoding {
-        self.encoding.unwrap_or(Encoding::Utf8)
-    }
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Record {
+    pub(crate) line: u64,
+    first_cell: u32,
+    pub(crate) width: u32,
+}
 
-    /// Reads the next row into `cells` and returns its line, from 1; none at the end.
-    pub(crate) fn next(&mut self, cells: &mut StringRecord) -> Result<Option<u64>, TableError> {
-        let mut row = std::mem::take(cells).into_byte_record();
-        while !self.ended {
-            let line = self.read(&mut row)?;
-            if self.ended {
-                break;
-            }
-            if !row.iter().all(|cell| cell.trim_ascii().is_empty()) {
-                *cells = self.decoded(row, line)?;
-                return Ok(Some(line));
-            }
+impl Records {
+    pub(crate) fn of(segment: Segment, dialect: Dialect) -> Self {
+        let Segment { place, bytes } = segment;
+        if let Some(flaw) = place.omission() {
+            let row = Record { line: place.line, first_cell: 0, width: 0 };
+            return Self { rows: vec![row], flaws: vec![(0, flaw)], ..Self::default() };
         }
-        Ok(None)
-    }
-
-    fn read(&mut self, row: &mut ByteRecord) -> Result<u64, TableError> {
-        self.reader.get_mut().left = ROW_BYTES_MAX;
-        let more = self.reader.read_byte_record(row).map_err(|cause| self.fault(cause, row))?;
-        let breaks = row.as_slice().iter().filter(|byte| **byte == b'\n').count() as u64;
-        // Only the last row ends without a line end, which would be counted.
-        let last = self.reader.get_ref().ended;
-        let line = self.reader.position().line() - breaks - u64::from(!last);
-        if !more {
-            let cause = io::Error::other("an error above ended the table");
-            return Err(TableError::Unreadable(cause));
-        }
-        self.ended = last && row.as_slice() == &END[1..];
-        if last && !self.ended {
-            let found = "a quotation that never ends".to_owned();
-            return Err(TableError::at(line, "a closing `\"` for each opening one", found));
-        }
-        Ok(line)
-    }
-
-    fn fault(&self, cause: csv::Error, row: &ByteRecord) -> TableError {
-        let line = row.position().map_or(1, csv::Position::line);
-        let ErrorKind::Io(cause) = cause.into_kind() else {
-            return TableError::at(line, "a row of a table", "something else");
+        let (mut text, damage) = decode(bytes, place.encoding);
+        let mut splitter = Splitter {
+            source: &text,
+            marks: Marks::new(text.as_bytes(), dialect.separator, dialect.quote.byte()),
+            dialect,
+            damage: &damage,
+            line: place.line,
+            has_text_after_quote: false,
+            found: Self { cells: Vec::with_capacity(text.len() / 6), ..Self::default() },
         };
-        match cause.kind() {
-            io::ErrorKind::FileTooLarge if self.reader.get_ref().left == 0 => {
-                let mib = ROW_BYTES_MAX >> 20;
-                let expected =
-                    format!("a row of at most {mib} MiB, with a closing `\"` for each opening one");
-                TableError::at(line, expected, "a longer one")
-            }
-            io::ErrorKind::InvalidData => damaged(self.reader.position().line(), "UTF-16"),
-            _ => TableError::Unreadable(cause),
-        }
+        let failure = splitter.split().err();
+        let found = splitter.found;
+        text.push_str(&found.text);
+        Self { text, failure, ..found }
     }
 
-    /// The first row that is not ASCII decides between UTF-8 and Windows-1252.
-    fn decoded(&mut self, row: ByteRecord, line: u64) -> Result<StringRecord, TableError> {
-        if self.encoding == Some(Encoding::Windows1252) {
-            return Ok(from_windows_1252(&row));
-        }
-        let ascii = row.as_slice().is_ascii();
-        match StringRecord::from_byte_record(row) {
-            Ok(cells) if ascii => Ok(cells),
-            Ok(cells) => {
-                self.encoding.get_or_insert(Encoding::Utf8);
-                Ok(cells)
-            }
-            Err(cause) if self.encoding.is_none() => {
-                self.encoding = Some(Encoding::Windows1252);
-                Ok(from_windows_1252(&cause.into_byte_record()))
-            }
-            Err(_) => Err(damaged(line, "UTF-8")),
-        }
+    #[inline]
+    pub(crate) fn cell(&self, row: Record, at: usize) -> &str {
+        let Range { start, end } = self.cells[row.first_cell as usize + at];
+        &self.text[start as usize..end as usize]
+    }
+
+    /// The cells at one place of some rows.
+    #[inline]
+    pub(crate) fn column<'a>(
+        &'a self,
+        rows: &'a [Record],
+        at: usize,
+    ) -> impl ExactSizeIterator<Item = (u64, &'a str)> + Clone {
+        let (text, cells) = (self.text.as_str(), &self.cells[at.min(self.cells.len())..]);
+        rows.iter().map(move |row| {
+            let Range { start, end } = cells[row.first_cell as usize];
+            (row.line, &text[start as usize..end as usize])
+        })
+    }
+
+    pub(crate) fn copy(&self, row: Record) -> StringRecord {
+        (0..row.width as usize).map(|at| self.cell(row, at)).collect()
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.text.capacity() + size_of_val(&self.cells[..]) + size_of_val(&self.rows[..])
     }
 }
 
-/// The error for text that is not in the encoding that the file began with.
-pub(crate) fn damaged(line: u64, encoding: &str) -> TableError {
-    let expected = format!("{encoding}, as at the start; save the table as UTF-8 again");
-    TableError::at(line, expected, "bytes that are none")
+struct Splitter<'a> {
+    source: &'a str,
+    marks: Marks<'a>,
+    dialect: Dialect,
+    /// The positions of damaged bytes in the rows that are still to come.
+    damage: &'a [usize],
+    line: u64,
+    has_text_after_quote: bool,
+    found: Records,
 }
 
-/// Every byte is a character there.
-fn from_windows_1252(row: &ByteRecord) -> StringRecord {
-    row.iter().map(|cell| WINDOWS_1252.decode_without_bom_handling(cell).0).collect()
+impl Splitter<'_> {
+    fn split(&mut self) -> Result<(), TableError> {
+        let (bytes, mut start) = (self.source.as_bytes(), 0);
+        while start < bytes.len() {
+            let (line, first_cell) = (self.line, self.found.cells.len() as u32);
+            let end = self.split_row(start).ok_or_else(|| unclosed(line))?;
+            let width = self.found.cells.len() as u32 - first_cell;
+            self.keep(Record { line, first_cell, width }, start..end)?;
+            start = end + 1;
+            if bytes[end..].starts_with(b"\r\n") {
+                self.marks.next();
+                start += 1;
+            }
+            self.line += 1;
+        }
+        Ok(())
+    }
+
+    /// Returns the position of the line end; none inside of a quotation that is not closed.
+    #[inline]
+    fn split_row(&mut self, mut start: usize) -> Option<usize> {
+        let (bytes, quote) = (self.source.as_bytes(), self.dialect.quote.byte());
+        loop {
+            let mut end = self.marks.next().unwrap_or(bytes.len());
+            let mut mark = bytes.get(end).copied();
+            if mark != quote || mark.is_none() {
+                self.found.cells.push(start as u32..end as u32);
+            } else {
+                end =
+                    if end == start { self.split_quoted(start)? } else { self.split_plain(start) };
+                mark = bytes.get(end).copied();
+            }
+            if mark != Some(self.dialect.separator) {
+                return Some(end);
+            }
+            start = end + 1;
+        }
+    }
+
+    /// Adds a cell in which quotes are ordinary characters, and returns its end.
+    fn split_plain(&mut self, start: usize) -> usize {
+        let end = self.cell_end();
+        self.found.cells.push(start as u32..end as u32);
+        end
+    }
+
+    fn cell_end(&mut self) -> usize {
+        let (bytes, quote) = (self.source.as_bytes(), self.dialect.quote.byte());
+        self.marks.find(|at| Some(bytes[*at]) != quote).unwrap_or(bytes.len())
+    }
+
+    /// Adds the cell whose opening quote is at `start`, and returns its end.
+    fn split_quoted(&mut self, start: usize) -> Option<usize> {
+        let bytes = self.source.as_bytes();
+        let (quote, mut is_changed, mut has_breaks) = (bytes[start], false, false);
+        let close = loop {
+            let at = self.marks.next()?;
+            if bytes[at] != quote {
+                has_breaks |= bytes[at] != self.dialect.separator;
+            } else if bytes.get(at + 1) == Some(&quote) {
+                self.marks.next();
+                is_changed = true;
+            } else {
+                break at;
+            }
+        };
+        let end = self.cell_end();
+        let (inner, rest) = (&self.source[start + 1..close], &self.source[close + 1..end]);
+        if has_breaks {
+            self.line += line_breaks(inner.as_bytes());
+        }
+        let unifies = has_breaks && self.dialect.is_lenient;
+        if !(is_changed || unifies) && rest.is_empty() {
+            self.found.cells.push(start as u32 + 1..close as u32);
+            return Some(end);
+        }
+        self.has_text_after_quote |= !self.dialect.is_lenient && !rest.trim_ascii().is_empty();
+        let single = char::from(quote).to_string();
+        let mut cell = inner.replace(&single.repeat(2), &single);
+        if unifies {
+            cell = cell.replace("\r\n", "\n").replace('\r', "\n");
+        }
+        let from = self.source.len() + self.found.text.len();
+        self.found.text.extend([&cell, rest]);
+        self.found.cells.push(from as u32..(from + cell.len() + rest.len()) as u32);
+        Some(end)
+    }
+
+    /// Keeps the row that has these bytes of the segment, unless it is empty.
+    #[inline]
+    fn keep(&mut self, row: Record, range: Range<usize>) -> Result<(), TableError> {
+        let starts_with_text =
+            self.source.as_bytes().get(range.start).is_some_and(u8::is_ascii_alphanumeric);
+        let is_usual =
+            !self.has_text_after_quote && self.damage.is_empty() && row.line == self.line;
+        if (starts_with_text && is_usual) || self.inspect(row, range)? {
+            self.found.rows.push(row);
+        }
+        Ok(())
+    }
+
+    /// Notes what is wrong with a row, and returns whether it counts.
+    fn inspect(&mut self, row: Record, range: Range<usize>) -> Result<bool, TableError> {
+        let (raw, Dialect { separator, quote, is_lenient }) =
+            (&self.source[range.clone()], self.dialect);
+        let has_lines = self.line > row.line;
+        let damaged_bytes = self.damage.partition_point(|at| *at < range.end);
+        self.damage = &self.damage[damaged_bytes..];
+        if has_lines
+            && !is_lenient
+            && (separator, quote) == (b'\t', Quote::Usual)
+            && is_rows(raw, row.width)
+        {
+            let expected = "no whole rows inside of quotes; set `quote` to none if quotes are just \
+                            text, or else to `\"`";
+            return Err(TableError::at(row.line, expected, quoted(raw)));
+        }
+        let index = self.found.rows.len();
+        if std::mem::take(&mut self.has_text_after_quote) {
+            let expected = "the end of the cell after a closing quote; double the quotes inside of a \
+                            cell, or set `quote` to none if quotes are just text";
+            let flaw = TableError::at(row.line, expected, quoted(raw));
+            if has_lines {
+                return Err(flaw);
+            }
+            self.found.flaws.push((index, flaw));
+        } else if damaged_bytes > 0 {
+            self.found.flaws.push((index, damaged(row.line, "UTF-8")));
+        } else if self.is_blank(row) {
+            // This is how programs write an empty cell in a table of one column.
+            let is_explicit = row.width == 1 && !raw.trim_ascii().is_empty() && !is_lenient;
+            self.found.empty_rows += u64::from(row.width > 1);
+            return Ok(is_explicit);
+        }
+        Ok(true)
+    }
+
+    fn is_blank(&self, row: Record) -> bool {
+        self.found.cells[row.first_cell as usize..].iter().all(|cell| {
+            let (start, end) = (cell.start as usize, cell.end as usize);
+            let text = match start.checked_sub(self.source.len()) {
+                Some(start) => &self.found.text[start..end - self.source.len()],
+                None => &self.source[start..end],
+            };
+            text.trim_ascii().is_empty()
+        })
+    }
+}
+
+/// Whether each line of a row has as many cells as the whole row, as if it was one of its own.
+fn is_rows(text: &str, width: u32) -> bool {
+    let lines = text.split(['\n', '\r']).filter(|line| !line.is_empty());
+    width > 1 && lines.map(|line| line.split('\t').count()).all(|cells| cells == width as usize)
 }
 
 /// The cells of a row without the empty ones at its end.
@@ -130,58 +268,4 @@ pub(crate) fn filled(row: &StringRecord) -> usize {
 pub(crate) fn shown(cells: &StringRecord, separator: u8) -> String {
     let separator = char::from(separator).to_string();
     quoted(&cells.iter().collect::<Vec<_>>().join(&separator))
-}
-
-/// A text in which every line ends with `\n`, and no more of it for one row than it may have.
-struct Lines<R> {
-    text: R,
-    /// What is still to follow the text.
-    end: &'static [u8],
-    /// Whether the last byte was `\r`.
-    returned: bool,
-    left: usize,
-    ended: bool,
-}
-
-impl<R: Read> Read for Lines<R> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if self.left == 0 {
-            return Err(io::ErrorKind::FileTooLarge.into());
-        }
-        let most = into.len().min(self.left);
-        let kept = loop {
-            match self.text.read(&mut into[..most]) {
-                Ok(0) => break self.end.read(&mut into[..most])?,
-                Ok(read) => match self.unify(&mut into[..read]) {
-                    0 => {}
-                    kept => break kept,
-                },
-                Err(cause) if cause.kind() == io::ErrorKind::Interrupted => {}
-                Err(cause) => return Err(cause),
-            }
-        };
-        self.left -= kept;
-        self.ended = kept == 0;
-        Ok(kept)
-    }
-}
-
-impl<R> Lines<R> {
-    /// Turns `\r\n` and `\r` into `\n`, and returns how many bytes are left.
-    fn unify(&mut self, bytes: &mut [u8]) -> usize {
-        if !self.returned && !bytes.contains(&b'\r') {
-            return bytes.len();
-        }
-        let mut kept = 0;
-        for at in 0..bytes.len() {
-            let byte = bytes[at];
-            let second = self.returned && byte == b'\n';
-            self.returned = byte == b'\r';
-            if !second {
-                bytes[kept] = if self.returned { b'\n' } else { byte };
-                kept += 1;
-            }
-        }
-        kept
-    }
 }

@@ -1,28 +1,30 @@
-//! A table and its rows.
+//! A table that is read row by row.
 
 use std::fmt;
-use std::io::{Chain, Cursor, Read};
+use std::io::Read;
+use std::sync::Arc;
 
-use csv::StringRecord;
-
-use crate::cell::Cell;
 use crate::column::Column;
 use crate::detect::Shape;
-use crate::encoding::Text;
 use crate::error::TableError;
+use crate::grid::{Grid, Notation, Row};
 use crate::layout::Layout;
-use crate::limits::HEAD_BYTES_MAX;
-use crate::records::{Records, damaged, filled, shown};
+use crate::limits::{HEAD_BYTES_MAX, ROW_BYTES_MAX};
+use crate::marks::line_breaks;
+use crate::options::Options;
+use crate::segments::{Segments, ended_by_error};
+
+/// The start of a table with long rows is extended until it has so many lines.
+const HEAD_LINES_MIN: u64 = 4;
 
 /// A table that is read row by row.
 pub struct Table<R> {
-    records: Records<Chain<Cursor<Vec<u8>>, Text<R>>>,
-    /// The last row.
-    cells: StringRecord,
-    shape: Shape,
-    /// Cells that a row must have, and the most that may have text.
-    width: usize,
-    wanted: Vec<String>,
+    segments: Segments<R>,
+    notation: Notation,
+    /// The current segment, and the index of its next row.
+    grid: Option<Grid>,
+    next: usize,
+    has_failed: bool,
 }
 
 impl<R: Read> Table<R> {
@@ -52,33 +54,50 @@ impl<R: Read> Table<R> {
     /// # Ok::<(), mobula_tables::TableError>(())
     /// ```
     pub fn open(bytes: R, wanted: &[Column]) -> Result<Self, TableError> {
-        let (mut text, encoding) = Text::open(bytes)?;
-        let mut head = Vec::new();
-        let read = text.by_ref().take(HEAD_BYTES_MAX as u64).read_to_end(&mut head);
-        read.map_err(|cause| match cause.kind() {
-            std::io::ErrorKind::InvalidData => damaged(lines(&head), "UTF-16"),
-            _ => TableError::Unreadable(cause),
-        })?;
-        let shape = Shape::of(&head, encoding, wanted)?;
-        let mut records = Records::new(Cursor::new(head).chain(text), shape.separator, encoding);
-        let mut cells = StringRecord::new();
-        for _ in 0..shape.skipped {
-            records.next(&mut cells)?;
-        }
-        let width = shape.places.len();
-        let wanted = wanted.iter().map(|column| column.name().to_owned()).collect();
-        Ok(Self { records, cells, shape, width, wanted })
+        Self::with_options(bytes, wanted, &Options::default())
+    }
+
+    /// Like [`open`](Self::open), but detects only what the [`Options`] leave open.
+    ///
+    /// # Errors
+    ///
+    /// Those of `open`. The error for a doubt names the option that settles it.
+    pub fn with_options(
+        bytes: R,
+        wanted: &[Column],
+        options: &Options,
+    ) -> Result<Self, TableError> {
+        let mut segments = Segments::of_lines(bytes, ROW_BYTES_MAX, options)?;
+        let mut length = HEAD_BYTES_MAX;
+        let head = loop {
+            let head = segments.peek(length)?;
+            let is_enough = head.bytes.len() < length || line_breaks(&head.bytes) >= HEAD_LINES_MIN;
+            if is_enough || options.first_rules || length >= ROW_BYTES_MAX {
+                break head;
+            }
+            length *= 2;
+        };
+        let shape = Shape::of(&head, head.bytes.len() == length, wanted, options)?;
+        segments.quoting = options.quote.byte().map(|quote| (shape.dialect.separator, quote));
+        Ok(Self {
+            segments,
+            notation: Notation(Arc::new(shape)),
+            grid: None,
+            next: 0,
+            has_failed: false,
+        })
     }
 
     /// What was found out about the table up to now.
     pub fn layout(&self) -> Layout {
+        let shape = &self.notation.0;
         Layout {
-            separator: char::from(self.shape.separator),
-            encoding: self.records.encoding(),
-            header_line: self.shape.header_line,
-            columns: self.shape.names.clone(),
-            wanted: self.wanted.clone(),
-            hints: self.shape.hints,
+            separator: char::from(shape.dialect.separator),
+            encoding: self.segments.charset.encoding(),
+            header_line: shape.header_line,
+            columns: shape.columns.iter().map(|column| column.name.clone()).collect(),
+            wanted: shape.wanted.clone(),
+            hints: shape.hints,
         }
     }
 
@@ -88,60 +107,30 @@ impl<R: Read> Table<R> {
     ///
     /// [`TableError`] if the row has not as many cells as the header, or cannot be read.
     pub fn next_row(&mut self) -> Result<Option<Row<'_>>, TableError> {
-        let Some(line) = self.records.next(&mut self.cells)? else { return Ok(None) };
-        if self.cells.len() < self.width || filled(&self.cells) > self.width {
-            let expected = format!(
-                "{} cells, as in the first row; put a cell in quotes if it contains the separator `{}`",
-                self.width,
-                char::from(self.shape.separator).escape_debug(),
-            );
-            return Err(TableError::at(line, expected, shown(&self.cells, self.shape.separator)));
+        while self.grid.as_ref().is_none_or(|grid| self.next == grid.count()) {
+            if self.has_failed {
+                return Err(ended_by_error());
+            }
+            if let Some(failure) = self.grid.as_mut().and_then(Grid::take_failure) {
+                self.has_failed = true;
+                return Err(failure);
+            }
+            let Some(segment) = self.segments.next_segment()? else { return Ok(None) };
+            (self.grid, self.next) = (Some(self.notation.split(segment)), 0);
         }
-        Ok(Some(Row { cells: &self.cells, shape: &self.shape, line }))
+        self.next += 1;
+        self.grid.as_ref().map(|grid| grid.row(self.next - 1)).transpose()
+    }
+
+    /// Gives up reading row by row, so that the segments can be split on several threads. Call it before
+    /// [`next_row`](Self::next_row).
+    pub fn into_segments(self) -> (Notation, Segments<R>) {
+        (self.notation, self.segments)
     }
 }
 
 impl<R: Read> fmt::Debug for Table<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Table({})", self.layout())
-    }
-}
-
-fn lines(text: &[u8]) -> u64 {
-    1 + text.iter().filter(|byte| **byte == b'\n').count() as u64
-}
-
-/// A row of a table, with a cell for each column.
-#[derive(Clone, Copy, Debug)]
-pub struct Row<'a> {
-    cells: &'a StringRecord,
-    shape: &'a Shape,
-    line: u64,
-}
-
-impl<'a> Row<'a> {
-    /// Where the row starts in the file, from 1.
-    pub fn line(&self) -> u64 {
-        self.line
-    }
-
-    /// The cell of a column: first the wanted ones, then the others, as in [`Layout::columns`].
-    ///
-    /// # Panics
-    ///
-    /// If the table has no column `at`. It has the wanted ones, whatever the file says.
-    pub fn cell(&self, at: usize) -> Cell<'a> {
-        Cell {
-            raw: &self.cells[self.shape.places[at]],
-            line: self.line,
-            column: &self.shape.names[at],
-            hints: self.shape.hints,
-        }
-    }
-
-    /// All cells, in the order of [`Layout::columns`].
-    pub fn cells(&self) -> impl Iterator<Item = Cell<'a>> {
-        let row = *self;
-        (0..row.shape.places.len()).map(move |at| row.cell(at))
     }
 }

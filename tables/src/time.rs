@@ -12,6 +12,7 @@ const A_TIME: &str =
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Time {
     unix_s: f64,
+    exact: (i64, u32),
     zone: Zone,
 }
 
@@ -25,6 +26,12 @@ impl Time {
     /// Seconds since the start of 1970 in UTC, with their fraction.
     pub fn unix_s(self) -> f64 {
         self.unix_s
+    }
+
+    /// Whole seconds since the start of 1970 in UTC, and the nanoseconds after them. A float would round
+    /// these.
+    pub fn exact(self) -> (i64, u32) {
+        self.exact
     }
 
     /// Whether the cell names no time zone, so that UTC is assumed.
@@ -87,7 +94,11 @@ fn from_seconds(seconds: &str, text: &str) -> Result<Time, String> {
     }
     match compact_date(text) {
         Some(date) => Err(either(&date, &format!("{text}.0"))),
-        None => Ok(Time { unix_s, zone: Zone::Stated }),
+        None => {
+            let micros = (unix_s * 1e6).round() as i64;
+            let exact = (micros.div_euclid(1_000_000), micros.rem_euclid(1_000_000) as u32 * 1_000);
+            Ok(Time { unix_s, exact, zone: Zone::Stated })
+        }
     }
 }
 
@@ -106,13 +117,14 @@ fn from_date(text: &str, slashes: Slashes) -> Result<Time, String> {
     let (clock, offset_s) = zone(clock).ok_or(A_TIME)?;
     let (clock_s, fraction) = seconds(clock).ok_or(A_TIME)?;
     let unix_s = days * 86_400 + clock_s - offset_s.unwrap_or(0);
+    let exact = (unix_s, format!("{fraction:0<9.9}").parse().unwrap_or(0));
     // As one text, so that the same time is the same number, however it was written.
     let text = format!("{unix_s}.{fraction}0");
     let unix_s = match text.parse() {
         Ok(unix_s) if !text.starts_with('-') => unix_s,
         _ => unix_s as f64 + format!("0.{fraction}0").parse().unwrap_or(0.0),
     };
-    Ok(Time { unix_s, zone: offset_s.map_or(Zone::Assumed, |_| Zone::Stated) })
+    Ok(Time { unix_s, exact, zone: offset_s.map_or(Zone::Assumed, |_| Zone::Stated) })
 }
 
 /// Days from the start of 1970 to a date.

@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 
 use mobula_tables::limits::ROW_BYTES_MAX;
-use mobula_tables::{Column, Encoding, Table, TableError};
+use mobula_tables::{Column, Encoding, Options, Quote, Table, TableError};
 use proptest::prelude::*;
 
 const CLEAN: &str = "name,amount,date\nZoë,1250.5,2016-12-24\nBob,3,2016-12-25\n";
@@ -156,12 +156,12 @@ fn a_table_of_unknown_columns_has_those_of_its_header_or_numbers() {
 // TB-3
 #[test]
 fn a_quotation_without_an_end_is_not_read_into_memory() {
-    let rest = io::repeat(b'x').take(100 * ROW_BYTES_MAX as u64);
+    let rest = io::repeat(b'x').take(2 * ROW_BYTES_MAX as u64);
     let text = format!("{CLEAN}\"");
     let mut table = Table::open(text.as_bytes().chain(rest), &wanted()).unwrap();
     assert!(table.next_row().unwrap().is_some() && table.next_row().unwrap().is_some());
     let said = table.next_row().unwrap_err().to_string();
-    assert!(said.starts_with("line 4: expected a row of at most 1 MiB"), "{said}");
+    assert!(said.starts_with("line 4: expected a closing"), "{said}");
     assert!(table.next_row().is_err(), "the rest is not taken for the end");
 }
 
@@ -187,7 +187,9 @@ proptest! {
         line_end in prop_oneof![Just("\n"), Just("\r\n"), Just("\r")],
     ) {
         let text = written(&rows, separator, line_end);
-        let mut table = Table::open(text.as_bytes(), &wanted()).unwrap();
+        let mut options = Options::default();
+        options.quote = Quote::Stated(b'"');
+        let mut table = Table::with_options(text.as_bytes(), &wanted(), &options).unwrap();
         let mut found = Vec::new();
         while let Some(row) = table.next_row().unwrap() {
             found.push([0, 1, 2].map(|at| row.cell(at).text().to_owned()));

@@ -174,6 +174,7 @@ pub(crate) fn all() -> Vec<(&'static str, String)> {
         ("process::UNREAD_BYTES_MAX", bytes(process::UNREAD_BYTES_MAX)),
         ("tables::ROW_BYTES_MAX", bytes(tables::ROW_BYTES_MAX)),
         ("tables::HEAD_BYTES_MAX", bytes(tables::HEAD_BYTES_MAX)),
+        ("tables::SEGMENT_BYTES", bytes(tables::SEGMENT_BYTES)),
         ("tables::TIME_MAX_S", count(tables::TIME_MAX_S as usize)),
     ]
 }

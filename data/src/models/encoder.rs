@@ -11,6 +11,8 @@ use ort::session::Session;
 use ort::value::Tensor;
 use tokenizers::{Tokenizer, TruncationParams};
 
+use super::settings::{Pooling, Settings};
+
 /// The most tokens in one run of the model, which bounds its memory.
 const RUN_TOKENS_MAX: usize = 4_096;
 
@@ -18,6 +20,7 @@ const RUN_TOKENS_MAX: usize = 4_096;
 pub(super) struct Encoder {
     session: Session,
     tokenizer: Tokenizer,
+    pooling: Pooling,
     dimensions: usize,
 }
 
@@ -28,13 +31,13 @@ impl Encoder {
     pub(super) fn new(
         session: Session,
         tokenizer: &Path,
-        tokens_max: usize,
+        Settings { tokens_max, pooling }: Settings,
     ) -> Result<Self, Fault> {
         let unusable = |cause| Fault::new(format!("{}: {cause}", tokenizer.display()));
         let mut tokenizer = Tokenizer::from_file(tokenizer).map_err(unusable)?;
         let truncation = TruncationParams { max_length: tokens_max, ..TruncationParams::default() };
         tokenizer.with_padding(None).with_truncation(Some(truncation)).map_err(unusable)?;
-        let mut encoder = Self { session, tokenizer, dimensions: 0 };
+        let mut encoder = Self { session, tokenizer, pooling, dimensions: 0 };
         encoder.dimensions = encoder.run(&[(0, encoder.tokenize("a")?)])?.concat().len();
         Ok(encoder)
     }
@@ -89,7 +92,7 @@ impl Encoder {
         let texts = group.iter().zip(states.chunks_exact(width * dimensions));
         Ok(texts
             .map(|((_, tokens), states)| {
-                unit_mean(&states[..tokens.len() * dimensions], dimensions)
+                pool(&states[..tokens.len() * dimensions], dimensions, self.pooling)
             })
             .collect())
     }
@@ -119,11 +122,22 @@ fn input(name: &str, group: &[Tokens], width: usize) -> Result<Tensor<i64>, Faul
     Ok(Tensor::from_array(([group.len(), width], padded.collect::<Vec<_>>()))?)
 }
 
-fn unit_mean(states: &[f32], dimensions: usize) -> Vec<f32> {
-    let mut sums = vec![0.0; dimensions];
-    for state in states.chunks_exact(dimensions) {
-        sums.iter_mut().zip(state).for_each(|(sum, value)| *sum += value);
-    }
-    let length = sums.iter().map(|sum| sum * sum).sum::<f32>().sqrt().max(f32::MIN_POSITIVE);
-    sums.into_iter().map(|sum| sum / length).collect()
+fn pool(states: &[f32], dimensions: usize, pooling: Pooling) -> Vec<f32> {
+    let (tokens, zeros) = (states.chunks_exact(dimensions), vec![0.0; dimensions]);
+    let combine = |operation: fn(f32, f32) -> f32| {
+        tokens.clone().map(<[f32]>::to_vec).reduce(|mut all, token| {
+            all.iter_mut().zip(token).for_each(|(value, other)| *value = operation(*value, other));
+            all
+        })
+    };
+    let pooled = match pooling {
+        Pooling::Mean => combine(|sum, value| sum + value),
+        Pooling::Max => combine(f32::max),
+        Pooling::FirstToken => tokens.clone().next().map(<[f32]>::to_vec),
+        Pooling::LastToken => tokens.clone().next_back().map(<[f32]>::to_vec),
+    };
+    let values = pooled.unwrap_or(zeros);
+    let length =
+        values.iter().map(|value| value * value).sum::<f32>().sqrt().max(f32::MIN_POSITIVE);
+    values.into_iter().map(|value| value / length).collect()
 }

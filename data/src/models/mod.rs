@@ -3,20 +3,21 @@
 mod encoder;
 mod hub;
 mod runtime;
+mod settings;
 
-use arrow::array::RecordBatch;
-use arrow::datatypes::{Fields, Schema};
 use mobula_actors::{Actor, Context, Fault, Reply, Run, Spec, kind, protocol};
 use serde::{Deserialize, Serialize};
 
 use self::encoder::Encoder;
+pub use self::settings::Pooling;
+use self::settings::{Settings, TOKENS_DEFAULT};
 use crate::batch::Batch;
-use crate::output::MODEL_KEY;
+use crate::output::{CONFIGURED, MODEL_KEY};
 
 const COLUMN: &str = "embedding";
 
-/// An actor that adds the column `embedding` to a batch: for each text, the mean of a transformer's
-/// token vectors, scaled to length 1. A null text has a null embedding.
+/// An actor that adds the column `embedding` to a batch: for each text, a transformer's token vectors,
+/// pooled as the files of its model say, and scaled to length 1. A null text has a null embedding.
 ///
 /// It loads the library of ONNX Runtime from `ORT_DYLIB_PATH`, from the package `onnxruntime` of
 /// `python3`, or from the system. It uses a GPU if that library supports CUDA, and otherwise one core.
@@ -45,14 +46,25 @@ protocol!(EmbedderMsg = "mobula.data.embedder/1");
 pub struct Model {
     name: String,
     column: String,
+    /// With 0, the files of the model decide.
     tokens_max: usize,
+    #[serde(default)]
+    pooling: Option<Pooling>,
+    #[serde(default)]
+    revision: Option<String>,
 }
 
 impl Model {
     /// A folder or a repository of the Hugging Face hub, with `tokenizer.json` and `onnx/model.onnx`.
     /// The owner of a repository is `Xenova` unless the name has one.
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), column: "text".into(), tokens_max: 256 }
+        Self {
+            name: name.into(),
+            column: "text".into(),
+            tokens_max: 0,
+            pooling: None,
+            revision: None,
+        }
     }
 
     /// Sets the column with the texts (default `text`).
@@ -60,9 +72,21 @@ impl Model {
         Self { column: column.into(), ..self }
     }
 
-    /// Sets the number of tokens after which a text is cut off (default 256, at least 8).
+    /// Sets the number of tokens after which a text is cut off (at least 8). The default is the one in
+    /// `sentence_bert_config.json`, or else 256.
     pub fn tokens_max(self, tokens_max: usize) -> Self {
         Self { tokens_max: tokens_max.max(8), ..self }
+    }
+
+    /// Sets how the vectors of the tokens are combined. The default is the one in `1_Pooling/config.json`, or
+    /// else the mean.
+    pub fn pooling(self, pooling: Pooling) -> Self {
+        Self { pooling: Some(pooling), ..self }
+    }
+
+    /// Sets the commit, tag or branch of the repository (default `main`, as it was at the first download).
+    pub fn revision(self, revision: impl Into<String>) -> Self {
+        Self { revision: Some(revision.into()), ..self }
     }
 }
 
@@ -80,13 +104,7 @@ impl Embedder {
 
     fn embed(&mut self, batch: &Batch) -> Result<Batch, Fault> {
         let batch = batch.with_column(COLUMN, self.encoder.encode(&batch.texts(&self.column)?)?)?;
-        let rows = batch.arrow()?;
-        let fields = rows.schema_ref().fields().iter().map(|field| match field.as_ref().clone() {
-            field if field.name() != COLUMN => field,
-            field => field.with_metadata([(MODEL_KEY, &self.version)]),
-        });
-        let schema = Schema::new(fields.collect::<Fields>());
-        Ok(RecordBatch::try_new(schema.into(), rows.columns().to_vec())?.into())
+        batch.with_metadata(COLUMN, MODEL_KEY, &self.version)
     }
 }
 
@@ -97,11 +115,24 @@ impl Actor for Embedder {
 
     async fn start(model: Model, context: &mut Context<Self>) -> Result<Self, Fault> {
         let environment = runtime::environment()?;
-        let files = hub::files(&model.name).await?;
+        let files = hub::files(&model.name, model.revision.as_deref()).await?;
         let session = runtime::session(&environment, &files.weights, context.device())?;
-        let Model { column, tokens_max, .. } = model;
-        let version = format!("{:.12} with {tokens_max} tokens of `{column}`", files.digest()?);
-        Ok(Self { encoder: Encoder::new(session, &files.tokenizer, tokens_max)?, column, version })
+        let Model { column, tokens_max, pooling, .. } = model;
+        let stated = ((tokens_max > 0).then_some(tokens_max), pooling);
+        let settings = Settings::read(&files.configuration, stated.0, stated.1)?;
+        let mut version =
+            format!("{:.12} with {} tokens of `{column}`", files.digest()?, settings.tokens_max);
+        if settings.pooling != Pooling::Mean {
+            version += &format!(", pooled by {:?}", settings.pooling);
+        }
+        let before = Settings {
+            tokens_max: stated.0.unwrap_or(TOKENS_DEFAULT),
+            pooling: stated.1.unwrap_or(Pooling::Mean),
+        };
+        if settings != before {
+            version += &format!(", {CONFIGURED}");
+        }
+        Ok(Self { encoder: Encoder::new(session, &files.tokenizer, settings)?, column, version })
     }
 
     async fn handle(&mut self, message: EmbedderMsg, _: &mut Context<Self>) -> Result<(), Fault> {

@@ -1,14 +1,23 @@
 //! The output folder, which is also the only record of a job's progress.
 //!
-//! - DW-1: a piece is done exactly if its file exists. The file appears atomically and is never
-//!   replaced, so nothing is lost or doubled, however many runs work on the piece.
+//! - DW-1: a piece is done exactly if its file exists. The file appears atomically, and no other run
+//!   of the piece replaces it, so nothing is lost or doubled, however many work on it.
 //! - DW-2: the bad rows of a piece are published before its file, whose footer names them. Other files
 //!   in `bad/` are left over from a crash, and are removed at the end.
-//! - DW-3: the parts of a finished job are all from one plan, which their footers name.
+//! - DW-3: each part of a finished job is from the plan of its round, which its footer names. A further
+//!   round adds new files or tries bad rows again.
+//! - DW-4: when all pieces are done, they get the same types and their final layout. That changes no row,
+//!   so any run may repeat it.
 
+mod export;
+mod files;
+mod layout;
 mod parquet;
 mod part;
+mod partitioned;
 mod plan;
+mod retry;
+mod text;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -18,20 +27,20 @@ use std::sync::Arc;
 
 use tempfile::NamedTempFile;
 
-pub(crate) use self::parquet::{ParquetWriter, storable};
-pub(crate) use self::part::{Part, Summary};
+pub(crate) use self::export::{check_rows, settle};
+pub(crate) use self::layout::{
+    BAD, Layout, PARQUET_EXTENSIONS, PLAN, QUERY_PREFIX, SUCCESS, is_marker,
+};
+use self::layout::{CLEARING, MIXED, PIECES, is_data, is_scratch, plan_name};
+pub(crate) use self::parquet::{ParquetWriter, decoded_bytes, storable, unordered};
+pub(crate) use self::part::{Part, Summary, common_schema};
+pub(crate) use self::partitioned::{NULL_PARTITION, PARTITIONS_KEY};
 #[cfg(feature = "models")]
-pub(crate) use self::plan::MODEL_KEY;
-pub(crate) use self::plan::{Identity, Plan};
+pub(crate) use self::plan::CONFIGURED;
+pub(crate) use self::plan::{Identity, MODEL_KEY, Plan, Stamps};
+pub(crate) use self::retry::Retries;
 use crate::error::{DataError, Result};
-use crate::storage::{self, DRAFT_PREFIX, Entry, Storage};
-
-pub(crate) const PARQUET_EXTENSIONS: &[&str] = &["parquet", "pq"];
-pub(crate) const BAD: &str = "bad";
-pub(crate) const QUERY_PREFIX: &str = "_query-";
-pub(crate) const PLAN: &str = "_plan.json";
-pub(crate) const SUCCESS: &str = "_SUCCESS";
-const MIXED: &str = "_MIXED";
+use crate::storage::{self, Entry, OpenFile, Storage};
 
 pub(crate) struct Output {
     pub(crate) folder: PathBuf,
@@ -47,32 +56,56 @@ impl Output {
         }
     }
 
-    pub(crate) fn plan(&self) -> Result<Option<Plan>> {
-        let Some(file) = self.find(PLAN)? else { return Ok(None) };
+    pub(crate) fn plan(&self, round: usize) -> Result<Option<Plan>> {
+        let Some(file) = self.find(&plan_name(round))? else { return Ok(None) };
         let file = self.storage.open(&file).map_err(|cause| self.error(cause))?;
         match serde_json::from_reader::<_, Plan>(BufReader::new(file)) {
             Ok(plan) if plan.is_valid() => Ok(Some(plan)),
             Err(cause) if cause.is_io() => Err(self.error(cause)),
-            _ => Err(self.changed(format!("its {PLAN} is damaged or from a later version"))),
+            _ => Err(self
+                .changed(format!("its {} is damaged or from a later version", plan_name(round)))),
         }
     }
 
+    /// The plans of all rounds.
+    pub(crate) fn plans(&self) -> Result<Vec<Plan>> {
+        (0..).map_while(|round| self.plan(round).transpose()).collect()
+    }
+
     /// Stores the plan unless another run was first, and returns the one that counts.
-    pub(crate) fn agree_on(&self, proposed: &Plan) -> Result<Plan> {
-        let is_used = self.names()?.iter().any(|name| is_data(name));
-        if !is_used {
-            self.write(PLAN, &serde_json::to_vec(proposed).map_err(|cause| self.error(cause))?)?;
+    pub(crate) fn agree_on(&self, round: usize, proposed: &Plan) -> Result<Plan> {
+        if round > 0 {
+            self.remove(SUCCESS)?;
         }
+        if round > 0 || !self.names(2)?.iter().any(|name| is_data(name, &proposed.job.layout)) {
+            self.write(
+                &plan_name(round),
+                &serde_json::to_vec(proposed).map_err(|it| self.error(it))?,
+            )?;
+        }
+        let kind = if proposed.job.layout == Layout::Parquet { "Parquet" } else { "other" };
         let plan = self
-            .plan()?
-            .ok_or_else(|| self.changed(format!("it has Parquet files but no {PLAN}")))?;
+            .plan(round)?
+            .ok_or_else(|| self.changed(format!("it has {kind} files but no {PLAN}")))?;
         plan.check(proposed).map_err(|difference| self.changed(difference))?;
         Ok(plan)
     }
 
+    /// Forgets the last round, which must have no pieces.
+    pub(crate) fn withdraw(&self, round: usize) -> Result<()> {
+        self.remove(&plan_name(round))
+    }
+
     pub(crate) fn missing(&self, plan: &Plan) -> Result<BTreeSet<usize>> {
-        let names = self.names()?;
-        Ok((0..plan.pieces()).filter(|piece| !names.contains(&part::name(*piece))).collect())
+        let names = self.names(1)?;
+        Ok(plan
+            .pieces()
+            .filter(|piece| !names.contains(&plan.job.layout.piece_name(*piece)))
+            .collect())
+    }
+
+    pub(crate) fn has_parts(&self, plan: &Plan) -> Result<bool> {
+        Ok(self.missing(plan)?.len() < plan.pieces().len())
     }
 
     pub(crate) fn is_mixed(&self) -> Result<bool> {
@@ -83,46 +116,59 @@ impl Output {
         self.write(MIXED, &[])
     }
 
-    pub(crate) fn has_parts(&self) -> Result<bool> {
-        Ok(self.names()?.iter().any(|name| part::is_name(name)))
-    }
-
-    /// Removes the files of an earlier job, and no others. After a crash, what is left is still that job.
-    pub(crate) fn clear(&self) -> Result<()> {
-        let names = self.names()?;
-        let is_own = |name: &&String| names.contains(PLAN) && part::is_name(name);
-        if let Some(other) = names.iter().find(|name| is_data(name) && !is_own(name)) {
+    /// Removes the files of an earlier job, and no others, to make room for a layout.
+    pub(crate) fn clear(&self, next: &Layout) -> Result<()> {
+        let plans = self.plans().unwrap_or_default();
+        let layout = plans.first().map(|plan| plan.job.layout.clone()).unwrap_or_default();
+        let (written, names) = (files::written(self, &plans)?, self.names(usize::MAX)?);
+        let is_own = |name: &&String| {
+            (names.contains(PLAN) && layout.piece_of(name).is_some()) || written.contains(*name)
+        };
+        if let Some(other) = names.iter().find(|name| is_data(name, next) && !is_own(name)) {
             return Err(
                 self.error(format!("no job has written {other}, so it is not replaced; remove it"))
             );
         }
-        let parts = names.get(SUCCESS).into_iter().chain(names.iter().filter(is_own));
-        for name in parts.chain(names.get(MIXED)).chain(names.get(PLAN)) {
-            match self.storage.remove(&self.folder.join(name)) {
-                Err(cause) if cause.kind() != ErrorKind::NotFound => return Err(self.error(cause)),
-                _ => {}
-            }
+        if layout != Layout::Parquet {
+            // After a crash, the pieces would vouch for files that are gone.
+            self.write(CLEARING, &[])?;
         }
-        Ok(())
+        names.get(SUCCESS).map_or(Ok(()), |name| self.remove(name))?;
+        // The hidden pieces come last, because they list the files of some layouts.
+        let (hidden, visible): (Vec<_>, Vec<_>) =
+            names.iter().filter(is_own).partition(|it| it.starts_with(PIECES));
+        visible.into_iter().chain(hidden).try_for_each(|name| self.remove(name))?;
+        let rounds = (0..).take_while(|round| names.contains(&plan_name(*round))).count();
+        (1..rounds).rev().try_for_each(|round| self.withdraw(round))?;
+        let markers = [MIXED, CLEARING, PLAN].into_iter();
+        markers
+            .filter(|it| names.contains(*it) || layout != Layout::Parquet)
+            .try_for_each(|name| self.remove(name))
     }
 
-    /// Marks the job as finished, and removes what crashed runs have left.
-    pub(crate) fn finish(&self, parts: &[Summary]) -> Result<()> {
+    pub(crate) fn is_half_cleared(&self) -> Result<bool> {
+        Ok(self.find(CLEARING)?.is_some())
+    }
+
+    /// Marks the job as finished after so many rounds, unless another node has begun a further one. It also
+    /// removes what crashed runs have left, which is all but the files that are `named`.
+    pub(crate) fn finish(&self, rounds: usize, named: &BTreeSet<&String>) -> Result<()> {
+        let (names, has_grown) = (self.names(2)?, || Ok(self.find(&plan_name(rounds))?.is_some()));
+        if has_grown()? {
+            return Ok(());
+        }
         // Another node that is finishing too may remove the draft of the marker.
         if self.find(SUCCESS)?.is_none()
             && let Err(error) = self.write(SUCCESS, &[])
         {
             self.find(SUCCESS)?.ok_or(error)?;
         }
-        let named: BTreeSet<_> = parts.iter().filter_map(|part| part.bad_file.as_ref()).collect();
-        for name in self.names()? {
-            let is_scratch = [DRAFT_PREFIX, QUERY_PREFIX, part::BAD_PREFIX]
-                .iter()
-                .any(|it| name.starts_with(it));
-            if is_scratch && !named.contains(&name) {
-                // Another node may have removed it already.
-                let _ = self.storage.remove(&self.folder.join(name));
-            }
+        if has_grown()? {
+            return self.remove(SUCCESS);
+        }
+        for name in names.iter().filter(|name| is_scratch(name) && !named.contains(name)) {
+            // Without the right to delete, it stays.
+            let _ = self.remove(name);
         }
         Ok(())
     }
@@ -154,17 +200,30 @@ impl Output {
         self.publish(draft, name).map(drop)
     }
 
-    /// The paths of the files, relative to the folder.
-    fn names(&self) -> Result<BTreeSet<String>> {
-        let files = self.storage.list(&self.folder, 2).map_err(|cause| self.error(cause))?;
+    fn read(&self, name: &str) -> Result<OpenFile> {
+        let file =
+            self.find(name)?.ok_or_else(|| self.error(format!("{name} was removed from it")))?;
+        self.storage.open(&file).map_err(|cause| self.error(cause))
+    }
+
+    fn replace(&self, draft: NamedTempFile, name: &str) -> Result<()> {
+        self.storage.replace(draft, &self.folder.join(name)).map_err(|cause| self.error(cause))
+    }
+
+    fn remove(&self, name: &str) -> Result<()> {
+        match self.storage.remove(&self.folder.join(name)) {
+            Err(cause) if cause.kind() != ErrorKind::NotFound => Err(self.error(cause)),
+            _ => Ok(()),
+        }
+    }
+
+    /// The paths of the files up to some depth and of the hidden pieces, relative to the folder.
+    fn names(&self, depth: usize) -> Result<BTreeSet<String>> {
+        let list = |folder: &Path, depth| {
+            self.storage.list(folder, depth).map_err(|cause| self.error(cause))
+        };
+        let files = [list(&self.folder, depth)?, list(&self.folder.join(PIECES), 1)?].concat();
         let relative = files.iter().filter_map(|file| file.path.strip_prefix(&self.folder).ok());
         Ok(relative.map(|path| path.display().to_string()).collect())
     }
-}
-
-/// Whether a reader of the folder would take this file for a part of the dataset.
-fn is_data(name: &str) -> bool {
-    let extension = Path::new(name).extension().unwrap_or_default();
-    let is_parquet = PARQUET_EXTENSIONS.iter().any(|it| extension.eq_ignore_ascii_case(it));
-    name.starts_with("part-") || (is_parquet && !name.starts_with(['_', '.']))
 }

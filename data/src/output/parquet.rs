@@ -1,22 +1,28 @@
-//! Writes Parquet with a bounded buffer.
+//! Writes and reads back Parquet with a bounded buffer.
 
 use arrow::array::RecordBatch;
-use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Metadata, Schema, SchemaRef, TimeUnit};
+use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
 use parquet::basic::{Compression, ConvertedType, Encoding, Type};
-use parquet::errors::Result;
-use parquet::file::metadata::KeyValue;
+use parquet::errors::{ParquetError, Result};
+use parquet::file::metadata::{ColumnChunkMetaData, KeyValue, RowGroupMetaData};
 use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
+use parquet::file::reader::ChunkReader;
 use parquet::schema::types::ColumnDescPtr;
 use tempfile::NamedTempFile;
 
+use crate::annotations::Annotations;
 use crate::columns::map_leaves;
+use crate::limits::BATCH_ROWS_MAX;
 use crate::storage::evict;
+use crate::widening;
 
+const READ_BYTES: u64 = 2 << 20;
 const ROW_GROUP_BYTES_MAX: usize = 32 << 20;
-/// A column of measurements exceeds this soon, and is then written without a dictionary.
-const FLOAT_DICTIONARY_BYTES: usize = 128 << 10;
+/// A column of measurements or sentences exceeds this soon, and is then written without a dictionary.
+const DICTIONARY_BYTES: usize = 128 << 10;
 
 pub(crate) struct ParquetWriter {
     writer: ArrowWriter<NamedTempFile>,
@@ -36,9 +42,13 @@ impl ParquetWriter {
             .set_key_value_metadata(Some(metadata.collect()))
             .set_compression(Compression::SNAPPY)
             .set_dictionary_enabled(false);
-        let properties =
-            ArrowSchemaConverter::new().convert(schema)?.columns().iter().fold(defaults, tune);
-        let writer = ArrowWriter::try_new(file, schema.clone(), Some(properties.build()))?;
+        let annotations = Annotations::of(schema.metadata());
+        let stored = annotations.apply(ArrowSchemaConverter::new().convert(schema)?)?;
+        let options = ArrowWriterOptions::new()
+            .with_properties(stored.columns().iter().fold(defaults, tune).build())
+            .with_skip_arrow_metadata(annotations.are_complete)
+            .with_parquet_schema(stored);
+        let writer = ArrowWriter::try_new_with_options(file, schema.clone(), options)?;
         Ok(Self {
             writer,
             schema: schema.clone(),
@@ -47,19 +57,21 @@ impl ParquetWriter {
     }
 
     pub(crate) fn write(&mut self, rows: &RecordBatch) -> Result<()> {
-        let strict = CastOptions { safe: false, ..CastOptions::default() };
-        let columns = rows.columns().iter().zip(self.schema.fields());
-        let columns = columns.map(|(column, field)| match field.data_type() {
-            kind if kind == column.data_type() => Ok(column.clone()),
-            kind => cast_with_options(column, kind, &strict),
-        });
-        let columns = columns.collect::<Result<_, _>>()?;
-        self.writer.write(&RecordBatch::try_new(self.schema.clone(), columns)?)?;
+        self.writer
+            .write(&widening::convert(rows, &self.schema).map_err(ParquetError::General)?)?;
         if self.buffered_bytes() >= self.buffer_bytes {
-            self.writer.flush()?;
-            evict(self.writer.inner().as_file());
+            self.flush()?;
         }
         Ok(())
+    }
+
+    /// Ends the row group.
+    pub(super) fn flush(&mut self) -> Result<()> {
+        self.writer.flush().inspect(|()| evict(self.writer.inner().as_file()))
+    }
+
+    pub(super) fn schema(&self) -> &SchemaRef {
+        &self.schema
     }
 
     pub(crate) fn buffered_bytes(&self) -> usize {
@@ -72,6 +84,27 @@ impl ParquetWriter {
         }
         self.writer.into_inner()
     }
+}
+
+/// Reads a file that a job has written, in batches of a few MiB.
+pub(super) fn batches(
+    file: impl ChunkReader + 'static,
+) -> Result<impl Iterator<Item = Result<RecordBatch>>> {
+    let reader = ParquetRecordBatchReaderBuilder::try_new(file)?;
+    let groups = reader.metadata().row_groups().iter();
+    let row_bytes = groups.map(|group| decoded_bytes(group) / group.num_rows().max(1) as u64).max();
+    let rows = (READ_BYTES / row_bytes.unwrap_or(0).max(1)) as usize;
+    Ok(reader.with_batch_size(rows.clamp(1, BATCH_ROWS_MAX)).build()?.map(|rows| Ok(rows?)))
+}
+
+/// Encoded columns can be far smaller than their values in memory.
+pub(crate) fn decoded_bytes(group: &RowGroupMetaData) -> u64 {
+    let decoded = |column: &ColumnChunkMetaData| {
+        let texts = column.unencoded_byte_array_data_bytes().unwrap_or(0);
+        column.uncompressed_size().max(texts).max(column.num_values().saturating_mul(8)).max(0)
+            as u64
+    };
+    group.columns().iter().map(decoded).fold(0, u64::saturating_add)
 }
 
 /// Replaces the kinds of time that Parquet lacks, and that other programs would read as integers.
@@ -87,22 +120,32 @@ pub(crate) fn storable(schema: &Schema, metadata: Metadata) -> SchemaRef {
     Schema::new_with_metadata(fields, metadata).into()
 }
 
+/// The writer numbers categories as they appear, so it must not claim that this is their order.
+pub(crate) fn unordered(schema: &Schema) -> SchemaRef {
+    let fields =
+        schema.fields().iter().map(|field| field.as_ref().clone().with_dict_is_ordered(false));
+    Schema::new_with_metadata(fields.collect::<Vec<_>>(), schema.metadata().clone()).into()
+}
+
 /// By default the writer hashes every value into a dictionary, which is most of its time and pays only
 /// for text and for floats that repeat, such as prices. Media and vectors hardly compress, and nobody
 /// filters by their minimum.
 fn tune(properties: WriterPropertiesBuilder, column: &ColumnDescPtr) -> WriterPropertiesBuilder {
     let path = || column.path().clone();
+    let with_dictionary = |properties: WriterPropertiesBuilder| {
+        properties
+            .set_column_dictionary_enabled(path(), true)
+            .set_column_dictionary_page_size_limit(path(), DICTIONARY_BYTES)
+    };
     let is_opaque = match column.physical_type() {
         Type::BYTE_ARRAY if column.converted_type() == ConvertedType::UTF8 => {
-            return properties.set_column_dictionary_enabled(path(), true);
+            return with_dictionary(properties);
         }
         Type::INT32 | Type::INT64 => {
             return properties.set_column_encoding(path(), Encoding::DELTA_BINARY_PACKED);
         }
         Type::DOUBLE if column.max_rep_level() == 0 => {
-            return properties
-                .set_column_dictionary_enabled(path(), true)
-                .set_column_dictionary_page_size_limit(path(), FLOAT_DICTIONARY_BYTES);
+            return with_dictionary(properties);
         }
         Type::BYTE_ARRAY => true,
         Type::FLOAT => column.max_rep_level() > 0,

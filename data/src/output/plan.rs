@@ -3,17 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use arrow::datatypes::{Schema, SchemaRef};
+use arrow::datatypes::{DataType, Schema, SchemaRef};
 use serde::{Deserialize, Serialize};
 
+use super::Layout;
 use crate::rules::Rules;
 use crate::source::Outline;
 use crate::stage::StageSpec;
+use crate::storage::Entry;
 
 /// The metadata with which a column names the model that has computed it.
 pub(crate) const MODEL_KEY: &str = "mobula.model";
 
-#[derive(Serialize, Deserialize)]
+/// Part of that name if the files of the model have changed how it is applied.
+pub(crate) const CONFIGURED: &str = "as its files say";
+
+/// One round of a job.
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Plan {
     #[serde(rename = "format")]
     pub(crate) rules: Rules,
@@ -25,19 +31,29 @@ pub(crate) struct Plan {
     models: BTreeSet<String>,
     /// The first row of each piece, and the number of all rows.
     cuts: Vec<u64>,
+    /// The pieces before it belong to earlier rounds.
+    #[serde(default)]
+    pub(crate) first_piece: usize,
+    /// If this round tries bad rows again: for each of its pieces, the earlier one that has them.
+    #[serde(default)]
+    pub(crate) retried: Vec<usize>,
 }
+
+/// The size of each file, and when it was modified in microseconds since 1970.
+pub(crate) type Stamps = BTreeMap<String, (u64, i64)>;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Identity {
     input: String,
-    /// The size of each file, and when it was modified in microseconds since 1970.
-    files: BTreeMap<String, (u64, i64)>,
+    pub(crate) files: Stamps,
     stages: Vec<String>,
     /// Missing in the plans of earlier versions.
     input_columns: Option<Vec<String>>,
     /// The version of each stage. Format 1 has none.
     #[serde(default)]
     versions: Vec<String>,
+    #[serde(default)]
+    pub(crate) layout: Layout,
 }
 
 impl Plan {
@@ -45,19 +61,34 @@ impl Plan {
     pub(crate) fn new(rules: Rules, job: Identity, schemas: &[SchemaRef], cuts: Vec<u64>) -> Self {
         let id = format!("{:032x}", fastrand::u128(..));
         let (columns, models) = (describe(&schemas[schemas.len() - 1]), models(schemas));
-        Self { rules, id, job, columns, models, cuts }
+        Self { rules, id, job, columns, models, cuts, first_piece: 0, retried: Vec::new() }
     }
 
-    pub(crate) fn pieces(&self) -> usize {
-        self.cuts.len() - 1
+    /// The round after this one, for the bad rows of some pieces, each with their number.
+    pub(crate) fn retrying(&self, pieces: &[(usize, u64)], stages: &[StageSpec]) -> Self {
+        let mut cuts = vec![0];
+        pieces.iter().for_each(|(_, rows)| cuts.push(cuts[cuts.len() - 1] + rows));
+        let versions = stages.iter().map(StageSpec::version).collect();
+        Self {
+            id: format!("{:032x}", fastrand::u128(..)),
+            job: Identity { files: BTreeMap::new(), versions, ..self.job.clone() },
+            cuts,
+            first_piece: self.pieces().end,
+            retried: pieces.iter().map(|(piece, _)| *piece).collect(),
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn pieces(&self) -> Range<usize> {
+        self.first_piece..self.first_piece + self.cuts.len() - 1
     }
 
     pub(crate) fn rows_of(&self, piece: usize) -> Range<u64> {
-        self.cuts[piece]..self.cuts[piece + 1]
+        self.cuts[piece - self.first_piece]..self.cuts[piece - self.first_piece + 1]
     }
 
     pub(crate) fn rows(&self) -> u64 {
-        self.cuts[self.pieces()]
+        self.cuts[self.cuts.len() - 1]
     }
 
     pub(crate) fn check_columns(&self, schema: &Schema) -> Result<(), String> {
@@ -65,8 +96,14 @@ impl Plan {
     }
 
     pub(crate) fn check_models(&self, schemas: &[SchemaRef]) -> Result<(), String> {
-        if self.rules == Rules::FORMAT_1 {
-            return Ok(());
+        // Format 1 names no model, but it is known how its release applied one.
+        if self.rules == Rules::FORMAT_1 && self.models.is_empty() {
+            return match models(schemas).into_iter().find(|it| it.contains(CONFIGURED)) {
+                Some(model) => Err(format!(
+                    "it has mean vectors of 256 tokens, not {model}; state these on the model"
+                )),
+                None => Ok(()),
+            };
         }
         compare("models", &Vec::from_iter(self.models.clone()), &Vec::from_iter(models(schemas)))
     }
@@ -75,6 +112,7 @@ impl Plan {
         (Rules::FORMAT_1..=Rules::LATEST).contains(&self.rules)
             && matches!(self.cuts[..], [0, _, ..])
             && self.cuts.is_sorted()
+            && [0, self.cuts.len() - 1].contains(&self.retried.len())
     }
 
     pub(super) fn check(&self, now: &Self) -> Result<(), String> {
@@ -82,7 +120,9 @@ impl Plan {
             return Err("another release of Mobula has just begun it".into());
         }
         self.job.check(&now.job)?;
-        compare("columns", &self.columns, &now.columns)?;
+        if self.retried != now.retried {
+            return Err("another run has just extended it in another way".into());
+        }
         if self.rows() != now.rows() {
             return Err(format!("its input had {} rows, not {}", self.rows(), now.rows()));
         }
@@ -91,34 +131,71 @@ impl Plan {
 }
 
 impl Identity {
-    pub(crate) fn new(input: &Outline, stages: &[StageSpec]) -> Self {
-        let files = input.files.iter().map(|file| (file.name(), (file.bytes, file.modified_us)));
+    pub(crate) fn new(input: &Outline, stages: &[StageSpec], layout: &Layout) -> Self {
         Self {
             input: input.description.clone(),
-            files: files.collect(),
+            files: Self::stamps(&input.files),
             stages: stages.iter().map(|stage| stage.name.clone()).collect(),
             input_columns: Some(describe(&input.schema)),
             versions: stages.iter().map(StageSpec::version).collect(),
+            layout: layout.clone(),
         }
+    }
+
+    /// The same job with these stages and this layout, whatever its input is now.
+    pub(crate) fn with(&self, stages: &[StageSpec], layout: &Layout) -> Self {
+        let (stages, versions) = stages.iter().map(|it| (it.name.clone(), it.version())).unzip();
+        Self { stages, versions, layout: layout.clone(), ..self.clone() }
+    }
+
+    /// The types of its input, as far as they can be read back from their description.
+    pub(crate) fn input_types(&self) -> BTreeMap<String, DataType> {
+        let parse = |column: &String| {
+            let mut splits =
+                column.match_indices(": ").map(|(at, _)| (&column[..at], &column[at + 2..]));
+            splits.find_map(|(name, kind)| Some((name.to_owned(), kind.parse().ok()?)))
+        };
+        self.input_columns.iter().flatten().filter_map(parse).collect()
     }
 
     /// The error is the first difference.
     pub(crate) fn check(&self, now: &Self) -> Result<(), String> {
-        if self.input != now.input {
-            return Err(format!("its input was {}, not {}", self.input, now.input));
+        self.check_reading(&now.input)?;
+        Self::check_files(&self.files, &now.files)?;
+        if let (Some(before), Some(now)) = (&self.input_columns, &now.input_columns) {
+            compare("input columns", before, now)?;
         }
-        for name in now.files.keys().chain(self.files.keys()) {
-            match (self.files.get(name), now.files.get(name)) {
-                (None, _) => return Err(format!("{name} was not part of its input")),
+        if self.layout != now.layout {
+            return Err(format!("it has {}, not {}", self.layout, now.layout));
+        }
+        compare("stages", &self.stages, &now.stages)
+    }
+
+    pub(crate) fn check_reading(&self, input: &str) -> Result<(), String> {
+        if self.input != input {
+            return Err(format!("its input was {}, not {input}", self.input));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_files(before: &Stamps, now: &Stamps) -> Result<(), String> {
+        for name in now.keys().chain(before.keys()) {
+            match (before.get(name), now.get(name)) {
+                (None, _) => {
+                    return Err(format!(
+                        "{name} was not part of its input (`append` would add it)"
+                    ));
+                }
                 (_, None) => return Err(format!("{name} is no longer part of the input")),
                 (before, after) if before != after => return Err(format!("{name} has changed")),
                 _ => {}
             }
         }
-        if let (Some(before), Some(now)) = (&self.input_columns, &now.input_columns) {
-            compare("input columns", before, now)?;
-        }
-        compare("stages", &self.stages, &now.stages)
+        Ok(())
+    }
+
+    pub(crate) fn stamps(files: &[Entry]) -> Stamps {
+        files.iter().map(|file| (file.name(), (file.bytes, file.modified_us))).collect()
     }
 
     pub(crate) fn check_versions(&self, now: &Self) -> Result<(), String> {

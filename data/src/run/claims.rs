@@ -32,7 +32,7 @@ impl Claims {
         let refused = |cause: Fault| DataError::Invalid(format!("cannot join the job: {cause}"));
         let pieces = Pieces::default();
         let me = tree
-            .spawn("claims", Responder::spec(pieces.clone()))
+            .spawn(format!("claims {job:.8}"), Responder::spec(pieces.clone()))
             .await
             .map_err(|it| refused(it.into()))?;
         let runs = node.group(&format!("mobula.data.{job}")).map_err(|it| refused(it.into()))?;

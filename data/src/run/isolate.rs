@@ -4,17 +4,18 @@
 
 use std::ops::Range;
 
-use arrow::array::RecordBatch;
-use arrow::compute::concat_batches;
+use arrow::array::{RecordBatch, UInt32Array};
+use arrow::compute::{concat_batches, take_record_batch};
 
 use super::execution::Execution;
-use crate::bad::BadRow;
-use crate::columns;
+use crate::bad::{BadRow, Failed};
 use crate::error::Result;
+use crate::stage::outcomes::{self, RowOutcome};
 use crate::stage::{Outcome, Stage};
+use crate::widening;
 
 /// A bad row, with its index in the batch at hand.
-pub(super) type Indexed = (usize, BadRow);
+pub(super) type Indexed = (usize, Failed);
 
 /// The application of a stage to one batch.
 pub(super) struct Applied<'a> {
@@ -41,9 +42,17 @@ impl<'a> Applied<'a> {
             .step_by(stage.rows_max)
             .map(|start| start..start + stage.rows_max.min(rows - start));
         this.call(&ranges.collect::<Vec<_>>())?;
-        let output =
-            concat_batches(&run.job.schemas[index + 1], &std::mem::take(&mut this.outputs));
-        Ok((this, output.map_err(|cause| stage.error(cause))?))
+        let outputs = std::mem::take(&mut this.outputs);
+        let output = match run.types.after(index + 1) {
+            Some(schema) if !outputs.is_empty() => {
+                let converted: Result<Vec<_>, _> =
+                    outputs.iter().map(|it| widening::convert(it, &schema)).collect();
+                concat_batches(&schema, &converted.map_err(|it| stage.error(it))?)
+                    .map_err(|it| stage.error(it))?
+            }
+            _ => input.slice(0, 0),
+        };
+        Ok((this, output))
     }
 
     /// Adds the rows of the output that later stages have found bad, all by their index in the input.
@@ -61,7 +70,7 @@ impl<'a> Applied<'a> {
     }
 
     fn stage(&self) -> &'a Stage {
-        &self.run.job.stages[self.index]
+        &self.run.stages[self.index]
     }
 
     fn call(&mut self, ranges: &[Range<usize>]) -> Result<()> {
@@ -73,29 +82,69 @@ impl<'a> Applied<'a> {
     }
 
     fn take(&mut self, range: Range<usize>, outcome: Outcome) -> Result<()> {
-        let (stage, meter) = (self.stage(), &self.run.meters[self.index + 1]);
-        match outcome {
-            Ok(output) => {
-                meter.good.add(range.len() as u64);
-                self.calls.push((range, output.num_rows()));
-                if output.num_rows() > 0 {
-                    let output = columns::conform(&output, &self.run.job.schemas[self.index + 1]);
-                    let varies = |cause| {
-                        stage.error(format!(
-                            "{cause}; return the same types for every batch, by stating them if \
-                             they are inferred from values"
-                        ))
-                    };
-                    self.outputs.push(output.map_err(varies)?);
+        let fitted = outcome.and_then(|output| {
+            let outcomes = outcomes::of(&output, range.len());
+            let is_empty = output.num_rows() == 0;
+            Ok((
+                if is_empty { output } else { self.run.types.fit(self.index + 1, &output)? },
+                outcomes,
+            ))
+        });
+        match fitted {
+            Ok((output, Some(outcomes))) => self.take_rows(range, &output, outcomes),
+            Ok((output, None)) => {
+                self.calls.push((range.clone(), output.num_rows()));
+                self.keep(range.len(), output);
+                Ok(())
+            }
+            Err(reason) if range.len() == 1 => self.set_aside(range.start, reason),
+            Err(_) => self.call(&halves(&range)),
+        }
+    }
+
+    /// Takes the output of a stage that has said what became of each row.
+    fn take_rows(
+        &mut self,
+        range: Range<usize>,
+        output: &RecordBatch,
+        outcomes: Vec<RowOutcome>,
+    ) -> Result<()> {
+        let (mut good, mut pending) = (0, 0..0);
+        for (row, outcome) in range.clone().zip(outcomes) {
+            match outcome {
+                RowOutcome::Rows(rows) => {
+                    self.calls.push((row..row + 1, rows));
+                    (good, pending.end) = (good + 1, pending.end + rows);
+                }
+                RowOutcome::Failed(reason) => {
+                    self.keep(
+                        std::mem::take(&mut good),
+                        output.slice(pending.start, pending.len()),
+                    );
+                    pending.start = pending.end;
+                    match self.stage().retries() && range.len() > 1 {
+                        true => self.call(std::slice::from_ref(&(row..row + 1)))?,
+                        false => self.set_aside(row, reason)?,
+                    }
                 }
             }
-            Err(reason) if range.len() == 1 => {
-                let row = BadRow::failed(&stage.label, reason, &self.input.slice(range.start, 1));
-                self.run.count_bad(meter, &row)?;
-                self.bad.push((range.start, row));
-            }
-            Err(_) => self.call(&halves(&range))?,
         }
+        self.keep(good, output.slice(pending.start, pending.len()));
+        Ok(())
+    }
+
+    fn keep(&mut self, input_rows: usize, output: RecordBatch) {
+        self.run.meters[self.index + 1].good.add(input_rows as u64);
+        self.outputs.extend((output.num_rows() > 0).then_some(output));
+    }
+
+    fn set_aside(&mut self, index: usize, reason: String) -> Result<()> {
+        let input = self.input.slice(index, 1);
+        let row = BadRow::failed(&self.stage().label, reason, &input);
+        self.run.count_bad(&self.run.meters[self.index + 1], &row)?;
+        // A copy lets the rest of the batch be freed.
+        let input = take_record_batch(&input, &UInt32Array::from(vec![0])).unwrap_or(input);
+        self.bad.push((index, Failed { row, input: Some((self.index, input)) }));
         Ok(())
     }
 

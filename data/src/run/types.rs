@@ -1,101 +1,140 @@
-//! Finds the schema of the input of each stage, and of the output.
+//! The types of the output of each stage, which widen while a job runs.
 
-use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use crate::columns;
-use crate::error::{DataError, Result};
-use crate::limits::SAMPLE_ROWS_MAX;
-use crate::source::{Source, chunks};
-use crate::stage::Stage;
+use arrow::array::{AsArray, RecordBatch};
+use arrow::datatypes::{DataType, FieldRef, Fields, Int64Type, Schema, SchemaRef};
+use parking_lot::Mutex;
 
-/// The size of the first sample.
-const FIRST_ROWS: usize = 8;
-/// Sampling ends when this many rows have passed all stages, even if a column had only nulls.
-const PASSED_ROWS_MAX: usize = 1_024;
-const FAILURES_MAX: usize = 16;
+use super::probe::Probed;
+use crate::columns::{self, EXACT_MAX};
+use crate::output::MODEL_KEY;
+use crate::widening;
 
-/// Completes `schemas`, which starts with that of the source, by passing an empty batch to each stage.
-pub(super) fn derive(stages: &[Stage], mut schemas: Vec<SchemaRef>) -> Result<Vec<SchemaRef>> {
-    for (index, stage) in stages.iter().enumerate().skip(schemas.len() - 1) {
-        let output = stage.call(RecordBatch::new_empty(schemas[index].clone()))?;
-        let schema = output.and_then(|rows| columns::planned(rows.schema_ref()));
-        schemas.push(
-            schema
-                .map_err(|cause| stage.error(format!("{cause} (checked with an empty batch)")))?,
-        );
-    }
-    Ok(schemas)
+pub(super) struct Types {
+    /// For the source, and for each stage.
+    steps: Vec<Mutex<Step>>,
+    guess: SchemaRef,
 }
 
-/// Passes the first rows of the source through the stages.
-pub(super) fn sample(stages: &[Stage], source: &dyn Source) -> Result<Vec<SchemaRef>> {
-    let schemas = vec![source.outline().schema.clone()];
-    let mut sampler =
-        Sampler { stages, schemas, failures: Vec::new(), step: FIRST_ROWS, read: 0, passed: 0 };
-    let mut chunks = chunks(source);
-    while !sampler.is_done()
-        && let Some(chunk) = chunks.next()
-    {
-        sampler.take(&chunk?.rows)?;
-    }
-    match sampler.failures.into_iter().next() {
-        Some(error) if sampler.passed == 0 => Err(error),
-        _ => derive(stages, sampler.schemas),
-    }
+#[derive(Default)]
+struct Step {
+    schema: Option<SchemaRef>,
+    /// The columns that have had integers which a float would round.
+    long: BTreeSet<String>,
 }
 
-struct Sampler<'a> {
-    stages: &'a [Stage],
-    schemas: Vec<SchemaRef>,
-    failures: Vec<DataError>,
-    /// The size of the next sample.
-    step: usize,
-    read: u64,
-    passed: usize,
-}
-
-impl Sampler<'_> {
-    fn is_done(&self) -> bool {
-        let mut fields = self.schemas.iter().skip(1).flat_map(|schema| schema.fields());
-        let is_known = self.passed > 0 && !fields.any(|it| columns::is_unknown(it.data_type()));
-        is_known
-            || self.passed >= PASSED_ROWS_MAX
-            || self.failures.len() >= FAILURES_MAX
-            || self.read >= SAMPLE_ROWS_MAX
-    }
-
-    fn take(&mut self, rows: &RecordBatch) -> Result<()> {
-        let mut start = 0;
-        while start < rows.num_rows() && !self.is_done() {
-            let length = self.step.min(rows.num_rows() - start);
-            let failure = self.pass(rows.slice(start, length))?;
-            self.step = if failure.is_some() { 1 } else { 2 * length };
-            // After a failure, the same rows are tried one by one.
-            if failure.is_none() || length == 1 {
-                start += length;
-                self.read += length as u64;
-            }
-            self.failures.extend(failure);
+impl Types {
+    pub(super) fn new(probed: &Probed, stages: usize) -> Self {
+        let step = |index| Step { schema: probed.schemas.get(index).cloned(), ..Step::default() };
+        Self {
+            steps: (0..=stages).map(step).map(Mutex::new).collect(),
+            guess: probed.output.clone(),
         }
+    }
+
+    /// Makes the output at least as wide as the pieces that are done.
+    pub(super) fn include(&self, stored: &SchemaRef) -> Result<(), String> {
+        let mut last = self.steps[self.steps.len() - 1].lock();
+        let stored = columns::planned(stored)?;
+        last.schema = Some(match &last.schema {
+            // The order of the columns is the stored one, and their metadata that of this run.
+            Some(own) => {
+                let ordered = widening::widened(&stored, own)?;
+                let renewed =
+                    ordered.fields().iter().map(|field| match own.fields().find(field.name()) {
+                        Some((_, own)) if own.metadata().contains_key(MODEL_KEY) => own.clone(),
+                        _ => field.clone(),
+                    });
+                Schema::new(renewed.collect::<Fields>()).into()
+            }
+            None => stored,
+        });
         Ok(())
     }
 
-    /// Returns the error of a stage that fails on these rows.
-    fn pass(&mut self, mut rows: RecordBatch) -> Result<Option<DataError>> {
-        for (next, stage) in (1..).zip(self.stages) {
-            rows = match stage.call(rows.slice(0, stage.rows_max.min(rows.num_rows())))? {
-                Ok(output) if output.num_rows() == 0 => return Ok(None),
-                Ok(output) => output,
-                Err(cause) => return Ok(Some(stage.error(cause))),
-            };
-            if self.schemas.len() == next {
-                self.schemas.push(rows.schema());
-            }
-            self.schemas[next] = columns::merged(&self.schemas[next], rows.schema_ref())
-                .map_err(|it| stage.error(it))?;
-        }
-        self.passed += rows.num_rows();
-        Ok(None)
+    /// The schema of the output of a stage, from 1, if it has had any.
+    pub(super) fn after(&self, stage: usize) -> Option<SchemaRef> {
+        self.steps[stage].lock().schema.clone()
     }
+
+    pub(super) fn output(&self) -> SchemaRef {
+        self.after(self.steps.len() - 1).unwrap_or_else(|| self.guess.clone())
+    }
+
+    /// Converts the output of a stage to its types, and widens those if it has to. Otherwise says why the
+    /// rows do not fit.
+    pub(super) fn fit(&self, stage: usize, rows: &RecordBatch) -> Result<RecordBatch, String> {
+        let long: Vec<_> = long_columns(rows).collect();
+        let mut step = self.steps[stage].lock();
+        let schema = match &step.schema {
+            Some(known)
+                if known.fields() == rows.schema_ref().fields() && !has_narrow_keys(known) =>
+            {
+                known.clone()
+            }
+            known => {
+                let found = with_wide_keys(&*columns::planned(rows.schema_ref())?);
+                match known {
+                    Some(known) => step.widened(known, &found)?,
+                    None => found,
+                }
+            }
+        };
+        let rows = widening::convert(rows, &schema)?;
+        step.schema = Some(schema);
+        step.long.extend(long);
+        Ok(rows)
+    }
+}
+
+impl Step {
+    fn widened(&self, known: &Schema, found: &Schema) -> Result<SchemaRef, String> {
+        for (field, (_, other)) in
+            known.fields().iter().filter_map(|it| Some((it, found.fields().find(it.name())?)))
+        {
+            let name = field.name();
+            if other.data_type().is_floating() && self.long.contains(name) {
+                return Err(format!(
+                    "the column `{name}` has floats, and integers too large for a float"
+                ));
+            }
+            if let [Some(one), Some(two)] = [field, other].map(|it| it.metadata().get(MODEL_KEY))
+                && one != two
+            {
+                return Err(format!(
+                    "the replicas have different models, {one} and {two}; state a revision"
+                ));
+            }
+        }
+        widening::widened(known, found)
+            .map_err(|cause| format!("{cause}; return one type, or state the `schema`"))
+    }
+}
+
+fn long_columns(rows: &RecordBatch) -> impl Iterator<Item = String> {
+    rows.schema_ref().fields().iter().zip(rows.columns()).filter_map(|(field, column)| {
+        let sizes =
+            column.as_primitive_opt::<Int64Type>()?.values().iter().map(|it| it.unsigned_abs());
+        (sizes.fold(0, |bits, size| bits | size) >= EXACT_MAX).then(|| field.name().clone())
+    })
+}
+
+fn has_narrow_keys(schema: &Schema) -> bool {
+    schema.fields().iter().any(|field| wide_keys(field).is_some())
+}
+
+/// pandas numbers the categories of a batch with as few bits as it can, which those of all would exceed.
+fn with_wide_keys(schema: &Schema) -> SchemaRef {
+    let fields =
+        schema.fields().iter().map(|field| wide_keys(field).unwrap_or_else(|| field.clone()));
+    Schema::new(fields.collect::<Fields>()).into()
+}
+
+fn wide_keys(field: &FieldRef) -> Option<FieldRef> {
+    let DataType::Dictionary(keys, values) = field.data_type() else { return None };
+    let kind = DataType::Dictionary(DataType::Int32.into(), values.clone());
+    (keys.primitive_width() < Some(4))
+        .then(|| Arc::new(field.as_ref().clone().with_data_type(kind)))
 }

@@ -6,41 +6,103 @@
 use std::ops::Range;
 
 use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
 
 use super::execution::Execution;
 use super::isolate::{Applied, Indexed};
 use super::meter::Meter;
-use crate::bad::BadRow;
+use crate::bad::{BadRow, Failed};
 use crate::error::Result;
-use crate::memory::{Account, added_bytes};
-use crate::output::Part;
+use crate::limits::CALL_ROWS_DEFAULT;
+use crate::memory::{Account, added_bytes, bytes_of};
 use crate::source::Reader;
 
-pub(super) fn process(run: &Execution<'_>, reader: &mut dyn Reader, piece: usize) -> Result<()> {
-    let part = Part::new(run.output, &run.job.plan, &run.job.stored, run.buffer_bytes)?;
-    let mut worker = Worker { run, account: run.budget.open(), part, unreported: 0 };
-    if piece == 0 {
-        worker.set_aside(&run.job.skipped)?;
-    }
-    let mut rows = run.job.plan.rows_of(piece);
-    while !rows.is_empty() {
-        run.control.check()?;
-        rows.start += worker.process_chunk(reader, rows.clone())?;
-    }
-    let is_first = worker.write_meter().working.during(|| worker.part.publish(piece))?;
-    run.counts.pieces_written.add(is_first.into());
-    Ok(())
+/// Where the rows of one piece go.
+pub(super) trait Sink {
+    fn write(&mut self, rows: &RecordBatch, account: &mut Account<'_>) -> Result<()>;
+
+    fn write_bad(&mut self, failed: Failed) -> Result<()>;
+
+    fn buffered_bytes(&self) -> usize;
+
+    fn finish(&mut self, account: &mut Account<'_>) -> Result<()>;
 }
 
-struct Worker<'a> {
+pub(super) struct Worker<'a> {
     run: &'a Execution<'a>,
     account: Account<'a>,
-    part: Part<'a>,
+    sink: &'a mut dyn Sink,
     /// The rows of the current chunk that do not yet count as done.
     unreported: u64,
 }
 
 impl<'a> Worker<'a> {
+    pub(super) fn new(run: &'a Execution<'a>, sink: &'a mut dyn Sink) -> Self {
+        Self { run, account: run.budget.open(), sink, unreported: 0 }
+    }
+
+    /// Processes a piece. `skipped` are bad rows that were found elsewhere.
+    pub(super) fn process(
+        mut self,
+        reader: &mut dyn Reader,
+        mut rows: Range<u64>,
+        skipped: &[BadRow],
+    ) -> Result<()> {
+        self.set_aside(skipped)?;
+        while !rows.is_empty() {
+            self.run.control.check()?;
+            rows.start += self.process_chunk(reader, rows.clone())?;
+        }
+        self.finish()
+    }
+
+    /// Processes a piece of bad rows, each from the stage that has failed on it.
+    pub(super) fn retry(mut self, all: impl Iterator<Item = Result<Failed>>) -> Result<()> {
+        let (mut all, mut group) = (all.peekable(), Vec::new());
+        let mut bytes = 0;
+        while let Some(Failed { row, input }) = all.next().transpose()? {
+            let Some((stage, input)) = input else {
+                self.set_aside(&[row])?;
+                self.run.counts.rows_done.add(1);
+                continue;
+            };
+            let is_alike = |next: &Failed| {
+                next.input
+                    .as_ref()
+                    .is_some_and(|it| it.0 == stage && it.1.schema() == input.schema())
+            };
+            bytes += bytes_of(&input);
+            let has_room = bytes < self.run.batch_bytes && group.len() < CALL_ROWS_DEFAULT;
+            let goes_on =
+                has_room && all.peek().is_some_and(|next| next.as_ref().is_ok_and(is_alike));
+            group.push((row, input));
+            if !goes_on {
+                self.retry_group(stage, &std::mem::take(&mut group), std::mem::take(&mut bytes))?;
+            }
+        }
+        self.finish()
+    }
+
+    fn retry_group(
+        &mut self,
+        stage: usize,
+        group: &[(BadRow, RecordBatch)],
+        bytes: usize,
+    ) -> Result<()> {
+        let rows = concat_batches(group[0].1.schema_ref(), group.iter().map(|it| &it.1));
+        let rows = rows.map_err(|cause| self.run.stages[stage].error(cause))?;
+        for (index, mut failed) in self.push(stage, &rows, bytes)? {
+            (failed.row.file, failed.row.row) = (group[index].0.file.clone(), group[index].0.row);
+            self.sink.write_bad(failed)?;
+        }
+        self.run.counts.rows_done.add(group.len() as u64);
+        Ok(())
+    }
+
+    fn finish(&mut self) -> Result<()> {
+        self.write_meter().working.during(|| self.sink.finish(&mut self.account))
+    }
+
     /// Returns how many of the rows it has taken.
     fn process_chunk(&mut self, reader: &mut dyn Reader, rows: Range<u64>) -> Result<u64> {
         let meter = &self.run.meters[0];
@@ -52,9 +114,9 @@ impl<'a> Worker<'a> {
         self.unreported = taken;
         self.hold(bytes);
         self.set_aside(&chunk.bad)?;
-        for (index, mut row) in self.push(0, &chunk.rows, bytes + chunk.scratch_bytes)? {
-            (row.file, row.row) = (chunk.place)(index);
-            self.part.write_bad(&row)?;
+        for (index, mut failed) in self.push(0, &chunk.rows, bytes + chunk.scratch_bytes)? {
+            (failed.row.file, failed.row.row) = (chunk.place)(index);
+            self.sink.write_bad(failed)?;
         }
         drop(chunk);
         self.hold(0);
@@ -65,7 +127,7 @@ impl<'a> Worker<'a> {
     /// Takes rows through the stages from `index` on. `held` is the size of the batches before it.
     fn push(&mut self, index: usize, rows: &RecordBatch, held: usize) -> Result<Vec<Indexed>> {
         let (mut bad, mut start) = (Vec::new(), 0);
-        if index == self.run.job.stages.len() {
+        if index == self.run.stages.len() && rows.num_rows() > 0 {
             return self.write(rows, held).map(|()| bad);
         }
         while start < rows.num_rows() {
@@ -79,7 +141,7 @@ impl<'a> Worker<'a> {
 
     /// As many rows as fit into memory after the stage, in whole calls if possible.
     fn slice_rows(&self, index: usize) -> usize {
-        let stage = &self.run.job.stages[index];
+        let stage = &self.run.stages[index];
         let fitting = self.run.meters[index + 1].rows_for(self.run.batch_bytes);
         match fitting / stage.rows_max {
             0 => fitting,
@@ -90,7 +152,7 @@ impl<'a> Worker<'a> {
     fn apply(&mut self, index: usize, input: &RecordBatch, held: usize) -> Result<Vec<Indexed>> {
         let (run, meter) = (self.run, &self.run.meters[index + 1]);
         // The answers of a pool are copied into one batch.
-        let copies = if run.job.stages[index].pool().is_some() { 2 } else { 1 };
+        let copies = if run.stages[index].is_costly() { 2 } else { 1 };
         let first_call = meter.lock_first_call();
         if first_call.is_none() {
             self.reserve(meter, held + copies * input.num_rows() * meter.row_bytes());
@@ -111,7 +173,7 @@ impl<'a> Worker<'a> {
         let sizes =
             rows.columns().iter().filter_map(|it| it.to_data().get_slice_memory_size().ok());
         self.reserve(meter, held + 2 * sizes.sum::<usize>());
-        meter.working.during(|| self.part.write(rows))?;
+        meter.working.during(|| self.sink.write(rows, &mut self.account))?;
         meter.good.add(rows.num_rows() as u64);
         self.report(rows.num_rows() as u64);
         Ok(())
@@ -120,7 +182,7 @@ impl<'a> Worker<'a> {
     fn set_aside(&mut self, unreadable: &[BadRow]) -> Result<()> {
         for row in unreadable {
             self.run.tolerance.add(1, row)?;
-            self.part.write_bad(row)?;
+            self.sink.write_bad(row.clone().into())?;
         }
         Ok(())
     }
@@ -133,16 +195,16 @@ impl<'a> Worker<'a> {
     }
 
     fn write_meter(&self) -> &'a Meter {
-        &self.run.meters[self.run.job.stages.len() + 1]
+        &self.run.meters[self.run.stages.len() + 1]
     }
 
     fn reserve(&mut self, meter: &Meter, bytes: usize) {
         meter
             .waiting_for_memory
-            .during(|| self.account.reserve(self.part.buffered_bytes() + bytes));
+            .during(|| self.account.reserve(self.sink.buffered_bytes() + bytes));
     }
 
     fn hold(&mut self, bytes: usize) {
-        self.account.set(self.part.buffered_bytes() + bytes);
+        self.account.set(self.sink.buffered_bytes() + bytes);
     }
 }

@@ -10,6 +10,7 @@ use super::{Block, BlockIndex, Chunk, Outline, Reader, Source};
 use crate::batch::Batch;
 use crate::error::Result;
 use crate::limits::BATCH_ROWS_MAX;
+use crate::rules::Rules;
 use crate::{columns, transfer};
 
 struct Batches {
@@ -18,7 +19,7 @@ struct Batches {
     batches: Vec<RecordBatch>,
 }
 
-pub(super) fn open(given: &[Batch]) -> Result<Arc<dyn Source>, Fault> {
+pub(super) fn open(given: &[Batch], rules: Rules) -> Result<Arc<dyn Source>, Fault> {
     let first = given.first().ok_or_else(|| Fault::new("give at least one, which may be empty"))?;
     let schema = columns::planned(first.arrow()?.schema_ref()).map_err(Fault::new)?;
     let (mut batches, mut blocks, mut digest) = (Vec::new(), Vec::new(), blake3::Hasher::new());
@@ -31,8 +32,10 @@ pub(super) fn open(given: &[Batch]) -> Result<Arc<dyn Source>, Fault> {
     }
     let description =
         format!("batches with the digest {:.16}", digest.finalize().to_hex().as_str());
-    let (files, left_out, metadata) = Default::default();
-    let outline = Outline { description, files, schema, blocks, left_out, metadata };
+    let mut outline = Outline::new(description, schema, blocks);
+    if rules >= Rules::FORMAT_3 {
+        outline.metadata = first.arrow()?.schema_ref().metadata().clone();
+    }
     Ok(Arc::new(Batches { index: BlockIndex::of(&outline.blocks), outline, batches }))
 }
 

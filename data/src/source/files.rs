@@ -12,6 +12,8 @@ use super::listing::Listing;
 use super::{Chunk, Format, Outline, Reader, Source};
 use crate::bad::BadRow;
 use crate::error::{DataError, Result};
+#[cfg(feature = "images")]
+use crate::images::decoding_bytes;
 use crate::limits::BATCH_ROWS_MAX;
 use crate::storage::{Entry, Storage};
 
@@ -22,6 +24,7 @@ struct Files {
     outline: Outline,
     storage: Arc<dyn Storage>,
     format: Format,
+    memory_bytes: u64,
 }
 
 pub(super) fn open(listing: Listing, memory_bytes: u64) -> Result<Arc<dyn Source>> {
@@ -41,6 +44,7 @@ pub(super) fn open(listing: Listing, memory_bytes: u64) -> Result<Arc<dyn Source
         outline: listing.outline(Schema::new(fields).into(), blocks),
         storage,
         format,
+        memory_bytes,
     }))
 }
 
@@ -70,7 +74,7 @@ impl Reader for FileReader<'_> {
                 Err(cause)
                     if matches!(
                         cause.kind(),
-                        ErrorKind::NotFound | ErrorKind::PermissionDenied
+                        ErrorKind::NotFound | ErrorKind::PermissionDenied | ErrorKind::OutOfMemory
                     ) =>
                 {
                     bad.push(BadRow::unreadable(file.name(), 1, cause.to_string()));
@@ -102,28 +106,38 @@ impl FileReader<'_> {
     fn append(&self, file: &Entry, content: &mut Vec<u8>) -> io::Result<()> {
         let (mut opened, start) = (self.source.storage.open(file)?, content.len());
         content.resize(start + file.bytes as usize, 0);
-        opened.read_exact(&mut content[start..]).inspect_err(|_| content.truncate(start))
+        let read =
+            opened.read_exact(&mut content[start..]).and_then(|()| self.check(&content[start..]));
+        read.inspect_err(|_| content.truncate(start))
+    }
+
+    /// A small file can hold a huge image.
+    fn check(&self, file: &[u8]) -> io::Result<()> {
+        let needed = if self.source.format == Format::Images { decoding_bytes(file) } else { 0 };
+        if needed as u64 <= self.source.memory_bytes {
+            return Ok(());
+        }
+        let cause = format!(
+            "decoding it needs {} MiB; raise `memory`, or scale it down",
+            needed.div_ceil(1 << 20)
+        );
+        Err(io::Error::new(ErrorKind::OutOfMemory, cause))
     }
 
     fn chunk(&self, files: &[&Entry], content: Vec<u8>) -> arrow::error::Result<Chunk> {
         let paths = StringArray::from_iter_values(files.iter().map(|file| file.name()));
         let offsets = OffsetBuffer::from_lengths(files.iter().map(|file| file.bytes as usize));
         let bytes = LargeBinaryArray::try_new(offsets, content.into(), None)?;
-        let scratch_bytes =
-            if self.source.format == Format::Images { decoding_bytes(&bytes) } else { 0 };
+        // Images are decoded one at a time.
+        let images = bytes.iter().flatten().filter(|_| self.source.format == Format::Images);
+        let scratch_bytes = images.map(decoding_bytes).max().unwrap_or(0);
         let schema = self.source.outline.schema.clone();
         let rows = RecordBatch::try_new(schema, vec![Arc::new(paths.clone()), Arc::new(bytes)])?;
         Ok(Chunk { scratch_bytes, ..Chunk::new(rows, move |row| (paths.value(row).into(), 1)) })
     }
 }
 
-/// Images are decoded one at a time.
-#[cfg(feature = "images")]
-fn decoding_bytes(images: &LargeBinaryArray) -> usize {
-    images.iter().flatten().map(crate::images::decoding_bytes).max().unwrap_or(0)
-}
-
 #[cfg(not(feature = "images"))]
-fn decoding_bytes(_: &LargeBinaryArray) -> usize {
+fn decoding_bytes(_: &[u8]) -> usize {
     0
 }

@@ -15,6 +15,8 @@ pub(crate) enum Format {
     Text,
     Files,
     Images,
+    Audio,
+    Video,
 }
 
 impl Format {
@@ -27,6 +29,8 @@ impl Format {
             Self::Text => "text",
             Self::Files => "files",
             Self::Images => "images",
+            Self::Audio => "audio",
+            Self::Video => "video",
         }
     }
 
@@ -42,11 +46,22 @@ impl Format {
             Self::Images => {
                 &["jpg", "jpeg", "jfif", "png", "webp", "gif", "bmp", "tif", "tiff", "heic", "avif"]
             }
+            Self::Audio => &[
+                "wav", "mp3", "flac", "ogg", "oga", "opus", "m4a", "aac", "aif", "aiff", "wma",
+                "amr", "webm",
+            ],
+            Self::Video => {
+                &["mp4", "m4v", "mov", "mkv", "webm", "avi", "mpg", "mpeg", "wmv", "flv", "3gp"]
+            }
         }
     }
 
-    pub(super) fn is_table(self) -> bool {
+    pub(crate) fn is_table(self) -> bool {
         matches!(self, Self::Parquet | Self::Csv | Self::JsonLines)
+    }
+
+    pub(super) fn is_media(self) -> bool {
+        matches!(self, Self::Images | Self::Audio | Self::Video)
     }
 
     pub(super) fn has_extension(self, path: &Path, rules: Rules) -> bool {

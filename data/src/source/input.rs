@@ -1,31 +1,42 @@
 //! Opens the input that a pipeline names.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use arrow::datatypes::DataType;
 
 use super::listing::Listing;
 #[cfg(feature = "query")]
 use super::query::{Engine, Query};
-use super::{Format, Outline, Source, batches, csv, files, json, parquet, partitions, text};
+use super::text::{csv, json, lines};
+use super::{Format, Outline, Source, TextOptions, View, batches, files, parquet, partitions};
 use crate::bad::BadRow;
 use crate::batch::Batch;
 use crate::control::Control;
 use crate::error::{DataError, Result};
 use crate::output::Output;
 use crate::rules::Rules;
+use crate::storage::Entry;
 
-#[derive(Debug)]
-pub(crate) enum Input {
+#[derive(Clone, Debug)]
+pub(crate) struct Input {
+    pub(crate) origin: Origin,
+    pub(crate) views: Vec<View>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Origin {
     Files {
         format: Format,
         pattern: PathBuf,
-        text_columns: Vec<String>,
+        text: TextOptions,
     },
     Batches(Vec<Batch>),
     #[cfg(feature = "query")]
     Query {
         text: String,
-        tables: Vec<(String, Self)>,
+        tables: Vec<(String, Input)>,
         engine: Arc<dyn Engine>,
     },
 }
@@ -38,25 +49,36 @@ pub(crate) struct ReadOptions {
     pub(crate) rules: Rules,
     /// The output folder, which is never part of the input.
     pub(crate) excluded: Option<PathBuf>,
+    /// The source may end after so many rows. With none at all, only its columns count.
+    pub(crate) rows_wanted: Option<u64>,
+    /// The files to take of those that the pattern names.
+    pub(crate) only_files: Option<BTreeSet<String>>,
+    /// The types that earlier files of the same job had. Those of text are at least as wide.
+    pub(crate) earlier_types: BTreeMap<String, DataType>,
 }
 
 /// An input whose columns are known.
 pub(crate) enum Opened {
     Source(Arc<dyn Source>),
     #[cfg(feature = "query")]
-    Query(Box<Query>),
+    Query(Box<(Query, Outline, Vec<View>)>),
 }
 
 impl Input {
     pub(crate) fn open(&self, options: &ReadOptions, control: &Control) -> Result<Opened> {
         #[cfg(feature = "query")]
-        if let Self::Query { text, tables, engine } = self {
+        if let Origin::Query { text, tables, engine } = &self.origin {
+            // The first row of the result can depend on all rows of the tables.
+            let rows_wanted = options.rows_wanted.filter(|rows| *rows == 0);
+            let options = &ReadOptions { rows_wanted, ..options.clone() };
             let open = |(name, input): &(String, Self)| {
                 Ok((name.clone(), input.source(options, control)?))
             };
             let tables = tables.iter().map(open).collect::<Result<_>>()?;
             let query = Query::plan(text, tables, engine.clone(), options, control)?;
-            return Ok(Opened::Query(Box::new(query)));
+            let outline =
+                self.views.iter().try_fold(query.outline.clone(), |it, view| view.outline(it))?;
+            return Ok(Opened::Query(Box::new((query, outline, self.views.clone()))));
         }
         self.source(options, control).map(Opened::Source)
     }
@@ -66,31 +88,71 @@ impl Input {
         options: &ReadOptions,
         control: &Control,
     ) -> Result<Arc<dyn Source>> {
+        let rows_wanted =
+            self.views.iter().rfold(options.rows_wanted, |it, view| view.rows_needed(it));
+        let source =
+            self.origin.source(&ReadOptions { rows_wanted, ..options.clone() }, control)?;
+        let is_seekable = self.has_row_per_file();
+        self.views.iter().try_fold(source, |source, view| view.apply(source, is_seekable))
+    }
+
+    /// The files that it names now, and those beside them that it leaves out.
+    pub(crate) fn files(
+        &self,
+        options: &ReadOptions,
+        control: &Control,
+    ) -> Result<(Vec<Entry>, Vec<String>)> {
+        let Origin::Files { format, pattern, .. } = &self.origin else {
+            return Ok(Default::default());
+        };
+        let listing = Listing::of(pattern, *format, options, control)?;
+        Ok((listing.files, listing.left_out.iter().map(Entry::name).collect()))
+    }
+
+    /// The description that its outline would have, if it [can grow](Self::can_grow).
+    pub(crate) fn description(&self) -> String {
+        match &self.origin {
+            Origin::Files { format, text, .. } if self.can_grow() => {
+                format.name().to_owned() + &text.describe()
+            }
+            _ => "another".into(),
+        }
+    }
+
+    /// Whether further files only add rows, and change none of the others.
+    pub(crate) fn can_grow(&self) -> bool {
+        matches!(self.origin, Origin::Files { .. })
+            && self.views.iter().all(|it| matches!(it, View::Columns(_)))
+    }
+
+    pub(crate) fn has_row_per_file(&self) -> bool {
+        matches!(self.origin, Origin::Files { format, .. } if format == Format::Files || format.is_media())
+    }
+}
+
+impl Origin {
+    fn source(&self, options: &ReadOptions, control: &Control) -> Result<Arc<dyn Source>> {
         match self {
-            Self::Files { format, pattern, text_columns } => {
+            Self::Files { format, pattern, text } => {
                 let listing = Listing::of(pattern, *format, options, control)?;
                 let base = listing.base.clone();
                 let source = match format {
                     Format::Parquet => parquet::open(listing),
-                    Format::Csv => csv::open(listing, text_columns),
-                    Format::JsonLines => json::open(listing),
-                    Format::Text => text::open(listing),
-                    Format::Files | Format::Images => files::open(listing, options.memory_bytes),
+                    Format::Csv => csv::open(listing, text),
+                    Format::JsonLines => json::open(listing, text),
+                    Format::Text => lines::open(listing, text),
+                    _ => files::open(listing, options.memory_bytes),
                 }?;
                 let has_partitions = format.is_table() && options.rules >= Rules::FORMAT_2;
                 Ok(if has_partitions { partitions::add(source, &base) } else { source })
             }
-            Self::Batches(all) => batches::open(all)
+            Self::Batches(all) => batches::open(all, options.rules)
                 .map_err(|cause| DataError::input(Path::new("the batches"), cause)),
             #[cfg(feature = "query")]
             Self::Query { .. } => Err(DataError::Invalid(
                 "a table cannot be a query; use `with` or a subquery".into(),
             )),
         }
-    }
-
-    pub(crate) fn has_row_per_file(&self) -> bool {
-        matches!(self, Self::Files { format: Format::Files | Format::Images, .. })
     }
 }
 
@@ -99,7 +161,16 @@ impl Opened {
         match self {
             Self::Source(source) => source.outline(),
             #[cfg(feature = "query")]
-            Self::Query(query) => &query.outline,
+            Self::Query(query) => &query.1,
+        }
+    }
+
+    /// Its source, unless that is a query that has to run first.
+    pub(crate) fn source(&self) -> Option<Arc<dyn Source>> {
+        match self {
+            Self::Source(source) => Some(source.clone()),
+            #[cfg(feature = "query")]
+            Self::Query(_) => None,
         }
     }
 
@@ -114,9 +185,11 @@ impl Opened {
         match self {
             Self::Source(source) => Ok((source, Vec::new())),
             #[cfg(feature = "query")]
-            Self::Query(query) => {
+            Self::Query(planned) => {
+                let (query, _, views) = *planned;
                 let bad = query.bad_rows()?;
-                Ok((query.result(output, replaces_plan, control)?, bad))
+                let result = query.result(output, replaces_plan, control)?;
+                Ok((views.iter().try_fold(result, |source, view| view.apply(source, false))?, bad))
             }
         }
     }

@@ -1,17 +1,18 @@
 //! Finds the files that a path or pattern names.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
 
-use arrow::datatypes::{Metadata, SchemaRef};
+use arrow::datatypes::{DataType, SchemaRef};
 use glob::{MatchOptions, Pattern};
 use mobula_actors::Fault;
 
 use super::{Block, Format, Outline, ReadOptions, unreadable};
-use crate::control::{Control, cores};
+use crate::control::{Control, on_all_cores};
 use crate::error::{DataError, Result};
-use crate::output::{PLAN, SUCCESS};
+use crate::output::{BAD, is_marker};
 use crate::rules::Rules;
 use crate::storage::{self, Entry, OpenFile, Storage};
 
@@ -22,9 +23,13 @@ pub(super) struct Listing {
     pub(super) files: Vec<Entry>,
     /// The path that was named, up to its first wildcard.
     pub(super) base: PathBuf,
-    left_out: Vec<Entry>,
+    pub(super) left_out: Vec<Entry>,
     pub(super) rules: Rules,
-    control: Control,
+    pub(super) rows_wanted: Option<u64>,
+    /// Whether files or rows were dropped because they are not wanted.
+    pub(super) is_partial: bool,
+    pub(super) earlier_types: BTreeMap<String, DataType>,
+    pub(super) control: Control,
 }
 
 impl Listing {
@@ -56,9 +61,31 @@ impl Listing {
         }
         listing.files.sort_by(|a, b| a.path.cmp(&b.path));
         listing.left_out.sort_by(|a, b| a.path.cmp(&b.path));
-        if format == Format::Parquet && listing.rules >= Rules::FORMAT_2 {
-            unreadable::check(&*listing.storage, &listing.base, &listing.files, &others)?;
+        let checked_since =
+            if format == Format::Parquet { Rules::FORMAT_2 } else { Rules::FORMAT_3 };
+        if listing.rules >= checked_since {
+            // The bad rows of an unfinished job can be read.
+            let is_data = |file: &&Entry| !file.path.parent().is_some_and(|it| it.ends_with(BAD));
+            let files: Vec<_> = listing.files.iter().filter(is_data).cloned().collect();
+            unreadable::check(
+                &*listing.storage,
+                &listing.base,
+                &files,
+                &others,
+                format == Format::Parquet,
+            )?;
         }
+        if format == Format::JsonLines && listing.rules >= Rules::FORMAT_3 {
+            listing.drop_bad_rows_of_outputs();
+        }
+        if let Some(only) = &options.only_files {
+            listing.files.retain(|file| only.contains(&file.name()));
+            if listing.files.is_empty() {
+                return Err(DataError::input(pattern, "the files of the unfinished job are gone"));
+            }
+        }
+        (listing.rows_wanted, listing.earlier_types) =
+            (options.rows_wanted, options.earlier_types.clone());
         Ok(listing)
     }
 
@@ -70,8 +97,20 @@ impl Listing {
         rules: Rules,
         control: &Control,
     ) -> Self {
-        let (base, left_out) = Default::default();
-        Self { format, storage, files, base, left_out, rules, control: control.clone() }
+        let (base, left_out, rows_wanted, is_partial, earlier_types) = Default::default();
+        let control = control.clone();
+        Self {
+            format,
+            storage,
+            files,
+            base,
+            left_out,
+            rules,
+            rows_wanted,
+            is_partial,
+            earlier_types,
+            control,
+        }
     }
 
     /// Inspects each file, on all cores.
@@ -84,17 +123,7 @@ impl Listing {
             let inspected = self.storage.open(file).map_err(Fault::from).and_then(&inspect);
             inspected.map_err(|cause| DataError::input(&file.path, cause))
         };
-        std::thread::scope(|scope| {
-            let shares = self.files.chunks(self.files.len().div_ceil(cores()));
-            let threads: Vec<_> = shares
-                .map(|files| scope.spawn(|| files.iter().map(one).collect::<Result<Vec<T>>>()))
-                .collect();
-            let mut all = Vec::new();
-            for thread in threads {
-                all.extend(thread.join().unwrap_or_else(|it| std::panic::resume_unwind(it))?);
-            }
-            Ok(all)
-        })
+        on_all_cores(&self.files, one)
     }
 
     /// One block for each file, given their numbers of rows.
@@ -104,13 +133,21 @@ impl Listing {
 
     pub(super) fn outline(self, schema: SchemaRef, blocks: Vec<Block>) -> Outline {
         Outline {
-            description: self.format.name().into(),
             files: self.files,
-            schema,
-            blocks,
             left_out: self.left_out.iter().map(Entry::name).collect(),
-            metadata: Metadata::new(),
+            is_partial: self.is_partial,
+            ..Outline::new(self.format.name().into(), schema, blocks)
         }
+    }
+
+    /// The output of a job in JSON lines has its bad rows beside its parts.
+    fn drop_bad_rows_of_outputs(&mut self) {
+        let is_part = |file: &&Entry| {
+            file.path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"part-"))
+        };
+        let bad: BTreeSet<_> =
+            self.files.iter().filter(is_part).map(|it| it.path.with_file_name(BAD)).collect();
+        self.files.retain(|file| !file.path.parent().is_some_and(|folder| bad.contains(folder)));
     }
 
     /// Returns the paths of the markers and the metadata that it has seen. A path that exists is taken
@@ -129,7 +166,7 @@ impl Listing {
         let rest = relative(path);
         let pattern = Pattern::new(&rest.to_string_lossy()).map_err(io::Error::other)?;
         let is_recursive = base == path || pattern.as_str().contains("**");
-        let case_sensitive = format != Format::Images;
+        let case_sensitive = !format.is_media();
         let options =
             MatchOptions { case_sensitive, require_literal_separator: true, ..MatchOptions::new() };
         let is_named = |file: &Path| match base == path {
@@ -144,9 +181,11 @@ impl Listing {
             let is_skipped = !asks_for_marked && has_name(&name, |it| format.skips(it, rules));
             match (is_named(&name), is_skipped) {
                 _ if has_name(&name, |it| it.starts_with('.')) => {}
-                (true, false) => self.files.push(file),
-                _ if name.ends_with(PLAN) || name.ends_with(SUCCESS) => others.push(file.path),
-                (true, true) => self.left_out.push(file),
+                (true, false) if rules < Rules::FORMAT_3 || !is_marker(&name) => {
+                    self.files.push(file)
+                }
+                _ if is_marker(&name) => others.push(file.path),
+                (true, _) => self.left_out.push(file),
                 (false, false) if base == path => self.left_out.push(file),
                 (false, _) => others.push(file.path),
             }

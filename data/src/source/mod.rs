@@ -1,20 +1,18 @@
 //! The input of a pipeline: a numbered sequence of rows, of which any range can be read.
 
 mod batches;
-mod cells;
-mod compression;
-mod csv;
 mod files;
 mod format;
 mod input;
-mod json;
 mod listing;
 mod parquet;
 mod partitions;
 #[cfg(feature = "query")]
 pub(crate) mod query;
+mod shuffle;
 mod text;
 mod unreadable;
+mod view;
 
 use std::ops::Range;
 
@@ -22,8 +20,13 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::{Metadata, SchemaRef};
 
 pub(crate) use self::format::Format;
-pub(crate) use self::input::{Input, ReadOptions};
+pub(crate) use self::input::{Input, Opened, Origin, ReadOptions};
+pub(crate) use self::text::TextOptions;
+#[cfg(feature = "fuzz")]
+pub(crate) use self::text::fuzz_json;
+pub(crate) use self::view::View;
 
+use crate::annotations::ANNOTATIONS_KEY;
 use crate::bad::BadRow;
 use crate::error::Result;
 use crate::memory::bytes_of;
@@ -69,6 +72,13 @@ pub(crate) struct Outline {
     pub(crate) left_out: Vec<String>,
     /// What other programs have stored about the whole table.
     pub(crate) metadata: Metadata,
+    /// The guesses that users should know about.
+    pub(crate) notes: Vec<String>,
+    pub(crate) may_have_bad_rows: bool,
+    /// Whether more rows follow, because only the first ones were wanted.
+    pub(crate) is_partial: bool,
+    /// The text of the largest file that can only be read from its start.
+    sequential_bytes: u64,
 }
 
 /// Rows that are best read together: a row group, or a file.
@@ -79,6 +89,27 @@ pub(crate) struct Block {
 }
 
 impl Outline {
+    fn new(description: String, schema: SchemaRef, blocks: Vec<Block>) -> Self {
+        let (files, left_out, metadata, notes, may_have_bad_rows, is_partial) = Default::default();
+        Self {
+            description,
+            files,
+            schema,
+            blocks,
+            left_out,
+            metadata,
+            notes,
+            may_have_bad_rows,
+            is_partial,
+            sequential_bytes: 0,
+        }
+    }
+
+    /// Other programs list all columns in their metadata, and would fail to read a table that has others.
+    fn drop_lists_of_columns(&mut self) {
+        self.metadata.retain(|key, _| key == "pandas" || key == ANNOTATIONS_KEY);
+    }
+
     pub(crate) fn rows(&self) -> u64 {
         self.blocks.iter().map(|block| block.rows).sum()
     }

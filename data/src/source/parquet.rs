@@ -12,15 +12,20 @@ use parquet::arrow::arrow_reader::{
     ParquetRecordBatchReaderBuilder,
 };
 use parquet::arrow::{ARROW_SCHEMA_META_KEY, ProjectionMask};
-use parquet::basic::Type;
-use parquet::file::metadata::{ColumnChunkMetaData, RowGroupMetaData};
+use parquet::basic::{ConvertedType, Type};
+use parquet::column::reader::ColumnReaderImpl;
+use parquet::data_type::FixedLenByteArrayType;
+use parquet::file::metadata::RowGroupMetaData;
+use parquet::file::serialized_reader::SerializedPageReader;
 use serde_json::Value;
 
 use super::listing::Listing;
 use super::{Block, BlockIndex, Chunk, Outline, Reader, Source};
+use crate::annotations::{ANNOTATIONS_KEY, Annotations};
 use crate::columns;
 use crate::error::{DataError, Result, catch_panic};
 use crate::limits::BATCH_ROWS_MAX;
+use crate::output::{PARTITIONS_KEY, decoded_bytes};
 use crate::rules::Rules;
 use crate::storage::{OpenFile, Storage};
 
@@ -43,7 +48,7 @@ pub(super) fn open(listing: Listing) -> Result<Arc<dyn Source>> {
     let footers = listing.scan(|file| {
         let footer = footer(&file, rules)?;
         has_int96.fetch_or(int96_columns(&footer).any(|it| it), Ordering::Relaxed);
-        keep_common(&mut shared.lock(), footer.schema().metadata());
+        keep_common(&mut shared.lock(), &metadata_of(&footer, rules));
         let blocks: Vec<_> = footer.metadata().row_groups().iter().map(block).collect();
         Ok((columns::planned(footer.schema()).map_err(Fault::new)?, blocks))
     })?;
@@ -72,9 +77,8 @@ fn footer(file: &OpenFile, rules: Rules) -> Result<ArrowReaderMetadata, Fault> {
             "{cause}; if it is truncated or not Parquet, replace it or leave it out"
         ))
     })?;
-    let mut stored = footer.metadata().file_metadata().key_value_metadata().into_iter().flatten();
-    let states_units = stored.any(|entry| entry.key == ARROW_SCHEMA_META_KEY);
-    if rules < Rules::FORMAT_2 || states_units || !int96_columns(&footer).any(|it| it) {
+    if rules < Rules::FORMAT_2 || has_arrow_schema(&footer) || !int96_columns(&footer).any(|it| it)
+    {
         return Ok(footer);
     }
     // Nanoseconds end in 2262, and Spark's tables often have 9999-12-31.
@@ -92,11 +96,65 @@ fn int96_columns(footer: &ArrowReaderMetadata) -> impl Iterator<Item = bool> {
     footer.parquet_schema().columns().iter().map(|column| column.physical_type() == Type::INT96)
 }
 
+fn has_arrow_schema(footer: &ArrowReaderMetadata) -> bool {
+    let mut stored = footer.metadata().file_metadata().key_value_metadata().into_iter().flatten();
+    stored.any(|entry| entry.key == ARROW_SCHEMA_META_KEY)
+}
+
+fn metadata_of(footer: &ArrowReaderMetadata, rules: Rules) -> Metadata {
+    let mut metadata = footer.schema().metadata().clone();
+    metadata.retain(|key, _| !key.starts_with("mobula.") || key == PARTITIONS_KEY);
+    let annotations = Annotations::describe(footer.parquet_schema(), !has_arrow_schema(footer));
+    if let Some(annotations) = annotations.filter(|_| rules >= Rules::FORMAT_3) {
+        metadata.insert(ANNOTATIONS_KEY.to_owned(), annotations);
+    }
+    metadata
+}
+
+/// The reader takes either the months of an interval or the rest, and would drop the months without a word.
+fn refuse_months(
+    file: &OpenFile,
+    footer: &ArrowReaderMetadata,
+    group: usize,
+    wanted: &[usize],
+) -> Result<(), Fault> {
+    let schema = footer.parquet_schema();
+    for (leaf, column) in schema.columns().iter().enumerate() {
+        if column.converted_type() != ConvertedType::INTERVAL
+            || !wanted.contains(&schema.get_column_root_idx(leaf))
+        {
+            continue;
+        }
+        let chunk = footer.metadata().row_group(group);
+        let pages = SerializedPageReader::new(
+            Arc::new(file.clone()),
+            chunk.column(leaf),
+            chunk.num_rows() as usize,
+            None,
+        )?;
+        let mut reader =
+            ColumnReaderImpl::<FixedLenByteArrayType>::new(column.clone(), Box::new(pages));
+        let (mut definitions, mut repetitions, mut values) = Default::default();
+        reader.read_records(
+            chunk.num_rows() as usize,
+            Some(&mut definitions),
+            Some(&mut repetitions),
+            &mut values,
+        )?;
+        if values.iter().any(|interval| !interval.data().starts_with(&[0; 4])) {
+            let name = &column.path().parts()[0];
+            return Err(Fault::new(format!(
+                "the intervals in `{name}` have months, which cannot be read; store them as text, or leave them out with `columns`"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Keeps the metadata that is true of all files.
 fn keep_common(common: &mut Option<Metadata>, file: &Metadata) {
     let Some(common) = common else {
-        let foreign = file.iter().filter(|(key, _)| !key.starts_with("mobula."));
-        *common = Some(foreign.map(|(key, value)| (key.clone(), value.clone())).collect());
+        *common = Some(file.clone());
         return;
     };
     common.retain(|key, value| match file.get(key) {
@@ -117,15 +175,8 @@ fn without_range(metadata: &str) -> String {
     parsed.to_string()
 }
 
-/// Encoded columns can be far smaller than their values in memory.
 fn block(group: &RowGroupMetaData) -> Block {
-    let decoded = |column: &ColumnChunkMetaData| {
-        let texts = column.unencoded_byte_array_data_bytes().unwrap_or(0);
-        column.uncompressed_size().max(texts).max(column.num_values().saturating_mul(8)).max(0)
-            as u64
-    };
-    let bytes = group.columns().iter().map(decoded).fold(0, u64::saturating_add);
-    Block { rows: group.num_rows().max(0) as u64, bytes }
+    Block { rows: group.num_rows().max(0) as u64, bytes: decoded_bytes(group) }
 }
 
 impl Source for Files {
@@ -201,6 +252,10 @@ impl FileReader<'_> {
             pages.map(|it| it.uncompressed_size().clamp(0, PAGES_BYTES) as usize).sum();
         let batch_rows = self.chunk_bytes / (size.bytes / size.rows).max(1) as usize;
         let wanted = columns::indexes_of(footer.schema(), &self.columns).map_err(Fault::new)?;
+        if self.source.rules >= Rules::FORMAT_3 {
+            refuse_months(&file, &footer, group, &wanted)?;
+        }
+        file.expect_cursors(footer.parquet_schema().num_columns());
         let projection = ProjectionMask::roots(footer.parquet_schema(), wanted);
         let mut builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, footer)
             .with_projection(projection)

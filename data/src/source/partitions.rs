@@ -6,16 +6,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray, UInt32Array};
-use arrow::compute::take;
-use arrow::datatypes::{Field, FieldRef, Schema, SchemaRef};
+use arrow::compute::{CastOptions, cast_with_options, take};
+use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use percent_encoding::percent_decode_str;
 
 use super::{Chunk, Outline, Reader, Source};
 use crate::error::{DataError, Result};
 use crate::memory::added_bytes;
-
-/// How Hive and Spark name the folder for null.
-const NULL: &str = "__HIVE_DEFAULT_PARTITION__";
+use crate::output::{NULL_PARTITION, PARTITIONS_KEY};
 
 struct Partitioned {
     files: Arc<dyn Source>,
@@ -29,11 +27,15 @@ struct Partitioned {
 pub(super) fn add(files: Arc<dyn Source>, base: &Path) -> Arc<dyn Source> {
     let Outline { files: entries, schema, .. } = files.outline();
     let found: Vec<_> = entries.iter().map(|file| partitions(&file.path, base)).collect();
+    let stated = files.outline().metadata.get(PARTITIONS_KEY);
+    let types: HashMap<String, String> =
+        stated.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
     let mut columns = Vec::<(FieldRef, ArrayRef)>::new();
     for (name, _) in found.iter().flatten() {
         let is_new = columns.iter().all(|(field, _)| field.name() != name);
         if is_new && schema.fields().find(name).is_none() {
-            let values = column(name, &found);
+            let stated = types.get(name).and_then(|kind| kind.parse().ok());
+            let values = column(name, &found, stated);
             columns.push((Field::new(name, values.data_type().clone(), true).into(), values));
         }
     }
@@ -41,8 +43,7 @@ pub(super) fn add(files: Arc<dyn Source>, base: &Path) -> Arc<dyn Source> {
         return files;
     }
     let mut outline = Outline { schema: extended(schema, &columns), ..files.outline().clone() };
-    // The others list all columns, so their readers would miss the new ones.
-    outline.metadata.retain(|key, _| key == "pandas");
+    outline.drop_lists_of_columns();
     let numbers = entries.iter().map(|file| file.name()).zip(0..).collect();
     Arc::new(Partitioned { files, outline, columns, numbers })
 }
@@ -94,7 +95,7 @@ fn extended(schema: &Schema, columns: &[(FieldRef, ArrayRef)]) -> SchemaRef {
     Schema::new(fields.cloned().collect::<Vec<_>>()).into()
 }
 
-fn partitions(file: &Path, base: &Path) -> Vec<(String, String)> {
+fn partitions(file: &Path, base: &Path) -> Vec<(String, Option<String>)> {
     let folders = file.strip_prefix(base).ok().and_then(Path::parent).into_iter().flatten();
     let decode = |text: &str| {
         percent_decode_str(text).decode_utf8().map_or_else(|_| text.to_owned(), String::from)
@@ -102,19 +103,28 @@ fn partitions(file: &Path, base: &Path) -> Vec<(String, String)> {
     let pairs = folders.filter_map(|folder| folder.to_str()?.split_once('='));
     pairs
         .filter(|(name, _)| !name.is_empty())
-        .map(|(name, value)| (decode(name), decode(value)))
+        .map(|(name, value)| (decode(name), (value != NULL_PARTITION).then(|| decode(value))))
         .collect()
 }
 
-/// It has integers only if that changes no value, so `007` and `01` stay text.
-fn column(name: &str, files: &[Vec<(String, String)>]) -> ArrayRef {
+/// Unless a job has stated its type, it has integers only if that changes no value, so `007` and `01` stay text.
+fn column(
+    name: &str,
+    files: &[Vec<(String, Option<String>)>],
+    stated: Option<DataType>,
+) -> ArrayRef {
     let values = files.iter().map(|pairs| {
         let (_, value) = pairs.iter().rfind(|(key, _)| key == name)?;
-        (value != NULL).then_some(value)
+        value.as_ref()
     });
+    let strict = CastOptions { safe: false, ..CastOptions::default() };
+    let texts = values.clone().collect::<StringArray>();
+    if let Some(column) = stated.and_then(|kind| cast_with_options(&texts, &kind, &strict).ok()) {
+        return column;
+    }
     let integer = |text: &String| text.parse::<i64>().ok().filter(|it| it.to_string() == *text);
     if values.clone().flatten().all(|text| integer(text).is_some()) {
         return Arc::new(values.map(|value| value.and_then(integer)).collect::<Int64Array>());
     }
-    Arc::new(values.collect::<StringArray>())
+    Arc::new(texts)
 }

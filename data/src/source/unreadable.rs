@@ -1,4 +1,4 @@
-//! Refuses folders whose Parquet files are not the rows of their table.
+//! Refuses folders whose files are not the rows of their table.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -24,6 +24,7 @@ pub(super) fn check(
     base: &Path,
     files: &[Entry],
     markers: &[PathBuf],
+    is_parquet: bool,
 ) -> Result<()> {
     if matches!(files, [only] if only.path == base) {
         return Ok(());
@@ -34,6 +35,9 @@ pub(super) fn check(
     if let Some(folder) = folders.iter().find(|it| has(it, PLAN) && !has(it, SUCCESS)) {
         let cause = "the job that writes it is unfinished; run that job to its end";
         return Err(DataError::input(folder, cause));
+    }
+    if !is_parquet {
+        return Ok(());
     }
     // A table can also be one level down, as in a warehouse.
     let is_candidate = |it: &&Path| *it == base || (it.parent() == Some(base) && !is_partition(it));

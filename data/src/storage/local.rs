@@ -61,6 +61,12 @@ impl Storage for Local {
         }
     }
 
+    fn replace(&self, draft: NamedTempFile, path: &Path) -> io::Result<()> {
+        draft.as_file().sync_data()?;
+        draft.persist(self.locate(path))?;
+        File::open(self.locate(path.parent().unwrap_or(path)))?.sync_all()
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(self.locate(path))
     }

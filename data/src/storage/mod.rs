@@ -5,6 +5,7 @@ mod local;
 pub(crate) mod s3;
 
 use std::io::{self, BufReader, Read};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -33,6 +34,9 @@ pub(crate) trait Storage: Send + Sync {
 
     /// Makes a draft appear atomically and durably. Returns false if `path` already exists.
     fn publish(&self, draft: NamedTempFile, path: &Path) -> io::Result<bool>;
+
+    /// Like `publish`, but takes the place of the file that is there.
+    fn replace(&self, draft: NamedTempFile, path: &Path) -> io::Result<()>;
 
     fn remove(&self, path: &Path) -> io::Result<()>;
 
@@ -104,6 +108,9 @@ pub(crate) fn of(path: &Path, settings: &Settings) -> io::Result<Arc<dyn Storage
 
 trait ReadAt: Send + Sync {
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+
+    /// Announces that the file will be read at so many places in turn.
+    fn expect_cursors(&self, _count: usize) {}
 }
 
 /// A file with a position of its own.
@@ -117,6 +124,17 @@ pub(crate) struct OpenFile {
 impl OpenFile {
     fn new(content: impl ReadAt + 'static, bytes: u64) -> Self {
         Self { content: Arc::new(content), bytes, position: 0 }
+    }
+
+    pub(crate) fn read_range(&self, range: Range<u64>) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        Self { position: range.start, ..self.clone() }.read_exact(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// Announces that the file will be read at so many places in turn.
+    pub(crate) fn expect_cursors(&self, count: usize) {
+        self.content.expect_cursors(count);
     }
 }
 
@@ -148,8 +166,6 @@ impl ChunkReader for OpenFile {
         if position.saturating_add(length as u64) > self.bytes {
             return Err(ParquetError::EOF("a page lies beyond the end of the file".into()));
         }
-        let mut bytes = vec![0; length];
-        Self { position, ..self.clone() }.read_exact(&mut bytes)?;
-        Ok(bytes.into())
+        Ok(self.read_range(position..position + length as u64)?.into())
     }
 }

@@ -5,6 +5,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -20,7 +23,11 @@ use tokio::runtime::Handle;
 use super::{CHANGED, DRAFT_PREFIX, Entry, OpenFile, ReadAt, Storage};
 
 const UPLOAD_PART_BYTES: u64 = 8 << 20;
-const READ_AHEAD_BYTES: u64 = 2 << 20;
+/// An object is downloaded in such blocks, of which the latest are kept.
+const BLOCK_BYTES: u64 = 2 << 20;
+const BLOCKS_MAX: usize = 64;
+const CREATE_ATTEMPTS_MAX: u32 = 4;
+const CREATE_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Clone)]
 pub(super) struct Bucket {
@@ -61,19 +68,49 @@ impl Bucket {
         }
     }
 
-    /// The client cannot complete an upload in parts conditionally, but it can copy conditionally.
-    async fn publish_large(&self, file: File, path: &Path) -> io::Result<bool> {
-        let draft = self.key(&path.with_file_name(draft_name()))?;
-        let mut upload = self.client.put_multipart(&draft).await?;
-        if let Err(cause) = upload_parts(&file, upload.as_mut()).await {
-            // The first error says more than a failure to clean up.
-            let _ = upload.abort().await;
-            return Err(cause);
+    /// A conflict with a write that is still in progress, or a timeout, leaves open whether the object
+    /// exists. So that is looked up, and otherwise it is tried again.
+    async fn create(&self, file: &NamedTempFile, path: &Path) -> io::Result<bool> {
+        let (key, mut attempt) = (self.key(path)?, 1);
+        loop {
+            let cause = match self.try_create(file, path).await? {
+                Ok(()) => return Ok(true),
+                Err(cause @ (Error::AlreadyExists { .. } | Error::Generic { .. })) => cause,
+                Err(cause) => return Err(cause.into()),
+            };
+            match self.client.head(&key).await {
+                Ok(_) => return Ok(false),
+                Err(Error::NotFound { .. }) if attempt < CREATE_ATTEMPTS_MAX => {}
+                Err(_) => return Err(cause.into()),
+            }
+            tokio::time::sleep(CREATE_PAUSE * attempt).await;
+            attempt += 1;
         }
-        let copied = self.client.copy_if_not_exists(&draft, &self.key(path)?).await;
+    }
+
+    /// The client cannot complete an upload in parts conditionally, but it can copy conditionally.
+    async fn try_create(&self, file: &NamedTempFile, path: &Path) -> io::Result<Result<(), Error>> {
+        let key = self.key(path)?;
+        if file.as_file().metadata()?.len() <= UPLOAD_PART_BYTES {
+            let content = std::fs::read(file)?.into();
+            return Ok(self.client.put_opts(&key, content, PutMode::Create.into()).await.map(drop));
+        }
+        let draft = self.key(&path.with_file_name(draft_name()))?;
+        self.upload(file, &draft).await?;
+        let copied = self.client.copy_if_not_exists(&draft, &key).await;
         // Without the right to delete, a hidden file stays.
         let _ = self.client.delete(&draft).await;
-        is_created(copied)
+        Ok(copied)
+    }
+
+    async fn upload(&self, file: &NamedTempFile, key: &Key) -> io::Result<()> {
+        let mut upload = self.client.put_multipart(key).await?;
+        let uploaded = upload_parts(&file.reopen()?, upload.as_mut()).await;
+        if uploaded.is_err() {
+            // The first error says more than a failure to clean up.
+            let _ = upload.abort().await;
+        }
+        uploaded
     }
 }
 
@@ -106,7 +143,14 @@ impl Storage for Bucket {
     fn open(&self, file: &Entry) -> io::Result<OpenFile> {
         let (key, bytes, e_tag) = (self.key(&file.path)?, file.bytes, file.e_tag.clone());
         Ok(OpenFile::new(
-            Object { bucket: self.clone(), key, bytes, e_tag, last: Mutex::default() },
+            Object {
+                bucket: self.clone(),
+                key,
+                bytes,
+                e_tag,
+                blocks: Mutex::default(),
+                blocks_max: 2.into(),
+            },
             bytes,
         ))
     }
@@ -116,15 +160,11 @@ impl Storage for Bucket {
     }
 
     fn publish(&self, draft: NamedTempFile, path: &Path) -> io::Result<bool> {
-        if draft.as_file().metadata()?.len() > UPLOAD_PART_BYTES {
-            return self.runtime.block_on(self.publish_large(draft.reopen()?, path));
-        }
-        let (key, content) = (self.key(path)?, std::fs::read(&draft)?);
-        is_created(self.runtime.block_on(self.client.put_opts(
-            &key,
-            content.into(),
-            PutMode::Create.into(),
-        )))
+        self.runtime.block_on(self.create(&draft, path))
+    }
+
+    fn replace(&self, draft: NamedTempFile, path: &Path) -> io::Result<()> {
+        self.runtime.block_on(self.upload(&draft, &self.key(path)?))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -150,8 +190,9 @@ struct Object {
     key: Key,
     bytes: u64,
     e_tag: Option<String>,
-    /// The offset and content of the last response.
-    last: Mutex<(u64, Bytes)>,
+    /// Each with its offset, the latest first.
+    blocks: Mutex<Vec<(u64, Bytes)>>,
+    blocks_max: AtomicUsize,
 }
 
 impl Object {
@@ -165,13 +206,30 @@ impl Object {
 }
 
 impl ReadAt for Object {
-    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let (mut last, end) = (self.last.lock(), offset + buffer.len() as u64);
-        if offset < last.0 || end > last.0 + last.1.len() as u64 {
-            let range = offset..end.max(offset + READ_AHEAD_BYTES).min(self.bytes);
-            *last = (offset, self.bucket.runtime.block_on(self.get(range))?);
+    fn read_exact_at(&self, mut buffer: &mut [u8], mut offset: u64) -> io::Result<()> {
+        let mut blocks = self.blocks.lock();
+        while !buffer.is_empty() {
+            let start = offset / BLOCK_BYTES * BLOCK_BYTES;
+            let block = match blocks.iter().position(|block| block.0 == start) {
+                Some(at) => blocks.remove(at).1,
+                None => self
+                    .bucket
+                    .runtime
+                    .block_on(self.get(start..self.bytes.min(start + BLOCK_BYTES)))?,
+            };
+            let length = block.get((offset - start) as usize..).unwrap_or_default().read(buffer)?;
+            if length == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            (buffer, offset) = (&mut buffer[length..], offset + length as u64);
+            blocks.insert(0, (start, block));
+            blocks.truncate(self.blocks_max.load(Relaxed));
         }
-        (&last.1[(offset - last.0) as usize..]).read_exact(buffer)
+        Ok(())
+    }
+
+    fn expect_cursors(&self, count: usize) {
+        self.blocks_max.store((2 * count).clamp(2, BLOCKS_MAX), Relaxed);
     }
 }
 
@@ -206,12 +264,4 @@ async fn upload_parts(file: &File, upload: &mut dyn MultipartUpload) -> io::Resu
 
 fn draft_name() -> String {
     format!("{DRAFT_PREFIX}{:x}", fastrand::u64(..))
-}
-
-fn is_created<T>(result: Result<T, Error>) -> io::Result<bool> {
-    match result {
-        Ok(_) => Ok(true),
-        Err(Error::AlreadyExists { .. }) => Ok(false),
-        Err(cause) => Err(cause.into()),
-    }
 }

@@ -1,12 +1,12 @@
 //! Files as people save them.
 
 use std::process::Command;
+use std::time::Duration;
 
-use mobula_actors::Fault;
-use mobula_data::arrow::array::Int64Array;
-use mobula_data::{Batch, Pipeline};
+use mobula_data::Pipeline;
+use mobula_data::arrow::array::AsArray;
 
-use crate::support::{Folder, fail_on, has};
+use crate::support::{Folder, collect, fail_on, has, lines};
 
 /// The text with each kind of line end, in each encoding.
 fn saved(text: &str) -> Vec<Vec<u8>> {
@@ -131,21 +131,8 @@ async fn a_folder_is_read_without_hidden_files_loops_and_the_output() {
     );
 }
 
-/// The length of the sound of a clip, in tenths of a second.
-fn duration(clip: &[u8]) -> Result<i64, Fault> {
-    // The index of an MP4 file is usually at its end, so a pipe will not do.
-    let file = tempfile::NamedTempFile::new()?;
-    std::fs::write(&file, clip)?;
-    let samples = ["-v", "error", "-ar", "8000", "-f", "u8", "-"];
-    let output = Command::new("ffmpeg").arg("-i").arg(file.path()).args(samples).output()?;
-    if !output.status.success() {
-        return Err(Fault::new(String::from_utf8_lossy(&output.stderr)));
-    }
-    Ok(output.stdout.len() as i64 / 800)
-}
-
 #[tokio::test]
-async fn a_stage_runs_ffmpeg_on_video_and_sound() {
+async fn sound_becomes_samples_and_video_becomes_frames() {
     if !has("ffmpeg", &["-version"]) {
         return;
     }
@@ -160,14 +147,17 @@ async fn a_stage_runs_ffmpeg_on_video_and_sound() {
         assert!(made.unwrap().status.success());
     }
     folder.write("c.mp4", &std::fs::read(folder.path("a.mp4")).unwrap()[..500]);
-    let pipeline = Pipeline::files(folder.path("*")).map(|clips| {
-        let tenths =
-            clips.bytes("bytes")?.iter().flatten().map(duration).collect::<Result<Vec<_>, _>>();
-        Batch::from_column("tenths", Int64Array::from(tenths?))
-    });
-    folder.run(pipeline.bad_rows_max(0.5)).await.unwrap();
-    assert_eq!(folder.lines().await, ["10", "20"]);
+    folder.run(Pipeline::audio(folder.path("[a-c].*"), 8_000).bad_rows_max(0.5)).await.unwrap();
+    let sounds = folder.output().await;
+    let lengths = sounds.column("samples").unwrap().as_list::<i32>().offsets().lengths();
+    assert_eq!(Vec::from_iter(lengths.map(|samples| samples / 800)), [10, 20]);
     assert!(folder.bad()[0].file.ends_with("c.mp4"));
+    let frames = Pipeline::video(folder.path("a.mp4"), Duration::from_millis(300), (4, 2));
+    let frames = collect(frames).await.unwrap();
+    assert_eq!(lines(&frames.select(&["seconds"]).unwrap()), ["0.0", "0.3", "0.6", "0.9"]);
+    assert_eq!(frames.bytes("pixels").unwrap().value(3).len(), 4 * 2 * 3);
+    let too_long = collect(Pipeline::audio(folder.path("b.wav"), 2_000_000).memory(32 << 20)).await;
+    assert!(too_long.unwrap_err().to_string().contains("more than 8 MiB when decoded"));
 }
 
 #[tokio::test]

@@ -85,3 +85,27 @@ async fn a_grey_image_counts_with_its_size_in_colour() {
     let images = Pipeline::images(folder.write("a.jpg", jpeg)).map(|it| it.resized(2, 2));
     folder.assert_refused(images, "more than 1 GiB of pixels").await;
 }
+
+#[tokio::test]
+async fn a_damaged_jpeg_and_an_image_beyond_the_budget_are_bad_rows() {
+    let folder = Folder::new();
+    let mut dice = fastrand::Rng::with_seed(1);
+    let noise = RgbImage::from_fn(128, 128, |_, _| [dice.u8(..), dice.u8(..), dice.u8(..)].into());
+    let mut jpeg = encoded(&noise.into(), ImageFormat::Jpeg);
+    // Some cameras leave bytes between the segments of the header.
+    folder.write("in/a.jpg", [&jpeg[..20], &[0; 5], &jpeg[20..]].concat());
+    folder.write("in/b.jpg", encoded(&picture().to_luma8().into(), ImageFormat::Jpeg));
+    let middle = jpeg.len() / 2;
+    jpeg[middle..middle + 2_000].copy_from_slice(&[0xff, 0].repeat(1_000));
+    folder.write("in/c.jpg", &jpeg);
+    let mut huge = encoded(&picture(), ImageFormat::Bmp);
+    huge[18..26].copy_from_slice(&[4_000_u32.to_le_bytes(); 2].concat());
+    folder.write("in/d.bmp", huge);
+    let images = Pipeline::images(folder.path("in")).map(|it| it.resized(2, 2));
+    assert_eq!(folder.run(images.memory(32 << 20).bad_rows_max(0.5)).await.unwrap().rows, 2);
+    let reasons = Vec::from_iter(folder.bad().into_iter().map(|it| it.reason)).join("\n");
+    assert!(
+        reasons.contains("JPEG file is damaged") && reasons.contains("decoding it needs 92 MiB"),
+        "{reasons}"
+    );
+}

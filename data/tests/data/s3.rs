@@ -1,10 +1,12 @@
 //! `s3://` paths, against `moto` on loopback.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-use mobula_data::Pipeline;
+use mobula_data::arrow::array::LargeBinaryArray;
+use mobula_data::{Batch, Pipeline};
 use mobula_node::Node;
 
 use crate::support::{Folder, Killed, fail_on, has, inflate, numbers};
@@ -15,7 +17,20 @@ from moto.server import ThreadedMotoServer
 server = ThreadedMotoServer('127.0.0.1', 0, verbose=False)
 server.start()
 moto = server._server.app
+conflicts, served = set(), [0]
 def app(request, respond):
+    path = request['PATH_INFO']
+    if '/busy/part' in path and request['REQUEST_METHOD'] == 'PUT' and path not in conflicts:
+        conflicts.add(path)
+        request['wsgi.input'].read(int(request['CONTENT_LENGTH']))
+        respond('409 Conflict', [('Content-Length', '0')])
+        return []
+    if path == '/served':
+        respond('200 OK', [])
+        return [str(served[0]).encode()]
+    if 'HTTP_RANGE' in request:
+        first, last = map(int, request['HTTP_RANGE'][6:].split('-'))
+        served[0] += last - first + 1
     if '/careless/' in request['PATH_INFO']:
         request.pop('HTTP_IF_NONE_MATCH', None)
     return moto(request, respond)
@@ -63,6 +78,23 @@ impl Moto {
             ("secret_access_key", "b"),
         ];
         options.iter().fold(pipeline, |it, (name, value)| it.s3_option(*name, *value))
+    }
+
+    /// The bytes of all ranges that it was asked for.
+    fn served(&self) -> usize {
+        let (mut socket, mut answer) =
+            (TcpStream::connect(format!("127.0.0.1:{}", self.port)).unwrap(), String::new());
+        socket.write_all(b"GET /served HTTP/1.0\r\n\r\n").unwrap();
+        socket.read_to_string(&mut answer).unwrap();
+        answer
+            .split_once("\r\n\r\n")
+            .unwrap()
+            .1
+            .lines()
+            .rfind(|it| it.len() > 3)
+            .unwrap()
+            .parse()
+            .unwrap()
     }
 
     fn put(&self, key: &str, text: &str) {
@@ -119,4 +151,25 @@ async fn markers_of_folders_are_no_files_and_a_store_must_refuse_to_replace() {
     assert_eq!(Folder::new().run(files()).await.unwrap().rows, 2);
     let refusal = files().write_parquet("s3://shop/careless/out").run(&Node::local()).await;
     assert!(refusal.unwrap_err().to_string().contains("ignores `If-None-Match`"));
+}
+
+#[tokio::test]
+async fn a_conflict_is_tried_again_and_each_column_is_downloaded_once() {
+    let Some(moto) = Moto::start() else { return };
+    let node = Node::local();
+    moto.connect(numbers(0..9)).write_parquet("s3://shop/busy/").run(&node).await.unwrap();
+    let column = LargeBinaryArray::from_iter_values(vec![[7; 100]; 60_000]);
+    let first = Batch::from_column("a", column.clone());
+    let rows = ["b", "c", "d"]
+        .iter()
+        .try_fold(first.unwrap(), |rows, name| rows.with_column(name, column.clone()));
+    moto.connect(Pipeline::batches([rows.unwrap()]))
+        .write_parquet("s3://shop/wide/")
+        .run(&node)
+        .await
+        .unwrap();
+    let before = moto.served();
+    moto.connect(Pipeline::parquet("s3://shop/wide/")).collect(&node).await.unwrap();
+    let (served, size) = (moto.served() - before, 4 * 60_000 * 104);
+    assert!((size..size * 3 / 2).contains(&served), "{served}");
 }

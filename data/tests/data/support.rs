@@ -11,7 +11,7 @@ use mobula_actors::{Actor, Context, Fault, Reply, Run, protocol};
 use mobula_data::arrow::array::{BooleanArray, Int64Array, LargeBinaryArray};
 use mobula_data::arrow::datatypes::Int64Type;
 use mobula_data::arrow::util::display::array_value_to_string;
-use mobula_data::{BadRow, Batch, DataError, Pipeline, Report, read_parquet};
+use mobula_data::{BadRow, Batch, DataError, Job, Pipeline, Report, read_parquet};
 use mobula_node::Node;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -69,10 +69,7 @@ impl Folder {
 
     /// The rows of the output, with `|` between their values.
     pub(crate) async fn lines(&self) -> Vec<String> {
-        let rows = self.output().await.arrow().unwrap().clone();
-        let values =
-            |row| rows.columns().iter().map(move |it| array_value_to_string(it, row).unwrap());
-        (0..rows.num_rows()).map(|row| values(row).collect::<Vec<_>>().join("|")).collect()
+        lines(&self.output().await)
     }
 
     pub(crate) fn bad(&self) -> Vec<BadRow> {
@@ -88,6 +85,21 @@ impl Folder {
     pub(crate) fn files(&self, pattern: &str) -> Vec<PathBuf> {
         glob::glob(self.path(pattern).to_str().unwrap()).unwrap().flatten().collect()
     }
+}
+
+pub(crate) async fn run(job: Job) -> Result<Report, DataError> {
+    tokio::time::timeout(PATIENCE, job.run(&Node::local())).await.unwrap()
+}
+
+pub(crate) async fn collect(pipeline: Pipeline) -> Result<Batch, DataError> {
+    tokio::time::timeout(PATIENCE, pipeline.collect(&Node::local())).await.unwrap()
+}
+
+/// The rows, with `|` between their values.
+pub(crate) fn lines(rows: &Batch) -> Vec<String> {
+    let rows = rows.arrow().unwrap();
+    let values = |row| rows.columns().iter().map(move |it| array_value_to_string(it, row).unwrap());
+    (0..rows.num_rows()).map(|row| values(row).collect::<Vec<_>>().join("|")).collect()
 }
 
 pub(crate) fn numbers(range: Range<i64>) -> Pipeline {

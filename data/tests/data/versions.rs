@@ -73,7 +73,8 @@ async fn a_part_from_the_job_that_was_replaced_is_noticed() {
 
 #[tokio::test]
 async fn a_folder_of_each_format_continues_under_its_own_rules() {
-    let formats: [(_, &[_]); 2] = [(1, &["3", "4", "1", "2"]), (2, &["5|", "1|2023", "2|2023"])];
+    let later = &["5|", "1|2023", "2|2023"];
+    let formats: [(_, &[_]); 3] = [(1, &["3", "4", "1", "2"]), (2, later), (3, later)];
     for (format, lines) in formats {
         let folder = Folder::new();
         for (name, content) in [
@@ -97,4 +98,22 @@ async fn a_folder_of_each_format_continues_under_its_own_rules() {
         assert_eq!((report.pieces, report.pieces_written), (2, 1));
         assert_eq!(folder.lines().await, lines);
     }
+}
+
+#[tokio::test]
+async fn text_is_read_by_the_earlier_rules_in_an_earlier_folder() {
+    let folder = Folder::new();
+    let text = b"region,2022,x\n\"a\" b,\"38,40\",\"c\r\nd\"\n\xc0\xc1\xc2\xc3,1.899,e\n";
+    let file = folder.write("a.csv", text);
+    File::open(&file).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    let plan = serde_json::json!({
+        "format": 1,
+        "id": "1",
+        "job": {"input": "CSV", "files": {file.to_str().unwrap(): [text.len(), 0]}, "stages": []},
+        "columns": ["column 1: Utf8", "column 2: Float64", "column 3: Utf8"],
+        "cuts": [0, 3],
+    });
+    folder.write("out/_plan.json", plan.to_string());
+    folder.run(Pipeline::csv(file)).await.unwrap();
+    assert_eq!(folder.lines().await, ["region|2022.0|x", "a b|38.4|c\nd", "ÀÁÂÃ|1899.0|e"]);
 }

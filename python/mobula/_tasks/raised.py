@@ -35,7 +35,7 @@ def pack(error: BaseException, task: str) -> bytes:
 def texts(data: Buffer) -> tuple[str, str]:
     """Returns the last line and the traceback of a packed exception, without importing its class."""
     summary, text, _ = pickle.loads(data)
-    return summary, FRAME_WITHOUT_SOURCE.sub(_add_source, text)
+    return summary, with_sources(text)
 
 
 def unpack(data: Buffer) -> Exception:
@@ -43,8 +43,13 @@ def unpack(data: Buffer) -> Exception:
     error: Exception = TaskError(summary)
     with suppress(Exception):
         error = _rebuild(pickle.loads(pickled))
-    error.__cause__ = RemoteTraceback(FRAME_WITHOUT_SOURCE.sub(_add_source, text))
+    error.__cause__ = RemoteTraceback(with_sources(text))
     return error
+
+
+def with_sources(text: str) -> str:
+    """Adds the lines of source that a traceback from another process lacks."""
+    return FRAME_WITHOUT_SOURCE.sub(_add_source, text)
 
 
 def _pickle(error: BaseException, summary: str) -> bytes:

@@ -55,6 +55,16 @@ class SharedCluster(TestCase):
         self.assertIn("ready", self.cluster.run("mobula", "why", "Scorer")[0])
         self.assertNotIn("does not answer", self.cluster.page("overview"))
 
+    def test_a_script_takes_the_rows_of_stages_that_run_on_the_cluster(self):
+        source = """
+            import os, mobula
+            rows = mobula.from_items(range(100_000)).map_rows(lambda row: {**row, "node": os.getppid()})
+            print(next(rows.iter_batches(3, start=2))["item"].tolist(), rows.head(1)["node"][0])
+        """
+        items, node = self.cluster.python(source)[0].rsplit(" ", 1)
+        self.assertEqual(items, "[6, 7, 8]")
+        self.assertIn(int(node), [self.cluster.pid(f"node-{n}") for n in (1, 2, 3)])
+
     def test_tasks_have_the_modules_the_directory_and_the_variables_of_a_script_on_their_machine(self):
         (self.folder / "prices.py").write_text("def vat(): return open('vat.txt').read()")
         (self.folder / "vat.txt").write_text("19")

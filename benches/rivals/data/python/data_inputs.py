@@ -4,9 +4,11 @@ import os
 import sys
 from importlib import import_module
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 FILE_ROWS = 1_000_000
@@ -40,6 +42,48 @@ def images(folder: Path) -> int:
         )
         cv2.imwrite(str(folder / f"{number:04}.jpg"), shapes + grain, [cv2.IMWRITE_JPEG_QUALITY, 90])
     return 2_000
+
+
+def sales(first: int, count: int) -> Any:
+    def words() -> Any:
+        return pa.array(WORDS).take(random.integers(len(WORDS), size=count))
+
+    columns = {
+        "id": np.arange(first, first + count),
+        "user": random.integers(100_000, size=count),
+        "amount": random.integers(100_000, size=count) / 100,
+        "place": words(),
+        "note": pc.binary_join_element_wise(words(), words(), words(), " "),
+        "day": pa.array(random.integers(18_000, 20_000, size=count, dtype=np.int32), pa.date32()),
+    }
+    return import_module("polars").from_arrow(pa.table(columns))
+
+
+def csv(folder: Path) -> int:
+    for file in range(12):
+        sales(file * FILE_ROWS // 4, FILE_ROWS // 4).write_csv(folder / f"{file:02}.csv")
+    return 3 * FILE_ROWS
+
+
+def csv_one_file(folder: Path, millions: int = 3) -> int:
+    with open(folder / "all.csv", "wb") as file:
+        for part in range(millions):
+            sales(part * FILE_ROWS, FILE_ROWS).write_csv(file, include_header=part == 0)
+    return millions * FILE_ROWS
+
+
+def json_lines(folder: Path) -> int:
+    sales(0, 3 * FILE_ROWS).write_ndjson(folder / "all.jsonl")
+    return 3 * FILE_ROWS
+
+
+def head(folder: Path) -> int:
+    """A file of 1 GB."""
+    return csv_one_file(folder, millions=20)
+
+
+def iter_batches(folder: Path) -> int:
+    return images(folder)
 
 
 def embeddings(folder: Path) -> int:

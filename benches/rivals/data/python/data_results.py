@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 COSINE_MIN = 0.9999
@@ -15,6 +16,15 @@ MEAN_DIFFERENCE_MAX = 0.02
 def digest(bench: str, files: list[Path]) -> Any:
     if bench == "embeddings":
         return np.stack(pq.read_table(files)["embedding"].to_numpy())
+    if bench == "head":
+        return np.zeros(1)
+    if bench == "iter_batches":
+        return np.sort(pq.read_table(files)["mean"].to_numpy())
+    if bench in ("csv", "csv_one_file", "json_lines"):
+        rows = pq.read_table(files).sort_by("id")
+        numbers = [rows["user"], rows["amount"], rows["day"].cast("date32").cast("int32")]
+        lengths = [pc.utf8_length(rows[name]) for name in ("place", "note")]
+        return np.stack([column.to_numpy() for column in numbers + lengths])
     if bench == "images":
         means = [
             (

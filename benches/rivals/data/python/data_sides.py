@@ -8,6 +8,7 @@ import statistics
 import sys
 import tempfile
 import time
+from collections.abc import Iterable
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Callable
@@ -18,6 +19,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 REPEAT_S = 3
+TEXT_BENCHES = ("csv", "csv_one_file", "json_lines")
 CORES = len(os.sched_getaffinity(0))
 MEAN = np.array([0.485, 0.456, 0.406], "f4").reshape(3, 1, 1) * 255
 SCALE = 1 / (np.array([0.229, 0.224, 0.225], "f4").reshape(3, 1, 1) * 255)
@@ -40,6 +42,54 @@ def polars_rows(source: str, out: str) -> None:
     large = pl.scan_parquet(source).filter(pl.col("amount") >= 20)
     result = large.with_columns(cents=(pl.col("amount") * 100).round().cast(pl.Int64))
     result.sink_parquet(f"{out}/all.parquet", compression="snappy", engine="streaming")
+
+
+def polars_text(source: str, out: str) -> None:
+    pl = import_module("polars")
+    if source.endswith("json_lines"):
+        rows = pl.scan_ndjson(f"{source}/*.jsonl")
+    else:
+        rows = pl.scan_csv(f"{source}/*.csv", try_parse_dates=True)
+    rows.sink_parquet(f"{out}/all.parquet", compression="snappy", engine="streaming")
+
+
+def duckdb_text(source: str, out: str) -> None:
+    with import_module("duckdb").connect(config={"autoinstall_known_extensions": False}) as session:
+        read = session.read_json if source.endswith("json_lines") else session.read_csv
+        read(f"{source}/*").write_parquet(f"{out}/all.parquet", compression="snappy")
+
+
+def mobula_head(source: str, out: str) -> None:
+    rows = import_module("mobula").read_csv(source)
+    if rows.schema().names != rows.head(5).column_names:
+        sys.exit("the columns differ")
+
+
+def mobula_iter_batches(source: str, out: str) -> None:
+    images = import_module("mobula").read_images(source, size=224).shuffle(seed=1)
+    train((batch["pixels"] for batch in images.iter_batches(64, format="torch")), out)
+
+
+def dataloader_iter_batches(source: str, out: str) -> None:
+    torch, pillow = import_module("torch"), import_module("PIL.Image")
+
+    def load(files: list[Path]) -> Any:
+        images = (pillow.open(file).convert("RGB").resize((224, 224), pillow.BILINEAR) for file in files)
+        return torch.from_numpy(np.stack([np.asarray(image) for image in images]))
+
+    options = {"shuffle": True, "num_workers": CORES, "multiprocessing_context": "fork"}
+    train(torch.utils.data.DataLoader(sorted(Path(source).iterdir()), 64, collate_fn=load, **options), out)
+
+
+def ray_iter_batches(source: str, out: str) -> None:
+    images = ray_data().read_images(source, size=(224, 224), mode="RGB", shuffle="files")
+    train((batch["image"] for batch in images.iter_torch_batches(batch_size=64)), out)
+
+
+def train(batches: Iterable[Any], out: str) -> None:
+    """Stands in for a model on a GPU, and notes the mean colour of some pixels of each image."""
+    means = np.concatenate([batch[:, ::8, ::8].numpy().mean(axis=(1, 2)) for batch in batches])
+    pq.write_table(pa.table({"mean": means.reshape(-1) / 255}), f"{out}/all.parquet")
 
 
 def daft_rows(source: str, out: str) -> None:
@@ -128,7 +178,7 @@ def encode_sorted(session: Any, texts: list[list[int]]) -> Any:
 
 def warmed_up(side: str, bench: str, source: str, out: str) -> Callable[[], Any]:
     if bench != "embeddings":
-        work = globals()[f"{side}_{bench}"]
+        work = globals()[f"{side}_{'text' if bench in TEXT_BENCHES else bench}"]
         work(source, out)
         return lambda: work(source, out)
     encode, texts = globals()[side](), Path(source, "texts.txt").read_text().splitlines()
@@ -150,7 +200,12 @@ def main(side: str, bench: str, source: str, out: str) -> None:
         work()
         seconds.append(time.perf_counter() - began)
     rate = int(Path(source).with_suffix(".rows").read_text()) / statistics.median(seconds)
-    os.write(samples, json.dumps([{"value": rate, "unit": "row/s"}]).encode())
+    sample = (
+        {"value": 1000 * statistics.median(seconds), "unit": "ms"}
+        if bench == "head"
+        else {"value": rate, "unit": "row/s"}
+    )
+    os.write(samples, json.dumps([sample]).encode())
 
 
 if __name__ == "__main__":

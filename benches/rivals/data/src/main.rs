@@ -3,6 +3,9 @@
 mod kills;
 mod ours;
 mod plain;
+#[cfg(feature = "sql")]
+mod plain_query;
+#[cfg(feature = "sql")]
 #[path = "../../../../data/src/source/query/memory.rs"]
 mod query_memory;
 mod turn;
@@ -16,8 +19,10 @@ use rivals_harness::{
     Outcome, Rounds, Sample, Wanted, all_unless_named, name, python_with, samples_of,
 };
 
-const PACKAGES: [&str; 8] = [
+const PACKAGES: [&str; 10] = [
+    "cloudpickle",
     "daft",
+    "duckdb",
     "huggingface_hub",
     "onnxruntime",
     "opencv-python-headless",
@@ -26,6 +31,9 @@ const PACKAGES: [&str; 8] = [
     "ray[data]>=2,<3",
     "tokenizers<1",
 ];
+
+const TORCH_PACKAGES: [&str; 5] =
+    ["cloudpickle", "pillow", "pyarrow", "ray[data]>=2,<3", "sentence-transformers"];
 
 /// Measures pipelines, and prints one JSON object for each bench and side.
 #[derive(Parser)]
@@ -38,7 +46,7 @@ struct Cli {
     /// A Python with the other engines. By default they are installed.
     #[arg(long, value_name = "FILE")]
     interpreter: Option<PathBuf>,
-    /// A Python with sentence-transformers and pyarrow. By default they are installed.
+    /// A Python with PyTorch, for `embeddings` and `iter_batches`. By default they are installed.
     #[arg(long, value_name = "FILE")]
     torch_interpreter: Option<PathBuf>,
     #[command(subcommand)]
@@ -52,6 +60,9 @@ enum Role {
         #[arg(long, default_value_t = 20)]
         jobs: usize,
     },
+    /// Stands in for the program of the Python package.
+    #[command(hide = true)]
+    Pipeline,
     #[command(hide = true)]
     Node { folder: PathBuf, number: usize },
     #[command(hide = true)]
@@ -62,7 +73,12 @@ enum Role {
 #[value(rename_all = "snake_case")]
 enum Bench {
     Rows,
+    Csv,
+    CsvOneFile,
+    JsonLines,
+    Head,
     Images,
+    IterBatches,
     Embeddings,
     JoinGroup,
     #[value(name = "memory_1GB")]
@@ -77,6 +93,8 @@ enum Who {
     Mobula,
     Loop,
     Polars,
+    Duckdb,
+    Dataloader,
     Daft,
     Ray,
     SentenceTransformers,
@@ -84,12 +102,22 @@ enum Who {
     Datafusion,
 }
 
+impl Bench {
+    fn is_text(self) -> bool {
+        matches!(self, Self::Csv | Self::CsvOneFile | Self::JsonLines)
+    }
+}
+
 impl Who {
     fn runs(self, bench: Bench) -> bool {
         match self {
+            _ if bench == Bench::JoinGroup && !cfg!(feature = "sql") => false,
             Self::Mobula => true,
-            Self::Loop | Self::Daft | Self::Ray => matches!(bench, Bench::Rows | Bench::Images),
-            Self::Polars => bench == Bench::Rows,
+            Self::Loop | Self::Daft => matches!(bench, Bench::Rows | Bench::Images),
+            Self::Ray => matches!(bench, Bench::Rows | Bench::Images | Bench::IterBatches),
+            Self::Polars => bench == Bench::Rows || bench.is_text(),
+            Self::Duckdb => bench.is_text(),
+            Self::Dataloader => bench == Bench::IterBatches,
             Self::SentenceTransformers | Self::Onnxruntime => bench == Bench::Embeddings,
             Self::Datafusion => bench == Bench::JoinGroup,
         }
@@ -100,6 +128,10 @@ fn main() -> Outcome<()> {
     let cli = Cli::parse();
     match &cli.role {
         Some(Role::Kills { jobs }) => kills::run(*jobs),
+        Some(Role::Pipeline) => {
+            print!("{}", mobula_data::command::pipeline().map_err(|cause| cause.to_string())?);
+            Ok(())
+        }
         Some(Role::Node { folder, number }) => kills::node(folder, *number),
         Some(Role::Turn { who, bench, input, output }) => turn::run(*who, *bench, input, output),
         None => measure(&cli),
@@ -121,7 +153,7 @@ fn measure(cli: &Cli) -> Outcome<()> {
         }
         let (input, output) = (folder.join(name(bench)), tempfile::tempdir_in(&folder)?);
         succeed(script(&python, "data_inputs.py").arg(&input))?;
-        let mut side = side(cli, &python, who)?;
+        let mut side = side(cli, &python, who, bench)?;
         side.args([name(who), name(bench)]).args([&input, output.path()]);
         let samples = samples_of(side)?;
         succeed(
@@ -133,8 +165,19 @@ fn measure(cli: &Cli) -> Outcome<()> {
     })
 }
 
-fn side(cli: &Cli, python: &Path, who: Who) -> Outcome<Command> {
+fn side(cli: &Cli, python: &Path, who: Who, bench: Bench) -> Outcome<Command> {
+    let with_torch = || {
+        cli.torch_interpreter.clone().map_or_else(|| python_with("data-torch", &TORCH_PACKAGES), Ok)
+    };
     Ok(match who {
+        _ if matches!(bench, Bench::Head | Bench::IterBatches) => {
+            let python = if bench == Bench::Head { python.to_owned() } else { with_torch()? };
+            let mut command = script(&python, "data_sides.py");
+            command
+                .env("PYTHONPATH", Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../python"));
+            command.env("MOBULA_BINARY", std::env::current_exe()?);
+            command
+        }
         Who::Mobula | Who::Loop | Who::Datafusion => {
             let mut command = Command::new(std::env::current_exe()?);
             // The embedder then finds the same library of ONNX Runtime as its rival.
@@ -142,10 +185,7 @@ fn side(cli: &Cli, python: &Path, who: Who) -> Outcome<Command> {
             command.env("ORT_DISABLE_TELEMETRY", "1");
             command
         }
-        Who::SentenceTransformers => {
-            let install = || python_with("data-torch", &["pyarrow", "sentence-transformers"]);
-            script(&cli.torch_interpreter.clone().map_or_else(install, Ok)?, "data_sides.py")
-        }
+        Who::SentenceTransformers => script(&with_torch()?, "data_sides.py"),
         _ => script(python, "data_sides.py"),
     })
 }

@@ -12,8 +12,10 @@ use rivals_harness::Outcome;
 use crate::Bench;
 
 pub(crate) const BUDGET_BYTES: usize = 256 << 20;
+#[cfg(feature = "sql")]
 pub(crate) const TABLES: [&str; 2] = ["orders", "parcels"];
 /// The notes, which are most of the bytes, have to pass through the join.
+#[cfg(feature = "sql")]
 pub(crate) const QUERY: &str = "select o.region, sum(p.cents) as cents, max(o.note) as a, min(p.note) as b \
     from orders o join parcels p on o.id = p.id group by o.region";
 
@@ -27,9 +29,13 @@ pub(crate) async fn run(bench: Bench, input: &Path, output: &Path) -> Outcome<()
             Embedder::spec("all-MiniLM-L6-v2"),
             EmbedderMsg::Embed,
         ),
+        Bench::Csv | Bench::CsvOneFile => Pipeline::csv(input),
+        Bench::JsonLines => Pipeline::json_lines(input),
+        #[cfg(feature = "sql")]
         Bench::JoinGroup => {
             Pipeline::sql(QUERY, TABLES.map(|name| (name, Pipeline::parquet(input.join(name)))))
         }
+        _ => return Err("this bench runs from Python, or needs the feature `sql`".into()),
     };
     pipeline
         .memory(BUDGET_BYTES as u64)

@@ -1,23 +1,18 @@
-//! The same work without a pipeline: a loop on each core, and DataFusion alone. Nothing is synced.
+//! The same work without a pipeline: a loop on each core. Nothing is synced.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use datafusion::dataframe::DataFrameWriteOptions;
-use datafusion::execution::runtime_env::RuntimeEnvBuilder;
-use datafusion::parquet::arrow::ArrowWriter;
-use datafusion::parquet::arrow::arrow_reader::ParquetRecordBatchReader;
-use datafusion::parquet::basic::Compression;
-use datafusion::parquet::file::properties::WriterProperties;
-use datafusion::prelude::{ParquetReadOptions, SessionConfig, SessionContext};
 use mobula_actors::Fault;
 use mobula_data::Batch;
 use mobula_data::arrow::array::{LargeBinaryArray, StringArray};
+use parquet::arrow::ArrowWriter;
+use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
+use parquet::basic::Compression;
+use parquet::file::properties::WriterProperties;
 use rivals_harness::Outcome;
 
-use crate::ours::{BUDGET_BYTES, QUERY, TABLES, cents, tensors};
-use crate::query_memory::QueryMemory;
+use crate::ours::{cents, tensors};
 
 pub(crate) fn rows(input: &Path, output: &Path) -> Outcome<()> {
     on_all_cores(input, |files| {
@@ -40,32 +35,6 @@ pub(crate) fn images(input: &Path, output: &Path) -> Outcome<()> {
             .set_max_row_group_row_count(Some(32));
         write(output, &files[0], properties.build(), files.iter().map(tensor))
     })
-}
-
-/// With the same kind of join and size of batches as the pipeline. It also has the same memory pool,
-/// but with the whole budget, because it runs out of memory with its own.
-pub(crate) async fn join_group(input: &Path, output: &Path) -> Outcome<()> {
-    let config = SessionConfig::new()
-        .with_target_partitions(2)
-        .with_batch_size(256)
-        .with_sort_spill_reservation_bytes(BUDGET_BYTES / 64)
-        .set_bool("datafusion.execution.parquet.schema_force_view_types", false)
-        .set_bool("datafusion.optimizer.prefer_hash_join", false);
-    let limited = RuntimeEnvBuilder::new()
-        .with_memory_pool(Arc::new(QueryMemory::new(BUDGET_BYTES, BUDGET_BYTES / 16)));
-    let session = SessionContext::new_with_config_rt(config, limited.build_arc()?);
-    for name in TABLES {
-        session
-            .register_parquet(name, input.join(name).to_string_lossy(), ParquetReadOptions::new())
-            .await?;
-    }
-    let file = output.join("all.parquet");
-    session
-        .sql(QUERY)
-        .await?
-        .write_parquet(&file.to_string_lossy(), DataFrameWriteOptions::new(), None)
-        .await?;
-    Ok(())
 }
 
 fn on_all_cores(

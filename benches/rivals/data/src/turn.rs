@@ -20,8 +20,9 @@ pub(crate) fn run(who: Who, bench: Bench, input: &Path, output: &Path) -> Outcom
         let began = Instant::now();
         match (who, bench) {
             (Who::Mobula, _) => runtime.block_on(ours::run(bench, input, output))?,
+            #[cfg(feature = "sql")]
             (_, Bench::JoinGroup) => {
-                runtime.block_on(Box::pin(plain::join_group(input, output)))?
+                runtime.block_on(Box::pin(crate::plain_query::join_group(input, output)))?
             }
             (_, Bench::Images) => plain::images(input, output)?,
             _ => plain::rows(input, output)?,
@@ -29,7 +30,7 @@ pub(crate) fn run(who: Who, bench: Bench, input: &Path, output: &Path) -> Outcom
         Ok(began.elapsed().as_secs_f64())
     };
     let mut seconds = vec![timed()?];
-    if matches!(bench, Bench::Rows | Bench::Images) {
+    if matches!(bench, Bench::Rows | Bench::Images) || bench.is_text() {
         seconds.clear();
         while seconds.iter().sum::<f64>() < REPEAT_S {
             seconds.push(timed()?);

@@ -62,14 +62,19 @@ impl Query {
             .collect();
         let description = format!("the query `{text}` over {}", names.join(", "));
         let left_out = tables.iter().flat_map(|(_, it)| it.outline().left_out.clone()).collect();
+        let notes = tables.iter().flat_map(|(_, it)| it.outline().notes.clone()).collect();
         let memory_bytes = options.memory_bytes as usize;
         let statement = Statement { text: text.into(), tables, memory_bytes };
         let schema =
             engine.schema(&statement, control).map_err(|cause| refusal(&statement, cause))?;
         let schema = columns::planned(&schema).map_err(failed)?;
-        let (blocks, metadata) = Default::default();
         Ok(Self {
-            outline: Outline { description, files, schema, blocks, left_out, metadata },
+            outline: Outline {
+                files,
+                left_out,
+                notes,
+                ..Outline::new(description, schema, Vec::new())
+            },
             statement,
             engine,
             bad_share: options.bad_share,
@@ -79,7 +84,9 @@ impl Query {
     /// The rows of the tables that cannot be read, and that the query leaves out.
     pub(super) fn bad_rows(&self) -> Result<Vec<BadRow>> {
         let mut all = Vec::new();
-        for (_, source) in self.statement.tables.iter().filter(|it| !is_parquet(&*it.1)) {
+        for (_, source) in
+            self.statement.tables.iter().filter(|it| it.1.outline().may_have_bad_rows)
+        {
             let tolerance = Tolerance::new(source.outline().rows(), self.bad_share, 0);
             for chunk in chunks(&**source) {
                 let bad = chunk?.bad;
@@ -98,7 +105,7 @@ impl Query {
         control: &Control,
     ) -> Result<Arc<dyn Source>> {
         let name = self.result_name();
-        if (replaces_plan || output.plan()?.is_none()) && output.find(&name)?.is_none() {
+        if (replaces_plan || output.plan(0)?.is_none()) && output.find(&name)?.is_none() {
             output.publish(self.execute(output, control)?, &name)?;
         }
         let file =
@@ -148,10 +155,6 @@ impl Query {
         self.engine.execute(&self.statement, attempt, control, &mut write)?;
         Ok(writer.finish(None).map_err(failed)?)
     }
-}
-
-fn is_parquet(source: &dyn Source) -> bool {
-    source.outline().description == Format::Parquet.name()
 }
 
 /// Adds the names of the tables, and leaves out advice about a setting that users cannot change.

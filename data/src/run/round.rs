@@ -1,0 +1,277 @@
+//! One round of a job: plans it, checks that the folder belongs to it, and processes its pieces.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use super::claims::Claims;
+use super::cuts;
+use super::execution::Execution;
+use super::meter::Counter;
+use super::pieces::{Feed, Pieces};
+use super::probe::{self, Probed};
+use super::site::{Definition, Site};
+use super::types::Types;
+use crate::error::{DataError, Result};
+use crate::output::{Identity, Layout, Output, Plan, Summary, common_schema};
+use crate::progress;
+use crate::rules::Rules;
+use crate::source::ReadOptions;
+use crate::stage::Stage;
+
+/// Where a job writes, and how.
+#[derive(Clone, Debug)]
+pub(crate) struct Target {
+    pub(crate) folder: PathBuf,
+    pub(crate) layout: Layout,
+    pub(crate) earlier: Earlier,
+    pub(crate) appends: bool,
+    pub(crate) retries_bad: bool,
+}
+
+/// What a job does with the output of earlier runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Earlier {
+    Continue,
+    MixVersions,
+    Overwrite,
+}
+
+/// The rounds before one, and their pieces.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Past<'a> {
+    pub(super) plans: &'a [Plan],
+    pub(super) parts: &'a [Summary],
+}
+
+/// What the rounds of one run share.
+pub(super) struct Rounds<'a> {
+    pub(super) definition: &'a Definition,
+    pub(super) target: &'a Target,
+    pub(super) output: Output,
+    pub(super) site: &'a Site,
+    pub(super) pieces_written: Counter,
+    pub(super) findings: RefCell<Findings>,
+    stages: OnceCell<Vec<Stage>>,
+}
+
+#[derive(Default)]
+pub(super) struct Findings {
+    pub(super) left_out: Vec<String>,
+    pub(super) notes: Vec<String>,
+    pub(super) memory_peak_bytes: u64,
+}
+
+impl<'a> Rounds<'a> {
+    pub(super) fn new(
+        definition: &'a Definition,
+        target: &'a Target,
+        site: &'a Site,
+    ) -> Result<Self> {
+        let output = Output::open(&target.folder, &definition.options.storage)?;
+        let (pieces_written, findings, stages) = Default::default();
+        Ok(Self { definition, target, output, site, pieces_written, findings, stages })
+    }
+
+    /// Runs the round after `past` over some files, or over all of the input.
+    pub(super) fn read(&self, past: Past<'_>, only_files: Option<BTreeSet<String>>) -> Result<()> {
+        let mut identity = None;
+        match self.try_read(past, only_files, &mut identity) {
+            // A node that finishes the job removes the drafts of slower ones.
+            Err(error @ (DataError::Input { .. } | DataError::Output { .. })) => {
+                let finished =
+                    identity.and_then(|it| self.finished_plan(past.plans.len(), &it).ok()?);
+                finished.map(drop).ok_or(error)
+            }
+            result => result,
+        }
+    }
+
+    /// Runs the round after `past` over the bad rows that `proposed` names.
+    pub(super) fn retry(&self, past: Past<'_>, proposed: &Plan) -> Result<()> {
+        let Some(stored) = past.parts.iter().find_map(|part| part.schema.clone()) else {
+            return Ok(());
+        };
+        let stages = self.stages()?;
+        self.check_against(past)?;
+        let types = Types::new(&Probed::blind(stored), stages.len());
+        self.include(&types, past)?;
+        let plan = self.output.agree_on(past.plans.len(), proposed)?;
+        let now = plan.job.with(&self.definition.stages, &self.target.layout);
+        self.check_identity(&plan, &now)?;
+        self.mark_if_mixed(past.plans.iter().chain([&plan]), &now, None)?;
+        // These rows have been counted before.
+        let options = ReadOptions { bad_share: 1.0, ..self.definition.options.clone() };
+        self.execute(&plan, Feed::Retries(past.parts), &types, &options)
+    }
+
+    /// Checks that the stages and the layout are those of the earlier rounds.
+    pub(super) fn check_against(&self, past: Past<'_>) -> Result<()> {
+        let Some(last) = past.plans.last() else { return Ok(()) };
+        self.check_identity(last, &last.job.with(&self.definition.stages, &self.target.layout))
+    }
+
+    /// Checks all that can be checked before a row is written. `known` is set once the folder may hold
+    /// nothing but this job.
+    fn try_read(
+        &self,
+        past: Past<'_>,
+        only_files: Option<BTreeSet<String>>,
+        known: &mut Option<Identity>,
+    ) -> Result<()> {
+        let (Self { definition, output, site, .. }, round) = (self, past.plans.len());
+        let overwrites = self.target.earlier == Earlier::Overwrite && round == 0;
+        let rules =
+            if overwrites { None } else { output.plan(0)? }.map_or(Rules::LATEST, |it| it.rules);
+        let previous =
+            past.plans.iter().rfind(|plan| plan.retried.is_empty()).map(|plan| &plan.job);
+        let earlier_types = previous.map(Identity::input_types).unwrap_or_default();
+        let options =
+            ReadOptions { rules, only_files, earlier_types, ..definition.options.clone() };
+        let opened = definition.input.open(&options, &site.control)?;
+        let outline = opened.outline();
+        self.findings.borrow_mut().left_out.clone_from(&outline.left_out);
+        self.findings.borrow_mut().notes.extend_from_slice(&outline.notes);
+        let identity = Identity::new(outline, &definition.stages, &self.target.layout);
+        self.check_against(past)?;
+        let starts_anew = overwrites || (round == 0 && self.is_corrected(&identity)?);
+        let finished = if starts_anew {
+            None
+        } else {
+            self.finished_plan(round, known.insert(identity.clone()))?
+        };
+        let stages = self.stages()?;
+        let derive = || probe::derive(stages, vec![outline.schema.clone()]);
+        let derived = (!definition.samples_types).then(derive).transpose()?;
+        if let Some(plan) = finished {
+            return derived.map_or(Ok(()), |it| self.check_schemas(&plan, &it));
+        }
+        output.storage.check(&output.folder).map_err(|cause| output.error(cause))?;
+        let (source, skipped) = opened.into_source(output, starts_anew, &site.control)?;
+        let probed =
+            derived.map_or_else(|| probe::sample(stages, &*source, rules < Rules::FORMAT_3), Ok)?;
+        let ordered = probed.output.fields().iter().filter(|it| it.dict_is_ordered() == Some(true));
+        let lost = ordered.map(|it| {
+            format!(
+                "the categories of `{}` lose their order; store their codes to keep it",
+                it.name()
+            )
+        });
+        self.findings.borrow_mut().notes.extend(lost);
+        let types = Types::new(&probed, stages.len());
+        self.include(&types, past)?;
+        if let Some(last) = past.plans.last() {
+            self.unless_mixed(last.check_models(&probed.all()))?;
+        }
+        // Loading a model can take minutes, in which another node may have begun.
+        if overwrites || (starts_anew && self.is_corrected(&identity)?) {
+            output.clear(&self.target.layout)?;
+        }
+        *known = Some(identity.clone());
+        let piece_rows = definition
+            .piece_rows
+            .unwrap_or_else(|| cuts::piece_rows(&definition.input, stages, source.outline()));
+        let mut proposed = Plan::new(
+            rules,
+            identity.clone(),
+            &probed.all(),
+            cuts::of(&source.outline().blocks, piece_rows),
+        );
+        proposed.first_piece = past.parts.len();
+        let plan = output.agree_on(round, &proposed)?;
+        self.check_identity(&plan, &identity)?;
+        self.check_schemas(&plan, &probed)?;
+        self.mark_if_mixed(past.plans.iter().chain([&plan]), &identity, Some(&probed))?;
+        self.execute(&plan, Feed::Source(&*source, &skipped), &types, &options)
+    }
+
+    fn execute(
+        &self,
+        plan: &Plan,
+        feed: Feed<'_>,
+        types: &Types,
+        options: &ReadOptions,
+    ) -> Result<()> {
+        let Site { node, tree, control } = self.site;
+        let claims = control.block_on(Claims::join(node, tree, &plan.id))??;
+        let excused = if let Feed::Source(_, skipped) = feed { skipped.len() as u64 } else { 0 };
+        let run = &Execution::new(self.stages()?, types, (plan.rows(), excused), options, control);
+        let pieces =
+            Pieces { run, feed, plan, output: &self.output, claims, written: &self.pieces_written };
+        let result =
+            pieces.run(&self.definition.observer.clone().unwrap_or_else(progress::display));
+        let peak = &mut self.findings.borrow_mut().memory_peak_bytes;
+        *peak = (*peak).max(run.budget.usage().peak_bytes as u64);
+        result
+    }
+
+    fn stages(&self) -> Result<&[Stage]> {
+        if let Some(stages) = self.stages.get() {
+            return Ok(stages);
+        }
+        let started = self.site.start(self.definition)?;
+        Ok(self.stages.get_or_init(|| started))
+    }
+
+    fn include(&self, types: &Types, past: Past<'_>) -> Result<()> {
+        let included =
+            common_schema(past.parts).and_then(|it| it.map_or(Ok(()), |it| types.include(&it)));
+        included.map_err(|cause| self.output.changed(cause))
+    }
+
+    /// Whether the folder has earlier code that has finished no piece, so that nothing could be mixed.
+    fn is_corrected(&self, now: &Identity) -> Result<bool> {
+        let differs =
+            |plan: &Plan| plan.job.check(now).is_ok() && plan.job.check_versions(now).is_err();
+        let Some(plan) = self.output.plan(0)?.filter(differs) else { return Ok(false) };
+        Ok(!self.output.has_parts(&plan)? && self.output.plan(1)?.is_none())
+    }
+
+    fn check_identity(&self, plan: &Plan, identity: &Identity) -> Result<()> {
+        plan.job.check(identity).map_err(|difference| self.output.changed(difference))?;
+        if self.output.is_mixed()? {
+            return self.unless_mixed(Err("it has rows of several versions".into()));
+        }
+        self.unless_mixed(plan.job.check_versions(identity))
+    }
+
+    /// Types that were inferred from a few rows may differ between runs; the finished pieces count then.
+    fn check_schemas(&self, plan: &Plan, probed: &Probed) -> Result<()> {
+        if !self.definition.samples_types || plan.rules < Rules::FORMAT_2 {
+            plan.check_columns(&probed.output)
+                .map_err(|difference| self.output.changed(difference))?;
+        }
+        self.unless_mixed(plan.check_models(&probed.all()))
+    }
+
+    fn mark_if_mixed<'p>(
+        &self,
+        mut plans: impl Iterator<Item = &'p Plan>,
+        now: &Identity,
+        probed: Option<&Probed>,
+    ) -> Result<()> {
+        let has_other_models =
+            |plan: &Plan| probed.is_some_and(|it| plan.check_models(&it.all()).is_err());
+        let is_mixed =
+            plans.any(|plan| plan.job.check_versions(now).is_err() || has_other_models(plan));
+        if is_mixed { self.output.mark_as_mixed() } else { Ok(()) }
+    }
+
+    fn unless_mixed(&self, checked: Result<(), String>) -> Result<()> {
+        match checked {
+            Err(difference) if self.target.earlier != Earlier::MixVersions => {
+                Err(self.output.changed(format!(
+                    "{difference} (`mix_versions` would keep its rows and add the rest)"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The stored plan if all its pieces are done. Fails if it is that of another job.
+    fn finished_plan(&self, round: usize, identity: &Identity) -> Result<Option<Plan>> {
+        let Some(plan) = self.output.plan(round)? else { return Ok(None) };
+        self.check_identity(&plan, identity)?;
+        Ok(self.output.missing(&plan)?.is_empty().then_some(plan))
+    }
+}

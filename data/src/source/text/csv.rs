@@ -1,0 +1,231 @@
+//! CSV files.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow::array::{BooleanArray, RecordBatch, RecordBatchOptions};
+use arrow::compute::filter_record_batch;
+use arrow::datatypes::{DataType, Field, Fields, Schema, SchemaRef};
+use mobula_actors::Fault;
+use mobula_tables::{Grid, Notation, Options, Segment, Segments, Table, TableError};
+
+use super::cells::{self, Kinds};
+use super::compression::Content;
+use super::scan::{Counted, Inspector, Scanned, scan};
+use super::{Converted, Rows, Syntax, TextOptions, bad_line};
+use crate::columns;
+use crate::error::{DataError, Result};
+use crate::rules::Rules;
+use crate::source::Source;
+use crate::source::listing::Listing;
+
+pub(in crate::source) fn open(
+    mut listing: Listing,
+    options: &TextOptions,
+) -> Result<Arc<dyn Source>> {
+    let rules = listing.rules;
+    let mut scanned =
+        scan(&mut listing, &Typer { options: options.under(rules), stated: options })?;
+    let schema = schema(&listing, &scanned, options)?;
+    scanned.iter_mut().for_each(add_notes);
+    let heads = scanned.iter_mut().map(|file| file.head.take()).collect();
+    let mut stated = BTreeMap::from_iter(options.types.iter().cloned());
+    stated.retain(|_, kind| !kind.is_string());
+    Ok(super::source(listing, schema, scanned, options, Box::new(Csv { heads, stated, rules })))
+}
+
+struct Head {
+    notation: Notation,
+    /// The position of each column in this file.
+    positions: HashMap<String, usize>,
+}
+
+#[derive(Default)]
+struct Findings {
+    kinds: Vec<Kinds>,
+    empty_rows: u64,
+}
+
+struct Typer<'a> {
+    options: Options,
+    stated: &'a TextOptions,
+}
+
+impl Inspector for Typer<'_> {
+    type Head = Head;
+    type Findings = Findings;
+
+    fn open(&self, text: Content) -> Result<(Head, Segments<Content>), Fault> {
+        let table = Table::with_options(text, &[], &self.options)?;
+        let found = table.layout().columns;
+        let names = self.stated.names.as_ref().unwrap_or(&found);
+        if names.len() != found.len() {
+            return Err(Fault::new(format!(
+                "it has {} columns, and `names` has {}",
+                found.len(),
+                names.len()
+            )));
+        }
+        let mut positions = HashMap::new();
+        for (position, name) in names.iter().enumerate() {
+            // Empty and repeated names get the number of their column.
+            let mut name =
+                if name.is_empty() { format!("column_{}", position + 1) } else { name.clone() };
+            while positions.contains_key(&name) {
+                name = format!("{name}_{}", position + 1);
+            }
+            positions.insert(name, position);
+        }
+        let (notation, segments) = table.into_segments();
+        Ok((Head { notation, positions }, segments))
+    }
+
+    fn inspect(
+        &self,
+        head: &Head,
+        segment: Segment,
+        found: &mut Findings,
+    ) -> Result<Counted, Fault> {
+        let mut grid = head.notation.split(segment);
+        // After an unclosed quote, nobody can tell where the next row starts.
+        if let Some(failure) = grid.take_failure() {
+            return Err(failure.into());
+        }
+        let rows = grid.rows(0..grid.count());
+        found.kinds.resize(head.positions.len(), Kinds::default());
+        for (position, kinds) in found.kinds.iter_mut().enumerate() {
+            kinds.add(grid.column(position, 0..grid.count()));
+        }
+        found.empty_rows += grid.empty_rows();
+        Ok(Counted {
+            rows: grid.count() as u64,
+            has_bad_rows: rows.len() < grid.count(),
+            needs_care: false,
+        })
+    }
+}
+
+/// The columns of the first file, with the types that hold the cells of all.
+fn schema(
+    listing: &Listing,
+    scanned: &[Scanned<Head, Findings>],
+    options: &TextOptions,
+) -> Result<SchemaRef> {
+    let in_first = |cause| DataError::input(&listing.files[0].path, cause);
+    let first = scanned.iter().find_map(|file| file.head.as_ref());
+    let names: BTreeMap<_, _> =
+        first.iter().flat_map(|it| &it.positions).map(|(name, at)| (at, name)).collect();
+    let mut all: Vec<_> = names.into_values().map(|name| (name, Kinds::default())).collect();
+    for (entry, file) in listing.files.iter().zip(scanned) {
+        let (Some(head), Some(first)) = (&file.head, first) else { continue };
+        let differs = |cause| DataError::input(&entry.path, cause);
+        if let Some(extra) =
+            head.positions.keys().filter(|it| !first.positions.contains_key(*it)).min()
+        {
+            return Err(differs(format!("the files before it have no column `{extra}`")));
+        }
+        for (name, kinds) in &mut all {
+            let position = head.positions.get(*name);
+            let position = position.ok_or_else(|| {
+                differs(format!("it has no column `{name}`, as the files before it do"))
+            })?;
+            let found = file.findings.iter().filter_map(|it| it.kinds.get(*position));
+            *kinds = found.copied().fold(*kinds, Kinds::merge);
+        }
+    }
+    let field = |(name, kinds): &(&String, Kinds)| {
+        let earlier = listing.earlier_types.get(*name).map(Kinds::of).unwrap_or_default();
+        let stated =
+            options.types.iter().rfind(|(column, _)| column == *name).map(|it| it.1.clone());
+        Field::new(
+            *name,
+            stated.unwrap_or_else(|| kinds.merge(earlier).data_type(listing.rules)),
+            true,
+        )
+    };
+    let schema = Schema::new(all.iter().map(field).collect::<Fields>());
+    for (name, _) in &options.types {
+        columns::index_of(&schema, name).map_err(in_first)?;
+    }
+    columns::planned(&schema).map_err(in_first)
+}
+
+fn add_notes(file: &mut Scanned<Head, Findings>) {
+    file.notes.extend(file.head.iter().flat_map(|head| head.notation.guesses()).cloned());
+    match file.findings.iter().map(|found| found.empty_rows).sum::<u64>() {
+        0 => {}
+        1 => file.notes.push("a row without any value is skipped".into()),
+        rows => file.notes.push(format!("{rows} rows without any value are skipped")),
+    }
+}
+
+struct Csv {
+    heads: Vec<Option<Head>>,
+    /// The columns whose type is stated, so that a cell may not fit.
+    stated: BTreeMap<String, DataType>,
+    rules: Rules,
+}
+
+impl Syntax for Csv {
+    fn split(&self, file: usize, segment: Segment, _: Counted) -> Box<dyn Rows + '_> {
+        let Some(head) = &self.heads[file] else { unreachable!("an empty file has no segments") };
+        Box::new(CsvRows { csv: self, head, grid: head.notation.split(segment) })
+    }
+}
+
+struct CsvRows<'a> {
+    csv: &'a Csv,
+    head: &'a Head,
+    grid: Grid,
+}
+
+impl Rows for CsvRows<'_> {
+    fn count(&self) -> usize {
+        self.grid.count()
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.grid.memory_bytes()
+    }
+
+    fn convert(&self, range: Range<usize>, schema: &SchemaRef) -> Result<Converted, Fault> {
+        let (rows, mut columns, mut unfit) =
+            (self.grid.rows(range.clone()), Vec::new(), BTreeMap::new());
+        let convert = |name: &String, kind| {
+            let cells = self.grid.column(self.head.positions[name], range.clone());
+            cells::convert(cells.clone(), kind, self.csv.rules).map(|column| (cells, column))
+        };
+        for field in schema.fields() {
+            columns.push(convert(field.name(), field.data_type())?.1);
+        }
+        // The same rows are bad whichever columns are wanted.
+        for (name, kind) in &self.csv.stated {
+            let (cells, column) = match schema.fields().find(name) {
+                Some((at, _)) => (
+                    self.grid.column(self.head.positions[name], range.clone()),
+                    columns[at].clone(),
+                ),
+                None => convert(name, kind)?,
+            };
+            for (index, cell) in cells::unfit(cells, &column) {
+                let mut error =
+                    cell.refused(format!("the stated type {kind}, or one of `missing`"));
+                if let TableError::Cell { column, .. } = &mut error {
+                    column.clone_from(name);
+                }
+                unfit.entry(index).or_insert(error);
+            }
+        }
+        let length = RecordBatchOptions::new().with_row_count(Some(rows.len()));
+        let mut batch = RecordBatch::try_new_with_options(schema.clone(), columns, &length)?;
+        let mut lines: Vec<_> = rows.map(|row| row.line()).collect();
+        if !unfit.is_empty() {
+            let fits: Vec<_> = (0..lines.len()).map(|index| !unfit.contains_key(&index)).collect();
+            lines = lines.into_iter().zip(&fits).filter(|it| *it.1).map(|it| it.0).collect();
+            batch = filter_record_batch(&batch, &BooleanArray::from(fits))?;
+        }
+        let bad = self.grid.refused(range).chain(unfit.values()).map(bad_line).collect();
+        Ok(Converted { rows: batch, lines, bad })
+    }
+}

@@ -1,0 +1,151 @@
+"""After a job without stages, each program reads back what it has written."""
+
+import datetime as dt
+import decimal
+import random
+import unittest
+import uuid
+from importlib.util import find_spec
+
+import mobula
+from support import TestCase
+
+if not all(map(find_spec, ["duckdb", "pandas", "polars", "pyarrow"])):
+    raise unittest.SkipTest("needs duckdb, pandas, polars and pyarrow")
+
+import duckdb
+import pandas as pd
+import polars as pl
+import polars.testing
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+SEEDS = range(3)
+ROWS = 60
+START = dt.datetime(1970, 1, 1)
+
+
+def integers(bits, signed=True):
+    low, high = (-(2 ** (bits - 1)), 2 ** (bits - 1) - 1) if signed else (0, 2**bits - 1)
+    return lambda dice: dice.choice([low, high, dice.randint(low, high)])
+
+
+def moment(dice):
+    return START + dt.timedelta(microseconds=dice.randint(-(10**15), 10**15))
+
+
+def text(dice):
+    return "".join(dice.choices('aé=\0\n",', k=dice.randint(0, 5)))
+
+
+def word(dice):
+    return dice.choice("abc")
+
+
+def money(dice):
+    return decimal.Decimal(dice.randint(-(10**17), 10**17)).scaleb(-3)
+
+
+def real(dice):
+    return dice.choice([float("inf"), -0.0, 0.5, dice.randint(0, 999) / 8])
+
+
+# For each type of Arrow: its values, and the name of the like type in DuckDB.
+TYPES = [
+    *((pa.type_for_alias(f"int{n}"), integers(n), f"INT{n // 8}") for n in (8, 16, 32, 64)),
+    *((pa.type_for_alias(f"uint{n}"), integers(n, False), f"UINT{n}") for n in (8, 16, 32, 64)),
+    (pa.float32(), real, "FLOAT"),
+    (pa.float64(), real, "DOUBLE"),
+    (pa.bool_(), lambda dice: dice.random() < 0.5, "BOOLEAN"),
+    (pa.string(), text, "VARCHAR"),
+    (pa.large_string(), lambda dice: str(uuid.UUID(int=dice.getrandbits(128))), "UUID"),
+    (pa.string(), lambda dice: f'{{"a": {dice.randint(0, 9)}}}', "JSON"),
+    (pa.dictionary(pa.int8(), pa.string()), word, "ENUM('a', 'b', 'c')"),
+    (pa.binary(), lambda dice: dice.randbytes(3), "BLOB"),
+    (pa.decimal128(20, 3), money, "DECIMAL(20, 3)"),
+    (pa.date32(), lambda dice: moment(dice).date(), "DATE"),
+    (pa.time64("us"), lambda dice: moment(dice).time(), "TIME"),
+    (pa.time64("us"), lambda dice: moment(dice).time(), "TIMETZ"),
+    (pa.timestamp("ms"), moment, "TIMESTAMP_MS"),
+    (pa.timestamp("ns"), moment, "TIMESTAMP_NS"),
+    (pa.timestamp("us", "Europe/Rome"), moment, "TIMESTAMPTZ"),
+    (pa.duration("ms"), lambda dice: dt.timedelta(seconds=dice.randint(0, 10**6)), "INTERVAL"),
+    (pa.list_(pa.string()), lambda dice: [str(uuid.UUID(int=7))] * dice.randint(0, 2), "UUID[]"),
+    (pa.struct({"a": pa.int16(), "b": pa.string()}), lambda dice: {"a": 1, "b": text(dice)}, "STRUCT(a INT2, b TEXT)"),
+    (pa.map_(pa.string(), pa.int64()), lambda dice: [(word(dice), 1)], "MAP(TEXT, INT8)"),
+]
+
+
+def generated(seed):
+    dice = random.Random(seed)
+    columns = {
+        f"c{number}": pa.array([make(dice) if dice.random() < 0.8 else None for _ in range(ROWS)], kind)
+        for number, (kind, make, _) in enumerate(TYPES)
+    }
+    vectors = pa.array([[real(dice)] * 2 for _ in range(ROWS)], pa.list_(pa.float32(), 2))
+    return pa.table({**columns, "vector": vectors}, metadata={"huggingface": '{"info": {}}'})
+
+
+class RoundTrips(TestCase):
+    def copies(self, write):
+        """Yields a file that a program has written, and the parts that a job has made of it."""
+        for seed in SEEDS:
+            file, out = self.folder / f"{seed}.parquet", self.folder / f"{seed}"
+            write(generated(seed), str(file))
+            mobula.read_parquet(file).write_parquet(out, piece_rows=25)
+            yield str(file), sorted(map(str, out.glob("*.parquet")))
+
+    def test_pyarrow_and_the_metadata_of_hugging_face(self):
+        for file, parts in self.copies(pq.write_table):
+            before, after = pq.read_table(file), pq.read_table(parts)
+            self.assertEqual((after.schema, after.to_pylist()), (before.schema, before.to_pylist()))
+            self.assertEqual(after.schema.metadata, before.schema.metadata)
+
+    def test_the_conventions_of_spark(self):
+        def write(table, file):
+            pq.write_table(table.select(["c20", "c16"]), file, flavor="spark", store_schema=False)
+
+        for file, parts in self.copies(write):
+            self.assertEqual(pq.read_table(parts), pq.read_table(file, coerce_int96_timestamp_unit="us"))
+
+    def test_pandas(self):
+        def write(table, file):
+            frame = table.drop_columns("c26").to_pandas().convert_dtypes()
+            frame["month"] = pd.period_range("2020-01", periods=ROWS, freq="M")
+            frame["span"] = pd.cut(range(ROWS), 3).astype("interval")
+            frame.set_index("month").to_parquet(file)
+
+        for file, parts in self.copies(write):
+            pd.testing.assert_frame_equal(pd.read_parquet(parts), pd.read_parquet(file))
+
+    def test_ordered_categories_do_not_get_a_wrong_order(self):
+        sizes = pd.DataFrame({"size": pd.Categorical(["large", "small"], ["small", "large"], ordered=True)})
+        self.assertIn("`size` lose their order", str(mobula.from_pandas(sizes).write_parquet(self.folder)))
+        found = pd.read_parquet(self.folder)["size"]
+        self.assertEqual((found.tolist(), found.cat.ordered), (["large", "small"], False))
+
+    def test_polars(self):
+        def write(table, file):
+            grade = pl.col("c14").cast(pl.String).cast(pl.Enum(["c", "b", "a", "unused"]))
+            pl.from_arrow(table).with_columns(grade=grade).write_parquet(file)
+
+        for file, parts in self.copies(write):
+            polars.testing.assert_frame_equal(pl.read_parquet(parts), pl.read_parquet(file))
+
+    def test_duckdb(self):
+        def write(table, file):
+            columns = ", ".join(f"c{number}::{name} as c{number}" for number, (*_, name) in enumerate(TYPES))
+            duckdb.from_arrow(table).select(columns).write_parquet(file)
+
+        def read(files):
+            rows = duckdb.read_parquet(files)
+            return rows.types, rows.select("columns(*)::varchar").fetchall()
+
+        for file, parts in self.copies(write):
+            self.assertEqual(read(parts), read(file))
+
+    def test_intervals_with_months_are_refused(self):
+        duckdb.sql("select 1 as id, interval 14 months as term").write_parquet(str(self.folder / "a.parquet"))
+        with self.assertRaisesRegex(mobula.PipelineError, "`term` have months"):
+            mobula.read_parquet(self.folder).head()
+        self.assertEqual(len(mobula.read_parquet(self.folder, columns="id").head()), 1)
