@@ -77,7 +77,7 @@ def read_csv(
     become null in every column. `types` is a schema or a dictionary such as `{"zip": str}`; a cell that does
     not fit makes a bad row. The columns in `keep_text` stay text.
 
-        mobula.read_csv("sales/", separator=";", encoding="cp1251", missing=["", "-"], types={"count": "int32"})
+        mobula.read_csv("sales/", separator=";", encoding="cp1251", missing=["", "-"], types={"count": int})
     """
     for name, mark in (
         ("separator", separator),
@@ -136,7 +136,7 @@ def read_audio(path: Path, *, rate: int = 16_000) -> Pipeline:
 
 
 def read_video(path: Path, *, every: float = 1, size: int | tuple[int, int] | None = None) -> Pipeline:
-    """Reads the frame that shows `every` so many seconds as `path`, `seconds`, `width`, `height` and `pixels`.
+    """Reads the frame that shows `every` so many seconds as `path`, `seconds`, `width`, `height`, `pixels`.
 
     The pixels are RGB bytes row by row, stretched to `size=(width, height)` if that is given. It needs the
     package `av`. A file is a bad row if its frames exceed a quarter of the `memory`.

@@ -66,8 +66,8 @@ pub use value::Value;
 pub mod limits {
     /// The most bytes of a row.
     pub const ROW_BYTES_MAX: usize = 16 << 20;
-    /// The usual size of a [`Segment`](crate::Segment). With its cells, it fits the cache of a core.
-    pub const SEGMENT_BYTES: usize = 256 << 10;
+    /// The usual size of a [`Segment`](crate::Segment).
+    pub const SEGMENT_BYTES: usize = 1 << 20;
     /// The header has to stand within so many bytes, and they show how the table is written. If they
     /// have fewer than four lines, more are taken.
     pub const HEAD_BYTES_MAX: usize = 64 << 10;

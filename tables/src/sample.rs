@@ -140,6 +140,9 @@ impl Sample {
         }
         let is_evident = |at: usize| {
             self.separator == b'\t'
+                || (self.separator == b';'
+                    && self.width > 2
+                    && at + self.even_rows == self.rows.len())
                 || (at > 1 && at + self.even_rows == self.rows.len())
                 || names_values(&self.rows[at].1, &self.below(at))
                 || preamble::follows_empty_line(&self.rows, at)

@@ -9,8 +9,9 @@ fn read(text: impl AsRef<[u8]>, state: impl FnOnce(&mut Options)) -> String {
     let rows = Table::with_options(text.as_ref(), &[], &options).and_then(|mut table| {
         let mut rows = vec![table.layout().columns.join("|")];
         while let Some(row) = table.next_row()? {
-            let cells =
-                row.cells().map(|it| it.number::<f64>().map_or(it.raw().into(), |n| n.to_string()));
+            let cells = row
+                .cells()
+                .map(|it| it.number::<f64>().map_or_else(|_| it.raw().into(), |n| n.to_string()));
             rows.push(cells.collect::<Vec<_>>().join("|"));
         }
         Ok(rows.join(" / "))
@@ -58,6 +59,7 @@ fn separators_inside_of_cells_do_not_change_the_layout() {
     assert_eq!(guess("id,code\n1,\"a;\nb;\nc;\nd;\"\n"), "id|code / 1|a;\nb;\nc;\nd;");
     assert_eq!(guess("tags\na;b\nc;d\ne\n"), "tags / a;b / c;d / e");
     assert_names(&guess("tags\na;b\nc;d\n"), "separator");
+    assert_eq!(guess("Tickets\nid;team;text\n"), "id|team|text");
     assert_eq!(
         guess("People\nof May\nname;city\nAda;Rome\nBo;Oslo\n"),
         "name|city / Ada|Rome / Bo|Oslo"

@@ -216,7 +216,10 @@ impl<'a> Rounds<'a> {
     fn include(&self, types: &Types, past: Past<'_>) -> Result<()> {
         let included =
             common_schema(past.parts).and_then(|it| it.map_or(Ok(()), |it| types.include(&it)));
-        included.map_err(|cause| self.output.changed(cause))
+        included.map_err(|cause| {
+            let remedy = "state `types` or a `schema` like the earlier ones, or write the new files to another folder";
+            self.output.error(format!("the new rows do not fit its earlier ones: {cause}; {remedy}"))
+        })
     }
 
     /// Whether the folder has earlier code that has finished no piece, so that nothing could be mixed.

@@ -24,6 +24,7 @@ async fn only_new_files_are_processed_and_the_types_of_all_parts_agree() {
     assert!(run(job()).await.unwrap_err().to_string().contains("`append` would add it"));
     let report = run(job().append()).await.unwrap();
     assert_eq!((report.rows, report.pieces, report.pieces_written), (2, 2, 1));
+    assert!(report.notes[0].contains("`zip` stays text"), "{report}");
     let first = collect(Pipeline::parquet(folder.path("out/part-000000.parquet"))).await.unwrap();
     assert_eq!(lines(&first), ["1|01067|5.0"]);
     assert_eq!(run(job()).await.unwrap().pieces_written, 0);
@@ -60,6 +61,8 @@ async fn a_new_file_that_fails_can_be_corrected_and_other_code_is_refused() {
             .to_string()
             .contains("unfinished")
     );
+    folder.write("in/b.csv", "id,n\n2,none\n");
+    assert!(run(job(1)).await.unwrap_err().to_string().contains("new rows do not fit its earlier"));
     folder.write("in/b.csv", "id,n\n2,1\n");
     run(job(1)).await.unwrap();
     folder.assert_ids([1, 2]).await;

@@ -91,12 +91,16 @@ def describe(error: BaseException) -> str:
     summary = f"{type(error).__name__}: {error}"
     for frame in reversed(traceback.extract_tb(start)):
         if "-packages" not in frame.filename and not frame.filename.endswith((".pxi", ".pyx")):
-            summary += f" at {frame.filename}:{frame.lineno}, in `{frame.name}`"
+            summary += f" {place(frame)}"
             break
     text = "".join(traceback.format_exception(type(error), error, start)).rstrip() if start else ""
     if len(text) > TRACEBACK_CHARS_MAX:
         text = f"{text[: TRACEBACK_CHARS_MAX // 2]} [...] {text[-TRACEBACK_CHARS_MAX // 2 :]}"
     return readable(f"{summary}\n{text}".rstrip())
+
+
+def place(frame: traceback.FrameSummary) -> str:
+    return f"at {frame.filename}:{frame.lineno}, in `{frame.name}`"
 
 
 def _pause(attempt: int) -> float:

@@ -88,7 +88,12 @@ class Pipeline(Steps):
         """
         from .arrays import to_numpy, to_torch
 
-        formats: dict[str, Callable[[Any], Any]] = {"numpy": to_numpy, "torch": to_torch, "pandas": lambda table: table.to_pandas(), "arrow": lambda table: table}
+        formats: dict[str, Callable[[Any], Any]] = {
+            "numpy": to_numpy,
+            "torch": to_torch,
+            "pandas": lambda table: table.to_pandas(),
+            "arrow": lambda table: table,
+        }
         if format not in formats:
             raise ValueError(f"`format` must be one of {', '.join(formats)}")
         if whole(rows, "rows") == 0:

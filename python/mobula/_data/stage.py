@@ -9,6 +9,7 @@ from typing import Any, Callable
 from .._process.actor import Actor
 from .._process.run import serve
 from .calls import Caller, describe
+from .calls import place as place
 from .tables import as_column as as_column
 from .tables import as_table as as_table
 from .tables import encode as encode

@@ -121,7 +121,7 @@ class Steps:
         return self._row_wise("flat_map", function, **options)
 
     def filter(self: Self, function: RowFunction, **options: Any) -> Self:
-        """Keeps the rows for which a function is true. It takes the options of `map_rows`, except `schema`."""
+        """Keeps the rows for which a function is true. It has the options of `map_rows`, except `schema`."""
         if "schema" in options:
             raise TypeError("`filter` changes no types, so it takes no `schema`")
         return self._row_wise("filter", function, **options)

@@ -14,7 +14,17 @@ except ModuleNotFoundError:
     _REMEDY = "install it on every node, or add it to the packages of the `mobula.Env`"
     raise ModuleNotFoundError(f"pipelines need pyarrow: {_REMEDY}", name="pyarrow") from None
 
-__all__ = ["as_array", "as_column", "as_numpy", "as_schema", "as_table", "columns_of", "encode", "joined", "pa"]
+__all__ = [
+    "as_array",
+    "as_column",
+    "as_numpy",
+    "as_schema",
+    "as_table",
+    "columns_of",
+    "encode",
+    "joined",
+    "pa",
+]
 
 _TYPES = {
     str: "string",

@@ -30,7 +30,9 @@ class Reading(TestCase):
     def test_a_file_can_be_looked_at_with_its_options(self):
         (self.folder / "a.csv").write_bytes("007|<b>ж|x\n8|-|y\n".encode("cp1251"))
         options = dict(header=False, names=["id", "name", "rest"], encoding="cp1251", missing="-", quote=None)
-        rows = mobula.read_csv(self.folder, separator="|", types={"id": "int32"}, columns=["name", "id"], **options)
+        rows = mobula.read_csv(
+            self.folder, separator="|", types={"id": "int32"}, columns=["name", "id"], **options
+        )
         self.assertEqual(rows.schema(), pa.schema({"name": pa.string(), "id": pa.int32()}))
         self.assertEqual(rows.count(), 2)
         head = rows.head()
@@ -41,7 +43,10 @@ class Reading(TestCase):
             rows.head(overwrite=True)
 
     def test_a_data_frame_comes_back_as_it_was(self):
-        columns = {"n": pd.array([2**60 + 1, None], "Int64"), "kind": pd.Categorical(["a", "b"], ordered=True)}
+        columns = {
+            "n": pd.array([2**60 + 1, None], "Int64"),
+            "kind": pd.Categorical(["a", "b"], ordered=True),
+        }
         frame = pd.DataFrame(columns, pd.Index(["x", "y"], name="key"))
         pd.testing.assert_frame_equal(mobula.from_pandas(frame).to_pandas(), frame)
         total = mobula.sql("select count(n) as n from t", t=mobula.from_pandas(frame).limit(1))
@@ -80,7 +85,9 @@ class Reading(TestCase):
             warnings.simplefilter("always")
             self.assertEqual(len(numbers(4).map_rows(invert).to_arrow(bad_rows_max=0.5)), 3)
         said = [it for it in seen if it.category is mobula.PipelineWarning]
-        self.assertEqual([(it.filename, "ZeroDivisionError" in str(it.message)) for it in said], [(__file__, True)])
+        self.assertEqual(
+            [(it.filename, "ZeroDivisionError" in str(it.message)) for it in said], [(__file__, True)]
+        )
 
     @unittest.skipUnless(find_spec("polars") and find_spec("duckdb"), "needs polars and duckdb")
     def test_polars_and_duckdb_read_a_pipeline(self):
@@ -126,7 +133,12 @@ class Rows(TestCase):
                 raise ConnectionError("no answer")
             running.append(row)
             await asyncio.sleep(0)
-            return {"id": row["id"], "running": len(running), "left": running.remove(row), "tries": len(tries)}
+            return {
+                "id": row["id"],
+                "running": len(running),
+                "left": running.remove(row),
+                "tries": len(tries),
+            }
 
         job = numbers(40).map_rows(ask, concurrency=4, retries=1, version="1")
         down.touch()
@@ -172,7 +184,7 @@ class Rows(TestCase):
             self.assertEqual((last["empty"], table["stated"].type), ({"c": 1}, pa.float32()))
 
     def test_a_deep_row_of_json_passes_a_stage(self):
-        (self.folder / "a.jsonl").write_text('{"a": null}\n{"a": %s1%s}\n' % ("[" * 90, "]" * 90))
+        (self.folder / "a.jsonl").write_text('{"a": null}\n{"a": ' + "[" * 90 + "1" + "]" * 90 + "}")
         self.assertEqual(mobula.read_json_lines(self.folder).map(lambda it: it).count(), 2)
 
 
@@ -197,8 +209,12 @@ class Media(TestCase):
         with av.open(self.folder / "a.mkv", "w") as file:
             stream = file.add_stream("ffv1", rate=10, width=32, height=16, pix_fmt="gray")
             for number in range(10):
-                file.mux(stream.encode(av.VideoFrame.from_ndarray(np.full((16, 32), 20 * number, "uint8"), "gray")))
+                file.mux(
+                    stream.encode(av.VideoFrame.from_ndarray(np.full((16, 32), 20 * number, "uint8"), "gray"))
+                )
             file.mux(stream.encode())
         (batch,) = mobula.read_video(self.folder, every=0.25, size=(8, 4)).iter_batches()
-        self.assertEqual((batch["seconds"].tolist(), batch["pixels"].shape), ([0, 0.25, 0.5, 0.75], (4, 4, 8, 3)))
+        self.assertEqual(
+            (batch["seconds"].tolist(), batch["pixels"].shape), ([0, 0.25, 0.5, 0.75], (4, 4, 8, 3))
+        )
         self.assertEqual([round(it / 20) for it in batch["pixels"][:, 0, 0, 0]], [0, 2, 5, 7])

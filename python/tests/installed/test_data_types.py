@@ -71,7 +71,11 @@ TYPES = [
     (pa.timestamp("us", "Europe/Rome"), moment, "TIMESTAMPTZ"),
     (pa.duration("ms"), lambda dice: dt.timedelta(seconds=dice.randint(0, 10**6)), "INTERVAL"),
     (pa.list_(pa.string()), lambda dice: [str(uuid.UUID(int=7))] * dice.randint(0, 2), "UUID[]"),
-    (pa.struct({"a": pa.int16(), "b": pa.string()}), lambda dice: {"a": 1, "b": text(dice)}, "STRUCT(a INT2, b TEXT)"),
+    (
+        pa.struct({"a": pa.int16(), "b": pa.string()}),
+        lambda dice: {"a": 1, "b": text(dice)},
+        "STRUCT(a INT2, b TEXT)",
+    ),
     (pa.map_(pa.string(), pa.int64()), lambda dice: [(word(dice), 1)], "MAP(TEXT, INT8)"),
 ]
 

@@ -27,7 +27,8 @@ pub(in crate::source) fn open(
     let rules = listing.rules;
     let mut scanned =
         scan(&mut listing, &Typer { options: options.under(rules), stated: options })?;
-    let schema = schema(&listing, &scanned, options)?;
+    let (schema, notes) = schema(&listing, &scanned, options)?;
+    scanned[0].notes.extend(notes);
     scanned.iter_mut().for_each(add_notes);
     let heads = scanned.iter_mut().map(|file| file.head.take()).collect();
     let mut stated = BTreeMap::from_iter(options.types.iter().cloned());
@@ -106,12 +107,12 @@ impl Inspector for Typer<'_> {
     }
 }
 
-/// The columns of the first file, with the types that hold the cells of all.
+/// The columns of the first file, with the types that hold the cells of all, and notes about them.
 fn schema(
     listing: &Listing,
     scanned: &[Scanned<Head, Findings>],
     options: &TextOptions,
-) -> Result<SchemaRef> {
+) -> Result<(SchemaRef, Vec<String>)> {
     let in_first = |cause| DataError::input(&listing.files[0].path, cause);
     let first = scanned.iter().find_map(|file| file.head.as_ref());
     let names: BTreeMap<_, _> =
@@ -144,11 +145,17 @@ fn schema(
             true,
         )
     };
+    let is_kept = |(name, kinds): &&(&String, Kinds)| {
+        listing.earlier_types.get(*name) == Some(&DataType::Utf8)
+            && kinds.data_type(listing.rules) != DataType::Utf8
+            && options.types.iter().all(|(column, _)| column != *name)
+    };
+    let notes = all.iter().filter(is_kept).map(|(name, _)| super::kept_as_text(name)).collect();
     let schema = Schema::new(all.iter().map(field).collect::<Fields>());
     for (name, _) in &options.types {
         columns::index_of(&schema, name).map_err(in_first)?;
     }
-    columns::planned(&schema).map_err(in_first)
+    Ok((columns::planned(&schema).map_err(in_first)?, notes))
 }
 
 fn add_notes(file: &mut Scanned<Head, Findings>) {

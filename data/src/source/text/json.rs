@@ -31,9 +31,11 @@ pub(in crate::source) fn open(
     scanned.iter_mut().flat_map(|file| file.findings.drain(..)).for_each(|found| kind.merge(found));
     if let Kind::Object(columns, _) = &mut kind {
         for column in columns {
-            column.kind.merge(
-                listing.earlier_types.get(&column.name).map(Kind::of_type).unwrap_or_default(),
-            );
+            let Some(earlier) = listing.earlier_types.get(&column.name) else { continue };
+            if *earlier == DataType::Utf8 && column.kind.data_type() != DataType::Utf8 {
+                scanned[0].notes.push(super::kept_as_text(&column.name));
+            }
+            column.kind.merge(Kind::of_type(earlier));
         }
     }
     let (schema, json) = settle(kind, rules).ok_or_else(|| {

@@ -101,6 +101,11 @@ struct Converted {
     bad: Vec<(u64, String)>,
 }
 
+/// The note for a column that would have another type if it was not for the earlier files of its job.
+fn kept_as_text(column: &str) -> String {
+    format!("`{column}` stays text, because earlier files had text or no value in it")
+}
+
 fn bad_line(error: &TableError) -> (u64, String) {
     (error.line().unwrap_or(0), error.to_string())
 }
