@@ -28,9 +28,9 @@ use std::sync::Arc;
 use tempfile::NamedTempFile;
 
 pub(crate) use self::export::{check_rows, settle};
-pub(crate) use self::layout::{
-    BAD, Layout, PARQUET_EXTENSIONS, PLAN, QUERY_PREFIX, SUCCESS, is_marker,
-};
+#[cfg(feature = "query")]
+pub(crate) use self::layout::QUERY_PREFIX;
+pub(crate) use self::layout::{BAD, Layout, PARQUET_EXTENSIONS, PLAN, SUCCESS, is_marker};
 use self::layout::{CLEARING, MIXED, PIECES, is_data, is_scratch, plan_name};
 pub(crate) use self::parquet::{ParquetWriter, decoded_bytes, storable, unordered};
 pub(crate) use self::part::{Part, Summary, common_schema};
