@@ -23,7 +23,7 @@ use crate::cell::{Cell, CellState, Control, Envelope, Signal};
 use crate::context::checkpoint::Checkpointing;
 use crate::context::receipts::Receipts;
 use crate::context::relations::Relations;
-use crate::demand::{DeviceShare, Share};
+use crate::demand::{DeviceShare, GrantedDevices, Share};
 use crate::engine::Engine;
 use crate::error::Why;
 use crate::exit::{Down, Exit, Fault};
@@ -342,6 +342,15 @@ impl<A: Actor> Context<A> {
     #[must_use]
     pub fn device(&self) -> Option<DeviceShare> {
         self.given()?.device
+    }
+
+    /// Returns all devices of this actor, in the order of their numbers. The first is
+    /// [`device`](Self::device), and on a node without a cluster it is the only one.
+    #[must_use]
+    pub fn devices(&self) -> Vec<DeviceShare> {
+        let Some(first) = self.device() else { return Vec::new() };
+        let all = self.engine().attached::<GrantedDevices>().of(self.id(), self.epoch());
+        if all.is_empty() { vec![first] } else { all }
     }
 }
 

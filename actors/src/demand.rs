@@ -1,13 +1,17 @@
 //! What an actor needs and where it may run. Plain data for placement decisions.
 
+#[doc(hidden)]
+pub mod amounts;
 pub(crate) mod device;
+mod terms;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub use crate::demand::device::{DeviceKind, DeviceShare, Devices};
+pub use crate::demand::device::{DeviceKind, DeviceShare, Devices, GrantedDevices};
+pub use crate::demand::terms::{Mark, Within};
 use crate::id::{ActorId, NodeId};
 
 /// The maximum number of custom counters in a demand.
@@ -34,13 +38,15 @@ pub struct Demand {
     pub cpu_milli: u32,
     /// Bytes of main memory.
     pub memory_bytes: u64,
-    /// Thousandths of the compute capacity of one device.
+    /// Thousandths of the compute capacity of one device. Whole thousands from 2,000 on mean that many
+    /// whole devices of one node.
     pub gpu_milli: u32,
-    /// Bytes of memory on the same device.
+    /// Bytes of memory on the same device, or on each of several.
     pub vram_bytes: u64,
     /// The acceptable devices.
     pub devices: Devices,
-    /// Units of custom counters that nodes declare by name.
+    /// Units of custom counters that nodes declare by name. Names that begin with `mobula.` are
+    /// reserved; [`resources`](Self::resources) leaves them out.
     pub counters: BTreeMap<String, u64>,
     /// Labels that the node must have.
     pub required_labels: Vec<String>,
@@ -74,6 +80,9 @@ pub enum DemandError {
     /// A name is empty or longer than [`NAME_BYTES_MAX`].
     #[error("names of counters, labels and tags must have 1 to {NAME_BYTES_MAX} bytes")]
     Name,
+    /// The demand has a priority and draws on a reservation.
+    #[error("work within a reservation has the priority of the reservation: set it there")]
+    PriorityWithin,
 }
 
 /// The share of CPU and memory that an actor has on its node, which equals its demand. Zero means
@@ -88,7 +97,8 @@ pub struct Share {
 
 impl From<&Demand> for Share {
     fn from(demand: &Demand) -> Self {
-        Self { cpu_milli: demand.cpu_milli, memory_bytes: demand.memory_bytes }
+        let memory_bytes = if demand.is_marked(Mark::Lenient) { 0 } else { demand.memory_bytes };
+        Self { cpu_milli: demand.cpu_milli, memory_bytes }
     }
 }
 
@@ -100,8 +110,9 @@ impl Demand {
     }
 
     /// Demands a fraction of the compute capacity of one device, rounded to a thousandth;
-    /// `device(1.0)` is a whole device. Set the device memory with [`Demand::vram`]. The demand is
-    /// only used for placement: it does not limit what the actor computes.
+    /// `device(1.0)` is a whole device, and `device(2.0)` two whole devices of one node. Set the memory
+    /// of each with [`Demand::vram`]. The demand is only used for placement: it does not limit what
+    /// the actor computes.
     #[must_use]
     pub fn device(devices: f32) -> Self {
         Self { gpu_milli: milli(devices), ..Self::default() }
@@ -113,8 +124,8 @@ impl Demand {
         Self { devices: Devices::Only(DeviceKind::Cuda), ..Self::device(devices) }
     }
 
-    /// Demands a share of a GPU for code that does not say how much of its memory it needs, or
-    /// nothing if the share is 0. One byte of the memory is reserved.
+    /// Demands a share of a GPU or several whole ones, for code that does not say how much of their
+    /// memory it needs, or nothing if the share is 0. One byte of the memory is reserved.
     #[must_use]
     pub fn gpu_share(share: f32) -> Self {
         if share > 0.0 { Self::gpu(share).vram(1) } else { Self::default() }
@@ -151,7 +162,16 @@ impl Demand {
     /// Also demands `amount` units of a custom counter of the node, such as licences.
     #[must_use]
     pub fn counter(mut self, name: impl Into<String>, amount: u64) -> Self {
-        self.counters.insert(name.into(), amount);
+        let parts = u128::from(amount) * u128::from(amounts::PARTS);
+        amounts::set(&mut self.counters, &name.into(), parts);
+        self
+    }
+
+    /// Like [`counter`](Self::counter), but the amount may have a fraction. It is rounded to a
+    /// ten-thousandth, and never down to zero.
+    #[must_use]
+    pub fn fraction(mut self, name: impl Into<String>, amount: f64) -> Self {
+        amounts::set(&mut self.counters, &name.into(), amounts::to_parts(amount));
         self
     }
 
@@ -211,6 +231,29 @@ impl Demand {
         self.gpu_milli > 0 || self.vram_bytes > 0
     }
 
+    /// Whether the demand includes any CPU, memory, device or custom resource.
+    #[must_use]
+    pub fn needs_resources(&self) -> bool {
+        self.cpu_milli > 0
+            || self.memory_bytes > 0
+            || self.needs_device()
+            || self.resources().any(|(_, amount)| amount > 0.0)
+    }
+
+    /// Returns the number of devices that the demand needs.
+    #[must_use]
+    pub fn device_count(&self) -> u32 {
+        match self.gpu_milli {
+            milli if milli > 0 && milli.is_multiple_of(1_000) => milli / 1_000,
+            _ => self.needs_device().into(),
+        }
+    }
+
+    /// Returns the name and the amount of each custom resource.
+    pub fn resources(&self) -> impl Iterator<Item = (&str, f64)> {
+        amounts::each(&self.counters).map(|(name, parts)| (name, amounts::to_units(parts)))
+    }
+
     /// Returns all tags of the actor.
     pub fn tags(&self) -> impl Iterator<Item = &String> {
         let spread = self.spread.iter().filter(|tag| !self.tags.contains(tag));
@@ -225,8 +268,12 @@ impl Demand {
         if self.gpu_milli > 0 && self.vram_bytes == 0 {
             return Err(DemandError::GpuWithoutVram);
         }
-        if self.counters.len() > COUNTERS_MAX {
+        let fractions = self.counters.keys().filter(|name| name.starts_with(amounts::PARTS_PREFIX));
+        if self.resources().count().max(fractions.count()) > COUNTERS_MAX {
             return Err(DemandError::Counters);
+        }
+        if self.priority_level() != 0 && self.reservation().is_some() {
+            return Err(DemandError::PriorityWithin);
         }
         let labels = [
             &self.required_labels,

@@ -165,8 +165,8 @@ pub enum Exit {
     OutOfMemory,
     /// The process of the actor did not respond for this many milliseconds and was killed.
     Hung(u64),
-    /// The node of the actor was drained. The actor continues on another node with its state and
-    /// its waiting messages.
+    /// The node of the actor was drained, or the actor was pre-empted. It continues elsewhere or
+    /// later with its state and its waiting messages.
     Drained,
     /// The actor lost its device and all data on it.
     DeviceLost(String),
@@ -216,7 +216,9 @@ impl fmt::Display for Exit {
             Self::Exited(code) => write!(f, "its process ended with code {code}"),
             Self::OutOfMemory => f.write_str("its process ran out of memory"),
             Self::Hung(ms) => write!(f, "its process did not respond for {ms} ms"),
-            Self::Drained => f.write_str("its node was drained"),
+            Self::Drained => {
+                f.write_str("its node was drained, or a higher priority needed its room")
+            }
             Self::DeviceLost(why) => write!(f, "lost its device: {why}"),
         }
     }

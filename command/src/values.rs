@@ -19,10 +19,10 @@ pub fn amount(text: &str) -> Result<f32, &'static str> {
     amount.ok_or("expected a number, such as 2 or 0.5")
 }
 
-/// Parses a share of one GPU.
+/// Parses a share of one GPU, or a number of whole ones.
 pub(crate) fn gpu_share(text: &str) -> Result<f32, &'static str> {
-    let share = amount(text).ok().filter(|share| *share <= 1.0);
-    share.ok_or("expected a share of one GPU, from 0 to 1; one process cannot reserve several")
+    let share = amount(text).ok().filter(|share| *share <= 1.0 || share.fract() == 0.0);
+    share.ok_or("expected a share of one GPU, from 0 to 1, or a whole number of GPUs")
 }
 
 /// Parses `NAME=VALUE`.

@@ -1,10 +1,13 @@
 //! Actors on GPUs: on those of this machine, if it has any, and on two that are emulated.
 
+use std::process::Command;
+
 use mobula::actors::demand::DeviceShare;
 use mobula::device::{self, Buffer, DeviceError, DeviceRef, Kernel, KernelSpec, Loans, Queue};
+use mobula::node::NodeBuilder;
 use mobula::placement::Device;
 use mobula::prelude::*;
-use mobula::process::{self, Hosted, InProcess, Program};
+use mobula::process::{self, ChildProcess, Hosted, InProcess, Program};
 
 use crate::crashes::end;
 use crate::devices::checks;
@@ -12,6 +15,51 @@ use crate::support::{PATIENCE, cluster};
 
 /// How many GPUs there must be, for the tests of `on_each_gpu`.
 const EXPECTED: &str = "MOBULA_TEST_GPUS";
+
+/// PX-9.
+#[test]
+fn a_process_is_told_of_all_its_gpus_by_their_pci_numbers_where_those_are_certain() {
+    let told = || tokio::runtime::Runtime::new().unwrap().block_on(told_of_all_gpus());
+    emulated_gpus::emulate(&[], || assert_eq!(told(), "0,1 0,1"));
+    // The first GPU of the driver is the second by its address.
+    emulated_gpus::emulate(&[("CUDA_VISIBLE_DEVICES", "0")], || assert_eq!(told(), "1 1"));
+    emulated_gpus::emulate(&[("EMULATED_HOST", "mixed")], || {
+        assert_eq!(told(), format!("{} 0,1", emulated_gpus::uuids().join(",")));
+    });
+}
+
+/// What a process is told if its actor demands all GPUs that a node detects.
+async fn told_of_all_gpus() -> String {
+    let gpus = process::detect_gpus();
+    let offer = |builder: NodeBuilder, vram: &u64| builder.device(Device::whole(*vram));
+    let nodes = cluster(1, |_, builder| gpus.iter().fold(builder, offer)).await;
+    let (mut output, written) = std::io::pipe().unwrap();
+    let mut command = Command::new("sh");
+    command.args(["-c", "printf %s \"$CUDA_VISIBLE_DEVICES $MOBULA_GPUS\""]).stdout(written);
+    let spec = Runs::spec(command).temporary().needs(Demand::gpu_share(gpus.len() as f32));
+    nodes[0].spawn(spec).await.unwrap();
+    std::io::read_to_string(&mut output).unwrap()
+}
+
+/// Runs a command with its devices while it starts.
+struct Runs;
+
+impl Actor for Runs {
+    type Args = Command;
+    type Msg = ();
+
+    async fn start(command: Command, ctx: &mut Context<Self>) -> Result<Self, Fault> {
+        ChildProcess::start(ctx.engine(), command, ctx.share(), ctx.devices())
+            .await?
+            .wait()
+            .await?;
+        Ok(Self)
+    }
+
+    async fn handle(&mut self, (): (), _: &mut Context<Self>) -> Result<(), Fault> {
+        Ok(())
+    }
+}
 
 #[test]
 fn all_of_it_holds_on_emulated_gpus() {

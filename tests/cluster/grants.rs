@@ -189,3 +189,13 @@ async fn a_list_on_one_node_throws_the_revoked_out_of_all_and_their_actors_go_on
     println!("closed on all nodes after {closed:?}, started again after {:?}", began.elapsed());
     assert!(!gone(&c));
 }
+
+#[tokio::test]
+async fn a_priority_above_the_default_needs_the_right_to_end_actors() {
+    let [rich, poor] = two(Rights::of([Verb::Start])).await;
+    let spec = |priority| {
+        Puppet::spec(Make::Plain).needs(Demand::cpu(1.0).priority(priority)).on(rich.id().unwrap())
+    };
+    names(Verb::End, poor.spawn(spec(1)).await.unwrap_err());
+    poor.spawn(spec(-1)).await.unwrap();
+}

@@ -44,6 +44,7 @@ mod puppet;
 mod python;
 mod relay;
 mod remote;
+mod reservations;
 mod rogues;
 #[cfg(all(feature = "process", target_os = "linux"))]
 mod sharers;

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use mobula::placement::{Capacity, Device};
 use mobula::prelude::*;
 
-use crate::puppet::{Make, Msg, Puppet};
+use crate::puppet::{Gate, GateMsg, Make, Msg, Puppet};
 use crate::support::{AT_ONCE, PATIENCE, ROOMY, cluster, eventually, member, members};
 
 const CORE: u64 = 1_000;
@@ -279,4 +279,23 @@ async fn children_that_spread_by_a_tag_are_distributed_evenly() {
     let on = |node: &Node| children.iter().filter(|child| child.node == node.id()).count();
     let counts: Vec<usize> = nodes.iter().map(on).collect();
     assert!(counts.iter().all(|count| (18..=25).contains(count)), "{counts:?}");
+}
+
+#[tokio::test]
+async fn the_calls_to_a_child_are_refused_when_its_restart_is_called_off() {
+    let nodes = cluster(1, |_, builder| builder.host::<Puppet>()).await;
+    let gate = nodes[0].spawn(Gate::spec(())).await.unwrap();
+    gate.send(GateMsg::Open).await.unwrap();
+    let late = Puppet::spec(Make::Late(gate.clone())).anywhere();
+    let spec = Supervisor::spec(Strategy::OneForOne).child("late", late);
+    let tree = nodes[0].supervise(spec).await.unwrap();
+    let child: ActorRef<Msg> = tree.child("late").unwrap();
+    gate.send(GateMsg::Shut).await.unwrap();
+    child.send(Msg::Panic).await.unwrap();
+    let call_off = async {
+        gate.call(|pid| GateMsg::Starting { known: 0, pid }).timeout(PATIENCE).await.unwrap();
+        tree.terminate("late").await.unwrap();
+    };
+    let (answer, ()) = tokio::join!(child.call(Msg::Notes).timeout(PATIENCE), call_off);
+    assert!(matches!(answer, Err(CallError::Rejected(Why::Stopped | Why::NoRoute))), "{answer:?}");
 }

@@ -1,9 +1,13 @@
 //! Devices in demands, runs and exits. This crate does not use devices itself.
 
+use std::fmt;
+use std::sync::OnceLock;
+
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::demand::Demand;
+use crate::id::{ActorId, Epoch};
 
 /// The kind of a device.
 #[derive(
@@ -55,6 +59,34 @@ impl DeviceShare {
         };
         let vram_bytes = demand.vram_bytes;
         demand.needs_device().then_some(Self { number: 0, kind, ordinal: 0, vram_bytes })
+    }
+}
+
+/// Tells the actors of an engine all their devices. It is attached to the engine by whoever grants
+/// them. Internals: no promise of stability.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct GrantedDevices(OnceLock<Box<DevicesOf>>);
+
+type DevicesOf = dyn Fn(ActorId, Epoch) -> Vec<DeviceShare> + Send + Sync;
+
+impl GrantedDevices {
+    /// Only the first call has an effect.
+    pub fn look_up_with(
+        &self,
+        devices_of: impl Fn(ActorId, Epoch) -> Vec<DeviceShare> + Send + Sync + 'static,
+    ) {
+        self.0.get_or_init(|| Box::new(devices_of));
+    }
+
+    pub(crate) fn of(&self, actor: ActorId, epoch: Epoch) -> Vec<DeviceShare> {
+        self.0.get().map(|devices_of| devices_of(actor, epoch)).unwrap_or_default()
+    }
+}
+
+impl fmt::Debug for GrantedDevices {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("GrantedDevices")
     }
 }
 

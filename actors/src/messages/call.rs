@@ -66,6 +66,16 @@ impl<M: Send + 'static, T: Send + 'static> Call<M, T> {
         self.answer.cancel();
     }
 
+    /// Whether the message is on its way, so that a later one of this task cannot overtake it.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    #[inline(always)]
+    #[must_use]
+    pub fn is_sent(&self) -> bool {
+        self.message.is_none() && self.waiting.is_none()
+    }
+
     /// Sends the message and waits, until the call has an answer or fails without one.
     #[inline(never)]
     fn poll_answered(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Box<CallError>>> {
@@ -151,8 +161,7 @@ impl<M: Send + 'static, T: Send + 'static> Future for Call<M, T> {
     #[inline(always)]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
-        let is_sent = this.message.is_none() && this.waiting.is_none();
-        let answered = match is_sent && this.answer.is_ready() {
+        let answered = match this.is_sent() && this.answer.is_ready() {
             true => Ok(()),
             false => ready!(this.poll_answered(cx)),
         };

@@ -18,7 +18,7 @@ mod packages;
 mod python;
 mod recipe;
 
-pub use code::{DriverRequest, DriverState, PythonCode, host_module};
+pub use code::{CodeFiles, DriverRequest, DriverState, PythonCode, host_module};
 pub use environment::Environment;
 pub use error::EnvError;
 pub use install::Installed;

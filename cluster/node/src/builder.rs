@@ -292,7 +292,8 @@ impl NodeBuilder {
         system: &Engine,
         seeds: Seeds,
     ) -> Result<Foundation, NodeError> {
-        let mut kinds = HashMap::new();
+        let bundle = Hosted::of::<crate::placing::reservation::bundle::Bundle>();
+        let mut kinds = HashMap::from([(bundle.kind, bundle)]);
         for hosted in &self.kinds {
             if kinds.insert(hosted.kind, hosted.clone()).is_some() {
                 return Err(NodeError::Kind(hosted.kind));

@@ -50,7 +50,7 @@ impl NodeConfig {
 
     /// The variables that describe one node. A process that the node starts must not inherit them,
     /// or a node in that process would take its place.
-    pub const VARIABLES: [&str; 14] = [
+    pub const VARIABLES: [&str; 15] = [
         "MOBULA_ANNOUNCE",
         "MOBULA_CERTIFICATE",
         "MOBULA_DASHBOARD",
@@ -63,6 +63,7 @@ impl NodeConfig {
         "MOBULA_NAME",
         "MOBULA_NODES",
         "MOBULA_NODES_ON_HOST",
+        "MOBULA_NUMBER_ON_HOST",
         "MOBULA_PROBES",
         "MOBULA_REVOCATIONS",
     ];

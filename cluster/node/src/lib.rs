@@ -8,7 +8,7 @@
 //!        ├─ members     which nodes there are; drives the gossip protocol
 //!        ├─ routing     how messages and answers find their actors: routes, credit, calls, frames
 //!        ├─ monitors    monitors of actors on other nodes
-//!        ├─ placing     starts actors where they fit, singly or as a gang
+//!        ├─ placing     starts actors where they fit, singly, as a gang or in a reservation
 //!        ├─ hosting     actors that placement put on this node, and the capacity that they take
 //!        ├─ trees       supervision trees that outlive their node
 //!        ├─ names       names that are valid in the whole cluster
@@ -113,7 +113,11 @@ pub use observe::table::{StatusTable, StatusValue};
 #[cfg(feature = "net")]
 pub use observer::{Observer, ObserverError, Pending, Status, Stores, Trees};
 #[cfg(feature = "net")]
+pub use placing::actor_group::{ActorGroup, ActorGroupSpec};
+#[cfg(feature = "net")]
 pub use placing::queue::Unplaced;
+#[cfg(feature = "net")]
+pub use placing::reservation::{Reservation, ReservationSpec, ReservationStatus};
 #[cfg(feature = "net")]
 pub use placing::supervised_gang::{Gang, GangArgs, GangMsg};
 #[cfg(feature = "net")]
@@ -141,13 +145,17 @@ pub mod limits {
     pub use crate::hosting::checkpoints::CHECKPOINT_TIMEOUT;
     pub use crate::hosting::drain::MOVING_MAX;
     pub use crate::hosting::forwarding::WAITED_BYTES_MAX;
+    pub use crate::hosting::preemption::PREEMPTION_TIMEOUT;
     pub use crate::lifecycle::DRAIN_TIMEOUT_DEFAULT;
     pub use crate::members::dials::REDIAL_INTERVAL;
     pub use crate::monitors::outgoing::WATCHES_MAX;
     pub use crate::names::directory::{NAME_COPIES, NAMES_MAX};
+    pub use crate::objects::broadcast::BROADCAST_BYTES_MIN;
+    pub use crate::objects::broadcast::sources::BROADCAST_FAN_OUT;
     pub use crate::objects::pulls::{PULL_STALL_TIMEOUT, PULLS_PER_NODE_MAX};
     pub use crate::observe::status::{OBJECTS_TOLD_MAX, TREE_LOOK_TIMEOUT};
     pub use crate::placing::RESERVE_TIMEOUT;
+    pub use crate::placing::claims::CLAIM_AFTER;
     pub use crate::routing::backlog::BACKLOG_MAX;
     pub use crate::routing::calls::CALLS_MAX;
     pub use crate::routing::children::{CHILDREN_MAX, WAITING_MAX};

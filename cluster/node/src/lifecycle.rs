@@ -98,13 +98,15 @@ impl Node {
         let lifecycle = &self.0.lifecycle;
         let (mut signals, mut requested) = (Signals::new()?, lifecycle.requested.subscribe());
         tokio::select! {
-            // A signal that has also caused a request must not count as a second one.
             biased;
             () = signals.next() => {}
             _ = requested.wait_for(|is_requested| *is_requested) => {}
             () = self.fenced() => return Err(ShutdownError::Fenced),
         }
         lifecycle.is_handled.store(true, Ordering::SeqCst);
+        // The request that a signal has caused can arrive before the signal itself, which must not
+        // count as a second one. A new listener sees only later signals.
+        let mut signals = Signals::new()?;
         tokio::select! {
             () = self.shut_down(drain_timeout) => {}
             () = signals.next() => Box::pin(self.stop()).await,

@@ -11,6 +11,7 @@ use crate::builder::NodeBuilder;
 use crate::cluster::Cluster;
 use crate::members::member::Member;
 use crate::members::protocol::MemberMsg;
+use mobula_decisions::placement::Offer;
 use mobula_net::{Counts, Net};
 
 impl Node {
@@ -61,6 +62,16 @@ impl Node {
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         self.cluster().map(|cluster| cluster.peers.membership.members()).unwrap_or_default()
+    }
+
+    /// Returns the total and the free capacity of each living node, as this node knows them.
+    #[must_use]
+    pub fn capacities(&self) -> Vec<Offer<NodeId>> {
+        let Some(cluster) = self.cluster() else { return Vec::new() };
+        cluster.peers.membership.with_candidates(cluster.hosting.figures(), |_, view| {
+            let offers = view.iter().cloned();
+            offers.map(|it| Offer { node: it.node, total: it.total, free: it.free }).collect()
+        })
     }
 
     /// Returns the [name](Member::name) of a node in the view of this one, or else the first digits

@@ -29,7 +29,7 @@ pub(crate) fn assemble(
     cluster.peers.set_net(Some(net));
     let (routing, hosting) = (cluster.routing.clone(), cluster.hosting.clone());
     let (trees, pending) = (cluster.trees.clone(), cluster.pending.clone());
-    let placer = Arc::new(Placer::new(routing, hosting.clone(), trees, pending));
+    let placer = Placer::new(routing, hosting.clone(), trees, pending);
     cluster.trees.start_with(Arc::downgrade(&placer));
     let handle = system.runtime();
     let tasks = [

@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mobula_actors::demand::amounts::PARTS_PREFIX;
 use serde::{Deserialize, Serialize};
 
 use super::record::Record;
@@ -124,6 +125,8 @@ fn profile_of(record: &Record) -> Record {
     for device in &mut profile.devices {
         (device.gpu_milli_free, device.vram_bytes_free) = (0, 0);
     }
+    // The fractions of counters come and go with the load.
+    profile.counters.retain(|it| it.total > 0 || !it.name.starts_with(PARTS_PREFIX));
     profile.counters.iter_mut().for_each(|counter| counter.free = 0);
     profile
 }

@@ -9,6 +9,10 @@ use mobula_actors::{
 
 use super::{capacity::Capacity, tags::Tags};
 
+/// The kind of the actors that hold the bundles of reservations. No record lists it: every node that
+/// hosts any kind hosts this one.
+pub const BUNDLE_KIND: &str = "mobula.bundle";
+
 /// Where an actor may be placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Where<N> {

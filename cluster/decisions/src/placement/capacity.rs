@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use mobula_actors::demand::{Demand, DeviceShare};
+use mobula_actors::demand::{Demand, DeviceKind, DeviceShare, Devices, amounts};
 use serde::{Deserialize, Serialize};
 
-use super::device::{self, Device, device_for, device_missing};
+use super::device::{self, Device, device_missing, devices_for, milli_each};
 use super::dimension::{Dimension, Shortage, share_of};
 
 /// Default limit for the actors of a node.
@@ -63,18 +63,20 @@ impl Capacity {
         }
     }
 
-    /// Whether there is enough of every resource for `demand`, with the device resources on a
+    /// Returns the name and the amount of each custom resource, including fractions.
+    pub fn resources(&self) -> impl Iterator<Item = (&str, f64)> {
+        amounts::each(&self.counters).map(|(name, parts)| (name, amounts::to_units(parts)))
+    }
+
+    /// Whether there is enough of every resource for `demand`. A share of a device must fit on a
     /// single device.
     #[must_use]
     pub fn fits(&self, demand: &Demand) -> bool {
         u64::from(self.cpu_milli) >= demand.cpu_milli.into()
             && self.memory_bytes >= demand.memory_bytes
             && self.actors >= 1
-            && demand
-                .counters
-                .iter()
-                .all(|(name, needed)| self.counters.get(name).copied().unwrap_or(0) >= *needed)
-            && (!demand.needs_device() || device_for(&self.devices, demand).is_some())
+            && self.counters_missing(demand).next().is_none()
+            && devices_for(&self.devices, demand).is_some()
     }
 
     /// The scarcest resource for `demand`; `None` if there is enough.
@@ -83,29 +85,40 @@ impl Capacity {
         if self.fits(demand) {
             return None;
         }
-        let scalars = Dimension::of(demand)
-            .filter(|dimension| !matches!(dimension, Dimension::Gpu | Dimension::Vram))
-            .map(|dimension| Shortage {
-                needed: dimension.needed(demand),
-                available: self.of(&dimension),
-                dimension,
+        let scalars =
+            [Dimension::Cpu, Dimension::Memory, Dimension::Actors].into_iter().map(|dimension| {
+                Shortage {
+                    needed: dimension.needed(demand),
+                    available: self.of(&dimension),
+                    dimension,
+                }
             });
-        let all = scalars.chain(device_missing(&self.devices, demand));
-        all.filter(|short| short.available < short.needed)
+        let scalars = scalars.filter(|short| short.available < short.needed);
+        scalars
+            .chain(self.counters_missing(demand))
+            .chain(device_missing(&self.devices, demand))
             .min_by(|a, b| a.coverage().total_cmp(&b.coverage()))
     }
 
-    /// Subtracts `demand`, and returns the number of the device, if one is needed.
+    /// Subtracts `demand`, and returns the number of its first device, if it needs any.
     ///
     /// # Errors
     /// The missing resource. Nothing was subtracted.
     pub fn take(&mut self, demand: &Demand) -> Result<Option<u32>, Shortage> {
+        Ok(self.take_all(demand)?.first().copied())
+    }
+
+    /// Like [`take`](Self::take), but returns the numbers of all devices.
+    ///
+    /// # Errors
+    /// The missing resource. Nothing was subtracted.
+    pub fn take_all(&mut self, demand: &Demand) -> Result<Vec<u32>, Shortage> {
         if let Some(shortage) = self.missing(demand) {
             return Err(shortage);
         }
-        let device = if demand.needs_device() { device_for(&self.devices, demand) } else { None };
-        self.debit(demand, device, 1);
-        Ok(device.and_then(|device| u32::try_from(device).ok()))
+        let devices = devices_for(&self.devices, demand).unwrap_or_default();
+        self.debit(demand, &devices, 1);
+        Ok(devices)
     }
 
     /// The share that an actor with this demand gets of the device with this number.
@@ -118,14 +131,18 @@ impl Capacity {
     #[must_use]
     pub fn saturating_sub(mut self, demand: &Demand, times: u32) -> Self {
         if !demand.needs_device() {
-            self.debit(demand, None, times);
+            self.debit(demand, &[], times);
             return self;
         }
         // It may be another device each time.
         for _ in 0..times {
-            let fullest = || (0..self.devices.len()).max_by_key(|at| self.devices[*at].vram_bytes);
-            let device = device_for(&self.devices, demand).or_else(fullest);
-            self.debit(demand, device, 1);
+            let devices = devices_for(&self.devices, demand).unwrap_or_else(|| {
+                let mut all: Vec<_> = (0..).zip(&self.devices).collect();
+                all.sort_by_key(|(_, device)| (device.vram_bytes, device.gpu_milli));
+                let largest = all.iter().rev().take(demand.device_count() as usize);
+                largest.map(|(number, _)| *number).collect()
+            });
+            self.debit(demand, &devices, 1);
         }
         self
     }
@@ -133,20 +150,24 @@ impl Capacity {
     /// Returns the resources of a `demand`, on the device that they were taken from. No amount
     /// exceeds `total`.
     pub fn put_back(&mut self, demand: &Demand, device: Option<u32>, total: &Self) {
+        self.put_back_all(demand, device.as_slice(), total);
+    }
+
+    /// Like [`put_back`](Self::put_back), for the devices that [`take_all`](Self::take_all) returned.
+    pub fn put_back_all(&mut self, demand: &Demand, devices: &[u32], total: &Self) {
         self.cpu_milli = self.cpu_milli.saturating_add(demand.cpu_milli).min(total.cpu_milli);
         self.memory_bytes =
             self.memory_bytes.saturating_add(demand.memory_bytes).min(total.memory_bytes);
         self.actors = self.actors.saturating_add(1).min(total.actors);
-        for (name, amount) in &demand.counters {
-            if let (Some(free), Some(all)) = (self.counters.get_mut(name), total.counters.get(name))
-            {
-                *free = free.saturating_add(*amount).min(*all);
+        self.change_counters(demand, |name, free, parts| {
+            (free + parts).min(amounts::get(&total.counters, name))
+        });
+        for at in devices.iter().map(|number| *number as usize) {
+            if let (Some(free), Some(all)) = (self.devices.get_mut(at), total.devices.get(at)) {
+                let Device { gpu_milli, vram_bytes, .. } = free;
+                *gpu_milli = gpu_milli.saturating_add(milli_each(demand)).min(all.gpu_milli);
+                *vram_bytes = vram_bytes.saturating_add(demand.vram_bytes).min(all.vram_bytes);
             }
-        }
-        let at = device.map_or(usize::MAX, |device| device as usize);
-        if let (Some(free), Some(all)) = (self.devices.get_mut(at), total.devices.get(at)) {
-            free.gpu_milli = free.gpu_milli.saturating_add(demand.gpu_milli).min(all.gpu_milli);
-            free.vram_bytes = free.vram_bytes.saturating_add(demand.vram_bytes).min(all.vram_bytes);
         }
     }
 
@@ -191,20 +212,69 @@ impl Capacity {
         }
     }
 
-    fn debit(&mut self, demand: &Demand, device: Option<usize>, times: u32) {
+    /// What a bundle with this demand offers to its members, before it has a node. If it accepts any
+    /// kind of device, it is assumed to get the kind that `member` needs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_bundle(bundle: &Demand, member: &Demand) -> Self {
+        let kind = match (bundle.devices, member.devices) {
+            (Devices::Only(kind), _) | (_, Devices::Only(kind)) => kind,
+            _ => DeviceKind::Cuda,
+        };
+        // No node has nearly as many devices.
+        let numbers: Vec<u32> = (0..bundle.device_count().min(u8::MAX.into())).collect();
+        let devices = vec![Device { kind, ..Device::default() }; numbers.len()];
+        Self { devices, ..Self::default() }.part(bundle, &numbers)
+    }
+
+    /// What `demand` holds of this node with these devices, which keep their numbers.
+    pub(super) fn part(&self, demand: &Demand, numbers: &[u32]) -> Self {
+        let part = |(number, device): (u32, &Device)| match numbers.contains(&number) {
+            true => {
+                Device { gpu_milli: milli_each(demand), vram_bytes: demand.vram_bytes, ..*device }
+            }
+            false => Device { gpu_milli: 0, vram_bytes: 0, ..*device },
+        };
+        Self {
+            cpu_milli: demand.cpu_milli,
+            memory_bytes: demand.memory_bytes,
+            devices: (0..).zip(&self.devices).map(part).collect(),
+            counters: demand.counters.clone(),
+            actors: u32::MAX,
+        }
+    }
+
+    pub(super) fn debit(&mut self, demand: &Demand, devices: &[u32], times: u32) {
         self.cpu_milli = self.cpu_milli.saturating_sub(demand.cpu_milli.saturating_mul(times));
         let memory_bytes = demand.memory_bytes.saturating_mul(times.into());
         self.memory_bytes = self.memory_bytes.saturating_sub(memory_bytes);
         self.actors = self.actors.saturating_sub(times);
-        for (name, amount) in &demand.counters {
-            if let Some(free) = self.counters.get_mut(name) {
-                *free = free.saturating_sub(amount.saturating_mul(times.into()));
+        self.change_counters(demand, |_, free, parts| {
+            free.saturating_sub(parts * u128::from(times))
+        });
+        for number in devices {
+            if let Some(free) = self.devices.get_mut(*number as usize) {
+                free.gpu_milli = free.gpu_milli.saturating_sub(milli_each(demand));
+                free.vram_bytes = free.vram_bytes.saturating_sub(demand.vram_bytes);
             }
         }
-        if let Some(free) = device.and_then(|at| self.devices.get_mut(at)) {
-            free.gpu_milli = free.gpu_milli.saturating_sub(demand.gpu_milli);
-            free.vram_bytes = free.vram_bytes.saturating_sub(demand.vram_bytes);
+    }
+
+    /// `change` gets the name, the amount here and the demanded amount of each resource, in parts.
+    fn change_counters(&mut self, demand: &Demand, change: impl Fn(&str, u128, u128) -> u128) {
+        for (name, parts) in amounts::each(&demand.counters) {
+            if self.counters.contains_key(name) {
+                let changed = change(name, amounts::get(&self.counters, name), parts);
+                amounts::set(&mut self.counters, name, changed);
+            }
         }
+    }
+
+    fn counters_missing(&self, demand: &Demand) -> impl Iterator<Item = Shortage> {
+        amounts::each(&demand.counters).filter_map(|(name, needed)| {
+            let available = amounts::get(&self.counters, name);
+            (available < needed).then(|| Shortage::of_counter(name, needed, available))
+        })
     }
 }
 

@@ -136,6 +136,15 @@ impl<N: Copy + Ord + Debug> Attempt<N> {
         }
     }
 
+    /// `node` refused for a reason that its record does not show, such as a claim. It is asked again
+    /// after the next wait.
+    pub fn deferred(&mut self, node: N, debits: &mut Debits<N>) {
+        if let Some(question) = self.out.take_if(|q| q.node == node) {
+            debits.cancel(question.ticket);
+            self.silent.push(node);
+        }
+    }
+
     /// `node` could not be asked or did not answer. It is left alone until the next wait is over.
     ///
     /// Its debit stays: the reservation may have been made. Ignored as in [`Attempt::rejected`].

@@ -47,34 +47,48 @@ impl Device {
 
     fn has_room(&self, demand: &Demand) -> bool {
         self.suits(demand)
-            && self.gpu_milli >= demand.gpu_milli
+            && self.gpu_milli >= milli_each(demand)
             && self.vram_bytes >= demand.vram_bytes
     }
 
     fn shortages(self, demand: &Demand) -> [Shortage; 2] {
-        [(Dimension::Gpu, u64::from(self.gpu_milli)), (Dimension::Vram, self.vram_bytes)].map(
-            |(dimension, available)| Shortage {
-                needed: dimension.needed(demand),
-                dimension,
-                available,
-            },
-        )
+        [
+            (Dimension::Gpu, milli_each(demand).into(), self.gpu_milli.into()),
+            (Dimension::Vram, demand.vram_bytes, self.vram_bytes),
+        ]
+        .map(|(dimension, needed, available)| Shortage { dimension, needed, available })
     }
 }
 
-/// Of the devices with room for `demand` one of the kind that it prefers, and of those the one with
-/// the least memory left, so that large demands find room later.
-pub(super) fn device_for(devices: &[Device], demand: &Demand) -> Option<usize> {
-    let fitting = devices.iter().enumerate().filter(|(_, device)| device.has_room(demand));
-    let order =
-        |device: &Device| (!is_preferred(device, demand), device.vram_bytes, device.gpu_milli);
-    fitting.min_by_key(|(_, device)| order(device)).map(|(at, _)| at)
+/// The compute that `demand` needs of each of its devices.
+pub(super) fn milli_each(demand: &Demand) -> u32 {
+    demand.gpu_milli / demand.device_count().max(1)
+}
+
+/// The numbers of the devices for `demand`, in their order; `None` if too few have room. Devices of
+/// the preferred kind are chosen first, and then those with the least memory left, so that large
+/// demands find room later.
+pub(super) fn devices_for(devices: &[Device], demand: &Demand) -> Option<Vec<u32>> {
+    let count = demand.device_count() as usize;
+    if count == 0 {
+        return Some(Vec::new());
+    }
+    let mut fitting: Vec<_> = (0..).zip(devices).filter(|(_, it)| it.has_room(demand)).collect();
+    fitting.sort_by_key(|(_, it)| (!is_preferred(it, demand), it.vram_bytes, it.gpu_milli));
+    let mut numbers: Vec<u32> = fitting.get(..count)?.iter().map(|(number, _)| *number).collect();
+    numbers.sort_unstable();
+    Some(numbers)
 }
 
 /// What the device lacks that comes closest to `demand`; nothing when one has room.
 pub(super) fn device_missing(devices: &[Device], demand: &Demand) -> Option<Shortage> {
-    if !demand.needs_device() || device_for(devices, demand).is_some() {
+    let with_room = devices.iter().filter(|device| device.has_room(demand)).count();
+    if with_room >= demand.device_count() as usize {
         return None;
+    }
+    if with_room > 0 {
+        let (needed, available) = (demand.gpu_milli.into(), with_room as u64 * 1_000);
+        return Some(Shortage { dimension: Dimension::Gpu, needed, available });
     }
     let worst = |device: Device| {
         let short = device.shortages(demand).into_iter().filter(|s| s.available < s.needed);
@@ -112,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_gpu_is_taken_where_one_is_needed_or_preferred() {
-        let on = |demand: Demand| device_for(&HOST, &demand);
+        let on = |demand: Demand| devices_for(&HOST, &demand).map(|numbers| numbers[0]);
         assert_eq!(on(Demand::device(0.5).vram(10)), Some(0), "the tightest");
         assert_eq!(on(Demand::device(0.5).vram(10).prefer(DeviceKind::Cuda)), Some(2));
         assert_eq!(on(Demand::gpu(0.5).vram(70)), Some(1));
@@ -125,7 +139,7 @@ mod tests {
         let (needs, prefers) = (Demand::gpu(1.0).vram(9), Demand::device(1.0).vram(9));
         let prefers = prefers.prefer(DeviceKind::Cuda);
         assert_eq!(device_missing(only_cpu, &needs).map(|short| short.available), Some(0));
-        assert_eq!(device_for(only_cpu, &prefers), Some(0));
+        assert_eq!(devices_for(only_cpu, &prefers), Some(vec![0]));
         assert!(lacks_preferred(only_cpu, &prefers) && !lacks_preferred(&HOST, &prefers));
     }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use mobula_actors::demand::Demand;
+use mobula_actors::demand::{Demand, amounts};
 use serde::{Deserialize, Serialize};
 
 /// One kind of resource.
@@ -33,7 +33,7 @@ impl Dimension {
             Self::Cpu => demand.cpu_milli.into(),
             Self::Memory => demand.memory_bytes,
             Self::Gpu => demand.gpu_milli.into(),
-            Self::Vram => demand.vram_bytes,
+            Self::Vram => demand.vram_bytes.saturating_mul(demand.device_count().into()),
             Self::Actors => 1,
             Self::Counter(name) => demand.counters.get(name).copied().unwrap_or(0),
         }
@@ -41,8 +41,14 @@ impl Dimension {
 
     /// The resources that `demand` needs.
     pub fn of(demand: &Demand) -> impl Iterator<Item = Self> {
-        let counters = demand.counters.keys().cloned().map(Self::Counter);
+        let names = amounts::each(&demand.counters).map(|(name, _)| name);
+        let counters = names.flat_map(|name| [Self::Counter(name.into()), Self::parts_of(name)]);
         Self::ALL.into_iter().chain(counters).filter(|dimension| dimension.needed(demand) > 0)
+    }
+
+    /// The ten-thousandths of a custom resource.
+    pub(super) fn parts_of(name: &str) -> Self {
+        Self::Counter(format!("{}{name}", amounts::PARTS_PREFIX))
     }
 }
 
@@ -54,7 +60,12 @@ impl fmt::Display for Dimension {
             Self::Gpu => "gpu (thousandths of a device)",
             Self::Vram => "vram (bytes of a device)",
             Self::Actors => "actors",
-            Self::Counter(name) => return write!(f, "the counter {name:?}"),
+            Self::Counter(name) => {
+                return match name.strip_prefix(amounts::PARTS_PREFIX) {
+                    Some(name) => write!(f, "the counter {name:?} (ten-thousandths)"),
+                    None => write!(f, "the counter {name:?}"),
+                };
+            }
         })
     }
 }
@@ -71,6 +82,18 @@ pub struct Shortage {
 }
 
 impl Shortage {
+    /// For amounts of a custom resource in parts. They are reported in units if both are whole.
+    pub(super) fn of_counter(name: &str, needed: u128, available: u128) -> Self {
+        let unit = u128::from(amounts::PARTS);
+        let (dimension, unit) = match needed.is_multiple_of(unit) && available.is_multiple_of(unit)
+        {
+            true => (Dimension::Counter(name.into()), unit),
+            false => (Dimension::parts_of(name), 1),
+        };
+        let count = |parts: u128| u64::try_from(parts / unit).unwrap_or(u64::MAX);
+        Self { dimension, needed: count(needed), available: count(available) }
+    }
+
     /// The available share of the needed amount.
     #[must_use]
     pub fn coverage(&self) -> f64 {

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use mobula_actors::demand::{Demand, DemandError};
 
 use super::{
-    candidate::{Candidate, Request, Where},
+    candidate::{BUNDLE_KIND, Candidate, Request, Where},
     capacity::Capacity,
     dimension::{Dimension, Shortage},
     gang::Layout,
@@ -166,11 +166,15 @@ pub fn check(
     hosted: &[String],
     labels: &[String],
 ) -> Result<(), Unfit> {
-    if !hosted.iter().any(|k| k == kind) {
+    if !hosts(hosted, kind) {
         return Err(Unfit::NotHosted(kind.to_owned()));
     }
     demand.check()?;
     labelled(demand, labels)
+}
+
+fn hosts(hosted: &[String], kind: &str) -> bool {
+    hosted.iter().any(|hosted| hosted == kind || kind == BUNDLE_KIND)
 }
 
 /// Whether a node with these labels suits `demand`.
@@ -274,7 +278,7 @@ impl<N: Copy + Ord + Debug> Request<N> {
 
     /// Whether `candidate` hosts the kind and carries the right labels.
     fn suits(&self, candidate: &Candidate<'_, N>) -> Result<(), Unfit> {
-        match candidate.kinds.contains(&self.kind) {
+        match hosts(candidate.kinds, &self.kind) {
             true => labelled(&self.demand, candidate.labels),
             false => Err(Unfit::NotHosted(self.kind.clone())),
         }

@@ -10,6 +10,8 @@ mod plan;
 
 use std::{collections::BTreeMap, fmt, fmt::Debug, time::Duration};
 
+use serde::{Deserialize, Serialize};
+
 use super::{
     candidate::{Candidate, Request},
     capacity::Capacity,
@@ -20,7 +22,7 @@ use super::{
     score::AGE_EXCLUDED,
 };
 use crate::machine::{Rng, Time};
-use plan::{feasible, plan};
+use plan::{feasible, plan, wider};
 
 /// The largest number of actors in a gang.
 pub const GANG_MEMBERS_MAX: usize = 256;
@@ -35,7 +37,8 @@ pub const GANG_BACKOFF_MAX: Duration = Duration::from_secs(1);
 const ROUND: Duration = Duration::from_micros(RESERVATION_TTL.as_micros() as u64 / 2);
 
 /// How the actors of a gang are distributed over nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Layout {
     /// On as few nodes as possible.
     Pack,
@@ -98,6 +101,8 @@ pub struct Gang<N> {
     asked: Vec<Question>,
     out: bool,
     broken: bool,
+    /// Whether this round asks nodes that seem to be full.
+    hopeful: bool,
     known: BTreeMap<N, LastRefusal>,
     silent: Vec<N>,
     rounds: u32,
@@ -129,6 +134,7 @@ impl<N: Copy + Ord + Debug> Gang<N> {
             asked: Vec::new(),
             out: false,
             broken: false,
+            hopeful: false,
             known: BTreeMap::new(),
             silent: Vec::new(),
             rounds: 0,
@@ -142,6 +148,12 @@ impl<N: Copy + Ord + Debug> Gang<N> {
         &self.members
     }
 
+    /// Whether its time is up.
+    #[must_use]
+    pub fn is_late(&self, now: Time) -> bool {
+        now >= self.deadline
+    }
+
     /// What to do now. While a question is out it says to wait for the deadline.
     pub fn next(
         &mut self,
@@ -150,7 +162,7 @@ impl<N: Copy + Ord + Debug> Gang<N> {
         debits: &mut Debits<N>,
         rng: &mut Rng,
     ) -> GangStep<N> {
-        let late = now >= self.deadline;
+        let late = self.is_late(now);
         if self.out && !late {
             return GangStep::Wait { until: self.deadline };
         }
@@ -209,6 +221,7 @@ impl<N: Copy + Ord + Debug> Gang<N> {
     fn give_up(&mut self, now: Time, debits: &mut Debits<N>, rng: &mut Rng) -> Option<GangStep<N>> {
         let round = std::mem::take(&mut self.round);
         let questions = std::mem::take(&mut self.asked);
+        let hopeful = std::mem::take(&mut self.hopeful);
         (self.out, self.broken) = (false, false);
         let asked: Vec<_> = round.into_iter().zip(questions).collect();
         for (_, question) in &asked {
@@ -217,7 +230,12 @@ impl<N: Copy + Ord + Debug> Gang<N> {
         if asked.is_empty() {
             return None;
         }
-        self.back_off(now, rng);
+        if hopeful {
+            // The view shows room on fewer nodes, so there is nothing to wait for.
+            self.rounds += 1;
+        } else {
+            self.back_off(now, rng);
+        }
         Some(GangStep::Release(asked.into_iter().map(|(asked, _)| asked).collect()))
     }
 
@@ -248,7 +266,15 @@ impl<N: Copy + Ord + Debug> Gang<N> {
             let fresh = known.filter(|known| known.holds(candidate));
             Some(fresh.map_or_else(|| debits.free(candidate), |known| known.free.clone()))
         };
-        let planned = plan(&self.members, self.layout, view, free, rng);
+        let mut planned = plan(&self.members, self.layout, view, free, rng);
+        // Records and debits lag behind a release, and a gang stays where it starts. The first round
+        // therefore asks the nodes that only seem to be full, before members share a node.
+        if (self.layout, self.rounds) == (Layout::Spread, 0)
+            && let Some(nodes) = &planned
+            && let Some(nodes) = wider(&self.members, nodes, view, free, rng)
+        {
+            (planned, self.hopeful) = (Some(nodes), true);
+        }
         self.silent.clear();
         let Some(nodes) = planned else {
             self.back_off(now, rng);
@@ -279,6 +305,19 @@ impl<N: Copy + Ord + Debug> Gang<N> {
         let missing = Missing::Together { members: self.members.len(), layout: self.layout };
         Box::new(refusal(&self.members, missing))
     }
+}
+
+/// The nodes at which `members` should claim resources, in their order, if each node of `view` could
+/// give them what `attainable` says; `None` if that is not enough.
+pub fn plan_claims<N: Copy + Ord + Debug>(
+    members: &[Request<N>],
+    layout: Layout,
+    view: &[Candidate<'_, N>],
+    attainable: &BTreeMap<N, Capacity>,
+    rng: &mut Rng,
+) -> Option<Vec<N>> {
+    let known = |candidate: &Candidate<'_, N>| attainable.get(&candidate.node).cloned();
+    plan(members, layout, view, known, rng)
 }
 
 /// The refusal of a gang, in the words of its first member.

@@ -1,5 +1,8 @@
 //! The resources of one node: used, reserved and free.
 
+mod bundles;
+mod claims;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     ops::RangeInclusive,
@@ -7,11 +10,14 @@ use std::{
 };
 
 use mobula_actors::{
-    demand::{Demand, DeviceShare, Share},
+    demand::{Demand, DeviceShare, Mark, Share},
     id::{ActorId, Epoch},
 };
 use serde::{Deserialize, Serialize};
 
+use self::bundles::{Account, AccountKey};
+use self::claims::Claim;
+pub use self::claims::{BRIEF_FOR, CLAIM_TTL, CLAIMS_MAX, Claimant};
 use super::{
     capacity::Capacity,
     dimension::{Dimension, Shortage},
@@ -41,6 +47,12 @@ pub enum Refusal {
     /// [`RESERVATIONS_MAX`] reservations wait for their start.
     #[error("too many reservations are open: try again later")]
     TooManyOpen,
+    /// A demand that has waited longer, or has a higher priority, has claimed the resources.
+    #[error("an earlier demand has claimed the free resources")]
+    Claimed,
+    /// The bundle is not on this node, or has too little free.
+    #[error("its bundle has no room on the node")]
+    Bundle,
 }
 
 /// The answer to a request for a reservation.
@@ -50,7 +62,7 @@ pub enum Verdict {
     Granted {
         /// What is free after it was taken.
         free: Capacity,
-        /// The number of the device that it is held on, if it needs one.
+        /// The number of the first device that it is held on, if it needs any.
         device: Option<u32>,
     },
     /// Nothing is held.
@@ -87,26 +99,29 @@ pub struct Ledger {
     total: Capacity,
     free: Capacity,
     tags: Tags,
-    open: BTreeMap<u128, Reservation>,
+    open: BTreeMap<u128, Holding>,
     ends: BTreeSet<(Time, u128)>,
-    running: BTreeMap<(ActorId, Epoch), Run>,
+    running: BTreeMap<(ActorId, Epoch), Holding>,
     started: BTreeMap<u128, (ActorId, Epoch)>,
     verdicts: Verdicts,
+    accounts: BTreeMap<AccountKey, Account>,
+    claims: BTreeMap<u128, Claim>,
 }
 
+/// What a reservation holds, and after its start the run.
 #[derive(Clone, Debug)]
-struct Reservation {
+struct Holding {
+    id: u128,
     run: (ActorId, Epoch),
     demand: Demand,
-    device: Option<u32>,
-    until: Time,
-}
-
-#[derive(Clone, Debug)]
-struct Run {
-    reservation: u128,
-    demand: Demand,
-    device: Option<u32>,
+    devices: Vec<u32>,
+    /// The bundle that it draws on, instead of the node.
+    account: Option<AccountKey>,
+    /// When it was reserved.
+    since: Time,
+    can_move: bool,
+    /// Whether it has been chosen for pre-emption.
+    is_leaving: bool,
 }
 
 impl Ledger {
@@ -122,6 +137,8 @@ impl Ledger {
             running: BTreeMap::new(),
             started: BTreeMap::new(),
             verdicts: Verdicts::default(),
+            accounts: BTreeMap::new(),
+            claims: BTreeMap::new(),
         }
     }
 
@@ -137,6 +154,30 @@ impl Ledger {
         demand: &Demand,
     ) -> Verdict {
         self.expire(now);
+        let is_claimed = demand.reservation().is_none() && self.is_claimed(id, demand);
+        self.decide(now, id, (actor, epoch), demand, is_claimed.then_some(Refusal::Claimed))
+    }
+
+    /// Like [`reserve`](Self::reserve), but ignores claims. It is for actors that cannot wait.
+    pub fn reserve_at_once(
+        &mut self,
+        now: Time,
+        id: u128,
+        run: (ActorId, Epoch),
+        demand: &Demand,
+    ) -> Verdict {
+        self.expire(now);
+        self.decide(now, id, run, demand, None)
+    }
+
+    fn decide(
+        &mut self,
+        now: Time,
+        id: u128,
+        run: (ActorId, Epoch),
+        demand: &Demand,
+        refusal: Option<Refusal>,
+    ) -> Verdict {
         if let Some(verdict) = self.verdicts.get(id) {
             return verdict;
         }
@@ -145,11 +186,20 @@ impl Ledger {
             return Verdict::Granted { free: self.free.clone(), device };
         }
         let until = now.after(RESERVATION_TTL);
-        let verdict = match self.admit(demand) {
-            Ok(device) => {
-                let reservation =
-                    Reservation { run: (actor, epoch), demand: demand.clone(), device, until };
-                self.open.insert(id, reservation);
+        let verdict = match refusal.map_or_else(|| self.admit(demand), Err) {
+            Ok((account, devices)) => {
+                let device = devices.first().copied();
+                let holding = Holding {
+                    id,
+                    run,
+                    demand: demand.clone(),
+                    devices,
+                    account,
+                    since: now,
+                    can_move: demand.is_marked(Mark::Interruptible),
+                    is_leaving: false,
+                };
+                self.open.insert(id, holding);
                 self.ends.insert((until, id));
                 Verdict::Granted { free: self.free.clone(), device }
             }
@@ -162,16 +212,18 @@ impl Ledger {
     /// Turns a reservation into a running actor and says which. A repeat says the same again.
     pub fn start(&mut self, now: Time, id: u128) -> Result<(ActorId, Epoch), NotStarted> {
         self.expire(now);
-        let Some(Reservation { run, demand, device, until }) = self.open.remove(&id) else {
+        let Some(holding) = self.close(id) else {
             return self.started.get(&id).copied().ok_or(NotStarted::NotOpen(id));
         };
-        self.ends.remove(&(until, id));
+        let run = holding.run;
         if self.running.contains_key(&run) {
-            self.put_back(&demand, device);
+            self.put_back(&holding);
             return Err(NotStarted::Running { actor: run.0, epoch: run.1 });
         }
         self.started.insert(id, run);
-        self.running.insert(run, Run { reservation: id, demand, device });
+        self.satisfy_claim(&holding);
+        self.open_account(&holding);
+        self.running.insert(run, holding);
         Ok(run)
     }
 
@@ -182,12 +234,18 @@ impl Ledger {
     }
 
     /// What those reservations whose numbers lie in `ids` hold, started or not, in the order of
-    /// [`Dimension::ALL`].
+    /// [`Dimension::ALL`]. A member of one of their bundles counts only as an actor.
     #[must_use]
     pub fn held(&self, ids: RangeInclusive<u128>) -> [u64; 5] {
-        let open = self.open.range(ids.clone()).map(|(_, reservation)| &reservation.demand);
-        let started = self.started.range(ids).filter_map(|(_, run)| self.running.get(run));
-        let demands = open.chain(started.map(|run| &run.demand));
+        let open = self.open.range(ids.clone()).map(|(_, holding)| holding);
+        let started = self.started.range(ids.clone()).filter_map(|(_, run)| self.running.get(run));
+        let ended = self.accounts.values().filter_map(|account| account.ended.as_ref());
+        let all = open.chain(started).chain(ended.filter(|bundle| ids.contains(&bundle.id)));
+        let nothing = Demand::default();
+        let demands = all.map(|holding| match holding.account {
+            Some(key) if ids.contains(&key.placement) => &nothing,
+            _ => &holding.demand,
+        });
         demands.fold([0; 5], |mut held, demand| {
             for (held, dimension) in held.iter_mut().zip(Dimension::ALL) {
                 *held = held.saturating_add(dimension.needed(demand));
@@ -196,27 +254,30 @@ impl Ledger {
         })
     }
 
-    /// Gives up a reservation that will not be started; false when it is not open.
+    /// Gives up a claim, or a reservation that will not be started; false when no reservation with
+    /// this number is open.
     pub fn cancel(&mut self, id: u128) -> bool {
-        let Some(Reservation { demand, device, until, .. }) = self.open.remove(&id) else {
-            return false;
-        };
-        self.ends.remove(&(until, id));
-        self.put_back(&demand, device);
+        self.claims.remove(&id);
+        let Some(holding) = self.close(id) else { return false };
+        self.put_back(&holding);
         true
     }
 
     /// Frees what a run held, once it has ended; false when it does not run here.
     pub fn release(&mut self, actor: ActorId, epoch: Epoch) -> bool {
         let Some(run) = self.running.remove(&(actor, epoch)) else { return false };
-        self.started.remove(&run.reservation);
-        self.put_back(&run.demand, run.device);
+        self.started.remove(&run.id);
+        match AccountKey::of(&run) {
+            Some(key) => self.end_bundle(key, run),
+            None => self.put_back(&run),
+        }
         true
     }
 
     /// Frees every reservation whose time is over and says how many there were.
     pub fn expire(&mut self, now: Time) -> usize {
         self.verdicts.forget(now);
+        self.expire_claims(now);
         let mut ended = 0;
         while let Some((_, id)) = self.ends.first().copied().filter(|(until, _)| *until <= now) {
             ended += usize::from(self.cancel(id));
@@ -230,11 +291,18 @@ impl Ledger {
         self.ends.first().map(|(until, _)| *until)
     }
 
-    /// What a run has of a device, if it needed one.
+    /// What a run has of its first device, if it needed any.
     #[must_use]
     pub fn device(&self, actor: ActorId, epoch: Epoch) -> Option<DeviceShare> {
-        let run = self.running.get(&(actor, epoch))?;
-        self.total.device_share(run.device?, &run.demand)
+        self.devices(actor, epoch).first().copied()
+    }
+
+    /// What a run has of each of its devices.
+    #[must_use]
+    pub fn devices(&self, actor: ActorId, epoch: Epoch) -> Vec<DeviceShare> {
+        let Some(run) = self.running.get(&(actor, epoch)) else { return Vec::new() };
+        let share = |number: &u32| self.total.device_share(*number, &run.demand);
+        run.devices.iter().filter_map(share).collect()
     }
 
     /// What this run has of the processor and the memory.
@@ -279,25 +347,38 @@ impl Ledger {
         (self.running.len(), self.open.len())
     }
 
-    fn admit(&mut self, demand: &Demand) -> Result<Option<u32>, Refusal> {
+    fn admit(&mut self, demand: &Demand) -> Result<(Option<AccountKey>, Vec<u32>), Refusal> {
         if self.open.len() >= RESERVATIONS_MAX {
             return Err(Refusal::TooManyOpen);
         }
         self.tags.suits(demand)?;
-        let device = self.free.take(demand).map_err(Refusal::NoRoom)?;
+        let taken = match demand.reservation() {
+            Some(within) => self.draw(within, demand).map(|(key, devices)| (Some(key), devices))?,
+            None => (None, self.free.take_all(demand).map_err(Refusal::NoRoom)?),
+        };
         self.tags.enter(demand, 1);
-        Ok(device)
+        Ok(taken)
+    }
+
+    /// Removes an open reservation, whose resources stay taken.
+    fn close(&mut self, id: u128) -> Option<Holding> {
+        let holding = self.open.remove(&id)?;
+        self.ends.remove(&(holding.since.after(RESERVATION_TTL), id));
+        Some(holding)
     }
 
     /// The device behind a reservation that is open or started, if it has one.
     fn device_of(&self, id: u128) -> Option<Option<u32>> {
-        let open = self.open.get(&id).map(|reservation| reservation.device);
-        open.or_else(|| Some(self.running.get(self.started.get(&id)?)?.device))
+        let holding = self.open.get(&id).or_else(|| self.running.get(self.started.get(&id)?))?;
+        Some(holding.devices.first().copied())
     }
 
-    fn put_back(&mut self, demand: &Demand, device: Option<u32>) {
-        self.free.put_back(demand, device, &self.total);
-        self.tags.leave(demand);
+    fn put_back(&mut self, holding: &Holding) {
+        match holding.account {
+            Some(key) => self.repay(key, holding),
+            None => self.free.put_back_all(&holding.demand, &holding.devices, &self.total),
+        }
+        self.tags.leave(&holding.demand);
     }
 }
 

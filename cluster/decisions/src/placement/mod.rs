@@ -29,6 +29,12 @@
 //! - **P-9** A waiting gang holds no reservations, and every gang ends by its deadline.
 //! - **P-10** After the loss of a node, a node restarts at most [`RECOVERIES_BURST`] actors at
 //!   once, and [`RECOVERIES_PER_SECOND`] in the long run.
+//! - **P-11** The members of a bundle together never exceed it, and the node gets its resources
+//!   back only after all of them have ended.
+//! - **P-12** Nothing takes resources that an earlier claim with at least its priority waits for.
+//!   Only a claim that can succeed is accepted.
+//! - **P-13** A claim pre-empts only runs with a lower priority that can move, and none that it
+//!   does not need.
 
 mod candidate;
 mod capacity;
@@ -63,13 +69,14 @@ pub use unmet::{IMPOSSIBLE_FOR, PendingDemand};
 /// Internals: no promise of stability.
 #[doc(hidden)]
 pub use self::{
-    candidate::{Candidate, Request, Where},
+    candidate::{BUNDLE_KIND, Candidate, Request, Where},
     chooser::{Attempt, BACKOFF_MAX, BACKOFF_MIN, RESAMPLES_MAX, Step},
     debits::{DEBIT_TTL, DEBITS_MAX, Debits, Ticket},
     filter::{Unfit, check, filter},
-    gang::{GANG_BACKOFF_MAX, GANG_BACKOFF_MIN, Gang, GangStep},
+    gang::{GANG_BACKOFF_MAX, GANG_BACKOFF_MIN, Gang, GangStep, plan_claims},
     ledger::{
-        Ledger, NotStarted, RESERVATION_TTL, RESERVATIONS_MAX, Refusal, VERDICTS_MAX, Verdict,
+        BRIEF_FOR, CLAIM_TTL, CLAIMS_MAX, Claimant, Ledger, NotStarted, RESERVATION_TTL,
+        RESERVATIONS_MAX, Refusal, VERDICTS_MAX, Verdict,
     },
     pace::{Pace, RECOVERIES_BURST, RECOVERIES_PER_SECOND},
     pick::PREFERENCE,

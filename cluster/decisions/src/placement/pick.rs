@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use mobula_actors::demand::{Demand, Devices, PlaceStrategy};
+use mobula_actors::demand::{Demand, Devices, Mark, PlaceStrategy};
 
 use super::{
     candidate::{Candidate, Request},
@@ -17,6 +17,8 @@ use crate::machine::Rng;
 pub const PREFERENCE: f64 = 0.25;
 /// How many preferences the preferred kind of device weighs: as much as a whole node.
 const DEVICE_PREFERENCES: f64 = 1.0 / PREFERENCE;
+/// How many preferences the node of an insistent demand weighs: more than any load.
+const INSISTENT_PREFERENCES: f64 = 1_000.0;
 
 /// The best of a few nodes of `pool` for which `free` says what they have.
 ///
@@ -86,8 +88,9 @@ impl<N: Copy + Ord + Debug> Request<N> {
     fn unmet(&self, candidate: &Candidate<'_, N>) -> f64 {
         let apart = self.near.is_some_and(|near| near != candidate.node);
         let other_device = lacks_preferred(&candidate.free.devices, &self.demand);
+        let insists = self.demand.is_marked(Mark::Insistent);
         unmet_labels(&self.demand, candidate.labels)
-            + f64::from(u8::from(apart))
+            + if insists { INSISTENT_PREFERENCES } else { 1.0 } * f64::from(u8::from(apart))
             + DEVICE_PREFERENCES * f64::from(u8::from(other_device))
     }
 }

@@ -23,7 +23,7 @@ pub const NEARLY_FULL: f64 = 0.95;
 #[must_use]
 pub fn score(total: &Capacity, free: &Capacity, demand: &Demand, age: Duration) -> f64 {
     let used = |dimension| total.utilisation_after(free, demand, &dimension);
-    let counters = demand.counters.keys().cloned().map(Dimension::Counter);
+    let counters = demand.resources().map(|(name, _)| Dimension::Counter(name.into()));
     let largest = [Dimension::Cpu, Dimension::Memory, Dimension::Gpu, Dimension::Vram]
         .into_iter()
         .chain(counters)

@@ -4,6 +4,7 @@ mod chooser;
 mod filter;
 mod gang;
 mod ledger;
+mod room;
 mod spread;
 
 use std::{collections::BTreeMap, time::Duration};

@@ -81,7 +81,7 @@ impl UnmetDemand {
         if self.waiting.len() >= PENDING_MAX {
             return None;
         }
-        let (number, sort) = (WaitId(self.next), (kind.to_owned(), demand.clone()));
+        let (number, sort) = (WaitId(self.next), (kind.to_owned(), demand.clone().plain()));
         self.next = self.next.saturating_add(1);
         self.count(&sort, missing);
         self.waiting.insert(number, (sort, now));
@@ -117,7 +117,7 @@ impl UnmetDemand {
         {
             self.forget(&sort);
         }
-        let sort = (kind.to_owned(), demand.clone());
+        let sort = (kind.to_owned(), demand.clone().plain());
         self.count(&sort, missing);
         self.impossible.push_back((sort, now));
     }

@@ -199,7 +199,8 @@ impl Rights {
     /// [`Denied`].
     pub fn may_start(&self, kind: &str, amounts: &[u64; 5]) -> Result<(), Denied> {
         self.may(Verb::Start)?;
-        if !self.includes(kind) {
+        // The bundle of a reservation only holds resources, as an actor of any kind could.
+        if !self.includes(kind) && kind != "mobula.bundle" {
             return Err(Denied::Kind(kind.to_owned()));
         }
         let amounts = RESOURCES.iter().zip(amounts).zip(self.caps.each());

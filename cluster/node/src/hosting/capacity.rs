@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mobula_actors::demand::Demand;
-use mobula_actors::id::{ActorId, Epoch, PeerKey};
+use mobula_actors::id::{ActorId, Epoch, NodeId, PeerKey};
 use parking_lot::MutexGuard;
 
 use crate::hosting::Hosting;
-use crate::hosting::protocol::Unreserved;
+use crate::hosting::protocol::{HostingMsg, Unreserved};
 use crate::hosting::reservation::owner_of_key;
 use crate::members::records::figures;
 use mobula_decisions::gossip::{Input, Record};
@@ -62,7 +62,7 @@ impl Hosting {
     ) -> Result<Verdict, Unreserved> {
         let fits = check(kind, demand, &self.kind_names, &self.labels);
         fits.map_err(|unfit| Unreserved::Unfit(unfit.to_string()))?;
-        if self.leaving.load(Ordering::SeqCst) || self.draining.load(Ordering::SeqCst) {
+        if !self.is_open() {
             return Err(Unreserved::Unfit("the node is leaving the cluster".into()));
         }
         if self.lacks_authority_for(demand) {
@@ -77,8 +77,30 @@ impl Hosting {
         self.book(|ledger| ledger.cancel(reservation));
     }
 
+    /// Releases a reservation or a claim that this node has made at `node`.
+    pub(crate) fn cancel_at(&self, node: NodeId, reservation: u128) {
+        if node == self.peers.id {
+            self.cancel(reservation);
+        } else {
+            self.peers.tell(node, HostingMsg::Release { reservation });
+        }
+    }
+
+    /// Whether the node accepts new actors.
+    pub(super) fn is_open(&self) -> bool {
+        !self.leaving.load(Ordering::SeqCst) && !self.is_draining()
+    }
+
     pub(super) fn release(&self, actor: ActorId, epoch: Epoch) {
-        self.book(|ledger| ledger.release(actor, epoch));
+        let members = self.book(|ledger| {
+            let members = ledger.members(actor, epoch);
+            ledger.release(actor, epoch);
+            members
+        });
+        // A node that leaves ends all its actors itself.
+        if !self.leaving.load(Ordering::SeqCst) {
+            self.end_members(members);
+        }
     }
 
     /// Changes the ledger and publishes the new figures to the other nodes.

@@ -22,8 +22,8 @@ use mobula_actors::limits::SHUTDOWN_DEFAULT;
 use mobula_actors::{Control, Exit};
 
 use crate::Node;
-use crate::hosting::Hosting;
-use mobula_decisions::placement::{Request, Where, placeable};
+use crate::hosting::{HostedRun, Hosting};
+use mobula_decisions::placement::{BUNDLE_KIND, Request, Where, placeable};
 
 /// The number of actors of a drained node that may move at the same time.
 pub const MOVING_MAX: usize = 64;
@@ -44,7 +44,7 @@ pub struct Drained {
 struct Movable {
     actor: ActorId,
     control: Arc<dyn Control>,
-    /// The capacity that it needs on another node; `None` if it is already between two runs.
+    /// The capacity that it needs on another node; `None` if it is already on its way.
     request: Option<Request<NodeId>>,
 }
 
@@ -141,10 +141,18 @@ impl Hosting {
     fn movable(&self) -> Vec<Movable> {
         let living: BTreeSet<NodeId> = self.peers.membership.living().into_iter().collect();
         let (running, books) = (self.running(), self.books());
-        let movable = running.iter().filter(|(_, run)| run.moves && living.contains(&run.home));
+        let moves = |run: &HostedRun| {
+            let is_bundle = run.kind == BUNDLE_KIND && run.home != self.peers.id;
+            (run.moves || is_bundle) && living.contains(&run.home)
+        };
+        let movable = running.iter().filter(|(_, run)| moves(run));
         let movable = movable.filter_map(|(actor, run)| {
             let (actor, control) = (*actor, run.control.clone()?);
-            let demand = books.ledger.demand(actor, run.epoch).cloned();
+            let mut demand = books.ledger.demand(actor, run.epoch).cloned();
+            if demand.take_if(|demand| demand.reservation().is_some()).is_some() {
+                // A member leaves when its bundle has left, and needs no room of its own.
+                books.ledger.has_lost_bundle(actor, run.epoch).then_some(())?;
+            }
             let request = demand.map(|demand| Request {
                 kind: run.kind.to_owned(),
                 demand,

@@ -33,12 +33,16 @@ impl Hosting {
         if *demand == Demand::default() {
             return Ok(None);
         }
+        if demand.reservation().is_some() {
+            let why = "an actor within a reservation must be able to follow it: add `.anywhere()`";
+            return Err(SpawnError::Refused(why.into()));
+        }
         let now = self.peers.membership.now();
         let verdict = self.book(|ledger| {
             // The previous run is over, but its own release of the capacity may follow a moment
             // later.
             ledger.release(actor, Epoch(epoch.0.saturating_sub(1)));
-            let verdict = ledger.reserve(now, reservation, actor, epoch, demand);
+            let verdict = ledger.reserve_at_once(now, reservation, (actor, epoch), demand);
             if matches!(verdict, Verdict::Granted { .. }) {
                 // The reservation was made just now, so it cannot have expired.
                 let _ = ledger.start(now, reservation);

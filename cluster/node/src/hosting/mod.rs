@@ -14,6 +14,7 @@ pub(crate) mod exclusive;
 pub(crate) mod forwarding;
 pub(crate) mod local;
 pub(crate) mod position;
+pub(crate) mod preemption;
 pub(crate) mod protocol;
 mod reports;
 pub(crate) mod reservation;
@@ -23,9 +24,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use mobula_actors::demand::GrantedDevices;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Hosted, Local, Order, Request, Seed, start_here};
-use mobula_actors::{Control, Exit, Settings, SpawnError};
+use mobula_actors::{Control, Exit, Restart, Settings, SpawnError};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::SetOnce;
 
@@ -39,7 +41,7 @@ use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Peers;
 use crate::routing::{HostedActors, Routing, end};
 use crate::trees::Trees;
-use mobula_decisions::placement::Capacity;
+use mobula_decisions::placement::{BUNDLE_KIND, Capacity};
 
 /// Runs actors for other nodes, and for this node where placement decides.
 pub(crate) struct Hosting {
@@ -84,6 +86,8 @@ pub(crate) struct HostedRun {
     pub(crate) kind: &'static str,
     /// Whether its home would start it again, possibly on another node.
     pub(crate) moves: bool,
+    /// Whether its home would start it again at all.
+    restarts: bool,
     pub(crate) sending: bool,
     pub(crate) waiting: Option<Checkpoint>,
 }
@@ -91,9 +95,10 @@ pub(crate) struct HostedRun {
 impl Hosting {
     pub(crate) fn new(routing: Arc<Routing>, offer: Offer) -> Arc<Self> {
         let Offer { total, kinds, labels } = offer;
-        let mut kind_names: Vec<String> = kinds.keys().map(|kind| (*kind).to_owned()).collect();
+        let listed = kinds.keys().filter(|kind| **kind != BUNDLE_KIND);
+        let mut kind_names: Vec<String> = listed.map(|kind| (*kind).to_owned()).collect();
         kind_names.sort_unstable();
-        Arc::new_cyclic(|me| Self {
+        let hosting = Arc::new_cyclic(|me| Self {
             me: me.clone(),
             peers: routing.peers.clone(),
             routing,
@@ -108,7 +113,12 @@ impl Hosting {
             address: OnceLock::new(),
             draining: AtomicBool::new(false),
             leaving: AtomicBool::new(false),
-        })
+        });
+        let me = hosting.me.clone();
+        hosting.peers.engine.attached::<GrantedDevices>().look_up_with(move |actor, epoch| {
+            me.upgrade().map(|me| me.books().ledger.devices(actor, epoch)).unwrap_or_default()
+        });
+        hosting
     }
 
     pub(crate) fn leave_orphans_to(&self, trees: Weak<Trees>) {
@@ -148,6 +158,9 @@ pub(crate) struct RunRequest {
     pub(crate) reservation: u128,
     /// Whether the home would start the actor again on another node.
     pub(crate) moves: bool,
+    /// Whether it can wait for room elsewhere. Unlike a drain, that does not need its home to be on
+    /// another node.
+    pub(crate) is_preemptible: bool,
 }
 
 /// A request whose capacity is taken and which is listed among the hosted runs.
@@ -191,6 +204,10 @@ impl HostedActors for Hosting {
 }
 
 impl PeerEvents for Hosting {
+    fn died(&self, peer: NodeId) {
+        self.end_bundles_of(peer);
+    }
+
     fn fenced(&self) {
         self.end_all_fenced();
     }
@@ -199,6 +216,7 @@ impl PeerEvents for Hosting {
 impl Hosting {
     /// Turns a reservation into a run. From then on, the run can be asked to end.
     pub(crate) fn admit(&self, mut run_request: RunRequest) -> Result<Admitted, SpawnError> {
+        let is_preemptible = run_request.is_preemptible;
         let RunRequest { seed, home, position, reservation, order, moves, .. } = &mut run_request;
         let (actor, epoch) = (order.id, order.epoch);
         if self.peers.membership.is_gone(*home) {
@@ -211,6 +229,9 @@ impl Hosting {
         let mut books = self.books();
         let opened = books.ledger.start(now, *reservation);
         opened.map_err(|why| SpawnError::Refused(why.to_string()))?;
+        if is_preemptible {
+            books.ledger.allow_preemption(actor, epoch);
+        }
         order.device = books.ledger.device(actor, epoch);
         order.share = books.ledger.share(actor, epoch);
         let comes_from_elsewhere = epoch > Epoch(1) && previous.is_none();
@@ -226,6 +247,7 @@ impl Hosting {
             epoch,
             kind: seed.kind(),
             moves: *moves,
+            restarts: order.watch.is_some() && order.restart != Restart::Temporary,
             sending: false,
             waiting: None,
         };

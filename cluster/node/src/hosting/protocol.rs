@@ -20,7 +20,9 @@ use crate::hosting::position::TreePosition;
 use crate::hosting::reservation::{owner_of, owner_of_key};
 use crate::members::peers::origin_of;
 use crate::protocol::NodeProtocol;
-use mobula_decisions::placement::{Dimension, Verdict};
+use mobula_decisions::placement::{
+    BUNDLE_KIND, Capacity, Claimant, Dimension, GANG_MEMBERS_MAX, Verdict,
+};
 use mobula_net::{Denied, Verb};
 
 /// The messages that concern a run, from its start to its end.
@@ -35,7 +37,7 @@ pub(crate) enum HostingMsg {
         demand: Box<Demand>,
         verdict: Reply<Result<Verdict, Unreserved>>,
     },
-    /// Releases the reservation with this number, which the sender does not need.
+    /// Releases the reservation or the claim with this number, which the sender does not need.
     Release { reservation: u128 },
     /// Starts a run for which capacity was reserved.
     Start(Box<StartOrder>),
@@ -47,6 +49,10 @@ pub(crate) enum HostingMsg {
     Forward { order: Move, done: Reply<()> },
     /// Delivers messages that have waited for an actor that is about to start here.
     Waited { batch: MailboxBatch, taken: Reply<()> },
+    /// Asks what a claim could get here. The answer is `None` if the sender cannot claim here.
+    Probe { claimant: Claimant, attainable: Reply<Option<Capacity>> },
+    /// Makes or renews a claim. The answer says whether the node keeps it.
+    Claim { claimant: Claimant, demands: Vec<Demand>, kept: Reply<bool> },
 }
 
 protocol!(HostingMsg = "mobula.hosting/1");
@@ -89,8 +95,8 @@ impl NodeProtocol for HostingMsg {
 
     fn right(&self, from: NodeId, hosting: &Hosting) -> Option<Verb> {
         match self {
-            // Both are answered with a refusal of their own.
-            Self::Reserve { .. } | Self::Start(_) => None,
+            // These are answered with a refusal of their own.
+            Self::Reserve { .. } | Self::Start(_) | Self::Probe { .. } | Self::Claim { .. } => None,
             // A home may end the actors that it has started.
             Self::End { epoch: None, actor, .. } => {
                 (hosting.home_of(*actor) != Some(from)).then_some(Verb::End)
@@ -113,18 +119,19 @@ impl NodeProtocol for HostingMsg {
                 hosting.is_home(from, *actor).map(drop)
             }
             Self::Forward { order, .. } => hosting.is_home(from, order.actor).map(drop),
-            Self::Release { reservation } if !is_made_by(from, *reservation) => {
-                Err(Violation::NotHeld)
+            Self::Release { reservation: id }
+            | Self::Probe { claimant: Claimant { id, .. }, .. }
+            | Self::Claim { claimant: Claimant { id, .. }, .. } => {
+                is_made_by(from, *id).then_some(()).ok_or(Violation::NotHeld)
             }
-            Self::Release { .. } | Self::End { epoch: None, .. } | Self::Waited { .. } => Ok(()),
+            Self::End { epoch: None, .. } | Self::Waited { .. } => Ok(()),
         }
     }
 
     async fn handle(self, from: NodeId, hosting: Arc<Hosting>) {
         match self {
             Self::Reserve { reservation, actor, epoch, kind, demand, verdict } => {
-                let more = Dimension::ALL.map(|dimension| dimension.needed(&demand));
-                let granted = hosting.grants_start(from, &kind, more);
+                let granted = hosting.grants_demand(from, &kind, &demand);
                 let reserve = |()| hosting.reserve(reservation, actor, epoch, &kind, &demand);
                 verdict.send(granted.map_err(Unreserved::Denied).and_then(reserve));
             }
@@ -145,6 +152,14 @@ impl NodeProtocol for HostingMsg {
             Self::Waited { batch, taken } => {
                 hosting.keep_mailbox(from, batch);
                 taken.send(());
+            }
+            Self::Probe { claimant, attainable } => {
+                let granted = hosting.grants_claim(from, &claimant, &[]);
+                attainable.send(granted.then(|| hosting.attainable(&claimant)).flatten());
+            }
+            Self::Claim { claimant, demands, kept } => {
+                let granted = hosting.grants_claim(from, &claimant, &demands);
+                kept.send(granted && hosting.claim(claimant, demands));
             }
         }
     }
@@ -197,7 +212,17 @@ fn run_request(hosting: &Hosting, order: &StartOrder) -> Result<RunRequest, Stri
     };
     let StartOrder { home, reservation, moves, .. } = *order;
     let position = order.position.clone();
-    Ok(RunRequest { seed, settings, order: run, home, position, reservation, moves })
+    let is_preemptible = moves;
+    Ok(RunRequest {
+        seed,
+        settings,
+        order: run,
+        home,
+        position,
+        reservation,
+        moves,
+        is_preemptible,
+    })
 }
 
 /// Indicates that the actor is supervised at its home: `host` replaces it with a watch that reports
@@ -213,6 +238,34 @@ fn is_made_by(from: NodeId, reservation: u128) -> bool {
 }
 
 impl Hosting {
+    /// Checks whether a member may reserve this demand here.
+    fn grants_demand(&self, from: NodeId, kind: &str, demand: &Demand) -> Result<(), Denied> {
+        self.grants_priority(from, demand.priority_level())?;
+        // The member's own bundle has been counted already.
+        let is_counted = self.books().ledger.draws_on(demand, |id| is_made_by(from, id));
+        let more = if is_counted { &Demand::default() } else { demand };
+        self.grants_start(from, kind, Dimension::ALL.map(|dimension| dimension.needed(more)))
+    }
+
+    /// A claim holds resources back as a bundle does, and needs the same rights.
+    fn grants_claim(&self, from: NodeId, claimant: &Claimant, demands: &[Demand]) -> bool {
+        let sum = |dimension: Dimension| {
+            demands.iter().fold(0, |sum: u64, demand| sum.saturating_add(dimension.needed(demand)))
+        };
+        demands.len() <= GANG_MEMBERS_MAX
+            && demands.iter().all(|demand| demand.check().is_ok())
+            && self.grants_priority(from, claimant.priority).is_ok()
+            && self.grants_start(from, BUNDLE_KIND, Dimension::ALL.map(sum)).is_ok()
+    }
+
+    /// A priority above the default ends the actors of other members.
+    fn grants_priority(&self, from: NodeId, priority: i32) -> Result<(), Denied> {
+        if priority <= 0 {
+            return Ok(());
+        }
+        self.peers.link_with_rights(from).ok_or(Denied::Verb(Verb::End))?.may(Verb::End)
+    }
+
     /// Checks whether a member may start an actor of this kind here, given that `more` is added to
     /// the capacity that it already holds here.
     fn grants_start(&self, from: NodeId, kind: &str, more: [u64; 5]) -> Result<(), Denied> {

@@ -1,6 +1,9 @@
 //! Converts the total and free capacity of a node between the types of gossip and those of placement.
 
-use mobula_decisions::gossip::{CounterRecord, DeviceRecord, Record};
+use std::collections::BTreeMap;
+
+use mobula_actors::demand::amounts::PARTS_PREFIX;
+use mobula_decisions::gossip::{COUNTERS_MAX, CounterRecord, DeviceRecord, Record};
 use mobula_decisions::placement::{Capacity, Device, TAGS_MAX, Tags};
 
 // Each node rejects tags that would not fit into its record.
@@ -15,10 +18,14 @@ pub(crate) fn figures(total: &Capacity, free: &Capacity, tags: &Tags) -> Record 
         vram_bytes_total: all.vram_bytes,
         vram_bytes_free: left.vram_bytes,
     };
-    let counter = |((name, total), free): ((&String, &u64), &u64)| CounterRecord {
-        name: name.clone(),
-        total: *total,
-        free: *free,
+    // A fraction that is free has a counter of its own. Without room for it, it is not published.
+    let fractions = free.counters.keys().filter(|name| !total.counters.contains_key(*name));
+    let room = COUNTERS_MAX.saturating_sub(total.counters.len());
+    let mut names: Vec<_> = total.counters.keys().chain(fractions.take(room)).collect();
+    names.sort_unstable();
+    let counter = |name: &String| {
+        let [total, free] = [total, free].map(|it| it.counters.get(name).copied().unwrap_or(0));
+        CounterRecord { name: name.clone(), total, free }
     };
     Record {
         cpu_milli_total: total.cpu_milli.into(),
@@ -26,8 +33,7 @@ pub(crate) fn figures(total: &Capacity, free: &Capacity, tags: &Tags) -> Record 
         memory_bytes_total: total.memory_bytes,
         memory_bytes_free: free.memory_bytes,
         devices: total.devices.iter().zip(&free.devices).map(device).collect(),
-        // Both sides have the same names in the same order.
-        counters: total.counters.iter().zip(free.counters.values()).map(counter).collect(),
+        counters: names.into_iter().map(counter).collect(),
         actors_total: total.actors,
         actors_free: free.actors,
         tags: tags.iter().map(|(tag, count)| (tag.to_owned(), count)).collect(),
@@ -46,7 +52,7 @@ pub(crate) fn total(record: &Record) -> Capacity {
         cpu_milli: milli(record.cpu_milli_total),
         memory_bytes: record.memory_bytes_total,
         devices: record.devices.iter().map(device).collect(),
-        counters: record.counters.iter().map(|each| (each.name.clone(), each.total)).collect(),
+        counters: counters(record, |counter| counter.total),
         actors: record.actors_total,
     }
 }
@@ -62,7 +68,7 @@ pub(crate) fn free(record: &Record) -> Capacity {
         cpu_milli: milli(record.cpu_milli_free),
         memory_bytes: record.memory_bytes_free,
         devices: record.devices.iter().map(device).collect(),
-        counters: record.counters.iter().map(|each| (each.name.clone(), each.free)).collect(),
+        counters: counters(record, |counter| counter.free),
         actors: record.actors_free,
     }
 }
@@ -70,6 +76,11 @@ pub(crate) fn free(record: &Record) -> Capacity {
 /// The tags of the actors on a node, as far as they matter to other nodes.
 pub(crate) fn tags(record: &Record) -> Tags {
     record.tags.iter().map(|(tag, count)| (tag.clone(), *count)).collect()
+}
+
+fn counters(record: &Record, amount: fn(&CounterRecord) -> u64) -> BTreeMap<String, u64> {
+    let all = record.counters.iter().map(|counter| (counter.name.clone(), amount(counter)));
+    all.filter(|(name, amount)| *amount > 0 || !name.starts_with(PARTS_PREFIX)).collect()
 }
 
 fn milli(value: u64) -> u32 {
@@ -92,6 +103,7 @@ mod tests {
         let mut left = all.clone();
         left.devices[1] = Device { gpu_milli: 50, ..Device::cpu(1) };
         left.counters.insert("port".to_owned(), 0);
+        left.take(&mobula_actors::demand::Demand::default().fraction("licence", 0.25)).unwrap();
         let there: Tags = [("feed".to_owned(), 2)].into_iter().collect();
         let record = figures(&all, &left, &there);
         assert_eq!((total(&record), free(&record), tags(&record)), (all, left, there));

@@ -11,6 +11,7 @@
 //! - **LE-3** A member without the right to objects receives no information about them and changes nothing;
 //!   NB-2 has the exception for a member on the same host that has just lost it.
 
+pub(crate) mod broadcast;
 pub(crate) mod protocol;
 pub(crate) mod pulls;
 pub(crate) mod shared_memory;
@@ -29,6 +30,7 @@ use tokio::time::MissedTickBehavior;
 use crate::members::member::Standing;
 use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Peers;
+use crate::objects::broadcast::Broadcasts;
 use crate::objects::protocol::{Holding, ObjectMsg};
 use crate::objects::pulls::Pulls;
 use crate::objects::shared_memory::SharedMemory;
@@ -46,6 +48,7 @@ pub(crate) struct Objects {
     pub(crate) peers: Arc<Peers>,
     pub(crate) store: Store,
     pub(crate) pulls: Pulls,
+    broadcasts: Broadcasts,
     pub(crate) shared_memory: SharedMemory,
     news: Mutex<HashMap<ObjectId, News>>,
     changed: Notify,
@@ -68,6 +71,7 @@ impl Objects {
             peers,
             store,
             pulls: Pulls::default(),
+            broadcasts: Broadcasts::default(),
             shared_memory,
             news: Mutex::default(),
             changed: Notify::new(),
@@ -103,6 +107,7 @@ impl PeerEvents for Objects {
             self.interrupted.lock().insert(peer);
         }
         self.pulls.break_off(peer);
+        self.broadcasts.forget(peer);
     }
 
     fn retired(&self, peer: NodeId) {
@@ -151,6 +156,7 @@ impl Objects {
         loop {
             tokio::select! {
                 () = self.changed.notified() => {}
+                () = self.peers.each_second.notified() => self.review_broadcasts(),
                 _ = renewal.tick() => {
                     self.store.expire(None);
                     self.renew_leases();
@@ -169,6 +175,7 @@ impl Objects {
     /// pass to other keepers, if there are any.
     pub(crate) fn objects_node_is_gone(&self, node: NodeId) {
         self.pulls.break_off(node);
+        self.broadcasts.forget(node);
         self.shared_memory.node_is_gone(node);
         self.store.expire(Some(node));
         self.store.find_last_copies(|keeper| self.peers.membership.is_living(keeper));

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::authority::{Violation, speaks_for};
 use crate::objects::Objects;
+use crate::objects::broadcast::sources::Source;
 use crate::objects::pulls::{Begun, Order, Refusal};
 use crate::objects::shared_memory::Ticket;
 use crate::protocol::NodeProtocol;
@@ -29,6 +30,11 @@ pub(crate) enum ObjectMsg {
     /// Requests the other node on this host that is transferring the object there. If there is none, the
     /// sender of this message transfers it.
     Beside { object: ObjectId, host: HostId, puller: Reply<Option<NodeId>> },
+    /// Asks the owner of a large object from which node to pull it. The answer waits until one is free.
+    Source { object: ObjectId, source: Reply<Source> },
+    /// Tells the owner that the sender's transfer has ended, and whether others can pull from it now. The
+    /// answer waits until none of them needs to.
+    Pulled { object: ObjectId, forwards: bool, unneeded: Reply<()> },
 }
 
 protocol!(ObjectMsg = "mobula.objects/1");
@@ -57,20 +63,23 @@ impl NodeProtocol for ObjectMsg {
             | Self::Pull { .. }
             | Self::Stop { .. }
             | Self::Connect { .. }
-            | Self::Beside { .. } => Ok(()),
+            | Self::Beside { .. }
+            | Self::Source { .. }
+            | Self::Pulled { .. } => Ok(()),
         }
     }
 
     async fn handle(self, from: NodeId, objects: Arc<Objects>) {
         let store = &objects.store;
         match self {
-            Self::Hold { owner, objects } => {
-                for Holding { number, held, came } in objects {
+            Self::Hold { owner, objects: holdings } => {
+                for Holding { number, held, came } in holdings {
                     let id = ObjectId { owner, number };
                     if held {
                         store.lease(id, from, came);
                     } else {
                         store.end_lease(id, from, came);
+                        objects.broadcasts.released(id, from);
                     }
                 }
             }
@@ -87,6 +96,10 @@ impl NodeProtocol for ObjectMsg {
             }
             Self::Beside { object, host, puller } => {
                 puller.send(store.puller(object, host, from));
+            }
+            Self::Source { object, source } => objects.name_source(object, from, source),
+            Self::Pulled { object, forwards, unneeded } => {
+                objects.broadcasts.pulled(object, from, forwards, unneeded);
             }
         }
     }

@@ -25,6 +25,7 @@ use tokio::time::timeout;
 use crate::access::authority::Violation;
 use crate::objects::ObjectMsg;
 use crate::objects::Objects;
+use crate::objects::broadcast::sources::Source;
 use crate::routing::frames::CHUNK;
 use mobula_net::{self, CHUNK_BYTES_MAX, Lane, Message};
 use mobula_resources::store::{
@@ -37,6 +38,8 @@ pub const PULLS_PER_NODE_MAX: usize = 64;
 pub const PULL_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often each node that has the object is asked.
 const ROUNDS: usize = 3;
+/// Forwarders that may fail before a reader turns to the keepers.
+const FORWARDERS_MAX: usize = 3;
 
 /// The transfers to this node and from it.
 #[derive(Default)]
@@ -44,6 +47,8 @@ pub(crate) struct Pulls {
     coming: Mutex<Coming>,
     /// The senders whose drop cancels an outgoing transfer.
     leaving: Mutex<BTreeMap<(NodeId, u64), oneshot::Sender<()>>>,
+    #[cfg(test)]
+    pub(super) sent_bytes: std::sync::atomic::AtomicU64,
 }
 
 #[derive(Default)]
@@ -144,7 +149,7 @@ impl Pulls {
         drop(self.leaving().remove(&(to, number)));
     }
 
-    fn progress(&self, number: u64) -> Option<usize> {
+    pub(super) fn progress(&self, number: u64) -> Option<usize> {
         self.coming().pulls.get(&number).map(|pull| pull.part.at)
     }
 
@@ -204,10 +209,44 @@ impl Objects {
         Some(())
     }
 
-    /// Transfers an object from the first of its keepers that sends all of it.
+    /// Transfers an object to this node.
     pub(crate) async fn pull(&self, object: &Address) -> Result<Content, ObjectError> {
         let draft = self.store.allocate(object.bytes, OBJECT_TIMEOUT_DEFAULT).await?;
-        let mut part = Part { draft, at: 0, is_second_hand: false };
+        let part = Part { draft, at: 0, is_second_hand: false };
+        let pulled = self.pull_from_any(object.clone(), part).await;
+        self.report_pulled(object);
+        pulled
+    }
+
+    /// Transfers an object from the forwarders that its owner names, and what is missing from its keepers.
+    async fn pull_from_any(
+        &self,
+        mut object: Address,
+        mut part: Part,
+    ) -> Result<Content, ObjectError> {
+        for _ in 0..FORWARDERS_MAX {
+            let Source::Forwarder { node, digest } = self.source_of(&object).await else { break };
+            (object.digest, part.is_second_hand) = (Some(digest), true);
+            part = self.pull_from(node, &object, part).await.0.ok_or(ObjectError::Stopped)?;
+            if part.is_whole() {
+                match self.checked(&object, part, node).await? {
+                    Ok(content) => return Ok(content),
+                    Err((emptied, why)) => {
+                        tracing::warn!(target: "mobula::node", %why, "a forwarded object is fetched again");
+                        part = emptied;
+                    }
+                }
+            }
+        }
+        self.pull_from_keepers(&object, part).await
+    }
+
+    /// Transfers the rest of an object from the first of its keepers that sends all of it.
+    async fn pull_from_keepers(
+        &self,
+        object: &Address,
+        mut part: Part,
+    ) -> Result<Content, ObjectError> {
         let mut failed = ObjectError::OwnerDied { object: object.id };
         for _ in 0..ROUNDS {
             let keepers = object.keepers().filter(|keeper| *keeper != self.peers.id);
@@ -341,6 +380,8 @@ impl Objects {
             return begun.send(Ok(Begun::Whole(Payload(rest))));
         }
         begun.send(Ok(Begun::Chunks));
+        #[cfg(test)]
+        self.pulls.sent_bytes.fetch_add(rest.len() as u64, std::sync::atomic::Ordering::Relaxed);
         self.push_chunks(to, order.number, rest).await;
     }
 

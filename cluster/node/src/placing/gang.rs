@@ -19,8 +19,8 @@ use mobula_actors::{Actor, ActorRef, SpawnError, Spec};
 
 use crate::Node;
 use crate::hosting::Hosting;
-use crate::hosting::protocol::HostingMsg;
 use crate::hosting::protocol::Unreserved;
+use crate::placing::claims::{Waiter, Wanted};
 use crate::placing::pending_start::PendingStart;
 use crate::placing::queue::Queue;
 use crate::placing::request::{reference, request};
@@ -28,7 +28,8 @@ use crate::placing::search::{or_denied, placed_within};
 use crate::placing::{Choice, Placer};
 use mobula_decisions::machine::Time;
 use mobula_decisions::placement::{
-    GANG_MEMBERS_MAX, Gang, GangStep, Layout, PLACED_WITHIN, Verdict,
+    BUNDLE_KIND, GANG_BACKOFF_MAX, GANG_MEMBERS_MAX, Gang, GangStep, Layout, PLACED_WITHIN,
+    Refusal, Verdict,
 };
 use mobula_net::Denied;
 
@@ -66,7 +67,7 @@ impl Node {
         }
         let placer = &clustered.placer;
         let requests = specs.into_iter().map(|spec| request(&placer.peers, spec)).collect();
-        let started = placer.place_gang(layout, requests).await?;
+        let started = placer.place_gang(layout, requests, &[]).await?;
         started.into_iter().map(reference::<A>).collect()
     }
 }
@@ -81,11 +82,8 @@ struct Reserved {
 
 impl Reserved {
     fn give_back(&mut self, member: usize) {
-        let Some((node, reservation)) = self.held.remove(&member) else { return };
-        if node == self.hosting.peers.id {
-            self.hosting.cancel(reservation);
-        } else {
-            self.hosting.peers.tell(node, HostingMsg::Release { reservation });
+        if let Some((node, reservation)) = self.held.remove(&member) {
+            self.hosting.cancel_at(node, reservation);
         }
     }
 }
@@ -108,21 +106,23 @@ enum Next {
     Ask { member: usize, node: NodeId, reservation: u128 },
     Release(Vec<usize>),
     Commit,
-    Wait(Time),
+    Wait(Time, String),
 }
 
 impl Placer {
-    async fn place_gang(
+    /// Starts all members or none, on nodes other than the `excluded` ones.
+    pub(super) async fn place_gang(
         &self,
         layout: Layout,
         requests: Vec<Request>,
+        excluded: &[NodeId],
     ) -> Result<Vec<Started>, SpawnError> {
         for request in &requests {
             self.own(request).await?;
         }
         let members = requests.into_iter().map(|request| self.member(request));
         let mut members: Vec<Member> = members.collect::<Result<_, _>>()?;
-        let mut reserved = self.reserve_all(layout, &members).await?;
+        let mut reserved = self.reserve_all(layout, &members, excluded).await?;
         let nodes = self.start_all(&mut members, &reserved).await?;
         for (Member { request, .. }, node) in members.iter().zip(&nodes) {
             self.settled(request.order.id, request.order.epoch, *node)?;
@@ -145,6 +145,10 @@ impl Placer {
         if request.settings.place == Place::Here || request.seed.encode(&carrier).is_none() {
             return Err(SpawnError::NotPortable { kind: request.seed.kind().to_owned() });
         }
+        if request.settings.demand.reservation().is_some() {
+            let why = "a gang cannot be within a reservation: start each member in its bundle";
+            return Err(SpawnError::Refused(why.into()));
+        }
         let pending_start = PendingStart::ordered(&self.routing, &request.order)?;
         Ok(Member { request, pending_start })
     }
@@ -154,6 +158,7 @@ impl Placer {
         &self,
         layout: Layout,
         members: &[Member],
+        excluded: &[NodeId],
     ) -> Result<Reserved, SpawnError> {
         let wanted = members.iter().map(|member| self.wanted(&member.request)).collect();
         let now = self.peers.membership.now();
@@ -162,8 +167,9 @@ impl Placer {
         let mut queue = Queue::new(self);
         let mut reserved = Reserved { hosting: self.hosting.clone(), held: BTreeMap::new() };
         let mut denied: Option<Denied> = None;
+        let mut claim = None;
         loop {
-            let next = self.next_step(&mut gang);
+            let next = self.next_step(&mut gang, excluded);
             match next.map_err(|why| or_denied(why, denied.as_ref()))? {
                 Next::Ask { member, node, reservation } => {
                     // It counts as reserved before the request is sent, because the answer may be
@@ -171,6 +177,10 @@ impl Placer {
                     reserved.held.insert(member, (node, reservation));
                     match self.reserve(node, reservation, &members[member].request).await {
                         Ok(Ok(Verdict::Granted { .. })) => gang.granted(),
+                        // No record shows when a claim ends, so the node is asked again.
+                        Ok(Ok(Verdict::Rejected { reason: Refusal::Claimed, .. })) => {
+                            gang.unanswered();
+                        }
                         Ok(Ok(Verdict::Rejected { free, .. })) => gang.rejected(free),
                         Ok(Err(Unreserved::Denied(why))) => {
                             denied = Some(why);
@@ -180,18 +190,30 @@ impl Placer {
                     }
                 }
                 Next::Release(those) => those.into_iter().for_each(|at| reserved.give_back(at)),
-                Next::Commit => return Ok(reserved),
-                Next::Wait(until) => {
-                    let missing = "capacity for all members at the same time";
-                    queue.wait(until, members.iter().map(|m| &m.request), missing).await?;
+                Next::Commit => {
+                    if let Some(claim) = claim.take() {
+                        Waiter::granted(claim);
+                    }
+                    return Ok(reserved);
+                }
+                Next::Wait(until, missing) => {
+                    claim = claim.or_else(|| {
+                        let (members, excluded) = (gang.members().to_vec(), excluded.to_vec());
+                        self.join_claim(Wanted { members, layout, excluded })
+                    });
+                    let missing = denied.as_ref().map_or(missing, Denied::to_string);
+                    queue.wait(until, members.iter().map(|m| &m.request), &missing).await?;
                 }
             }
         }
     }
 
-    fn next_step(&self, gang: &mut Gang<NodeId>) -> Result<Next, SpawnError> {
+    fn next_step(&self, gang: &mut Gang<NodeId>, excluded: &[NodeId]) -> Result<Next, SpawnError> {
         let here = self.hosting.figures();
         self.peers.membership.with_candidates(here, |now, view| {
+            let others = view.iter().filter(|candidate| !excluded.contains(&candidate.node));
+            let others = (!excluded.is_empty()).then(|| others.cloned().collect::<Vec<_>>());
+            let view = others.as_deref().unwrap_or(view);
             let mut choice = self.choice();
             let Choice { debits, rng, .. } = &mut *choice;
             Ok(match gang.next(now, view, debits, rng) {
@@ -203,7 +225,13 @@ impl Placer {
                     Next::Release(those.into_iter().map(|(member, _)| member).collect())
                 }
                 GangStep::Commit(_) => Next::Commit,
-                GangStep::Wait { until } => Next::Wait(until),
+                GangStep::Wait { until } => {
+                    Next::Wait(until, "capacity for all members at the same time".into())
+                }
+                // A reservation waits for nodes that are yet to join.
+                GangStep::Fail(why) if why.kind == BUNDLE_KIND && !gang.is_late(now) => {
+                    Next::Wait(now.after(GANG_BACKOFF_MAX / 4), why.missing.to_string())
+                }
                 GangStep::Fail(why) => {
                     self.pending.table().failed(now, &why);
                     return Err(SpawnError::NoCapacity(why.to_string()));

@@ -14,7 +14,11 @@
 //!   majority of the nodes that this node knows have answered.
 //! - **L-4** Children that lost their node are started again at the pace of [`Pace`], on this node
 //!   and on the nodes that receive them, so that other requests are served in the meantime.
+//! - **L-5** A child that was asked to move, or whose bundle is being placed again, waits for room
+//!   without a time limit, so it uses none of the restarts of its supervisor.
 
+pub(crate) mod actor_group;
+pub(crate) mod claims;
 pub(crate) mod gang;
 pub(crate) mod mailbox;
 pub(crate) mod ownership;
@@ -22,11 +26,12 @@ pub(crate) mod pending_start;
 pub(crate) mod placed_child;
 pub(crate) mod queue;
 pub(crate) mod request;
+pub(crate) mod reservation;
 pub(crate) mod search;
 mod start;
 pub(crate) mod supervised_gang;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mobula_actors::carrier::{Address, BoxFuture, Carrier};
@@ -41,6 +46,7 @@ use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Peers;
 use crate::members::peers::origin_of;
 use crate::members::quorum::Minority;
+use crate::placing::claims::Claims;
 use crate::placing::pending_start::PendingStart;
 use crate::placing::placed_child::PlacedChild;
 use crate::placing::queue::WaitingDemand;
@@ -61,11 +67,13 @@ const TURN_SLACK: Duration = Duration::from_secs(60);
 
 /// Starts the children of this node's supervisors, here and elsewhere.
 pub(crate) struct Placer {
+    me: Weak<Self>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) routing: Arc<Routing>,
     pub(crate) hosting: Arc<Hosting>,
     pub(crate) trees: Arc<Trees>,
     pub(crate) pending: Arc<WaitingDemand>,
+    claims: Claims,
     choice: Mutex<Choice>,
 }
 
@@ -83,7 +91,7 @@ impl Placer {
         hosting: Arc<Hosting>,
         trees: Arc<Trees>,
         pending: Arc<WaitingDemand>,
-    ) -> Self {
+    ) -> Arc<Self> {
         let peers = routing.peers.clone();
         let seed = origin_of(peers.id) ^ 0x9E37;
         let reservations = peers.id.boot << RESERVATION_BITS;
@@ -93,7 +101,16 @@ impl Placer {
             pace: Pace::default(),
             reservations,
         };
-        Self { routing, hosting, trees, pending, peers, choice: Mutex::new(choice) }
+        Arc::new_cyclic(|me| Self {
+            me: me.clone(),
+            peers,
+            routing,
+            hosting,
+            trees,
+            pending,
+            claims: Claims::default(),
+            choice: Mutex::new(choice),
+        })
     }
 
     /// Starts a run where its spec permits.
@@ -119,7 +136,12 @@ impl Placer {
                     self.majority(&request).await;
                 }
                 self.turn(&request).await;
-                self.find_node(&request, &mut pending_start).await?
+                match request.settings.demand.reservation() {
+                    Some(within) => {
+                        Box::pin(self.find_bundle(within, &request, &mut pending_start)).await?
+                    }
+                    None => self.find_node(&request, &mut pending_start).await?,
+                }
             }
         };
         self.settled(actor, epoch, node)?;

@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
-use mobula_actors::demand::Neighbour;
-use mobula_actors::id::NodeId;
+use mobula_actors::demand::{Mark, Neighbour};
+use mobula_actors::id::{Epoch, NodeId};
 use mobula_actors::spawner::Request;
-use mobula_actors::{CallError, SpawnError, Why};
+use mobula_actors::{CallError, DEADLINE_MAX, SpawnError, Why};
 
 use crate::hosting::protocol::{HostingMsg, Unreserved};
+use crate::placing::claims::Wanted;
 use crate::placing::pending_start::PendingStart;
 use crate::placing::queue::Queue;
 use crate::placing::{Choice, Placer, RESERVE_TIMEOUT};
 use crate::routing::routes::Route;
 use mobula_decisions::machine::Time;
 use mobula_decisions::placement::{
-    Attempt, Candidate, PLACED_WITHIN, Step, Verdict, Where, filter,
+    Attempt, BACKOFF_MAX, Candidate, Layout, PLACED_WITHIN, Refusal, Step, Verdict, Where, filter,
 };
 use mobula_net::Denied;
 
@@ -32,13 +33,17 @@ impl Placer {
         let wanted = self.wanted(request);
         let mut denied: Option<Denied> = None;
         let mut queue = Queue::new(self);
-        let mut attempt = Attempt::new(self.peers.membership.now(), wanted, placed_within(request));
-        let mut has_waited = false;
+        let mut attempt = Attempt::new(self.peers.membership.now(), wanted, self.patience(request));
+        let (mut has_waited, mut claim) = (false, None);
         loop {
             let next = self.next(&mut attempt, has_waited);
             let (node, reservation) = match next.map_err(|why| or_denied(why, denied.as_ref()))? {
                 Next::Ask(node, reservation) => (node, reservation),
                 Next::Wait(until, missing) => {
+                    claim = claim.or_else(|| {
+                        let members = vec![attempt.request().clone()];
+                        self.join_claim(Wanted { members, layout: Layout::Pack, excluded: vec![] })
+                    });
                     queue.wait(until, [request], &missing).await?;
                     has_waited = true;
                     continue;
@@ -46,9 +51,14 @@ impl Placer {
             };
             match self.reserve(node, reservation, request).await {
                 Ok(Ok(Verdict::Granted { .. })) => {
-                    self.bring_mailbox(request, node, reservation).await;
-                    pending_start.asks(node);
-                    return self.start_at(node, reservation, request).await.map(|()| node);
+                    self.claims.note_granted(&request.settings.demand);
+                    if let Some(claim) = claim {
+                        claim.granted();
+                    }
+                    return self.move_in(node, reservation, request, pending_start).await;
+                }
+                Ok(Ok(Verdict::Rejected { reason: Refusal::Claimed, .. })) => {
+                    attempt.deferred(node, &mut self.choice().debits);
                 }
                 Ok(Ok(Verdict::Rejected { free, .. })) => {
                     attempt.rejected(node, free, &mut self.choice().debits);
@@ -63,6 +73,30 @@ impl Placer {
                 }
                 Ok(Err(Unreserved::Unfit(_))) | Err(_) => attempt.unanswered(node),
             }
+        }
+    }
+
+    /// Starts a run on the node that has granted its reservation.
+    pub(super) async fn move_in(
+        &self,
+        node: NodeId,
+        reservation: u128,
+        request: &Request,
+        pending_start: &mut PendingStart,
+    ) -> Result<NodeId, SpawnError> {
+        self.bring_mailbox(request, node, reservation).await;
+        pending_start.asks(node);
+        self.start_at(node, reservation, request).await.map(|()| node)
+    }
+
+    /// How long this run waits for room (L-5).
+    pub(super) fn patience(&self, request: &Request) -> Duration {
+        let is_member = request.settings.demand.reservation().is_some();
+        let follows = is_member || self.routing.children.was_moved(request.order.id);
+        if follows && request.order.epoch > Epoch(1) {
+            DEADLINE_MAX
+        } else {
+            placed_within(request)
         }
     }
 
@@ -116,7 +150,14 @@ impl Placer {
                     Ok(Next::Wait(until, missing.unwrap_or_default()))
                 }
                 Step::Fail(why) => {
-                    self.pending.table().failed(now, &why);
+                    let is_lenient = why.demand.is_marked(Mark::Lenient)
+                        && attempt.request().place == Where::Anywhere;
+                    if !is_lenient {
+                        self.pending.table().failed(now, &why);
+                    } else if why.missing.needs_a_node() && now < attempt.deadline() {
+                        let until = now.after(BACKOFF_MAX).min(attempt.deadline());
+                        return Ok(Next::Wait(until, why.missing.to_string()));
+                    }
                     Err(SpawnError::NoCapacity(why.to_string()))
                 }
             }

@@ -59,6 +59,7 @@ impl Placer {
                 position,
                 reservation,
                 moves: outlives_us && moves(request),
+                is_preemptible: moves(request),
             };
             let admitted = self.hosting.admit(run_request)?;
             return self.hosting.clone().host(admitted).await;

@@ -57,6 +57,8 @@ struct Child {
     restart: Restart,
     /// Whether a new run was expected at the last end.
     restarting: bool,
+    /// Whether the last run ended because it was asked to move.
+    was_moved: bool,
     /// Whether this node has taken over the child and has not requested a run yet.
     inherited: bool,
     waiting: Vec<Waiting>,
@@ -86,6 +88,7 @@ impl Child {
             watch: None,
             restart,
             restarting: true,
+            was_moved: false,
             inherited: false,
             waiting: Vec::new(),
             monitors: Vec::new(),
@@ -250,11 +253,21 @@ impl Children {
         }
     }
 
+    /// Returns the newest run of a child that was ordered.
+    pub(crate) fn epoch(&self, actor: ActorId) -> Option<Epoch> {
+        self.table().get(&actor).map(|child| child.epoch)
+    }
+
     /// Returns the location of a child, or `None` if the actor is not a child of this node.
     pub(crate) fn find(&self, actor: ActorId) -> Option<Result<(NodeId, Epoch), Why>> {
         let children = self.table();
         let child = children.get(&actor)?;
         Some(child.node.map(|node| (node, child.epoch)).ok_or(Why::NoRoute))
+    }
+
+    /// Whether the last run of a child ended because it was asked to move.
+    pub(crate) fn was_moved(&self, actor: ActorId) -> bool {
+        self.table().get(&actor).is_some_and(|child| child.was_moved)
     }
 
     /// Monitors the current run of a child, or the one that is starting. If there is neither, `monitor`
@@ -312,6 +325,7 @@ impl Children {
             return None;
         };
         child.ended = epoch;
+        child.was_moved = *exit == Exit::Drained;
         child.node = None;
         let restarting = child.restart.after(exit);
         let waiters = child.pause(restarting);

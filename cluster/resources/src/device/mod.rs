@@ -96,10 +96,10 @@ pub use best::{Best, Scored};
 pub use buffer::{Buffer, DType, Element, Memory};
 pub use collective::{all_reduce, broadcast};
 pub use cpu::Cpu;
-#[cfg(all(feature = "cuda", feature = "process"))]
-pub(crate) use cuda::uuid_of;
 #[cfg(feature = "cuda")]
 pub use cuda::{Ceiling, Cuda, Gpu, gpus};
+#[cfg(all(feature = "cuda", feature = "process"))]
+pub(crate) use cuda::{pci_numbers, uuid_of};
 pub use error::{DeviceError, LoanError};
 pub use fault::{FaultDevice, Faults, Injected};
 pub use kernel::{Kernel, KernelSpec, Matrix, OnCpu, RELU};

@@ -69,6 +69,9 @@ struct StartFrame<'a, A> {
     silence_ms: u64,
     message_ms: Option<u64>,
     store: Option<ActorRef<StoreMsg>>,
+    /// All devices if there are several.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    devices: Vec<DeviceShare>,
 }
 
 impl<A> ProcessArgs<A> {
@@ -125,7 +128,7 @@ impl<M: Protocol, A: Wire> Actor for Process<M, A> {
         let args = program_needs.is_none().then_some(args);
         let launcher = ctx.engine().attached::<Launcher>();
         let entered =
-            programs.workers.join(&launcher, &program, ctx.id(), ctx.device(), needs(ctx)).await;
+            programs.workers.join(&launcher, &program, ctx.id(), ctx.devices(), needs(ctx)).await;
         let (worker, socket) = entered
             .map_err(|error| Fault::new(format!("cannot start {}: {error}", program.name())))?;
         let references = References::of_node(Arc::new(ctx.me()));
@@ -215,17 +218,19 @@ impl<M: Protocol, A: Wire> Process<M, A> {
         ctx: &mut Context<Self>,
     ) -> Result<(), Fault> {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let devices = if program.chooses_gpus() { ctx.devices() } else { seen(ctx.devices()) };
         let start_frame = StartFrame {
             kind,
             protocol: M::NAME,
             args,
             state: ctx.take_restored().map(wire::Payload),
-            device: if program.chooses_gpus() { ctx.device() } else { ctx.device().map(seen) },
+            device: devices.first().copied(),
             actor: ctx.id().to_string(),
             epoch: ctx.epoch().0,
             silence_ms: ms(program.silence()),
             message_ms: program.busy.map(ms),
             store,
+            devices: if devices.len() > 1 { devices } else { Vec::new() },
         };
         let mut start = wire::encode(&self.carrier, &start_frame)?;
         self.link.out.push(START, 0, &start.head);

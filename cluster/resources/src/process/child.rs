@@ -11,7 +11,7 @@ use std::thread::{self, Scope};
 use std::time::Duration;
 
 use mobula_actors::carrier::{ExportedActor, InboundMessage, Monitor};
-use mobula_actors::demand::DeviceShare;
+use mobula_actors::demand::{DeviceShare, GrantedDevices};
 use mobula_actors::id::{ActorId, Epoch};
 use mobula_actors::spawner::{Hosted, Notice, Order, Planted, Watch};
 use mobula_actors::wire::{self, Payload, Payloads};
@@ -181,6 +181,8 @@ struct StartFrame {
     device: Option<DeviceShare>,
     message_ms: Option<u64>,
     store: Option<ActorRef<StoreMsg>>,
+    #[serde(default)]
+    devices: Vec<DeviceShare>,
 }
 
 impl Child<'_> {
@@ -256,7 +258,10 @@ impl Child<'_> {
             watch: Some(self.reporter.clone()),
             ..Order::new(&Settings::default())
         };
-        let actor = order.id;
+        let (actor, devices) = (order.id, start_frame.devices);
+        self.engine.attached::<GrantedDevices>().look_up_with(move |asking, _| {
+            if asking == actor { devices.clone() } else { Vec::new() }
+        });
         self.link.references.set_own_actor(actor);
         let Planted { control, started } =
             seed.plant(&self.engine, order).map_err(|error| error.to_string())?;

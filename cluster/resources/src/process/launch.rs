@@ -30,7 +30,7 @@ use tokio::sync::oneshot;
 
 use super::group::Started;
 use super::program::Program;
-use super::visible;
+use super::visible::{self, Naming};
 
 /// Where a child finds its end of the socket, and the variable that says so.
 const SOCKET: RawFd = 3;
@@ -53,8 +53,8 @@ pub(super) struct Launcher(Mutex<Option<Sender<LaunchRequest>>>);
 
 struct LaunchRequest {
     command: Command,
-    /// The device that the process is to see, if it is not to see all.
-    device: Option<DeviceShare>,
+    /// The devices that the process is to see, if it is not to see all.
+    devices: (Vec<DeviceShare>, Naming),
     started: oneshot::Sender<io::Result<Started>>,
 }
 
@@ -63,7 +63,7 @@ impl Launcher {
     pub(super) async fn launch(
         &self,
         program: &Program,
-        device: Option<DeviceShare>,
+        devices: Vec<DeviceShare>,
         share: Share,
     ) -> io::Result<(Launched, pipe::Receiver, UnixStream)> {
         if is_unserved() {
@@ -84,22 +84,22 @@ impl Launcher {
         command.env(variable, SOCKET.to_string());
         confine(&mut command, far.into(), limits(program));
         let share = if program.group.is_none() { share } else { Share::default() };
-        let device = device.filter(|_| !program.chooses_gpus());
-        Ok((self.start(command, device, share).await?, output, near))
+        let devices = if program.chooses_gpus() { Vec::new() } else { devices };
+        Ok((self.start(command, (devices, Naming::Uuids), share).await?, output, near))
     }
 
     /// Starts any command in a process group that ends with the node.
     pub(super) async fn start(
         &self,
         mut command: Command,
-        device: Option<DeviceShare>,
+        devices: (Vec<DeviceShare>, Naming),
         share: Share,
     ) -> io::Result<Launched> {
         size_thread_pools(&mut command, share);
         end_with_launcher(command.process_group(0));
         let (started, starting) = oneshot::channel();
         let gone = |_| io::Error::other("the thread that starts processes has ended");
-        self.requests()?.send(LaunchRequest { command, device, started }).map_err(|_| gone(()))?;
+        self.requests()?.send(LaunchRequest { command, devices, started }).map_err(|_| gone(()))?;
         let started = starting.await.map_err(|_| gone(()))??;
         let pid = started.pid;
         let end = readable(pidfd_open(pid, PidfdFlags::empty())?)?;
@@ -128,9 +128,9 @@ fn readable(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
 
 /// Starts one process after the other until the engine is gone.
 fn serve(requests: &Receiver<LaunchRequest>) {
-    for LaunchRequest { mut command, device, started } in requests {
+    for LaunchRequest { mut command, devices: (devices, naming), started } in requests {
         keep_statuses();
-        command.envs(device.into_iter().flat_map(visible::variables));
+        command.envs(visible::variables(&devices, naming));
         let child = command.spawn().map(Started::new);
         // It has the child's ends of the socket and the pipe.
         drop(command);

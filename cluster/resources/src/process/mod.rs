@@ -30,7 +30,7 @@
 //!   run does.
 //! - **PX-8** Actors share a process only if their program, group and device are the same. No actor
 //!   joins a process that is about to end.
-//! - **PX-9** A process whose actors have a share of a GPU sees only that one, unless its program
+//! - **PX-9** A process whose actors have a share of GPUs sees only those, unless its program
 //!   says otherwise.
 //!
 //! A Rust actor needs a [`kind!`](mobula_actors::kind), and a `main` function that begins with [`serve`]:
@@ -136,6 +136,7 @@ pub use kind::{host, host_with, hosted, process_kind};
 pub use mobula_actors::spawner::Hosted;
 pub use program::{Prepared, Program};
 pub use running::{ChildProcess, ProcessGroup};
+pub use visible::detect_gpus;
 
 use kind::PROCESS_SUFFIX;
 

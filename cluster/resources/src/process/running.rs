@@ -2,16 +2,25 @@
 
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use mobula_actors::demand::{DeviceShare, Share};
-use mobula_actors::{Engine, SpawnBoxed};
+use mobula_actors::{Actor, Context, Engine, SpawnBoxed};
 use rustix::process::Signal;
+use tokio::net::unix::pipe;
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 
 use super::group::Group;
 use super::launch::{Launched, Launcher};
 use super::memory;
+use super::output::{Printed, log_lines};
+use super::program::Program;
+use super::visible::Naming;
+
+/// How long the output of a process that has ended may stay open, because of those that left its group.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A child process that knows no protocol, together with the processes that it starts.
 ///
@@ -27,7 +36,7 @@ use super::memory;
 ///
 /// async fn compile<A: Actor>(ctx: &Context<A>) -> std::io::Result<bool> {
 ///     let make = Command::new("make");
-///     let mut child = ChildProcess::start(ctx.engine(), make, ctx.share(), ctx.device()).await?;
+///     let mut child = ChildProcess::start(ctx.engine(), make, ctx.share(), ctx.devices()).await?;
 ///     Ok(child.wait().await?.success())
 /// }
 /// ```
@@ -36,6 +45,8 @@ pub struct ChildProcess {
     group: ProcessGroup,
     /// `None` once its exit status has been collected.
     launched: Option<Launched>,
+    /// The task that logs its output, if there is one.
+    output: Option<JoinHandle<Printed>>,
 }
 
 /// Refers to the processes of a [`ChildProcess`] without keeping them alive.
@@ -45,8 +56,8 @@ pub struct ProcessGroup(pub(super) Arc<Group>);
 impl ChildProcess {
     /// Starts `command` with the variables and the standard streams that it has.
     ///
-    /// The processor time of `share` sets `OMP_NUM_THREADS` unless the command sets it. With a
-    /// `device`, the process sees only that GPU. To limit memory, see [`ProcessGroup::exceeds`].
+    /// The processor time of `share` sets `OMP_NUM_THREADS` unless the command sets it. If
+    /// `devices` has GPUs, the process sees only those. To limit memory, see [`ProcessGroup::exceeds`].
     ///
     /// # Errors
     /// Returns the error of the operating system, for example if the program does not exist.
@@ -54,9 +65,35 @@ impl ChildProcess {
         engine: &Engine,
         command: Command,
         share: Share,
-        device: Option<DeviceShare>,
+        devices: impl IntoIterator<Item = DeviceShare>,
     ) -> io::Result<Self> {
-        engine.attached::<Launcher>().start(command, device, share).await.map(Self::new)
+        let devices = (devices.into_iter().collect(), Naming::Numbers);
+        engine.attached::<Launcher>().start(command, devices, share).await.map(Self::new)
+    }
+
+    /// Starts `program` with the cores and GPUs of an actor, and writes its output into the log of that
+    /// actor. Only the arguments, the variables and the folder of the program apply.
+    ///
+    /// # Errors
+    /// As for [`start`](Self::start).
+    pub async fn for_actor<A: Actor>(program: &Program, ctx: &mut Context<A>) -> io::Result<Self> {
+        let (output, written) = io::pipe()?;
+        let output = pipe::Receiver::from_owned_fd(output.into())?;
+        let mut command = program.command();
+        command.stdout(written.try_clone()?).stderr(written);
+        let devices = if program.chooses_gpus() { Vec::new() } else { ctx.devices() };
+        let (engine, actor, share) = (ctx.engine().clone(), ctx.id(), ctx.share());
+        let mut child = Self::start(&engine, command, share, devices).await?;
+        let log = |launched: &Launched| tokio::spawn(log_lines(output, Some(actor), launched.pid));
+        child.output = child.launched.as_ref().map(log);
+        Ok(child)
+    }
+
+    /// Returns the last line that a process of [`for_actor`](Self::for_actor) has printed. Call it once,
+    /// after the process has ended.
+    pub async fn last_line(&mut self) -> Option<String> {
+        let printed = tokio::time::timeout(OUTPUT_TIMEOUT, self.output.take()?).await.ok()?.ok()?;
+        Some(printed.last_line).filter(|line| !line.is_empty())
     }
 
     /// Returns the process id.
@@ -86,7 +123,7 @@ impl ChildProcess {
 
     pub(super) fn new(launched: Launched) -> Self {
         let group = ProcessGroup(Arc::new(Group::new(launched.pid)));
-        Self { id: launched.child.id(), group, launched: Some(launched) }
+        Self { id: launched.child.id(), group, launched: Some(launched), output: None }
     }
 
     /// Also returns if the end cannot be detected, after which the process is killed.
@@ -101,6 +138,11 @@ impl ProcessGroup {
     /// Kills all processes at once.
     pub fn kill(&self) {
         self.0.signal(Signal::KILL);
+    }
+
+    /// Asks all processes to end, with SIGTERM.
+    pub fn terminate(&self) {
+        self.0.signal(Signal::TERM);
     }
 
     /// Returns the private memory of the first process and all its descendants, in bytes.

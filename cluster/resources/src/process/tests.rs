@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use mobula_actors::Exit;
-use mobula_actors::demand::Share;
+use mobula_actors::demand::{DeviceShare, Share};
 use mobula_actors::id::ActorId;
 use rustix::process::{Pid, Resource, getpid, getrlimit, set_child_subreaper};
 
@@ -15,7 +15,10 @@ use super::group::Started;
 use super::launch::Launcher;
 use super::output::log_lines;
 use super::running::ChildProcess;
+use super::visible::Naming;
 use super::worker::Workers;
+
+const NO_DEVICES: (Vec<DeviceShare>, Naming) = (Vec::new(), Naming::Uuids);
 
 /// Longer than anything here takes.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -53,7 +56,8 @@ async fn what_a_child_started_ends_with_a_killed_node() {
     if std::env::var_os(NODE).is_some() {
         let launcher = Launcher::default();
         let program = sh("sleep 600 & sleep 600 & wait");
-        let launched = launcher.start(program.command(), None, Share::default()).await.unwrap();
+        let launched =
+            launcher.start(program.command(), NO_DEVICES, Share::default()).await.unwrap();
         until(launched.pid, |states| states.len() == 3).await;
         println!("\ngroup {}", launched.pid.as_raw_nonzero());
         return std::future::pending().await;
@@ -78,7 +82,7 @@ async fn process_1_of_a_container_is_left_with_no_zombies() {
     set_child_subreaper(Some(getpid())).unwrap();
     let (launcher, program) =
         (Launcher::default(), sh("sleep 600 & (sleep 600 & sleep 600) & exit"));
-    let launched = launcher.start(program.command(), None, Share::default()).await.unwrap();
+    let launched = launcher.start(program.command(), NO_DEVICES, Share::default()).await.unwrap();
     let pid = launched.pid;
     assert!(ChildProcess::new(launched).wait().await.unwrap().success());
     until(pid, str::is_empty).await;
@@ -87,7 +91,8 @@ async fn process_1_of_a_container_is_left_with_no_zombies() {
 #[tokio::test]
 async fn a_child_process_that_is_dropped_is_killed_and_collected() {
     let launcher = Launcher::default();
-    let launched = launcher.start(sh("exec sleep 600").command(), None, Share::default()).await;
+    let launched =
+        launcher.start(sh("exec sleep 600").command(), NO_DEVICES, Share::default()).await;
     let launched = launched.unwrap();
     let pid = launched.pid;
     drop(ChildProcess::new(launched));
@@ -109,7 +114,7 @@ async fn a_child_can_raise_its_limit_for_descriptors() {
     let program = sh("ulimit -Sn; ulimit -Sn $(ulimit -Hn); echo $(ulimit -Sn)").files(64);
     let launcher = Launcher::default();
     let (launched, output, _socket) =
-        launcher.launch(&program, None, Share::default()).await.unwrap();
+        launcher.launch(&program, Vec::new(), Share::default()).await.unwrap();
     let printed = log_lines(output, None, launched.pid).await;
     let maximum = getrlimit(Resource::Nofile).maximum;
     let maximum = maximum.map_or_else(|| "unlimited".to_owned(), |maximum| maximum.to_string());
@@ -125,7 +130,8 @@ async fn a_demand_for_processors_sizes_thread_pools_unless_the_program_does() {
         [(&program, 0, "unset"), (&program, 1_500, "2"), (&own, 1_500, "7")]
     {
         let share = Share { cpu_milli, memory_bytes: 0 };
-        let (launched, output, _socket) = launcher.launch(program, None, share).await.unwrap();
+        let (launched, output, _socket) =
+            launcher.launch(program, Vec::new(), share).await.unwrap();
         assert_eq!(log_lines(output, None, launched.pid).await.last_line, threads);
     }
 }
@@ -141,7 +147,7 @@ async fn a_demand_for_memory_limits_what_descendants_use_and_not_what_they_reser
     ] {
         let actor = ActorId { origin: 1, number: 1 };
         let (worker, _socket) =
-            workers.join(&launcher, &sh(script).into(), actor, None, share).await.unwrap();
+            workers.join(&launcher, &sh(script).into(), actor, Vec::new(), share).await.unwrap();
         tokio::time::timeout(PATIENCE, worker.gone()).await.unwrap();
         assert_eq!(worker.exit().0, exit, "{script}");
     }

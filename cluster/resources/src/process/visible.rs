@@ -1,5 +1,5 @@
-//! Which GPU a child process sees: the one that its actors have a share of, which is its first one in every
-//! language and library (PX-9).
+//! Which GPUs a child process sees: those that its actors have a share of, which are its first ones in
+//! every language and library (PX-9).
 
 use mobula_actors::demand::{DeviceKind, DeviceShare};
 
@@ -7,33 +7,80 @@ use mobula_actors::demand::{DeviceKind, DeviceShare};
 pub(super) const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
 /// Says how CUDA numbers them.
 pub(super) const ORDER: &str = "CUDA_DEVICE_ORDER";
+/// The numbers of the GPUs that placement has granted. Unlike [`VISIBLE`], it is never inherited.
+const GRANTED: &str = "MOBULA_GPUS";
 
-/// The variables for a process that has this device. Blocks while the driver is asked.
-pub(super) fn variables(device: DeviceShare) -> Vec<(&'static str, String)> {
-    if device.kind != DeviceKind::Cuda {
-        return Vec::new();
-    }
+type Variables = Vec<(&'static str, String)>;
+
+/// How a process is told of its GPUs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Naming {
+    Uuids,
+    /// Where numbers are certain. Many Python programs read the names as integers.
+    Numbers,
+}
+
+/// Returns the memory of each GPU that this program can use, in the order of their PCI addresses. There
+/// are none without the feature `cuda`, and without a driver.
+#[must_use]
+pub fn detect_gpus() -> Vec<u64> {
     #[cfg(feature = "cuda")]
-    if let Ok(Some(uuid)) = crate::device::uuid_of(device.ordinal) {
-        return vec![(VISIBLE, uuid)];
+    let found = crate::device::gpus().unwrap_or_default().into_iter().map(|gpu| gpu.vram_bytes);
+    #[cfg(not(feature = "cuda"))]
+    let found = std::iter::empty();
+    found.collect()
+}
+
+/// The variables for a process that has these devices. Blocks while the driver is asked.
+pub(super) fn variables(devices: &[DeviceShare], naming: Naming) -> Variables {
+    let gpus = devices.iter().filter(|device| device.kind == DeviceKind::Cuda);
+    let ordinals: Vec<u32> = gpus.map(|gpu| gpu.ordinal).collect();
+    if ordinals.is_empty() {
+        return vec![(GRANTED, String::new())];
     }
-    by_number(device.ordinal, std::env::var(VISIBLE).ok().as_deref())
+    let mut variables = by_driver(&ordinals, naming)
+        .unwrap_or_else(|| by_number(&ordinals, std::env::var(VISIBLE).ok().as_deref()));
+    let names = variables.first().map(|(_, names)| names.clone());
+    let numbers = names.filter(|names| names.split(',').all(|name| name.parse::<u32>().is_ok()));
+    variables.push((GRANTED, numbers.unwrap_or_else(|| listed(&ordinals))));
+    variables
+}
+
+#[cfg(feature = "cuda")]
+fn by_driver(ordinals: &[u32], naming: Naming) -> Option<Variables> {
+    let uuids = ordinals.iter().map(|ordinal| crate::device::uuid_of(*ordinal).ok()?);
+    let uuids: Vec<String> = uuids.collect::<Option<_>>()?;
+    let numbers = (naming == Naming::Numbers).then(|| crate::device::pci_numbers(&uuids));
+    Some(match numbers.flatten() {
+        Some(numbers) => vec![(VISIBLE, listed(&numbers)), (ORDER, "PCI_BUS_ID".into())],
+        None => vec![(VISIBLE, listed(&uuids))],
+    })
+}
+
+#[cfg(not(feature = "cuda"))]
+fn by_driver(_: &[u32], _: Naming) -> Option<Variables> {
+    None
 }
 
 /// Without NVML a GPU has no other name than its place, among those that this node sees.
-fn by_number(ordinal: u32, visible: Option<&str>) -> Vec<(&'static str, String)> {
+fn by_number(ordinals: &[u32], visible: Option<&str>) -> Variables {
     let Some(names) = visible else {
-        return vec![(VISIBLE, ordinal.to_string()), (ORDER, "PCI_BUS_ID".into())];
+        return vec![(VISIBLE, listed(ordinals)), (ORDER, "PCI_BUS_ID".into())];
     };
     // An empty list shows none.
-    let name = names.split(',').nth(ordinal as usize).unwrap_or_default();
-    vec![(VISIBLE, name.trim().into())]
+    let name = |ordinal: &u32| names.split(',').nth(*ordinal as usize).map(str::trim);
+    vec![(VISIBLE, listed(&ordinals.iter().filter_map(name).collect::<Vec<_>>()))]
 }
 
-/// The device as its process sees it.
-pub(super) fn seen(device: DeviceShare) -> DeviceShare {
-    let ordinal = if device.kind == DeviceKind::Cuda { 0 } else { device.ordinal };
-    DeviceShare { ordinal, ..device }
+fn listed(names: &[impl ToString]) -> String {
+    names.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+/// The devices as their process sees them.
+pub(super) fn seen(mut devices: Vec<DeviceShare>) -> Vec<DeviceShare> {
+    let gpus = devices.iter_mut().filter(|device| device.kind == DeviceKind::Cuda);
+    (0..).zip(gpus).for_each(|(ordinal, gpu)| gpu.ordinal = ordinal);
+    devices
 }
 
 #[cfg(test)]
@@ -43,20 +90,20 @@ mod tests {
     /// PX-9.
     #[test]
     fn a_gpu_without_a_name_is_found_by_its_place() {
-        let own = |ordinal, visible| -> Vec<String> {
-            by_number(ordinal, visible).into_iter().map(|(_, value)| value).collect()
+        let own = |ordinals: &[u32], visible| -> Vec<String> {
+            by_number(ordinals, visible).into_iter().map(|(_, value)| value).collect()
         };
-        assert_eq!(own(1, None), ["1", "PCI_BUS_ID"]);
-        assert_eq!(own(1, Some("5, GPU-7")), ["GPU-7"]);
-        assert_eq!(own(2, Some("5,7")), [""]);
+        assert_eq!(own(&[1, 3], None), ["1,3", "PCI_BUS_ID"]);
+        assert_eq!(own(&[0, 2], Some("5,6, GPU-7")), ["5,GPU-7"]);
+        assert_eq!(own(&[2], Some("5,7")), [""]);
     }
 
     /// PX-9.
     #[test]
     fn a_gpu_is_the_first_one_of_its_process_and_main_memory_is_no_gpu() {
         let share = |kind| DeviceShare { number: 3, kind, ordinal: 2, vram_bytes: 7 };
-        let gpu = seen(share(DeviceKind::Cuda));
+        let gpu = seen(vec![share(DeviceKind::Cuda)])[0];
         assert_eq!((gpu.number, gpu.ordinal, gpu.vram_bytes), (3, 0, 7));
-        assert_eq!(variables(share(DeviceKind::Cpu)), []);
+        assert_eq!(variables(&[share(DeviceKind::Cpu)], Naming::Uuids), [(GRANTED, String::new())]);
     }
 }

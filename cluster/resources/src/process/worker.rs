@@ -40,7 +40,7 @@ pub(super) struct Workers {
 }
 
 /// Actors for which this is the same share a process (PX-8).
-type Key = (Arc<Program>, Option<(DeviceKind, u32)>);
+type Key = (Arc<Program>, Vec<(DeviceKind, u32)>);
 
 impl Workers {
     /// A process of `program` for an actor, and the socket that leads to it there.
@@ -49,16 +49,16 @@ impl Workers {
         launcher: &Launcher,
         program: &Arc<Program>,
         actor: ActorId,
-        device: Option<DeviceShare>,
+        devices: Vec<DeviceShare>,
         share: Share,
     ) -> io::Result<(Arc<Worker>, UnixStream)> {
         if program.group.is_none() {
-            let (launched, output, socket) = launcher.launch(program, device, share).await?;
+            let (launched, output, socket) = launcher.launch(program, devices, share).await?;
             let worker = Worker::new(launched, output, Some(actor), None);
             worker.members().insert(actor, share.memory_bytes);
             return Ok((worker, socket));
         }
-        let key = (program.clone(), device.map(|device| (device.kind, device.ordinal)));
+        let key = (program.clone(), devices.iter().map(|it| (it.kind, it.ordinal)).collect());
         let mut shared = self.shared.lock().await;
         if let Some(worker) = shared.get(&key) {
             let members = worker.members();
@@ -67,7 +67,7 @@ impl Workers {
                 return Ok((worker.clone(), socket));
             }
         }
-        let (launched, output, member_sockets) = launcher.launch(program, device, share).await?;
+        let (launched, output, member_sockets) = launcher.launch(program, devices, share).await?;
         let worker = Worker::new(launched, output, None, Some(member_sockets));
         // If it has already ended, the actor reports its exit.
         let socket = worker.admit(worker.members(), program, actor, share).inspect_err(|_| {

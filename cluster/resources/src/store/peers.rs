@@ -99,6 +99,23 @@ impl Store {
         self.state().catalog.is_held(id)
     }
 
+    /// The address of an object that is known here.
+    #[doc(hidden)]
+    pub fn address(&self, id: ObjectId) -> Option<Address> {
+        self.state().catalog.get(id).map(|entry| entry.address.clone())
+    }
+
+    /// Waits for the end of a load that is in progress, and returns whether the object is in memory.
+    #[doc(hidden)]
+    pub async fn is_loaded(&self, id: ObjectId) -> bool {
+        let loading = self.state().loading.get(&id).cloned();
+        if let Some(mut loading) = loading {
+            // The catalog has the outcome.
+            drop(loading.wait_for(Option::is_some).await);
+        }
+        self.state().catalog.get(id).is_some_and(|entry| entry.content.is_some())
+    }
+
     /// The objects that this node holds at other nodes.
     #[doc(hidden)]
     pub fn held_elsewhere(&self) -> Vec<Address> {

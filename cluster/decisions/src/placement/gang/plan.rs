@@ -158,6 +158,26 @@ pub(super) fn plan<N: Copy + Ord + Debug>(
     nodes.into_iter().collect()
 }
 
+/// A plan on more nodes than `planned`, if there is one when the nodes that it leaves out are empty.
+pub(super) fn wider<N: Copy + Ord + Debug>(
+    members: &[Request<N>],
+    planned: &[N],
+    view: &[Candidate<'_, N>],
+    free: impl Fn(&Candidate<'_, N>) -> Option<Capacity>,
+    rng: &mut Rng,
+) -> Option<Vec<N>> {
+    let used = BTreeSet::from_iter(planned);
+    if used.len() == members.len().min(view.len()) {
+        return None;
+    }
+    let hoped = |candidate: &Candidate<'_, N>| {
+        let known = free(candidate)?;
+        Some(if used.contains(&candidate.node) { known } else { candidate.total.clone() })
+    };
+    let nodes = plan(members, Layout::Spread, view, hoped, rng)?;
+    (BTreeSet::from_iter(&nodes).len() > used.len()).then_some(nodes)
+}
+
 /// Members whose demand is large are placed first, while there is room for them.
 fn largest_first<N>(members: &[Request<N>]) -> Vec<usize> {
     let size = |demand: &Demand| {

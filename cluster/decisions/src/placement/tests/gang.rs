@@ -113,6 +113,28 @@ fn each_layout_lays_the_members_as_it_says() {
 }
 
 #[test]
+fn spreading_asks_a_node_that_seems_full_and_does_not_wait_for_one_that_is() {
+    let kinds = kinds();
+    let mut view: Vec<_> = (0..3).map(|n| node(n, cores(1_000), &kinds)).collect();
+    let (mut released, mut full) = (Targets::new(&view), Targets::new(&view));
+    let ledger = full.ledgers.get_mut(&2).unwrap();
+    ledger.reserve(NOW, 77, ActorId { origin: 9, number: 9 }, Epoch(1), &Demand::cpu(1.0));
+    view[2].free = cores(0);
+    let spread = || gang(vec![request(Demand::cpu(0.2)); 4], Layout::Spread);
+    assert_eq!(distinct(&place(&mut spread(), &view, &mut released).unwrap()), 3);
+
+    let (mut gang, mut chooser, mut held) = (spread(), Chooser::new(1), BTreeMap::new());
+    let nodes = loop {
+        match step(&mut gang, NOW, &mut chooser, &view, &mut full, &mut held) {
+            GangStep::Ask { .. } | GangStep::Release(_) => {}
+            GangStep::Commit(nodes) => break nodes,
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(distinct(&nodes), 2);
+}
+
+#[test]
 fn a_layout_that_no_empty_nodes_allow_fails_at_once_and_says_what_is_missing() {
     let kinds = kinds();
     let mut view: Vec<_> = (0..4).map(|n| node(n, cores(1_000), &kinds)).collect();

@@ -61,6 +61,18 @@ pub(crate) fn uuid_of(ordinal: u32) -> Result<Option<String>, DeviceError> {
     Ok(FIRST.get().and_then(|first| first.get(ordinal as usize)).cloned())
 }
 
+/// The number that CUDA gives each of these GPUs if it orders them by their PCI addresses. `None` if
+/// that is uncertain, because the host has instances or GPUs that are not offered.
+pub(crate) fn pci_numbers(uuids: &[String]) -> Option<Vec<usize>> {
+    static PLAIN: OnceLock<Option<Vec<Gpu>>> = OnceLock::new();
+    let plain = PLAIN.get_or_init(|| {
+        let (all, count) = (all().ok()?, Nvml::init().ok()?.device_count().ok()?);
+        let are_whole = all.iter().all(|gpu| gpu.uuid.starts_with("GPU-"));
+        (are_whole && all.len() == count as usize).then_some(all)
+    });
+    uuids.iter().map(|uuid| plain.as_ref()?.iter().position(|gpu| gpu.uuid == *uuid)).collect()
+}
+
 fn all() -> Result<Vec<Gpu>, NvmlError> {
     let nvml = Nvml::init()?;
     let cuda = nvml.sys_cuda_driver_version()?;

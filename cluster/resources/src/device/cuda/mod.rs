@@ -36,9 +36,9 @@ use super::{Code, Device, Launch, Rows};
 use handles::Handles;
 
 pub use ceiling::Ceiling;
-#[cfg(feature = "process")]
-pub(crate) use gpus::uuid_of;
 pub use gpus::{Gpu, gpus};
+#[cfg(feature = "process")]
+pub(crate) use gpus::{pci_numbers, uuid_of};
 
 /// The kernel `select_best`: `compile.py` makes it of `select.cu`.
 const KERNEL: &str = include_str!("select.ptx");
