@@ -2,6 +2,9 @@
 //!
 //! They install the package as a wheel into `target/venv`, with what `python/tests/requirements.txt` lists.
 
+#[path = "python/interop.rs"]
+mod interop;
+
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -25,14 +28,19 @@ fn the_installed_package_passes_its_tests() {
 }
 
 fn unittest(folder: &str) {
-    let Some(python) = &*PYTHON else {
-        // The test harness would hide the output of `eprintln`.
-        return io::stderr().write_all(b"SKIPPED: needs python3 with venv\n").unwrap();
-    };
+    let Some(python) = python() else { return };
     let tests = Path::new(PACKAGE).join(folder);
     let mut command = Command::new(python);
     command.env_remove("MOBULA_BINARY").env_remove("PYTHONPATH");
     run(command.args(["-m", "unittest", "discover", "-s"]).arg(tests));
+}
+
+fn python() -> Option<&'static Path> {
+    if PYTHON.is_none() {
+        // The test harness would hide the output of `eprintln`.
+        io::stderr().write_all(b"SKIPPED: needs python3 with venv\n").unwrap();
+    }
+    PYTHON.as_deref()
 }
 
 fn install() -> Option<PathBuf> {

@@ -27,14 +27,19 @@ __all__ = [
     "ActorClass",
     "ActorDiedError",
     "ActorHandle",
+    "ActorSpec",
     "Answer",
     "Asha",
     "CallError",
     "Device",
+    "Down",
     "Env",
     "EnvError",
     "Err",
+    "Executor",
     "GetTimeoutError",
+    "Group",
+    "KeyedHandle",
     "MobulaError",
     "ObjectLostError",
     "ObjectRef",
@@ -47,27 +52,36 @@ __all__ = [
     "Rejected",
     "RemoteFunction",
     "Reply",
+    "Reservation",
     "SerializationError",
     "Stream",
+    "Supervisor",
     "TaskCancelledError",
     "TaskError",
+    "Timer",
     "Unknown",
     "UnschedulableError",
     "VersionError",
     "WorkerCrashedError",
     "actor",
+    "after",
     "as_completed",
     "batched",
     "dashboard_url",
+    "each",
+    "every",
+    "exit_actor",
     "from_arrow",
     "from_items",
     "from_pandas",
     "get",
+    "gpus",
     "init",
     "is_initialized",
     "kill",
     "loguniform",
     "lookup",
+    "monitor",
     "put",
     "read_audio",
     "read_csv",
@@ -77,10 +91,15 @@ __all__ = [
     "read_parquet",
     "read_text",
     "read_video",
+    "reservations",
+    "reserve",
     "serve",
+    "service",
     "shutdown",
     "sql",
     "status",
+    "stored",
+    "supervise",
     "sweep",
     "task",
     "uniform",
@@ -89,40 +108,60 @@ __all__ = [
 
 if TYPE_CHECKING:
     from . import data as data
+    from . import llm as llm
     from . import process as process
     from . import serving as serving
     from . import train as train
+    from ._serving.calls import service
     from ._tasks.actors import actor
     from .api import (
         ActorClass,
         ActorDiedError,
         ActorHandle,
+        ActorSpec,
         Asha,
+        Down,
         Env,
         EnvError,
+        Executor,
         GetTimeoutError,
+        Group,
+        KeyedHandle,
         ObjectLostError,
         ObjectRef,
         ObjectStoreError,
         RemoteFunction,
+        Reservation,
         SerializationError,
         Stream,
+        Supervisor,
         TaskCancelledError,
         TaskError,
+        Timer,
         UnschedulableError,
         VersionError,
         WorkerCrashedError,
+        after,
         as_completed,
         dashboard_url,
+        each,
+        every,
+        exit_actor,
         get,
+        gpus,
         init,
         is_initialized,
         kill,
         loguniform,
         lookup,
+        monitor,
         put,
+        reservations,
+        reserve,
         shutdown,
         status,
+        stored,
+        supervise,
         sweep,
         task,
         uniform,
@@ -154,6 +193,8 @@ else:
 
         Actors of Rust programs thus need no cloudpickle, and scripts and their workers start sooner.
         """
+        if name == "service" and name in __all__:
+            return globals().setdefault(name, _import_module(f"{__name__}._serving.calls").service)
         if name in __all__:
             parts = ["process"] if name in _OF_PROCESS else ["api", "data"]
             modules = (_import_module(f"{__name__}.{it}") for it in parts)
@@ -172,6 +213,10 @@ else:
             from ._tasks.actors import actor
 
             return actor(*args, **options)
+
+        def __reduce__(self) -> tuple[Any, ...]:
+            """Functions that define actors refer to it, and cloudpickle knows only plain modules."""
+            return _import_module, (self.__name__,)
 
     actor = _sys.modules[Actor.__module__]
     actor.__class__ = _ActorModule

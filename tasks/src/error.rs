@@ -73,6 +73,10 @@ pub enum TaskError {
 }
 
 impl TaskError {
+    pub(crate) fn killed() -> Self {
+        Self::ActorDied("it was killed".into())
+    }
+
     pub(crate) fn rejected(task: &str, why: impl ToString) -> Self {
         Self::Rejected { task: task.to_owned(), why: why.to_string() }
     }

@@ -43,3 +43,9 @@ pub const WORKER_IDLE: Duration = Duration::from_secs(60);
 /// The most unanswered calls of one handle to a Python actor, unless its concurrency is higher.
 /// Further ones wait.
 pub const ACTOR_CALLS_MAX: usize = 1_024;
+/// A larger state of a Python actor is kept as a file, and its checkpoint has only the digest.
+pub const STATE_INLINE_BYTES_MAX: u64 = 1 << 20;
+/// How many nodes keep the code, the arguments and the large states of a detached Python actor.
+pub const COPIES: usize = 3;
+/// A keyed Python actor sleeps after this time without a call. Only its state then stays in memory.
+pub const KEY_IDLE: Duration = Duration::from_secs(2);

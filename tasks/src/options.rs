@@ -8,7 +8,7 @@ use mobula_actors::id::NodeId;
 use crate::host::Role;
 use crate::limits::RETRIES_DEFAULT;
 use crate::owner::Owner;
-use crate::owner::placing::{Class, Plan};
+use crate::owner::placing::{Class, Plan, demand_of_lease};
 use crate::scope::is_inside_task;
 
 #[derive(Clone, Debug, Default)]
@@ -34,7 +34,8 @@ macro_rules! option_setters {
             self
         }
 
-        /// Never starts a task a second time. Use it for tasks with side effects.
+        /// Never starts a task a second time. Use it for tasks with side effects. Such a task is
+        /// never pre-empted.
         pub fn once(self) -> Self {
             self.retries(0)
         }
@@ -45,13 +46,15 @@ pub(crate) use option_setters;
 impl Options {
     pub(crate) fn plan(self, owner: &Owner, name: &'static str, node: Option<NodeId>) -> Plan {
         let demand = self.demand.map_or_else(|| Demand::cpu(1.0), |demand| *demand);
+        let retries = self.retries.unwrap_or(RETRIES_DEFAULT);
+        let demand = demand_of_lease(demand, retries);
         Plan {
             concurrency: 1,
             name: name.to_owned(),
-            class: Arc::new(Class { kind: name, job: None, node, demand }),
+            class: Arc::new(Class { kind: name, job: None, node, preferred: None, demand }),
             role: Role::Tasks,
             job: None,
-            retries: self.retries.unwrap_or(RETRIES_DEFAULT),
+            retries,
             depth: is_inside_task().into(),
             stats: owner.stats.of(name),
         }

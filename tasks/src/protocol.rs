@@ -6,24 +6,55 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::carrier::{BoxFuture, Monitor};
-use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{ActorRef, Exit, Fault, Reply, protocol};
+use mobula_actors::id::{ActorId, Epoch, NodeId};
+use mobula_actors::{ActorRef, CallError, DEADLINE_MAX, Exit, Fault, Reply, Why, protocol};
 use mobula_environments::{DriverRequest, Environment};
 use mobula_resources::store::{ObjectError, Secret};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use crate::error::TaskError;
-use crate::value::{Value, is_loss};
+use crate::value::{Token, Value, is_loss};
 
-/// The messages of a lease.
+/// The time that a supervisor gets to notice the end of a run, before its actor is asked again.
+pub(crate) const REJOIN_PAUSE: Duration = Duration::from_millis(20);
+
+/// The messages of a lease, and of a Python actor.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum LeaseMsg {
     Locate(Reply<NodeId>),
     Run(Secret, Assignment),
     Cancel(Secret, AttemptId),
+    /// Asks an actor for its present run, once that is constructed.
+    Join(Secret, Reply<Joined>),
+    /// Ends the present run of an actor.
+    End(Secret, Ending),
 }
 protocol!(LeaseMsg = "mobula.tasks.lease/1");
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Joined {
+    /// The node of the run, and the secret with which it is used as a lease.
+    Run(NodeId, Secret),
+    /// The first constructor has failed.
+    Failed(TaskError),
+    /// The secret belongs to another actor.
+    Stranger,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Ending {
+    Crash,
+    /// This run ends as in a drain.
+    Move(Epoch),
+}
+
+/// A Python actor over all its runs, and the permission to use it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Supervised {
+    pub(crate) actor: ActorRef<LeaseMsg>,
+    pub(crate) secret: Secret,
+}
 
 /// A lease, and the permission to use it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -57,6 +88,16 @@ pub(crate) enum Report {
     Crashed(String),
     /// The process of the task exceeded its memory and was killed.
     OutOfMemory(String),
+    /// The call of a keyed actor has finished. This does not leave its node.
+    Changed(Box<Change>, Finished),
+}
+
+/// The state of a key after a call.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Change {
+    pub(crate) state: Value,
+    /// Whether the answer waits until the state is stored.
+    pub(crate) is_stored: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -71,7 +112,9 @@ pub(crate) struct Finished {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Referent {
     Value(Value),
+    /// An actor of an earlier release, which was a lease.
     Actor(Arc<LeaseRef>),
+    Supervised(Arc<Supervised>),
 }
 
 /// A referent with its version, which starts at 1 and grows each time it is replaced.
@@ -94,6 +137,8 @@ pub(crate) enum Request {
     AwaitsReport { lease: ActorId, reply: Reply<bool> },
     /// Returns the handle of a named actor, if the sender may send code.
     Lookup { name: String, reply: Reply<Result<Option<Value>, String>> },
+    /// Like `Lookup`, for a Rust program: returns a named Python actor, or a child of a named supervisor.
+    Find { name: String, child: Option<String>, reply: Reply<Result<Option<Token>, String>> },
 }
 
 /// The messages to a job: the actor that stands for a Python driver, or for its tasks in another
@@ -124,6 +169,47 @@ impl Report {
     pub(crate) fn unreadable(index: usize, error: ObjectError) -> Self {
         if is_loss(&error) { Self::InputLost(index) } else { Self::failed(error.into()) }
     }
+}
+
+impl Supervised {
+    /// Waits until a run is constructed. The future never ends if the actor does.
+    pub(crate) async fn constructed(&self) -> Result<(), TaskError> {
+        loop {
+            if let Some(joined) = self.join().await {
+                return joined.map(drop);
+            }
+            tokio::time::sleep(REJOIN_PAUSE).await;
+        }
+    }
+
+    /// Returns the present run as a lease, or `None` if the actor does not answer.
+    pub(crate) async fn join(&self) -> Option<Result<LeaseRef, TaskError>> {
+        let joined = self.actor.call(|reply| LeaseMsg::Join(self.secret, reply));
+        Some(match joined.timeout(DEADLINE_MAX).await {
+            Ok(Joined::Run(node, secret)) => {
+                Ok(LeaseRef { actor: self.actor.clone(), node, secret })
+            }
+            Ok(Joined::Failed(error)) => Err(error),
+            Ok(Joined::Stranger) => {
+                Err(TaskError::ActorDied("it has ended, and another actor has its name".into()))
+            }
+            Err(CallError::Rejected(why)) if is_permanent(&why) => {
+                Err(TaskError::rejected("of an actor", why))
+            }
+            Err(_) => return None,
+        })
+    }
+
+    /// Whether the reference leads to another actor than that of the secret.
+    pub(crate) async fn is_replaced(&self) -> bool {
+        let joined = self.actor.call(|reply| LeaseMsg::Join(self.secret, reply)).await;
+        matches!(joined, Ok(Joined::Stranger))
+    }
+}
+
+/// Whether every other lease would refuse the message, too.
+pub(crate) fn is_permanent(why: &Why) -> bool {
+    matches!(why, Why::TooLarge { .. } | Why::Incompatible(_) | Why::Denied(_))
 }
 
 /// Waits until the current run of an actor has ended.

@@ -10,6 +10,7 @@ use mobula_actors::id::NodeId;
 use mobula_actors::observe::Gauge;
 use mobula_actors::{Fault, SpawnBoxed, Wire};
 use mobula_environments::{DriverRequest, Python};
+use mobula_keyed::KeyedBuilder;
 use mobula_net::{Rights, Verb};
 use mobula_node::extension::TimelineBar;
 use mobula_node::{Extension, Node, NodeBuilder, StatusTable, StatusValue, WeakNode};
@@ -21,9 +22,10 @@ use crate::error::TaskError;
 use crate::function::Task;
 use crate::host::lease::Lease;
 use crate::host::{Executor, Host, native};
+use crate::limits::KEY_IDLE;
 use crate::owner::Owner;
 use crate::protocol::{Handlers, Request, TaskMsg};
-use crate::python;
+use crate::python::{self, ActorService, Founder, Pool, PythonActor, PythonKey};
 use crate::stats::TaskStatus;
 use crate::value::encode;
 
@@ -36,8 +38,8 @@ const REPORT_PAUSE: Duration = Duration::from_millis(10);
 pub struct Tasks {
     kinds: Vec<(&'static str, Executor)>,
     interpreter: Option<PathBuf>,
+    is_visitor: bool,
     handlers: Handlers,
-    owner: Arc<SetOnce<Arc<Owner>>>,
 }
 
 /// Adds tasks to [`NodeBuilder`].
@@ -74,9 +76,14 @@ impl Tasks {
     /// Lets members with the right [`Rights::CODE`] run any Python code here, as the user of this
     /// process. `interpreter` must be able to import the package `mobula`.
     pub fn python(mut self, interpreter: impl Into<PathBuf>) -> Self {
-        self.kinds.push((Rights::CODE, python::executor(self.owner.clone())));
         self.interpreter = Some(interpreter.into());
         self
+    }
+
+    /// Says that the node comes and goes with one program, so it takes no share of keyed Python actors.
+    #[cfg(feature = "cli")]
+    pub(crate) fn on_visitor(self, is_visitor: bool) -> Self {
+        Self { is_visitor, ..self }
     }
 
     /// Answers the requests of this name that Python programs make to their node. The future is
@@ -96,15 +103,28 @@ impl Tasks {
 impl TasksBuilder for NodeBuilder {
     fn tasks(self, tasks: Tasks) -> Self {
         let (mut kinds, mut duplicate) = (HashMap::new(), None);
-        for (name, executor) in tasks.kinds {
+        let owner = Arc::<SetOnce<Arc<Owner>>>::default();
+        let pool = Arc::new(Pool::new(owner.clone()));
+        let code =
+            tasks.interpreter.is_some().then(|| (Rights::CODE, python::executor(pool.clone())));
+        for (name, executor) in tasks.kinds.into_iter().chain(code) {
             if kinds.insert(name, executor).is_some() {
                 duplicate = Some(name);
             }
         }
         let host = Arc::new(Host::new(kinds));
-        let builder = Lease::kinds(&host).fold(self, Self::host_kind);
-        let builder = tasks.interpreter.into_iter().fold(builder, Python::add_to);
-        builder.with(TaskService { host, owner: tasks.owner, handlers: tasks.handlers, duplicate })
+        let mut builder = Lease::kinds(&host).fold(self, Self::host_kind);
+        let actors = ActorService::new(owner.clone(), host.clone(), pool);
+        builder = builder
+            .with(TaskService { host, owner, handlers: tasks.handlers, duplicate })
+            .with(actors);
+        let Some(interpreter) = tasks.interpreter else { return builder };
+        builder = Python::add_to(builder, interpreter).host::<PythonActor>();
+        if tasks.is_visitor {
+            return builder;
+        }
+        builder = builder.with(python::Reserver::default()).host_reservations();
+        builder.with(Founder::default()).host_keyed_with_idle::<PythonKey>(KEY_IDLE)
     }
 }
 
@@ -144,6 +164,9 @@ impl Extension for TaskService {
             }
             Request::Lookup { name, reply } => {
                 reply.send(self.owner.wait().await.handle_named(&name, from))
+            }
+            Request::Find { name, child, reply } => {
+                reply.send(self.owner.wait().await.actor_named(&name, child.as_deref(), from))
             }
         }
     }
@@ -238,7 +261,8 @@ fn row(task: TaskStatus) -> [StatusValue; 8] {
 
 impl fmt::Debug for Tasks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.kinds.iter().map(|(name, _)| name)).finish()
+        let code = self.interpreter.iter().map(|_| &Rights::CODE);
+        f.debug_list().entries(self.kinds.iter().map(|(name, _)| name).chain(code)).finish()
     }
 }
 

@@ -57,6 +57,11 @@ impl Value {
         }
     }
 
+    /// Whether it stands for several results, which are its tokens.
+    pub(crate) fn has_parts(&self) -> bool {
+        !self.tokens.is_empty() && matches!(&self.data, Data::Inline(bytes) if bytes.is_empty())
+    }
+
     pub(crate) fn inline_bytes(&self) -> usize {
         match &self.data {
             Data::Inline(bytes) => bytes.len(),

@@ -50,6 +50,25 @@ def python_task_noop(side: str) -> tuple[float, str]:
     return rounds_per_second(one_round) * len(numbers), "task/s"
 
 
+class Counter:
+    count = 0
+
+    def add(self) -> int:
+        self.count += 1
+        return self.count
+
+
+def python_actor_calls(side: str) -> tuple[float, str]:
+    ray, calls = start(side), 5_000
+    counter = ray.remote(Counter).remote()
+
+    def one_round() -> None:
+        counts = ray.get([counter.add.remote() for _ in range(calls)])
+        assert counts == list(range(counts[0], counts[0] + calls))
+
+    return rounds_per_second(one_round) * calls, "task/s"
+
+
 def python_task_128MiB(side: str) -> tuple[float, str]:
     numpy = import_module("numpy")
     array = numpy.ones(ARRAY_BYTES // 8)

@@ -112,6 +112,11 @@ def unwrapped(method: Any) -> Any:
     return method
 
 
+def variant_of(method: str) -> str:
+    """The name of the message for a method."""
+    return "".join(word[:1].upper() + word[1:] for word in method.split("_"))
+
+
 def methods(actor: Actor) -> dict[str, Method]:
     """The methods of an actor by the names of their messages: `move_to` is `MoveTo`, and `move_to`."""
     found = {}
@@ -119,6 +124,5 @@ def methods(actor: Actor) -> dict[str, Method]:
         if name.startswith("_") or hasattr(Actor, name):
             continue
         if hasattr(unwrapped(getattr(type(actor), name)), "__code__"):
-            variant = "".join(word[:1].upper() + word[1:] for word in name.split("_"))
-            found[name] = found[variant] = Method(getattr(actor, name))
+            found[name] = found[variant_of(name)] = Method(getattr(actor, name))
     return found

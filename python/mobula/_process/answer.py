@@ -52,12 +52,7 @@ class Answer:
             self.give_up()
         if self.error is not None:
             raise self.error
-        value = self._value
-        if type(value) is dict and len(value) == 1:
-            if "Err" in value:
-                raise Err(value["Err"])
-            return value.get("Ok", value)
-        return value
+        return value_of(self._value)
 
     def __await__(self) -> Generator[Any, None, Any]:
         if not self.is_over:
@@ -87,3 +82,12 @@ class Answer:
             if self._node.calls.pop(self.call, None):
                 self._node.tell(FORGET, self.call)
             self.settle(None, Unknown("Deadline"))
+
+
+def value_of(answer: Any) -> Any:
+    """Returns an answer, or what its `Ok` has. Raises its `Err`."""
+    if type(answer) is dict and len(answer) == 1:
+        if "Err" in answer:
+            raise Err(answer["Err"])
+        return answer.get("Ok", answer)
+    return answer

@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 class Loop:
     """The event loop of an actor, which is created for its first coroutine."""
 
-    def __init__(self, run: Run) -> None:
+    def __init__(self, run: Run, loop: asyncio.AbstractEventLoop | None = None) -> None:
         self.run, self.node = run, run.node
-        self.loop = asyncio.new_event_loop()
+        self.loop = loop or asyncio.new_event_loop()
         asyncio.set_event_loop(self.loop)
         # Running tasks: the right to answer, and when each began.
         self.tasks: dict[asyncio.Task[None], tuple[Right | None, float]] = {}
@@ -95,7 +95,8 @@ class Loop:
             self.run.work()
 
     def handle(self) -> None:
-        self.node.listen()
+        # A method that ran since the socket became readable may have read it.
+        self.node.poll()
         self.work_soon()
 
     def do(self, step: Callable[[], None]) -> None:

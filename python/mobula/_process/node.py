@@ -22,6 +22,7 @@ from .segments import PAYLOAD, Segments
 from .values import CallError, Rejected, Unknown, Unsendable, body_of, error_of
 from .wire import (
     CREDIT,
+    DO_NOT_WAIT,
     DOWN,
     FAILED,
     FORGET,
@@ -64,6 +65,8 @@ class Node:
         self.start: dict[str, Any] | None = None
         # Messages: variant, fields, deadline. A variant of None stands for a `SAVE`.
         self.inbox: deque[tuple[str | None, Any, float]] = deque()
+        # That of the message which was last taken from there.
+        self.deadline = inf
         # The exit with which the actor is to stop.
         self.exit: Any = None
         # Calls whose callers have given up, and that may be in the inbox.
@@ -131,6 +134,14 @@ class Node:
     def listen(self) -> None:
         """Waits for frames of the node, and handles them."""
         self.wire.read(self.handle)
+
+    def poll(self) -> bool:
+        """Handles frames that have arrived. Returns whether there were any bytes."""
+        try:
+            self.wire.read(self.handle, DO_NOT_WAIT)
+        except BlockingIOError:
+            return False
+        return True
 
     def wait(self, is_over: Callable[[], object], deadline: float) -> bool:
         """Handles frames until `is_over()`. Returns whether that was before the deadline."""

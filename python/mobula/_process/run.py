@@ -154,6 +154,10 @@ class Run:
         self.states = 0
         # Runs coroutines and generators, from the first of them on.
         self.loop: Loop | None = None
+        # A loop that the constructor has used, and whether it has left tasks in it.
+        self.own_loop: tuple[Any, bool] = getattr(self.actor, "_mobula_loop", (None, False))
+        if self.own_loop[1]:
+            self.start_loop()
 
     def live(self) -> None:
         """Handles messages until the actor is to stop, and stops it."""
@@ -189,6 +193,7 @@ class Run:
     def take(self) -> Call | None:
         """The next message: its method, the right to answer, the arguments. None if it was refused."""
         variant, fields, deadline = self.node.inbox.popleft()
+        self.node.deadline = deadline
         method = self.methods.get(variant or "")
         why: Any
         right, fields = parted(fields, method)
@@ -232,22 +237,27 @@ class Run:
 
     def gather(self, method: Method, first: Any) -> tuple[Together, Any, dict[str, Any]]:
         """Takes the messages for a batched method that wait behind its first one."""
-        inbox, calls = self.node.inbox, [first]
+        inbox, calls, deadline = self.node.inbox, [first], self.node.deadline
         while len(calls) < method.batch_max and inbox and self.methods.get(inbox[0][0] or "") is method:
             call = self.take()
             if call is not None:
                 calls.append(call[1:])
+                deadline = max(deadline, self.node.deadline)
+        # One hasty caller must not shorten the time of the others.
+        self.node.deadline = deadline
         rights, args, named = zip(*calls)
         columns = [list(column) for column in zip(*args)]
         return Together(rights), columns, {name: [one[name] for one in named] for name in named[0]}
 
     def go_on(self, unfinished: Any, right: Right | None) -> None:
         """Lets the event loop finish a message."""
-        if self.loop is None:
-            from .loop import Loop
+        (self.loop or self.start_loop()).begin(unfinished, right)
 
-            self.loop = Loop(self)
-        self.loop.begin(unfinished, right)
+    def start_loop(self) -> Loop:
+        from .loop import Loop
+
+        self.loop = Loop(self, self.own_loop[0])
+        return self.loop
 
     def save(self) -> None:
         """Sends the state that the next run starts from."""

@@ -19,6 +19,8 @@ LOG = 128
 HEADER = Struct("<IBQ")
 BODY_BYTES_MAX = (16 << 20) + (64 << 10)
 READ_BYTES = 64 << 10
+# Combining plain numbers is faster than combining the members of an enum.
+CLOSE_ON_EXEC, DO_NOT_WAIT = int(socket.MSG_CMSG_CLOEXEC), int(socket.MSG_DONTWAIT)
 DESCRIPTORS = socket.CMSG_SPACE(16 * array("i").itemsize)
 
 # Deals with a frame: its kind, its number, and its value.
@@ -101,13 +103,13 @@ class Wire:
         if self.is_left:
             raise RuntimeError("this process was forked from an actor, and is none: end it with `os._exit`")
 
-    def read(self, handle: FrameHandler) -> None:
+    def read(self, handle: FrameHandler, flags: int = 0) -> None:
         """Waits for frames, and calls `handle(kind, number, value)` for each complete one; the value
         of an empty one is None. Raises `EOFError` when the node is gone.
         """
         self.check_process()
         size = max(READ_BYTES, min(self.missing, 16 * READ_BYTES))
-        data, beside, _, _ = self.socket.recvmsg(size, DESCRIPTORS, socket.MSG_CMSG_CLOEXEC)
+        data, beside, _, _ = self.socket.recvmsg(size, DESCRIPTORS, CLOSE_ON_EXEC | flags)
         if not data:
             raise EOFError("the node is gone")
         for _, _, rights in beside:

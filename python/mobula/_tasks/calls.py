@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import os
 from functools import partial
-from typing import Any, Callable
+from typing import TYPE_CHECKING, Any, Callable
 
 from . import pickling, sources
 from .environment import Setup
 from .errors import ActorDiedError, EndOfStream
+from .frames import Buffer
 from .output import name_output
+from .resident import Construction, Resident
 from .session import Session, Value
 from .submit import Mode
+
+if TYPE_CHECKING:
+    from .key_host import KeyHost
 
 CACHED_FUNCTIONS_MAX = 256
 
@@ -19,15 +24,20 @@ CACHED_FUNCTIONS_MAX = 256
 class Calls:
     """The functions, the actor and the open streams of a worker."""
 
-    def __init__(self, session: Session, setup: Setup) -> None:
-        self.session, self.setup = session, setup
+    def __init__(
+        self, session: Session, setup: Setup, deliver: Callable[[str, Callable[[], Any], bool], None]
+    ) -> None:
+        self.session, self.setup, self.deliver = session, setup, deliver
         self.functions: dict[bytes, Any] = {}
         self.generation = sources.modules.generation
         self.streams: dict[bytes, Any] = {}
-        self.instance: Any = None
+        self.resident: Resident | None = None
+        #: The state of the actor's previous run.
+        self.saved: Buffer | None = None
+        self.keys: KeyHost | None = None
         self.concurrency, self.is_async = 1, False
 
-    def prepare(self, values: list[Value]) -> Callable[[], Any]:
+    def prepare(self, number: int, values: list[Value]) -> Callable[[], Any]:
         if not self.functions:
             self.setup.check_python()
         try:
@@ -36,7 +46,7 @@ class Calls:
             self.session.depth = depth + 1
             for slot, value in zip(slots, values[len(values) - len(slots) :]):
                 (args if isinstance(slot, int) else kwargs)[slot] = pickling.loads(value)
-            return partial(self._callee(mode, target, values), *args, **kwargs)
+            return partial(self._callee(number, mode, target, values), *args, **kwargs)
         except Exception as error:
             self.setup.check_packages()
             if isinstance(error, ModuleNotFoundError):
@@ -44,17 +54,38 @@ class Calls:
                 raise ModuleNotFoundError(f"{error}: {hint}", name=error.name) from error
             raise
 
-    def _callee(self, mode: int, target: Any, values: list[Value]) -> Any:
+    def _callee(self, number: int, mode: int, target: Any, values: list[Value]) -> Any:
         if mode == Mode.FUNCTION:
             return self._code(target, values[1])
-        if mode == Mode.METHOD:
-            return getattr(self.instance, target)
         if mode == Mode.CONSTRUCT:
-            digest, self.concurrency, self.is_async = target
-            return partial(self._construct, self._code(digest, values[1]))
-        if mode == Mode.OPEN_STREAM:
-            return partial(self._open, getattr(self.instance, target))
-        return self._next if mode == Mode.NEXT_ITEM else self._close
+            return self._constructor(number, target, values)
+        if mode == Mode.KEYED:
+            return self._keyed(number, target, values)
+        resident = self.resident
+        assert resident is not None
+        if mode == Mode.FROM_RUST:
+            return target(number, resident)
+        if mode == Mode.METHOD:
+            method = getattr(resident.instance, target)
+        elif mode == Mode.OPEN_STREAM:
+            method = partial(self._open, getattr(resident.instance, target))
+        else:
+            method = self._next if mode == Mode.NEXT_ITEM else self._close
+        return partial(resident.call, number, method) if resident.keeps_state else method
+
+    def _constructor(self, number: int, construction: Construction, values: list[Value]) -> Any:
+        given = [handle for _, handles in values for handle in handles]
+        self.resident = Resident(self.session, construction, given, self.deliver)
+        self.concurrency, self.is_async = construction.concurrency, construction.is_async
+        saved, self.saved = self.saved, None
+        return partial(self.resident.construct, number, saved, self._code(construction.digest, values[1]))
+
+    def _keyed(self, number: int, target: Any, values: list[Value]) -> Any:
+        from .key_host import THREADS, KeyHost
+
+        self.keys, self.concurrency = self.keys or KeyHost(self.session), THREADS
+        key, saved = bytes(values[2][0]), bytes(values[3][0])
+        return partial(self.keys.call, number, key, saved, self._code(target[0], values[1]), target)
 
     def _code(self, digest: bytes, value: Value) -> Any:
         if self.generation != sources.modules.generation:
@@ -69,9 +100,6 @@ class Calls:
                 del self.functions[next(iter(self.functions))]
             self.functions[digest] = code
         return self.functions[digest]
-
-    def _construct(self, cls: type, /, *args: Any, **kwargs: Any) -> None:
-        self.instance = cls(*args, **kwargs)
 
     def _open(self, method: Any, /, *args: Any, **kwargs: Any) -> bytes:
         key = os.urandom(8)

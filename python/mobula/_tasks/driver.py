@@ -23,7 +23,7 @@ from .frames import VERSION, Notice, Request, frame
 from .node import connect, one_key_file, start_node, using_key
 from .node import find_binary as find_binary
 from .notes import note
-from .options import parse_bytes, whole_resources
+from .options import checked_resources, parse_bytes
 from .session import Handle, Session, Value
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ def init(
     check_versions: bool = True,
     cpus: int | None = None,
     gpus: int | None = None,
-    resources: Mapping[str, int] | None = None,
+    resources: Mapping[str, float] | None = None,
     store_memory: int | str | None = None,
     spill: Path | None = None,
     env: Env | None = None,
@@ -64,9 +64,10 @@ def init(
     6. The node is private.
 
     `env` has the packages, variables and files of all tasks; `code` is a folder of which only the modules
-    are sent. `cpus` is what the node itself offers: by default all cores, or none in a cluster. Objects take
-    up to `store_memory` (30 % of the host's), and then go to the folder `spill`. `dashboard` is True or a
-    port. Raises `MobulaError` if the cluster does not answer within 20 s. `key` is an alias of `key_file`.
+    are sent. `cpus` is what the node itself offers: by default all cores, or none in a cluster. `gpus`
+    replaces the number that it detects. Objects take up to `store_memory` (30 % of the host's), and then go
+    to the folder `spill`. `dashboard` is True or a port. Raises `MobulaError` if the cluster does not answer
+    within 20 s. `key` is an alias of `key_file`.
     """
     key = one_key_file(key_file, key)
     if env is not None and not isinstance(env, Env):
@@ -79,7 +80,7 @@ def init(
         raise ValueError("`cpus` must be at least 1 without a cluster")
     named = {"key": key, "certificate": certificate, "listen": listen, "gpus": gpus, "spill": spill}
     flags = [f"--{name}={value}" for name, value in named.items() if value is not None]
-    flags += [f"--resource={name}={amount}" for name, amount in whole_resources(resources or {}).items()]
+    flags += [f"--resource={name}={amount}" for name, amount in checked_resources(resources or {}).items()]
     flags += [f"--store-memory={parse_bytes(store_memory)}"] if store_memory else []
     flags += [f"--cpus={cpus or 0}"] if place.is_cluster or cpus else []
     setup = Setup.for_this_host()._replace(
@@ -126,7 +127,7 @@ def is_initialized() -> bool:
 
 
 def status() -> dict[str, Any]:
-    """Returns the `nodes` that run Python, and the `tasks` and the `store` of this process's node."""
+    """Returns the `nodes` that run Python, and this process's `node` with its `tasks` and `store`."""
     return status_of(current())
 
 
@@ -149,13 +150,14 @@ def current() -> Session:
     return session
 
 
-def cluster_session(kind: str) -> Session | None:
+def cluster_session(kind: str, accepts_private: bool = False) -> Session | None:
     """Returns the session of this program if it has a cluster or a dashboard, and a node hosts `kind`.
 
-    It joins a cluster that `init` would find, but starts no private node.
+    It joins a cluster that `init` would find, but starts no private node. With `accepts_private`, one
+    that runs already is used as well, because it keeps the accounts of its GPUs.
     """
     session = Session.current or (current() if place_of((), may_search=True).is_cluster else None)
-    if isinstance(session, Driver) and session.is_shared:
+    if isinstance(session, Driver) and (session.is_shared or accepts_private):
         return session if any(kind in node["kinds"] for node in status_of(session)["nodes"]) else None
     return None
 
@@ -189,7 +191,8 @@ class Driver(Session):
 
     def answer(self, number: int, topic: str, question: Any) -> None:
         """Answers `Session.ask_driver` of a worker."""
-        answer = self.terminal.prompt(*question) if topic == "prompt" else sources.modules.snapshots[question]
+        snapshots = sources.modules.snapshots
+        answer = self.terminal.prompt(*question) if topic == "prompt" else snapshots.get(question)
         self.writer.send(frame(Request.ASK, number, [pickle.dumps(answer, 4)]))
 
     def stop(self) -> None:

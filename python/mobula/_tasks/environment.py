@@ -7,7 +7,7 @@ import os
 import re
 import sys
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from .errors import VersionError
 
@@ -29,6 +29,8 @@ class Setup(NamedTuple):
     directory: str = ""
     #: And these variables, which are sent only to a cluster that lies wholly on this machine.
     variables: dict[str, str] | None = None
+    #: For a detached actor, which has no driver to ask: the snapshot of its modules, by its digest.
+    snapshots: dict[bytes, Any] | None = None
 
     @classmethod
     def for_this_host(cls) -> Setup:
@@ -74,6 +76,7 @@ class Setup(NamedTuple):
         kept = {"CUDA_VISIBLE_DEVICES", *os.environ.get("MOBULA_ENV_VARIABLES", "").split("=")} & {
             *os.environ
         }
+        kept |= {"CUDA_DEVICE_ORDER"} if os.environ.get("MOBULA_GPUS") else set()
         kept |= {"PATH", "PYTHONPATH", "VIRTUAL_ENV"} if _has_own_packages() else set()
         given = (self.variables or {}).items()
         os.environ.update(

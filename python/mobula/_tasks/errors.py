@@ -59,6 +59,10 @@ class EndOfStream(Exception):
     """The generator behind a stream has no more items."""
 
 
+class ActorExit(BaseException):
+    """Ends the actor that raises it. Like `SystemExit`, it passes `except Exception`."""
+
+
 def from_node(data: Any) -> MobulaError:
     """Parses an error of the node: the name of a class, a space and the message."""
     name, _, message = bytes(data).decode(errors="replace").partition(" ")

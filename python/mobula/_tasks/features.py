@@ -18,13 +18,25 @@ def ask(
     session: Session, feature: str, request: Any = None, code: Sequence[bytes] = (), env: Env | None = None
 ) -> Any:
     """Sends a request with some pickles, and returns its answer. An interrupt cancels it."""
+    handle = send(session, feature, request, code, env)
+    try:
+        return json.loads(bytes(handle.answer()[0]))
+    finally:
+        release(handle)
+
+
+def send(
+    session: Session, feature: str, request: Any, code: Sequence[bytes] = (), env: Env | None = None
+) -> Handle:
+    """Like `ask`, but returns at once."""
     stored = [Handle(session) for _ in code]
     for handle, pickled in zip(stored, code):
         session.writer.send(frame(Request.PUT, handle.number, [pickled]))
     data = f"{feature}\0{json.dumps(request, default=os.fspath)}".encode()
-    handle = session.ask(Request.FEATURE, data, stored, number_of(env, session))
-    try:
-        return json.loads(bytes(handle.answer()[0]))
-    finally:
-        session.pending.pop(handle.number, None)
-        session.writer.send(handle.number)
+    return session.ask(Request.FEATURE, data, stored, number_of(env, session))
+
+
+def release(request: Handle) -> None:
+    """Cancels a request, unless it has been answered."""
+    request.session.pending.pop(request.number, None)
+    request.session.writer.send(request.number)

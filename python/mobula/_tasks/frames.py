@@ -11,7 +11,7 @@ from queue import SimpleQueue
 from struct import Struct, pack, unpack_from
 from typing import Callable, Union
 
-VERSION = 3
+VERSION = 4
 # Larger data becomes an object in shared memory.
 INLINE_BYTES_MAX = 64 << 10
 SPLICE_BYTES_MIN = 4 << 20
@@ -31,13 +31,18 @@ class Request:
 
     HELLO, PLAN, PUT, SUBMIT, SPAWN, CALL, RELEASE, CANCEL, WATCH = range(9)
     FETCH, NAME, LOOKUP, STATUS, OUTPUT, RESULT, RAISED, RETURNED, WAITING = range(9, 18)
-    FAILURE, ENVIRONMENT, FEATURE, ASK, BEGAN = range(18, 23)
+    FAILURE, ENVIRONMENT, FEATURE, ASK, BEGAN, STATE, KEY_STATE, LEFT, EXIT = range(18, 27)
+    ATTACH, KILL_DETACHED, CRASH, KEYS, MONITOR, PART = range(27, 33)
 
 
 class Notice:
     """The kinds of frames from the node."""
 
-    VALUE, READY, ERROR, RAISED, OUTPUT, SETUP, RUN, CANCEL, RECALL, ASK = range(10)
+    VALUE, READY, ERROR, RAISED, OUTPUT, SETUP, RUN, CANCEL, RECALL, ASK, RESUME, LEAVE = range(12)
+
+
+class Encoded(bytes):
+    """A result for Rust, which is sent as it is and not as a pickle."""
 
 
 def frame(

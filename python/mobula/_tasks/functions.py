@@ -13,6 +13,7 @@ from .frames import Request
 from .hints import P, R_co, T
 from .objects import ObjectRef
 from .options import OF_TASKS, Options, TaskOptions
+from .specs import ActorCode
 from .streams import Stream
 from .submit import Code, Mode, Submitter
 
@@ -69,7 +70,7 @@ class RemoteFunction(Generic[P, R_co]):
 
     def _stream(self, args: Any, kwargs: Any) -> Any:
         function = self._code.target
-        host = Code(_AsyncGeneratorHost if inspect.isasyncgenfunction(function) else _GeneratorHost)
+        host = ActorCode(_AsyncGeneratorHost if inspect.isasyncgenfunction(function) else _GeneratorHost)
         host.name = self._submitter.name
         options = self._options._replace(name=None, retries=0, once=False)
         host_class: ActorClass[..., Any] = ActorClass(host, options)
@@ -115,8 +116,8 @@ def task(function: None = None, /, **options: Unpack[TaskOptions]) -> TaskDecora
 def task(function: Callable[..., Any] | None = None, /, **options: Any) -> Any:
     """Makes a function a task: `@mobula.task`, or `@mobula.task(cpus=2, memory="4GB")`.
 
-    The options are `cpus` (1), `gpus`, `memory`, `labels`, `resources`, `env`, `name`, `retries` (3) and
-    `once`.
+    The options are `cpus` (1), `gpus`, `memory`, `labels`, `resources`, `env`, `name`, `retries` (3),
+    `once` and `priority`. One of `within`, `node`, `prefer_node` and `spread` can choose the node.
     """
     if function is None:
         return partial(task, **options)

@@ -17,13 +17,20 @@ WARM_SEGMENTS = 4
 WARM_BYTES_MAX = 256 << 20
 
 
+class Segment(mmap.mmap):
+    """A read-only mapping of a whole segment, which knows where it can be opened again."""
+
+    path: str
+    inode: int
+
+
 class SharedMemory:
     """The segments of the node that this process has mapped."""
 
     def __init__(self, release: Callable[[int], None]) -> None:
         self.release = release
-        self.segments: weakref.WeakValueDictionary[int, mmap.mmap] = weakref.WeakValueDictionary()
-        self.warm: deque[mmap.mmap] = deque(maxlen=WARM_SEGMENTS)
+        self.segments: weakref.WeakValueDictionary[int, Segment] = weakref.WeakValueDictionary()
+        self.warm: deque[Segment] = deque(maxlen=WARM_SEGMENTS)
 
     def view(self, loan: int, place: bytes) -> memoryview:
         """Returns a read-only view. The loan is released with the last array that uses it."""
@@ -33,12 +40,20 @@ class SharedMemory:
         # Slices of `whole` would refer to the segment; slices of this view keep `whole` alive.
         return memoryview(PickleBuffer(whole))
 
-    def _segment(self, path: str) -> mmap.mmap:
+    def _segment(self, path: str) -> Segment:
         inode = os.stat(path).st_ino
         segment = self.segments.get(inode)
         if segment is None:
             with open(path, "rb", buffering=0) as file:
-                segment = self.segments[inode] = mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ)
+                segment = self.segments[inode] = Segment(file.fileno(), 0, prot=mmap.PROT_READ)
+            segment.path, segment.inode = path, inode
             if len(segment) <= WARM_BYTES_MAX:
                 self.warm.append(segment)
         return segment
+
+
+def segment_of(data: object) -> Segment | None:
+    """Returns the segment behind a slice of `SharedMemory.view`, and None for all other data."""
+    while isinstance(data, memoryview):
+        data = data.obj
+    return data if isinstance(data, Segment) else None

@@ -15,13 +15,16 @@ from io import BytesIO
 from math import inf
 from struct import calcsize, pack, unpack_from
 from types import CodeType, FunctionType, MethodType
-from typing import Any, Callable, NamedTuple
+from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
 import cloudpickle
 
 from .errors import MobulaError, SerializationError
 from .frames import INLINE_BYTES_MAX, Buffer
 from .session import Handle, Value
+
+if TYPE_CHECKING:
+    from .tensors import Tensors
 
 ALIGNMENT = 64
 # Values of these types need none of cloudpickle's extensions, which take time to set up.
@@ -39,6 +42,10 @@ class Rules(NamedTuple):
     shared_bytes_min: float = INLINE_BYTES_MAX
     #: Returns the result of `__reduce__` for an array, or None for the usual one.
     reduce_array: Callable[[Any], Any] | None = None
+    #: The same for any object. It is asked first.
+    reduce: Callable[[Any], Any] | None = None
+    #: Whether tensors are left to PyTorch, so that a program without Mobula can load them.
+    is_standalone: bool = False
 
 
 rules: ContextVar[Rules] = ContextVar("rules", default=Rules())  # noqa: B039
@@ -58,13 +65,16 @@ def dumps(value: Any, name: str) -> Pickled:
 
 def standalone(value: Any, name: str) -> bytes:
     """Like `dumps`, for a process that is no worker: the result is a plain pickle without references."""
-    token = rules.set(Rules(shared_bytes_min=inf))
+    token = rules.set(Rules(shared_bytes_min=inf, is_standalone=True))
     try:
         parts, handles = dumps(value, name)
     finally:
         rules.reset(token)
     if handles:
-        raise SerializationError(f"cannot send {name}: it has an `ObjectRef` or the handle of an actor")
+        raise SerializationError(
+            f"cannot send {name}: it has an `ObjectRef` or the handle of an actor. Pass the value itself, "
+            "or name the actor and find it with `mobula.lookup` where it is needed"
+        )
     return bytes(parts[0])
 
 
@@ -96,7 +106,13 @@ def handle_at(index: int) -> Handle:
 
 
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+    #: Created for the first tensor, because its module imports PyTorch.
+    tensors: Tensors | None = None
+    reduce: Callable[[Any], Any] | None = None
+
     def reducer_override(self, value: Any) -> Any:
+        if self.reduce is not None and (reduced := self.reduce(value)):
+            return reduced
         kind = type(value)
         if kind is CodeType:
             # cloudpickle would drop the name of the file, which tracebacks need.
@@ -108,10 +124,16 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         # numpy would copy a strided array into the pickle, and each reader would copy it out again.
         if is_array and not value.flags.forc:
             return value.copy().__reduce_ex__(5)
+        is_tensor = kind.__name__ == "Tensor" and kind.__module__ == "torch"
+        if is_tensor and not rules.get().is_standalone:
+            from .tensors import Tensors
+
+            self.tensors = self.tensors or Tensors()
+            return self.tensors.reduce(value)
         return super().reducer_override(value)
 
 
-def _dumps(value: Any) -> Pickled:
+def _dumps(value: Any, tensors: Tensors | None = None) -> Pickled:
     handles: list[Handle] = []
     buffers: list[Buffer] = []
 
@@ -121,11 +143,15 @@ def _dumps(value: Any) -> Pickled:
             buffers.append(buffer.raw())
         return is_small
 
-    file, token = BytesIO(), _handles.set(handles)
+    file = BytesIO()
+    pickler, token = _Pickler(file, 5, stays_in_band), _handles.set(handles)
+    pickler.tensors, pickler.reduce = tensors, rules.get().reduce
     try:
-        _Pickler(file, 5, stays_in_band).dump(value)
+        pickler.dump(value)
     finally:
         _handles.reset(token)
+    if tensors is None and pickler.tensors and (joined := pickler.tensors.joined()):
+        return _dumps(value, joined)
     return _join([file.getvalue(), *buffers]) if buffers else [file.getvalue()], handles
 
 

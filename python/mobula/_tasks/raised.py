@@ -19,12 +19,14 @@ from .frames import Buffer
 SUMMARY_BYTES_MAX = 4_000
 TRACEBACK_BYTES_MAX = 24_000
 PICKLE_BYTES_MAX = 32_000
+# A traceback begins after the frames that only lead to the user's function.
+OWN_FOLDERS = os.path.dirname(__file__), os.path.join(os.path.dirname(os.path.dirname(__file__)), "ray")
 FRAME_WITHOUT_SOURCE = re.compile(r'^  File "(.+)", line (\d+), in .+\n(?!    )', re.MULTILINE)
 
 
 def pack(error: BaseException, task: str) -> bytes:
     frames = error.__traceback__
-    while frames and os.path.dirname(frames.tb_frame.f_code.co_filename) == os.path.dirname(__file__):
+    while frames and os.path.dirname(frames.tb_frame.f_code.co_filename) in OWN_FOLDERS:
         frames = frames.tb_next
     summary = _shorten("".join(traceback.format_exception_only(type(error), error)), SUMMARY_BYTES_MAX)
     text = _shorten("".join(traceback.format_exception(type(error), error, frames)), TRACEBACK_BYTES_MAX)

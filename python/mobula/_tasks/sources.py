@@ -51,6 +51,8 @@ class Modules:
         #: The snapshots that a driver has made, or that a worker has received.
         self.snapshots: dict[bytes, Snapshot] = {b"": {}}
         self.digest = b""
+        #: In an actor, the digests in the calls of other programs. It keeps the modules of its own.
+        self.foreign: set[bytes] = set()
         #: In a worker, the snapshot to import from, and the sources of the modules that it has imported.
         self.adopted: Snapshot | None = None
         self.loaded: dict[str, Source] = {}
@@ -118,12 +120,19 @@ def adopt(sources: Snapshot, *, may_unload: bool) -> None:
 
 
 def _use(digest: bytes, may_unload: bool) -> None:
-    if digest != modules.digest:
-        if digest not in modules.snapshots:
-            assert Session.current is not None
-            modules.snapshots = {digest: Session.current.ask_driver("sources", digest)}
-        adopt(modules.snapshots[digest], may_unload=may_unload)
-        modules.digest = digest
+    if digest == modules.digest or digest in modules.foreign:
+        return
+    if digest not in modules.snapshots:
+        session = Session.current
+        assert session is not None
+        own = session.setup.snapshots
+        found = session.ask_driver("sources", digest) if own is None else own.get(digest)
+        if found is None:
+            modules.foreign.add(digest)
+            return
+        modules.snapshots = {digest: found}
+    adopt(modules.snapshots[digest], may_unload=may_unload)
+    modules.digest = digest
 
 
 def _take_snapshot() -> None:

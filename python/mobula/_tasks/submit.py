@@ -27,7 +27,7 @@ LARGE_CODE_BYTES = 16 << 20
 class Mode:
     """What a worker does with a call."""
 
-    FUNCTION, CONSTRUCT, METHOD, OPEN_STREAM, NEXT_ITEM, CLOSE_STREAM = range(6)
+    FUNCTION, CONSTRUCT, METHOD, OPEN_STREAM, NEXT_ITEM, CLOSE_STREAM, KEYED, FROM_RUST = range(8)
 
 
 class Code:
@@ -62,28 +62,43 @@ class Submitter:
         self.kind, self.name, self.options, self.role = kind, name, options, role
         self.plans: dict[tuple[bytes, int], Handle] = {}
 
-    def submit(self, first: Handle, mode: int, target: Any, args: Any, kwargs: dict[str, Any]) -> Handle:
-        """Sends a call whose first input is its code or its actor."""
-        session, inputs = first.session, [first]
+    def submit(
+        self, first: Handle, mode: int, target: Any, args: Any, kwargs: dict[str, Any], *more: Handle
+    ) -> Handle:
+        """Sends a call whose first input is its code or its actor. `more` inputs follow that."""
+        session, inputs = first.session, [first, *more]
         # The instance of an actor needs the modules with which it was made.
-        header = sources.digest(may_unload=mode <= Mode.CONSTRUCT), mode, target, self.name, session.depth
+        header = sources.digest(may_unload=mode == Mode.FUNCTION), mode, target, self.name, session.depth
         value: pickling.Pickled
         if not kwargs and pickling.ATOMS.issuperset(map(type, args)):
             value = (pickle.dumps((header, args, kwargs, ()), 5),), ()
         else:
             value = self._dumps(header, list(args), dict(kwargs), inputs)
-        plan = self.plans.get((session.identity, session.depth)) or self._define(session)
+        plan = self.plans.get((session.identity, session.depth)) or self.plan(session)
         handle, references = Handle(session), session.numbers_of(value[1]) if value[1] else ()
         numbers = session.numbers_of(inputs) if len(inputs) > 1 else [first.number]
         request = frame(self.kind, handle.number, value[0], plan.number, numbers, references)
         handle.name, handle.callee = self.name, first.number
         session.expect(handle)
         session.writer.send(request)
-        if self.kind == Request.SPAWN:
-            session.writer.send(frame(Request.WATCH, handle.number))
         # The calls of an actor raise the exception of its constructor.
         first.mark_read()
         return handle
+
+    def store_constructor(self, code: Handle, target: Any, args: Any, kwargs: Any) -> list[Handle]:
+        """Returns the inputs with which each run of an actor calls its constructor."""
+        session, inputs = code.session, [code]
+        header = sources.digest(may_unload=True), Mode.CONSTRUCT, target, self.name, session.depth
+        return [store(session, self._dumps(header, list(args), dict(kwargs), inputs)), *inputs]
+
+    def plan(self, session: Session) -> Handle:
+        """Returns the handle under which the node has the options."""
+        if (session.identity, session.depth) not in self.plans:
+            plan, environment = Handle(session), number_of(self.options.env, session)
+            data = self.options.plan(self.name, self.role, session.depth, environment)
+            session.writer.send(frame(Request.PLAN, plan.number, [data]))
+            self.plans[session.identity, session.depth] = plan
+        return self.plans[session.identity, session.depth]
 
     def __getstate__(self) -> dict[str, Any]:
         return {**vars(self), "plans": {}}
@@ -99,13 +114,6 @@ class Submitter:
                 slots.append(slot)
             named[f"argument {slot}"] = argument
         return _dumps((header, args, kwargs, slots), named, self.name)
-
-    def _define(self, session: Session) -> Handle:
-        plan = Handle(session)
-        data = self.options.plan(self.name, self.role, session.depth, number_of(self.options.env, session))
-        session.writer.send(frame(Request.PLAN, plan.number, [data]))
-        self.plans[session.identity, session.depth] = plan
-        return plan
 
 
 def _dumps(value: Any, user_part: Any, name: str) -> pickling.Pickled:

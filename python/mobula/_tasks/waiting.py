@@ -38,7 +38,7 @@ class Deadline:
                 return
 
     def wait_for_actor(self, handle: Handle, name: str) -> None:
-        if not handle.wait(min(self._left(), BLOCKED_ON_ACTOR_AFTER_S)):
+        if not handle.wait(min(self.left(), BLOCKED_ON_ACTOR_AFTER_S)):
             self.wait(handle, name)
 
     def wait_for_transfer(self, handle: Handle, name: str) -> None:
@@ -47,19 +47,19 @@ class Deadline:
 
     def intervals(self, session: Session, name: str) -> Iterator[float]:
         """Yields the times to wait, reports between them, and raises at the deadline."""
-        yield min(self._left(), BLOCKED_AFTER_S)
+        yield min(self.left(), BLOCKED_AFTER_S)
         session.blocked()
-        while self._left() > REPORT_INTERVAL_S:
+        while self.left() > REPORT_INTERVAL_S:
             yield REPORT_INTERVAL_S
             if session.depth > 0:
                 # The driver reports for all tasks below it.
                 continue
             waited = f"waiting for {name} for {monotonic() - self.began:.0f} s"
             note("; ".join([waited, *_unfinished(session)]))
-        yield self._left()
+        yield self.left()
         raise GetTimeoutError(f"{name} did not finish within {self.timeout} s")
 
-    def _left(self) -> float:
+    def left(self) -> float:
         return max(self.end - monotonic(), 0)
 
 

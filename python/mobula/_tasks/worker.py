@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import faulthandler
+import itertools
 import os
 import pickle
 import signal
@@ -19,9 +20,11 @@ from typing import TYPE_CHECKING, Any, Callable
 from . import pickling, raised, sources
 from .calls import Calls
 from .debugger import breakpoint_in_worker
-from .errors import EndOfStream
-from .frames import FIRST_NODE_ID, INLINE_BYTES_MAX, VERSION, Notice, Request, frame
-from .output import Output, task_name
+from .errors import ActorExit, EndOfStream
+from .frames import FIRST_NODE_ID, INLINE_BYTES_MAX, VERSION, Encoded, Notice, Request, frame
+from .output import Output, name_output, task_name
+from .parts import Parts
+from .resident import Resident
 from .session import Session, Value
 
 if TYPE_CHECKING:
@@ -47,12 +50,15 @@ class Worker(Session):
 
     def __init__(self, connection: socket.socket) -> None:
         super().__init__(connection)
-        self.queue: deque[tuple[int, list[Value]]] = deque()
+        #: Each call with its values. The actor's own calls, such as timers, have negative numbers.
+        self.queue: deque[tuple[int, Any]] = deque()
         self.arrivals: SimpleQueue[None] = SimpleQueue()
         self.outputs = Output(self, 1), Output(self, 2)
         self.pool: EventLoop | Threads | None = None
         self.futures: dict[int, Future[Any]] = {}
         self.announced_name = ""
+        self.own_numbers = itertools.count(-1, -1)
+        self.is_leaving = False
         # The numbers of attempts.
         self.running: int | None = None
         self.cancelled: int | None = None
@@ -69,19 +75,33 @@ class Worker(Session):
         # As at the end of a program, finalizers run and files are flushed.
         if hasattr(self, "calls"):
             del self.calls
+        if Resident.current is not None:
+            Resident.current.instance = None
 
     def notify(self, kind: int, number: int, values: list[Value]) -> None:
         if kind == Notice.RUN:
-            self.queue.append((number, values))
-            self.arrivals.put(None)
+            self._enqueue(number, values)
         elif kind == Notice.RECALL:
             self._give_back(lambda queued: queued != number)
         elif kind == Notice.CANCEL:
             self._cancel(number)
         elif kind == Notice.SETUP:
             self.setup = pickle.loads(values[0][0])
-            self.calls = Calls(self, self.setup)
+            self.calls = Calls(self, self.setup, self.deliver)
             self.setup.apply()
+        elif kind == Notice.RESUME:
+            self.calls.saved = values[0][0]
+        elif kind == Notice.LEAVE:
+            self._stop_taking_calls()
+            self._enqueue(0, None)
+
+    def deliver(self, name: str, function: Callable[[], Any], is_urgent: bool) -> None:
+        """Queues a call that the actor makes to itself."""
+        with self.lock:
+            if not self.is_leaving:
+                append = self.queue.appendleft if is_urgent else self.queue.append
+                append((next(self.own_numbers), (name, function)))
+                self.arrivals.put(None)
 
     def blocked(self) -> None:
         running = self.running
@@ -99,15 +119,24 @@ class Worker(Session):
             self._interrupt_main(self.running)
         self.arrivals.put(None)
 
+    def _enqueue(self, number: int, values: list[Value] | None) -> None:
+        with self.lock:
+            if self.is_leaving and number:
+                return self.writer.send(frame(Request.RETURNED, number))
+            self.queue.append((number, values))
+        self.arrivals.put(None)
+
     def _run_next(self) -> None:
         with self.lock:
             if not self.queue:
                 return
             number, values = self.queue.popleft()
+        if number <= 0:
+            return self._run_own(number, *values) if number else self._leave()
         began, first_child = perf_counter(), next(self.numbers)
         try:
             try:
-                call = self.calls.prepare(values)
+                call = self.calls.prepare(number, values)
             finally:
                 if task_name.get() != self.announced_name:
                     self._announce(number)
@@ -124,6 +153,35 @@ class Worker(Session):
         if self.cancelled == number:
             for child in [n for n in self.pending.copy() if first_child < n < FIRST_NODE_ID]:
                 self.writer.send(frame(Request.CANCEL, child))
+
+    def _run_own(self, number: int, name: str, function: Callable[[], Any]) -> None:
+        name_output(name)
+        if self.pool is not None:
+            return self._run_concurrently(number, function)
+        try:
+            self._call(number, function)
+        except BaseException as error:
+            self._fail(number, error, perf_counter())
+
+    def _leave(self) -> None:
+        """Sends the last state of an actor that moves, once its running calls have ended."""
+        resident = self.calls.resident
+        self._await_futures()
+        if resident is not None and resident.keeps_state and resident.instance is not None:
+            self._run_own(next(self.own_numbers), "the last checkpoint", resident.save)
+            self._await_futures()
+        self.writer.send(frame(Request.LEFT, 0))
+
+    def _await_futures(self) -> None:
+        if self.futures:
+            from concurrent.futures import wait
+
+            wait(list(self.futures.values()))
+
+    def _stop_taking_calls(self) -> None:
+        with self.lock:
+            self.is_leaving = True
+            self._give_back(lambda _: True)
 
     def _announce(self, number: int) -> None:
         """Tells the node the name of this call and of the following ones, for its timeline."""
@@ -161,8 +219,10 @@ class Worker(Session):
             self._succeed(number, result, began)
 
     def _succeed(self, number: int, result: Any, began: float) -> None:
+        if number < 0:
+            return self._end_lines()
         try:
-            parts, handles = pickling.dumps(result, "the result")
+            parts, handles = _encoded(result)
             references = self.numbers_of(handles) if handles else ()
         except Exception as error:
             return self._fail(number, error, began)
@@ -171,12 +231,18 @@ class Worker(Session):
         )
 
     def _fail(self, number: int, error: BaseException, began: float) -> None:
+        if isinstance(error, ActorExit) and self.calls.resident is not None:
+            self._stop_taking_calls()
+            return self._answer(frame(Request.EXIT, 0))
         packed = raised.pack(error, task_name.get())
         is_cancelled = self.cancelled == number or type(error).__name__ == "CancelledError"
         if not is_cancelled and not isinstance(error, EndOfStream):
             self._end_lines()
             report = "\0".join([task_name.get()[:200], *raised.texts(packed)]).encode(errors="replace")
-            self.writer.send(frame(Request.FAILURE, number, [report[:INLINE_BYTES_MAX]]))
+            self.writer.send(frame(Request.FAILURE, 0, [report[:INLINE_BYTES_MAX]]))
+        if number < 0:
+            # Nobody waits for the result of a timer.
+            return print(raised.texts(packed)[1], file=sys.stderr)
         self._answer(frame(Request.RAISED, number, [packed], int((perf_counter() - began) * 1e6)))
 
     def _end_lines(self) -> None:
@@ -195,7 +261,8 @@ class Worker(Session):
             returned = [number for number, _ in self.queue if is_wanted(number)]
             self.queue = deque(call for call in self.queue if not is_wanted(call[0]))
             for number in returned:
-                self.writer.send(frame(Request.RETURNED, number))
+                if number > 0:
+                    self.writer.send(frame(Request.RETURNED, number))
         return bool(returned)
 
     def _cancel(self, number: int) -> None:
@@ -204,7 +271,7 @@ class Worker(Session):
         if (future := self.futures.get(number)) is not None:
             future.cancel()
         # An interrupt could leave the state of an actor half changed.
-        elif self.calls.instance is None:
+        elif self.calls.resident is None:
             self._interrupt_main(number)
 
     def _interrupt_main(self, number: int) -> None:
@@ -215,3 +282,9 @@ class Worker(Session):
         if self.running is not None and self.running == self.cancelled:
             self.running = None
             raise KeyboardInterrupt("the task was cancelled")
+
+
+def _encoded(result: Any) -> pickling.Pickled:
+    if type(result) is Parts:
+        return (), result.handles
+    return ([result], ()) if type(result) is Encoded else pickling.dumps(result, "the result")

@@ -25,6 +25,14 @@ class Counter:
 
 
 class Actors(WithNode):
+    def test_a_task_can_define_an_actor_with_the_imported_decorator(self):
+        from mobula import actor
+
+        def define():
+            return get(actor(type("Seven", (), {"read": lambda _: 7})).remote().read.remote())
+
+        self.assertEqual(get(mobula.task(define).remote()), 7)
+
     def test_calls_keep_their_order_even_if_one_waits_for_its_argument(self):
         counter = Counter.remote()
         first = counter.add.remote(mobula.task(abs).remote(1))

@@ -4,8 +4,6 @@ import json
 import os
 import shutil
 import signal
-import subprocess
-import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -13,8 +11,9 @@ from unittest import mock
 
 import mobula
 import numpy as np
-from mobula._tasks.driver import current, find_binary
-from support import PATIENCE_S, TestCase, eventually, get, has_ended
+from mobula._tasks.driver import current
+from nodes import Nodes
+from support import PATIENCE_S, eventually, get, has_ended
 
 SOAK_TASKS = int(os.environ.get("MOBULA_SOAK_TASKS", "1000"))
 SOAK_BATCHES = 10
@@ -22,39 +21,7 @@ KILL_INTERVAL_S = 1
 VERBS = "start,end,message,watch,locate,name,find,members,objects"
 
 
-class Cluster(TestCase):
-    def setUp(self):
-        super().setUp()
-        self.command("keygen", "--cluster", "cluster.key")
-        self.addresses, self.nodes = [], {}
-
-    def tearDown(self):
-        mobula.shutdown()
-
-    def command(self, *args):
-        return subprocess.check_output([find_binary(), *args], cwd=self.folder, text=True).strip()
-
-    def admit(self, name, *rights):
-        peer = self.command("keygen", f"{name}.key")
-        self.command("admit", peer, "--key=cluster.key", "--days=1", f"--out={name}.cert", *rights)
-        return {"key": self.folder / f"{name}.key", "certificate": self.folder / f"{name}.cert"}
-
-    def start(self, name, interpreter=sys.executable):
-        flags = {**self.admit(name), "listen": "127.0.0.1:0", "cpus": 2, "label": name}
-        command = [find_binary(), "python", f"--interpreter={interpreter}"]
-        command += [f"--{flag}={value}" for flag, value in flags.items()]
-        command += [f"--join={address}" for address in self.addresses]
-        node = subprocess.Popen(command, cwd="/", stdout=subprocess.PIPE, text=True)
-        self.addCleanup(node.communicate)
-        self.addCleanup(node.kill)
-        self.addresses.append(node.stdout.readline().strip())
-        self.nodes[node.pid] = node
-
-    def join(self, name="driver", *rights, **options):
-        mobula.shutdown()
-        mobula.init(self.addresses[0], **self.admit(name, *rights), **options)
-        eventually(lambda: len(mobula.status()["nodes"]) == len(self.nodes) + ("cpus" in options))
-
+class Cluster(Nodes):
     def test_a_second_program_with_the_same_key_is_refused_until_the_first_has_ended(self):
         self.start("a")
         self.join("me")

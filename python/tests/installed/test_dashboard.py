@@ -165,4 +165,4 @@ class Dashboard(TestCase):
             finally:
                 server.kill()
         refusal = self.cluster.run("mobula", "serve", "answer.py:Answer", "--local", "--gpus=1", status=1)[1]
-        self.assertIn("need a cluster", refusal)
+        self.assertRegex(refusal, "needs 1000 of gpu .*, has 0")

@@ -91,8 +91,8 @@ class Training(WithNode):
         get(occupant.copy.remote())
         with ThreadPoolExecutor(1) as thread:
             result = thread.submit(mobula.train.run, lambda me: me.size, workers=2)
-            eventually(lambda: mobula.status()["nodes"][0]["free_cpus"] == 0)
-            self.assertEqual(get(mobula.task(abs).remote(-1)), 1)
+            eventually(mobula.reservations)
+            self.assertEqual(mobula.status()["nodes"][0]["free_cpus"], 1)
             mobula.kill(occupant)
         self.assertEqual(result.result().values, [2, 2])
 

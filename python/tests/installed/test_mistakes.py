@@ -152,7 +152,7 @@ class AtTheCall(WithNode):
         self.assertEqual(get(mobula.task(functools.wraps(add)(lambda a: add(a, 1))).remote(1)), 2)
 
     def test_an_option_works_or_is_refused_by_name(self):
-        for name, value in [("resources", {"disk": 0.5}), ("concurrency", 10**6), ("labels", 3), ("name", 3)]:
+        for name, value in [("resources", {"disk": -1}), ("concurrency", 10**6), ("labels", 3), ("name", 3)]:
             self.assertRaisesRegex((TypeError, ValueError), name, mobula.actor, list, **{name: value})
 
         @mobula.actor(concurrency=1_100, resources={"disk": 0.0})

@@ -130,7 +130,8 @@ impl PythonArgs {
         if self.driver || has_ticket {
             seeds.extend(config.join.clone());
         }
-        if self.driver && !seeds.is_empty() {
+        let is_visitor = self.driver && !seeds.is_empty();
+        if is_visitor {
             builder = builder.visitor();
         }
         // Other drivers must be able to reach the actors of this one.
@@ -142,7 +143,7 @@ impl PythonArgs {
             runs_python.then(|| self.python.clone().unwrap_or_else(python_beside_program));
         let node = PythonNode {
             builder: self.capacity.apply(builder, nodes)?,
-            tasks: interpreter.into_iter().fold(Tasks::new(), Tasks::python),
+            tasks: interpreter.into_iter().fold(Tasks::new().on_visitor(is_visitor), Tasks::python),
             runs_python,
             is_driver: self.driver,
             has_cluster: config.listen.is_some() || !seeds.is_empty(),
@@ -152,7 +153,7 @@ impl PythonArgs {
     }
 
     async fn serve_cluster(&self, node: &Node) -> Result<(), Fault> {
-        let _drivers = serve_socket(node)?;
+        let _drivers = serve_socket(node, NodeConfig::variable("MOBULA_SOCKET"))?;
         let shutdown = node.shut_down_on_signal(Duration::from_secs(self.drain_timeout.into()));
         let addresses = node.addresses().join("\n") + "\n";
         // Whoever reads the addresses may send a signal at once, so its handler comes first.
@@ -188,6 +189,7 @@ async fn serve_driver(node: &Node, socket: UnixStream) -> Result<(), Fault> {
         return Err(Fault::new("no node of the cluster runs Python: start one with `mobula node`"));
     }
     let owner = owner_of(node).ok_or(TaskError::Stopped)?;
+    let _drivers = serve_socket(node, None)?;
     tokio::select! {
         served = driver::serve_parent(node, owner, socket) => served?,
         () = node.fenced() => {
@@ -201,14 +203,14 @@ async fn serve_driver(node: &Node, socket: UnixStream) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Lets the jobs of a node that runs Python use it as their driver's node.
-fn serve_socket(node: &Node) -> Result<Option<Background>, Fault> {
+/// Lets the jobs, stages and replicas of a node that runs Python use it as their driver's node.
+fn serve_socket(node: &Node, name: Option<String>) -> Result<Option<Background>, Fault> {
     let (Some(python), Some(owner), Some(id)) =
         (node.extension::<Python>(), owner_of(node), node.id())
     else {
         return Ok(None);
     };
-    let name = NodeConfig::variable("MOBULA_SOCKET").unwrap_or_else(|| format!("mobula-{id}"));
+    let name = name.unwrap_or_else(|| format!("mobula-{id}"));
     let listener = driver::listen(&name).map_err(|error| {
         Fault::new(format!(
             "cannot open the socket {name}: {error}; give each node its own MOBULA_SOCKET"

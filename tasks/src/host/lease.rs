@@ -1,18 +1,22 @@
 //! The actor that holds the reservation for a series of tasks.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use mobula_actors::id::NodeId;
 use mobula_actors::spawner::Hosted;
-use mobula_actors::{Actor, Context, Fault, Kind};
+use mobula_actors::{Actor, Context, Exit, Fault, Kind};
 use mobula_node::Node;
 use mobula_resources::store::Secret;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
-use super::{Grant, Host, Order, Running, Terms};
-use crate::background::Background;
+use super::{Host, Order, Terms};
 use crate::protocol::LeaseMsg;
+
+/// How long the task of a pre-empted lease may take to finish before it is interrupted.
+const FINISH_WITHIN: Duration = Duration::from_millis(250);
 
 pub(crate) struct Lease {
     here: NodeId,
@@ -38,12 +42,6 @@ impl Lease {
             Hosted::named::<Self>(kind, move |args| LeaseArgs { kind, host: host.clone(), ..args })
         })
     }
-
-    fn pass(&self, order: Order) {
-        if let Err(unsent) = self.orders.send(order) {
-            unsent.0.decline();
-        }
-    }
 }
 
 impl Kind for Lease {
@@ -62,41 +60,36 @@ impl Actor for Lease {
         let not_hosted = || Fault::new(format!("this node does not host the task {}", args.kind));
         let host = args.host.upgrade().ok_or_else(not_hosted)?;
         let executor = host.kinds.get(args.kind).ok_or_else(not_hosted)?;
-        let node = Node::of(ctx)?;
-        let here = node.id().ok_or_else(not_hosted)?;
-        let Terms { owner, secret, role, .. } = args.terms;
-        let (orders, receiver) = mpsc::unbounded_channel();
-        let executor = Background::spawn(executor(Grant {
-            terms: args.terms,
-            orders: receiver,
-            node: node.downgrade(),
-            here,
-            store: node.store().clone(),
-            cpu_milli: ctx.share().cpu_milli,
-            memory_bytes: ctx.share().memory_bytes,
-            device: ctx.device(),
-            failures: host.failures.clone(),
-            timeline: host.timeline.clone(),
-            end: Box::new(ctx.ender()),
-        }));
-        let lease = ctx.me();
-        host.add(secret, Running { owner, role, lease, orders: orders.clone(), executor });
-        Ok(Self { here, secret, orders })
+        let here = Node::of(ctx)?.id().ok_or_else(not_hosted)?;
+        let (secret, end) = (args.terms.secret, Box::new(ctx.ender()));
+        Ok(Self { here, secret, orders: host.start(ctx, args.terms, end, executor)? })
     }
 
     async fn handle(&mut self, message: LeaseMsg, _: &mut Context<Self>) -> Result<(), Fault> {
         match message {
             LeaseMsg::Locate(reply) => reply.send(self.here),
             LeaseMsg::Run(secret, _) | LeaseMsg::Cancel(secret, _) if secret != self.secret => {}
-            LeaseMsg::Run(_, assignment) => self.pass(Order::Run(assignment)),
-            LeaseMsg::Cancel(_, attempt) => self.pass(Order::Cancel(attempt)),
+            LeaseMsg::Run(_, assignment) => Order::Run(assignment).pass_to(&self.orders),
+            LeaseMsg::Cancel(_, attempt) => Order::Cancel(attempt).pass_to(&self.orders),
+            LeaseMsg::Join(..) | LeaseMsg::End(..) => {}
         }
         Ok(())
+    }
+
+    /// Others wait for the room of a lease that is pre-empted, so its task must not outlive it.
+    async fn stop(self, exit: &Exit) {
+        if *exit == Exit::Drained {
+            Order::Close.pass_to(&self.orders);
+            if timeout(FINISH_WITHIN, self.orders.closed()).await.is_err() {
+                Order::Interrupt.pass_to(&self.orders);
+                self.orders.closed().await;
+            }
+        }
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.pass(Order::Close);
+        Order::Close.pass_to(&self.orders);
     }
 }

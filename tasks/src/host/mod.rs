@@ -15,8 +15,8 @@ use futures::future::join_all;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::demand::DeviceShare;
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{ActorRef, Exit};
-use mobula_node::WeakNode;
+use mobula_actors::{Actor, ActorRef, Context, Exit, Fault};
+use mobula_node::{NoNode, Node, WeakNode};
 use mobula_resources::store::{Secret, Store};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -80,6 +80,10 @@ pub(crate) enum Order {
     Cancel(AttemptId),
     /// The lease has ended or its node is being drained, so no further tasks are accepted.
     Close,
+    /// The actor moves: it finishes the calls that it has begun, and stores its state.
+    Leave,
+    /// The lease is pre-empted: its tasks are ended and given back, even one that has begun.
+    Interrupt,
 }
 
 /// The executor's side of a lease. Dropping it ends the lease.
@@ -92,7 +96,7 @@ pub(crate) struct Grant {
     pub(crate) cpu_milli: u32,
     /// Zero means no limit.
     pub(crate) memory_bytes: u64,
-    pub(crate) device: Option<DeviceShare>,
+    pub(crate) devices: Vec<DeviceShare>,
     pub(crate) failures: Arc<Failures>,
     pub(crate) timeline: Arc<Timeline>,
     end: Box<dyn Fn(Exit) + Send + Sync>,
@@ -106,6 +110,38 @@ impl Host {
             failures: Arc::default(),
             timeline: Arc::default(),
         }
+    }
+
+    /// Starts the executor of a lease or of a Python actor, and returns the way to it. The executor
+    /// calls `end` when it no longer needs its room.
+    pub(crate) fn start<A: Actor<Msg = LeaseMsg>>(
+        &self,
+        ctx: &Context<A>,
+        terms: Terms,
+        end: Box<dyn Fn(Exit) + Send + Sync>,
+        executor: impl FnOnce(Grant) -> BoxFuture<'static, ()>,
+    ) -> Result<mpsc::UnboundedSender<Order>, Fault> {
+        let node = Node::of(ctx)?;
+        let Terms { owner, secret, role, .. } = terms;
+        let (orders, receiver) = mpsc::unbounded_channel();
+        let executor = Background::spawn(executor(Grant {
+            terms,
+            orders: receiver,
+            node: node.downgrade(),
+            here: node.id().ok_or(NoNode)?,
+            store: node.store().clone(),
+            cpu_milli: ctx.share().cpu_milli,
+            memory_bytes: ctx.share().memory_bytes,
+            devices: ctx.devices(),
+            failures: self.failures.clone(),
+            timeline: self.timeline.clone(),
+            end,
+        }));
+        let new = Running { owner, role, lease: ctx.me(), orders: orders.clone(), executor };
+        let mut running = self.running.lock();
+        running.retain(|_, running| !running.executor.is_finished());
+        running.insert(secret, new);
+        Ok(orders)
     }
 
     pub(crate) fn cancel(&self, lease: &Secret, attempt: AttemptId) {
@@ -141,12 +177,6 @@ impl Host {
             .filter(|running| running.role == Role::Tasks)
             .filter_map(Running::close)
             .collect()
-    }
-
-    fn add(&self, secret: Secret, new: Running) {
-        let mut running = self.running.lock();
-        running.retain(|_, running| !running.executor.is_finished());
-        running.insert(secret, new);
     }
 }
 
@@ -191,7 +221,9 @@ impl Grant {
         }
         let can_be_rebuilt = self.terms.owner != self.here && self.terms.role == Role::Tasks;
         let digest = match &result {
-            Ok(value) if can_be_rebuilt && value.object().is_some() => digest(value).await,
+            Ok(value) if can_be_rebuilt && (value.object().is_some() || value.has_parts()) => {
+                digest(value).await
+            }
             _ => None,
         };
         Report::Finished(Finished { result, took, digest })
@@ -209,6 +241,13 @@ impl Drop for Grant {
 }
 
 impl Order {
+    /// Sends this to an executor, or declines it if that has ended.
+    pub(crate) fn pass_to(self, executor: &mpsc::UnboundedSender<Self>) {
+        if let Err(unsent) = executor.send(self) {
+            unsent.0.decline();
+        }
+    }
+
     /// Tells the owner of an assignment that it was not started.
     pub(crate) fn decline(self) {
         if let Self::Run(assignment) = self {

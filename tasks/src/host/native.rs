@@ -74,6 +74,10 @@ impl Native {
                     Order::Cancel(cancelled) if cancelled == id => {
                         return Report::failed(TaskError::Cancelled);
                     }
+                    Order::Interrupt => {
+                        self.obey(Order::Close);
+                        return Report::Returned;
+                    }
                     order => self.obey(order),
                 },
                 // Each poll of a waiting task notifies again.
@@ -91,7 +95,7 @@ impl Native {
             Order::Run(_) if self.is_closed => order.decline(),
             Order::Run(assignment) => self.queue.push_back(assignment),
             Order::Cancel(id) => self.queue.retain(|queued| queued.id != id),
-            Order::Close => {
+            Order::Close | Order::Leave | Order::Interrupt => {
                 self.is_closed = true;
                 self.return_queue();
             }

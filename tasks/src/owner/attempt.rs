@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
-use mobula_actors::{ActorRef, Call, CallError, DEADLINE_MAX, Lost, Why};
+use mobula_actors::{CallError, DEADLINE_MAX, Lost};
 
 use super::Owner;
 use super::scheduler::Slot;
 use crate::error::TaskError;
-use crate::protocol::{Assignment, AttemptId, Finished, LeaseMsg, LeaseRef, Report, Request};
+use crate::ordered::Ordered;
+use crate::protocol::{
+    Assignment, AttemptId, Finished, LeaseMsg, LeaseRef, Report, Request, is_permanent,
+};
 use crate::schedule::retry::Loss;
 use crate::value::{Data, Value};
 
@@ -16,7 +19,7 @@ const INLINE_BYTES_MAX: usize = 256 << 10;
 /// Below this size, a value is no larger than a reference to it.
 const REFERENCE_BYTES: usize = 64;
 
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     Finished(Finished),
     /// The task did not run, and the lease may still be usable.
     Returned,
@@ -28,33 +31,35 @@ pub(super) enum Outcome {
 }
 
 /// An attempt in flight. Dropping it before its outcome cancels it.
-pub(super) struct Attempt {
+pub(crate) struct Attempt {
     owner: Arc<Owner>,
     lease: Arc<LeaseRef>,
-    via: ActorRef<LeaseMsg>,
     id: AttemptId,
-    call: Option<Call<LeaseMsg, Report>>,
+    call: Option<Ordered<LeaseMsg, Report>>,
     /// Stays taken until a cancelled task has really ended.
     pub(super) slot: Option<Slot>,
 }
 
 impl Attempt {
-    /// Prepares an attempt, which goes to `via` once its outcome is polled.
-    pub(super) fn new(
-        owner: &Arc<Owner>,
-        lease: &Arc<LeaseRef>,
-        via: &ActorRef<LeaseMsg>,
-        inputs: Vec<Value>,
-    ) -> Self {
+    /// Prepares an attempt, which is sent once it is awaited.
+    pub(crate) fn new(owner: &Arc<Owner>, lease: &Arc<LeaseRef>, inputs: Vec<Value>) -> Self {
         let id = owner.next_id();
-        let call = via.call(|reply| LeaseMsg::Run(lease.secret, Assignment { id, inputs, reply }));
-        let call = Some(call.timeout(DEADLINE_MAX));
-        Self { owner: owner.clone(), lease: lease.clone(), via: via.clone(), id, call, slot: None }
+        let call =
+            lease.actor.call(|reply| LeaseMsg::Run(lease.secret, Assignment { id, inputs, reply }));
+        let call = Some(Ordered::new(call.timeout(DEADLINE_MAX)));
+        Self { owner: owner.clone(), lease: lease.clone(), id, call, slot: None }
     }
 
-    pub(super) async fn outcome(&mut self, task: &str) -> Outcome {
+    /// Returns once no later attempt can overtake this one. Cancel safe.
+    pub(super) async fn sent(&mut self) {
+        if let Some(call) = &mut self.call {
+            call.sent().await;
+        }
+    }
+
+    pub(crate) async fn outcome(&mut self, task: &str) -> Outcome {
         let Some(call) = &mut self.call else { return Outcome::Undelivered };
-        let answer = call.await;
+        let answer = call.answer().await;
         self.call = None;
         match answer {
             Ok(report) => report.into(),
@@ -77,13 +82,13 @@ impl Attempt {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        let Some(call) = self.call.take() else { return };
+        let Some(mut call) = self.call.take() else { return };
         // The service reaches tasks whose lease has ended, but may overtake the assignment.
         self.cancel_on_host();
         let cancel = LeaseMsg::Cancel(self.lease.secret, self.id);
-        let (via, slot) = (self.via.clone(), self.slot.take());
+        let (lease, slot) = (self.lease.actor.clone(), self.slot.take());
         self.owner.runtime.spawn(async move {
-            drop(tokio::join!(call, via.send(cancel)));
+            drop(tokio::join!(call.answer(), lease.send(cancel)));
             drop(slot);
         });
     }
@@ -92,7 +97,7 @@ impl Drop for Attempt {
 impl From<Report> for Outcome {
     fn from(report: Report) -> Self {
         match report {
-            Report::Finished(finished) => Self::Finished(finished),
+            Report::Finished(finished) | Report::Changed(_, finished) => Self::Finished(finished),
             Report::Returned => Self::Returned,
             Report::InputLost(index) => Self::InputLost(index),
             Report::Crashed(cause) => Self::Lost(Loss::Process, cause),
@@ -106,10 +111,18 @@ impl Owner {
     pub(super) async fn fit(
         &self,
         lease: &LeaseRef,
+        inputs: Vec<Value>,
+    ) -> Result<Vec<Value>, TaskError> {
+        if lease.node == self.here() { Ok(inputs) } else { self.fit_for_others(inputs).await }
+    }
+
+    /// Makes the inputs small enough for a message to another node.
+    pub(crate) async fn fit_for_others(
+        &self,
         mut inputs: Vec<Value>,
     ) -> Result<Vec<Value>, TaskError> {
         let mut total = 0;
-        for input in inputs.iter_mut().filter(|_| lease.node != self.placer.here) {
+        for input in &mut inputs {
             let Data::Inline(bytes) = &input.data else { continue };
             total += bytes.len();
             if total > INLINE_BYTES_MAX && bytes.len() > REFERENCE_BYTES {
@@ -118,9 +131,4 @@ impl Owner {
         }
         Ok(inputs)
     }
-}
-
-/// Whether every other lease would refuse the message, too.
-pub(super) fn is_permanent(why: &Why) -> bool {
-    matches!(why, Why::TooLarge { .. } | Why::Incompatible(_) | Why::Denied(_))
 }

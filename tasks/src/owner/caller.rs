@@ -5,24 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
-use mobula_actors::{Actor, ActorRef, Context, Fault, Rejected};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::Owner;
-use super::attempt::{Attempt, Outcome, is_permanent};
+use super::attempt::{Attempt, Outcome};
 use super::cell::{Publisher, Source};
 use super::handle::{Handle, Input};
-use super::placing::{Plan, StopOnDrop};
+use super::placing::Plan;
 use crate::error::TaskError;
 use crate::limits::ACTOR_CALLS_MAX;
-use crate::protocol::{LeaseMsg, LeaseRef, Referent, Report};
+use crate::protocol::{LeaseRef, REJOIN_PAUSE, Referent};
 use crate::schedule::retry::Losses;
 use crate::stats::{Phase, Progress};
 use crate::value::Value;
-
-/// The time that the actor's owner gets to notice the end of a run.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 
 /// The queue of calls to one actor. Calls in it are still sent after this is dropped.
 pub(crate) struct Caller(mpsc::UnboundedSender<Box<Call>>);
@@ -68,33 +65,22 @@ impl Caller {
 impl Queue {
     async fn serve(mut self) {
         while !(self.unsent.is_empty() && self.new.is_closed() && self.new.is_empty()) {
-            match self.connect().await {
-                Ok((lease, relay)) => self.send_until_broken(&lease, &relay.0).await,
+            match self.owner.join(&self.actor).await {
+                Ok(lease) => self.send_until_broken(&lease).await,
                 Err(error) => return self.fail_all(error).await,
             }
-            tokio::time::sleep(RECONNECT_PAUSE).await;
+            tokio::time::sleep(REJOIN_PAUSE).await;
         }
     }
 
-    async fn connect(&self) -> Result<(Arc<LeaseRef>, StopOnDrop<LeaseMsg>), TaskError> {
-        let lease = match self.owner.resolve(&self.actor, 0).await {
-            Ok((_, Referent::Actor(lease))) => lease,
-            Ok(_) => return Err(TaskError::Encoding("a value is not an actor".into())),
-            Err(TaskError::Cancelled) => return Err(TaskError::ActorDied("it was killed".into())),
-            Err(TaskError::Lost(why)) => return Err(TaskError::ActorDied(why)),
-            Err(error) => return Err(error),
-        };
-        let node = self.owner.node.upgrade().ok_or(TaskError::Stopped)?;
-        let relay = node.spawn(Relay::spec(lease.actor.clone()).mailbox_unbounded()).await;
-        Ok((lease, StopOnDrop(relay.map_err(|_| TaskError::Stopped)?)))
-    }
-
     /// Returns when a call has come back and no other is in flight, or when all work is done.
-    async fn send_until_broken(&mut self, lease: &Arc<LeaseRef>, relay: &ActorRef<LeaseMsg>) {
+    async fn send_until_broken(&mut self, lease: &Arc<LeaseRef>) {
         let (mut flying, mut is_broken) = (FuturesUnordered::new(), false);
         let mut calls_max = ACTOR_CALLS_MAX;
+        let mut sending: Option<(Box<Call>, Attempt)> = None;
         loop {
-            let may_send = !is_broken && flying.len() < calls_max;
+            let is_sending = sending.is_some();
+            let may_send = !is_broken && !is_sending && flying.len() < calls_max;
             tokio::select! {
                 biased;
                 Some(returned) = flying.next() => {
@@ -102,10 +88,13 @@ impl Queue {
                     is_broken |= returned.is_some();
                     self.unsent.extend(returned.map(|call| (call.number, call)));
                 }
+                _ = OptionFuture::from(sending.as_mut().map(|(_, attempt)| attempt.sent())), if is_sending => {
+                    flying.extend(sending.take().map(|(call, attempt)| call.await_outcome(attempt)));
+                }
                 Some((call, values)) = self.next_ready(lease), if may_send => {
                     // Calls that wait for each other must all reach an actor that can run them.
                     calls_max = calls_max.max(call.plan.concurrency);
-                    flying.push(call.send(Attempt::new(&self.owner, lease, relay, values)));
+                    sending = Some((call, Attempt::new(&self.owner, lease, values)));
                 }
                 else => return,
             }
@@ -144,7 +133,7 @@ impl Queue {
 
 impl Call {
     /// Returns the call if it has to be sent again.
-    async fn send(mut self: Box<Self>, mut attempt: Attempt) -> Option<Box<Self>> {
+    async fn await_outcome(mut self: Box<Self>, mut attempt: Attempt) -> Option<Box<Self>> {
         self.progress.enter(Phase::Running);
         let outcome = tokio::select! {
             biased;
@@ -178,40 +167,5 @@ impl Call {
     fn finish(self, result: Result<Value, TaskError>, took: Duration) {
         self.progress.finish(&result, took);
         self.result.publish(result.map(Referent::Value));
-    }
-}
-
-/// Forwards messages one at a time, since those that wait for credit together lose their order.
-struct Relay {
-    /// `None` after a message could not be delivered: later ones must not overtake it.
-    lease: Option<ActorRef<LeaseMsg>>,
-}
-
-impl Actor for Relay {
-    type Args = ActorRef<LeaseMsg>;
-    type Msg = LeaseMsg;
-
-    async fn start(lease: Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
-        Ok(Self { lease: Some(lease) })
-    }
-
-    async fn handle(&mut self, message: LeaseMsg, _: &mut Context<Self>) -> Result<(), Fault> {
-        let (message, report) = match &self.lease {
-            None => (message, Report::Returned),
-            Some(lease) => match lease.send(message).await {
-                Ok(()) => return Ok(()),
-                Err(Rejected { message, why }) if is_permanent(&why) => {
-                    (message, Report::failed(TaskError::rejected("of an actor", why)))
-                }
-                Err(Rejected { message, .. }) => {
-                    self.lease = None;
-                    (message, Report::Returned)
-                }
-            },
-        };
-        if let LeaseMsg::Run(_, assignment) = message {
-            assignment.reply.send(report);
-        }
-        Ok(())
     }
 }

@@ -14,7 +14,17 @@ use crate::value::Value;
 #[derive(Debug)]
 pub(crate) struct Source {
     cell: Arc<Cell>,
-    producer: Option<Background>,
+    producer: Producer,
+}
+
+#[derive(Debug)]
+enum Producer {
+    None,
+    Own(Background),
+    /// It fills other cells as well, so it learns of a cancellation from its publisher.
+    Shared {
+        _task: Arc<Background>,
+    },
 }
 
 /// The writing side of a cell. Readers never wait for a publisher that is gone.
@@ -39,7 +49,7 @@ struct State {
 impl Source {
     pub(crate) fn new() -> (Arc<Self>, Publisher) {
         let cell = Arc::<Cell>::default();
-        (Arc::new(Self { cell: cell.clone(), producer: None }), Publisher(cell))
+        (Arc::new(Self { cell: cell.clone(), producer: Producer::None }), Publisher(cell))
     }
 
     pub(crate) fn spawn<F>(produce: impl FnOnce(Publisher) -> F) -> Arc<Self>
@@ -47,8 +57,23 @@ impl Source {
         F: Future<Output = ()> + Send + 'static,
     {
         let cell = Arc::<Cell>::default();
-        let producer = Some(Background::spawn(produce(Publisher(cell.clone()))));
+        let producer = Producer::Own(Background::spawn(produce(Publisher(cell.clone()))));
         Arc::new(Self { cell, producer })
+    }
+
+    /// Like `spawn` for several cells. The future is cancelled when all of them are dropped.
+    pub(crate) fn spawn_several<F>(
+        count: usize,
+        produce: impl FnOnce(Vec<Publisher>) -> F,
+    ) -> Vec<Arc<Self>>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let cells: Vec<Arc<Cell>> = (0..count).map(|_| Arc::default()).collect();
+        let task =
+            Arc::new(Background::spawn(produce(cells.iter().cloned().map(Publisher).collect())));
+        let source = |cell| Self { cell, producer: Producer::Shared { _task: task.clone() } };
+        cells.into_iter().map(source).map(Arc::new).collect()
     }
 
     pub(crate) fn ready(result: Result<Value, TaskError>) -> Arc<Self> {
@@ -78,15 +103,19 @@ impl Source {
     /// Cancels an unfinished task, or ends an actor.
     pub(crate) fn cancel(&self) {
         let is_cancelled = self.cell.update(|state| {
-            let is_open = matches!(state.current, None | Some(Ok(Referent::Actor(_))));
+            let is_open = matches!(state.current, None | Some(Ok(Referent::Supervised(_))));
             if is_open {
                 state.current = Some(Err(TaskError::Cancelled));
             }
             is_open
         });
-        if let Some(producer) = self.producer.as_ref().filter(|_| is_cancelled) {
+        if let (Producer::Own(producer), true) = (&self.producer, is_cancelled) {
             producer.abort();
         }
+    }
+
+    pub(crate) fn is_cancelled(&self) -> bool {
+        matches!(self.cell.state.lock().current, Some(Err(TaskError::Cancelled)))
     }
 
     /// Waits until the cell holds an error.
@@ -101,11 +130,6 @@ impl Publisher {
             state.version += 1;
             state.current.replace(result)
         });
-    }
-
-    /// Makes readers wait for the next version.
-    pub(crate) fn withdraw(&self) {
-        self.update_unless_failed(|state| state.current.take());
     }
 
     /// Waits until a reader has reported the current version as lost.

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::Owner;
 use super::cell::Source;
 use crate::error::TaskError;
-use crate::protocol::{Referent, Request, Resolved, TaskMsg};
+use crate::protocol::{LeaseRef, REJOIN_PAUSE, Referent, Request, Resolved, TaskMsg};
 use crate::value::{Token, Value, is_loss};
 
 /// The pause before an owner that is unreachable, but not dead, is asked again.
@@ -76,8 +76,27 @@ impl Owner {
         }
     }
 
+    /// Waits for a run of an actor that is constructed, and fails once the actor has ended.
+    pub(crate) async fn join(&self, actor: &Handle) -> Result<Arc<LeaseRef>, TaskError> {
+        let mut stale = 0;
+        loop {
+            let (version, supervised) = match self.resolve(actor, stale).await {
+                Ok((version, Referent::Supervised(supervised))) => (version, supervised),
+                Ok(_) => return Err(TaskError::Encoding("a value is not an actor".into())),
+                Err(TaskError::Cancelled) => return Err(TaskError::killed()),
+                Err(TaskError::Lost(why)) => return Err(TaskError::ActorDied(why)),
+                Err(error) => return Err(error),
+            };
+            if let Some(joined) = supervised.join().await {
+                return joined.map(Arc::new);
+            }
+            stale = version;
+            tokio::time::sleep(REJOIN_PAUSE).await;
+        }
+    }
+
     /// Waits until all inputs exist. Cancel safe.
-    pub(super) async fn values(&self, inputs: &mut [Input]) -> Result<Vec<Value>, TaskError> {
+    pub(crate) async fn values(&self, inputs: &mut [Input]) -> Result<Vec<Value>, TaskError> {
         let mut values = Vec::with_capacity(inputs.len());
         for input in inputs {
             let (version, referent) = self.resolve(&input.handle, input.stale).await?;
@@ -126,12 +145,19 @@ where
     }
 }
 
+impl Handle {
+    /// Whether this node knows that the task was cancelled, or the actor killed.
+    pub(crate) fn is_cancelled(&self) -> bool {
+        matches!(self, Self::Local(source) if source.is_cancelled())
+    }
+}
+
 impl Input {
     pub(crate) fn new(handle: Handle) -> Self {
         Self { handle, version: 0, stale: 0 }
     }
 
-    pub(super) fn mark_lost(&mut self) {
+    pub(crate) fn mark_lost(&mut self) {
         self.stale = self.version;
     }
 }
@@ -162,6 +188,6 @@ impl Drop for Anchor {
 fn value_of(referent: Referent) -> Result<Value, TaskError> {
     match referent {
         Referent::Value(value) => Ok(value),
-        Referent::Actor(_) => Err(TaskError::Encoding("an actor is not a value".into())),
+        _ => Err(TaskError::Encoding("an actor is not a value".into())),
     }
 }

@@ -1,19 +1,19 @@
 //! The side of the node that starts a task: it waits for the arguments, finds a lease, retries,
 //! and keeps the result.
 
-pub(crate) mod actor;
-mod attempt;
+pub(crate) mod attempt;
 pub(crate) mod caller;
 pub(crate) mod cell;
 pub(crate) mod handle;
 pub(crate) mod names;
+mod parts;
 pub(crate) mod placing;
 mod recipes;
 mod scheduler;
 pub(crate) mod task;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{ActorRef, Fault, SpawnBoxed};
@@ -48,10 +48,11 @@ pub(crate) struct Owner {
     /// Has a receiver for each Python process of this node, and tells them when to end.
     pub(crate) workers: watch::Sender<bool>,
     names: Names,
-    placer: Placer,
+    pub(crate) placer: Placer,
     scheduler: Arc<Scheduler>,
     recipes: Recipes,
     unfinished: Arc<Semaphore>,
+    is_stopped: AtomicBool,
     next_id: AtomicU64,
     find_service: FindService,
     runtime: Handle,
@@ -78,6 +79,7 @@ impl Owner {
             placer,
             recipes: Recipes::new(RECIPE_BYTES_MAX),
             unfinished: Arc::new(Semaphore::new(UNFINISHED_MAX)),
+            is_stopped: AtomicBool::new(false),
             // The upper half of the range is left for counting.
             next_id: AtomicU64::new(u128::from_le_bytes(secret()?) as u64 >> 1),
             find_service: find,
@@ -87,7 +89,16 @@ impl Owner {
 
     /// Fails the tasks that wait for room, and all later ones.
     pub(crate) fn stop(&self) {
+        self.is_stopped.store(true, Ordering::SeqCst);
         self.scheduler.stop();
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn here(&self) -> NodeId {
+        self.placer.here
     }
 
     pub(crate) fn awaits_report(&self, lease: ActorId) -> bool {
@@ -95,7 +106,7 @@ impl Owner {
     }
 
     /// Lists a task that no node takes among the failures of this one, since no other knows of it.
-    fn record_refusal(&self, error: &TaskError) {
+    pub(crate) fn record_refusal(&self, error: &TaskError) {
         if let (TaskError::Rejected { task, why }, Some(host)) = (error, self.placer.host.upgrade())
         {
             let (task, error) = (task.clone(), why.clone());

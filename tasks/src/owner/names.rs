@@ -8,8 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::{OptionFuture, join_all};
 use mobula_actors::id::NodeId;
-use mobula_actors::{Actor, ActorRef, Context, Fault, NameError, Reply, SpawnBoxed, protocol};
+use mobula_actors::{
+    Actor, ActorRef, Context, Fault, NameError, Reply, SpawnBoxed, Wire, protocol,
+};
 use mobula_net::Rights;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -17,10 +20,11 @@ use tokio::runtime::Handle;
 
 use super::Owner;
 use super::cell::Source;
+use super::handle;
 use super::placing::StopOnDrop;
 use crate::error::TaskError;
 use crate::protocol::{JobMsg, Request, TaskMsg, exit_of};
-use crate::value::Value;
+use crate::value::{Token, Value};
 
 /// The name of an actor that was just killed becomes free a moment later.
 const RELEASE_PAUSE: Duration = Duration::from_millis(20);
@@ -31,7 +35,10 @@ const RELEASE_PAUSES_MAX: usize = 250;
 pub(super) struct Names(Mutex<HashMap<String, Named>>);
 
 pub(crate) struct Named {
-    pub(crate) actor: Arc<Source>,
+    /// The actor, or the children of a supervisor.
+    pub(crate) actors: Vec<Arc<Source>>,
+    /// Their ids. An actor in Rust has none.
+    pub(crate) children: Vec<String>,
     /// The pickled handle.
     pub(crate) handle: Value,
 }
@@ -50,15 +57,15 @@ impl Owner {
         self: Arc<Self>,
         name: String,
         named: Named,
-        job: ActorRef<JobMsg>,
+        job: Option<ActorRef<JobMsg>>,
     ) -> Result<bool, Fault> {
         let Some(holder) = self.claim(&name).await? else { return Ok(false) };
-        let actor = named.actor.clone();
+        let actors = named.actors.clone();
         self.names.0.lock().insert(name.clone(), named);
         Handle::current().spawn_boxed(async move {
             tokio::select! {
-                () = actor.failed() => {}
-                _ = exit_of(&job) => {}
+                _ = join_all(actors.iter().map(|actor| actor.failed())) => {}
+                Some(_) = OptionFuture::from(job.as_ref().map(exit_of)) => {}
             }
             self.names.0.lock().remove(&name);
             drop(holder);
@@ -68,6 +75,24 @@ impl Owner {
 
     /// Returns the handle of the actor with this name anywhere in the cluster.
     pub(crate) async fn lookup(&self, name: &str) -> Result<Option<Value>, Fault> {
+        self.ask_owner(name, |reply| Request::Lookup { name: name.to_owned(), reply }).await
+    }
+
+    /// Returns the Python actor with this name, or a child of the supervisor with this name.
+    pub(crate) async fn find(
+        &self,
+        name: &str,
+        child: Option<&str>,
+    ) -> Result<Option<Token>, Fault> {
+        let child = child.map(str::to_owned);
+        self.ask_owner(name, |reply| Request::Find { name: name.to_owned(), child, reply }).await
+    }
+
+    async fn ask_owner<T: Wire>(
+        &self,
+        name: &str,
+        request: impl FnOnce(Reply<Result<Option<T>, String>>) -> Request,
+    ) -> Result<Option<T>, Fault> {
         let node = self.node.upgrade().ok_or(TaskError::Stopped)?;
         let holder = match node.lookup(name).await {
             Err(NameError::Unknown(_)) => return Ok(None),
@@ -75,21 +100,38 @@ impl Owner {
         };
         let Ok(owner) = holder.call(GetOwner).await else { return Ok(None) };
         let service = self.service_on(owner).ok_or(TaskError::Stopped)?;
-        let request = |reply| TaskMsg(Request::Lookup { name: name.to_owned(), reply });
-        let handle = service.call(request).await?.map_err(Fault::new)?;
+        let found = service.call(|reply| TaskMsg(request(reply))).await?.map_err(Fault::new)?;
         self.check_code_right(owner, name).map_err(Fault::new)?;
-        Ok(handle)
+        Ok(found)
     }
 
     /// Answers the lookup of the node `from`.
     pub(crate) fn handle_named(&self, name: &str, from: NodeId) -> Result<Option<Value>, String> {
         self.check_code_right(from, name)?;
         let names = self.names.0.lock();
-        let alive = names.get(name).filter(|named| named.actor.failed().now_or_never().is_none());
+        let alive = names.get(name).filter(|named| named.actors.iter().any(is_alive));
         Ok(alive.map(|named| named.handle.clone()))
     }
 
-    fn check_code_right(&self, peer: NodeId, name: &str) -> Result<(), String> {
+    /// Answers the `find` of the node `from`.
+    pub(crate) fn actor_named(
+        &self,
+        name: &str,
+        child: Option<&str>,
+        from: NodeId,
+    ) -> Result<Option<Token>, String> {
+        self.check_code_right(from, name)?;
+        let names = self.names.0.lock();
+        let Some(named) = names.get(name) else { return Ok(None) };
+        if named.children.is_empty() {
+            return Err(format!("{name:?} is an exposed Rust actor: use its own reference"));
+        }
+        let actor = position(name, &named.children, child)?.and_then(|at| named.actors.get(at));
+        let actor = actor.filter(|actor| is_alive(actor)).cloned().map(handle::Handle::Local);
+        actor.map(|actor| self.export(&actor)).transpose().map_err(|why| why.to_string())
+    }
+
+    pub(crate) fn check_code_right(&self, peer: NodeId, name: &str) -> Result<(), String> {
         if self.node.upgrade().is_some_and(|node| node.grants_start(peer, Rights::CODE)) {
             return Ok(());
         }
@@ -112,6 +154,25 @@ impl Owner {
         }
         Ok(None)
     }
+}
+
+/// Returns the position of a child among those of a supervisor. An only child need not be named.
+pub(crate) fn position(
+    name: &str,
+    children: &[String],
+    child: Option<&str>,
+) -> Result<Option<usize>, String> {
+    match (child, children) {
+        (Some(child), _) => Ok(children.iter().position(|id| id == child)),
+        (None, [first, _, ..]) => {
+            Err(format!("{name:?} has several actors: name one, such as \"{name}/{first}\""))
+        }
+        (None, _) => Ok(children.first().map(|_| 0)),
+    }
+}
+
+fn is_alive(actor: &Arc<Source>) -> bool {
+    actor.failed().now_or_never().is_none()
 }
 
 impl Actor for Holder {

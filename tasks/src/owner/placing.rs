@@ -3,9 +3,9 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use mobula_actors::demand::Demand;
+use mobula_actors::demand::{Demand, Mark, Near, Neighbour};
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{Actor, ActorRef, CallError, Exit, SpawnError, Why};
+use mobula_actors::{Actor, ActorRef, CallError, Exit, Kind, SpawnError, Spec, Why};
 use mobula_node::WeakNode;
 use mobula_resources::store::secret;
 use tokio::time::{Instant, sleep_until};
@@ -27,6 +27,8 @@ pub(crate) struct Class {
     pub(crate) job: Option<ActorId>,
     /// `None` for any node.
     pub(crate) node: Option<NodeId>,
+    /// The node to use whenever it has room.
+    pub(crate) preferred: Option<NodeId>,
     pub(crate) demand: Demand,
 }
 
@@ -37,7 +39,7 @@ pub(crate) struct Plan {
     pub(crate) class: Arc<Class>,
     pub(crate) role: Role,
     pub(crate) job: Option<ActorRef<JobMsg>>,
-    /// Retries of a task or a call, or restarts of an actor.
+    /// Retries of a task or a call.
     pub(crate) retries: u32,
     /// How many tasks are above this one.
     pub(crate) depth: u32,
@@ -47,32 +49,63 @@ pub(crate) struct Plan {
 }
 
 #[derive(Clone)]
-pub(super) struct Placer {
+pub(crate) struct Placer {
     pub(super) node: WeakNode,
     pub(super) here: NodeId,
     pub(super) host: Weak<Host>,
 }
 
 /// A lease that is returned when this is dropped.
-pub(super) struct Held {
-    pub(super) lease: Arc<LeaseRef>,
+pub(crate) struct Held {
+    pub(crate) lease: Arc<LeaseRef>,
     _stop: StopOnDrop<LeaseMsg>,
 }
 
 /// Stops an actor when it is dropped.
 pub(crate) struct StopOnDrop<M: Send + 'static>(pub(crate) ActorRef<M>);
 
+struct NearNode(NodeId);
+
+impl Class {
+    /// Gives a spec the demand and the place of this class.
+    pub(crate) fn place<A: Kind, R>(&self, spec: Spec<A, R>) -> Spec<A, R> {
+        let demand = self.demand.clone();
+        match (self.node, self.preferred) {
+            (Some(node), _) => spec.needs(demand).on(node),
+            (None, Some(node)) => spec.needs(demand.marked(Mark::Insistent)).near(&NearNode(node)),
+            (None, None) => spec.needs(demand).anywhere(),
+        }
+    }
+
+    /// Whether its tasks are drawn to the nodes that have their inputs.
+    pub(crate) fn follows_inputs(&self) -> bool {
+        self.node.or(self.preferred).is_none() && self.demand.spread.is_none()
+    }
+}
+
+impl Near for NearNode {
+    fn neighbour(&self) -> Neighbour {
+        Neighbour { actor: None, node: Some(self.0) }
+    }
+}
+
+/// Tells placement that a lease for tasks ends soon, and whether it may be pre-empted.
+pub(crate) fn demand_of_lease(demand: Demand, retries: u32) -> Demand {
+    let demand = demand.marked(Mark::Brief);
+    if retries > 0 { demand.marked(Mark::Interruptible) } else { demand }
+}
+
 impl Placer {
     /// Requests a lease, from the node `probe` if there is one. Returns `None` if there is no room
     /// now, and an error if there never will be.
-    pub(super) async fn lease(
+    pub(crate) async fn lease(
         &self,
         plan: &Plan,
         probe: Option<NodeId>,
     ) -> Result<Option<Held>, String> {
         let within = if probe.is_some() { PROBE_TIME } else { REQUEST_TIME };
         let began = Instant::now();
-        let why = match self.spawn(plan, probe.or(plan.class.node), within).await {
+        let why = match self.spawn(plan, probe, within).await {
             Ok(held) => return Ok(Some(held)),
             Err(why) => why,
         };
@@ -96,7 +129,7 @@ impl Placer {
     async fn spawn(
         &self,
         plan: &Plan,
-        on: Option<NodeId>,
+        probe: Option<NodeId>,
         within: Duration,
     ) -> Result<Held, SpawnError> {
         let refused = |why: &dyn ToString| SpawnError::Refused(why.to_string());
@@ -104,14 +137,12 @@ impl Placer {
         let secret = secret().map_err(|why| refused(&why))?;
         let Class { kind, demand, .. } = &*plan.class;
         let (owner, role, job) = (self.here, plan.role, plan.job.clone());
-        let yields = role == Role::Tasks && !demand.needs_device() && demand.counters.is_empty();
+        let yields =
+            role == Role::Tasks && !demand.needs_device() && demand.resources().count() == 0;
         let terms = Terms { owner, secret, role, job, yields };
         let spec = Lease::spec(LeaseArgs { kind, host: self.host.clone(), terms });
-        let spec = spec.needs(demand.clone()).placement_timeout(within).temporary();
-        let spec = match on {
-            Some(node) => spec.on(node),
-            None => spec.anywhere(),
-        };
+        let spec = plan.class.place(spec).placement_timeout(within).temporary();
+        let spec = probe.into_iter().fold(spec, Spec::on);
         let stop = StopOnDrop(node.spawn(spec).await?);
         let node = locate(&stop.0).await?;
         Ok(Held { lease: Arc::new(LeaseRef { actor: stop.0.clone(), node, secret }), _stop: stop })
@@ -119,16 +150,17 @@ impl Placer {
 }
 
 /// Describes a demand in a few words, for a table or a progress message.
-fn describe(demand: &Demand) -> String {
+pub(crate) fn describe(demand: &Demand) -> String {
     let amounts = [
         (f64::from(demand.cpu_milli) / 1e3, "CPU"),
         (demand.memory_bytes.div_ceil(1 << 20) as f64, "MiB"),
         (f64::from(demand.gpu_milli) / 1e3, "GPU"),
     ];
-    let counters = demand.counters.iter().map(|(name, count)| (*count as f64, name.as_str()));
+    let counters = demand.resources().map(|(name, amount)| (amount, name));
     let amounts = amounts.into_iter().chain(counters).filter(|(amount, _)| *amount > 0.0);
     let mut parts: Vec<_> = amounts.map(|(amount, unit)| format!("{amount} {unit}")).collect();
     parts.extend(demand.required_labels.iter().map(|label| format!("the label {label}")));
+    parts.extend(demand.reservation().map(|_| "room in its reservation".into()));
     if parts.is_empty() { "a node that accepts work".into() } else { parts.join(", ") }
 }
 

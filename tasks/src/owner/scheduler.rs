@@ -143,6 +143,9 @@ impl Scheduler {
         let held = match self.placer.lease(&plan, on).await {
             Ok(Some(held)) => held,
             Ok(None) => return refuse(Answer::Busy),
+            Err(why) if plan.class.demand.reservation().is_some() => {
+                return refuse(Answer::Hopeless(why));
+            }
             Err(why) => return refuse(Answer::Impossible(why)),
         };
         let (id, lease) = (id_of(&held.lease), held.lease.clone());

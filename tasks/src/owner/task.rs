@@ -115,7 +115,7 @@ impl Task {
         let values = self.owner.values(&mut self.inputs).await?;
         self.cost = Cost::of(&values);
         progress.enter(Phase::Room);
-        let holders = if self.plan.class.node.is_none() { holders(&values) } else { Vec::new() };
+        let holders = if self.plan.class.follows_inputs() { holders(&values) } else { Vec::new() };
         let (slot, lease) = self.owner.scheduler.acquire(&self.plan, self.ticket, holders).await?;
         progress.enter(Phase::Running);
         match Box::pin(self.send(slot, lease, values)).await? {
@@ -136,7 +136,7 @@ impl Task {
         values: Vec<Value>,
     ) -> Result<Outcome, TaskError> {
         let values = self.owner.fit(&lease, values).await?;
-        let mut attempt = Attempt::new(&self.owner, &lease, &lease.actor, values);
+        let mut attempt = Attempt::new(&self.owner, &lease, values);
         attempt.slot = Some(slot);
         let outcome = attempt.outcome(&self.plan.name).await;
         match (&outcome, &mut attempt.slot) {

@@ -1,6 +1,8 @@
 //! Serves the requests that drivers and workers have in common.
 
-use std::collections::HashMap;
+mod actors;
+
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,7 +21,6 @@ use crate::owner::Owner;
 use crate::owner::caller::Caller;
 use crate::owner::cell::Source;
 use crate::owner::handle::{Handle, Input, read};
-use crate::owner::names::Named;
 use crate::owner::placing::Plan;
 use crate::protocol::{JobMsg, Referent};
 use crate::value::{Data, Value};
@@ -32,6 +33,8 @@ pub(super) struct Client {
     plans: HashMap<u64, Result<Arc<Plan>, TaskError>>,
     callers: HashMap<u64, Caller>,
     requests: JoinSet<()>,
+    /// The tasks that this process has cancelled, and the actors that it has killed.
+    cancelled: HashSet<u64>,
     /// The requests to other features, and what they keep.
     features: HashMap<u64, AbortHandle>,
     state: DriverState,
@@ -39,9 +42,9 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(outbox: Arc<Outbox>, job: ActorRef<JobMsg>) -> Self {
-        let (plans, callers, requests, features, state) = Default::default();
+        let (plans, callers, requests, cancelled, features, state) = Default::default();
         let (owner, jobs) = (outbox.owner.clone(), Jobs::new(job));
-        Self { owner, outbox, jobs, plans, callers, requests, features, state }
+        Self { owner, outbox, jobs, plans, callers, requests, cancelled, features, state }
     }
 
     pub(super) fn handle(&mut self, frame: Frame) {
@@ -62,19 +65,33 @@ impl Client {
         let id = frame.id;
         match (frame.kind, frame.inputs.as_slice()) {
             (Kind::Plan, _) => self.define(&frame),
-            (Kind::Put | Kind::Spawn, _) => drop(self.create(&frame)),
+            (Kind::Put, _) => drop(self.create(&frame)),
             (Kind::Submit | Kind::Call, _) => {
                 let result = self.create(&frame);
                 self.watch(id, result);
             }
             (Kind::Release, ids) => ids.iter().for_each(|id| self.release(*id)),
-            (Kind::Cancel, _) => self.owner.cancel(&self.get(id)?),
+            (Kind::Cancel, _) => {
+                self.owner.cancel(&self.get(id)?);
+                self.cancelled.insert(id);
+            }
             (Kind::Watch, _) => self.watch(id, self.get(id)?),
             (Kind::Fetch, &[result]) => {
                 self.reply(id, fetch(self.owner.clone(), self.get(result)?));
             }
-            (Kind::Name, &[actor, handle]) => self.name(&frame, actor, handle)?,
-            (Kind::Lookup, _) => drop(self.reply(id, lookup(self.owner.clone(), name_in(&frame)?))),
+            (Kind::Part, &[whole]) => {
+                self.insert(id, self.owner.part(self.get(whole)?, frame.argument as usize));
+            }
+            (Kind::Spawn, _) => self.spawn(&frame)?,
+            (Kind::Attach, _) => self.attach(&frame)?,
+            (Kind::KillDetached, _) => self.kill_detached(&frame)?,
+            (Kind::Crash, &[actor]) => self.crash(id, self.get(actor)?),
+            (Kind::Keys, _) => self.route_keys(&frame),
+            (Kind::Monitor, &[actor]) => self.monitor(&frame, self.get(actor)?),
+            (Kind::Name, [handle, actors @ ..]) => self.name(&frame, *handle, actors)?,
+            (Kind::Lookup, _) => {
+                drop(self.reply(id, actors::lookup(self.owner.clone(), name_in(&frame)?)))
+            }
             (Kind::Status, _) => self.outbox.answer(id, Ok(status(&self.node()?, &self.owner))),
             (Kind::Environment, _) => self.define_environment(&frame)?,
             (Kind::Feature, code) => self.ask_feature(&frame, code)?,
@@ -117,9 +134,16 @@ impl Client {
 
     fn create(&mut self, frame: &Frame) -> Handle {
         let source = self.start(frame).unwrap_or_else(|error| Source::ready(Err(error)));
-        let handle = Handle::Local(source);
-        self.outbox.handles.lock().insert(frame.id, handle.clone());
-        handle
+        self.insert(frame.id, source.clone());
+        Handle::Local(source)
+    }
+
+    fn insert(&self, id: u64, source: Arc<Source>) {
+        self.outbox.handles.lock().insert(id, Handle::Local(source));
+    }
+
+    fn plan(&self, id: u64) -> Result<Arc<Plan>, TaskError> {
+        self.plans.get(&id).ok_or_else(unknown_id)?.clone()
     }
 
     fn start(&mut self, frame: &Frame) -> Result<Arc<Source>, TaskError> {
@@ -127,14 +151,17 @@ impl Client {
         if frame.kind == Kind::Put {
             return Ok(data);
         }
-        let plan = self.plans.get(&frame.argument).ok_or_else(unknown_id)?.clone()?;
+        let plan = self.plan(frame.argument)?;
         match (frame.kind, frame.inputs.as_slice()) {
             (Kind::Call, [id, ids @ ..]) => {
                 let (actor, inputs) = (self.get(*id)?, self.inputs(data, ids)?);
+                // A killed actor takes a moment to end, in which it would still answer.
+                if self.cancelled.contains(id) || actor.is_cancelled() {
+                    return Err(TaskError::killed());
+                }
                 let new = || Caller::new(self.owner.clone(), actor);
                 Ok(self.callers.entry(*id).or_insert_with(new).call(&self.owner, plan, inputs))
             }
-            (Kind::Spawn, ids) => Ok(self.owner.start_actor(plan, self.inputs(data, ids)?)),
             (_, ids) => Ok(self.owner.submit(plan, self.inputs(data, ids)?)),
         }
     }
@@ -161,21 +188,6 @@ impl Client {
         });
     }
 
-    /// Answers with an empty value if the name is taken.
-    fn name(&mut self, frame: &Frame, actor: u64, handle: u64) -> Result<(), TaskError> {
-        let (Handle::Local(actor), Handle::Local(handle)) = (self.get(actor)?, self.get(handle)?)
-        else {
-            return Err(unknown_id());
-        };
-        let (owner, name, job) = (self.owner.clone(), name_in(frame)?, self.jobs.own());
-        self.reply(frame.id, async move {
-            let (handle, _) = read(|stale| handle.resolve(stale)).await?;
-            let registered = owner.register(name.clone(), Named { actor, handle }, job).await;
-            Ok(Loaded::new(if registered.map_err(refused)? { name } else { String::new() }))
-        });
-        Ok(())
-    }
-
     fn reply<F>(&mut self, id: u64, answer: F) -> AbortHandle
     where
         F: Future<Output = Result<Loaded, TaskError>> + Send + 'static,
@@ -188,6 +200,7 @@ impl Client {
         self.outbox.handles.lock().remove(&id);
         self.outbox.loans.lock().remove(&id);
         self.callers.remove(&id);
+        self.cancelled.remove(&id);
         self.plans.remove(&id);
         self.jobs.release(id);
         self.features.remove(&id).iter().for_each(AbortHandle::abort);
@@ -205,14 +218,6 @@ impl Client {
 async fn fetch(owner: Arc<Owner>, result: Handle) -> Result<Loaded, TaskError> {
     let (value, _pinned) = read(|stale| owner.resolve(&result, stale)).await?;
     Ok(Loaded::load(&owner.store, value).await?)
-}
-
-/// Returns an empty value for an unknown name.
-async fn lookup(owner: Arc<Owner>, name: String) -> Result<Loaded, TaskError> {
-    match owner.lookup(&name).await.map_err(refused)? {
-        Some(handle) => Ok(Loaded::load(&owner.store, handle).await?),
-        None => Ok(Loaded::new("")),
-    }
 }
 
 async fn ask(

@@ -11,7 +11,7 @@ use crate::error::TaskError;
 use crate::value::Data;
 
 /// The version of these frames, which a process states in its `Hello`.
-const VERSION: u64 = 3;
+const VERSION: u64 = 4;
 /// Kind, id, argument, number of inputs, number of references, length of the data.
 const HEADER_BYTES: usize = 1 + 8 + 8 + 4 + 4 + 8;
 
@@ -26,7 +26,7 @@ pub(super) enum Kind {
     Put,
     /// Starts a task with the plan in the argument, and reports its end.
     Submit,
-    /// Starts an actor with the plan in the argument.
+    /// Starts a supervisor with actors, as the data describes in JSON.
     Spawn,
     /// Like `Submit`, for a call to the actor that is the first input.
     Call,
@@ -38,7 +38,7 @@ pub(super) enum Kind {
     Watch,
     /// Returns the value of the first input.
     Fetch,
-    /// Publishes the second input under the name in the data, while the first, an actor, lives.
+    /// Publishes the first input under the name in the data, while one of the others, actors, lives.
     Name,
     /// Returns the value with the name in the data.
     Lookup,
@@ -67,6 +67,27 @@ pub(super) enum Kind {
     /// An attempt has begun. The data is the name of its task, and of the following ones until the next
     /// such frame.
     Began,
+    /// The state of the actor. An id other than 0 names an attempt whose result waits until it is stored.
+    State,
+    /// The state of a key after the attempt with the id. With the argument 1, its result waits likewise.
+    KeyState,
+    /// The actor has sent its last state, after `Leave`.
+    Left,
+    /// The actor has ended itself.
+    Exit,
+    /// Refers, under the id, to the detached actor that the data describes as JSON.
+    Attach,
+    /// Kills the detached actor that the data describes.
+    KillDetached,
+    /// Ends the present run of the actor that is the first input, as a crash.
+    Crash,
+    /// Refers, under the id, to all keyed actors. Their calls have the environment of the plan in the
+    /// argument.
+    Keys,
+    /// Reports when the first input, an actor, is monitored. The result under the argument is its `Down`.
+    Monitor,
+    /// Refers, under the id, to the result with the index in the argument, of the task in the first input.
+    Part,
 }
 
 /// What a node sends: kind, id, and the length of the values that follow.
@@ -89,6 +110,10 @@ pub(super) enum Notice {
     Recall,
     #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only drivers are asked"))]
     Ask,
+    /// Precedes the constructor of a later run, with the last state of the actor. That may be empty.
+    Resume,
+    /// Asks an actor to return the calls that have not started, and to send its state after the others.
+    Leave,
 }
 
 #[derive(Debug)]
@@ -109,7 +134,7 @@ pub(super) struct Reader {
 }
 
 impl Kind {
-    const ALL: [Self; 23] = [
+    const ALL: [Self; 33] = [
         Self::Hello,
         Self::Plan,
         Self::Put,
@@ -133,6 +158,16 @@ impl Kind {
         Self::Feature,
         Self::Ask,
         Self::Began,
+        Self::State,
+        Self::KeyState,
+        Self::Left,
+        Self::Exit,
+        Self::Attach,
+        Self::KillDetached,
+        Self::Crash,
+        Self::Keys,
+        Self::Monitor,
+        Self::Part,
     ];
 }
 

@@ -1,28 +1,31 @@
 //! The options of Python tasks and actors.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mobula_actors::demand::Demand;
+use mobula_actors::demand::Mark;
 use mobula_environments::Python;
 use mobula_net::Rights;
 use serde::Deserialize;
 
 use super::job::Jobs;
+use super::needs::{Needs, node_with};
 use crate::error::TaskError;
 use crate::host::Role;
 use crate::owner::Owner;
-use crate::owner::placing::{Class, Plan};
+use crate::owner::placing::{Class, Plan, demand_of_lease};
 
 #[derive(Deserialize)]
 struct Options {
     name: String,
     role: Role,
-    cpus: f32,
-    gpus: f32,
-    memory: u64,
-    labels: Vec<String>,
-    resources: BTreeMap<String, u64>,
+    #[serde(flatten)]
+    needs: Needs,
+    #[serde(default)]
+    prefer_node: Option<String>,
+    #[serde(default)]
+    spread: bool,
+    #[serde(default)]
+    lenient: bool,
     retries: u32,
     depth: u32,
     concurrency: usize,
@@ -33,25 +36,27 @@ struct Options {
 pub(super) fn plan(owner: &Owner, jobs: &Jobs, json: &[u8]) -> Result<Plan, TaskError> {
     let options: Options = serde_json::from_slice(json)
         .map_err(|why| TaskError::Encoding(format!("invalid options: {why}")))?;
-    let Options {
-        name,
-        role,
-        cpus,
-        gpus,
-        memory,
-        labels,
-        resources,
-        retries,
-        depth,
-        concurrency,
-        environment,
-    } = options;
+    let Options { name, role, needs, retries, depth, concurrency, environment, .. } = options;
     let (job, has_environment) = jobs.get(environment)?;
-    let demand = Demand { required_labels: labels, counters: resources, ..Demand::gpu_share(gpus) };
-    let demand = demand.cores(cpus).memory(memory);
-    let demand = if has_environment { demand.label(Python::LABEL) } else { demand };
+    let here = owner.node.upgrade().ok_or(TaskError::Stopped)?;
+    let mut demand = needs.demand();
+    if has_environment {
+        demand = demand.label(Python::LABEL);
+    }
+    if options.spread {
+        demand = demand.spread(&blake3::hash(name.as_bytes()).to_hex()[..16]);
+    }
+    if options.lenient {
+        demand = demand.marked(Mark::Lenient);
+    }
     demand.check().map_err(|why| TaskError::rejected(&name, why))?;
-    let class = Arc::new(Class { kind: Rights::CODE, job: Some(job.id()), node: None, demand });
+    let class = Arc::new(Class {
+        kind: Rights::CODE,
+        job: Some(job.id()),
+        node: needs.node(&here).map_err(|why| TaskError::rejected(&name, why))?,
+        preferred: options.prefer_node.and_then(|id| node_with(&here, &id)),
+        demand: if role == Role::Tasks { demand_of_lease(demand, retries) } else { demand },
+    });
     let stats = owner.stats.of(&name);
     Ok(Plan { name, class, role, job: Some(job), retries, depth, concurrency, stats })
 }

@@ -28,7 +28,7 @@ use crate::protocol::JobMsg;
 const PROGRAM: &str = "from mobula._tasks.worker import main; main()";
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) struct Pool {
+pub(crate) struct Pool {
     owner: Arc<SetOnce<Arc<Owner>>>,
     idle: Mutex<Vec<Idle>>,
     /// The environment of each job, for as long as it has workers.
@@ -45,7 +45,7 @@ struct Idle {
 type Key = (ActorId, u32);
 
 impl Pool {
-    pub(super) fn new(owner: Arc<SetOnce<Arc<Owner>>>) -> Self {
+    pub(crate) fn new(owner: Arc<SetOnce<Arc<Owner>>>) -> Self {
         Self { owner, idle: Mutex::default(), installed: Mutex::default() }
     }
 
@@ -131,7 +131,7 @@ async fn sweep(pool: Weak<Pool>, since: Instant) {
 
 /// `None` for a worker with a GPU, whose memory is freed only when its process ends.
 fn key(grant: &Grant) -> Option<Key> {
-    let job = grant.terms.job.as_ref().map(ActorRef::id).filter(|_| grant.device.is_none())?;
+    let job = grant.terms.job.as_ref().map(ActorRef::id).filter(|_| grant.devices.is_empty())?;
     Some((job, grant.cpu_milli.max(1).div_ceil(1_000)))
 }
 

@@ -1,9 +1,11 @@
 //! The requests of a Python process that concern no task: its status, and those to other features.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mobula_actors::{ActorRef, Fault};
+use mobula_decisions::placement::{Capacity, Dimension};
 use mobula_environments::{DriverRequest, DriverState, PythonCode};
 use mobula_net::Rights;
 use mobula_node::{Member, Node, Standing};
@@ -11,6 +13,7 @@ use serde_json::json;
 
 use super::job::environment_of;
 use super::outbox::Loaded;
+use super::reservations;
 use crate::owner::Owner;
 use crate::owner::handle::{Handle, read};
 use crate::protocol::JobMsg;
@@ -28,6 +31,10 @@ impl Feature {
     pub(super) async fn serve(self, node: Node, owner: Arc<Owner>) -> Result<String, Fault> {
         let end = self.data.iter().position(|byte| *byte == 0).unwrap_or_default();
         let (name, json) = (String::from_utf8_lossy(&self.data[..end]), self.data.slice(end..));
+        let json = json.slice(json.len().min(1)..);
+        if name == reservations::FEATURE {
+            return Ok(reservations::answer(node, self.job, &json).await?.to_string());
+        }
         let handler = owner.handlers.get(&*name).ok_or_else(|| {
             Fault::new(format!(
                 "this node knows no {name}: start it with `mobula node` of a full build"
@@ -42,7 +49,6 @@ impl Feature {
             };
             code.push(PythonCode { pickle, environment: environment.clone(), threads: None });
         }
-        let json = json.slice(json.len().min(1)..);
         handler(DriverRequest { node, json, code, state: self.state }).await
     }
 }
@@ -52,11 +58,18 @@ pub(crate) fn runs_python(member: &Member) -> bool {
 }
 
 pub(super) fn status(node: &Node, owner: &Owner) -> Loaded {
+    let offers: BTreeMap<_, _> = node.capacities().into_iter().map(|it| (it.node, it)).collect();
+    let gpus = |capacity: &Capacity| capacity.of(&Dimension::Gpu) as f64 / 1e3;
+    let nothing = Capacity::default();
     let describe = |mut member: Member| {
-        member.labels.retain(|label| !label.starts_with("mobula."));
+        let offer = offers.get(&member.node);
+        let (total, free) = offer.map_or((&nothing, &nothing), |it| (&it.total, &it.free));
+        member.labels.retain(|label| !label.trim_start_matches("keyed:").starts_with("mobula."));
         json!({
             "id": member.node.to_string(),
             "address": member.address,
+            // An address has the form /ip4/HOST/tcp/PORT.
+            "host": member.address.split('/').nth(2).unwrap_or("127.0.0.1"),
             "labels": member.labels,
             "kinds": member.kinds,
             "draining": member.draining,
@@ -64,10 +77,13 @@ pub(super) fn status(node: &Node, owner: &Owner) -> Loaded {
             "free_cpus": member.cpu_milli.1 as f64 / 1e3,
             "memory": member.memory_bytes.0,
             "free_memory": member.memory_bytes.1,
+            "gpus": gpus(total),
+            "free_gpus": gpus(free),
+            "resources": BTreeMap::from_iter(total.resources()),
+            "free_resources": BTreeMap::from_iter(free.resources()),
         })
     };
     let nodes: Vec<_> = node.members().into_iter().filter(runs_python).map(describe).collect();
-    let status =
-        json!({"nodes": nodes, "tasks": owner.stats.status(), "store": owner.store.usage()});
+    let status = json!({"node": node.id().map(|id| id.to_string()), "nodes": nodes, "tasks": owner.stats.status(), "store": owner.store.usage()});
     Loaded::new(status.to_string())
 }

@@ -15,7 +15,7 @@ use mobula_resources::process::{ChildProcess, ProcessGroup};
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
 use super::client::Client;
@@ -28,8 +28,8 @@ use crate::failures::{Failure, Failures};
 use crate::host::Grant;
 use crate::limits::EXIT_GRACE;
 use crate::owner::Owner;
-use crate::protocol::{AttemptId, JobMsg, exit_of};
-use crate::value::Value;
+use crate::protocol::{AttemptId, Change, JobMsg, exit_of};
+use crate::value::{Data, Value};
 
 /// How long the end of a process and the end of its socket wait for each other.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,6 +43,8 @@ pub(super) struct Worker {
     /// The name of the task that it has begun last.
     pub(super) task: Option<Arc<str>>,
     pub(super) events: mpsc::UnboundedReceiver<Event>,
+    /// Its sender is dropped when the process has exited.
+    runs: watch::Receiver<()>,
 }
 
 pub(super) enum Event {
@@ -51,6 +53,10 @@ pub(super) enum Event {
     Finished(AttemptId, Result<Value, TaskError>, Duration),
     Returned(AttemptId),
     Waiting(AttemptId),
+    /// The state of the actor, and the attempt that waits until it is stored.
+    State(Option<AttemptId>, Result<Value, TaskError>),
+    KeyState(AttemptId, Result<Change, TaskError>),
+    Left,
     /// The process has ended; the text continues a sentence about it.
     Ended(String),
     /// The same for a process that is told to exit.
@@ -83,7 +89,8 @@ impl Worker {
         // Even without a core of its own, its libraries must not start a thread for each core.
         let share = Share { cpu_milli: grant.cpu_milli.max(1), memory_bytes: grant.memory_bytes };
         let child =
-            ChildProcess::start(extension::engine(node), command, share, grant.device).await?;
+            ChildProcess::start(extension::engine(node), command, share, grant.devices.clone())
+                .await?;
         let (pid, group, mut all) = (child.id(), child.group(), owner.workers.subscribe());
         let (reader, outbox) = (Reader::new(read, owner.store.clone()), Outbox::new(owner));
         let (client, terminal) =
@@ -99,6 +106,7 @@ impl Worker {
         };
         let writer = Background::spawn(outbox.clone().write_to(write));
         let output = Background::spawn(terminal.clone().forward(output, pid));
+        let (is_running, runs) = watch::channel(());
         Handle::current().spawn_boxed(async move {
             let unwanted = async {
                 tokio::select! {
@@ -108,9 +116,14 @@ impl Worker {
                 }
             };
             connection.run(child, [writer, output], unwanted).await;
-            drop(needs);
+            drop((needs, is_running));
         });
-        Ok(Self { pid, group, outbox, terminal, task: None, events })
+        Ok(Self { pid, group, outbox, terminal, task: None, events, runs })
+    }
+
+    pub(super) fn exited(&self) -> impl Future<Output = ()> + use<> {
+        let mut runs = self.runs.clone();
+        async move { runs.changed().await.unwrap_or(()) }
     }
 }
 
@@ -192,6 +205,16 @@ impl Connection {
             }
             Kind::Returned => self.report(Event::Returned(id)),
             Kind::Waiting => self.report(Event::Waiting(id)),
+            Kind::State => {
+                self.report(Event::State((id != 0).then_some(id), frame.data.map(Value::from)))
+            }
+            Kind::KeyState => {
+                let change =
+                    |data: Data| Change { state: data.into(), is_stored: frame.argument == 1 };
+                self.report(Event::KeyState(id, frame.data.map(change)));
+            }
+            Kind::Left => self.report(Event::Left),
+            Kind::Exit => self.report(Event::Dismissed("has called `exit_actor`")),
             Kind::Output => {
                 let text = frame.inline().cloned().unwrap_or_default();
                 // Waiting keeps output ahead of the result.

@@ -51,6 +51,8 @@ pub(crate) enum Answer {
     Busy,
     /// No known node could ever grant the lease.
     Impossible(String),
+    /// No further node could change that either.
+    Hopeless(String),
 }
 
 #[derive(Debug, PartialEq, Eq)]

@@ -132,6 +132,10 @@ impl Pool {
             _ if on.is_some() => {}
             Answer::Busy => self.streak = 0,
             Answer::Impossible(why) => self.refuse(now, &why, out),
+            Answer::Hopeless(why) => {
+                self.last_ended = None;
+                self.refuse(now, &why, out);
+            }
         }
     }
 

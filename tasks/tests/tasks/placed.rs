@@ -1,5 +1,7 @@
 //! Tasks that placement puts on nodes.
 
+use std::sync::atomic::Ordering::SeqCst;
+
 use mobula_actors::demand::Demand;
 use mobula_tasks::{Bytes, TaskError, TasksNode};
 
@@ -16,6 +18,20 @@ async fn many_tasks_run_on_other_nodes_and_leave_no_lease() {
     let status = status(&nodes[0], ADD.name()).unwrap();
     assert_eq!((status.done, status.running, status.waiting_for_room), (1_000, 0, 0));
     eventually(async || nodes.iter().all(is_idle)).await;
+}
+
+#[tokio::test]
+async fn a_preempted_task_runs_again_more_often_than_it_has_retries() {
+    let [owner, _host] = cluster([0, 1]).await;
+    let urgent = async {
+        for begun in [1, 2] {
+            eventually(async || BEGUN.load(SeqCst) == begun).await;
+            let sum = owner.run(ADD, (1, 2)).needs(Demand::cpu(1.0).priority(1)).anywhere();
+            assert_eq!(sum.within(PATIENCE).await, Ok(3));
+        }
+    };
+    let batch = owner.run(HANG_TWICE, ()).retries(1).anywhere();
+    assert_eq!(tokio::join!(batch.within(PATIENCE), urgent).0, Ok(()));
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! The tasks and clusters that the tests share.
 
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
 use mobula_actors::Fault;
 use mobula_actors::id::NodeId;
 use mobula_decisions::placement::Capacity;
@@ -34,6 +36,16 @@ async fn fibonacci(n: u64) -> Result<u64, Fault> {
 task!(pub(crate) FOREVER = forever() -> (), "test.forever/1");
 async fn forever() {
     std::future::pending().await
+}
+
+/// How often `HANG_TWICE` has begun.
+pub(crate) static BEGUN: AtomicU64 = AtomicU64::new(0);
+
+task!(pub(crate) HANG_TWICE = hang_twice() -> (), "test.hang-twice/1");
+async fn hang_twice() {
+    if BEGUN.fetch_add(1, SeqCst) < 2 {
+        forever().await;
+    }
 }
 
 task!(pub(crate) HANG_ON = hang_on(NodeId) -> NodeId, "test.hang-on/1");
@@ -95,7 +107,7 @@ pub(crate) async fn cluster_with<const N: usize>(
             configure(node)
                 .capacity(Capacity { cpu_milli, actors: 100, ..Capacity::default() })
                 .store(StoreConfig::default().private())
-                .tasks(tasks.host(SIGN).host(ZERO).host(MEASURE).host(PASS_GATE))
+                .tasks(tasks.host(SIGN).host(ZERO).host(MEASURE).host(PASS_GATE).host(HANG_TWICE))
         })
         .await;
     nodes.try_into().unwrap()

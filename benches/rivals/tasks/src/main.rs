@@ -40,6 +40,7 @@ enum Bench {
     TaskNoop,
     TaskPlaced,
     PythonTaskNoop,
+    PythonActorCalls,
     #[value(name = "python_task_128MiB")]
     PythonTask128MiB,
     PythonFirstResult,
@@ -73,7 +74,10 @@ fn main() -> Outcome<()> {
             Ok(vec![runtime.block_on(runtime.spawn(in_rust(who, bench)))??])
         }
         (Bench::TaskNoop | Bench::TaskPlaced, _) | (_, Who::Tokio) => Ok(Vec::new()),
-        (Bench::PythonTaskNoop | Bench::PythonFirstResult, Who::Numpy) => Ok(Vec::new()),
+        (
+            Bench::PythonTaskNoop | Bench::PythonActorCalls | Bench::PythonFirstResult,
+            Who::Numpy,
+        ) => Ok(Vec::new()),
         _ => in_python(interpreter.clone(), who, bench),
     })
 }

@@ -1,0 +1,121 @@
+"""A scheduler for Dask. Intermediate results are objects of the cluster, which tasks pass to each other.
+
+import dask, mobula.dask
+
+dask.compute(frame.groupby("city").size(), scheduler=mobula.dask.get)
+dask.config.set(scheduler=mobula.dask.get)
+
+Importing this module makes "tasks" the method of Dask's shuffles, unless the program has chosen one.
+"""
+
+from __future__ import annotations
+
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Any
+
+import dask
+from dask.local import get_async
+from dask.task_spec import Alias
+from dask.utils import key_split
+
+from ._tasks import objects
+from ._tasks.driver import current
+from ._tasks.errors import MobulaError
+from ._tasks.executor import NamedTasks
+from ._tasks.frames import Notice
+from ._tasks.objects import ObjectRef
+from ._tasks.options import TaskOptions
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+__all__ = ["get"]
+
+_SHUFFLE_METHOD = "dataframe.shuffle.method"
+
+
+def get(graph: Any, keys: Any, num_workers: int | None = None, **options: Unpack[TaskOptions]) -> Any:
+    """Computes the keys of a graph. Each of its tasks runs with the options of `mobula.task`.
+
+    At most `num_workers` tasks are in the cluster at a time, by default twice as many as its cores can run.
+    Raises the exception of the first task that fails, and cancels the others.
+    """
+    if num_workers is not None and (not isinstance(num_workers, int) or num_workers < 1):
+        raise ValueError(f"`num_workers` must be a whole number of at least 1, not {num_workers!r}")
+    computation, session = _Computation(options), current()
+    limit = num_workers or dask.config.get("num_workers", None) or computation.tasks.limit(session)
+    # A task that computes a graph gives its cores to the tasks of that graph.
+    session.blocked()
+    try:
+        # Dask's own loop chooses the order, and drops each reference after its last use.
+        results = get_async(
+            computation.submit,
+            limit,
+            graph,
+            keys,
+            chunksize=1,
+            raise_exception=lambda ref, _: objects.get(ref),
+            rerun_exceptions_locally=False,
+        )
+    finally:
+        for ref in list(computation.unread):
+            ref.cancel()
+    return _values(keys, results)
+
+
+class _Computation:
+    """Runs what Dask's loop submits, and gives it references in place of results."""
+
+    def __init__(self, options: TaskOptions) -> None:
+        self.tasks = NamedTasks(_dask_task, options)
+        #: The tasks that are running or have failed.
+        self.unread: set[ObjectRef[Any]] = set()
+        #: The data in the graph, which is stored once for all the tasks that use it.
+        self.stored: dict[Any, ObjectRef[Any]] = {}
+
+    def submit(self, _function: Any, batch: list[Any]) -> Future[Any]:
+        [(key, (task, inputs), *_)] = batch
+        refs = [self._ref(name, value) for name, value in inputs.items()]
+        future: Future[Any] = Future()
+        if isinstance(task, Alias):
+            future.set_result([(key, (refs[0], None), False)])
+            return future
+        ref = self.tasks.named(key_split(key)).remote(task, list(inputs), *refs)
+        self.unread.add(ref)
+
+        def report() -> None:
+            assert ref._handle.outcome is not None
+            has_failed = ref._handle.outcome[0] in (Notice.ERROR, Notice.RAISED)
+            if not has_failed:
+                self.unread.discard(ref)
+            future.set_result([(key, (ref, None), has_failed)])
+
+        ref._handle.when_settled(report)
+        return future
+
+    def _ref(self, key: Any, value: Any) -> ObjectRef[Any]:
+        if isinstance(value, ObjectRef):
+            return value
+        if key not in self.stored:
+            self.stored[key] = objects.put(value)
+        return self.stored[key]
+
+
+def _dask_task(task: Any, keys: list[Any], /, *values: Any) -> Any:
+    result = task(dict(zip(keys, values)))
+    # Each host would see only its own files, and an attempt that is repeated would add its rows twice.
+    if type(result).__module__.partition(".")[0] == "partd":
+        remedy = f'use the method "tasks", or import `mobula.dask` first and leave `{_SHUFFLE_METHOD}` unset'
+        raise MobulaError(f'a shuffle with the method "disk" cannot run on a cluster: {remedy}')
+    return result
+
+
+def _values(keys: Any, results: Any) -> Any:
+    """Replaces the references in results that are nested as their keys are."""
+    if isinstance(keys, list):
+        return tuple(_values(*pair) for pair in zip(keys, results))
+    return objects.get(results, copy=True) if isinstance(results, ObjectRef) else results
+
+
+if dask.config.get(_SHUFFLE_METHOD, None) is None:
+    dask.config.set({_SHUFFLE_METHOD: "tasks"})

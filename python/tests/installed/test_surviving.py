@@ -1,0 +1,250 @@
+"""Python actors outlive their processes, their nodes and their drivers."""
+
+import itertools
+import os
+import random
+import subprocess
+import sys
+import threading
+from signal import SIGKILL, SIGTERM
+
+import mobula
+from mobula._tasks.driver import find_binary
+from nodes import Nodes
+from support import eventually, get
+
+SOAK_KILLS = int(os.environ.get("MOBULA_SOAK_KILLS", "6"))
+SOAK_KEYS = int(os.environ.get("MOBULA_SOAK_KEYS", "300"))
+VERBS = "start,end,message,watch,locate,name,find,members,objects"
+
+
+def log_class():
+    """Returns a class that is pickled by value, because the nodes cannot import this module."""
+
+    @mobula.actor(restarts=1000)
+    class Log:
+        def __init__(self, ballast=0):
+            self.items, self.ballast = [], os.urandom(ballast)
+
+        @mobula.stored
+        def add(self, item):
+            self.items.append(item)
+            return len(self.items)
+
+        def note(self, item):
+            self.items.append(item)
+
+        def read(self):
+            return self.items
+
+        def place(self):
+            """The process and its node."""
+            return os.getpid(), os.getppid()
+
+        def run(self, function):
+            return function(self)
+
+    return Log
+
+
+class Surviving(Nodes):
+    def setUp(self):
+        super().setUp()
+        self.names = (f"node-{number}" for number in itertools.count())
+
+    def grow_to(self, count):
+        while len(self.nodes) < count:
+            self.start(next(self.names))
+        if mobula.is_initialized():
+            eventually(lambda: len(mobula.status()["nodes"]) == count)
+
+    def observe(self, *command):
+        if not (self.folder / "observer.key").exists():
+            self.admit("observer")
+        flags = ["--key=observer.key", "--certificate=observer.cert", f"--address={self.addresses[0]}"]
+        return subprocess.check_output([find_binary(), *command, *flags], cwd=self.folder, text=True)
+
+    def test_no_answered_call_is_lost_through_kills_and_drains(self):
+        # PA-1, PA-2
+        self.grow_to(3)
+        self.join()
+        log, refs, is_over = log_class().remote(), [], threading.Event()
+
+        def write():
+            while not is_over.is_set():
+                refs.extend([log.add.remote(len(refs) + number) for number in range(8)])
+                mobula.wait(refs[-4:-3])
+
+        writer = threading.Thread(target=write)
+        writer.start()
+        faults = random.Random(39).sample(["process", "node", "drain"] * SOAK_KILLS, SOAK_KILLS)
+        try:
+            for fault in ["process", "node", "drain", *faults[3:]]:
+                process, node = get(log.place.options(retries=9).remote())
+                sent = len(refs)
+                eventually(lambda sent=sent: len(refs) > sent + 8)
+                if fault == "process":
+                    down = mobula.monitor(log)
+                    os.kill(process, SIGKILL)
+                    get(down)
+                else:
+                    self.end(node, SIGKILL if fault == "node" else SIGTERM)
+                    self.grow_to(3)
+        finally:
+            is_over.set()
+            writer.join()
+        answers = {}
+        for number, ref in enumerate(refs):
+            try:
+                answers[number] = get(ref)
+            except mobula.ActorDiedError:
+                pass
+        items = get(log.read.remote())
+        self.assertEqual(items, sorted(set(items)))
+        self.assertEqual([items[count - 1] for count in answers.values()], list(answers))
+        self.assertGreater(len(answers), 8 * SOAK_KILLS)
+
+    def test_a_drain_moves_an_actor_with_its_large_state_and_fails_no_call(self):
+        # PA-3
+        self.grow_to(2)
+        self.join()
+        log = log_class().options(restarts=0).remote(2 << 20)
+        (_, node), ballast = get([log.place.remote(), log.run.remote(lambda self: self.ballast)])
+        refs = [log.note.remote(number) for number in range(300)]
+        refs.append(log.run.remote(lambda _: os.kill(node, SIGTERM)))
+        while self.nodes[node].poll() is None:
+            refs.append(log.note.remote(len(refs) - 1))
+            mobula.wait(refs[-20:-19])
+        get(refs)
+        self.assertNotEqual(get(log.place.remote())[1], node)
+        self.assertEqual(get(log.read.remote()), list(range(len(refs) - 1)))
+        self.assertEqual(get(log.run.remote(lambda self: self.ballast)), ballast)
+
+    def test_a_group_starts_again_as_a_whole_when_one_of_its_nodes_is_drained_or_dies(self):
+        self.grow_to(3)
+        self.join()
+        logs = log_class().options(restarts=0, cpus=1).group(2, layout="strict_spread").remote()
+        for count, signal in enumerate([SIGTERM, SIGKILL], 1):
+            self.assertEqual(get(logs.add.remote(signal)), [count, count])
+            before = get(logs.place.remote())
+            down = mobula.monitor(logs[1])
+            self.end(before[0][1], signal)
+            get(down)
+            after = get(logs.place.options(retries=3).remote())
+            self.assertEqual([new[1] == old[1] for new, old in zip(after, before)], [False, True])
+            self.assertNotEqual(after[1], before[1])
+            self.grow_to(3)
+        self.assertEqual(get(logs.read.remote()), [[SIGTERM, SIGKILL]] * 2)
+
+    def test_a_detached_actor_outlives_its_driver_and_each_node_in_turn(self):
+        self.grow_to(3)
+        self.admit("creator")
+        (self.folder / "prices.py").write_text("VAT = 19")
+        source = f"""if True:
+            import os, mobula, prices
+            mobula.init({self.addresses[0]!r}, key="creator.key", certificate="creator.cert",
+                        env=mobula.Env(variables={{"MODE": "fast"}}))
+
+            @mobula.actor(name="till", detached=True)
+            class Till:
+                def __init__(self, ballast):
+                    self.count, self.ballast = 0, ballast
+
+                @mobula.stored
+                def add(self):
+                    self.count += 1
+                    vat = mobula.get(mobula.task(lambda: prices.VAT).remote())
+                    return self.count, vat, os.environ["MODE"], len(self.ballast)
+
+            mobula.get(Till.remote(mobula.put(bytes(2 << 20))).add.remote())
+            os.kill(os.getpid(), 9)
+        """
+        done = subprocess.run([sys.executable, "-c", source], cwd=self.folder, capture_output=True, text=True)
+        self.assertEqual(done.returncode, -SIGKILL, done.stderr)
+        (self.folder / "prices.py").unlink()
+        self.join()
+        till = mobula.lookup("till")
+        self.assertEqual(get(till.add.remote()), (2, 19, "fast", 2 << 20))
+        self.assertIn("till", self.observe("tree"))
+        for count, node in enumerate(list(self.nodes), 3):
+            self.end(node, SIGKILL)
+            self.assertEqual(get(till.add.options(retries=1).remote()), (count, 19, "fast", 2 << 20))
+            self.grow_to(3)
+            eventually(lambda: "3 replicas" in self.observe("tree"))
+        mobula.kill(till)
+        self.assertRaises(LookupError, mobula.lookup, "till")
+        self.assertRaises(mobula.ActorDiedError, get, till.add.remote())
+
+    def test_the_name_of_a_detached_supervisor_is_taken_only_while_it_runs(self):
+        self.grow_to(1)
+        self.join()
+        log = log_class()
+        with self.assertRaisesRegex(ValueError, "negative"):
+            mobula.supervise({"a": log.spec(), "b": log.spec(-1)}, name="shop", detached=True)
+        with self.assertRaisesRegex(mobula.UnschedulableError, "`ObjectRef`"):
+            log.options(name="shop", detached=True).remote([mobula.put(1)])
+        first = mobula.supervise({"a": log.spec(), "b": log.spec()}, name="shop", detached=True)
+        for options in ({}, {"detached": True}):
+            self.assertRaisesRegex(ValueError, "is taken", log.options(name="shop", **options).remote)
+        mobula.kill(mobula.lookup("shop/a"))
+        self.assertEqual(get(mobula.lookup("shop/b").add.remote("tea")), 1)
+        mobula.kill(mobula.lookup("shop"))
+        second = mobula.supervise({"a": log.spec(), "b": log.spec()}, name="shop", detached=True)
+        self.assertRaises(mobula.ActorDiedError, get, first["b"].add.remote("old"))
+        mobula.kill(first)
+        self.assertEqual(get(second["b"].add.remote("new")), 1)
+
+    def test_keys_are_exact_after_the_death_of_a_node(self):
+        self.grow_to(3)
+        self.join()
+
+        @mobula.actor
+        class Cart:
+            def __init__(self, key):
+                self.items = [key]
+
+            @mobula.stored
+            def add(self, item):
+                self.items.append(item)
+                return self.items, os.getppid()
+
+        keys = [str(number) for number in range(SOAK_KEYS)]
+        eventually(lambda: len({get(Cart.keyed(f"probe {n}").add.remote(0))[1] for n in range(30)}) == 3)
+        nodes = {node for _, node in get([Cart.keyed(key).add.remote("tea") for key in keys])}
+        self.assertEqual(nodes, set(self.nodes))
+        self.end(nodes.pop(), SIGKILL)
+        eventually(lambda: len(mobula.status()["nodes"]) == 2)
+        carts = [items for items, _ in get([Cart.keyed(key).add.remote("milk") for key in keys])]
+        self.assertEqual(carts, [[key, "tea", "milk"] for key in keys])
+
+    def test_the_classes_in_the_state_of_a_key_are_those_of_its_caller(self):
+        self.grow_to(1)
+        self.admit("script")
+        source = f"""
+            import dataclasses, enum, mobula
+            mobula.init({self.addresses[0]!r}, key="script.key", certificate="script.cert")
+            Size = enum.Enum("Size", "SMALL LARGE")
+
+            @dataclasses.dataclass(frozen=True)
+            class Item:
+                size: Size
+
+            @mobula.actor
+            class Cart:
+                items = frozenset()
+
+                def add(self, item):
+                    self.items |= {{item}}
+                    return len(self.items)
+
+            print(mobula.get(Cart.keyed("anna").add.remote(Item(Size.LARGE))))
+        """
+        self.assertEqual([self.run_program(source).stdout for _ in range(2)], ["1\n", "1\n"])
+
+    def test_keyed_and_detached_actors_need_the_right_to_send_code(self):
+        # I-3
+        self.grow_to(1)
+        self.join("listed", f"--may={VERBS}")
+        log = log_class()
+        self.assertRaisesRegex(mobula.UnschedulableError, "--kinds code", get, log.keyed("a").read.remote())
+        self.assertRaisesRegex(mobula.MobulaError, "--kinds code", log.options(detached=True).remote)

@@ -1,0 +1,118 @@
+//! Finds a detached actor from any node, without the node that created it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mobula_actors::{CallError, Why};
+use mobula_node::{ClusterTree, ClusterTreeError, Node, Standing, TreeLine};
+use mobula_resources::store::Secret;
+use serde::{Deserialize, Serialize};
+
+use super::kind::keeps_actors;
+use crate::error::TaskError;
+use crate::limits::EXIT_GRACE;
+use crate::owner::Owner;
+use crate::owner::cell::{Publisher, Source};
+use crate::protocol::{Referent, Supervised};
+
+/// How long a detached supervisor may take to stop its children.
+pub(super) const STOP_TIMEOUT: Duration = EXIT_GRACE.saturating_mul(2);
+
+/// The pause before a tree is asked again that is out of reach, or still being taken over.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// All that the handle of a detached actor has.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Address {
+    /// The name that the user gave to the actor or to its supervisor.
+    pub(super) name: String,
+    pub(super) child: String,
+    pub(super) secret: Secret,
+}
+
+impl Address {
+    /// Returns a source that follows the actor until it has ended. Dropping it does not end the actor.
+    pub(crate) fn attach(self, owner: Arc<Owner>) -> Arc<Source> {
+        Source::spawn(|location| async move {
+            let error = self.follow(&owner, &location).await;
+            location.publish(Err(error));
+        })
+    }
+
+    /// Ends the actor for good, and its supervisor if that has no other child.
+    pub(crate) async fn kill(&self, node: &Node) -> Result<(), TaskError> {
+        // The name may belong to a later actor by now.
+        if self.has_ended(node).await {
+            return Ok(());
+        }
+        let tree = tree_named(node, &self.name);
+        let killed = async {
+            let is_sibling = |line: &TreeLine| line.name != self.child && line.state != "stopped";
+            if tree.status().await?.lines.iter().skip(1).any(is_sibling) {
+                tree.remove(&self.child).await
+            } else {
+                tree.stop(STOP_TIMEOUT).await
+            }
+        };
+        match killed.await {
+            Ok(()) | Err(ClusterTreeError::NotFound(_)) => Ok(()),
+            Err(why) => Err(TaskError::Encoding(format!("cannot kill {}: {why}", self.name))),
+        }
+    }
+
+    /// Whether the actor is known to have ended. An actor that does not answer has not.
+    pub(super) async fn has_ended(&self, node: &Node) -> bool {
+        match self.find(node).await {
+            Ok(Some(actor)) => actor.is_replaced().await,
+            Ok(None) => true,
+            Err(_) => false,
+        }
+    }
+
+    async fn follow(&self, owner: &Owner, location: &Publisher) -> TaskError {
+        loop {
+            let Some(node) = owner.node.upgrade() else { return TaskError::Stopped };
+            match self.find(&node).await {
+                Ok(Some(actor)) => location.publish(Ok(Referent::Supervised(Arc::new(actor)))),
+                Ok(None) => return TaskError::ActorDied(format!("{} has ended", self.name)),
+                Err(ClusterTreeError::Call(error)) if !is_denied(&error) => {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+                Err(why) => return TaskError::rejected(&self.name, why),
+            }
+            drop(node);
+            location.lost().await;
+        }
+    }
+
+    async fn find(&self, node: &Node) -> Result<Option<Supervised>, ClusterTreeError> {
+        let is_cut_off = || {
+            let is_silent =
+                |standing| matches!(standing, Standing::Suspect | Standing::Unreachable);
+            node.members().iter().any(|member| keeps_actors(member) && is_silent(member.standing))
+        };
+        match tree_named(node, &self.name).child(&self.child).await {
+            Ok(actor) => Ok(actor.map(|actor| Supervised { actor, secret: self.secret })),
+            // The nodes that know the tree may be those that do not answer.
+            Err(ClusterTreeError::NotFound(_)) if is_cut_off() => {
+                Err(CallError::Rejected(Why::Unreachable).into())
+            }
+            Err(ClusterTreeError::NotFound(_)) => Ok(None),
+            Err(why) => Err(why),
+        }
+    }
+}
+
+/// The prefix keeps these trees apart from those of Rust programs.
+pub(super) fn tree_name(name: &str) -> String {
+    format!("python:{name}")
+}
+
+pub(super) fn tree_named(node: &Node, name: &str) -> ClusterTree {
+    node.cluster_tree(tree_name(name))
+}
+
+fn is_denied(error: &CallError) -> bool {
+    matches!(error, CallError::Rejected(Why::Denied(_)))
+}

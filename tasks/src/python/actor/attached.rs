@@ -1,0 +1,266 @@
+//! Supervises Python actors on the node of their creator, for as long as it has a handle to one of them.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use mobula_actors::id::Epoch;
+use mobula_actors::{Exit, SpawnBoxed};
+use mobula_supervision::{Event, Hook, Tree};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use super::address::STOP_TIMEOUT;
+use super::blueprint::{Blueprint, Rules, Wanted};
+use super::run::Origin;
+use super::service::ActorService;
+use crate::error::TaskError;
+use crate::owner::Owner;
+use crate::owner::cell::{Publisher, Source};
+use crate::owner::handle::Input;
+use crate::owner::placing::describe;
+use crate::protocol::{Ending, LeaseMsg, Referent, Supervised};
+use crate::stats::{Phase, Progress};
+
+/// Starts a supervisor, and returns a source for each child. It stops when all of them are dropped.
+pub(crate) fn start(owner: Arc<Owner>, rules: Rules, wanted: Vec<Wanted>) -> Vec<Arc<Source>> {
+    let family = Family::new(owner, rules, wanted);
+    Source::spawn_several(family.wanted.len(), |locations| async move {
+        let killed = join_all(locations.iter().map(Publisher::cancelled));
+        let error = tokio::select! {
+            Err(error) = family.keep(&locations) => error,
+            _ = killed => return,
+        };
+        family.owner.record_refusal(&error);
+        locations.iter().for_each(|location| location.publish(Err(error.clone())));
+    })
+}
+
+struct Family {
+    owner: Arc<Owner>,
+    rules: Rules,
+    wanted: Vec<Wanted>,
+    ends: Arc<Ends>,
+}
+
+/// What the supervisor has reported about the ends of its children.
+struct Ends {
+    /// For each child, why it has ended for good.
+    causes: Vec<watch::Sender<Option<String>>>,
+    last_crash: Mutex<Option<String>>,
+    /// For each child, its present run.
+    runs: Mutex<Vec<Option<Epoch>>>,
+    /// For each child, the last run that was asked to follow another child that has moved.
+    moves: Vec<watch::Sender<Epoch>>,
+}
+
+/// Stops a tree when it is dropped.
+struct Running(Tree);
+
+impl Family {
+    fn new(owner: Arc<Owner>, rules: Rules, wanted: Vec<Wanted>) -> Self {
+        let ends = Arc::new(Ends {
+            causes: wanted.iter().map(|_| watch::Sender::default()).collect(),
+            last_crash: Mutex::default(),
+            runs: Mutex::new(vec![None; wanted.len()]),
+            moves: wanted.iter().map(|_| watch::Sender::default()).collect(),
+        });
+        Self { owner, rules, wanted, ends }
+    }
+
+    /// Returns when each child has ended, or with an error that ends all of them.
+    async fn keep(&self, locations: &[Publisher]) -> Result<(), TaskError> {
+        let stats = self.wanted.iter().map(|wanted| wanted.plan.stats.clone());
+        let mut progress: Vec<_> = stats.map(|it| Progress::new(it, Phase::Arguments)).collect();
+        let blueprint = self.blueprint().await?;
+        for (wanted, progress) in self.wanted.iter().zip(&mut progress) {
+            let demand = describe(&wanted.plan.class.demand);
+            *wanted.plan.stats.missing.lock() = format!("each needs {demand}");
+            progress.enter(Phase::Room);
+        }
+        let node = self.owner.node.upgrade().ok_or(TaskError::Stopped)?;
+        let shelves = ActorService::of(&node)?.shelves;
+        let _shelves = Vec::from_iter(self.wanted.iter().map(|it| shelves.open(it.secret)));
+        let tree = blueprint.start(&node, |spec| spec.on_event(self.hook())).await;
+        let tree = Running(tree.map_err(|error| blueprint.explain(error))?);
+        drop(node);
+        let children = locations.iter().zip(progress).enumerate();
+        let children =
+            children.map(|(index, (at, progress))| self.follow(&tree.0, index, at, progress));
+        let all = futures::future::try_join_all(children);
+        tokio::select! {
+            biased;
+            ended = all => ended.map(drop),
+            exit = tree.0.wait() => Err(TaskError::ActorDied(self.ends.explain(&exit))),
+        }
+    }
+
+    /// Waits for the arguments first, so that an actor takes no room that their tasks need.
+    async fn blueprint(&self) -> Result<Blueprint, TaskError> {
+        let mut children = Vec::new();
+        for wanted in &self.wanted {
+            let mut inputs = Vec::from_iter(wanted.inputs.iter().cloned().map(Input::new));
+            self.owner.values(&mut inputs).await?;
+            let inputs = wanted.inputs.iter().map(|input| self.owner.export(input));
+            let origin = Origin::Attached {
+                creator: self.owner.here(),
+                job: wanted.plan.job.clone().ok_or(TaskError::Stopped)?,
+                inputs: inputs.collect::<Result<_, _>>()?,
+            };
+            children.push(wanted.child(&self.rules, origin));
+        }
+        Ok(Blueprint { rules: self.rules.clone(), children })
+    }
+
+    /// Publishes where one child is, until it has ended. Fails if its first constructor does.
+    async fn follow(
+        &self,
+        tree: &Tree,
+        index: usize,
+        location: &Publisher,
+        progress: Progress,
+    ) -> Result<(), TaskError> {
+        let Wanted { id, secret, .. } = &self.wanted[index];
+        let mut cause = self.ends.causes[index].subscribe();
+        let serve = async {
+            // A temporary child that has ended already is forgotten, and has a cause.
+            let Some(actor) = tree.child(id) else { return std::future::pending().await };
+            self.serve(Arc::new(Supervised { actor, secret: *secret }), index, location, progress)
+                .await
+        };
+        tokio::select! {
+            biased;
+            Ok(cause) = async { cause.wait_for(Option::is_some).await.map(|it| it.clone()) } => {
+                location.publish(Err(TaskError::ActorDied(cause.unwrap_or_default())));
+            }
+            () = location.cancelled() => self.ends.end(index, &format!("{id} was killed"), self.rules.is_group),
+            error = serve => return Err(error),
+        }
+        // Otherwise the restart of a sibling could start it again. Both fail if it is gone already.
+        let _ = (tree.terminate(id).await, tree.delete(id).await);
+        Ok(())
+    }
+
+    async fn serve(
+        &self,
+        actor: Arc<Supervised>,
+        index: usize,
+        location: &Publisher,
+        mut progress: Progress,
+    ) -> TaskError {
+        let (began, mut moves) = (tokio::time::Instant::now(), self.ends.moves[index].subscribe());
+        progress.enter(Phase::Running);
+        let constructed = actor.constructed().await;
+        progress.finish(&constructed, began.elapsed());
+        if let Err(error) = constructed {
+            return error;
+        }
+        loop {
+            location.publish(Ok(Referent::Supervised(actor.clone())));
+            tokio::select! {
+                () = location.lost() => {}
+                Ok(()) = moves.changed() => {
+                    // A child that cannot be reached is about to start a new run anyway.
+                    let ending = Ending::Move(*moves.borrow_and_update());
+                    let _ = actor.actor.send(LeaseMsg::End(actor.secret, ending)).await;
+                }
+            }
+        }
+    }
+
+    fn hook(&self) -> Hook {
+        let (ends, rules) = (self.ends.clone(), self.rules.clone());
+        let children = self.wanted.iter().map(|it| (it.id.clone(), it.plan.clone()));
+        let children = Vec::from_iter(children);
+        Arc::new(move |event| {
+            let index_of = |id: &String| children.iter().position(|(child, _)| child == id);
+            let (id, epoch, exit) = match event {
+                Event::Started { id, epoch, .. } => {
+                    return index_of(id)
+                        .into_iter()
+                        .for_each(|it| ends.runs.lock()[it] = Some(*epoch));
+                }
+                Event::Ended { id, epoch, exit, .. } | Event::StartFailed { id, epoch, exit } => {
+                    (id, epoch, exit)
+                }
+                _ => return,
+            };
+            let Some(index) = index_of(id) else { return };
+            ends.runs.lock()[index] = None;
+            let plan = &children[index].1;
+            let no_restart =
+                || format!("{}, and {} has no restarts left", cause_of(exit), plan.name);
+            let is_end = matches!(event, Event::Ended { .. });
+            let cause = match exit {
+                Exit::ShutdownWith(cause) if is_end => cause.clone(),
+                Exit::NodeDead(_) if is_end && plan.class.node.is_some() => {
+                    format!("{exit}, and {} may run on no other node", plan.name)
+                }
+                Exit::Ignored => "its reservation has ended".into(),
+                _ if is_end && rules.is_temporary => no_restart(),
+                Exit::Drained if rules.is_group => return ends.moved(index, *epoch),
+                _ if exit.is_abnormal() => return *ends.last_crash.lock() = Some(no_restart()),
+                _ => return,
+            };
+            ends.end(index, &cause, rules.is_group);
+        })
+    }
+}
+
+impl Ends {
+    fn explain(&self, exit: &Exit) -> String {
+        match (exit, self.last_crash.lock().take()) {
+            (Exit::MaxIntensity, Some(cause)) => cause,
+            _ => format!("its supervisor has ended: {exit}"),
+        }
+    }
+
+    /// Makes the other children follow one that has moved, unless it was following itself.
+    fn moved(&self, index: usize, epoch: Epoch) {
+        if *self.moves[index].borrow() == epoch {
+            return;
+        }
+        for (run, moves) in self.runs.lock().iter().zip(&self.moves) {
+            run.iter().for_each(|run| _ = moves.send_replace(*run));
+        }
+    }
+
+    /// Notes that a child has ended for good, and with it the other members of a group.
+    fn end(&self, index: usize, cause: &str, is_group: bool) {
+        let ended = if is_group { &self.causes[..] } else { &self.causes[index..=index] };
+        for child in ended.iter().filter(|child| child.borrow().is_none()) {
+            child.send_replace(Some(cause.to_owned()));
+        }
+    }
+}
+
+impl Drop for Family {
+    fn drop(&mut self) {
+        let (Some(id), Some(node)) = (self.rules.reservation, self.owner.node.upgrade()) else {
+            return;
+        };
+        let Ok(runtime) = Handle::try_current() else { return };
+        runtime.spawn_boxed(async move {
+            if let Ok(Some(reservation)) = node.reservation(id).await {
+                // If this fails, the reservation ends with its program.
+                let _ = reservation.release().await;
+            }
+        });
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let tree = self.0.clone();
+        if let Ok(runtime) = Handle::try_current() {
+            runtime.spawn_boxed(async move { tree.stop(STOP_TIMEOUT).await });
+        }
+    }
+}
+
+fn cause_of(exit: &Exit) -> String {
+    match exit {
+        Exit::Failed(fault) => fault.to_string(),
+        exit => exit.to_string(),
+    }
+}

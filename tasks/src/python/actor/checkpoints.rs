@@ -1,0 +1,192 @@
+//! Stores the states of one run of a Python actor, and holds back the answers that wait for them (PA-2).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mobula_actors::Reply;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::sleep;
+
+use super::copies::{Copies, file_of};
+use super::shelves::{Digest, File};
+use crate::background::Background;
+use crate::error::TaskError;
+use crate::limits::STATE_INLINE_BYTES_MAX;
+use crate::owner::Owner;
+use crate::protocol::Report;
+use crate::value::{Data, Value};
+
+/// The pause before a checkpoint is sent again. It is lost while a tree is being taken over.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How often a detached actor checks that enough nodes have its files.
+const COPIES_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Sends a checkpoint to the supervisor, as the result of `Context::keeper` does.
+pub(super) type Keep = Box<dyn Fn(u64, Bytes, Box<dyn FnOnce() + Send>) + Send + Sync>;
+
+/// The states of a run are numbered from 1. Of those that wait, only the newest is stored.
+pub(crate) struct Checkpoints {
+    newest: watch::Sender<(u64, Value)>,
+    outcomes: mpsc::UnboundedReceiver<(u64, Result<(), TaskError>)>,
+    /// The last state that was stored or refused.
+    settled: (u64, Result<(), TaskError>),
+    held: VecDeque<(u64, Reply<Report>, Report)>,
+    _writer: Background,
+}
+
+/// What the supervisor keeps.
+#[derive(Serialize, Deserialize)]
+enum Checkpoint {
+    Inline(Bytes),
+    Shelved(Digest),
+}
+
+struct Writer {
+    owner: Arc<Owner>,
+    keep: Keep,
+    sequence: u64,
+    copies: Copies,
+    /// The file of the checkpoint that the supervisor has, if that needs one.
+    shelved: Option<File>,
+}
+
+impl Checkpoints {
+    /// Also returns the state in `restored`, which is the last checkpoint of an earlier run.
+    pub(super) async fn resume(
+        owner: Arc<Owner>,
+        keep: Keep,
+        copies: Copies,
+        restored: Option<Bytes>,
+    ) -> Result<(Self, Option<Value>), TaskError> {
+        let restored = restored.map(|bytes| postcard::from_bytes(&bytes)).transpose();
+        let (state, shelved) = match restored.map_err(|why| TaskError::Encoding(why.to_string()))? {
+            None => (None, None),
+            Some(Checkpoint::Inline(bytes)) => (Some(Value::inline(bytes)), None),
+            Some(Checkpoint::Shelved(digest)) => {
+                let file = copies.fetch(digest).await?;
+                (Some(Data::Object(file.object.clone()).into()), Some(file))
+            }
+        };
+        let (newest, states) = watch::channel((0, Value::inline("")));
+        let (report, outcomes) = mpsc::unbounded_channel();
+        let writer = Writer { owner, keep, sequence: 0, copies, shelved };
+        let _writer = Background::spawn(writer.run(states, report));
+        Ok((Self { newest, outcomes, settled: (0, Ok(())), held: VecDeque::new(), _writer }, state))
+    }
+
+    /// Begins to store a state, and returns its number.
+    pub(crate) fn save(&mut self, state: Value) -> u64 {
+        let number = self.newest.borrow().0 + 1;
+        self.newest.send_replace((number, state));
+        number
+    }
+
+    /// Sends a report once the state with this number, or a later one, is stored.
+    pub(crate) fn hold(&mut self, number: u64, reply: Reply<Report>, report: Report) {
+        self.held.push_back((number, reply, report));
+        self.release();
+    }
+
+    pub(crate) fn is_settled(&self) -> bool {
+        self.settled.0 == self.newest.borrow().0
+    }
+
+    /// Waits until one more state is settled. Cancel safe.
+    pub(crate) async fn advance(&mut self) {
+        let stopped = || (self.newest.borrow().0, Err(TaskError::Stopped));
+        self.settled = self.outcomes.recv().await.unwrap_or_else(stopped);
+        self.release();
+    }
+
+    /// Waits a while for the states that are on their way, and then fails the calls that still wait.
+    pub(crate) async fn close(mut self, patience: Duration, cause: &str) {
+        let settle = async {
+            while !self.is_settled() {
+                self.advance().await;
+            }
+        };
+        // What is left after the timeout is answered below.
+        let _ = tokio::time::timeout(patience, settle).await;
+        for (_, reply, _) in self.held {
+            reply.send(Report::Crashed(cause.to_owned()));
+        }
+    }
+
+    fn release(&mut self) {
+        let (settled, outcome) = &self.settled;
+        // Calls that run at the same time can finish in another order than their states.
+        for (number, reply, report) in std::mem::take(&mut self.held) {
+            match outcome {
+                _ if number > *settled => self.held.push_back((number, reply, report)),
+                Ok(()) => reply.send(report),
+                Err(error) => reply.send(Report::failed(error.clone())),
+            }
+        }
+    }
+}
+
+impl Writer {
+    async fn run(
+        mut self,
+        mut states: watch::Receiver<(u64, Value)>,
+        report: mpsc::UnboundedSender<(u64, Result<(), TaskError>)>,
+    ) {
+        let mut checks = tokio::time::interval(COPIES_INTERVAL);
+        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                biased;
+                _ = checks.tick(), if !self.copies.permanent.is_empty() => self.restore_copies().await,
+                Ok(()) = states.changed() => {
+                    let (number, state) = states.borrow_and_update().clone();
+                    let outcome = self.write(state).await;
+                    if let Err(error) = &outcome {
+                        tracing::warn!(target: "mobula::tasks", %error, "an actor's state was not stored");
+                    }
+                    // Without a receiver, the run has ended.
+                    let _ = report.send((number, outcome));
+                }
+                else => return,
+            }
+        }
+    }
+
+    async fn write(&mut self, state: Value) -> Result<(), TaskError> {
+        let is_large = state.object().is_some_and(|it| it.bytes() > STATE_INLINE_BYTES_MAX);
+        let (checkpoint, file) = if is_large {
+            let file = file_of(&self.owner, state).await?;
+            // Until the supervisor has the new checkpoint, a next run would need the previous file.
+            let both = Vec::from_iter(self.shelved.iter().chain([&file]).cloned());
+            self.copies.store(&both).await?;
+            (Checkpoint::Shelved(file.digest), Some(file))
+        } else {
+            (Checkpoint::Inline(state.read().await?), None)
+        };
+        let encoded = postcard::to_allocvec(&checkpoint);
+        let encoded = Bytes::from(encoded.map_err(|why| TaskError::Encoding(why.to_string()))?);
+        while !self.send(encoded.clone()).await {
+            sleep(RETRY_PAUSE).await;
+        }
+        self.shelved = file;
+        Ok(())
+    }
+
+    /// Returns whether the supervisor has confirmed the checkpoint.
+    async fn send(&mut self, checkpoint: Bytes) -> bool {
+        let (confirm, confirmed) = oneshot::channel();
+        self.sequence += 1;
+        (self.keep)(self.sequence, checkpoint, Box::new(move || confirm.send(()).unwrap_or(())));
+        confirmed.await.is_ok()
+    }
+
+    async fn restore_copies(&mut self) {
+        if self.copies.are_misplaced()
+            && let Err(error) = self.copies.store(self.shelved.as_slice()).await
+        {
+            tracing::warn!(target: "mobula::tasks", %error, "a detached actor's files were not copied");
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! Starts Python actors that outlive their creator, as the children of a tree on the cluster, and
+//! finds them by their name.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use mobula_actors::id::{Epoch, NodeId};
+use mobula_actors::{ActorRef, CallError, DEADLINE_MAX, Fault, Reply, SpawnBoxed, Why, protocol};
+use mobula_net::Verb;
+use mobula_node::limits::TREE_REQUEST_TIMEOUT;
+use mobula_node::{ClusterTreeError, Extension, Node, Standing, WeakNode};
+use mobula_resources::store::ObjectRef;
+use mobula_supervision::{SuperviseError, Tree};
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+use tokio::sync::SetOnce;
+use tokio::time::{Instant, sleep};
+
+use super::address::{Address, STOP_TIMEOUT, tree_name, tree_named};
+use super::blueprint::{Blueprint, Rules, Wanted};
+use super::copies::{Copies, Keepers, file_of};
+use super::kind::keeps_actors;
+use super::run::{Files, Origin};
+use super::service::{ActorService, ActorServiceMsg};
+use super::shelves::{Digest, File};
+use crate::error::TaskError;
+use crate::owner::Owner;
+use crate::owner::handle::{self, read};
+use crate::owner::names::position;
+use crate::protocol::{LeaseMsg, Supervised};
+use crate::python::job::environment_of;
+use crate::value::{Data, Value};
+
+/// The pause before a name is looked up again whose actor is starting.
+const LOOKUP_PAUSE: Duration = Duration::from_millis(20);
+
+/// What a detached supervisor needs besides its children.
+pub(crate) struct Detached {
+    pub(crate) name: String,
+    /// What its workers take over from the driver.
+    pub(crate) setup: handle::Handle,
+    /// What `lookup` returns.
+    pub(crate) handle: handle::Handle,
+}
+
+/// Starts detached supervisors for nodes that may not last.
+#[derive(Default)]
+pub(crate) struct Founder(SetOnce<WeakNode>);
+
+/// The answer is false if the name is taken.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Found(String, Blueprint, Reply<Result<bool, TaskError>>);
+// Because of this prefix, a sender needs the right to send code.
+protocol!(Found = "mobula.code.founder/1");
+
+impl Detached {
+    /// Returns once all children are constructed, or false if the name is taken.
+    pub(crate) async fn start(
+        self,
+        owner: Arc<Owner>,
+        rules: Rules,
+        wanted: Vec<Wanted>,
+    ) -> Result<bool, TaskError> {
+        let node = owner.node.upgrade().ok_or(TaskError::Stopped)?;
+        let founder = self.founder(&node)?;
+        let mut children = Vec::new();
+        for wanted in &wanted {
+            children.push(wanted.child(&rules, self.shelve(&owner, &node, wanted).await?));
+        }
+        let found = |reply| Found(self.name.clone(), Blueprint { rules, children }, reply);
+        let found = founder.call(found).timeout(DEADLINE_MAX).await;
+        found.map_err(|why| TaskError::rejected(&self.name, why))?
+    }
+
+    fn founder(&self, node: &Node) -> Result<ActorRef<Found>, TaskError> {
+        let mut members = node.members();
+        members.retain(|it| keeps_actors(it) && it.standing == Standing::Alive && !it.draining);
+        // The names of the actors spread their supervisors over the nodes.
+        let number = usize::from(blake3::hash(self.name.as_bytes()).as_bytes()[0]);
+        let chosen = members.get(number % members.len().max(1));
+        chosen.and_then(|member| node.extension_on::<Founder>(member.node)).ok_or_else(|| {
+            let why = "no lasting node runs Python actors: start one with `mobula node`";
+            TaskError::rejected(&self.name, why)
+        })
+    }
+
+    /// Copies all that a child needs to other nodes.
+    async fn shelve(
+        &self,
+        owner: &Arc<Owner>,
+        node: &Node,
+        wanted: &Wanted,
+    ) -> Result<Origin, TaskError> {
+        let (name, child) = (self.name.clone(), wanted.id.clone());
+        let address = Address { name, child, secret: wanted.secret };
+        let mut copies = Copies::new(owner.clone(), Keepers::Cluster(address.clone()), Epoch(0));
+        let mut add = |file: File| -> Digest {
+            copies.permanent.push(file.clone());
+            file.digest
+        };
+        let mut files = Files {
+            setup: add(self.file(owner, &self.setup).await?),
+            handle: add(self.file(owner, &self.handle).await?),
+            inputs: Vec::new(),
+            environment: Vec::new(),
+        };
+        for input in &wanted.inputs {
+            files.inputs.push(add(self.file(owner, input).await?));
+        }
+        let job = wanted.plan.job.as_ref().ok_or(TaskError::Stopped)?;
+        let parts = async { Ok(environment_of(job).await?.into_files(node).await?) }.await;
+        for (name, part) in parts.map_err(|why: Fault| TaskError::Environment(why.to_string()))? {
+            files.environment.push((name, add(file_of(owner, Data::Object(part).into()).await?)));
+        }
+        copies.store(&[]).await?;
+        Ok(Origin::Detached(address, files))
+    }
+
+    async fn file(&self, owner: &Owner, input: &handle::Handle) -> Result<File, TaskError> {
+        let (value, _pinned) = read(|stale| owner.resolve(input, stale)).await?;
+        if !value.tokens.is_empty() {
+            let why = "its class or its arguments contain an `ObjectRef` or the handle of an actor \
+                       that is not detached, which would end with this program";
+            return Err(TaskError::rejected(&self.name, why));
+        }
+        file_of(owner, value).await
+    }
+}
+
+/// Whether a detached actor or supervisor has this name.
+pub(crate) async fn exists(owner: &Owner, name: &str) -> bool {
+    let Some(node) = owner.node.upgrade() else { return false };
+    !matches!(tree_named(&node, name).status().await, Err(ClusterTreeError::NotFound(_)))
+}
+
+/// Returns the pickled handle of the detached actor or supervisor with this name.
+pub(crate) async fn lookup(owner: &Owner, name: &str) -> Result<Option<Value>, Fault> {
+    Ok(ask_child(owner, name, None).await?.map(|(handle, _)| Data::Object(handle).into()))
+}
+
+/// Returns the address of the detached actor with this name, or of a child of such a supervisor.
+pub(crate) async fn find(
+    owner: &Owner,
+    name: &str,
+    child: Option<&str>,
+) -> Result<Option<Address>, Fault> {
+    let node = owner.node.upgrade().ok_or(TaskError::Stopped)?;
+    let status = match tree_named(&node, name).status().await {
+        Err(ClusterTreeError::NotFound(_)) => return Ok(None),
+        status => status?,
+    };
+    let children = Vec::from_iter(status.lines.into_iter().skip(1).map(|line| line.name));
+    let Some(at) = position(name, &children, child).map_err(Fault::new)? else { return Ok(None) };
+    Ok(ask_child(owner, name, Some(&children[at])).await?.map(|(_, address)| address))
+}
+
+/// Waits until this child runs, or else any, and returns its pickled handle and its address.
+async fn ask_child(
+    owner: &Owner,
+    name: &str,
+    child: Option<&str>,
+) -> Result<Option<(ObjectRef, Address)>, Fault> {
+    let node = owner.node.upgrade().ok_or(TaskError::Stopped)?;
+    let (tree, began) = (tree_named(&node, name), Instant::now());
+    while began.elapsed() < TREE_REQUEST_TIMEOUT {
+        let status = match tree.status().await {
+            Err(ClusterTreeError::NotFound(_)) => return Ok(None),
+            status => status?,
+        };
+        for line in status.lines.iter().skip(1).filter(|it| child.is_none_or(|id| id == it.name)) {
+            let (Some(actor), Some(service)) =
+                (line.actor, node.extension_on::<ActorService>(line.node))
+            else {
+                continue;
+            };
+            // Unpickling a handle runs code of its author.
+            owner.check_code_right(line.node, name).map_err(Fault::new)?;
+            match service.call(|reply| ActorServiceMsg::Handle(actor, reply)).await {
+                Ok(Some(found)) => return Ok(Some(found)),
+                Err(why @ CallError::Rejected(Why::Denied(_))) => {
+                    return Err(why.into());
+                }
+                _ => {}
+            }
+        }
+        sleep(LOOKUP_PAUSE).await;
+    }
+    Err(Fault::new(format!("{name:?} exists, but has no running actor: see `mobula tree`")))
+}
+
+impl Extension for Founder {
+    type Msg = Found;
+    type Status = ();
+
+    fn right(_: &Found) -> Option<Verb> {
+        None
+    }
+
+    async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
+        self.0.set(node.clone()).map_err(|_| Fault::new("the service was started twice"))
+    }
+
+    async fn handle(&self, _: NodeId, Found(name, blueprint, reply): Found) {
+        if let Some(node) = self.0.wait().await.upgrade() {
+            let found = async move { reply.send(found(&node, &name, &blueprint).await) };
+            Handle::current().spawn_boxed(found);
+        }
+    }
+
+    async fn status(&self) {}
+}
+
+async fn found(node: &Node, name: &str, blueprint: &Blueprint) -> Result<bool, TaskError> {
+    let tree = match blueprint.start(node, |spec| spec.named(tree_name(name)).on_cluster()).await {
+        Ok(tree) => tree,
+        Err(SuperviseError::Exists { .. }) => return Ok(false),
+        Err(error) => return Err(blueprint.explain(error)),
+    };
+    let Err(error) = constructed(&tree, blueprint).await else { return Ok(true) };
+    // This also frees the name. It fails if the tree has ended already.
+    let _ = tree_named(node, name).stop(STOP_TIMEOUT).await;
+    Err(error)
+}
+
+async fn constructed(tree: &Tree, blueprint: &Blueprint) -> Result<(), TaskError> {
+    let ended = || TaskError::ActorDied("its process ended in its constructor".into());
+    let children = blueprint.children.iter().map(async |child| {
+        let actor = tree.child::<LeaseMsg>(&child.id).ok_or_else(ended)?;
+        Supervised { actor, secret: child.args.secret }.constructed().await
+    });
+    tokio::select! {
+        all = try_join_all(children) => all.map(drop),
+        _ = tree.wait() => Err(ended()),
+    }
+}

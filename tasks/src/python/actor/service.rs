@@ -1,0 +1,89 @@
+//! What a node provides to Python actors, and to the other nodes on their behalf.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use mobula_actors::id::{ActorId, NodeId};
+use mobula_actors::{Reply, SpawnBoxed, protocol};
+use mobula_net::Verb;
+use mobula_node::{Extension, Node};
+use mobula_resources::store::{ObjectRef, Secret};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+use tokio::sync::{OnceCell, SetOnce};
+
+use super::address::Address;
+use super::shelves::{Contents, Digest, Shelves};
+use crate::error::TaskError;
+use crate::host::Host;
+use crate::owner::Owner;
+use crate::owner::placing::Held;
+use crate::python::pool::Pool;
+
+/// Clones refer to the same service.
+#[derive(Clone)]
+pub(crate) struct ActorService {
+    owner: Arc<SetOnce<Arc<Owner>>>,
+    pub(super) host: Arc<Host>,
+    pub(super) pool: Arc<Pool>,
+    pub(super) shelves: Arc<Shelves>,
+    /// What `lookup` returns for each detached actor that runs here, and its address.
+    pub(super) handles: Arc<Mutex<HashMap<ActorId, (ObjectRef, Address)>>>,
+    /// The process in which the keyed actors of this node run the calls of each job.
+    pub(super) key_processes: Arc<Mutex<HashMap<ActorId, Arc<OnceCell<Held>>>>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ActorServiceMsg {
+    /// Answers once this node has its own copy of each file.
+    Fill(Contents, Reply<Result<(), TaskError>>),
+    /// Returns a file of the actor with this secret.
+    Read(Secret, Digest, Reply<Option<ObjectRef>>),
+    /// Returns the pickled handle and the address of a detached actor that runs here.
+    Handle(ActorId, Reply<Option<(ObjectRef, Address)>>),
+}
+// Because of this prefix, a sender needs the right to send code.
+protocol!(ActorServiceMsg = "mobula.code.actors/1");
+
+impl ActorService {
+    pub(crate) fn new(owner: Arc<SetOnce<Arc<Owner>>>, host: Arc<Host>, pool: Arc<Pool>) -> Self {
+        let (shelves, handles, key_processes) = Default::default();
+        Self { owner, host, pool, shelves, handles, key_processes }
+    }
+
+    pub(super) fn of(node: &Node) -> Result<Self, TaskError> {
+        node.extension::<Self>().map(|service| Self::clone(&service)).ok_or(TaskError::Stopped)
+    }
+
+    pub(super) async fn owner(&self) -> Arc<Owner> {
+        self.owner.wait().await.clone()
+    }
+}
+
+impl Extension for ActorService {
+    type Msg = ActorServiceMsg;
+    type Status = ();
+
+    fn right(_: &ActorServiceMsg) -> Option<Verb> {
+        None
+    }
+
+    async fn handle(&self, _: NodeId, message: ActorServiceMsg) {
+        match message {
+            ActorServiceMsg::Fill(contents, reply) => {
+                let (owner, shelves) = (self.owner().await, self.shelves.clone());
+                let fill = async move { reply.send(shelves.fill(&owner, contents).await) };
+                Handle::current().spawn_boxed(fill);
+            }
+            ActorServiceMsg::Read(secret, digest, reply) => {
+                reply.send(self.shelves.get(&secret, &digest));
+            }
+            ActorServiceMsg::Handle(actor, reply) => {
+                reply.send(self.handles.lock().get(&actor).cloned());
+            }
+        }
+    }
+
+    async fn status(&self) {}
+}
