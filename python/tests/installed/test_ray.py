@@ -5,6 +5,7 @@ import os
 import random
 from collections import Counter
 
+import mobula
 import mobula.ray as ray
 import numpy as np
 from support import WithNode, eventually, get
@@ -40,7 +41,16 @@ class Ray(WithNode):
 
     def test_what_is_missing_names_its_equivalent(self):
         self.assertRaisesRegex(AttributeError, "mobula.sweep", getattr, ray, "tune")
-        self.assertRaisesRegex(NotImplementedError, "labels", ray.remote, abs, scheduling_strategy="SPREAD")
+        self.assertRaisesRegex(NotImplementedError, "`max_calls`: use an actor", ray.remote, abs, max_calls=1)
+        self.assertRaisesRegex(AttributeError, "`util.collective`", getattr, ray.util, "collective")
+        self.assertRaisesRegex(NotImplementedError, "conda", ray.remote, abs, runtime_env={"conda": "base"})
+
+    def test_mobulas_own_names_and_options_mix_with_rays(self):
+        named = ray.remote(cpus=0, name="mixed")(Counter).remote("aab")
+        self.assertEqual(get(mobula.lookup("mixed").most_common.remote(1)), [("a", 2)])
+        self.assertIsInstance(mobula.put(1), ray.ObjectRef)
+        mobula.kill(named)
+        self.assertRaises(mobula.ActorDiedError, ray.get, named.most_common.remote())
 
 
 class Patterns(WithNode):

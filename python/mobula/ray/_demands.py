@@ -1,0 +1,32 @@
+"""Translates Ray's resources and label selectors into Mobula's options."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from ._nodes import NODE_ID_LABEL, NODE_PREFIX, node_behind
+
+
+def demand_of(amounts: Mapping[str, float], selector: Mapping[str, str] | None) -> dict[str, Any]:
+    """Returns the options of a task, an actor or a bundle."""
+    demand: dict[str, Any] = {"cpus": 0}
+    for name, amount in amounts.items():
+        if not amount:
+            continue
+        if name in ("CPU", "GPU"):
+            demand[f"{name.lower()}s"] = amount
+        elif name == "memory":
+            demand[name] = amount if isinstance(amount, str) else int(amount)
+        elif name.startswith(NODE_PREFIX):
+            demand["node"] = node_behind(name)
+        else:
+            demand.setdefault("resources", {})[name] = amount
+    for key, value in (selector or {}).items():
+        if value.startswith(("!", "in(")):
+            raise NotImplementedError(f"a label selector can only ask for one value, unlike {value!r}")
+        if key == NODE_ID_LABEL:
+            demand["node"] = value
+        else:
+            demand.setdefault("labels", []).append(f"{key}={value}" if value else key)
+    return demand

@@ -1,0 +1,184 @@
+"""Generators as Ray has them.
+
+Mobula's streams advance only as they are read. One of Ray's is a single task or call that runs to its end
+unread, and can be retried. So it runs as an ordinary task, and leaves references to its items with a
+*mailbox*: an actor that each process starts for the generators that it reads.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any, Callable, NamedTuple
+
+from .. import api
+from .._tasks.actors import actor
+from .._tasks.options import CONCURRENCY_MAX, COUNT_MAX
+from .._tasks.session import Session
+from .._tasks.waiting import settled
+from ._nodes import own_node
+from ._refs import ObjectRef, adopted, has_failed
+
+
+class Outlet(NamedTuple):
+    """Where a running generator leaves its items."""
+
+    mailbox: api.ActorHandle
+    key: bytes
+
+    def send(self, index: int, item: Any) -> api.ObjectRef[None]:
+        sent: api.ObjectRef[None] = self.mailbox.add.remote(self.key, index, [adopted(api.put(item))])
+        return sent
+
+
+class ObjectRefGenerator:
+    """Yields a reference for each item of a remote generator, also with `async for`.
+
+    If the generator fails, the last reference raises its exception.
+    """
+
+    def __init__(self, start: Callable[[Outlet, Any], Any], ahead: int | None) -> None:
+        assert Session.current is not None
+        with _starting:
+            self._outlet = mailbox, key = Outlet(_mailbox(Session.current.identity), os.urandom(8))
+        # The generator must not send its first item before the mailbox knows it.
+        opened = mailbox.open.remote(key, ahead if ahead and ahead > 0 else None)
+        self._task = adopted(start(self._outlet, opened))
+        mailbox.end_with.remote(key, [self._task])
+        # The mailbox does not read a failure, so it is still reported if nobody else does.
+        self._task._handle.name = self._task._name
+        self._index, self._has_ended = 0, False
+        self._next: ObjectRef[Any] = self._request()
+
+    def completed(self) -> ObjectRef[None]:
+        """Returns a reference that is ready when the generator has ended, and raises its exception."""
+        return self._task
+
+    def next_ready(self) -> bool:
+        """Whether `next` would return a reference without waiting."""
+        return not self.is_finished() and self._next.done()
+
+    def is_finished(self) -> bool:
+        """Whether `next` would raise `StopIteration` without waiting."""
+        return self._has_ended or (self._next.done() and not api.get(self._next) and not self._has_failed())
+
+    def __iter__(self) -> ObjectRefGenerator:
+        return self
+
+    def __next__(self) -> ObjectRef[Any]:
+        if self._has_ended or (ref := self._advance(api.get(self._next))) is None:
+            raise StopIteration
+        return ref
+
+    def __aiter__(self) -> ObjectRefGenerator:
+        return self
+
+    async def __anext__(self) -> ObjectRef[Any]:
+        if self._has_ended or (ref := self._advance(await self._next)) is None:
+            raise StopAsyncIteration
+        return ref
+
+    def __reduce__(self) -> Any:
+        raise TypeError("a generator can be read only by the process that started it")
+
+    def __del__(self) -> None:
+        # The modules that this needs may be gone when the interpreter exits.
+        with suppress(Exception):
+            self._next._handle.mark_read()
+            self._outlet.mailbox.close.remote(self._outlet.key)._handle.mark_read()
+
+    def _request(self) -> ObjectRef[Any]:
+        return adopted(self._outlet.mailbox.take.remote(self._outlet.key, self._index))
+
+    def _advance(self, items: list[ObjectRef[Any]]) -> ObjectRef[Any] | None:
+        if not items:
+            self._has_ended = True
+            return self._task if self._has_failed() else None
+        self._index += 1
+        self._next = self._request()
+        return items[0]
+
+    def _has_failed(self) -> bool:
+        """The mailbox has seen the end of the task, so this process is about to."""
+        self._task._watched().wait()
+        return has_failed(self._task)
+
+
+class DynamicObjectRefGenerator:
+    """The result of a task with `num_returns="dynamic"`: the references to its items."""
+
+    def __init__(self, refs: list[ObjectRef[Any]]) -> None:
+        self._refs = refs
+
+    def __iter__(self) -> Iterator[ObjectRef[Any]]:
+        return iter(self._refs)
+
+    def __len__(self) -> int:
+        return len(self._refs)
+
+
+class _Items:
+    """The unread items of one generator."""
+
+    def __init__(self, ahead: int | None) -> None:
+        import asyncio
+
+        self.ahead, self.changed = ahead, asyncio.Condition()
+        self.unread: dict[int, list[Any]] = {}
+        self.read, self.has_ended = 0, False
+
+
+class Mailbox:
+    """Keeps the items of generators until they are read. Each is a reference in a list."""
+
+    def __init__(self) -> None:
+        self.generators: dict[bytes, _Items] = {}
+
+    async def open(self, key: bytes, ahead: int | None) -> None:
+        self.generators[key] = _Items(ahead)
+
+    async def add(self, key: bytes, index: int, item: list[Any]) -> None:
+        """Returns when the generator may continue. After a retry, it sends its items again."""
+        if items := self.generators.get(key):
+            async with items.changed:
+                if index >= items.read:
+                    items.unread.setdefault(index, item)
+                items.changed.notify_all()
+                if ahead := items.ahead:
+                    await items.changed.wait_for(lambda: items.has_ended or index + 1 - items.read < ahead)
+
+    async def take(self, key: bytes, index: int) -> list[Any]:
+        """Returns an empty list after the last item."""
+        if (items := self.generators.get(key)) is None:
+            raise api.ObjectLostError("the items of this generator were lost with their process")
+        async with items.changed:
+            items.read = index
+            items.changed.notify_all()
+            await items.changed.wait_for(lambda: items.has_ended or index in items.unread)
+            return items.unread.pop(index, [])
+
+    async def end_with(self, key: bytes, task: list[Any]) -> None:
+        await settled(task[0]._watched())
+        await self._end(key)
+
+    async def close(self, key: bytes) -> None:
+        await self._end(key)
+        self.generators.pop(key, None)
+
+    async def _end(self, key: bytes) -> None:
+        if items := self.generators.get(key):
+            async with items.changed:
+                items.has_ended = True
+                items.changed.notify_all()
+
+
+_starting = threading.Lock()
+
+
+@lru_cache(maxsize=1)
+def _mailbox(session: bytes) -> api.ActorHandle:
+    options: Any = {"restarts": COUNT_MAX, "concurrency": CONCURRENCY_MAX, "prefer_node": own_node()["id"]}
+    return actor(Mailbox, **options).remote()

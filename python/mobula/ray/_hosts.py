@@ -1,0 +1,73 @@
+"""Makes the class that Mobula runs for an actor, whose methods forward to the user's instance."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Mapping
+from types import FunctionType
+from typing import Any, Callable, NamedTuple
+
+from .._tasks.actors import is_generator
+from .._tasks.signatures import Parameters, parameters_of_method
+from ._running import BUILT_IN, Host, call_async_method, call_method
+
+# What `ray.method` sets on a function.
+OPTIONS_ATTRIBUTE = "__ray_options__"
+
+
+class Method(NamedTuple):
+    """What a handle knows about a method."""
+
+    parameters: Parameters | None = None
+    is_generator: bool = False
+    options: Mapping[str, Any] = {}
+
+
+class Notes(NamedTuple):
+    """What every handle of the actor carries."""
+
+    methods: Mapping[str, Method]
+    concurrency_groups: frozenset[str]
+
+
+def host_of(target: type, groups: frozenset[str]) -> type:
+    methods = dict.fromkeys(BUILT_IN, Method())
+    for name, member in _members(target).items():
+        options = getattr(member, OPTIONS_ATTRIBUTE, {})
+        methods[name] = Method(parameters_of_method(target, name), is_generator(member), options)
+    kinds = {"is_async": is_async(target), "has_lanes": bool(groups)}
+    body: dict[str, Any] = {host_name(name): _forwarder(name, **kinds) for name in methods}
+    body.update(__ray_class__=target, __mobula_notes__=Notes(methods, groups))
+    return type(target.__name__, (Host,), body)
+
+
+def host_name(name: str) -> str:
+    """A method such as `__del__` or `__getattr__` must not act on the host."""
+    return f"ray{name}" if name.startswith("__") and name != "__call__" else name
+
+
+def is_async(target: type) -> bool:
+    members = _members(target).values()
+    return any(inspect.iscoroutinefunction(it) or inspect.isasyncgenfunction(it) for it in members)
+
+
+def _members(target: type) -> dict[str, Any]:
+    return {
+        name: member
+        for name, member in inspect.getmembers(target, callable)
+        if not name.startswith("__")
+        or (isinstance(member, FunctionType) and name not in ("__init__", "__new__"))
+    }
+
+
+def _forwarder(name: str, *, is_async: bool, has_lanes: bool) -> Callable[..., Any]:
+    def forward(host: Any, /, *args: Any, **kwargs: Any) -> Any:
+        return call_method(host._ray_instance, name, args, kwargs)
+
+    async def forward_async(host: Any, /, *args: Any, **kwargs: Any) -> Any:
+        return await call_async_method(host._ray_instance, name, args, kwargs)
+
+    async def forward_to_lane(host: Any, /, *args: Any, **kwargs: Any) -> Any:
+        return await host._ray_lanes.call(host._ray_instance, name, args, kwargs, is_async)
+
+    return forward_to_lane if has_lanes else forward_async if is_async else forward

@@ -1,0 +1,31 @@
+"""The types of Ray's identifiers."""
+
+
+class UniqueID(str):
+    """An identifier is its text, so it equals what the getters of the runtime context return."""
+
+    def hex(self) -> str:
+        return str(self)
+
+    def binary(self) -> bytes:
+        return self.encode()
+
+
+class ActorID(UniqueID):
+    """Identifies an actor through all its restarts."""
+
+
+class JobID(UniqueID):
+    """Identifies a driver."""
+
+
+class NodeID(UniqueID):
+    """The `id` of a node in `mobula.status()`."""
+
+
+class PlacementGroupID(UniqueID):
+    """The `id` of a reservation."""
+
+
+class TaskID(UniqueID):
+    """Identifies one attempt of a task or a call."""

@@ -1,0 +1,130 @@
+"""`put`, `get`, `wait` and `cancel`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import closing, suppress
+from typing import Any, overload
+
+from .. import api
+from .._tasks import objects
+from .._tasks.hints import T
+from .._tasks.waiting import Deadline
+from ._generators import ObjectRefGenerator
+from ._missing import lacks
+from ._program import context
+from ._refs import ObjectRef, adopted, has_failed
+from .exceptions import _translated
+
+# After waiting this long for one result of a list, `get` watches the later ones for failures.
+IN_ORDER_S = 0.1
+
+
+class NoReference(ValueError, TypeError):
+    """`get` was given something else than references."""
+
+
+def put(value: T, *, _tensor_transport: str | None = None) -> ObjectRef[T]:
+    """Stores a copy of a value once, for any number of tasks."""
+    if isinstance(value, api.ObjectRef):
+        raise TypeError("`put` takes no `ObjectRef`: to store the reference itself, wrap it in a list")
+    if _tensor_transport not in (None, "object_store"):
+        raise NotImplementedError(lacks("put(_tensor_transport=)"))
+    context()
+    try:
+        return adopted(api.put(value))
+    except api.ObjectStoreError as error:
+        raise _translated(error, "put") from None
+
+
+@overload
+def get(refs: api.ObjectRef[T], *, timeout: float | None = None, copy: bool = False) -> T: ...
+@overload
+def get(refs: Iterable[api.ObjectRef[T]], *, timeout: float | None = None, copy: bool = False) -> list[T]: ...
+@overload
+def get(*, object_refs: Any, timeout: float | None = None) -> Any: ...
+def get(
+    refs: Any = None, *, timeout: float | None = None, copy: bool = False, object_refs: Any = None
+) -> Any:
+    """Returns the value of a reference, or the values of a list of them.
+
+    Raises `RayTaskError` as soon as any of the tasks has failed, and `GetTimeoutError` after `timeout`.
+    """
+    refs, deadline = refs if object_refs is None else object_refs, Deadline(timeout)
+    if isinstance(refs, api.ObjectRef):
+        return refs._get(deadline, copy)
+    if isinstance(refs, ObjectRefGenerator):
+        return refs
+    try:
+        listed = objects._listed(refs)
+    except TypeError as error:
+        raise NoReference(error) from None
+    values, is_watching = [], False
+    try:
+        for index, ref in enumerate(listed):
+            if ref._handle.outcome is None and not is_watching and not _ends_soon(ref, deadline):
+                is_watching = True
+                _raise_first_failure(listed[index:], deadline)
+            values.append(ref._get(deadline, copy))
+    except api.GetTimeoutError:
+        raise
+    except Exception:
+        # The first error speaks for the others.
+        for ref in listed:
+            ref._handle.mark_read()
+        raise
+    return values
+
+
+def wait(
+    refs: Any = None,
+    *,
+    num_returns: int = 1,
+    timeout: float | None = None,
+    fetch_local: bool = True,
+    ray_waitables: Any = None,
+) -> tuple[list[Any], list[Any]]:
+    """Returns up to `num_returns` references that are ready, and the rest, both in their given order.
+
+    A generator is ready when its next item is. Values are fetched only by `get`, whatever `fetch_local` is.
+    """
+    refs = refs if ray_waitables is None else ray_waitables
+    if isinstance(refs, (api.ObjectRef, ObjectRefGenerator)) or not isinstance(refs, Iterable):
+        raise TypeError(f"`wait` takes a list of references, not {refs!r}")
+    if timeout is not None and timeout < 0:
+        raise ValueError(f"`timeout` cannot be negative, as {timeout} is")
+    if not (given := list(refs)):
+        return [], []
+    watched = [it._next if type(it) is ObjectRefGenerator else it for it in given]
+    if len({ref._key for ref in objects._listed(watched)}) < len(watched):
+        raise ValueError("`wait` needs unique references")
+    if not 0 < num_returns <= len(given):
+        raise ValueError(f"`num_returns` must be from 1 to {len(given)}, not {num_returns}")
+    ready = set(map(id, api.wait(watched, count=num_returns, timeout=timeout)[0]))
+    pairs = list(zip(given, map(id, watched)))
+    return [it for it, key in pairs if key in ready], [it for it, key in pairs if key not in ready]
+
+
+def cancel(ref: Any, *, force: bool = False, recursive: bool = True) -> None:
+    """Cancels a task. One that ignores the interrupt is killed after 5 s, with or without `force`."""
+    ref = ref.completed() if isinstance(ref, ObjectRefGenerator) else ref
+    if not isinstance(ref, api.ObjectRef):
+        raise TypeError(f"`cancel` takes a reference or a generator, not {ref!r}: use `kill` for an actor")
+    if not recursive:
+        raise NotImplementedError("the tasks that a task started are always cancelled with it")
+    ref.cancel()
+
+
+def _ends_soon(ref: api.ObjectRef[Any], deadline: Deadline) -> bool:
+    """A worker frees its cores after a moment, for which the slower way of waiting cares."""
+    handle = ref._watched()
+    return handle.wait(min(deadline.left(), IN_ORDER_S if handle.session.depth == 0 else 0.001))
+
+
+def _raise_first_failure(refs: list[api.ObjectRef[Any]], deadline: Deadline) -> None:
+    """The earlier tasks may never end, such as the other ranks of a collective operation."""
+    failed = None
+    with suppress(api.GetTimeoutError), closing(objects._finished(refs, deadline)) as finished:
+        failed = next((refs[index] for index in finished if has_failed(refs[index])), None)
+    if failed is not None:
+        failed._get(deadline, copy=False)

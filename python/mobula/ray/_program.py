@@ -1,0 +1,178 @@
+"""Starts and ends a program, and keeps what its tasks inherit."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Mapping
+from contextlib import ExitStack
+from typing import Any, NamedTuple
+
+from .. import api
+from .._tasks.finding import INVITATION_PREFIX, place_of
+from .._tasks.session import Session
+from . import _alias
+from ._missing import lacks
+from .exceptions import RayError
+from .runtime_env import RuntimeEnv, _env_of
+
+CLIENT_PREFIX = "ray://"
+RENAMED = {
+    "num_cpus": "cpus",
+    "num_gpus": "gpus",
+    "object_store_memory": "store_memory",
+    "object_spilling_directory": "spill",
+}
+# They configure Ray's own processes and logs.
+WITHOUT_EFFECT = frozenset(
+    "_memory _node_ip_address _redis_password _system_config _temp_dir configure_logging dashboard_host "
+    "dashboard_port include_dashboard log_to_driver logging_format logging_level".split()
+)
+MISSING = frozenset("enable_resource_isolation job_config labels local_mode logging_config".split())
+
+
+class Context(NamedTuple):
+    """What the driver, a task or an actor knows about itself."""
+
+    #: None stands for Mobula's own names.
+    namespace: str | None = None
+    runtime_env: Mapping[str, Any] = {}
+    resources: Mapping[str, float] = {}
+    group: Any = None
+    #: Whether its tasks and actors run in its placement group by default.
+    captures: bool = False
+    actor_name: str | None = None
+    #: The same for `mobula.lookup`.
+    lookup_name: str | None = None
+    #: How many calls an actor runs at a time in each of its concurrency groups. None is the default group.
+    lanes: Mapping[str | None, int] = {}
+    #: Whether this is a driver outside its cluster. Libraries then do their own work in tasks.
+    is_client: bool = False
+
+
+class Here:
+    """The context of this process, and the session to which it belongs."""
+
+    context = Context()
+    session: Session | None = None
+
+
+class RayContext:
+    """What `init` returns. At the end of a `with` block, it calls `shutdown`."""
+
+    @property
+    def dashboard_url(self) -> str | None:
+        return api.dashboard_url()
+
+    def disconnect(self) -> None:
+        api.shutdown()
+
+    def __enter__(self) -> RayContext:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        api.shutdown()
+
+
+class AlreadyInitialized(RayError, RuntimeError):
+    """`init` was called twice."""
+
+
+_starting = threading.RLock()
+
+
+def init(address: str | None = None, *, ignore_reinit_error: bool = False, **options: Any) -> RayContext:
+    """Joins a cluster or starts a private node, as `mobula.init` does, whose arguments it also takes.
+
+    Raises `RuntimeError` at a second call without `ignore_reinit_error`.
+    """
+    with _starting:
+        if not api.is_initialized():
+            _start(address or os.environ.get("RAY_ADDRESS"), options)
+        elif not ignore_reinit_error:
+            raise AlreadyInitialized(
+                "`init` was called twice: pass `ignore_reinit_error=True`, or `shutdown`"
+            )
+    return RayContext()
+
+
+def shutdown(_exiting_interpreter: bool = False) -> None:
+    """Ends the tasks and actors of this program, except for detached ones in a cluster."""
+    api.shutdown()
+
+
+def context() -> Context:
+    """Returns the context of this process, and calls `init` if nobody has."""
+    if Session.current is None or Session.current is not Here.session:
+        with _starting:
+            init(ignore_reinit_error=True)
+            if Session.current is not Here.session:
+                enter(Context())
+    return Here.context
+
+
+def enter(context: Context) -> None:
+    Here.context, Here.session = context, Session.current
+
+
+def check_namespace(namespace: object) -> None:
+    if namespace is not None and not isinstance(namespace, str):
+        raise TypeError(f"a namespace must be a string, not {namespace!r}")
+    if namespace == "":
+        raise ValueError("a namespace cannot be empty")
+
+
+def qualified(name: str, namespace: str | None) -> str:
+    """Returns the name that Mobula has for an actor or a placement group."""
+    check_namespace(namespace)
+    namespace = namespace or context().namespace
+    return name if namespace is None else f"{_escaped(namespace)}:{_escaped(name)}"
+
+
+def unqualified(name: str) -> str:
+    if context().namespace is None:
+        return name
+    return name.rpartition(":")[2].replace("%2F", "/").replace("%3A", ":").replace("%25", "%")
+
+
+def _escaped(text: str) -> str:
+    """A slash would name the child of a supervisor."""
+    return text.replace("%", "%25").replace(":", "%3A").replace("/", "%2F")
+
+
+def _start(address: str | None, options: dict[str, Any]) -> None:
+    namespace = options.pop("namespace", None)
+    check_namespace(namespace)
+    runtime_env = RuntimeEnv(**options.pop("runtime_env", None) or {})
+    for name in sorted(it for it in MISSING & options.keys() if options[it]):
+        raise NotImplementedError(lacks(f"init({name}=)"))
+    given = {
+        name: it for name, it in options.items() if it is not None and name not in WITHOUT_EFFECT | MISSING
+    }
+    arguments = {RENAMED.get(name, name): value for name, value in given.items()}
+    if env := _env_of({**runtime_env, "py_modules": None}, {}):
+        arguments["env"] = env
+    modules = [*runtime_env.get("py_modules", ()), *[_alias.MODULE] * _alias.is_installed()]
+    with ExitStack() as held:
+        if modules:
+            # Workers import this package too, and start sooner without what only drivers use.
+            from ._modules import gathered
+
+            arguments["code"] = held.enter_context(gathered(modules, arguments.get("code")))
+        api.init(_address(address), **arguments)
+    anonymous = os.urandom(8).hex() if _alias.is_installed() else None
+    enter(Context(namespace or anonymous, runtime_env, is_client=_is_for_client(address)))
+
+
+def _address(address: str | None) -> Any:
+    if _is_for_client(address):
+        if not (invitation := str(address).removeprefix(CLIENT_PREFIX)).startswith(INVITATION_PREFIX):
+            raise ConnectionError(f"Mobula has no server at {address}: put an invitation after `ray://`")
+        return invitation
+    if address == "auto" and _alias.is_installed() and not place_of((), may_search=True).is_cluster:
+        raise ConnectionError("found no cluster: start one with `mobula run -- mobula node`")
+    return () if address in (None, "auto") else address
+
+
+def _is_for_client(address: object) -> bool:
+    return isinstance(address, str) and address.startswith(CLIENT_PREFIX)

@@ -1,0 +1,114 @@
+"""References that raise Ray's exceptions."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from os import getpid
+from typing import TYPE_CHECKING, Any
+
+from .._tasks import objects
+from .._tasks.frames import Notice
+from .._tasks.objects import T_co
+from .._tasks.waiting import Deadline
+from .exceptions import _translated
+
+if TYPE_CHECKING:
+    import asyncio
+    from concurrent.futures import Future, ThreadPoolExecutor
+
+
+class _AnyReference(type):
+    def __instancecheck__(cls, value: object) -> bool:
+        """The functions of this package also take references from `mobula.put` and `mobula.task`."""
+        return isinstance(value, objects.ObjectRef)
+
+
+class ObjectRef(objects.ObjectRef[T_co], metaclass=_AnyReference):
+    """The result of a task, or a value from `put`."""
+
+    __slots__ = ()
+
+    def binary(self) -> bytes:
+        """Returns bytes that are equal for the references to one value, in all processes."""
+        return self._key[0] + self._key[1].to_bytes(8, "big")
+
+    def hex(self) -> str:
+        return self.binary().hex()
+
+    def future(self) -> Future[T_co]:
+        """Returns a future of the value. Cancelling it does not cancel the task."""
+        from concurrent.futures import Future
+
+        future: Future[T_co] = Future()
+        # The thread that settles handles must stay free, since it also receives large values.
+        self._watched().when_settled(lambda: _readers(getpid()).submit(self._resolve, future))
+        return future
+
+    def as_future(self) -> asyncio.Future[T_co]:
+        import asyncio
+
+        return asyncio.wrap_future(self.future())
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        restore, arguments = super().__reduce__()
+        return _restored, (restore, *arguments)
+
+    def _get(self, deadline: Deadline, copy: bool) -> Any:
+        try:
+            return objects.ObjectRef._get(self, deadline, copy)
+        except Exception as error:
+            raise self._translated(error) from None
+
+    async def _get_async(self) -> Any:
+        try:
+            return await super()._get_async()
+        except Exception as error:
+            raise self._translated(error) from None
+
+    def _translated(self, error: Exception) -> Exception:
+        return _translated(error, self._name, is_task=self._is_task)
+
+    def _resolve(self, future: Future[T_co]) -> None:
+        if future.set_running_or_notify_cancel():
+            try:
+                value = self._get(Deadline(None), copy=False)
+            except Exception as error:
+                future.set_exception(error)
+            else:
+                future.set_result(value)
+
+
+class Part(ObjectRef[Any]):
+    """One of several results of a task."""
+
+    __slots__ = ("_task",)
+
+    def __init__(self, part: objects.ObjectRef[Any], task: objects.ObjectRef[Any]) -> None:
+        super().__init__(part._handle, part._name, part._is_task)
+        self._task = task
+
+    def cancel(self) -> None:
+        self._handle.mark_read()
+        self._task.cancel()
+
+
+def adopted(ref: Any) -> ObjectRef[Any]:
+    """Turns a new reference of Mobula into one of this class."""
+    ref.__class__ = ObjectRef
+    return ref  # type: ignore[no-any-return]
+
+
+def has_failed(ref: objects.ObjectRef[Any]) -> bool:
+    """Whether the task is known to have failed."""
+    return ref._handle.outcome is not None and ref._handle.outcome[0] >= Notice.ERROR
+
+
+def _restored(restore: Any, *arguments: Any) -> ObjectRef[Any]:
+    return adopted(restore(*arguments))
+
+
+@lru_cache(maxsize=1)
+def _readers(process: int) -> ThreadPoolExecutor:
+    from concurrent.futures import ThreadPoolExecutor
+
+    return ThreadPoolExecutor(thread_name_prefix="mobula-future")

@@ -1,0 +1,156 @@
+"""Ray's exceptions. Each also derives from the exception of Mobula that it stands for."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import lru_cache
+from types import GetSetDescriptorType, MemberDescriptorType
+from typing import Any, cast
+
+from .._tasks import errors
+from ._missing import getattr_of
+
+__getattr__ = getattr_of(__name__)
+
+
+class RayError(errors.MobulaError):
+    """The base of all these exceptions."""
+
+
+class RayTaskError(RayError):
+    """A task raised the exception `cause`. What `get` raises also derives from the class of that one."""
+
+    def __init__(self, function_name: str, traceback_str: str, cause: BaseException) -> None:
+        self.function_name, self.traceback_str, self.cause = function_name, traceback_str, cause
+        self.args = (cause,)
+
+    def as_instanceof_cause(self) -> RayTaskError:
+        """Returns this error with the class and attributes of its cause, if that can be derived from."""
+        if isinstance(self, type(self.cause)):
+            return self
+        try:
+            kind = _derived(cast(Any, type(self.cause)))
+            error: RayTaskError = kind.__new__(kind, *self.cause.args)
+            _copy_attributes(self.cause, error)
+            RayTaskError.__init__(error, self.function_name, self.traceback_str, self.cause)
+        except Exception:
+            return self
+        return error
+
+    def __str__(self) -> str:
+        return self.traceback_str
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _task_error, (self.function_name, self.traceback_str, self.cause)
+
+
+class RayActorError(RayError, errors.ActorDiedError):
+    """An actor did not answer."""
+
+
+class ActorDiedError(RayActorError):
+    """The actor ended before it answered, or its constructor failed."""
+
+
+class ActorUnavailableError(RayActorError):
+    """Never raised, because calls wait for an actor that restarts."""
+
+
+class ActorAlreadyExistsError(RayError, ValueError):
+    """Another actor has this name."""
+
+
+class ActorUnschedulableError(RayError, errors.UnschedulableError):
+    """The node or the placement group of an actor cannot run it."""
+
+
+class TaskUnschedulableError(RayError, errors.UnschedulableError):
+    """The node or the placement group of a task cannot run it."""
+
+
+class TaskCancelledError(RayError, errors.TaskCancelledError):
+    """The task, or one whose result it needed, was cancelled."""
+
+
+class WorkerCrashedError(RayError, errors.WorkerCrashedError):
+    """Every attempt of a task ended with its process or node."""
+
+
+class NodeDiedError(RayError):
+    """Never raised: the death of a node gives `WorkerCrashedError`."""
+
+
+class OutOfMemoryError(RayError):
+    """Never raised: a process that the kernel has killed gives `WorkerCrashedError`."""
+
+
+class GetTimeoutError(RayError, errors.GetTimeoutError):
+    """A result did not arrive in time."""
+
+
+class ObjectLostError(RayError, errors.ObjectLostError):
+    """A value was lost and cannot be computed again."""
+
+
+class OwnerDiedError(ObjectLostError):
+    """Never raised: the death of an owner's node gives `ObjectLostError`."""
+
+
+class ObjectStoreFullError(RayError, errors.ObjectStoreError):
+    """A value could not be stored or read."""
+
+
+class RuntimeEnvSetupError(RayError, errors.EnvError):
+    """A runtime environment cannot be packed or installed."""
+
+
+class RaySystemError(RayError):
+    """Any other failure of the runtime, such as a lost connection to the node."""
+
+
+class _ConstructorFailed(Exception):
+    """Tells the exception of a constructor, which all calls of the actor raise, from that of a method."""
+
+
+_EQUIVALENTS: dict[type, type[RayError]] = {
+    errors.ActorDiedError: ActorDiedError,
+    errors.EnvError: RuntimeEnvSetupError,
+    errors.GetTimeoutError: GetTimeoutError,
+    errors.ObjectLostError: ObjectLostError,
+    errors.ObjectStoreError: ObjectStoreFullError,
+    errors.TaskCancelledError: TaskCancelledError,
+    errors.WorkerCrashedError: WorkerCrashedError,
+    errors.MobulaError: RaySystemError,
+}
+
+
+def _translated(error: Exception, name: str, *, is_task: bool = True) -> Exception:
+    """Returns what Ray raises instead of an exception of `mobula.get`."""
+    remote = error.__cause__
+    if isinstance(remote, errors.RemoteTraceback):
+        if isinstance(error, _ConstructorFailed):
+            return ActorDiedError(f"the actor died because its constructor failed {remote}")
+        error.__cause__ = None
+        return _task_error(name, str(remote), error.cause if isinstance(error, RayTaskError) else error)
+    if type(error) is errors.UnschedulableError:
+        return (TaskUnschedulableError if is_task else ActorUnschedulableError)(*error.args)
+    return _EQUIVALENTS[type(error)](*error.args) if type(error) in _EQUIVALENTS else error
+
+
+def _task_error(function_name: str, traceback_str: str, cause: BaseException) -> RayTaskError:
+    return RayTaskError(function_name, traceback_str, cause).as_instanceof_cause()
+
+
+@lru_cache(maxsize=256)
+def _derived(cause: Any) -> Any:
+    return type(f"RayTaskError({cause.__name__})", (RayTaskError, cause), {"__module__": __name__})
+
+
+def _copy_attributes(source: BaseException, target: BaseException) -> None:
+    """Some, such as `errno`, are not in the dictionary of an exception."""
+    vars(target).update(vars(source))
+    for kind in type(source).__mro__:
+        for name, member in vars(kind).items():
+            if isinstance(member, (MemberDescriptorType, GetSetDescriptorType)) and not name.startswith("__"):
+                with suppress(AttributeError, TypeError):
+                    setattr(target, name, getattr(source, name))

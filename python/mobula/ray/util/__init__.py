@@ -1,0 +1,45 @@
+"""Placement groups, a pool of actors, a queue and custom serializers."""
+
+from typing import Any, Callable
+
+import cloudpickle
+
+from .._missing import getattr_of
+from .._nodes import get_node_ip_address
+from . import annotations, queue, scheduling_strategies
+from .actor_pool import ActorPool
+from .placement_group import (
+    get_current_placement_group,
+    get_placement_group,
+    placement_group,
+    placement_group_table,
+    remove_placement_group,
+)
+
+__all__ = [
+    "ActorPool",
+    "annotations",
+    "deregister_serializer",
+    "get_current_placement_group",
+    "get_node_ip_address",
+    "get_placement_group",
+    "placement_group",
+    "placement_group_table",
+    "queue",
+    "register_serializer",
+    "remove_placement_group",
+    "scheduling_strategies",
+]
+
+__getattr__ = getattr_of(__name__)
+
+
+def register_serializer(
+    cls: type, *, serializer: Callable[[Any], Any], deserializer: Callable[[Any], Any]
+) -> None:
+    """Makes this process send the instances of exactly this class as what `serializer` returns."""
+    cloudpickle.Pickler.dispatch_table[cls] = lambda value: (deserializer, (serializer(value),))
+
+
+def deregister_serializer(cls: type) -> None:
+    cloudpickle.Pickler.dispatch_table.pop(cls, None)

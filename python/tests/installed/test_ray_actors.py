@@ -1,0 +1,238 @@
+"""What Ray Core's pages on actors describe. docs/ray.md lists the pages."""
+
+import asyncio
+import os
+import sys
+import threading
+
+import mobula.ray as ray
+from mobula.ray.exceptions import ActorDiedError, RayActorError, RayTaskError, TaskCancelledError
+from mobula.ray.experimental.state.api import get_actor as state_of
+from mobula.ray.util import ActorPool
+from mobula.ray.util.queue import Empty, Full, Queue
+from support import PATIENCE_S, WithNode, crash_once, eventually, get, has_ended
+
+
+def log_class(**options):
+    @ray.remote(**options)
+    class Log:
+        LIMIT = 3
+
+        def __init__(self):
+            self.lines = []
+
+        def add(self, line):
+            self.lines.append(line)
+            return self.lines[-Log.LIMIT :]
+
+        @ray.method(num_returns=2)
+        def ends(self):
+            return self.lines[0], self.lines[-1]
+
+        def __len__(self):
+            return len(self.lines)
+
+    return Log
+
+
+def inside(actor, function, *args):
+    """Runs a function in the process of an actor."""
+    return actor.__ray_call__.remote(lambda _, *args: function(*args), *args)
+
+
+class Actors(WithNode):
+    def test_calls_keep_their_order_while_an_argument_is_missing(self):
+        log, gate = log_class().remote(), self.folder / "gate"
+        log.add.remote(ray.remote(lambda: eventually(gate.exists) or "first").remote())
+        second = log.add.remote("second")
+        gate.touch()
+        self.assertEqual(get(second), ["first", "second"])
+
+    def test_a_handle_has_all_methods_and_their_options_in_any_process(self):
+        log = log_class().options(name="shared").remote()
+        self.addCleanup(ray.kill, log)
+        get(ray.remote(lambda log: ray.get([log.add.remote(line) for line in "ab"])).remote(log))
+        self.assertEqual(get(ray.get_actor("shared").ends.remote()), ["a", "b"])
+        self.assertEqual(get(log.ends.options(num_returns=1).remote()), ("a", "b"))
+        self.assertEqual(get([log.__len__.remote(), log.__ray_ready__.remote()]), [2, True])
+        self.assertRaises(TypeError, log.add.remote, 1, 2)
+        self.assertRaises(AttributeError, getattr, log, "missing")
+
+    def test_the_class_is_described_as_libraries_expect(self):
+        Log = log_class()
+        self.assertEqual((type(Log).__name__, Log.__ray_actor_class__().lines), ("ActorClass(Log)", []))
+        self.assertIn("add", dir(Log))
+        self.assertRaises(TypeError, Log)
+        with self.assertRaisesRegex(TypeError, "inherit"):
+
+            class Derived(Log):
+                pass
+
+    def test_a_name_is_unique_in_its_namespace_until_its_actor_is_killed(self):
+        Log = log_class(name="a/b", namespace="one")
+        first, other = Log.remote(), Log.options(namespace="two").remote()
+        self.assertRaisesRegex(ValueError, "already taken", Log.remote)
+        self.assertEqual(Log.options(get_if_exists=True).remote(), first)
+        self.assertEqual(ray.get_actor("a/b", namespace="two"), other)
+        self.assertRaises(ValueError, ray.get_actor, "a/b")
+        ray.kill(first)
+        self.assertNotEqual(Log.remote(), first)
+
+    def test_an_actor_knows_itself(self):
+        def describe():
+            own = ray.get_runtime_context()
+            return own.get_actor_id(), own.get_actor_name(), own.current_actor
+
+        log = log_class().options(name="self").remote()
+        self.addCleanup(ray.kill, log)
+        self.assertEqual(get(inside(log, describe)), (log._actor_id.hex(), "self", log))
+
+
+class Concurrency(WithNode):
+    def test_the_calls_of_an_async_actor_overlap_and_can_be_cancelled(self):
+        @ray.remote
+        class Signal:
+            def __init__(self):
+                self.event = asyncio.Event()
+
+            async def wait(self):
+                return await self.event.wait()
+
+            def send(self):
+                self.event.set()
+
+        signal = Signal.remote()
+        waiting, cancelled = signal.wait.remote(), signal.wait.remote()
+        ray.cancel(cancelled)
+        self.assertRaises(TaskCancelledError, get, cancelled)
+        signal.send.remote()
+        self.assertTrue(get(waiting))
+
+    def test_the_calls_of_a_threaded_actor_overlap(self):
+        @ray.remote(max_concurrency=2)
+        class Pair:
+            def __init__(self):
+                self.barrier = threading.Barrier(2)
+
+            def meet(self):
+                return self.barrier.wait(PATIENCE_S)
+
+        pair = Pair.remote()
+        self.assertEqual(sorted(get([pair.meet.remote(), pair.meet.remote()])), [0, 1])
+
+    def test_a_full_concurrency_group_stops_only_its_own_calls(self):
+        @ray.remote(concurrency_groups={"io": 1})
+        class Server:
+            def __init__(self):
+                self.gate, self.entered = threading.Event(), 0
+
+            @ray.method(concurrency_group="io")
+            def read(self):
+                self.entered += 1
+                return self.gate.wait(PATIENCE_S)
+
+            def count(self):
+                return self.entered
+
+            def open(self):
+                self.gate.set()
+
+        server = Server.remote()
+        reads = [server.read.remote() for _ in range(3)]
+        eventually(lambda: get(server.count.remote()))
+        self.assertEqual(get(server.count.remote()), 1)
+        self.assertRaises(ValueError, server.count.options, concurrency_group="compute")
+        server.open.remote()
+        self.assertEqual(get(reads), [True] * 3)
+
+
+class Ends(WithNode):
+    def test_an_actor_ends_with_its_last_handle_and_runs_its_hook(self):
+        marker = self.folder / "ended"
+        actor = ray.remote(type("Hooked", (), {"__ray_shutdown__": lambda _: marker.touch()})).remote()
+        pid = get(inside(actor, os.getpid))
+        del actor
+        eventually(lambda: has_ended(pid))
+        self.assertTrue(marker.exists())
+
+    def test_an_actor_that_exits_is_not_restarted(self):
+        ways = [
+            lambda log: inside(log, ray.actor.exit_actor),
+            lambda log: inside(log, sys.exit),
+            lambda log: log.__ray_terminate__.remote(),
+        ]
+        for leave in ways:
+            log = log_class(max_restarts=-1).remote()
+            before = log.add.remote("before")
+            self.assertRaises(ActorDiedError, get, leave(log))
+            self.assertEqual(get(before), ["before"])
+            self.assertRaises(ActorDiedError, get, log.add.remote("after"))
+        self.assertRaises(TypeError, ray.actor.exit_actor)
+
+    def test_a_failed_constructor_is_the_death_of_its_actor(self):
+        broken = ray.remote(type("Broken", (), {"__init__": lambda _: 1 / 0})).remote()
+        with self.assertRaisesRegex(ActorDiedError, "ZeroDivisionError") as caught:
+            get(broken.__ray_ready__.remote())
+        self.assertNotIsInstance(caught.exception, RayTaskError)
+
+    def test_a_crashed_actor_starts_afresh_as_often_as_it_may(self):
+        log = log_class(max_restarts=1).remote()
+        log.add.remote("lost")
+        self.assertRaises(RayActorError, get, inside(log, sys.exit, 1))
+        self.assertEqual(get(log.add.remote("new")), ["new"])
+        self.assertTrue(get(inside(log, lambda: ray.get_runtime_context().was_current_actor_reconstructed)))
+        self.assertEqual(state_of(log._actor_id.hex())["state"], "ALIVE")
+        self.assertRaises(RayActorError, get, inside(log, os._exit, 1))
+        self.assertRaises(RayActorError, get, log.add.remote("late"))
+        eventually(lambda: state_of(log._actor_id.hex())["state"] == "DEAD")
+
+    def test_kill_can_allow_a_restart(self):
+        log = log_class(max_restarts=1, max_task_retries=-1).remote()
+        pid = get(inside(log, os.getpid))
+        ray.kill(log, no_restart=False)
+        eventually(lambda: get(inside(log, os.getpid)) != pid)
+
+    def test_a_call_is_retried_after_a_crash_or_a_listed_exception(self):
+        def fail_twice(log):
+            log.lines.append("attempt")
+            return 1 // (len(log.lines) > 2)
+
+        log = log_class(max_restarts=1).remote()
+        retried = log.__ray_call__.options(max_task_retries=2, retry_exceptions=[ZeroDivisionError])
+        self.assertIsNone(get(retried.remote(lambda _, marker: crash_once(marker), self.folder / "crashed")))
+        self.assertEqual(get(retried.remote(fail_twice)), 1)
+
+
+class Utilities(WithNode):
+    def test_a_pool_spreads_values_over_its_actors(self):
+        def double(actor, n):
+            return inside(actor, lambda: (2 * n, os.getpid()))
+
+        pool = ActorPool([log_class().remote() for _ in range(2)])
+        values, pids = zip(*pool.map(double, range(5)))
+        self.assertEqual((values, len(set(pids))), ((0, 2, 4, 6, 8), 2))
+        self.assertEqual(sorted(n for n, _ in pool.map_unordered(double, range(3))), [0, 2, 4])
+        self.assertRaises(StopIteration, pool.get_next)
+        spare = pool.pop_idle()
+        pool.submit(lambda actor, gate: inside(actor, eventually, gate.exists), self.folder / "gate")
+        pool.submit(double, 5)
+        self.assertRaises(TimeoutError, pool.get_next, timeout=0)
+        pool.push(spare)
+        self.assertRaises(ValueError, pool.push, spare)
+        self.assertEqual(pool.get_next_unordered()[0], 10)
+        (self.folder / "gate").touch()
+        self.assertEqual((pool.get_next(), pool.has_next(), pool.has_free()), (None, False, True))
+
+    def test_a_bounded_queue_connects_tasks(self):
+        queue = Queue(maxsize=2)
+        self.assertRaises(Empty, queue.get, timeout=0.01)
+        queue.put_nowait_batch([0, 1])
+        self.assertRaises(Full, queue.put_nowait, 2)
+        self.assertRaises(Empty, queue.get_nowait_batch, 3)
+        self.assertEqual((len(queue), queue.full()), (2, True))
+        ray.remote(lambda queue: [queue.put(n) for n in (2, 3, 4)]).remote(queue)
+        self.assertEqual([queue.get() for _ in range(4)], [0, 1, 2, 3])
+        self.assertEqual(asyncio.run(queue.get_async()), 4)
+        actor = queue.actor
+        queue.shutdown()
+        self.assertRaises(RayActorError, get, actor.qsize.remote())

@@ -1,0 +1,128 @@
+"""`python -m mobula.ray`, with programs that say `import ray`."""
+
+import os
+import subprocess
+import sys
+import textwrap
+
+import mobula.ray
+from mobula.ray.cluster_utils import Cluster
+from support import PATIENCE_S, TestCase
+
+
+class Command(TestCase):
+    def run_as_ray(self, source, *arguments, status=0, **variables):
+        (self.folder / "program.py").write_text(textwrap.dedent(source))
+        command = [sys.executable, "-m", "mobula.ray", *(arguments or ["program.py"])]
+        options = {"cwd": self.folder, "env": {**os.environ, **variables}, "timeout": PATIENCE_S}
+        done = subprocess.run(command, capture_output=True, text=True, **options)
+        self.assertEqual(done.returncode, status, done.stderr)
+        return done.stdout.split()
+
+    def test_a_program_keeps_its_arguments_and_its_exit_code(self):
+        source = "import sys, ray; print(__name__, *sys.argv[1:]); sys.exit(3)"
+        self.assertEqual(self.run_as_ray(source, "-m", "program", "-h", status=3), ["__main__", "-h"])
+
+    def test_rays_modules_are_those_of_the_package(self):
+        source = """
+            from importlib.metadata import version
+            print(version("ray"))
+            from ray.util.placement_group import PlacementGroup
+            from ray.util import placement_group
+            from ray._private.services import get_node_ip_address
+            import ray.exceptions, ray.cloudpickle, mobula.ray
+            print(ray is mobula.ray, callable(placement_group), PlacementGroup.__module__)
+            try:
+                import ray.tune
+            except ImportError as error:
+                print(error.name)
+            try:
+                ray.init("auto")
+            except ConnectionError:
+                print("alone")
+        """
+        expected = [mobula.ray.__version__, "True", "True", "mobula.ray.util.placement_group"]
+        self.assertEqual(self.run_as_ray(source), [*expected, "ray.tune", "alone"])
+
+    def test_a_task_can_pass_on_the_environment_of_its_program(self):
+        (self.folder / "files").mkdir()
+        (self.folder / "files/name.txt").write_text("shipped")
+        source = """
+            import pathlib, ray
+            ray.init(num_cpus=1, runtime_env={"working_dir": "files"})
+            read = ray.remote(lambda: pathlib.Path("name.txt").read_text())
+
+            @ray.remote
+            def parent():
+                return ray.get(read.options(runtime_env=ray.get_runtime_context().runtime_env).remote())
+
+            print(ray.get(parent.remote()))
+        """
+        self.assertEqual(self.run_as_ray(source), ["shipped"])
+
+    def test_only_the_command_shadows_an_installed_ray(self):
+        (self.folder / "installed").mkdir()
+        (self.folder / "installed/ray.py").touch()
+        path = os.pathsep.join([str(self.folder / "installed"), *filter(None, [os.getenv("PYTHONPATH")])])
+        source = "import mobula.ray, ray; print(ray.__name__)"
+        self.assertEqual(self.run_program(source, PYTHONPATH=path).stdout, "ray\n")
+        self.assertEqual(self.run_as_ray(source, PYTHONPATH=path), ["mobula.ray"])
+
+    def test_programs_of_a_cluster_share_what_is_detached_in_a_namespace(self):
+        cluster = Cluster(initialize_head=True)
+        self.addCleanup(cluster.shutdown)
+        first = """
+            import ray
+            ray.init(namespace="shop")
+            ray.get(ray.util.placement_group([{"CPU": 0.5}], name="shelf", lifetime="detached").ready())
+
+            @ray.remote(name="stock", lifetime="detached")
+            class Stock:
+                items = 0
+
+                def add(self):
+                    import ray
+                    self.items += 1
+                    return self.items, ray.get_runtime_context().namespace
+
+            print(*ray.get(Stock.remote().add.remote()))
+        """
+        second = """
+            import ray
+            ray.init("auto")
+            try:
+                ray.get_actor("stock")
+            except ValueError:
+                print("hidden")
+            ray.shutdown()
+            ray.init(namespace="shop")
+            print(*ray.get(ray.get_actor("stock").add.remote()))
+            print(ray.util.get_placement_group("shelf").wait())
+        """
+        self.assertEqual(self.run_as_ray(first, MOBULA_INVITATION=cluster.address), ["1", "shop"])
+        self.assertEqual(
+            self.run_as_ray(second, MOBULA_INVITATION=cluster.address), ["hidden", "2", "shop", "True"]
+        )
+
+    def test_workers_that_lack_the_drivers_path_and_their_subprocesses_import_ray(self):
+        cluster = Cluster(initialize_head=True)
+        self.addCleanup(cluster.shutdown)
+        (self.folder / "elsewhere").mkdir()
+        (self.folder / "elsewhere/helper.py").write_text("import ray\nname = ray.__name__")
+        source = """
+            import subprocess, sys, ray
+            # The workers of another host do not get the driver's path either.
+            sys.path[:] = [it for it in sys.path if not it.endswith("_path")]
+            ray.init(f"ray://{sys.argv[1]}", runtime_env={"py_modules": ["elsewhere/helper.py"]})
+
+            @ray.remote
+            def names():
+                import helper
+                command = [sys.executable, "-c", "import ray; print(ray.__name__)"]
+                return helper.name, subprocess.check_output(command, text=True)
+
+            print(*ray.get(names.remote()), ray.util.client.ray.is_connected())
+        """
+        self.assertEqual(
+            self.run_as_ray(source, "program.py", cluster.address), ["mobula.ray", "mobula.ray", "True"]
+        )
