@@ -3,7 +3,6 @@
 import os
 import signal
 import sys
-from functools import partial
 from typing import Any
 
 import mobula
@@ -16,7 +15,7 @@ ROUNDS = 10
 PARAMETERS = {"objective": "binary:logistic", "max_depth": 3, "base_score": 0.5}
 
 
-def train(rows: Any, labels: Any, kill_at: int, me: Worker) -> None:
+def train(me: Worker, rows: Any, labels: Any, kill_at: int) -> None:
     host, port = os.environ["MASTER_ADDR"], int(os.environ["MASTER_PORT"])
     if me.rank == 0:
         tracker = RabitTracker(me.size, host, port, sortby="task")
@@ -38,7 +37,7 @@ def train(rows: Any, labels: Any, kill_at: int, me: Worker) -> None:
 def main() -> None:
     mobula.init(cpus=2)
     rows, labels = load_breast_cancer(return_X_y=True)
-    calm, killed = (run(partial(train, rows[:400], labels[:400], at), workers=2) for at in (-1, ROUNDS // 2))
+    calm, killed = (run(train, args=[rows[:400], labels[:400], at], workers=2) for at in (-1, ROUNDS // 2))
     scores = xgboost.Booster(model_file=killed.state()).inplace_predict(rows[400:])
     is_same = calm.state() == killed.state()
     print(f"accuracy {((scores > 0.5) == labels[400:]).mean():.3f}; the same model with a kill: {is_same}")

@@ -4,7 +4,6 @@ import os
 import signal
 import sys
 import time
-from functools import partial
 from typing import Any
 
 import mobula
@@ -36,7 +35,7 @@ def pretrain(images: Any, labels: Any) -> Any:
     return model
 
 
-def train(model: Any, images: Any, labels: Any, kill_at: int, me: Worker) -> float:
+def train(me: Worker, model: Any, images: Any, labels: Any, kill_at: int) -> float:
     torch.distributed.init_process_group("gloo")
     model, optimizer = me.restored or (model, torch.optim.Adam(model.parameters(), 0.02))
     for step in range(me.first_step, STEPS):
@@ -54,7 +53,7 @@ def main() -> None:
     digits = load_digits()
     images, labels = torch.tensor(digits.data.tolist()) / 16, torch.tensor(digits.target.tolist())
     model = pretrain(images[labels < 5], labels[labels < 5])
-    calm, killed = (run(partial(train, model, images, labels, at), workers=4) for at in (-1, STEPS // 2))
+    calm, killed = (run(train, args=[model, images, labels, at], workers=4) for at in (-1, STEPS // 2))
     times = [report.metrics["time"] for report in killed.reports]
     print(f"loss {calm.reports[0].metrics['loss']:.6f} at first, {calm.values[0]:.6f} at the end")
     pause = max(later - earlier for earlier, later in zip(times, times[1:]))

@@ -1,7 +1,8 @@
 """Runs one function on a gang of workers, and restarts all of them from a saved state when one fails."""
 
-from .agent import Worker
+from ._storage import CheckpointError, load
+from ._worker import Worker
 from .gang import run
 from .result import Report, Result
 
-__all__ = ["Report", "Result", "Worker", "run"]
+__all__ = ["CheckpointError", "Report", "Result", "Worker", "load", "run"]

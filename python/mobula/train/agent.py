@@ -1,126 +1,185 @@
-"""The actor that holds one place in a gang. It forks each attempt, so a restart repeats no imports."""
+"""The actor that holds one place in a gang, and runs each attempt in a process of its own."""
 
 from __future__ import annotations
 
-import inspect
 import os
+import pickle
 import signal
 import socket
+import subprocess
 import sys
 import threading
+import time
 from contextlib import suppress
 from importlib import import_module
-from multiprocessing import Pipe
-from typing import Any, Callable, NoReturn
+from queue import Empty, Queue
+from typing import Any, Callable
 
-from .._tasks import pickling, raised
-from .._tasks.errors import WorkerCrashedError
+from .._tasks import sources
+from .._tasks.driver import current
+from .._tasks.frames import INLINE_BYTES_MAX
+from .._tasks.objects import ObjectRef
 from .._tasks.output import task_name
-from .result import Checkpoint, Report
+from ._relay import Relay
+from ._worker import Start, forked
+from ._worker import Worker as Worker
 
 # The longest that a request to stop waits behind a poll.
 POLL_S = 0.1
+STOP_POLL_S = 0.01
 OUTPUT_TIMEOUT_S = 1.0
-
-
-class Worker:
-    """The argument of a training function."""
-
-    def __init__(self, pipe: Any, checkpoint: Checkpoint | None, device: str) -> None:
-        self._pipe = pipe
-        self.rank = int(os.environ["RANK"])
-        self.size = int(os.environ["WORLD_SIZE"])
-        self.restarts = int(os.environ["TORCHELASTIC_RESTART_COUNT"])
-        #: `cuda:0` or `cpu`.
-        self.device = device
-        #: The newest complete state, or the list of all shards; None at the first start.
-        self.restored: Any = checkpoint and checkpoint.load()
-        #: The step after that state.
-        self.first_step = checkpoint.step + 1 if checkpoint else 0
-
-    def report(self, step: int, *, state: Any = None, shard: Any = None, **metrics: Any) -> None:
-        """Sends metrics to the driver, without waiting for other workers.
-
-        A `state` from any one rank is enough to restart from. A `shard` counts once every rank has sent
-        one for this step.
-        """
-        pickles = [
-            None if part is None else pickling.standalone(part, "the state") for part in (state, shard)
-        ]
-        _send(self._pipe, "report", (Report(self.rank, step, metrics), *pickles))
+# A worker with this many unread reports waits for the driver.
+MESSAGES_MAX = 256
+PROGRAM = "import sys; sys.path[:] = sys.argv[2:]; from mobula.train._worker import main; main()"
 
 
 class Agent:
-    def __init__(self, function: Callable[..., Any], device: str, imports: list[str]) -> None:
-        self.function, self.device = function, device
-        self.pid: int | None = None
+    """Without a GPU it forks each attempt, so that a restart repeats no imports.
+
+    CUDA fails in a fork of a process that has used it, which an import may do. So with a GPU, each attempt
+    is a new interpreter, and the agent imports nothing of the user's.
+    """
+
+    def __init__(self, has_gpus: bool, imports: list[str], *loaded: Any) -> None:
+        """Receiving `loaded` has imported the modules that it needs."""
+        self.has_gpus = has_gpus
+        self.attempt: _Attempt | None = None
         for name in imports:
             with suppress(ImportError):
                 import_module(name)
 
-    def reset(self) -> tuple[str, int]:
-        """Kills the current attempt. Returns the name of this host, and a port that is free on it."""
-        if self.pid is not None:
-            self._reap(self.pid)
+    def address(self) -> tuple[str, int]:
+        """Returns the name of this host, and a port that is free on it."""
         with socket.create_server(("127.0.0.1", 0)) as probe:
             return socket.gethostname(), probe.getsockname()[1]
 
-    def start(self, environment: dict[str, str], checkpoint: Checkpoint | None) -> None:
-        self.name = f"rank {environment['RANK']}"
-        (self.pipe, sender), (reading, writing) = Pipe(duplex=False), os.pipe()
-        self.pid = os.fork()
-        if self.pid == 0:
-            os.environ.update(environment)
-            self._run(sender, writing, checkpoint)
-        sender.close()
-        os.close(writing)
-        self.echo = threading.Thread(target=_echo, args=(reading, self.name), daemon=True)
-        self.echo.start()
+    def start(self, environment: dict[str, str], inputs: list[ObjectRef[Any]]) -> None:
+        """`inputs` are the function with its arguments, and the checkpoint."""
+        session, self.inputs = current(), inputs
+        self.attempt = _Attempt(_spawn if self.has_gpus else _fork, environment)
+        # The path of the process already has the code, which may be large.
+        setup, modules = session.setup._replace(code=b""), pickle.dumps(sources.digest(may_unload=False))
+        device, numbers = "cuda:0" if self.has_gpus else "cpu", [ref._handle.number for ref in inputs]
+        self.attempt.relay.tell(Start(modules, setup, session.depth, device, *numbers))
 
-    def poll(self) -> bytes | None:
-        """Returns the next pickled message, if one comes soon. Raises if the process has died."""
-        assert self.pid is not None
-        # Its own children may keep the pipe open.
-        has_ended = os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-        with suppress(EOFError, OSError):
-            if self.pipe.poll(0 if has_ended else POLL_S):
-                return self.pipe.recv_bytes()
-            if not has_ended:
-                return None
-        code = self._reap(self.pid)
-        how = f"signal {-code}" if code < 0 else f"exit status {code}"
-        raise WorkerCrashedError(f"{self.name} on {socket.gethostname()} ended with {how}")
+    def poll(self) -> list[bytes]:
+        """Returns the next pickled messages, if some come soon. The last one has the exit status."""
+        assert self.attempt is not None
+        return self.attempt.take(POLL_S)
 
-    def _reap(self, pid: int) -> int:
-        self.pid = None
-        os.kill(pid, signal.SIGKILL)
-        _, status = os.waitpid(pid, 0)
-        self.pipe.close()
+    def finish(self) -> None:
+        """Lets the process exit once its function has ended."""
+        assert self.attempt is not None
+        self.attempt.relay.tell(None)
+
+    def stop(self, grace_s: float) -> list[bytes]:
+        """Ends the processes of the attempt, first with SIGTERM. Returns their last messages."""
+        attempt, self.attempt = self.attempt, None
+        return attempt.stop(grace_s) if attempt else []
+
+
+# The id of a process, and a function that waits for its exit status.
+_Process = tuple[int, Callable[[], int]]
+
+
+class _Attempt:
+    """A process and its descendants.
+
+    They stay in the agent's process group, so that the node counts their memory and ends them with the agent.
+    """
+
+    def __init__(self, start: Callable[..., _Process], environment: dict[str, str]) -> None:
+        self.others = _process_group()
+        self.messages: Queue[bytes] = Queue(MESSAGES_MAX)
+        self.has_exited = False
+        (ours, theirs), (reading, writing) = socket.socketpair(), os.pipe()
+        with theirs, open(writing, "wb"):
+            self.pid, wait = start(theirs, writing, environment)
+        self.relay = Relay(current(), ours, self._deliver)
+        self.echo = _thread(_echo, reading, f"rank {environment['RANK']}")
+        self.watcher = _thread(self._watch, wait)
+
+    def take(self, timeout_s: float) -> list[bytes]:
+        try:
+            taken = [self.messages.get(timeout=timeout_s)]
+        except Empty:
+            return []
+        taken += [self.messages.get() for _ in range(self.messages.qsize())]
+        for _ in taken:
+            self.messages.task_done()
+        return taken
+
+    def stop(self, grace_s: float) -> list[bytes]:
+        deadline, messages = time.monotonic() + grace_s, []
+        _signal(self._processes(), signal.SIGTERM)
+        self.relay.tell(None)
+        while (processes := self._processes()) or self.watcher.is_alive():
+            if time.monotonic() > deadline:
+                _signal(processes, signal.SIGKILL)
+            messages += self.take(STOP_POLL_S)
         self.echo.join(OUTPUT_TIMEOUT_S)
-        return os.waitstatus_to_exitcode(status)
+        return messages + self.take(0)
 
-    def _run(self, pipe: Any, output: int, checkpoint: Checkpoint | None) -> NoReturn:
-        try:
-            os.dup2(output, 1)
-            os.dup2(output, 2)
-            _send(pipe, "done", self._call(Worker(pipe, checkpoint, self.device)))
-            # Rank 0 hosts the rendezvous, which the others may still need.
-            threading.Event().wait()
-        except BaseException as error:
-            _send(pipe, "raised", raised.pack(error, self.name))
-        finally:
-            os._exit(1)
+    def _processes(self) -> set[int]:
+        # The process may have left the group.
+        return _process_group() - self.others | (set() if self.has_exited else {self.pid})
 
-    def _call(self, worker: Worker) -> Any:
-        try:
-            return self.function(worker) if inspect.signature(self.function).parameters else self.function()
-        except SystemExit as exit:
-            if exit.code:
-                raise
+    def _deliver(self, message: bytes) -> None:
+        self.messages.put(message)
+        # States are large, and must not pile up here.
+        if len(message) > INLINE_BYTES_MAX:
+            self.messages.join()
+
+    def _watch(self, wait: Callable[[], int]) -> None:
+        status = wait()
+        self.has_exited = True
+        self.relay.close()
+        self.messages.put(pickle.dumps(("exited", status)))
 
 
-def _send(pipe: Any, kind: str, content: Any) -> None:
-    pipe.send_bytes(pickling.standalone((kind, content), f"the {kind}"))
+def _fork(connection: socket.socket, output: int, environment: dict[str, str]) -> _Process:
+    pid = os.fork()
+    if pid == 0:
+        os.dup2(output, 1)
+        os.dup2(output, 2)
+        os.environ.update(environment)
+        forked(connection)
+    return pid, lambda: os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+
+
+def _spawn(connection: socket.socket, output: int, environment: dict[str, str]) -> _Process:
+    process = subprocess.Popen(
+        [sys.executable, "-u", "-c", PROGRAM, str(connection.fileno()), *sys.path],
+        stdout=output,
+        stderr=output,
+        env={**os.environ, **environment},
+        pass_fds=[connection.fileno()],
+    )
+    return process.pid, process.wait
+
+
+def _process_group() -> set[int]:
+    """Returns the living processes of this one's group."""
+    group, members = os.getpgrp(), set()
+    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with suppress(OSError):
+            if os.getpgid(pid) == group:
+                with open(f"/proc/{pid}/stat", "rb") as stat:
+                    if not stat.read().rpartition(b") ")[2].startswith(b"Z"):
+                        members.add(pid)
+    return members
+
+
+def _signal(processes: set[int], number: int) -> None:
+    for pid in processes:
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)
+
+
+def _thread(function: Callable[..., None], *args: Any) -> threading.Thread:
+    thread = threading.Thread(target=function, args=args, daemon=True)
+    thread.start()
+    return thread
 
 
 def _echo(descriptor: int, name: str) -> None:

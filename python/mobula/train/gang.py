@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
+import inspect
 import os
-import pickle
 import sys
-from contextlib import closing
+from collections.abc import Sequence
+from contextlib import ExitStack, closing, suppress
 from typing import Any, Callable
 
-from .._tasks import raised
 from .._tasks.actors import ActorHandle, actor, kill
-from .._tasks.driver import status
-from .._tasks.errors import UnschedulableError
-from .._tasks.objects import get, put, wait
+from .._tasks.errors import MobulaError, UnschedulableError
+from .._tasks.notes import note
+from .._tasks.objects import put
+from .._tasks.options import Options, Within
+from .._tasks.reservations import OF_BUNDLES
+from ._attempt import Attempt
+from ._progress import Progress
+from ._storage import Path, Saver
 from .agent import Agent
-from .placing import PLACE_TIMEOUT_S, Member, place, reset
-from .result import Result
+from .placing import PATIENCE_S, Member, Room, check_room, place, reset
+from .result import Report, Result
 
-CLOSE_TIMEOUT_S = 15
+OF_WORKERS = OF_BUNDLES | {"within", "priority", "env", "name", "retries", "concurrency"}
+# Agents that keep dying at their start, such as for lack of memory, are given up.
+FAILED_ROUNDS_MAX = 4
 # Agents import these before they fork, if the driver has. PyTorch's optimizers load `_dynamo` lazily.
 PRELOADED = ("numpy", "torch", "torch._dynamo", "xgboost")
 
@@ -25,60 +32,103 @@ PRELOADED = ("numpy", "torch", "torch._dynamo", "xgboost")
 def run(
     function: Callable[..., Any],
     *,
+    args: Sequence[Any] = (),
     workers: int | tuple[int, int] = 1,
     restarts: int = 3,
     cpus: float = 1,
     gpus: float = 0,
     network: bool = False,
+    checkpoints: Path | None = None,
+    keep: int = 2,
+    on_report: Callable[[Report], object] | None = None,
+    progress: bool = False,
     **options: Any,
 ) -> Result:
-    """Runs `function(me)` or `function()` on each worker, with the environment variables of torchrun.
+    """Runs `function(me, *args)` or `function()` on each worker, with the environment variables of torchrun.
 
-    `workers` is a number, or the smallest and the largest acceptable one. `cpus`, `gpus` and the actor
-    `options` apply to each. After `restarts` restarts, the next failure is raised. The traffic of
-    collectives is not encrypted, so workers on different hosts need `network=True`.
+        result = mobula.train.run(train, args=[config], workers=4, checkpoints="s3://models/run-7")
+
+    `workers` is a number, or the smallest and the largest acceptable one. `cpus`, `gpus` and the `options`
+    `memory`, `resources`, `labels`, `node`, `priority` and `env` apply to each. With `within`, each takes one
+    bundle of that reservation. The traffic of collectives is not encrypted, so workers on different hosts
+    need `network=True`.
+
+    With `checkpoints`, a folder or `s3://bucket/prefix`, the newest `keep` states are stored there, and the
+    run continues from the newest one that it finds. `on_report` is called in this process with each `Report`
+    as it arrives, and `progress` prints the latest metrics.
+
+    After `restarts` restarts, the next failure is raised. A `CheckpointError` or an exception of `on_report`
+    ends the run at once. Each of them has the `Result` so far as its attribute `training_result`.
     """
     fewest, most = (workers, workers) if isinstance(workers, int) else workers
     if not 1 <= fewest <= most:
         raise ValueError(f"`workers` must be at least 1, or a pair such as (2, 8), not {workers!r}")
-    agent, result = actor(Agent, cpus=cpus, gpus=gpus, **options), Result()
-    arguments = (
-        put(function),
-        "cuda:0" if gpus else "cpu",
-        [name for name in PRELOADED if name in sys.modules],
-    )
-    with closing(Gang(lambda: agent.remote(*arguments), fewest, most, cpus)) as gang:
-        while True:
-            gang.form()
-            environments = gang.environments(len(result.failures), network, has_gpus=gpus > 0)
-            try:
-                return gang.attempt(environments, result)
-            except Exception as error:
+    if not isinstance(keep, int) or keep < 1:
+        raise ValueError(f"`keep` must be a whole number of at least 1, not {keep!r}")
+    _check_arguments(function, args)
+    chosen = Options().updated(OF_WORKERS, {"cpus": cpus, "gpus": gpus, **options})
+    check_room(chosen, fewest)
+    work = put((function, tuple(args)))
+    preloaded = [[]] if gpus else [[name for name in PRELOADED if name in sys.modules], work]
+    gang, result = Gang(chosen, fewest, most, [gpus > 0, *preloaded]), Result()
+    try:
+        with ExitStack() as stack:
+            saver = None if checkpoints is None else stack.enter_context(closing(Saver(checkpoints, keep)))
+            result = saver.resume() if saver else result
+            listeners = [on_report] if on_report else []
+            if progress:
+                listeners.append(stack.enter_context(closing(Progress())).show)
+            stack.callback(gang.close)
+            while True:
+                gang.form()
+                environments = gang.environments(len(result.failures), restarts, network, has_gpus=gpus > 0)
+                failure = Attempt(gang.members, result, saver, listeners).run(work, environments)
+                if failure is None:
+                    return result
                 if len(result.failures) >= restarts:
-                    raise
-                print(f"mobula: restarting the workers after {error!r}", file=sys.stderr)
-                result._roll_back(error)
+                    raise failure
+                note(f"restarting the workers after {failure!r}")
+                result._roll_back(failure)
+    except BaseException as error:
+        vars(error)["training_result"] = result
+        raise
 
 
 class Gang:
-    def __init__(self, start_agent: Callable[[], ActorHandle], fewest: int, most: int, cpus: float) -> None:
-        self.start_agent, self.fewest, self.most, self.cpus = start_agent, fewest, most, cpus
+    """An agent for each worker, each within a bundle of its own."""
+
+    def __init__(self, options: Options, fewest: int, most: int, arguments: list[Any]) -> None:
+        self.options, self.fewest, self.most, self.arguments = options, fewest, most, arguments
         self.run_id = os.urandom(8).hex()
+        self.room: Room | None = None
+        #: By bundle.
+        self.agents: dict[Within, ActorHandle] = {}
+        #: By rank.
         self.members: list[Member] = []
 
     def form(self) -> None:
-        """Stops what runs, and replaces the members that have died."""
-        before = len(self.members)
-        if not before and (fit := self._size_that_fits()) < self.fewest:
-            raise UnschedulableError(f"only {fit} of {self.fewest} workers fit: add nodes, or lower `cpus`")
-        self.members, _ = reset([member.agent for member in self.members])
-        if not before or len(self.members) < before:
-            self.members = place(self._start_agents, self.members, self.fewest)
-        if not self.members:
-            raise UnschedulableError(f"there was no room for {self.fewest} workers for {PLACE_TIMEOUT_S} s")
-        self.members.sort(key=lambda member: member.host)
+        """Replaces the agents that have died, and finds new room if the gang may change its size."""
+        for _ in range(FAILED_ROUNDS_MAX):
+            room = self.room = self.room or place(self.options, self.fewest, self.most)
+            bundles = room.bundles()[: self.most]
+            self.agents = {it: self.agents.get(it) or self._start_agent(it) for it in bundles}
+            answers = dict(zip(bundles, reset(list(self.agents.values()), room)))
+            members = [it for it in answers.values() if isinstance(it, Member)]
+            deaths = {bundle: it for bundle, it in answers.items() if not isinstance(it, Member)}
+            if not deaths:
+                hosts = [member.host for member in members]
+                self.members = sorted(members, key=lambda member: hosts.index(member.host))
+                return
+            for bundle in deaths:
+                kill(self.agents.pop(bundle))
+            # Two gangs that each kept a part of their room could wait for each other.
+            if len(bundles) < self.most or not room.is_placed(PATIENCE_S):
+                self.close()
+        raise next(iter(deaths.values()))
 
-    def environments(self, restarts: int, network: bool, has_gpus: bool) -> list[dict[str, str]]:
+    def environments(
+        self, restarts: int, restarts_max: int, network: bool, has_gpus: bool
+    ) -> list[dict[str, str]]:
         hosts = [member.host for member in self.members]
         is_local = len(set(hosts)) == 1
         if not is_local and not network:
@@ -88,58 +138,49 @@ class Gang:
             "MASTER_PORT": str(self.members[0].port),
             "TORCHELASTIC_RUN_ID": self.run_id,
             "TORCHELASTIC_RESTART_COUNT": str(restarts),
+            "TORCHELASTIC_MAX_RESTARTS": str(restarts_max),
+            "TORCHELASTIC_USE_AGENT_STORE": "False",
+            "ROLE_NAME": "default",
             **({"GLOO_SOCKET_IFNAME": "lo", "NCCL_SOCKET_IFNAME": "lo"} if is_local else {}),
         }
         # Scripts take LOCAL_RANK for the number of their GPU, and each worker sees only its own.
         groups: list[Any] = list(range(len(hosts))) if has_gpus else hosts
         return [{**shared, **_ranks(rank, groups)} for rank in range(len(hosts))]
 
-    def attempt(self, environments: list[dict[str, str]], result: Result) -> Result:
-        agents, checkpoint = [member.agent for member in self.members], put(result.checkpoint)
-        get([agent.start.remote(environment, checkpoint) for agent, environment in zip(agents, environments)])
-        polls = {agent.poll.remote(): rank for rank, agent in enumerate(agents)}
-        result.values = [None] * len(agents)
-        while polls:
-            (poll,), _ = wait(polls)
-            rank, message = polls.pop(poll), get(poll)
-            if message is None or _continues(rank, message, result):
-                polls[agents[rank].poll.remote()] = rank
-        return result
-
     def close(self) -> None:
-        # The last output of the workers arrives with the reset.
-        resets = [member.agent.reset.remote() for member in self.members]
-        wait(resets, count=len(resets), timeout=CLOSE_TIMEOUT_S)
-        for member in self.members:
-            kill(member.agent)
+        agents, room, self.agents, self.room = self.agents, self.room, {}, None
+        for agent in agents.values():
+            kill(agent)
+        # If the node has ended, so has the reservation, and the run already has that error.
+        with suppress(MobulaError):
+            if room:
+                room.release()
 
-    def _start_agents(self, running: int) -> list[ActorHandle]:
-        size = self._size_that_fits()
-        return [self.start_agent() for _ in range(running, size)] if size >= self.fewest else []
-
-    def _size_that_fits(self) -> int:
-        milli = round(self.cpus * 1000)
-        nodes = [node for node in status()["nodes"] if not node["draining"]]
-        fit = sum(round(node["cpus"] * 1000) // milli for node in nodes) if milli else self.most
-        return min(fit, self.most)
+    def _start_agent(self, bundle: Within) -> ActorHandle:
+        # The bundle decides on the node and the priority.
+        options = {name: getattr(self.options, name) for name in OF_WORKERS - {"node", "priority", "within"}}
+        return actor(Agent, within=bundle, **options).remote(*self.arguments)
 
 
-def _continues(rank: int, message: bytes, result: Result) -> bool:
-    """Records a message of a worker, and returns whether more will follow."""
-    kind, content = pickle.loads(message)
-    if kind == "raised":
-        raise raised.unpack(content)
-    if kind == "done":
-        result.values[rank] = content
-        return False
-    result._add(len(result.values), *content)
-    return True
+def _check_arguments(function: Callable[..., Any], args: Sequence[Any]) -> None:
+    if not isinstance(args, (list, tuple)):
+        raise TypeError(f"`args` must be a list or a tuple, not {type(args).__name__}")
+    # Some built-in functions have no signature.
+    with suppress(ValueError):
+        signature = inspect.signature(function)
+        try:
+            if args or signature.parameters:
+                signature.bind(None, *args)
+        except TypeError as error:
+            raise TypeError(f"the training function is called as `function(me, *args)`: {error}") from None
 
 
 def _ranks(rank: int, groups: list[Any]) -> dict[str, str]:
     numbers = {
         "RANK": rank,
         "WORLD_SIZE": len(groups),
+        "ROLE_RANK": rank,
+        "ROLE_WORLD_SIZE": len(groups),
         "LOCAL_RANK": rank - groups.index(groups[rank]),
         "LOCAL_WORLD_SIZE": groups.count(groups[rank]),
         "GROUP_RANK": sorted(set(groups)).index(groups[rank]),

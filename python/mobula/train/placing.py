@@ -1,27 +1,24 @@
-"""Finds room for the members of a gang: for enough of them, or for none."""
+"""Reserves room for a gang: for its smallest size as a whole, and then for as many more workers as fit."""
 
 from __future__ import annotations
 
-import random
-import sys
 import time
-from typing import Any, Callable, NamedTuple
+from collections.abc import Mapping
+from typing import Any, NamedTuple
 
-from .._tasks.actors import ActorHandle, kill
-from .._tasks.driver import status
-from .._tasks.errors import ActorDiedError
-from .._tasks.objects import ObjectRef, get, wait
-from .agent import Agent
+from .._tasks.actors import ActorHandle
+from .._tasks.driver import current, status
+from .._tasks.errors import ActorDiedError, UnschedulableError
+from .._tasks.notes import note
+from .._tasks.objects import get, wait
+from .._tasks.options import Options, Within
+from .._tasks.reservations import BUNDLES_MAX, OF_BUNDLES, Reservation, reserve
 
 # How long the smallest gang may wait for room.
 PLACE_TIMEOUT_S = 600
-# How long members hold their room while others have none. This doubles with each round.
-HOLD_MIN_S = 2.0
-HOLD_MAX_S = 60.0
-PAUSE_MAX_S = 10.0
-# Agents that keep dying at their start, such as for lack of memory, are given up.
-FAILED_ROUNDS_MAX = 3
-POLL_S = 0.2
+# How long a gang waits for further workers, and how long it holds its room while a part is missing.
+PATIENCE_S = 2.0
+POLL_S = 0.02
 
 
 class Member(NamedTuple):
@@ -30,55 +27,112 @@ class Member(NamedTuple):
     port: int
 
 
-def place(start: Callable[[int], list[ActorHandle]], members: list[Member], fewest: int) -> list[Member]:
-    """Adds agents from `start(len(members))`. Returns at least `fewest` members, or none after a timeout."""
-    deadline, hold_s = time.monotonic() + PLACE_TIMEOUT_S, HOLD_MIN_S
-    failed_rounds = 0
-    while time.monotonic() < deadline:
-        started, deaths = reset(start(len(members)), hold_s)
-        members = members + started
-        if len(members) >= fewest:
-            return members
-        failed_rounds += bool(deaths)
-        if failed_rounds == FAILED_ROUNDS_MAX:
-            raise deaths[0]
-        print(f"mobula: waiting for room for {fewest} workers at the same time", file=sys.stderr)
-        # Two gangs that each kept a part of the room would wait for each other.
-        while members:
-            kill(members.pop().agent)
-        # Programs often seed the global generator, and would then pause equally long.
-        time.sleep(random.SystemRandom().uniform(0, min(hold_s, PAUSE_MAX_S)))
-        hold_s = min(2 * hold_s, HOLD_MAX_S)
-    return []
+class Room:
+    """The reservations of a gang, with one bundle for each worker."""
+
+    def __init__(self, pools: list[Reservation], *, is_own: bool = True) -> None:
+        self.pools, self.is_own = pools, is_own
+
+    def bundles(self) -> list[Within]:
+        return [bundle for pool in self.pools for bundle in pool]
+
+    def is_placed(self, within_s: float) -> bool:
+        began = time.monotonic()
+        while not all(all(pool.nodes()) for pool in self.pools):
+            waited = time.monotonic() - began
+            if waited >= within_s:
+                return False
+            time.sleep(POLL_S if waited < PATIENCE_S else 10 * POLL_S)
+        return True
+
+    def release(self) -> None:
+        while self.is_own and self.pools:
+            self.pools.pop().release()
 
 
-def reset(
-    agents: list[ActorHandle], hold_s: float = PLACE_TIMEOUT_S
-) -> tuple[list[Member], list[ActorDiedError]]:
-    """Resets the agents. Returns those that are ready, and why others died; those without room are killed."""
-    resets = {agent.reset.remote(): agent for agent in agents}
-    members, deaths = [], []
+def check_room(options: Options, fewest: int) -> None:
+    """Refuses a gang for which the nodes are too small."""
+    if options.within:
+        if not isinstance(options.within, Reservation) or len(options.within) < fewest:
+            raise ValueError(f"`within` must be a reservation with a bundle for each of {fewest} workers")
+        return
+    # A cluster may yet get nodes with the GPUs, labels or other resources.
+    needs = options if current().is_private else Options(cpus=options.cpus)
+    if (fit := _fit(needs, fewest)) < fewest:
+        raise UnschedulableError(f"only {fit} of {fewest} workers fit: add nodes, or ask for less for each")
+
+
+def place(options: Options, fewest: int, most: int) -> Room:
+    """Waits for room for `fewest` workers, of which it holds none until it has all."""
+    given = options.within
+    room = Room([given], is_own=False) if isinstance(given, Reservation) else _reserve(options, fewest)
     try:
-        for answer in _answered(list(resets), hold_s):
-            try:
-                members.append(Member(resets.pop(answer), *get(answer)))
-            except ActorDiedError as error:
-                deaths.append(error)
-    finally:
-        for agent in resets.values():
-            kill(agent)
-    return members, deaths
+        if not room.is_placed(PATIENCE_S):
+            note(f"waiting for room for {fewest} workers at the same time")
+            if not room.is_placed(PLACE_TIMEOUT_S):
+                raise UnschedulableError(f"there was no room for {fewest} workers for {PLACE_TIMEOUT_S} s")
+        if room.is_own:
+            _enlarge(room, options, _fit(options, most) - fewest)
+    except BaseException:
+        room.release()
+        raise
+    return room
 
 
-def _answered(resets: list[ObjectRef[Any]], hold_s: float) -> list[ObjectRef[Any]]:
-    """Waits `hold_s` for agents without room, and longer for those that are still importing modules."""
-    deadline = time.monotonic() + PLACE_TIMEOUT_S
-    done, rest = wait(resets, count=len(resets), timeout=hold_s)
-    while rest and len(rest) > _without_room() and time.monotonic() < deadline:
-        done, rest = wait(resets, count=len(resets), timeout=POLL_S)
-    return done
+def reset(agents: list[ActorHandle], room: Room) -> list[Member | ActorDiedError]:
+    """Asks each agent for its address. Returns its death instead if it has died or has lost its room."""
+    answers, deadline = [agent.address.remote() for agent in agents], time.monotonic() + PLACE_TIMEOUT_S
+    rest = answers
+    # Imports can take long.
+    while rest and time.monotonic() < deadline and (rest is answers or room.is_placed(PATIENCE_S)):
+        _, rest = wait(rest, count=len(rest), timeout=PATIENCE_S)
+    members: list[Member | ActorDiedError] = []
+    for agent, answer in zip(agents, answers):
+        try:
+            if answer in rest:
+                raise ActorDiedError("a worker has lost its place, or did not start in time")
+            members.append(Member(agent, *get(answer)))
+        except ActorDiedError as death:
+            members.append(death)
+    return members
 
 
-def _without_room() -> int:
-    agents = (task for task in status()["tasks"] if task["name"] == Agent.__name__)
-    return sum(task["waiting_for_room"] for task in agents if task["missing"])
+def _reserve(options: Options, count: int) -> Room:
+    bundle = {name: getattr(options, name) for name in OF_BUNDLES}
+    sizes = [min(count - first, BUNDLES_MAX) for first in range(0, count, BUNDLES_MAX)]
+    return Room([reserve([bundle] * size, priority=options.priority) for size in sizes])
+
+
+def _enlarge(room: Room, options: Options, count: int) -> None:
+    """Adds up to `count` bundles. What nodes say is free lags behind, so the first try ignores that."""
+    while count > 0:
+        more, kept = _reserve(options, count), len(room.pools)
+        room.pools += more.pools
+        if more.is_placed(PATIENCE_S):
+            return
+        count = _fit(options, count - 1, "free_")
+        if more.is_placed(0):
+            return
+        del room.pools[kept:]
+        more.release()
+
+
+def _fit(options: Options, most: int, prefix: str = "") -> int:
+    """Returns how many workers the nodes could take, up to `most`."""
+    demand = options.demand()
+    nodes = [
+        node
+        for node in status()["nodes"]
+        if not node["draining"]
+        and options.node in (None, node["id"])
+        and {*demand["labels"]} <= {*node["labels"]}
+    ]
+    return min(sum(_fit_on(node, demand, most, prefix) for node in nodes), most)
+
+
+def _fit_on(node: Mapping[str, Any], demand: Mapping[str, Any], most: int, prefix: str) -> int:
+    pairs = [(node[prefix + name], demand[name]) for name in ("cpus", "gpus", "memory")]
+    pairs += [(node[f"{prefix}resources"].get(name, 0), it) for name, it in demand["resources"].items()]
+    return min(
+        (round(offer * 10_000) // round(need * 10_000) for offer, need in pairs if need >= 1e-4), default=most
+    )

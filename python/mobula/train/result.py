@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import pickle
 from typing import Any, NamedTuple
 
@@ -42,11 +43,15 @@ class Result:
         return self.checkpoint and self.checkpoint.load()
 
     def best(self, metric: str, maximize: bool = False) -> Report:
-        """Returns the report with the smallest value of a metric, or the largest."""
-        reports = [report for report in self.reports if metric in report.metrics]
-        if not reports:
-            raise KeyError(f"no worker has reported {metric!r}")
-        return (max if maximize else min)(reports, key=lambda report: report.metrics[metric])
+        """Returns the report with the smallest value of a metric, or the largest.
+
+        NaN and None are no values, as in a sweep. Raises `KeyError` if no report has one.
+        """
+        values = ((_comparable(report.metrics.get(metric)), report) for report in self.reports)
+        valid = [(value, report) for value, report in values if value is not None]
+        if not valid:
+            raise KeyError(f"no worker has reported a value for {metric!r}")
+        return (max if maximize else min)(valid, key=lambda pair: pair[0])[1]
 
     def _add(self, size: int, report: Report, state: bytes | None, shard: bytes | None) -> None:
         self.reports.append(report)
@@ -69,3 +74,12 @@ class Result:
         self.failures.append(cause)
         self._shards.clear()
         self.reports = [r for r in self.reports if self.checkpoint and r.step <= self.checkpoint.step]
+
+
+def _comparable(value: Any) -> Any:
+    """Returns None for NaN, and a float for a tensor or a text that holds a number."""
+    try:
+        number = float(value)
+    except (TypeError, ValueError):
+        return value
+    return None if math.isnan(number) else number

@@ -1,0 +1,147 @@
+"""The process in which a training function runs."""
+
+from __future__ import annotations
+
+import atexit
+import faulthandler
+import gc
+import inspect
+import io
+import os
+import pickle
+import signal
+import socket
+import sys
+import threading
+from contextlib import suppress
+from typing import Any, NamedTuple, NoReturn
+
+from .._tasks import pickling, raised, sources
+from .._tasks.debugger import breakpoint_in_worker
+from .._tasks.environment import Setup
+from .._tasks.notes import note
+from .._tasks.output import task_name
+from .._tasks.session import Session
+from . import _multiprocessing
+from ._relay import Guest
+from .result import Checkpoint, Report
+
+# After this time, a worker says which threads keep it from ending.
+SLOW_EXIT_S = 10.0
+
+
+class Worker:
+    """The first argument of a training function."""
+
+    def __init__(self, pipe: Any, checkpoint: Checkpoint | None, device: str) -> None:
+        self._pipe = pipe
+        self.rank = int(os.environ["RANK"])
+        self.size = int(os.environ["WORLD_SIZE"])
+        self.restarts = int(os.environ["TORCHELASTIC_RESTART_COUNT"])
+        #: `cuda:0` or `cpu`. A worker sees only its own GPUs, so further ones are `cuda:1` and so on.
+        self.device = device
+        #: The newest complete state, or the list of all shards; None at the first start.
+        self.restored: Any = checkpoint and checkpoint.load()
+        #: The step after that state.
+        self.first_step = checkpoint.step + 1 if checkpoint else 0
+
+    def report(self, step: int, *, state: Any = None, shard: Any = None, **metrics: Any) -> None:
+        """Sends metrics to the driver, without waiting for other workers.
+
+        A `state` from any one rank is enough to restart from. A `shard` counts once every rank has sent
+        one for this step. Raises `SerializationError` for references and actor handles.
+        """
+        pickles = [
+            None if part is None else pickling.standalone(part, "the state") for part in (state, shard)
+        ]
+        self._pipe.send_bytes(_message("report", (Report(self.rank, step, metrics), *pickles)))
+
+
+class Start(NamedTuple):
+    """What the process learns from its agent."""
+
+    #: Unpickling this makes the driver's modules available.
+    modules: bytes
+    setup: Setup
+    depth: int
+    device: str
+    #: The numbers of the agent's handles for the function with its arguments, and for the checkpoint.
+    work: int
+    checkpoint: int
+
+
+def main() -> None:
+    """The program of a new interpreter, whose first argument is the descriptor of its socket."""
+    connection = socket.socket(fileno=int(sys.argv[1]))
+    connection.set_inheritable(False)
+    del sys.argv[1:]
+    faulthandler.enable()
+    sys.breakpointhook = breakpoint_in_worker
+    sources.adopt({}, may_unload=False)
+    _run(connection)
+
+
+def forked(connection: socket.socket) -> NoReturn:
+    """The same for a fork of the agent. It must not return into the agent's code, so it ends by itself."""
+    status = 1
+    try:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        _run(connection)
+        threading._shutdown()  # type: ignore[attr-defined]
+        atexit._run_exitfuncs()
+        _flush_files()
+        status = 0
+    finally:
+        os._exit(status)
+
+
+def _run(connection: socket.socket) -> None:
+    task_name.set(f"rank {os.environ['RANK']}")
+    Session.current = session = Guest(connection)
+    _multiprocessing.send_code_by_value()
+    atexit.register(session.unread.report_all)
+    try:
+        outcome = _message("done", _call(session))
+    except BaseException as error:
+        # The driver is about to stop all workers, and this one is already on its way out.
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+        outcome = _message("raised", raised.pack(error, task_name.get()))
+    session.send_bytes(outcome)
+    # The others may still need the rendezvous of rank 0, and their errors would hide the cause of a failure.
+    session.next_order()
+    reminder = threading.Timer(SLOW_EXIT_S, _name_threads)
+    reminder.daemon = True
+    reminder.start()
+
+
+def _call(session: Guest) -> Any:
+    start: Start = session.next_order()
+    session.setup, session.depth = start.setup, start.depth
+    pickle.loads(start.modules)
+    try:
+        function, args = session.borrow(start.work)
+    finally:
+        start.setup.check_packages()
+    worker = Worker(session, session.borrow(start.checkpoint), start.device)
+    try:
+        return function(worker, *args) if inspect.signature(function).parameters else function()
+    except SystemExit as exit:
+        if exit.code:
+            raise
+
+
+def _message(kind: str, content: Any) -> bytes:
+    return pickling.standalone((kind, content), "the result" if kind == "done" else f"the {kind}")
+
+
+def _name_threads() -> None:
+    threads = [it.name for it in threading.enumerate() if not it.daemon and it is not threading.main_thread()]
+    note(f"this worker ends after its exit hooks and its threads: {', '.join(threads) or 'none is left'}")
+
+
+def _flush_files() -> None:
+    """An interpreter that ends does this by closing them."""
+    for value in gc.get_objects():
+        if type(value) in (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom):
+            with suppress(OSError, ValueError):
+                value.flush()

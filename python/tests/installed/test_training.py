@@ -1,0 +1,304 @@
+"""Training: checkpoints, reports, what workers can use, and how their processes start and end."""
+
+import atexit
+import math
+import multiprocessing
+import os
+import signal
+import subprocess
+import sys
+import textwrap
+import threading
+import unittest
+from importlib.util import find_spec
+from unittest import mock
+from urllib.request import Request, urlopen
+
+import mobula
+from mobula.train import CheckpointError, Report, Result, load, run
+from support import PATIENCE_S, TestCase, WithNode, eventually, get, has_ended
+
+
+def count(me, end):
+    """Returns the step and the state with which it has started."""
+    for step in range(me.first_step, end):
+        me.report(step, state={"step": step}, loss=1 / (1 + step))
+    return me.first_step, me.restored
+
+
+class Checkpoints(WithNode):
+    def names(self):
+        return sorted(os.listdir(self.folder))
+
+    def count_to(self, end, **options):
+        return run(count, args=[end], checkpoints=self.folder, **options)
+
+    def test_a_run_continues_with_the_state_and_the_reports_of_an_earlier_one(self):
+        self.count_to(3)
+        result = self.count_to(5, keep=1)
+        self.assertEqual(result.values, [(3, {"step": 2})])
+        self.assertEqual([report.step for report in result.reports], [0, 1, 2, 3, 4])
+        self.assertEqual(self.names(), ["step-000000004.zip"])
+        self.assertEqual(
+            (load(self.folder).state(), load(self.folder).reports), ({"step": 4}, result.reports)
+        )
+
+    def test_format_1_stays_readable(self):
+        stored = load(os.path.join(os.path.dirname(__file__), "../fixtures/checkpoint-1"))
+        self.assertEqual(stored.state(), {"weights": [0.5, 1.5]})
+        self.assertEqual(stored.reports, [Report(0, 7, {"loss": 0.25})])
+
+    def test_shards_keep_their_order(self):
+        run(lambda me: me.report(0, shard=bytes([me.rank]) * 100_000), workers=2, checkpoints=self.folder)
+        self.assertEqual(load(self.folder).state(), [b"\0" * 100_000, b"\1" * 100_000])
+
+    def test_a_damaged_checkpoint_is_skipped_but_a_run_never_starts_over_by_itself(self):
+        self.count_to(1)
+        self.count_to(2)
+        older, newer = (self.folder / name for name in self.names())
+        newer.write_bytes(newer.read_bytes().replace(b"step", b"stop"))
+        self.assertEqual(load(self.folder).state(), {"step": 0})
+        older.write_bytes(older.read_bytes()[:-30])
+        self.assertRaisesRegex(CheckpointError, "all checkpoints .* are damaged", self.count_to, 3)
+
+    def test_a_checkpoint_that_cannot_be_written_ends_the_run_and_leaves_the_previous_one(self):
+        self.count_to(1)
+        with self.assertRaisesRegex(CheckpointError, "disk is full") as caught:
+            with mock.patch("zipfile.ZipFile.writestr", side_effect=OSError("the disk is full")):
+                self.count_to(10**9)
+        self.assertEqual(caught.exception.training_result.failures, [])
+        self.assertEqual([name for name in self.names() if "step" in name], ["step-000000000.zip"])
+
+    def test_places_that_cannot_work_are_refused_before_training(self):
+        self.assertRaisesRegex(CheckpointError, "has no checkpoint", load, self.folder)
+        self.assertRaisesRegex(ValueError, "a folder, or", run, print, checkpoints="gs://bucket")
+        self.assertRaisesRegex(CheckpointError, "cannot write to", run, print, checkpoints=__file__)
+        with self.assertRaisesRegex(CheckpointError, "another run writes to"):
+            self.count_to(1, on_report=lambda _: self.count_to(1))
+
+    @unittest.skipUnless(find_spec("moto") and find_spec("flask_cors"), "moto's server is not installed")
+    def test_a_run_continues_from_s3(self):
+        program = """if True:
+            import sys
+            from moto.server import ThreadedMotoServer
+            server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
+            server.start()
+            print(server.get_host_and_port()[1], flush=True)
+            sys.stdin.read()
+        """
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL}
+        keys = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_REGION": "us-east-1"}
+        with mock.patch.dict(os.environ, keys, AWS_EC2_METADATA_DISABLED="true"):
+            with subprocess.Popen([sys.executable, "-c", program], **pipes) as server:
+                endpoint = f"http://127.0.0.1:{int(server.stdout.readline())}"
+                os.environ.update(AWS_ENDPOINT_URL_S3=endpoint)
+                urlopen(Request(f"{endpoint}/models", method="PUT")).close()
+                run(count, args=[3], checkpoints="s3://models/run")
+                result = run(count, args=[4], checkpoints="s3://models/run/", keep=1)
+                self.assertEqual(result.values, [(3, {"step": 2})])
+                with urlopen(f"{endpoint}/models") as listing:
+                    self.assertEqual(listing.read().count(b".zip</Key>"), 1)
+                self.assertRaisesRegex(
+                    CheckpointError, "s3://absent", run, print, checkpoints="s3://absent/x"
+                )
+
+
+class Driver(TestCase):
+    def test_a_run_continues_after_its_driver_is_killed(self):
+        source = """
+            import os, threading, mobula
+
+            def train(me):
+                if me.restored is None:
+                    me.report(7, state=os.getpid())
+                    threading.Event().wait()
+                me.report(me.first_step, loss=0.25)
+
+            mobula.train.run(train, checkpoints="saved", progress=True)
+        """
+        with subprocess.Popen([sys.executable, "-c", textwrap.dedent(source)], cwd=self.folder) as driver:
+            try:
+                eventually((self.folder / "saved/step-000000007.zip").exists)
+            finally:
+                driver.kill()
+        worker = load(self.folder / "saved").state()
+        eventually(lambda: has_ended(worker))
+        self.assertRegex(
+            self.run_program(source).stderr, "after step 7, .*\n.* step 8 of rank 0: loss 0.25\n"
+        )
+
+
+class Reports(WithNode):
+    def test_a_failed_run_has_its_state_and_its_reports(self):
+        with self.assertRaises(ZeroDivisionError) as caught:
+            run(lambda me: (count(me, 600), me.report(600, loss=0), 1 / 0), restarts=1)
+        result = caught.exception.training_result
+        self.assertEqual((result.state(), len(result.reports), len(result.failures)), ({"step": 599}, 601, 1))
+
+    def test_reports_arrive_while_the_function_runs_and_can_end_the_run(self):
+        def train(me):
+            me.report(0, state="early", loss=0.5)
+            threading.Event().wait()
+
+        def stop(report):
+            raise LookupError(report.metrics)
+
+        with self.assertRaisesRegex(LookupError, "'loss': 0.5") as caught:
+            run(train, on_report=stop)
+        result = caught.exception.training_result
+        self.assertEqual((result.state(), result.failures), ("early", []))
+
+    def test_the_best_report_has_a_number(self):
+        result = Result()
+        losses = [math.nan, None, 10, "9", math.inf, math.nan]
+        result.reports = [Report(0, step, {"loss": it, "lost": math.nan}) for step, it in enumerate(losses)]
+        self.assertEqual((result.best("loss").step, result.best("loss", maximize=True).step), (3, 4))
+        self.assertRaises(KeyError, result.best, "lost")
+
+
+class Forked(WithNode):
+    """Workers without a GPU, which are forks of their agent."""
+
+    gpus = 0
+
+    def train(self, function, *args, **options):
+        return run(function, args=args, gpus=self.gpus, **{"restarts": 0, **options})
+
+    def test_workers_use_actors_references_and_tasks(self):
+        def train(me, log, nested):
+            get(log.append.remote(me.rank))
+            get(mobula.lookup("log").append.remote(mobula.put(bytes(5_000_000))))
+            return len(get(get(nested)[0])), get(mobula.task(abs, cpus=0).remote(-3))
+
+        log = mobula.actor(list, name="log").remote()
+        self.addCleanup(mobula.kill, log)
+        result = self.train(train, log, mobula.put([mobula.put(bytes(100_000))]), workers=2)
+        self.assertEqual(result.values, [(100_000, 3)] * 2)
+        entries = [it if isinstance(it, int) else len(it) for it in get(log.copy.remote())]
+        self.assertEqual(sorted(entries), [0, 1, 5_000_000, 5_000_000])
+
+    def test_a_worker_ends_after_its_threads_and_exit_hooks(self):
+        def train(me, folder):
+            def save():
+                threading.main_thread().join()
+                me.report(0, state="saved in the background")
+
+            threading.Thread(target=save).start()
+            atexit.register((folder / "hook").touch)
+            sys.log = open(folder / "log", "w")
+            sys.log.write("buffered")
+
+        self.assertEqual(self.train(train, self.folder).state(), "saved in the background")
+        self.assertEqual(
+            ((self.folder / "hook").exists(), (self.folder / "log").read_text()), (True, "buffered")
+        )
+
+    def test_a_spawned_process_gets_the_classes_and_globals_of_the_script(self):
+        class Row:
+            def __init__(self, number):
+                self.number = number
+
+        def train():
+            with multiprocessing.get_context("spawn").Pool(1, lambda: setattr(Row, "factor", 2)) as pool:
+                return [row.number for row in pool.map(lambda row: Row(row.number * Row.factor), [Row(21)])]
+
+        self.assertEqual(self.train(train).values, [[42]])
+
+    def test_only_workers_without_a_gpu_share_the_imports_of_their_agent(self):
+        (self.folder / "imported.py").write_text(
+            "import os\nPID = os.getpid()\ndef pids(): return PID, os.getpid()"
+        )
+        with mock.patch("sys.path", [str(self.folder), *sys.path]), mock.patch.dict(sys.modules):
+            from imported import pids
+
+            ((importer, worker),) = self.train(pids).values
+        self.assertEqual(importer == worker, self.gpus > 0)
+
+
+class Spawned(Forked):
+    """Workers with a GPU, which are new interpreters."""
+
+    gpus = 1
+
+
+class Workers(WithNode):
+    def test_arguments_that_do_not_fit_are_refused_at_once(self):
+        self.assertRaisesRegex(TypeError, r"function\(me, \*args\).*'end'", run, count)
+        self.assertRaisesRegex(TypeError, "too many", run, lambda: None, args=[1])
+
+    def test_they_have_the_variables_of_torchrun(self):
+        names = "ROLE_RANK ROLE_WORLD_SIZE ROLE_NAME TORCHELASTIC_MAX_RESTARTS".split()
+        values = run(lambda: [os.environ[name] for name in names], workers=2, restarts=4).values
+        self.assertEqual(values, [["0", "2", "default", "4"], ["1", "2", "default", "4"]])
+
+    @unittest.skipUnless(find_spec("pyarrow"), "pyarrow is not installed")
+    def test_each_reads_its_shard_of_a_pipeline(self):
+        def train(me, rows):
+            batches = rows.shard(me.rank, me.size).iter_batches(2, format="arrow")
+            return [number for batch in batches for number in batch["n"].to_pylist()]
+
+        rows = mobula.from_items(range(6)).map_rows(lambda row: {"n": 10 * row["item"]})
+        first, second = run(train, args=[rows], workers=2, restarts=0).values
+        self.assertEqual((len(first), sorted(first + second)), (3, [0, 10, 20, 30, 40, 50]))
+
+    def test_what_a_killed_worker_had_is_released(self):
+        def train(me):
+            if me.restarts:
+                eventually(lambda: has_ended(me.restored))
+                return
+            helper = mobula.actor(type("Helper", (), {"pid": lambda _: os.getpid()})).remote()
+            me.report(0, state=get(helper.pid.remote()))
+            os.kill(os.getpid(), signal.SIGKILL)
+
+        self.assertEqual(len(run(train, restarts=1).failures), 1)
+
+    def test_after_a_failure_workers_get_sigterm_and_can_still_report(self):
+        def train(me, ready):
+            if me.restarts:
+                return me.restored, (ready.parent / "hook").exists()
+            if me.rank == 0:
+                signal.signal(signal.SIGTERM, lambda *_: sys.exit(me.report(0, state="last")))
+                ready.touch()
+                threading.Event().wait(PATIENCE_S)
+            eventually(ready.exists)
+            atexit.register((ready.parent / "hook").touch)
+            raise ValueError("the cause")
+
+        with mock.patch("mobula.train._attempt.GRACE_S", PATIENCE_S):
+            result = run(train, args=[self.folder / "ready"], workers=2)
+        self.assertEqual((result.values, str(*result.failures)), ([("last", True)] * 2, "the cause"))
+
+    def test_a_child_that_ignores_sigterm_is_killed_before_the_next_attempt(self):
+        def train(me):
+            if me.restarts:
+                return has_ended(me.restored)
+            signal.signal(signal.SIGTERM, signal.SIG_IGN)
+            me.report(0, state=subprocess.Popen(["sleep", "600"]).pid)
+            os._exit(3)
+
+        with mock.patch("mobula.train._attempt.GRACE_S", 0.1):
+            result = run(train)
+        self.assertEqual(result.values, [True])
+        self.assertRegex(str(*result.failures), "exit status 3")
+
+
+class Placement(WithNode):
+    def tearDown(self):
+        eventually(lambda: not mobula.reservations())
+
+    def test_a_worker_can_have_several_gpus_which_also_limit_the_size(self):
+        result = run(lambda me: (me.device, os.environ["CUDA_VISIBLE_DEVICES"]), workers=(1, 2), gpus=2)
+        self.assertEqual(result.values, [("cuda:0", "0,1")])
+        self.assertRaisesRegex(mobula.UnschedulableError, "1 of 2", run, print, workers=2, gpus=2)
+
+    def test_a_gang_takes_what_others_leave(self):
+        occupant = mobula.actor(list, cpus=1).remote()
+        self.addCleanup(mobula.kill, occupant)
+        get(occupant.copy.remote())
+        self.assertEqual(run(lambda me: me.size, workers=(1, 8), cpus=0.5).values, [2, 2])
+
+    def test_a_gang_within_a_reservation_leaves_it_to_its_owner(self):
+        with mobula.reserve([{"cpus": 1}] * 2) as pool:
+            self.assertEqual(run(lambda me: me.size, workers=(1, 8), within=pool).values, [2, 2])
+            self.assertTrue(all(pool.nodes()))
+            self.assertRaisesRegex(ValueError, "each of 3 workers", run, print, workers=3, within=pool)
