@@ -9,6 +9,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use http_body_util::LengthLimitError;
 
+use crate::budget::BudgetSpent;
 use crate::timeouts::BodyTimeout;
 
 /// Why a listener could not start.
@@ -31,6 +32,9 @@ pub enum ListenError {
         /// What is wrong with it.
         reason: String,
     },
+    /// The fixed token is empty, or has a character that a header cannot carry.
+    #[error("the token is not usable: a token consists of ASCII without spaces")]
+    Token,
     /// An origin for CORS is malformed.
     #[error("`{0}` is not an origin: write it like `https://app.example`, or `*` for all")]
     Origin(String),
@@ -53,6 +57,9 @@ impl ListenError {
 
 /// An error response: `{"error": {"message": …, "type": …, "param": …}}`, the form that OpenAI's
 /// clients display.
+///
+/// Every 5xx except 503 has the header `x-should-retry: false`, since those clients would otherwise
+/// repeat a request that may have run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct HttpError {
@@ -68,13 +75,15 @@ impl HttpError {
         Self { status, message: message.into(), field: None, retry_after: None }
     }
 
-    /// Describes why the body of a request could not be read: 413, 408 or 400.
+    /// Describes why the body of a request could not be read: 413, 408, 503 or 400.
     pub fn of_body(error: &(dyn Error + 'static)) -> Self {
         let causes = || std::iter::successors(Some(error), |&error| error.source());
         if causes().any(|cause| cause.is::<LengthLimitError>()) {
             Self::new(StatusCode::PAYLOAD_TOO_LARGE, "the body exceeds the server's limit")
         } else if causes().any(|cause| cause.is::<BodyTimeout>()) {
             Self::new(StatusCode::REQUEST_TIMEOUT, BodyTimeout.to_string())
+        } else if causes().any(|cause| cause.is::<BudgetSpent>()) {
+            Self::overloaded(BudgetSpent.to_string())
         } else {
             let cause = causes().last().unwrap_or(error);
             Self::new(StatusCode::BAD_REQUEST, format!("cannot read the body: {cause}"))
@@ -105,6 +114,10 @@ impl HttpError {
         serde_json::json!({"error": {"message": self.message, "type": kind, "param": self.field}})
             .to_string()
     }
+
+    pub(crate) fn overloaded(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, message).retry_after(Duration::from_secs(1))
+    }
 }
 
 impl IntoResponse for HttpError {
@@ -114,6 +127,9 @@ impl IntoResponse for HttpError {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         if self.status == StatusCode::UNAUTHORIZED {
             headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        if self.status.is_server_error() && self.status != StatusCode::SERVICE_UNAVAILABLE {
+            headers.insert("x-should-retry", HeaderValue::from_static("false"));
         }
         if let Some(wait) = self.retry_after {
             let wait_ms = u64::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(u64::MAX).max(1);

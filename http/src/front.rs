@@ -5,22 +5,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use axum::Router;
 use axum::extract::{ConnectInfo, DefaultBodyLimit, Request};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use http_body_util::Limited;
 use hyper::body::{Body, Incoming};
 use tower_service::Service;
 use tracing::{Instrument, Level};
 
+use crate::budget::{Account, Bounded, Budget};
+use crate::descriptors::Capacity;
 use crate::error::HttpError;
 use crate::limits::Limits;
 use crate::metrics::Metrics;
-use crate::sites::Sites;
-use crate::timeouts::Timed;
+use crate::routes::Routes;
+use crate::sites::{Sites, refuse_foreign_link};
 use crate::tokens::Tokens;
-use crate::trace;
+use crate::{trace, warnings};
 
 /// The header that identifies a request to its handler, in its response and in the access log. An
 /// id of up to 128 bytes from the client is kept.
@@ -30,8 +30,10 @@ const REQUEST_ID_BYTES_MAX: usize = 128;
 pub(crate) type ReadyCheck = Box<dyn Fn() -> bool + Send + Sync>;
 
 pub(crate) struct Front {
-    pub(crate) router: Router,
+    pub(crate) routes: Routes,
     pub(crate) limits: Limits,
+    pub(crate) capacity: Capacity,
+    pub(crate) budget: Arc<Budget>,
     pub(crate) tokens: Option<Arc<Tokens>>,
     /// `None` with tokens, which foreign pages do not have.
     pub(crate) sites: Option<Sites>,
@@ -47,18 +49,22 @@ impl Front {
         &self,
         mut request: Request<Incoming>,
         peer: SocketAddr,
+        account: &Arc<Account>,
     ) -> Response {
         let id = identify(request.headers_mut());
         let mut entry = tracing::enabled!(target: "mobula::http::access", Level::INFO)
             .then(|| LogEntry::new(&request, peer, id.clone()));
-        let mut response = match self.probe(&request).or_else(|| self.refuse(&request)) {
+        let mut response = match self.probe(&request).or_else(|| self.screen(&mut request)) {
             Some(response) => response,
-            None => {
-                let span = trace::span(&request, self.begins_traces);
-                let routed = self.router.clone().call(self.limit(request, peer));
-                let Ok(response) = routed.instrument(span.clone()).await;
-                trace::until_end(response, span)
-            }
+            None => match self.claim(request.body(), account) {
+                Ok(()) => {
+                    let span = trace::span(&request, self.begins_traces);
+                    let routed = self.routes.current().call(self.limit(request, peer, account));
+                    let Ok(response) = routed.instrument(span.clone()).await;
+                    trace::until_end(response, span)
+                }
+                Err(error) => Box::pin(self.routes.refuse(request, error)).await,
+            },
         };
         if let Some(entry) = &mut entry {
             entry.status = response.status().as_u16();
@@ -67,8 +73,23 @@ impl Front {
         response
     }
 
+    /// Answers the only request of a connection beyond the limit. Probes get their real answer, so
+    /// that a busy server is not taken for a dead one.
+    pub(crate) async fn answer_beyond_limit(&self, request: Request<Incoming>) -> Response {
+        let mut response = match self.probe(&request) {
+            Some(response) => response,
+            None => {
+                warnings::CONNECTIONS.raise();
+                let error = HttpError::overloaded("the server has too many connections");
+                self.routes.refuse(request, error).await
+            }
+        };
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        response
+    }
+
     fn probe(&self, request: &Request<Incoming>) -> Option<Response> {
-        if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        if !is_read(request) {
             return None;
         }
         Some(match request.uri().path() {
@@ -77,13 +98,6 @@ impl Front {
             }
             "/healthz" => (StatusCode::SERVICE_UNAVAILABLE, "needs a restart\n").into_response(),
             "/readyz" => self.readiness().into_response(),
-            "/metrics" => {
-                let metrics = self.metrics.as_ref()?;
-                let allowed = self.tokens.as_ref().map_or(Ok(()), |tokens| tokens.check(request));
-                let allowed = allowed.and_then(|()| self.check_site(request));
-                let format = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-                allowed.map(|()| (format, metrics.render())).into_response()
-            }
             _ => return None,
         })
     }
@@ -98,35 +112,45 @@ impl Front {
         }
     }
 
-    fn refuse(&self, request: &Request<Incoming>) -> Option<Response> {
-        let checked = self.check_site(request).and_then(|()| self.check_size(request));
-        checked.err().map(HttpError::into_response)
-    }
-
-    fn check_site(&self, request: &Request<Incoming>) -> Result<(), HttpError> {
-        self.sites.as_ref().map_or(Ok(()), |sites| sites.check(request.headers()))
-    }
-
-    fn check_size(&self, request: &Request<Incoming>) -> Result<(), HttpError> {
-        let (bytes, max) = (request.body().size_hint().lower(), self.limits.body_bytes_max);
-        if bytes <= max as u64 {
-            return Ok(());
+    /// Answers the requests of foreign pages, and those for the metrics.
+    fn screen(&self, request: &mut Request<Incoming>) -> Option<Response> {
+        if let Some(Err(error)) = self.sites.as_ref().map(|sites| sites.check(request)) {
+            return Some(error.into_response());
         }
-        let message = format!("the body has {bytes} bytes; the limit is {max}");
-        Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, message))
+        let is_asked = is_read(request) && request.uri().path() == "/metrics";
+        let metrics = self.metrics.as_ref().filter(|_| is_asked)?;
+        let allowed = self.tokens.as_ref().map_or(Ok(()), |tokens| tokens.check(request));
+        let allowed = allowed.and_then(|()| refuse_foreign_link(request.extensions()));
+        let format = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+        Some(allowed.map(|()| (format, metrics.render())).into_response())
+    }
+
+    /// Checks the announced length of a body, and takes it from the budget.
+    fn claim(&self, body: &Incoming, account: &Account) -> Result<(), HttpError> {
+        let (bytes, max) = (body.size_hint().lower(), self.limits.body_bytes_max);
+        if bytes > max as u64 {
+            warnings::BODY_SIZE.raise();
+            let message = format!("the body has {bytes} bytes; the limit is {max}");
+            return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, message));
+        }
+        account.claim(body).map_err(|spent| HttpError::of_body(&spent))
     }
 
     fn limit(
         &self,
         mut request: Request<Incoming>,
         peer: SocketAddr,
-    ) -> Request<Limited<Timed<Incoming>>> {
-        let Limits { body_timeout, body_bytes_max, .. } = self.limits;
-        // This limit replaces the one of axum's extractors.
+        account: &Arc<Account>,
+    ) -> Request<Bounded> {
+        // These limits replace the one of axum's extractors.
         DefaultBodyLimit::disable().apply(&mut request);
         request.extensions_mut().insert(ConnectInfo(peer));
-        request.map(|body| Limited::new(Timed::new(body, body_timeout), body_bytes_max))
+        request.map(|body| Bounded::new(body, &self.limits, account))
     }
+}
+
+fn is_read(request: &Request<Incoming>) -> bool {
+    matches!(*request.method(), Method::GET | Method::HEAD)
 }
 
 /// Returns the id of a request, after adding one if it has none.

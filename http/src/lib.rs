@@ -21,7 +21,11 @@
 //! # }
 //! ```
 
+mod accept;
+mod activity;
+mod budget;
 mod connections;
+mod descriptors;
 mod endless;
 mod error;
 mod files;
@@ -29,12 +33,15 @@ mod front;
 mod limits;
 mod listener;
 mod metrics;
+mod routes;
 mod server;
 mod sites;
 mod timeouts;
 mod tls;
 mod tokens;
 mod trace;
+mod tunnel;
+mod warnings;
 
 /// The version of `axum` that the listener serves.
 pub use axum;
@@ -45,3 +52,5 @@ pub use limits::Limits;
 pub use listener::Listener;
 pub use metrics::Metrics;
 pub use server::{Server, ServerHandle, shutdown_signal};
+pub use sites::refuse_foreign_link;
+pub use tunnel::Tunnel;

@@ -5,21 +5,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use axum::http::HeaderValue;
-use axum::{Router, middleware};
+use axum::Router;
 use tokio::net::{TcpListener, TcpSocket};
 use tower_http::compression::CompressionLayer;
-use tower_http::cors::{AllowHeaders, CorsLayer};
 
+use crate::budget::Budget;
+use crate::descriptors::Capacity;
 use crate::error::ListenError;
 use crate::files::reloaded;
 use crate::front::{Front, ReadyCheck};
 use crate::limits::Limits;
 use crate::metrics::Metrics;
+use crate::routes::{self, Layers, Routes};
 use crate::server::Server;
 use crate::sites::Sites;
 use crate::tls;
-use crate::tokens::{self, Tokens};
+use crate::tokens::Tokens;
 
 /// Connections that the operating system holds until they are accepted.
 const BACKLOG: u32 = 4096;
@@ -33,9 +34,11 @@ pub struct Listener {
     address: String,
     tls_files: Option<(PathBuf, PathBuf)>,
     token_file: Option<PathBuf>,
+    token: Option<String>,
     public_paths: Vec<String>,
     origins: Vec<String>,
     hosts: Vec<String>,
+    shares_port: bool,
     compresses: bool,
     begins_traces: bool,
     limits: Limits,
@@ -51,9 +54,11 @@ impl Listener {
             address: address.into(),
             tls_files: None,
             token_file: None,
+            token: None,
             public_paths: Vec::new(),
             origins: Vec::new(),
             hosts: Vec::new(),
+            shares_port: false,
             compresses: false,
             begins_traces: false,
             limits: Limits::default(),
@@ -71,8 +76,37 @@ impl Listener {
 
     /// Requires `Authorization: Bearer TOKEN`. The file has one token on each line, may have
     /// comment lines that begin with `#`, and is read again every second.
+    ///
+    /// A malformed line is an error at the start; later it is skipped with a warning. If the file
+    /// cannot be read three times in a row, its tokens are revoked until it can be read again.
     pub fn tokens(self, file: impl Into<PathBuf>) -> Self {
         Self { token_file: Some(file.into()), ..self }
+    }
+
+    /// Requires `Authorization: Bearer TOKEN` with this fixed token, or with one of the
+    /// [file](Self::tokens) if there is one. By default no token is required.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # fn main() -> Result<(), std::env::VarError> {
+    /// let listener = mobula_http::Listener::new("8000").token(std::env::var("API_TOKEN")?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn token(self, token: impl Into<String>) -> Self {
+        Self { token: Some(token.into()), ..self }
+    }
+
+    /// Whether requests need a token.
+    pub fn has_tokens(&self) -> bool {
+        self.token.is_some() || self.token_file.is_some()
+    }
+
+    /// Lets other listeners of this user with the same setting use the same port. Linux spreads new
+    /// connections over them, so that one can end without closing the port.
+    #[cfg(target_os = "linux")]
+    pub fn share_port(self) -> Self {
+        Self { shares_port: true, ..self }
     }
 
     /// Serves exactly this path without a token.
@@ -82,7 +116,8 @@ impl Listener {
     }
 
     /// Allows requests from web pages of an origin, such as `https://app.example`, or `*` for all.
-    /// Without tokens, requests from pages of other origins get a 403.
+    /// Without tokens, requests from pages of other origins get a 403, except
+    /// [links](crate::refuse_foreign_link).
     pub fn cors(mut self, origin: impl Into<String>) -> Self {
         self.origins.push(origin.into());
         self
@@ -139,11 +174,12 @@ impl Listener {
     /// Binds the address, and serves `router` in the background on the current tokio runtime.
     ///
     /// # Errors
-    /// Returns [`ListenError`] if the address, a file or an origin cannot be used.
+    /// Returns [`ListenError`] if the address, a file, the token or an origin cannot be used.
     pub async fn start(self, router: Router) -> Result<Server, ListenError> {
-        let load = |file: &PathBuf| Tokens::load(file, self.public_paths.clone()).map(Arc::new);
-        let tokens = self.token_file.as_ref().map(load).transpose()?;
-        let router = self.add_layers(router, tokens.clone())?;
+        let tokens = self.load_tokens()?;
+        let cors = (!self.origins.is_empty()).then(|| routes::cors(&self.origins)).transpose()?;
+        let compression = self.compresses.then(CompressionLayer::new);
+        let routes = Routes::new(router, Layers { compression, tokens: tokens.clone(), cors });
         let Self {
             address,
             tls_files,
@@ -154,12 +190,14 @@ impl Listener {
             ready_checks,
             alive_checks,
             begins_traces,
+            shares_port,
             ..
         } = self;
         let tls = tls_files.map(|(chain, key)| reloaded(move || tls::acceptor(&chain, &key)));
         let tls = tls.transpose()?;
-        let bound =
-            bind(&address).await.map_err(|error| ListenError::Address { address, error })?;
+        let bound = bind(&address, shares_port)
+            .await
+            .map_err(|error| ListenError::Address { address, error })?;
         if tokens.is_none() && !bound.1.ip().is_loopback() {
             let address = bound.1;
             tracing::warn!(target: "mobula::http", %address, "other hosts need no token");
@@ -167,8 +205,10 @@ impl Listener {
         let sites = tokens.is_none().then(|| Sites::new(bound.1.ip(), hosts, origins));
         let is_draining = false.into();
         let front = Front {
-            router,
+            routes,
             limits,
+            capacity: Capacity::claim(limits.connections_max),
+            budget: Arc::new(Budget::new(&limits)),
             tokens,
             sites,
             metrics,
@@ -180,23 +220,12 @@ impl Listener {
         Ok(Server::spawn(bound, front, tls))
     }
 
-    fn add_layers(
-        &self,
-        mut router: Router,
-        tokens: Option<Arc<Tokens>>,
-    ) -> Result<Router, ListenError> {
-        if self.compresses {
-            router = router.layer(CompressionLayer::new());
+    fn load_tokens(&self) -> Result<Option<Arc<Tokens>>, ListenError> {
+        if !self.has_tokens() {
+            return Ok(None);
         }
-        if let Some(tokens) = tokens {
-            router = router.layer(middleware::from_fn_with_state(tokens, tokens::require));
-        }
-        // Outermost, because browsers send no token in a preflight request.
-        if !self.origins.is_empty() {
-            router = router.layer(cors(&self.origins)?);
-        }
-        // This builds the handlers once instead of for each request.
-        Ok(router.with_state(()))
+        let (token, file) = (self.token.as_deref(), self.token_file.as_deref());
+        Ok(Some(Arc::new(Tokens::load(token, file, self.public_paths.clone())?)))
     }
 }
 
@@ -218,22 +247,8 @@ impl fmt::Debug for Listener {
     }
 }
 
-fn cors(origins: &[String]) -> Result<CorsLayer, ListenError> {
-    // A wildcard for headers would not cover `Authorization`.
-    let layer = CorsLayer::permissive().allow_headers(AllowHeaders::mirror_request());
-    if origins.iter().any(|origin| origin == "*") {
-        return Ok(layer);
-    }
-    let parse = |given: &String| {
-        let origin = given.trim_end_matches('/').to_ascii_lowercase();
-        let is_plain = origin.split_once("://").is_some_and(|(_, host)| !host.contains(['/', '*']));
-        let value = HeaderValue::from_str(&origin).ok().filter(|_| is_plain);
-        value.ok_or_else(|| ListenError::Origin(given.clone()))
-    };
-    Ok(layer.allow_origin(origins.iter().map(parse).collect::<Result<Vec<_>, _>>()?))
-}
-
-async fn bind(address: &str) -> io::Result<(TcpListener, SocketAddr)> {
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+async fn bind(address: &str, shares_port: bool) -> io::Result<(TcpListener, SocketAddr)> {
     let address = match address.trim_start_matches(':').parse() {
         Ok(port) => SocketAddr::from(([127, 0, 0, 1], port)),
         Err(_) => {
@@ -244,6 +259,8 @@ async fn bind(address: &str) -> io::Result<(TcpListener, SocketAddr)> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     #[cfg(unix)]
     socket.set_reuseaddr(true)?;
+    #[cfg(target_os = "linux")]
+    socket.set_reuseport(shares_port)?;
     socket.bind(address)?;
     let bound = socket.local_addr()?;
     Ok((socket.listen(BACKLOG)?, bound))

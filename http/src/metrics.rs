@@ -1,7 +1,7 @@
 //! The text behind `/metrics`.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder};
@@ -12,6 +12,8 @@ use crate::error::ListenError;
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 const SECONDS: [f64; 14] =
     [0.0001, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0];
+
+static INSTALLED: OnceLock<Metrics> = OnceLock::new();
 
 /// The metrics of this process in Prometheus' text format. Listeners can share clones of it.
 #[derive(Clone)]
@@ -38,7 +40,12 @@ impl Metrics {
                 upkeep.run_upkeep();
             }
         });
-        Ok(Self::rendered_by(move || handle.render()))
+        Ok(INSTALLED.get_or_init(|| Self::rendered_by(move || handle.render())).clone())
+    }
+
+    /// Returns what [`install`](Self::install) has returned, if any part of this process has called it.
+    pub fn installed() -> Option<Self> {
+        INSTALLED.get().cloned()
     }
 
     /// Takes the text from an exporter that the program has installed itself.

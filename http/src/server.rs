@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
+use axum::Router;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
-use crate::connections;
+use crate::accept::accept;
 use crate::error::ListenError;
 use crate::files::Reloaded;
 use crate::front::Front;
@@ -23,7 +24,7 @@ pub struct Server {
     handle: ServerHandle,
 }
 
-/// Lets others watch and drain a [`Server`]. Dropping it has no effect.
+/// Lets others watch and drain a [`Server`], and replace its routes. Dropping it has no effect.
 #[derive(Clone)]
 pub struct ServerHandle {
     /// Weak, since handlers may hold whoever has this handle.
@@ -82,7 +83,7 @@ impl Server {
         let open = Arc::new(Mutex::new(Some(open)));
         let handle = ServerHandle { front: Arc::downgrade(&front), open, running };
         tokio::spawn(async move {
-            connections::accept(socket, front, tls, closing).await;
+            accept(socket, front, tls, closing).await;
             drop(is_running);
         });
         Self { address, scheme, handle }
@@ -104,6 +105,26 @@ impl ServerHandle {
     /// Whether the port and all connections are closed.
     pub fn is_closed(&self) -> bool {
         self.running.has_changed().is_err()
+    }
+
+    /// Replaces the routes. Tokens, CORS and compression apply to `router` as to the first one, and
+    /// open requests finish with the old routes. On a closed server this has no effect.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// use mobula_http::Listener;
+    /// use mobula_http::axum::{Router, routing::get};
+    ///
+    /// # async fn run() -> Result<(), mobula_http::ListenError> {
+    /// let server = Listener::new("8000").start(Router::new()).await?;
+    /// server.handle().set_router(Router::new().route("/", get(async || "loaded")));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn set_router(&self, router: Router) {
+        if let Some(front) = self.front.upgrade() {
+            front.routes.replace(router);
+        }
     }
 
     /// Like [`Server::drain`]. Any number of callers can wait for it.

@@ -1,5 +1,12 @@
 //! A listener on loopback, as its clients see it.
 
+mod access;
+mod bodies;
+mod crowds;
+#[cfg(unix)]
+mod process;
+mod routing;
+
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -45,6 +52,21 @@ async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &str
 async fn ask(address: SocketAddr, line: &str, rest: &str) -> String {
     let request = format!("{line} HTTP/1.1\r\nconnection: close\r\n{rest}\r\n\r\n");
     exchange(TcpStream::connect(address).await.unwrap(), &request).await.replace("HTTP/1.1 ", "")
+}
+
+/// Sends a request, and leaves its connection open.
+async fn send(address: SocketAddr, request: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
+    stream
+}
+
+async fn read_until(stream: &mut TcpStream, end: &str) -> String {
+    let mut text = String::new();
+    while !text.ends_with(end) {
+        text.push(timeout(PATIENCE, stream.read_u8()).await.unwrap().unwrap().into());
+    }
+    text
 }
 
 #[tokio::test]
@@ -155,6 +177,7 @@ async fn wrong_settings_are_explained() {
         (Listener::new(other.address().to_string()), "use a free PORT"),
         (Listener::new("0").tokens(empty.path()), "has no token"),
         (Listener::new("0").tls(empty.path(), empty.path()), "PEM"),
+        (Listener::new("0").token(""), "ASCII without spaces"),
         (Listener::new("0").cors("a.example"), "not an origin"),
     ] {
         let error = listener.start(Router::new()).await.unwrap_err().to_string();
@@ -190,10 +213,9 @@ async fn a_client_that_stops_reading_frees_its_connection_for_others() {
     });
     let router = Router::new().route("/", get(async || vec![0_u8; 64 << 20]));
     let server = listener.start(router).await.unwrap();
-    let mut first = TcpStream::connect(server.address()).await.unwrap();
-    assert!(ask(server.address(), "GET /healthz", "").await.contains("too many connections"));
-    first.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-    eventually(async || ask(server.address(), "GET /healthz", "").await.starts_with("200")).await;
+    let mut first = send(server.address(), "GET / HTTP/1.1\r\n\r\n").await;
+    read_until(&mut first, "200 OK").await;
+    eventually(async || ask(server.address(), "HEAD /", "").await.starts_with("200")).await;
 }
 
 #[tokio::test]
