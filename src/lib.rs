@@ -183,7 +183,8 @@ pub mod cluster {
         Allowlist, Caps, Certificate, ClusterKey, Identity, Membership, Revocations, Rights, Verb,
     };
     pub use mobula_node::{
-        Drained, Gang, GangMsg, Member, NodeBuilder, NodeError, Observer, Standing,
+        ActorGroup, ActorGroupSpec, Drained, Gang, GangMsg, Member, NodeBuilder, NodeError,
+        Observer, Reservation, ReservationSpec, ReservationStatus, Standing,
     };
     #[doc(hidden)]
     pub use mobula_node::{Service, ServiceStatus};
@@ -254,6 +255,8 @@ mod manual {
     struct Supervision;
     #[doc = include_str!("../docs/placement.md")]
     struct Placement;
+    #[doc = include_str!("../docs/reservations.md")]
+    struct Reservations;
     #[cfg(feature = "keyed")]
     #[doc = include_str!("../docs/keyed.md")]
     struct Keyed;
@@ -269,11 +272,14 @@ mod manual {
     #[cfg(feature = "tasks")]
     #[doc = include_str!("../docs/tasks.md")]
     struct Tasks;
+    #[cfg(feature = "tasks")]
+    #[doc = include_str!("../docs/python-and-rust.md")]
+    struct PythonAndRust;
     #[cfg(all(feature = "images", feature = "sql"))]
     #[doc = include_str!("../docs/data.md")]
     struct Data;
     #[cfg(feature = "serve")]
-    #[doc = include_str!("../docs/serving.md")]
+    #[doc = include_str!("../docs/serving-rust.md")]
     struct Serving;
     #[cfg(feature = "operate")]
     #[doc = include_str!("../docs/running.md")]
@@ -314,5 +320,5 @@ pub mod prelude {
     pub use crate::placement::Layout;
     pub use crate::store::{ObjectError, ObjectRef, StoreConfig};
     #[cfg(feature = "tasks")]
-    pub use crate::tasks::{TasksBuilder as _, TasksNode as _};
+    pub use crate::tasks::{InteropNode as _, TasksBuilder as _, TasksNode as _};
 }

@@ -7,7 +7,7 @@ from typing import Any
 
 # Imported first, so that the node is told if one of the other packages is missing.
 from mobula import Actor, serve
-from mobula.serving import HttpError, stream_error
+from mobula.serving import End, HttpError, Usage, stream_error
 
 # isort: split
 import torch  # type: ignore[import-not-found,unused-ignore]
@@ -34,10 +34,12 @@ class Chat:
         temperature: float | None = None,
         top_p: float | None = None,
         seed: int | None = None,
-    ) -> Iterator[str]:
+    ) -> Iterator[str | Usage | End]:
         """Yields the text of each token. When the client leaves, the generator is not resumed."""
         random = torch.Generator().manual_seed(torch.seed() if seed is None else seed)
-        inputs, next_input = self._inputs(self._prompt(messages))
+        prompt = self._prompt(messages)
+        yield Usage(prompt_tokens=prompt.shape[1])
+        inputs, next_input = self._inputs(prompt)
         tokens: list[int] = []
         sent = 0
         while len(tokens) < ANSWER_TOKENS_MAX:
@@ -53,6 +55,7 @@ class Chat:
             # Its name depends on the version of transformers.
             cache = "cache" if "cache" in output else "past_key_values"
             inputs |= {next_input: torch.tensor([[token]]), cache: output[cache]}
+        yield End("length")
 
     def _prompt(self, messages: list[dict[str, str]]) -> Any:
         has_template = bool(self.tokenizer.chat_template)
@@ -94,7 +97,8 @@ class ChatActor(Actor):
     def say(self, request: dict[str, Any]) -> Iterator[str]:
         sampling = {name: request[name] for name in ("temperature", "top_p", "seed")}
         try:
-            yield from self.model.chat(request["messages"], **sampling)
+            items = self.model.chat(request["messages"], **sampling)
+            yield from (item for item in items if isinstance(item, str))
         except HttpError as error:
             raise stream_error(error) from None
 

@@ -37,3 +37,18 @@ groups:
           severity: warning
         annotations:
           summary: "The object store of {{ $labels.instance }} is over 90% full"
+      - alert: MobulaServiceErrors
+        expr: >-
+          sum by (job, service) (rate(mobula_serve_responses_total{status=~"5.."}[5m]))
+          / sum by (job, service) (rate(mobula_serve_responses_total[5m])) > 0.05
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Over 5% of the responses of service {{ $labels.service }} are server errors"
+      - alert: MobulaReplicasFailing
+        expr: sum by (job, service) (increase(mobula_serve_replica_failures_total[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Replicas of service {{ $labels.service }} have failed in the last 10 minutes"

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Query, State};
 use axum::http::uri::Authority;
-use axum::http::{StatusCode, header};
+use axum::http::{Extensions, StatusCode, header};
 use axum::routing::get;
 use axum::{Json, Router};
 use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, protocol};
-use mobula_http::{HttpError, Listener, Metrics, Server};
+use mobula_http::{HttpError, Listener, Metrics, Server, refuse_foreign_link};
 use mobula_net::Verb;
 use mobula_node::{Extension, WeakNode};
 use parking_lot::Mutex;
@@ -47,6 +47,7 @@ pub struct Dashboard {
     address: String,
     tls: Option<(PathBuf, PathBuf)>,
     tokens: Option<PathBuf>,
+    hosts: Vec<String>,
     pub(crate) metrics: Option<Metrics>,
     server: Mutex<Option<Server>>,
 }
@@ -61,8 +62,8 @@ impl Dashboard {
     /// Listens on `HOST:PORT`, or on loopback if `address` is only a port. Any address other than
     /// loopback requires [`tls`](Self::tls) and [`tokens`](Self::tokens), or the node does not start.
     pub fn new(address: impl Into<String>) -> Self {
-        let address = address.into();
-        Self { address, tls: None, tokens: None, metrics: None, server: Mutex::default() }
+        let (address, hosts) = (address.into(), Vec::new());
+        Self { address, tls: None, tokens: None, hosts, metrics: None, server: Mutex::default() }
     }
 
     /// Serves HTTPS with a certificate chain and a key from PEM files.
@@ -75,6 +76,19 @@ impl Dashboard {
     #[must_use]
     pub fn tokens(self, file: impl Into<PathBuf>) -> Self {
         Self { tokens: Some(file.into()), ..self }
+    }
+
+    /// Accepts this name in the header `Host`, such as that of a reverse proxy, or `*` for all. By
+    /// default, a dashboard without tokens accepts only `localhost` and IP addresses.
+    ///
+    /// # Examples
+    /// ```
+    /// let dashboard = mobula_operate::Dashboard::new("8300").allow_host("dash.example");
+    /// ```
+    #[must_use]
+    pub fn allow_host(mut self, name: impl Into<String>) -> Self {
+        self.hosts.push(name.into());
+        self
     }
 
     /// Returns the URL of the dashboard while its node runs.
@@ -94,7 +108,8 @@ impl Dashboard {
     }
 
     fn listener(&self) -> Listener {
-        let mut listener = Listener::new(&self.address);
+        let mut listener =
+            self.hosts.iter().fold(Listener::new(&self.address), Listener::allow_host);
         if let Some((certificates, key)) = &self.tls {
             listener = listener.tls(certificates, key);
         }
@@ -158,7 +173,9 @@ async fn page(
     State(source): State<Arc<Source>>,
     Path(name): Path<PageName>,
     Query(params): Query<Params>,
+    extensions: Extensions,
 ) -> Result<Json<Page>, HttpError> {
+    refuse_foreign_link(&extensions)?;
     let page = pages::build(&source, name, &params).await;
     page.map(Json).map_err(|error| HttpError::new(StatusCode::BAD_GATEWAY, error.to_string()))
 }

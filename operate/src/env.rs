@@ -56,7 +56,9 @@ pub(crate) fn observed(
 }
 
 fn dashboard(address: String) -> Result<Dashboard> {
-    let mut dashboard = Dashboard::new(address);
+    let hosts = var("MOBULA_DASHBOARD_HOSTS").unwrap_or_default();
+    let hosts = hosts.split(',').map(str::trim).filter(|name| !name.is_empty());
+    let mut dashboard = hosts.fold(Dashboard::new(address), Dashboard::allow_host);
     match Metrics::install() {
         Ok(metrics) => dashboard.metrics = Some(metrics),
         Err(error) => tracing::warn!(%error, "the dashboard does not serve /metrics"),

@@ -32,6 +32,7 @@ pub(crate) fn amount(dimension: &Dimension, amount: u64) -> String {
     match dimension {
         Dimension::Cpu => cores(amount),
         Dimension::Memory => format!("{} of memory", bytes(amount)),
+        Dimension::Gpu if amount > 1_000 => format!("{} devices", amount as f64 / 1e3),
         Dimension::Gpu => format!("{}% of a device", amount as f64 / 10.0),
         Dimension::Vram => format!("{} of device memory", bytes(amount)),
         Dimension::Actors => plural(amount, "actor slot"),
@@ -41,9 +42,10 @@ pub(crate) fn amount(dimension: &Dimension, amount: u64) -> String {
 
 pub(crate) fn demand(demand: &Demand) -> String {
     let dimensions = [Dimension::Cpu, Dimension::Memory, Dimension::Gpu, Dimension::Vram];
-    let counters = demand.counters.keys().cloned().map(Dimension::Counter);
-    let needed = dimensions.into_iter().chain(counters).filter(|one| one.needed(demand) > 0);
+    let needed = dimensions.into_iter().filter(|one| one.needed(demand) > 0);
     let mut parts: Vec<_> = needed.map(|one| amount(&one, one.needed(demand))).collect();
+    let resources = demand.resources().filter(|(_, amount)| *amount > 0.0);
+    parts.extend(resources.map(|(name, amount)| format!("{amount} × {name}")));
     parts.extend(demand.required_labels.iter().map(|label| format!("the label {label}")));
     match parts.split_last() {
         None => "an actor slot".into(),

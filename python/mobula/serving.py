@@ -1,4 +1,4 @@
-"""Classes as HTTP services. `docs/serving.md` of Mobula describes their use.
+"""Classes and ASGI applications as HTTP services. `docs/serving.md` of Mobula describes their use.
 
 import mobula
 
@@ -9,25 +9,38 @@ class Scorer:
 mobula.serving.start(Scorer, replicas=(1, 4), listen=8000).wait()
 """
 
+from importlib import import_module as _import_module
 from typing import TYPE_CHECKING
 
 from ._serving import replica as _replica
-from ._serving.methods import HttpError
-from ._serving.replica import stream_error
+from ._serving.answers import stream_error
+from ._serving.marks import Embeddings, End, HttpError, ToolCall, Usage, deployment, idempotent, on_start
 
-__all__ = ["Deployment", "HttpError", "ServiceError", "start", "stream_error"]
+__all__ = [
+    "Deployment",
+    "Embeddings",
+    "End",
+    "HttpError",
+    "ServiceError",
+    "ToolCall",
+    "Usage",
+    "deployment",
+    "find",
+    "idempotent",
+    "on_start",
+    "start",
+    "stream_error",
+]
 
 if TYPE_CHECKING:
-    from ._serving.deployment import Deployment, ServiceError, start
+    from ._serving.deployment import Deployment, ServiceError, find, start
 else:
 
     def __getattr__(name: str) -> object:
         """The replicas of `mobula serve` need no cloudpickle. Earlier releases had their helpers here."""
         if name not in __all__:
             return getattr(_replica, name)
-        from ._serving import deployment
-
-        return getattr(deployment, name)
+        return getattr(_import_module("mobula._serving.deployment"), name)
 
 
 if __name__ == "__main__":

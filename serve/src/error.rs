@@ -64,6 +64,14 @@ pub struct Failure {
     field: Option<String>,
 }
 
+impl RequestError {
+    /// Whether the request has not run, and another replica may well take it.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        let Self::Rejected(why) = self else { return false };
+        !matches!(why, Why::TooLarge { .. } | Why::Incompatible(_) | Why::Denied(_) | Why::Expired)
+    }
+}
+
 impl Failure {
     /// Creates a failure with an HTTP status. One outside of 400 to 599 is sent as 500.
     pub fn new(status: u16, message: impl Into<String>) -> Self {

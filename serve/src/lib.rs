@@ -37,10 +37,13 @@ mod http;
 pub mod limits;
 mod service;
 mod serving;
+#[cfg(all(feature = "proxy", target_os = "linux"))]
+mod sidecar;
 mod tables;
 
-pub use balance::dispatch::{RequestOptions, ServiceStream};
+pub use balance::options::RequestOptions;
 pub use balance::status::{ServiceStatus, VersionStatus};
+pub use balance::stream::ServiceStream;
 pub use deadline::ServeContext;
 pub use error::{Failure, RequestError, ServiceError};
 pub use http::Http;
@@ -48,8 +51,12 @@ pub use http::Http;
 pub use http::keys::{entities::EntityRoutes, workflows::WorkflowRoutes};
 #[cfg(feature = "keyed")]
 pub use http::keys::{keyed::KeyedRoutes, messages::MessageRoutes};
-pub use http::openai::{ChatMessage, ChatRequest};
+pub use http::openai::{
+    ChatItem, ChatMessage, ChatRequest, EmbeddingRequest, Embeddings, FinishReason, FullChatRequest,
+};
 pub use http::upload::{Part, Upload};
 pub use mobula_http::{Endless, HttpError, Limits, ListenError, Listener, Metrics, Server, axum};
 pub use service::{Service, ServiceBuilder};
 pub use serving::{ServiceTable, Serving};
+#[cfg(all(feature = "proxy", target_os = "linux"))]
+pub use sidecar::{ProxyMsg, ServerCommand, Sidecar};

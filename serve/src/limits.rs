@@ -30,3 +30,23 @@ pub const PARTS_MAX: usize = 32;
 pub const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The size of the encoded arguments of a service on the cluster.
 pub const STORED_ARGS_BYTES_MAX: usize = 256 << 10;
+/// The pause between two health checks of a replica.
+pub const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
+/// By default, a health check may take this much longer than a request.
+pub const HEALTH_GRACE: Duration = Duration::from_secs(5);
+/// How long a client may read nothing of a stream while other requests wait for a replica.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The silence after which a stream of events sends its headers, or a comment.
+pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// A streamed completion may take this many times the timeout of its service.
+pub const GENERATION_TIMEOUTS: u32 = 10;
+/// How long a request to a model server waits for the replica that has its cache.
+pub const MODEL_AFFINITY_WAIT: Duration = Duration::from_secs(2);
+/// The default time in which a server must answer its first health check.
+pub const SERVER_START_TIMEOUT: Duration = Duration::from_secs(600);
+/// The default time for which a server may fail its health checks.
+pub const SERVER_HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a server has between SIGTERM and SIGKILL.
+pub const SERVER_STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the WebSockets and event streams of a server stay open once it is to stop.
+pub const CONNECTION_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);

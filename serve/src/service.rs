@@ -10,8 +10,9 @@ use mobula_node::{Node, WeakNode};
 
 pub use self::builder::ServiceBuilder;
 use crate::balance::Balancer;
-use crate::balance::dispatch::{RequestOptions, ServiceStream};
+use crate::balance::options::RequestOptions;
 use crate::balance::status::ServiceStatus;
+use crate::balance::stream::ServiceStream;
 use crate::control::follower::follow;
 use crate::control::orders::{Change, Control};
 use crate::control::version::Version;
@@ -26,6 +27,8 @@ use crate::serving::Serving;
 pub struct Service<M> {
     pub(crate) balancer: Arc<Balancer<M>>,
     pub(crate) node: WeakNode,
+    /// What applies to all requests through this handle.
+    pub(crate) options: RequestOptions,
     /// `None` for a service that was found by its name.
     control: Option<Control>,
 }
@@ -47,9 +50,20 @@ impl<M: Protocol> Service<M> {
     /// # Errors
     /// Returns [`ServiceError::Name`] if there is no such service or it takes other messages.
     pub async fn find(node: &Node, name: &str) -> Result<Self, ServiceError> {
-        let balancer = follow(node, name).await?;
-        Serving::add(node, &balancer);
-        Ok(Self { balancer, node: node.downgrade(), control: None })
+        Ok(Self::of(node, follow(node, name).await?, None))
+    }
+
+    /// Returns a handle to the same service, whose requests and routes have these options.
+    #[must_use]
+    pub fn with_options(&self, options: RequestOptions) -> Self {
+        Self { options: options.or(self.options), ..self.clone() }
+    }
+
+    /// Returns a handle whose requests may run a second time, if a replica fails while it has them.
+    /// With `post("/score", &scorer.idempotent(), …)`, this declares a route harmless to repeat.
+    #[must_use]
+    pub fn idempotent(&self) -> Self {
+        self.with_options(RequestOptions::default().idempotent())
     }
 
     /// Calls a replica. `request` makes the message, once for each attempt.
@@ -75,7 +89,9 @@ impl<M: Protocol> Service<M> {
         options: RequestOptions,
         request: impl Fn(Reply<T>) -> M,
     ) -> Result<T, RequestError> {
-        self.balancer.call(options, || Some(()), move |(), reply| request(reply)).await
+        self.balancer
+            .call(options.or(self.options), || Some(()), move |(), reply| request(reply))
+            .await
     }
 
     /// Requests a stream, and waits for its first item. The timeout applies to each item.
@@ -87,7 +103,9 @@ impl<M: Protocol> Service<M> {
         options: RequestOptions,
         request: impl Fn(StreamSender<T>) -> M,
     ) -> Result<ServiceStream<M, T>, RequestError> {
-        self.balancer.stream(options, || Some(()), move |(), sender| request(sender)).await
+        self.balancer
+            .stream(options.or(self.options), || Some(()), move |(), sender| request(sender))
+            .await
     }
 
     /// Replaces the replicas one by one, and returns when the last old one has ended. This needs
@@ -163,7 +181,12 @@ impl<M: Protocol> Service<M> {
         self.balancer.status()
     }
 
-    async fn change(&self, change: Change) -> Result<(), ServiceError> {
+    fn of(node: &Node, balancer: Arc<Balancer<M>>, control: Option<Control>) -> Self {
+        Serving::add(node, &balancer);
+        Self { balancer, node: node.downgrade(), options: RequestOptions::default(), control }
+    }
+
+    pub(crate) async fn change(&self, change: Change) -> Result<(), ServiceError> {
         self.control.as_ref().ok_or(ServiceError::NotOwner)?.change(change).await
     }
 }
@@ -173,6 +196,7 @@ impl<M> Clone for Service<M> {
         Self {
             balancer: self.balancer.clone(),
             node: self.node.clone(),
+            options: self.options,
             control: self.control.clone(),
         }
     }
@@ -184,7 +208,7 @@ impl<M> fmt::Debug for Service<M> {
     }
 }
 
-fn checked_share(share: f64) -> Result<f64, ServiceError> {
+pub(crate) fn checked_share(share: f64) -> Result<f64, ServiceError> {
     if (0.0..=1.0).contains(&share) {
         return Ok(share);
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_net::Verb;
-use mobula_node::{Node, StatusTable, WeakNode};
+use mobula_node::{Node, Standing, StatusTable, WeakNode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -63,6 +63,12 @@ impl Serving {
         self.services.lock().iter().filter_map(|snapshot| snapshot()).collect()
     }
 
+    /// Whether any member stays. If the whole cluster stops, nothing will be replaced.
+    fn has_successor(&self) -> bool {
+        let members = self.node.get().and_then(WeakNode::upgrade).map(|node| node.members());
+        members.iter().flatten().any(|member| member.standing != Standing::Gone && !member.draining)
+    }
+
     /// Forgets the actors that have ended, and returns how many remain.
     fn prune(&self) -> usize {
         let Some(node) = self.node.get().and_then(WeakNode::upgrade) else { return 0 };
@@ -93,7 +99,7 @@ impl mobula_node::Extension for Serving {
 
     /// The node applies the timeout.
     async fn drain(&self, _: Duration) {
-        while self.prune() > 0 {
+        while self.prune() > 0 && self.has_successor() {
             tokio::time::sleep(SCALING_INTERVAL).await;
         }
     }

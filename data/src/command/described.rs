@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 use arrow::datatypes::SchemaRef;
-use mobula_actors::demand::Demand;
+use mobula_actors::demand::{Demand, Within};
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_environments::PythonCode;
 use mobula_node::{Node, Standing};
@@ -94,6 +94,10 @@ struct PythonStage {
     replicas: (usize, Option<usize>),
     rows: usize,
     gpus: f32,
+    #[serde(default)]
+    priority: i32,
+    #[serde(default)]
+    within: Option<Within>,
     timeout_ms: u64,
     #[serde(default)]
     retries: u32,
@@ -179,7 +183,8 @@ impl PythonStage {
         let (cores, cores_of_node) = code.map_or((local, local), |_| site.cluster_cores());
         let replicas = self.replicas.0..=self.replicas.1.unwrap_or_else(|| cores.min(REPLICAS_MAX));
         let threads = (cores / replicas.end().max(&1)).min(cores_of_node).max(1);
-        let demand = Demand::gpu_share(self.gpus);
+        let demand = Demand::gpu_share(self.gpus).priority(self.priority);
+        let demand = self.within.into_iter().fold(demand, Demand::within);
         let pipeline = match code {
             Some(code) => {
                 let code = PythonCode { threads: Some(threads as u32), ..code.clone() };

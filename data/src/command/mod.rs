@@ -72,7 +72,7 @@ fn answer(result: Result<Value, Fault>) -> String {
 
 async fn run(line: &str) -> Result<Value, Fault> {
     let request = Request::parse(line.as_bytes())?;
-    let node = request.node.builder().start().await?;
+    let node = request.node.builder()?.start().await?;
     if !request.node.address.is_empty() {
         tokio::spawn(warn_if_alone(node.clone()));
     }
@@ -142,6 +142,9 @@ enum Action {
 #[derive(Deserialize)]
 struct NodeOptions {
     gpus: u8,
+    /// Whether a stage needs a GPU.
+    #[serde(default)]
+    needs_gpus: bool,
     address: Vec<String>,
     listen: Option<String>,
     key: Option<PathBuf>,
@@ -233,11 +236,25 @@ async fn write(job: Job, node: &Node) -> Result<Value, Fault> {
 }
 
 impl NodeOptions {
-    fn builder(&self) -> NodeBuilder {
+    fn builder(&self) -> Result<NodeBuilder, Fault> {
         let mut config = NodeConfig::default();
         (config.join, config.listen) = (self.address.clone(), self.listen.clone());
         (config.key_file, config.certificate_file) = (self.key.clone(), self.certificate.clone());
-        let gpus = (0..self.gpus).map(|_| Device::whole(NOMINAL_VRAM_BYTES));
-        gpus.fold(Node::builder().config(config), NodeBuilder::device)
+        let gpus = (0..self.gpu_count()?).map(|_| Device::whole(NOMINAL_VRAM_BYTES));
+        Ok(gpus.fold(Node::builder().config(config), NodeBuilder::device))
+    }
+
+    /// Asking the driver takes time, so only a pipeline that needs GPUs detects them.
+    fn gpu_count(&self) -> Result<usize, Fault> {
+        if self.gpus > 0 || !self.needs_gpus {
+            return Ok(self.gpus.into());
+        }
+        match mobula_resources::process::detect_gpus().len() {
+            0 => Err(Fault::new(
+                "a stage needs a GPU, but none was detected: check `nvidia-smi`, or pass the \
+                 number on this host, as in `write_parquet(gpus=1)`",
+            )),
+            count => Ok(count),
+        }
     }
 }

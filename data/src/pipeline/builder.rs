@@ -31,7 +31,7 @@ impl Pipeline {
         self.require(bytes >= MEMORY_BYTES_MIN, "`memory` is in bytes, and must be at least 32 MiB")
     }
 
-    /// Sets the share of the input rows that may be bad, from 0 to 1 . The default is 0.01 for a job, which
+    /// Sets the share of the input rows that may be bad, from 0 to 1. The default is 0.01 for a job, which
     /// sets them aside, and 0 for the methods that return rows.
     pub fn bad_rows_max(mut self, share: f64) -> Self {
         self.definition.options.bad_share = share;

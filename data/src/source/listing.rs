@@ -64,13 +64,10 @@ impl Listing {
         let checked_since =
             if format == Format::Parquet { Rules::FORMAT_2 } else { Rules::FORMAT_3 };
         if listing.rules >= checked_since {
-            // The bad rows of an unfinished job can be read.
-            let is_data = |file: &&Entry| !file.path.parent().is_some_and(|it| it.ends_with(BAD));
-            let files: Vec<_> = listing.files.iter().filter(is_data).cloned().collect();
             unreadable::check(
                 &*listing.storage,
                 &listing.base,
-                &files,
+                &listing.files,
                 &others,
                 format == Format::Parquet,
             )?;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::error::{DataError, Result};
-use crate::output::{PLAN, SUCCESS};
+use crate::output::{BAD, PLAN, SUCCESS};
 use crate::storage::{Entry, Storage};
 
 /// Formats that keep deleted and replaced rows in their files: the name, a folder of their metadata, and
@@ -29,9 +29,16 @@ pub(super) fn check(
     if matches!(files, [only] if only.path == base) {
         return Ok(());
     }
-    let folders: BTreeSet<_> = files.iter().flat_map(|it| it.path.ancestors().skip(1)).collect();
     let markers: BTreeSet<_> = markers.iter().map(PathBuf::as_path).collect();
     let has = |folder: &Path, name| markers.contains(&*folder.join(name));
+    // The bad rows of an unfinished job can be read. An output can itself have the name of their folder.
+    let holds_bad_rows = |folder: &Path| {
+        folder.ends_with(BAD)
+            && !has(folder, PLAN)
+            && folder.parent().is_some_and(|it| has(it, PLAN))
+    };
+    let parents = files.iter().filter_map(|it| it.path.parent()).filter(|it| !holds_bad_rows(it));
+    let folders: BTreeSet<_> = parents.flat_map(Path::ancestors).collect();
     if let Some(folder) = folders.iter().find(|it| has(it, PLAN) && !has(it, SUCCESS)) {
         let cause = "the job that writes it is unfinished; run that job to its end";
         return Err(DataError::input(folder, cause));

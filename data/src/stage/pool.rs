@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use arrow::array::RecordBatch;
-use mobula_actors::{CallError, Lost, Why};
+use mobula_actors::{CallError, Exit, Lost, Why};
 use mobula_supervision::{Tree, TreeError};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -130,7 +130,9 @@ impl Pool {
             }
             CallError::Unknown(ref lost) => {
                 match tokio::time::timeout(EXIT_TIMEOUT, replica.exit.wait()).await {
-                    Ok(exit) if exit.is_infrastructure() => Attempt::Lost(exit.to_string()),
+                    Ok(exit) if exit.is_infrastructure() || *exit == Exit::Drained => {
+                        Attempt::Lost(exit.to_string())
+                    }
                     Ok(exit) => Attempt::Crashed(exit.to_string()),
                     Err(_) if *lost == Lost::Dropped => Attempt::Crashed(lost.to_string()),
                     Err(_) => Attempt::Lost(lost.to_string()),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use mobula_actors::demand::{Mark, Place};
 use mobula_actors::spawner::{IntoSeed, Seed};
 use mobula_actors::{Actor, ActorRef, CallError, Exit, Reply, Restart, Settings, Spec};
 use mobula_supervision::{Tree, TreeError};
@@ -32,7 +33,11 @@ type Request<M> = Arc<dyn Fn(Batch, Reply<Batch>) -> M + Send + Sync>;
 impl Starter {
     pub(crate) fn new<A: Actor<Args: Clone>>(spec: Spec<A>, request: Request<A::Msg>) -> Self {
         // The pool replaces a replica that ends, so that bad rows use up no restart intensity.
-        let seed = spec.restart(Restart::Temporary).into_seed();
+        let (seed, mut settings) = spec.restart(Restart::Temporary).into_seed();
+        if settings.place == Place::Anywhere && settings.demand.needs_resources() {
+            settings.demand = settings.demand.marked(Mark::Interruptible);
+        }
+        let seed = (seed, settings);
         Self(Arc::new(move |tree, id| {
             let (child, request) = (Child(seed.clone(), PhantomData), request.clone());
             Box::pin(

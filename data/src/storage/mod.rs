@@ -18,7 +18,7 @@ pub(crate) use self::local::evict;
 
 /// The start of the name of a file that is still being written.
 pub(crate) const DRAFT_PREFIX: &str = ".draft-";
-const CHANGED: &str = "the file has changed while the job was running";
+pub(crate) const CHANGED: &str = "the file has changed while the job was running";
 
 pub(crate) trait Storage: Send + Sync {
     /// The files up to `depth` levels below a folder; none if it does not exist.

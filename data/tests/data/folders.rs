@@ -3,8 +3,9 @@
 use std::io::Write;
 
 use mobula_data::Pipeline;
+use mobula_data::arrow::datatypes::Int64Type;
 
-use crate::support::{Folder, numbers};
+use crate::support::{Folder, collect, numbers, run};
 
 fn gzip(text: &str) -> Vec<u8> {
     let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
@@ -81,6 +82,19 @@ async fn files_that_are_not_the_rows_of_their_table_are_refused() {
     assert_refused("is unfinished").await;
     let one = Pipeline::parquet(input.path("out/part-000000.parquet"));
     assert_eq!(Folder::new().run(one).await.unwrap().rows, 4);
+}
+
+#[tokio::test]
+async fn only_the_bad_rows_of_an_unfinished_output_can_be_read_whatever_its_name() {
+    let input = Folder::new();
+    run(numbers(0..8).piece_rows(4).write_parquet(input.path("bad"))).await.unwrap();
+    std::fs::remove_file(input.path("bad/_SUCCESS")).unwrap();
+    for path in ["", "bad", "bad/*.parquet"] {
+        Folder::new().assert_refused(Pipeline::parquet(input.path(path)), "is unfinished").await;
+    }
+    input.write("bad/bad/_part-000000.jsonl", r#"{"row": 3}"#);
+    let bad_rows = collect(Pipeline::json_lines(input.path("*/bad/_*"))).await.unwrap();
+    assert_eq!(bad_rows.numbers::<Int64Type>("row").unwrap().values().to_vec(), [3]);
 }
 
 #[tokio::test]

@@ -79,11 +79,12 @@ impl ClusterFile {
         format!("{}\nexec {program} {}\n", lines.join("\n"), args.join(" "))
     }
 
-    fn variables(&self, host: &Host) -> [(&'static str, String); 9] {
+    fn variables(&self, host: &Host) -> [(&'static str, String); 10] {
         let (spares, fixed): (Vec<_>, Vec<_>) = self.hosts.iter().partition(|host| host.spare);
         let spares: Vec<_> = spares.iter().map(|host| self.remote(host)).collect();
         let others = self.hosts.iter().filter(|other| other.name() != host.name());
-        let sharing = self.hosts.iter().filter(|other| other.address() == host.address()).count();
+        let sharing = self.hosts.iter().filter(|other| other.address() == host.address());
+        let before = sharing.clone().take_while(|other| other.name() != host.name()).count();
         [
             ("MOBULA_NAME", host.name().into()),
             ("MOBULA_FIRST", fixed.first().map_or("", |first| first.name()).into()),
@@ -91,7 +92,8 @@ impl ClusterFile {
             ("MOBULA_ANNOUNCE", host.endpoint()),
             ("MOBULA_JOIN", others.map(Host::endpoint).collect::<Vec<_>>().join(",")),
             ("MOBULA_NODES", (fixed.len() + usize::from(host.spare)).to_string()),
-            ("MOBULA_NODES_ON_HOST", sharing.to_string()),
+            ("MOBULA_NODES_ON_HOST", sharing.count().to_string()),
+            ("MOBULA_NUMBER_ON_HOST", (before + 1).to_string()),
             ("MOBULA_LABELS", host.labels.join(",")),
             ("MOBULA_SPARES", serde_json::json!(spares).to_string()),
         ]

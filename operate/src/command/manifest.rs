@@ -15,6 +15,11 @@ use crate::launch::state::{CERTIFICATE_LIFETIME, StateDir};
 
 /// Kubernetes appends up to 11 characters to the name, in a label of at most 63.
 const NAME_BYTES_MAX: usize = 52;
+/// Kubernetes allows this much for the annotations of an object.
+const ANNOTATIONS_BYTES_MAX: usize = 256 << 10;
+/// The name of the annotation of `kubectl apply`, and its JSON around the entries of a Secret with
+/// the longest name and namespace.
+const ANNOTATION_FRAME_BYTES: usize = 280;
 
 /// The arguments of `mobula manifest`.
 #[derive(Debug, Args)]
@@ -34,7 +39,7 @@ pub struct ManifestArgs {
     /// The cores of each node.
     #[arg(long, alias = "cpu", value_name = "CORES", default_value_t = 1.0, value_parser = amount)]
     cpus: f32,
-    /// The NVIDIA GPUs of each node. Pass the same number to `node --gpus`.
+    /// The NVIDIA GPUs of each node.
     #[arg(long, value_name = "N", default_value_t = 0)]
     gpus: u8,
     /// A port on which the nodes serve HTTP. The Service NAME-http leads to those that are ready.
@@ -61,6 +66,7 @@ pub(super) fn manifest(args: &ManifestArgs) -> Result<()> {
     }
     // Kubernetes expands `$(NAME)` in arguments, and reduces `$$` to `$`.
     let literal: Vec<_> = args.args.iter().map(|arg| arg.replace('$', "$$")).collect();
+    let secrets = secrets(args)?;
     let mut yaml = format!(
         include_str!("../../assets/kubernetes.yaml.in"),
         name = name,
@@ -75,7 +81,7 @@ pub(super) fn manifest(args: &ManifestArgs) -> Result<()> {
         image = json!(args.image),
         args = json!(literal),
         scales = args.max_replicas.is_some(),
-        secrets = secrets(args)?,
+        secrets = secrets,
     );
     if args.max_replicas.is_some() {
         yaml += &format!(include_str!("../../assets/kubernetes-scaling.yaml.in"), name = name);
@@ -87,7 +93,19 @@ pub(super) fn manifest(args: &ManifestArgs) -> Result<()> {
             port = port
         );
     }
+    if annotation_bytes(&secrets) > ANNOTATIONS_BYTES_MAX {
+        render::note(
+            "the Secret is too large for a plain `kubectl apply`, which copies it into an \
+             annotation of at most 256 KiB; use `kubectl apply --server-side`",
+        );
+    }
     render::write(yaml).map(drop)
+}
+
+/// The size of the copy that `kubectl apply` keeps of a Secret with these lines of YAML. In JSON,
+/// an entry loses three spaces, and gains two quotes and a comma.
+fn annotation_bytes(secrets: &str) -> usize {
+    ANNOTATION_FRAME_BYTES + secrets.lines().map(str::len).sum::<usize>()
 }
 
 fn line(is_wanted: bool, text: String) -> String {

@@ -40,6 +40,9 @@ pub struct RunArgs {
     /// The port of the dashboard on 127.0.0.1. If it is taken, a free one is used.
     #[arg(long, value_name = "PORT", default_value_t = 8300)]
     dashboard: u16,
+    /// A name by which visitors reach the dashboard, such as that of a proxy. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    allow_host: Vec<String>,
     /// The directory for keys, addresses and logs.
     #[arg(long, value_name = "DIR", default_value = STATE_DEFAULT)]
     state: PathBuf,
@@ -91,12 +94,13 @@ pub(super) async fn run(args: RunArgs) -> Result<ExitCode> {
 
 impl Launcher {
     async fn supervise(&mut self, args: &RunArgs) -> Result<()> {
-        self.spawn(FIRST.into(), args)?;
+        self.spawn(FIRST.into(), 1, args)?;
         self.await_first().await?;
         for number in 2..=args.nodes {
-            self.spawn(format!("node-{number}"), args)?;
+            self.spawn(format!("node-{number}"), number, args)?;
         }
-        let dashboard = tokio::spawn(serve_dashboard(self.state.clone(), args.dashboard));
+        let hosts = args.allow_host.clone();
+        let dashboard = tokio::spawn(serve_dashboard(self.state.clone(), args.dashboard, hosts));
         // Nodes that an autoscaler has added are no children.
         let has_nodes =
             |state: &StateDir| is_leaderless(state) && !local::running(state).is_empty();
@@ -107,13 +111,14 @@ impl Launcher {
         Ok(())
     }
 
-    fn spawn(&mut self, name: String, args: &RunArgs) -> Result<()> {
+    fn spawn(&mut self, name: String, number: impl ToString, args: &RunArgs) -> Result<()> {
         // `VENV/bin/mobula run -- mobula node` means this program, even if it is not on the PATH.
         let this =
             std::env::current_exe().ok().filter(|this| this.file_name() == Some(&args.command[0]));
         let mut command = Command::new(this.as_deref().unwrap_or_else(|| args.command[0].as_ref()));
         command.args(&args.command[1..]).env("MOBULA_FIRST", FIRST);
         command.env("MOBULA_LISTEN", SocketAddr::new(args.listen, 0).to_string());
+        command.env("MOBULA_NUMBER_ON_HOST", number.to_string());
         command.envs(
             ["MOBULA_NODES", "MOBULA_NODES_ON_HOST"].map(|name| (name, args.nodes.to_string())),
         );
@@ -198,12 +203,13 @@ fn clear(state: &StateDir) -> Result<()> {
     dirs.try_for_each(|dir| std::fs::remove_dir_all(&dir).context(dir.display()))
 }
 
-async fn serve_dashboard(state: StateDir, port: u16) {
+async fn serve_dashboard(state: StateDir, port: u16, hosts: Vec<String>) {
+    let on = |port: u16| hosts.iter().fold(Dashboard::new(port.to_string()), Dashboard::allow_host);
     let start = async {
         let source = Arc::new(observe(&ConnectArgs::of_state(state.path.clone())).await?);
-        let server = match Dashboard::new(port.to_string()).serve(source.clone()).await {
+        let server = match on(port).serve(source.clone()).await {
             Ok(server) => server,
-            Err(_) => Dashboard::new("0").serve(source.clone()).await?,
+            Err(_) => on(0).serve(source.clone()).await?,
         };
         Ok::<_, OperateError>((server, source))
     };

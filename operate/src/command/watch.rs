@@ -42,6 +42,9 @@ pub struct DashArgs {
     /// The tokens with which visitors sign in, one on each line.
     #[arg(long, value_name = "FILE")]
     tokens: Option<PathBuf>,
+    /// A name by which visitors reach the dashboard, such as that of a proxy. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    allow_host: Vec<String>,
     #[command(flatten)]
     cluster: ConnectArgs,
 }
@@ -93,7 +96,8 @@ pub struct WhyArgs {
 }
 
 pub(super) async fn dash(args: DashArgs) -> Result<()> {
-    let mut dashboard = Dashboard::new(args.listen);
+    let mut dashboard =
+        args.allow_host.iter().fold(Dashboard::new(args.listen), Dashboard::allow_host);
     if let Some((certificate, key)) = args.tls_cert.zip(args.tls_key) {
         dashboard = dashboard.tls(certificate, key);
     }

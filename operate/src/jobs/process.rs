@@ -33,7 +33,7 @@ pub(super) struct Prepared {
     dir: TempDir,
     environment: Environment,
     share: Share,
-    device: Option<DeviceShare>,
+    devices: Vec<DeviceShare>,
 }
 
 /// Why an attempt has no exit status.
@@ -44,10 +44,7 @@ pub(super) enum Failure {
 }
 
 /// Creates a working directory with the files of the job.
-pub(super) async fn prepare(
-    spec: &JobSpec,
-    device: Option<DeviceShare>,
-) -> Result<Prepared, Fault> {
+pub(super) async fn prepare(spec: &JobSpec, devices: Vec<DeviceShare>) -> Result<Prepared, Fault> {
     let private = || Permissions::from_mode(0o700);
     let dir = tempfile::Builder::new().prefix("mobula-job-").permissions(private()).tempdir()?;
     let mut files = spec.files.clone();
@@ -64,7 +61,7 @@ pub(super) async fn prepare(
         dir,
         environment,
         share: (&spec.demand).into(),
-        device,
+        devices,
     })
 }
 
@@ -103,7 +100,7 @@ impl Prepared {
         command.stdin(Stdio::null()).stdout(written).stderr(complained);
         let before = Files::below(self.dir.path()).await;
         let started =
-            ChildProcess::start(extension::engine(node), command, self.share, self.device);
+            ChildProcess::start(extension::engine(node), command, self.share, self.devices.clone());
         let mut child = match started.await {
             Ok(child) => child,
             Err(error) => {

@@ -39,7 +39,7 @@ impl Actor for Runner {
         let here = node.id().ok_or_else(|| Fault::new("the node is not part of a cluster"))?;
         let attempt = Attempt { number, runner: ctx.id(), node: here };
         let reporter = Reporter { replicas: Replicas::new(node.clone(), &spec), attempt };
-        let prepared = process::prepare(&spec, ctx.device()).await?;
+        let prepared = process::prepare(&spec, ctx.devices()).await?;
         Jobs::of(&node)?.spawn(async move {
             tokio::select! {
                 () = reporter.run(node.clone(), prepared) => {}

@@ -56,7 +56,9 @@ fn object(survey: &Survey<'_>, node: NodeId, object: &ObjectInfo) -> [Cell; 6] {
 
 fn devices_of(survey: &Survey<'_>, node: &NodeStatus) -> Vec<[Cell; 4]> {
     let devices = node.total.devices.iter().zip(&node.free.devices).enumerate();
-    let rows = devices.map(|(number, (total, free))| {
+    // The other nodes of its host have the devices of which it has nothing.
+    let own = devices.filter(|(_, (total, _))| total.gpu_milli > 0 || total.vram_bytes > 0);
+    let rows = own.map(|(number, (total, free))| {
         let granted = u64::from(total.gpu_milli.saturating_sub(free.gpu_milli));
         [
             Cell::node(survey.name(node.node)),

@@ -74,6 +74,8 @@ impl Provider for LocalProcesses {
         let mut command =
             Command::new(std::env::current_exe().context("cannot find this program")?);
         command.args(std::env::args_os().skip(1)).env("MOBULA_NODES", "2");
+        // The nodes of the launcher have all GPUs of the host.
+        command.env("MOBULA_NUMBER_ON_HOST", "0");
         let mut child = local::spawn(&state, &name, command)?;
         tokio::spawn(async move { child.wait().await });
         Ok(name)

@@ -73,7 +73,9 @@ impl Snapshot {
     }
 
     pub(super) fn pending(&self) -> impl Iterator<Item = &PendingDemand> {
-        self.loads().flat_map(|load| &load.pending).chain(&self.of_visitors)
+        let all = self.loads().flat_map(|load| &load.pending).chain(&self.of_visitors);
+        // Another node makes no room in a bundle.
+        all.filter(|group| group.demand.reservation().is_none())
     }
 
     /// Returns the number of actors of a group that need room. Refusals are reported for a minute

@@ -116,6 +116,17 @@ async fn data_needs_a_token_or_a_local_host_name() {
     assert!(request(&url, "/api/logs", headers).starts_with("HTTP/1.1 200"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_foreign_site_may_link_to_the_page_but_not_to_its_data() {
+    let (_node, url) = start(alone()).await;
+    let image = "Sec-Fetch-Site: cross-site";
+    let link = format!("{image}\r\nSec-Fetch-Mode: navigate\r\nSec-Fetch-Dest: document");
+    assert!(request(&url, "/", &link).starts_with("HTTP/1.1 200"));
+    assert!(request(&url, "/api/logs", &link).starts_with("HTTP/1.1 403"));
+    assert!(request(&url, "/api/logs", image).starts_with("HTTP/1.1 403"));
+    assert!(request(&url, "/api/logs", "Sec-Fetch-Site: same-origin").starts_with("HTTP/1.1 200"));
+}
+
 #[tokio::test]
 async fn only_loopback_is_served_without_tls() {
     let error = Node::builder().dashboard("0.0.0.0:0").start().await.unwrap_err();

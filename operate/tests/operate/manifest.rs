@@ -28,3 +28,10 @@ fn gpus_a_port_and_variables_reach_the_pods() {
         assert!(yaml.contains(expected), "{expected} is missing from {yaml}");
     }
 }
+
+#[test]
+fn a_secret_that_outgrows_its_annotation_comes_with_the_remedy() {
+    let remedy = "kubectl apply --server-side";
+    assert!(!manifest(&[]).contains(remedy));
+    assert!(manifest(&["--max-nodes=1000"]).contains(remedy));
+}

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::support::{Cluster, Process, await_end, eventually, get};
+use crate::support::{Cluster, Process, await_end, eventually, get, request};
 
 #[test]
 fn without_a_launcher_a_program_runs_alone() {
@@ -96,8 +96,27 @@ fn a_node_exports_every_metric_that_the_monitoring_files_use() {
         include_str!("../../monitoring/grafana.json")
     );
     let words = files.split(|c: char| !c.is_alphanumeric() && c != '_');
-    for metric in words.filter(|word| word.starts_with("mobula_")) {
+    // Only a process with a service has the metrics of `mobula-serve`.
+    let is_of_node =
+        |word: &&str| word.starts_with("mobula_") && !word.starts_with("mobula_serve_");
+    for metric in words.filter(is_of_node) {
         eventually(&format!("\n{metric}"), || get(&url, "/metrics"));
+    }
+}
+
+#[test]
+fn a_variable_or_a_flag_allows_a_host_name_for_the_dashboard() {
+    let dir = TempDir::new().unwrap();
+    let env = [("MOBULA_DASHBOARD", "0"), ("MOBULA_DASHBOARD_HOSTS", "a.example, b.example")];
+    let node = Process::start(dir.path(), &["shop"], &env);
+    let flags = ["--dashboard=0", "--allow-host=b.example", "-n", "1"];
+    let cluster = Cluster::run_flagged(&flags, &["crowd", "0"], &[]);
+    let of_launcher = cluster.launcher.expect("the dashboard is at ");
+    let dash = cluster.command(&["dash", "--listen=0", "--allow-host=b.example"]);
+    let of_node = node.expect("serving the dashboard at ");
+    for url in [of_node, of_launcher, dash.expect("the dashboard is at ")] {
+        assert!(request(&url, "/", "Host: b.example").starts_with("HTTP/1.1 200"));
+        assert!(request(&url, "/", "Host: c.example").starts_with("HTTP/1.1 403"));
     }
 }
 

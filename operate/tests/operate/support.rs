@@ -78,8 +78,12 @@ impl Cluster {
     }
 
     pub(crate) fn run_with(nodes: &str, program: &[&str], env: &[(&str, &str)]) -> Self {
+        Self::run_flagged(&["--dashboard=0", "-n", nodes], program, env)
+    }
+
+    pub(crate) fn run_flagged(flags: &[&str], program: &[&str], env: &[(&str, &str)]) -> Self {
         let dir = TempDir::new().unwrap();
-        let args = [&["run", "--dashboard=0", "-n", nodes, "--", FIXTURE], program].concat();
+        let args = [&["run"], flags, &["--", FIXTURE], program].concat();
         Self { launcher: Process::start(dir.path(), &args, env), dir }
     }
 

@@ -38,6 +38,8 @@ class Stage:
     # For each function, itself or the version that was stated for it.
     versions: tuple[Any, ...] = field(compare=False)
     retries: int = 0
+    # The options `priority` and `within`, as the node reads them.
+    placement: dict[str, Any] = field(default_factory=dict, compare=False)
     # Whether it reports what became of each row, and whether that is always one row.
     is_row_wise: bool = False
     keeps_rows: bool = False
@@ -85,6 +87,7 @@ class Description:
             "replicas": stage.replicas,
             "rows": stage.rows,
             "gpus": stage.gpus,
+            **stage.placement,
             "timeout_ms": round(stage.timeout * 1000),
             "retries": stage.retries,
             "keeps_rows": stage.keeps_rows,

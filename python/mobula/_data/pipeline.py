@@ -155,7 +155,8 @@ class Pipeline(Steps):
 
         This machine reads and writes. The stages run on the cluster of this program, if it has one of
         `mobula node`. Otherwise, and with any argument from `gpus` on, the job has a node of its own.
-        That offers `gpus` GPUs, and shares the work with the nodes at `address` that run the same job.
+        That offers the GPUs that it detects, or `gpus` of them, and shares the work with the nodes at
+        `address` that run the same job.
         `key` is an alias of `key_file`.
         """
         columns = [partition_by] if isinstance(partition_by, str) else list(partition_by)

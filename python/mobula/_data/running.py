@@ -102,9 +102,14 @@ class Run:
     def _prepared(self) -> Iterator[tuple[Callable[[dict[str, Any]], Any], str]]:
         """Yields a function that sends the request with further fields, and a folder for this run."""
         options, node = self.options, self.options.node()
-        session = None if any(node.values()) else cluster_session("mobula.code.stage")
-        if not (session or options.gpus) and any(isinstance(it, Stage) and it.gpus for it in self.steps):
-            raise PipelineError("a stage needs a GPU: pass the number on this host, `write_parquet(gpus=1)`")
+        stages = [step for step in self.steps if isinstance(step, Stage)]
+        is_placed = any(stage.gpus or any(stage.placement.values()) for stage in stages)
+        session = None if any(node.values()) else cluster_session("mobula.code.stage", is_placed)
+        if not session and any(stage.placement.get("within") for stage in stages):
+            raise PipelineError(
+                "a job with a node of its own cannot use a reservation: leave out its options"
+            )
+        node["needs_gpus"] = any(stage.gpus for stage in stages)
         memory = parse_bytes(options.memory)
         limits = {"memory": memory, "bad_rows_max": options.bad_rows_max, "piece_rows": options.piece_rows}
         with tempfile.TemporaryDirectory(prefix="mobula-stages-") as folder:

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import inspect
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Callable, TypeVar
+from typing import TYPE_CHECKING, Any, Callable, TypeVar
 
+from .._tasks.options import DEMAND, Options, Within
 from .._tasks.signatures import Signature
 from .calls import is_async
 from .described import Function, Stage, Step
+
+if TYPE_CHECKING:
+    from ..llm import Model
 
 Self = TypeVar("Self", bound="Steps")
 RowFunction = Callable[[dict[str, Any]], Any]
@@ -75,16 +80,19 @@ class Steps:
         timeout: float = 600,
         schema: Any = None,
         retries: int = 0,
+        priority: int = 0,
+        within: Within | None = None,
     ) -> Self:
         """Adds a pool of processes, each of which makes `cls(*args, **kwargs)` and calls it with tables.
 
-        `replicas` is a number, or the least and the most. `gpus` is the share of a GPU for each. The
-        other options are those of `map`.
+        `replicas` is a number, or the least and the most. Each has `gpus`, a share of one GPU or a whole
+        number, with the `priority` of a task or `within` a reservation. The other options are those of `map`.
         """
         if not isinstance(cls, type) or "__call__" not in dir(cls):
             remedy = "pass its arguments as `args=`, or use `map` for a function"
             raise TypeError(f"`ask` takes a class with `__call__(self, table)`, not an instance; {remedy}")
         Signature.of(cls, cls.__name__).check(args, kwargs or {})
+        needs = Options().updated(DEMAND, {"gpus": gpus, "priority": priority, "within": within}).demand()
         bounds = (replicas, replicas) if isinstance(replicas, int) else replicas
         make = partial(cls, *args, **(kwargs or {}))
         typed, versions = _typed(make, schema, make if version is None else version)
@@ -98,6 +106,7 @@ class Steps:
                 timeout,
                 versions,
                 whole(retries, "retries"),
+                {option: needs[option] for option in ("priority", "within")},
             )
         )
 
@@ -125,6 +134,59 @@ class Steps:
         if "schema" in options:
             raise TypeError("`filter` changes no types, so it takes no `schema`")
         return self._row_wise("filter", function, **options)
+
+    def generate(
+        self: Self,
+        llm: Model | str,
+        prompt: str,
+        *,
+        into: str = "answer",
+        system: str | None = None,
+        key: str = "",
+        concurrency: int = CONCURRENCY_DEFAULT,
+        retries: int = 1,
+        name: str = "generate",
+        version: str | None = None,
+        timeout: float = 600,
+        **fields: Any,
+    ) -> Self:
+        """Asks a language model about each row, and adds its answer as the column `into`.
+
+        `llm` comes from `mobula.llm`, or is the base URL of any server with OpenAI's API and this `key`.
+        `prompt` names columns in braces. `fields` go into each request, such as `model`, `max_tokens` or
+        `response_format`. Three more columns begin with `into`, and end in `_finish_reason`,
+        `_prompt_tokens` and `_completion_tokens`.
+
+        Up to `concurrency` requests are open at a time, each for at most `timeout` seconds. While the model
+        has no room, they wait. A row is bad if its request fails `retries` more times.
+
+            reviews.generate(llm, "Summarise: {text}", into="summary", max_tokens=60)
+        """
+        from .generate import Endpoint, Generate
+
+        if refused := {"messages", "n", "stream"} & fields.keys():
+            raise TypeError(f"`generate` sets `{min(refused)}` itself")
+        if isinstance(llm, str) and not llm.startswith(("http://", "https://")):
+            raise ValueError(
+                f"`llm` must be a URL such as http://localhost:8000/v1, or `mobula.llm.find({llm!r})`"
+            )
+        endpoint = Endpoint(llm, key) if isinstance(llm, str) else llm._endpoint()
+        function = Generate(endpoint, prompt, system, into, fields, timeout)
+        # A continued job may find the model at another port, with another key.
+        asked = json.dumps([endpoint.service, prompt, system, into, fields], sort_keys=True)
+        # Each call has a few rounds of requests, and each round may take the whole time.
+        rounds = 4
+        return self._row_wise(
+            "map_rows",
+            function,
+            concurrency=concurrency,
+            retries=retries,
+            schema=function.schema(),
+            rows=rounds * whole(concurrency, "concurrency"),
+            name=name,
+            version=version or asked,
+            timeout=rounds * (whole(retries, "retries") + 1) * timeout,
+        )
 
     def limit(self: Self, rows: int) -> Self:
         """Takes only the first rows.

@@ -1,64 +1,60 @@
-"""The main program of `mobula serve` on a cluster. `serve/src/command/on_cluster.rs` starts it."""
+"""The main program of `mobula serve` and `mobula llm` on a cluster; see `serve/src/command`."""
 
 from __future__ import annotations
 
 import json
-import os
 import signal
 import sys
 import threading
 from typing import Any
 
 from .._errors import MobulaError
-from .._tasks import parcel
-from .._tasks.driver import current
-from .._tasks.environment import pack_code
+from .._tasks.driver import init
+from .._tasks.env import Env
 from .._tasks.notes import note
 from .deployment import Deployment
-from .replica import ClassFile
+from .files import ClassFile
+from .versions import Version
 
 _updating = threading.Lock()
 
 
 def main(request: dict[str, Any]) -> None:
-    """Serves until SIGTERM or SIGINT. SIGHUP replaces the replicas with the file as it is then."""
+    """Serves until SIGTERM or SIGINT. SIGHUP replaces the replicas with the files as they are then."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    deployment = Deployment(request["name"], None)
+    init("local" if request["is_local"] else ())
+    env = Env(variables=dict(request["variables"])) if request["variables"] else None
+    deployment = Deployment(request["name"], env)
 
     def update_in_background(*_: object) -> None:
-        threading.Thread(target=_update, args=[deployment, request], daemon=True).start()
+        threading.Thread(target=_update, args=[deployment, request["target"]], daemon=True).start()
 
-    routes = deployment._ask({"Serve": request["service"]}, _packed(request))
+    routes = deployment._start(_version(request["target"]), request["start"])
+    if request["start"]["is_detached"]:
+        stop = f"import mobula; mobula.serving.find({deployment.name!r}).stop()"
+        print(f'listening on {deployment.url}, on each node\n{routes}stop it with: python -c "{stop}"')
+        return
     with deployment:
         signal.signal(signal.SIGHUP, update_in_background)
-        print(routes, end="", flush=True)
+        print(f"listening on {deployment.url}\n{routes}", end="", flush=True)
         deployment.wait()
 
 
-def _update(deployment: Deployment, request: dict[str, Any]) -> None:
+def _update(deployment: Deployment, target: Any) -> None:
     with _updating:
         try:
-            deployment._ask("Update", _packed(request))
+            deployment._change("Update", _version(target))
         except (MobulaError, OSError, ValueError) as error:
             note(f"the old replicas stay: {error}")
         else:
             note("updated all replicas")
 
 
-def _packed(request: dict[str, Any]) -> bytes:
-    """Only the replicas import the class, so this machine does not need its packages."""
-    source, text, folder = request["source"], None, os.getcwd()
-    if source.endswith(".py"):
-        source = os.path.abspath(source)
-        folder = os.path.dirname(source)
-        with open(source, "rb") as file:
-            text = file.read()
-    setup = current().setup
-    # Variables are sent to a cluster that lies wholly on this machine, where the files are at hand.
-    modules = pack_code(folder) if setup.variables is None else b""
-    setup = setup._replace(path=[folder, *setup.path], code=modules)
-    return parcel.pack(ClassFile(source, request["name"], request["arguments"], text), source, setup)
+def _version(target: Any) -> Version:
+    return (
+        Version.of_command(target) if isinstance(target, list) else Version.of_file(ClassFile.read(**target))
+    )
 
 
 if __name__ == "__main__":

@@ -1,97 +1,203 @@
-"""Starts a class as an HTTP service from a script. `serve/src/command/driver.rs` is the other side."""
+"""Starts and changes services from a script. `serve/src/command/driver.rs` is the other side."""
 
 from __future__ import annotations
 
-import inspect
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from time import monotonic
+from typing import Any, TypeVar
 
 from .._errors import MobulaError
-from .._tasks import features, parcel
-from .._tasks.driver import current
+from .._tasks import features
+from .._tasks.driver import current, status_of
 from .._tasks.env import Env
-from .._tasks.options import DEMAND, Options
+from .._tasks.options import DEMAND, Options, Within
 from .._tasks.session import Handle
-from .._tasks.signatures import Signature
-from .methods import annotation_of
-from .replica import public_methods
+from .files import WRONG_INTERFACE, ClassFile
+from .versions import Target, Version
+
+Self = TypeVar("Self", bound="Running")
 
 SETTINGS = (
-    "allow_host compress concurrency cors drain_delay max_body queue scale_down_after start_timeout "
-    "timeout tls_cert tls_key tokens"
+    "affinity_wait allow_host compress concurrency cors drain_delay drain_timeout health_timeout max_body "
+    "max_body_memory max_connections queue scale_down_after scale_up_after start_timeout timeout tls_cert "
+    "tls_key tokens"
 )
 FILE_SETTINGS = ("tls_cert", "tls_key", "tokens")
+KINDS = {"Class": "a class", "Asgi": "an ASGI application", "Model": "a model server"}
+# Part of the error for a name under which nothing runs.
+NO_SERVICE = "there is no service named"
+# How often `wait` asks whether another program has stopped the service.
+WAIT_INTERVAL_S = 1
+# A cluster that is launched again has new keys, so this program could not join it.
+CLUSTER_TIMEOUT_S = 30
 
 
 class ServiceError(MobulaError):
-    """A service cannot be started or changed. The message has the cause."""
+    """A service cannot be started, found or changed. The message has the cause."""
 
 
-class Deployment:
-    """A running service. It ends with `stop`, with its `with` block, or with the script."""
+class Running:
+    """What all kinds of services have. Changes are made one at a time, and lose no request."""
 
-    def __init__(self, name: str, env: Env | None) -> None:
+    def __init__(self, name: str, env: Env | None = None) -> None:
         #: Its name, which is unique in the cluster.
         self.name = name
-        #: Where it answers, such as `http://127.0.0.1:8000`.
-        self.url = ""
+        self._address, self._interface = "", ""
         self._session, self._env = current(), env
         self._stopped = Handle(self._session)
 
-    def status(self) -> dict[str, int]:
-        """Returns the numbers of `replicas`, and of requests: `open`, `waiting`, `answered`, `failed`
-        and `refused`.
-        """
-        return dict(self._ask("Status"))
+    def status(self, *, canary: bool = False) -> dict[str, int]:
+        """Returns the numbers of `replicas`, and of requests: `open`, `waiting`, `answered`, `failed`,
+        `refused`, and the `errors` among the answered ones. Those of the `canary` are counted apart.
 
-    def update(self, cls: type, *, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None) -> None:
-        """Replaces the replicas one by one, without losing a request. The routes stay as they are.
-
-        Raises `ServiceError` if the new class cannot be constructed. The old one then keeps answering.
+        The requests are those that have reached the node which controls the service.
         """
-        self._ask("Update", self._packed(_described(cls, args, kwargs or {})))
+        status = self._ask("Status")["canary" if canary else "stable"]
+        if status is None:
+            raise ServiceError("the service has no canary; start one with `canary`")
+        return dict(status)
+
+    def set_canary_share(self, share: float) -> None:
+        """Changes the share of the requests that the canary gets, from 0 to 1."""
+        self._ask({"CanaryShare": checked_share(share)})
+
+    def promote(self) -> None:
+        """Updates the service to the version of its canary, and then stops the canary."""
+        self._ask("Promote")
+
+    def discard(self) -> None:
+        """Stops the canary, if there is one, after its open requests."""
+        self._ask("Discard")
+
+    def rollback(self) -> None:
+        """Returns to the version before the last update, promotion or rollback."""
+        self._ask("Rollback")
 
     def wait(self) -> None:
-        """Blocks until Ctrl-C, or until another thread calls `stop`.
+        """Blocks until Ctrl-C, or until the service is stopped.
 
-        Raises `ServiceError` if the node of this program ends.
+        Raises `ServiceError` if the node of this program ends, or if its cluster has been gone for 30 s.
         """
         with suppress(KeyboardInterrupt):
             if self._stopped.outcome is None:
-                self._session.expect(self._stopped).wait()
+                self._session.expect(self._stopped)
+            last_seen = monotonic()
+            while not self._stopped.wait(WAIT_INTERVAL_S):
+                if self._is_gone():
+                    return
+                if self._session.ended or status_of(self._session)["nodes"]:
+                    last_seen = monotonic()
+                elif monotonic() - last_seen > CLUSTER_TIMEOUT_S:
+                    raise ServiceError(f"the cluster of {self.name} has ended; start both again")
             if self._stopped.outcome != features.DONE:
                 raise ServiceError(f"the service {self.name} has ended: {self._session.ended}")
 
     def stop(self) -> None:
         """Closes the port, lets open requests finish, and ends the replicas."""
-        if self._stopped.outcome is None and not self._session.ended:
+        if self._stopped.outcome is None and not self._session.ended and not self._is_gone():
             self._ask("Stop")
         self._stopped.settle(features.DONE)
 
-    def __enter__(self) -> Deployment:
+    def __enter__(self: Self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.stop()
 
-    def __repr__(self) -> str:
-        return f"Deployment({self.name} at {self.url})"
-
-    def _packed(self, code: Any) -> bytes:
-        return parcel.pack(code, self.name, self._session.setup)
-
-    def _ask(self, action: Any, *parcels: bytes) -> Any:
+    def _start(self, version: Version, start: dict[str, Any]) -> str:
+        """Returns the routes, as lines for a terminal."""
+        if start["is_detached"] and self._session.is_private:
+            raise ServiceError(
+                "a detached service needs a cluster: start one with `mobula run -- mobula node`"
+            )
         try:
-            request = {"name": self.name, "action": action}
+            started = self._ask({"Start": {**start, "interface": version.interface}}, version)
+        except ServiceError as error:
+            if not isinstance(version.code, ClassFile) or WRONG_INTERFACE not in str(error):
+                raise
+            version = version._replace(interface="Class" if version.interface == "Asgi" else "Asgi")
+            started = self._ask({"Start": {**start, "interface": version.interface}}, version)
+        self._address, self._interface = started["url"], version.interface
+        return str(started["routes"])
+
+    def _find(self: Self) -> Self:
+        status = self._ask("Status")
+        self._address, self._interface = status["url"], status["interface"]
+        return self
+
+    def _change(self, action: Any, version: Version) -> None:
+        # What a file defines is known only to the replicas, which refuse the wrong thing themselves.
+        is_unknown = isinstance(version.code, ClassFile) and self._interface != "Model"
+        if version.interface != self._interface and not is_unknown:
+            raise ServiceError(f"{self.name} is {KINDS[self._interface]}, and each of its versions must be")
+        self._ask(action, version)
+
+    def _is_gone(self) -> bool:
+        try:
+            self._ask("Status")
+        except ServiceError as error:
+            return NO_SERVICE in str(error)
+        return False
+
+    def _ask(self, action: Any, version: Version | None = None) -> Any:
+        request = {"name": self.name, "action": action, "command": version.command if version else []}
+        parcels = [version.pack(self._session)] if version else []
+        try:
             return features.ask(self._session, "services", request, parcels, self._env)
         except MobulaError as error:
             raise (ServiceError(str(error)) if type(error) is MobulaError else error) from None
 
 
+class Deployment(Running):
+    """A class or an application that is served.
+
+    It ends with `stop` or with its `with` block, and unless it is detached, with the script that started it.
+    """
+
+    _has_arguments = False
+
+    @property
+    def url(self) -> str:
+        """Where it answers, such as `http://127.0.0.1:8000`."""
+        return self._address
+
+    def update(
+        self, cls: Target, *, args: Sequence[Any] | None = None, kwargs: Mapping[str, Any] | None = None
+    ) -> None:
+        """Replaces the replicas one by one, and then the routes. Each version has its own arguments.
+
+        Raises `ServiceError` if the new version cannot start. The old one then keeps answering.
+        """
+        self._change("Update", self._version(cls, args, kwargs))
+
+    def canary(
+        self,
+        cls: Target,
+        share: float,
+        *,
+        args: Sequence[Any] | None = None,
+        kwargs: Mapping[str, Any] | None = None,
+    ) -> None:
+        """Starts a second version, or replaces it. Once it is ready, it gets `share` of the requests.
+
+        Its `status` counts from zero. End it with `promote` or `discard`.
+        """
+        self._change({"Canary": checked_share(share)}, self._version(cls, args, kwargs))
+
+    def _version(self, cls: Target, args: Sequence[Any] | None, kwargs: Mapping[str, Any] | None) -> Version:
+        if self._has_arguments and args is None and kwargs is None:
+            remedy = "pass those of the new version, or `args=()` for none"
+            raise TypeError(f"{self.name} was started with arguments, which are not carried over: {remedy}")
+        return Version.of(cls, args or (), kwargs)
+
+    def __repr__(self) -> str:
+        return f"Deployment({self.name} at {self.url})"
+
+
 def start(
-    cls: type,
+    cls: Target,
     *,
     args: Sequence[Any] = (),
     kwargs: Mapping[str, Any] | None = None,
@@ -102,40 +208,57 @@ def start(
     gpus: float = 0,
     memory: int | str = 0,
     labels: Sequence[str] = (),
+    priority: int = 0,
+    within: Within | None = None,
     env: Env | None = None,
+    detached: bool = False,
     **settings: Any,
 ) -> Deployment:
     """Serves the public methods of `cls(*args, **kwargs)` over HTTP, and returns once they answer.
 
+    In place of a class, a text such as `"shop.py:app"` names an ASGI application or a class in a file.
+
     The port is on this machine: `listen` is one on loopback, 0 for a free one, or `"HOST:PORT"`. The
-    replicas run anywhere in the cluster, and each reserves `cpus`, `gpus` and `memory`. `replicas` is a
-    number, or the least and the most. `settings` are further flags of `mobula serve`, such as `timeout=5`
-    or `cors=["*"]`. Raises `ServiceError` if the class cannot be constructed, or if the name or the port
-    is in use.
+    replicas run anywhere in the cluster, and each reserves `cpus`, `gpus` and `memory`: `within` a
+    reservation, or if need be from work with a lower `priority`. `replicas` is a number, or the least and
+    the most. A `detached` service outlives this script and any node, and every node listens for it.
+    `settings` are further flags of `mobula serve`, such as `timeout=5` or `cors=["*"]`. Raises
+    `ServiceError` if the class cannot be constructed, or if the name or the port is in use.
     """
-    code = _described(cls, args, kwargs or {})
-    demand = Options().updated(DEMAND, {"cpus": cpus, "gpus": gpus, "memory": memory, "labels": labels})
-    bounds = f"{replicas}" if isinstance(replicas, int) else "{}..{}".format(*replicas)
-    flags = [f"--replicas={bounds}", f"--listen={listen}", *_flags(settings)]
-    deployment = Deployment(name or cls.__name__, env)
-    action = {"Start": {"flags": flags, "needs": demand.demand()}}
-    deployment.url = deployment._ask(action, deployment._packed(code))
+    version = Version.of(cls, args, kwargs)
+    needs = dict(cpus=cpus, gpus=gpus, memory=memory, labels=labels, priority=priority, within=within)
+    request = start_request(replicas, listen, needs, detached, settings)
+    deployment = Deployment(name or version.name, env)
+    deployment._has_arguments = bool(args or kwargs)
+    deployment._start(version, request)
     return deployment
 
 
-def _described(cls: type, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-    if not isinstance(cls, type):
-        remedy = "leave out `@mobula.actor`, and pass its arguments as `args=`"
-        raise TypeError(f"a service needs a plain class, not {cls!r}: {remedy}")
-    Signature.of(cls, cls.__name__).check(args, kwargs)
-    # Annotations that are texts refer to names of this script, which a replica does not have.
-    annotations = {}
-    for name in public_methods(cls):
-        function = inspect.unwrap(getattr(cls, name))
-        texts = [it for it in inspect.signature(function).parameters.values() if type(it.annotation) is str]
-        if texts:
-            annotations[name] = {it.name: annotation_of(it, function) for it in texts}
-    return cls, args, kwargs, annotations
+def find(name: str, *, env: Env | None = None) -> Deployment:
+    """Returns a service that any script of the cluster has started, to change or stop it.
+
+    `env` is that of the versions which this handle starts. Raises `ServiceError` if there is no such service.
+    """
+    return Deployment(name, env)._find()
+
+
+def start_request(
+    replicas: int | tuple[int, int],
+    listen: int | str,
+    needs: Mapping[str, Any],
+    is_detached: bool,
+    settings: Mapping[str, Any],
+) -> dict[str, Any]:
+    bounds = f"{replicas}" if isinstance(replicas, int) else "{}..{}".format(*replicas)
+    flags = [f"--replicas={bounds}", f"--listen={listen}", *_flags(settings)]
+    demand = Options().updated(DEMAND, dict(needs)).demand()
+    return {"settings": {"Flags": flags}, "needs": demand, "is_detached": bool(is_detached)}
+
+
+def checked_share(share: float) -> float:
+    if not 0 <= share <= 1:
+        raise ValueError(f"the share of a canary must be from 0 to 1, not {share}")
+    return float(share)
 
 
 def _flags(settings: Mapping[str, Any]) -> Iterator[str]:

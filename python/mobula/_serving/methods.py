@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import base64
 import inspect
 import json
 import types
 from typing import Any, Callable, Union, get_args, get_origin
+
+from .marks import HttpError as HttpError
 
 JSON_TYPES: dict[Any, str] = {
     str: "string",
@@ -19,14 +22,9 @@ JSON_TYPES: dict[Any, str] = {
 UNIONS = (Union, getattr(types, "UnionType", Union))
 # A sole parameter with one of these names and no annotation gets the whole body.
 BODY_NAMES = ("body", "request")
-
-
-class HttpError(Exception):
-    """Answers a request with an error: `raise HttpError(404, "no such user", field="user")`."""
-
-    def __init__(self, status: int, message: str, field: str | None = None) -> None:
-        super().__init__(message)
-        self.status, self.message, self.field = status, message, field
+# The media type of the calls of `mobula.service`, and how they write bytes.
+ARGUMENTS = "application/vnd.mobula.arguments+json"
+BYTES = "mobula.bytes"
 
 
 class Endpoint:
@@ -35,6 +33,7 @@ class Endpoint:
     def __init__(self, function: Callable[..., Any]) -> None:
         self.function = function
         self.batch_max: int | None = getattr(function, "batch_max", None)
+        self.is_idempotent: bool = getattr(function, "is_idempotent", False)
         inner = inspect.unwrap(function)
         self.is_async = inspect.iscoroutinefunction(inner) or inspect.isasyncgenfunction(inner)
         self.is_stream = inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner)
@@ -52,17 +51,39 @@ class Endpoint:
 
     def arguments(self, parts: list[dict[str, Any]]) -> dict[str, Any]:
         """The checked arguments for the parts of an upload. Raises `HttpError`."""
-        if len(parts) != 1 or parts[0]["name"] is not None:
+        if not parts or parts[0]["name"] is not None:
             return self.checked(self.from_form(parts))
         data = bytes(parts[0]["data"])
-        if self.files:
-            return self.checked({self.files[0]: data})
-        body = parse(data)
+        if parts[0].get("content_type") == ARGUMENTS:
+            return self.checked(self.from_call(parse(data)))
+        # The other parts are the parameters of the query.
+        if self.files and not (self.files[0] in self.defaults and is_json(parts[0])):
+            return self.checked(self.from_form([{**parts[0], "name": self.files[0]}, *parts[1:]]))
+        fields = self.from_body(parse(data))
+        if len(parts) > 1:
+            query = self.from_form(parts[1:])
+            if both := fields.keys() & query.keys():
+                raise invalid(min(both), "is given in the body and in the query")
+            fields = {**fields, **query}
+        return self.checked(fields)
+
+    def from_body(self, body: Any) -> dict[str, Any]:
         if self.takes_body or (len(self.types) == 1 and type(body) is not dict):
             body = dict.fromkeys(self.types, body)
         if type(body) is not dict:
             raise HttpError(422, "the body must be a JSON object")
-        return self.checked(body)
+        return body
+
+    def from_call(self, call: Any) -> dict[str, Any]:
+        try:
+            args, fields = call
+            if len(args) > len(self.types):
+                raise HttpError(422, f"expected at most {len(self.types)} arguments, and got {len(args)}")
+            fields = dict(**dict(zip(self.types, args)), **fields)
+            is_bytes = {name for name, value in fields.items() if type(value) is dict and BYTES in value}
+            return {**fields, **{name: base64.b64decode(fields[name][BYTES]) for name in is_bytes}}
+        except (TypeError, ValueError) as error:
+            raise HttpError(422, f"the arguments do not fit: {error}") from None
 
     def from_form(self, parts: list[dict[str, Any]]) -> dict[str, Any]:
         fields: dict[str, Any] = {}
@@ -91,16 +112,35 @@ class Endpoint:
 
     def checked(self, fields: dict[str, Any]) -> dict[str, Any]:
         """The fields with the defaults added, if they fit the parameters."""
-        arguments = {**self.defaults, **fields}
+        arguments = {**self.default_values(), **fields}
         for name in self.types:
             if name not in arguments:
                 raise invalid(name, "is missing")
         for name, value in fields.items():
             if name not in self.types and not self.takes_any:
                 raise invalid(name, f"is unknown; expected {', '.join(self.types) or 'no fields'}")
-            if not fits(value, self.types.get(name, Any)):
-                raise invalid(name, f"expected {type_name(self.types[name])}")
+            arguments[name] = self.converted(name, value)
         return arguments
+
+    def default_values(self) -> dict[str, Any]:
+        return self.defaults
+
+    def converted(self, name: str, value: Any) -> Any:
+        if not fits(value, self.types.get(name, Any)):
+            raise invalid(name, f"expected {type_name(self.types[name])}")
+        return value
+
+    def result(self, value: Any) -> Any:
+        """What the method has returned or yielded, in the form in which it is written."""
+        return value
+
+    def unchecked(self) -> list[str]:
+        """The parameters whose annotation says more than is checked."""
+        return [name for name, kind in self.types.items() if not is_plain(kind)]
+
+    def schemas(self) -> dict[str, Any]:
+        """The JSON schemas of the body and of the answer, and those that they refer to."""
+        return {"schema": None if self.files else self.schema(), "answer": {}, "schemas": {}}
 
     def schema(self) -> dict[str, Any]:
         if self.takes_body:
@@ -116,6 +156,10 @@ def invalid(field: str, reason: str) -> HttpError:
     return HttpError(422, f"{field}: {reason}", field)
 
 
+def is_json(part: dict[str, Any]) -> bool:
+    return (part.get("content_type") or "").lower().startswith("application/json")
+
+
 def parse(data: bytes) -> Any:
     try:
         return json.loads(data) if data.strip() else {}
@@ -125,10 +169,14 @@ def parse(data: bytes) -> Any:
 
 def annotation_of(parameter: inspect.Parameter, function: Any) -> Any:
     """The type of a parameter; `Any` if it has none, or one that exists only for type checkers."""
-    if not isinstance(parameter.annotation, str):
-        return Any if parameter.annotation is parameter.empty else parameter.annotation
+    return resolved(parameter.annotation, function)
+
+
+def resolved(annotation: Any, function: Any) -> Any:
+    if not isinstance(annotation, str):
+        return Any if annotation is inspect.Parameter.empty else annotation
     try:
-        return eval(parameter.annotation, vars(inspect.getmodule(function)))
+        return eval(annotation, vars(inspect.getmodule(function)))
     except Exception:
         return Any
 
@@ -143,6 +191,13 @@ def options(kind: Any) -> tuple[Any, ...]:
 
 def item_type(kind: Any) -> Any:
     return get_args(kind)[0] if get_origin(kind) is list and get_args(kind) else Any
+
+
+def is_plain(kind: Any) -> bool:
+    """Whether the values of a type are the same in JSON and in Python."""
+    base = get_origin(kind) or kind
+    is_known = base is Any or base is bytes or base in UNIONS or base in JSON_TYPES
+    return is_known and all(map(is_plain, get_args(kind)))
 
 
 def fits(value: Any, kind: Any) -> bool:

@@ -2,42 +2,34 @@
 
 from __future__ import annotations
 
-import importlib
 import inspect
-import json
 import logging
-import sys
-from collections.abc import AsyncIterator, Awaitable, Iterator
-from decimal import Decimal
-from pathlib import Path
-from types import CoroutineType, ModuleType
-from typing import Any, NamedTuple
+from collections.abc import AsyncIterator, Awaitable, Iterator, Sequence
+from functools import partial
+from time import monotonic
+from types import CoroutineType
+from typing import Any, Callable
 from urllib.parse import quote
-from uuid import UUID
 
 from .._process.actor import Actor, batched
-from .._process.forms import plain
 from .._process.run import serve
-from .._process.values import Err
-from .._text import readable
-from .methods import Endpoint, HttpError
+from . import openai
+from .answers import Answer, answer, answer_later, encode, failure, items_of, run_batch, stream_error
+from .answers import to_json as to_json
+from .files import WRONG_INTERFACE, ClassFile
+from .files import load as load
+from .marks import HttpError
+from .methods import Endpoint
+from .relief import Relief
+from .starting import Starter, instance_of
 
 # The most requests that a process has at a time, and the default if its class has async methods.
 CONCURRENCY_MAX = 1024
 ASYNC_CONCURRENCY = 32
+# Ray Serve's names. Nobody who writes such methods wants clients to call them.
+HOOKS = ("check_health", "reconfigure")
 
-# `{"Ok": JSON text}` or `{"Err": failure}`.
-Answer = dict[str, Any]
-
-
-class ClassFile(NamedTuple):
-    """What `mobula serve` sends to a replica on a cluster: the arguments of `Replica`."""
-
-    source: str
-    name: str
-    arguments: list[tuple[str, str]]
-    #: The content of the file, which the host of the replica may not have.
-    text: bytes | None
+log = logging.getLogger("mobula.serving")
 
 
 class Replica(Actor):
@@ -46,38 +38,131 @@ class Replica(Actor):
     def __init__(
         self, source: str, name: str, arguments: list[tuple[str, str]], text: bytes | None = None
     ) -> None:
-        kind = getattr(load(source, text), name, None)
-        if not isinstance(kind, type):
-            raise LookupError(f"{source} has no class {name}")
-        self._adopt(kind, construct(kind, arguments))
+        self._load(ClassFile(source, name, arguments, text))
 
-    def describe(self) -> dict[str, Any]:
+    def describe(self) -> str:
         sizes = (e.batch_max or (ASYNC_CONCURRENCY if e.is_async else 1) for e in self.endpoints.values())
         chat = self.endpoints.get("chat")
-        can_chat = chat is not None and "messages" in chat.types and not chat.batch_max
-        models = getattr(self.instance, "model_names", [type(self.instance).__name__])
-        return {
+        described = {
             "concurrency": min(max(sizes), CONCURRENCY_MAX),
             "methods": [description(name, endpoint) for name, endpoint in self.endpoints.items()],
-            "models": list(models) if can_chat else [],
+            "models": list(getattr(self.instance, "model_names", [type(self.instance).__name__])),
+            "is_lenient": not self.is_typed,
+            "chat": list(chat.types) if chat and openai.can_chat(chat) else None,
+            "has_embeddings": openai.can_embed(self.endpoints.get("embeddings")),
         }
+        return encode(described)
+
+    def health(self) -> Answer | Awaitable[Answer]:
+        self.relief.begin(self.node.deadline)
+        try:
+            result = getattr(self.instance, "check_health", lambda: None)()
+        except Exception as error:
+            return _verdict(error)
+        finally:
+            self.relief.end()
+        return _verdict_later(result) if type(result) is CoroutineType else _verdict(result)
 
     def call(self, name: str, upload: dict[str, Any]) -> Answer | Awaitable[Answer]:
+        self.relief.begin(self.node.deadline)
         try:
-            value = self._invoke(name, upload)
+            endpoint = self._endpoint(name)
+            value = endpoint.function(**endpoint.arguments(upload["parts"]))
         except Exception as error:
             return failure(error)
-        return answer_later(value) if type(value) is CoroutineType else answer(value)
+        finally:
+            self.relief.end()
+        return (
+            answer_later(self._watched(value), endpoint)
+            if type(value) is CoroutineType
+            else answer(value, endpoint)
+        )
 
     @batched(max=CONCURRENCY_MAX)
-    async def batch(self, names: list[str], uploads: list[dict[str, Any]]) -> list[Answer]:
+    def batch(self, names: list[str], uploads: list[dict[str, Any]]) -> Awaitable[list[Answer]]:
+        return _awaited(self._watched(self._batch(names, uploads)))
+
+    def stream(self, name: str, upload: dict[str, Any]) -> AsyncIterator[Answer]:
+        def begin() -> Any:
+            endpoint = self._endpoint(name)
+            return endpoint.function(**endpoint.arguments(upload["parts"]))
+
+        return self._answers(name, self._items(begin))
+
+    def chat(self, request: dict[str, Any]) -> AsyncIterator[dict[str, Any]]:
+        def begin() -> Any:
+            chat = self._endpoint("chat")
+            return chat.function(**openai.chat_arguments(chat, request, is_strict=self.is_typed))
+
+        return _chat_items(self._items(begin))
+
+    def embed(self, request: dict[str, Any]) -> Answer | Awaitable[Answer]:
+        self.relief.begin(self.node.deadline)
+        try:
+            endpoint = self._endpoint("embeddings")
+            value = endpoint.function(**openai.embedding_arguments(endpoint, request))
+            if type(value) is CoroutineType:
+                return _embeddings_later(self._watched(value))
+            return {"Ok": openai.embeddings_of(value)}
+        except Exception as error:
+            return failure(error)
+        finally:
+            self.relief.end()
+
+    def _load(self, version: ClassFile) -> None:
+        kind = version.load()
+        if not isinstance(kind, type):
+            if callable(kind):
+                raise TypeError(f"{version.name} is no class{WRONG_INTERFACE}one")
+            raise LookupError(f"{version.source} has no class {version.name}")
+        self._adopt(kind, partial(construct, kind, version.arguments))
+
+    def _adopt(self, kind: type, make: Callable[[], Any]) -> None:
+        starter = Starter()
+        self.instance = starter.start(make)
+        self._mobula_loop = starter.state()
+        self.is_typed: bool = getattr(kind, "_mobula_is_typed", False)
+        self.endpoints = {
+            name: self._endpoint_of(getattr(self.instance, name)) for name in public_methods(kind)
+        }
+        if not self.endpoints:
+            raise TypeError(f"{kind.__name__} has no public method to serve")
+        self.node = self.me._node
+        self.relief = Relief(self.node)
+        unchecked = [f"{name}({it})" for name, e in self.endpoints.items() for it in e.unchecked()]
+        if unchecked:
+            remedy = "add `@mobula.serving.deployment` to the class to have them checked and converted"
+            log.warning("these parameters get plain JSON: %s; %s", ", ".join(unchecked), remedy)
+        if hasattr(kind, "reconfigure"):
+            log.warning("`reconfigure` is no route and is never called; an update starts new replicas")
+
+    def _endpoint_of(self, method: Callable[..., Any]) -> Endpoint:
+        if not self.is_typed:
+            return Endpoint(method)
+        from .typed import TypedEndpoint
+
+        return TypedEndpoint(method)
+
+    def _endpoint(self, name: str) -> Endpoint:
+        if name not in self.endpoints:
+            raise HttpError(404, f"the method `{name}` was removed by an update")
+        return self.endpoints[name]
+
+    def _watched(self, coroutine: Any) -> Awaitable[Any]:
+        return self.relief.watch(coroutine, self.node.deadline)
+
+    def _items(self, begin: Callable[[], Any]) -> AsyncIterator[Any]:
+        """The items of a method, each of which has the time of the current message."""
+        return _watched_items(begin, self.relief, self.node.deadline - monotonic())
+
+    async def _batch(self, names: list[str], uploads: list[dict[str, Any]]) -> list[Answer]:
         answers: dict[int, Answer] = {}
         calls: dict[Endpoint, list[tuple[int, dict[str, Any]]]] = {}
         for index, (name, upload) in enumerate(zip(names, uploads)):
             try:
                 endpoint = self._endpoint(name)
                 calls.setdefault(endpoint, []).append((index, endpoint.arguments(upload["parts"])))
-            except HttpError as error:
+            except Exception as error:
                 answers[index] = failure(error)
         for endpoint, waiting in calls.items():
             size = endpoint.batch_max or 1
@@ -86,72 +171,26 @@ class Replica(Actor):
                 answers.update(zip(indices, await run_batch(endpoint, rows)))
         return [answers[index] for index in range(len(names))]
 
-    async def stream(self, name: str, upload: dict[str, Any]) -> AsyncIterator[Answer]:
+    async def _answers(self, name: str, items: AsyncIterator[Any]) -> AsyncIterator[Answer]:
         try:
-            async for item in items_of(self._invoke(name, upload)):
-                yield {"Ok": encode(item)}
+            async for item in items:
+                yield answer(item, self.endpoints[name])
         except Exception as error:
             yield failure(error)
-
-    async def chat(self, request: dict[str, Any]) -> AsyncIterator[str]:
-        try:
-            chat = self._endpoint("chat")
-            given = {name: value for name, value in request.items() if value is not None}
-            arguments = {name: value for name, value in given.items() if chat.takes_any or name in chat.types}
-            async for token in items_of(chat.function(**arguments)):
-                if not isinstance(token, str):
-                    raise TypeError(f"`chat` must yield strings, not {type(token).__name__}")
-                yield token
-        except Exception as error:
-            raise stream_error(error) from None
-
-    def _adopt(self, kind: type, instance: Any) -> None:
-        self.instance = instance
-        self.endpoints = {name: Endpoint(getattr(instance, name)) for name in public_methods(kind)}
-        if not self.endpoints:
-            raise TypeError(f"{kind.__name__} has no public method to serve")
-
-    def _endpoint(self, name: str) -> Endpoint:
-        if name not in self.endpoints:
-            raise HttpError(404, f"the method `{name}` was removed by an update")
-        return self.endpoints[name]
-
-    def _invoke(self, name: str, upload: dict[str, Any]) -> Any:
-        endpoint = self._endpoint(name)
-        return endpoint.function(**endpoint.arguments(upload["parts"]))
 
 
 def main(replica: type[Replica]) -> None:
     serve(replica, at_once=CONCURRENCY_MAX)
 
 
-def stream_error(error: Exception) -> Err:
-    """Converts an error so that a stream which raises it answers with its HTTP status instead of 500."""
-    return Err(encode(failure(error)["Err"]))
-
-
-def load(source: str, text: bytes | None = None) -> ModuleType:
-    if not source.endswith(".py"):
-        return importlib.import_module(source)
-    path = Path(source).resolve()
-    sys.path.insert(0, str(path.parent))
-    # A file such as `queue.py` must not replace a module that is in use.
-    name = f"served_{path.stem}" if path.stem in sys.modules else path.stem
-    module = sys.modules[name] = ModuleType(name)
-    module.__file__ = str(path)
-    # Cached bytecode could hide an edit that was made within the same second.
-    exec(compile(path.read_bytes() if text is None else text, path, "exec", dont_inherit=True), vars(module))
-    return module
-
-
-def construct(kind: type, arguments: list[tuple[str, str]]) -> Any:
+def construct(kind: type, arguments: Sequence[tuple[str, str]]) -> Any:
     constructor = Endpoint(kind)
     try:
         named = {name: constructor.from_text(name, text) for name, text in arguments}
         constructor.checked(named)
     except HttpError as error:
         raise TypeError(f"--arg {error.message}") from None
-    return kind(**named)
+    return instance_of(kind, **named)
 
 
 def public_methods(kind: type) -> Iterator[str]:
@@ -159,9 +198,11 @@ def public_methods(kind: type) -> Iterator[str]:
     package = kind.__module__.partition(".")[0]
     own = [base for base in kind.__mro__ if base.__module__.partition(".")[0] == package]
     for name in sorted({name for base in own for name in vars(base)}):
-        is_public = name == "__call__" or not name.startswith("_")
+        if name in HOOKS or (name.startswith("_") and name != "__call__"):
+            continue
+        method = getattr(kind, name)
         # A cached property counts as a routine, but cannot be called.
-        if is_public and inspect.isroutine(getattr(kind, name)) and callable(getattr(kind, name)):
+        if inspect.isroutine(method) and callable(method) and not hasattr(method, "runs_on_start"):
             yield name
 
 
@@ -170,66 +211,54 @@ def description(name: str, endpoint: Endpoint) -> dict[str, Any]:
         "name": name,
         "path": "/" if name == "__call__" else f"/{quote(name)}",
         "kind": "Stream" if endpoint.is_stream else "Batch" if endpoint.batch_max else "Call",
-        "schema": None if endpoint.files else json.dumps(endpoint.schema()),
+        "blocking": None if endpoint.is_async else endpoint.batch_max or 1,
+        "is_idempotent": endpoint.is_idempotent,
+        "doc": inspect.getdoc(endpoint.function) or "",
+        **endpoint.schemas(),
     }
 
 
-async def run_batch(endpoint: Endpoint, rows: tuple[dict[str, Any], ...]) -> list[Answer]:
+async def _watched_items(begin: Callable[[], Any], relief: Relief, seconds: float) -> AsyncIterator[Any]:
+    relief.begin(monotonic() + seconds)
     try:
-        values = endpoint.function(**{name: [row[name] for row in rows] for name in endpoint.types})
-        values = list(await values if inspect.isawaitable(values) else values)
-        if len(values) != len(rows):
-            raise ValueError(f"a batch of {len(rows)} requests got {len(values)} answers")
+        source = items_of(begin())
+    finally:
+        relief.end()
+    while True:
+        try:
+            item = await relief.watch(source.__anext__(), monotonic() + seconds)
+        except StopAsyncIteration:
+            return
+        yield item
+
+
+async def _awaited(value: Awaitable[Any]) -> Any:
+    return await value
+
+
+async def _chat_items(items: AsyncIterator[Any]) -> AsyncIterator[dict[str, Any]]:
+    try:
+        async for item in items:
+            yield openai.chat_item(item)
     except Exception as error:
-        return [failure(error)] * len(rows)
-    return [answer(value) for value in values]
+        raise stream_error(error) from None
 
 
-async def items_of(value: Any) -> AsyncIterator[Any]:
-    if inspect.isawaitable(value):
-        value = await value
-    if hasattr(value, "__aiter__"):
-        async for item in value:
-            yield item
-    else:
-        for item in [value] if isinstance(value, (str, dict)) else value:
-            yield item
-
-
-async def answer_later(value: Awaitable[Any]) -> Answer:
+async def _embeddings_later(value: Awaitable[Any]) -> Answer:
     try:
-        return answer(await value)
-    except Exception as error:
-        return failure(error)
-
-
-def answer(value: Any) -> Answer:
-    try:
-        return failure(value) if isinstance(value, Exception) else {"Ok": encode(value)}
+        return {"Ok": openai.embeddings_of(await value)}
     except Exception as error:
         return failure(error)
 
 
-def failure(error: Exception) -> Answer:
-    if isinstance(error, Err):
-        error = HttpError(400, str(error.value))
-    if not isinstance(error, HttpError):
-        logging.getLogger("mobula.serving").error("a request failed", exc_info=error)
-        error = HttpError(500, f"{type(error).__name__}: {error}")
-    field = error.field and readable(error.field)
-    return {"Err": {"status": int(error.status), "message": readable(str(error.message)), "field": field}}
+def _verdict(result: Any) -> Answer:
+    if isinstance(result, Exception):
+        return {"Err": failure(result)["Err"]["message"]}
+    return {"Err": "`check_health` has returned False"} if result is False else {"Ok": None}
 
 
-def to_json(value: Any) -> Any:
-    """Converts what `json` cannot write: arrays, tensors, dataclasses, dates and so on."""
-    if isinstance(value, (bytes, bytearray, memoryview)):
-        raise TypeError("JSON has no bytes; return them as base64")
-    if isinstance(value, (Decimal, UUID)):
-        return str(value)
-    for method in ("tolist", "model_dump"):
-        if hasattr(value, method):
-            return getattr(value, method)()
-    return plain(value)
-
-
-encode = json.JSONEncoder(separators=(",", ":"), allow_nan=False, default=to_json).encode
+async def _verdict_later(result: Awaitable[Any]) -> Answer:
+    try:
+        return _verdict(await result)
+    except Exception as error:
+        return _verdict(error)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import itertools
 import socket
 from typing import Optional
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
 import mobula
-from mobula.serving import ServiceError, start
+from mobula.serving import HttpError, ServiceError, start
 from support import TestCase, post
 
 
@@ -22,6 +23,14 @@ class Greeter:
         return self.word * (times or 1)
 
 
+class Numbers:
+    def all(self):
+        yield from itertools.count()
+
+    def one(self):
+        return 1
+
+
 class Services(TestCase):
     @classmethod
     def setUpClass(cls):
@@ -32,6 +41,7 @@ class Services(TestCase):
         with start(Greeter, args=["hi"], listen=0, timeout=30) as service:
             self.assertEqual(post(f"{service.url}/greet", times=2), "hihi")
             self.assertRaises(HTTPError, post, f"{service.url}/greet", times="two")
+            self.assertRaisesRegex(TypeError, "not carried over", service.update, Greeter)
             service.update(Greeter, kwargs={"word": "ho"})
             self.assertRaisesRegex(ServiceError, "there is no word", service.update, Greeter, args=[""])
             self.assertEqual(post(f"{service.url}/greet"), "ho")
@@ -40,6 +50,24 @@ class Services(TestCase):
         self.assertRaisesRegex(OSError, "refused", post, f"{service.url}/greet")
         self.assertRaisesRegex(ServiceError, "has been stopped", service.status)
         service.wait()
+
+    def test_each_canary_counts_its_own_errors(self):
+        with start(Greeter, args=["hi"], listen=0) as service:
+            service.canary(Greeter, 1, args=[{"no text"}])
+            self.assertRaises(HTTPError, post, f"{service.url}/greet")
+            self.assertEqual([service.status(canary=it)["errors"] for it in (True, False)], [1, 0])
+            service.canary(Greeter, 1, args=["ho"])
+            self.assertEqual(post(f"{service.url}/greet"), "ho")
+            self.assertLessEqual({"answered": 1, "errors": 0}.items(), service.status(canary=True).items())
+            service.discard()
+            self.assertEqual(post(f"{service.url}/greet"), "hi")
+
+    def test_a_caller_that_stops_reading_gives_its_replica_up_to_one_that_waits(self):
+        with start(Numbers, listen=0, timeout=20):
+            numbers = mobula.service("Numbers")
+            stalled = numbers.all().result()
+            self.assertEqual([next(stalled), numbers.one().result()], [0, 1])
+            self.assertRaisesRegex(HttpError, "read nothing", list, stalled)
 
     def test_a_start_that_fails_says_why_and_leaves_the_name_free(self):
         with socket.create_server(("127.0.0.1", 0)) as taken:

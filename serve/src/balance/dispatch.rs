@@ -1,70 +1,29 @@
 //! Sends a request to a replica, and to another one if that is safe.
 
-use std::fmt;
-use std::hash::Hash;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use futures::{Stream, StreamExt};
-use mobula_actors::{Call, DEADLINE_MAX, Lost, Reply, ReplyStream, StreamSender, Why};
+use futures::StreamExt;
+use mobula_actors::{Call, DEADLINE_MAX, Lost, Reply, StreamSender, Why};
 use mobula_http::HttpError;
 use tokio::runtime::Handle;
 
+use crate::balance::options::RequestOptions;
 use crate::balance::pool::{Outcome, Permit, Ticket};
-use crate::balance::{Balancer, CANARY, STABLE, hash};
+use crate::balance::stream::ServiceStream;
+use crate::balance::{Balancer, CANARY, Policy, STABLE};
 use crate::deadline;
 use crate::error::RequestError;
-use crate::limits::ATTEMPTS_MAX;
-
-/// How one request is routed. As an axum extractor, it is read from the headers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[must_use]
-pub struct RequestOptions {
-    pub(crate) timeout: Option<Duration>,
-    is_idempotent: bool,
-    pub(crate) affinity: Option<u64>,
-    canary_key: Option<u64>,
-}
-
-impl RequestOptions {
-    /// Shortens the [timeout of the service](crate::ServiceBuilder::timeout) for this request.
-    #[doc(alias = "within")]
-    pub fn timeout(self, timeout: Duration) -> Self {
-        Self { timeout: Some(self.timeout.map_or(timeout, |other| other.min(timeout))), ..self }
-    }
-
-    #[doc(hidden)]
-    pub fn within(self, timeout: Duration) -> Self {
-        self.timeout(timeout)
-    }
-
-    /// Allows one more attempt after a replica failed while it had the request.
-    pub fn idempotent(self) -> Self {
-        Self { is_idempotent: true, ..self }
-    }
-
-    /// Prefers the same replica for all requests with this key, such as the name of a model.
-    pub fn affinity(self, key: impl Hash) -> Self {
-        Self { affinity: Some(hash(key)), ..self }
-    }
-
-    /// Sends all requests with this key, such as a user id, to the canary, or none of them.
-    pub fn canary_key(self, key: impl Hash) -> Self {
-        Self { canary_key: Some(hash(key)), ..self }
-    }
-}
-
-/// The items that a replica streams. Dropping it cancels the request.
-#[must_use = "dropping it cancels the request"]
-pub struct ServiceStream<M: Send + 'static, T> {
-    first: Option<T>,
-    rest: ReplyStream<T>,
-    permit: Option<Permit<M>>,
-}
+use crate::limits::{AFFINITY_WAIT, ATTEMPTS_MAX};
 
 impl<M: Send + 'static> Balancer<M> {
+    /// Returns the time that a request with these options has from now on.
+    pub(crate) fn timeout_of(&self, options: RequestOptions) -> Duration {
+        timeout_of(options, &self.policy())
+    }
+
     /// `input` is called for each attempt, since a refused message does not come back.
     pub(crate) async fn call<In, T: Send + 'static>(
         &self,
@@ -84,7 +43,7 @@ impl<M: Send + 'static> Balancer<M> {
         output: impl FnOnce(T) -> Result<Out, HttpError>,
     ) -> Result<Out, HttpError> {
         let (answer, pool) = self.call_pool(options, input, message).await?;
-        output(answer).inspect_err(|error| self.pools[pool].note_answer(error))
+        output(answer).inspect_err(|error| self.pools[pool].note_answer(error.status()))
     }
 
     /// Returns the answer, and the position of the pool that has given it.
@@ -146,14 +105,19 @@ struct Attempts<'a, M> {
 impl<'a, M: Send + 'static> Attempts<'a, M> {
     fn new(balancer: &'a Balancer<M>, options: RequestOptions) -> Self {
         let (policy, arrived) = (balancer.policy(), Instant::now());
-        let limits = [options.timeout, deadline::inherited(), Some(policy.timeout)];
-        let timeout = limits.into_iter().flatten().fold(DEADLINE_MAX, Duration::min);
+        let timeout = timeout_of(options, &policy);
         let wants_canary = policy.canary_share.is_some_and(|share| {
             let of_key = |key: u64| (key >> 32) as f64 / (1_u64 << 32) as f64;
             options.canary_key.map_or_else(fastrand::f64, of_key) < share
         });
-        let (deadline, affinity) = (arrived + timeout, options.affinity);
-        let ticket = Ticket { arrived, deadline, affinity, is_retry: false };
+        let ticket = Ticket {
+            arrived,
+            deadline: arrived + timeout,
+            affinity: options.affinity,
+            affinity_wait: options.affinity_wait.unwrap_or(AFFINITY_WAIT),
+            weight: options.weight,
+            is_retry: false,
+        };
         let may_repeat = options.is_idempotent;
         Self { balancer, ticket, timeout, wants_canary, may_repeat, failed: 0 }
     }
@@ -180,7 +144,7 @@ impl<'a, M: Send + 'static> Attempts<'a, M> {
     /// Returns the error unless there is to be another attempt.
     fn retry_after(&mut self, error: RequestError) -> Result<(), RequestError> {
         let is_lost = matches!(error, RequestError::Unknown(Lost::Dropped | Lost::Disconnected));
-        let is_safe = is_unavailable(&error) || (is_lost && std::mem::take(&mut self.may_repeat));
+        let is_safe = error.is_unavailable() || (is_lost && std::mem::take(&mut self.may_repeat));
         self.failed += 1;
         self.ticket.is_retry = true;
         if is_safe && self.failed < ATTEMPTS_MAX && !self.rest().is_zero() {
@@ -191,18 +155,9 @@ impl<'a, M: Send + 'static> Attempts<'a, M> {
     }
 }
 
-/// Whether the request has not run, and another replica may well take it.
-fn is_unavailable(error: &RequestError) -> bool {
-    let RequestError::Rejected(why) = error else { return false };
-    !matches!(why, Why::TooLarge { .. } | Why::Incompatible(_) | Why::Denied(_) | Why::Expired)
-}
-
-fn outcome(error: Option<&RequestError>) -> Outcome {
-    match error {
-        None => Outcome::Answered,
-        Some(error) if is_unavailable(error) => Outcome::Unavailable,
-        Some(_) => Outcome::Failed,
-    }
+fn timeout_of(options: RequestOptions, policy: &Policy) -> Duration {
+    let limits = [options.timeout, deadline::inherited(), Some(policy.timeout)];
+    limits.into_iter().flatten().fold(DEADLINE_MAX, Duration::min)
 }
 
 /// A call that a replica has. If it is dropped, the call is cancelled, but the replica counts as
@@ -216,7 +171,7 @@ impl<M: Send + 'static, T: Send + 'static> Future for OpenCall<M, T> {
         let Some((call, _)) = &mut self.0 else { return Poll::Pending };
         let result = ready!(Pin::new(call).poll(cx)).map_err(RequestError::from);
         if let Some((_, permit)) = self.0.take() {
-            permit.finish(outcome(result.as_ref().err()));
+            permit.finish(Outcome::of(result.as_ref().err()));
         }
         Poll::Ready(result)
     }
@@ -233,48 +188,5 @@ impl<M: Send + 'static, T: Send + 'static> Drop for OpenCall<M, T> {
                 permit.finish(Outcome::Cancelled);
             });
         }
-    }
-}
-
-impl<M: Send + 'static, T> ServiceStream<M, T> {
-    /// Notes an error among the items.
-    #[cfg(feature = "cli")]
-    pub(crate) fn note_answer(&self, error: &HttpError) {
-        self.permit.iter().for_each(|permit| permit.pool().note_answer(error));
-    }
-
-    /// Ends a stream that has delivered enough, which counts as answered and not as cancelled.
-    pub(crate) fn finish(self) {
-        drop(self.rest);
-        if let Some(permit) = self.permit {
-            permit.finish(Outcome::Answered);
-        }
-    }
-}
-
-impl<M: Send + 'static, T> Unpin for ServiceStream<M, T> {}
-
-impl<M: Send + 'static, T: Send + 'static> Stream for ServiceStream<M, T> {
-    type Item = Result<T, RequestError>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if let Some(first) = self.first.take() {
-            return Poll::Ready(Some(Ok(first)));
-        }
-        let error = match ready!(self.rest.poll_next_unpin(cx)) {
-            Some(Ok(item)) => return Poll::Ready(Some(Ok(item))),
-            Some(Err(error)) => Some(RequestError::from(error)),
-            None => None,
-        };
-        if let Some(permit) = self.permit.take() {
-            permit.finish(outcome(error.as_ref()));
-        }
-        Poll::Ready(error.map(Err))
-    }
-}
-
-impl<M: Send + 'static, T> fmt::Debug for ServiceStream<M, T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ServiceStream").field(&self.rest).finish()
     }
 }

@@ -5,10 +5,13 @@
 //! room, and [`dispatch`] sends and retries.
 
 pub(crate) mod dispatch;
+pub(crate) mod health;
 pub(crate) mod listing;
+pub(crate) mod options;
 pub(crate) mod pool;
 pub(crate) mod replicas;
 pub(crate) mod status;
+pub(crate) mod stream;
 pub(crate) mod traffic;
 
 use std::collections::BTreeMap;
@@ -20,6 +23,7 @@ use mobula_actors::id::ActorId;
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 
+use self::health::HealthCheck;
 use self::listing::Listing;
 use self::pool::Pool;
 use self::status::ServiceStatus;
@@ -90,6 +94,18 @@ impl<M: Send + 'static> Balancer<M> {
             Some(_) => self.pools[CANARY].open(policy.concurrency, policy.queue_max),
             None => self.pools[CANARY].close(),
         }
+    }
+
+    /// Sets the check that a replica must answer after it has missed a deadline or refused a request.
+    pub(crate) fn set_health_check(&self, check: &HealthCheck<M>) {
+        for pool in &self.pools {
+            pool.health_check.get_or_init(|| check.clone());
+        }
+    }
+
+    /// Whether requests of this node wait for a replica.
+    pub(crate) fn has_waiting(&self) -> bool {
+        self.pools.iter().any(|pool| pool.status().waiting > 0)
     }
 
     pub(crate) fn close(&self) {

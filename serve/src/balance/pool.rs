@@ -4,31 +4,34 @@ mod queue;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use axum::http::StatusCode;
 use mobula_actors::id::ActorId;
-use mobula_actors::{ActorRef, Why};
-use mobula_http::HttpError;
+use mobula_actors::{ActorRef, DEADLINE_MAX, SpawnBoxed, Why};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use self::queue::{Admission, Grant, Queue};
 pub(crate) use self::queue::{Outcome, Ticket};
+use crate::balance::health::HealthCheck;
 use crate::balance::status::{Meters, VersionStatus};
 use crate::balance::traffic::{Traffic, TrafficSummary};
 use crate::error::RequestError;
 
 pub(crate) struct Pool<M> {
+    pub(crate) health_check: OnceLock<HealthCheck<M>>,
+    pub(crate) meters: Meters,
     queue: Mutex<Queue<M>>,
-    meters: Meters,
     traffic: Mutex<Traffic>,
 }
 
 impl<M: Send + 'static> Pool<M> {
     pub(crate) fn new(service: &str, version: &'static str) -> Self {
         let (queue, meters) = (Mutex::new(Queue::new()), Meters::new(service, version));
-        Self { queue, meters, traffic: Mutex::default() }
+        Self { health_check: OnceLock::new(), meters, queue, traffic: Mutex::default() }
     }
 
     /// Waits for room in a replica. Dropping the future withdraws the request.
@@ -45,7 +48,7 @@ impl<M: Send + 'static> Pool<M> {
                 Box::pin(waiting.granted(until)).await?
             }
         };
-        Ok(Permit { pool: self.clone(), grant, outcome: Outcome::Cancelled })
+        Ok(Permit { pool: self.clone(), grant, outcome: Outcome::Cancelled, is_held: false })
     }
 
     pub(crate) fn open(&self, concurrency: usize, waiting_max: usize) {
@@ -78,6 +81,11 @@ impl<M: Send + 'static> Pool<M> {
         self.queue.lock().replicas.open().collect()
     }
 
+    #[cfg(all(feature = "proxy", target_os = "linux"))]
+    pub(crate) fn is_retired(&self, replica: ActorId) -> bool {
+        self.queue.lock().replicas.get(replica).is_none_or(|replica| replica.is_retired)
+    }
+
     pub(crate) fn status(&self) -> VersionStatus {
         self.queue.lock().status()
     }
@@ -86,9 +94,10 @@ impl<M: Send + 'static> Pool<M> {
         self.traffic.lock().summary(Instant::now())
     }
 
-    /// Notes an error that a replica has answered with. Those of clients do not count.
-    pub(crate) fn note_answer(&self, error: &HttpError) {
-        if error.status().is_server_error() {
+    /// Notes the status that a replica has answered with. The errors of clients do not count.
+    pub(crate) fn note_answer(&self, status: StatusCode) {
+        if status.is_server_error() {
+            self.queue.lock().totals.errors += 1;
             self.traffic.lock().add_error_answer(Instant::now());
         }
     }
@@ -107,6 +116,39 @@ impl<M: Send + 'static> Pool<M> {
         }
         demand
     }
+
+    /// Lets the counts begin at zero, for a version that has nothing to do with the last one.
+    pub(crate) fn restart_counts(&self) {
+        // The metrics get what they have not had yet.
+        self.measure();
+        let mut queue = self.queue.lock();
+        (queue.totals, queue.measured) = Default::default();
+        *self.traffic.lock() = Traffic::default();
+    }
+
+    /// Sends a replica no requests until it has answered a health check, if the service has one.
+    fn doubt(self: &Arc<Self>, replica: &ActorRef<M>) {
+        let (Some(check), Ok(runtime)) = (self.health_check.get(), Handle::try_current()) else {
+            return;
+        };
+        if self.set_in_doubt(replica.id(), true) {
+            let (pool, check, replica) = (self.clone(), check.clone(), replica.clone());
+            runtime.spawn_boxed(async move {
+                // The controller makes checks of its own, and replaces a replica that fails them.
+                let _ = check.run(&replica, DEADLINE_MAX).await;
+                pool.set_in_doubt(replica.id(), false);
+            });
+        }
+    }
+
+    /// Returns whether this has changed anything.
+    fn set_in_doubt(&self, replica: ActorId, is_in_doubt: bool) -> bool {
+        let mut queue = self.queue.lock();
+        let Some(replica) = queue.replicas.get(replica) else { return false };
+        let was_in_doubt = std::mem::replace(&mut replica.is_in_doubt, is_in_doubt);
+        queue.dispatch(Instant::now());
+        was_in_doubt != is_in_doubt
+    }
 }
 
 /// Room for one request in one replica, until this is dropped.
@@ -114,6 +156,7 @@ pub(crate) struct Permit<M: Send + 'static> {
     pool: Arc<Pool<M>>,
     grant: Grant<M>,
     outcome: Outcome,
+    is_held: bool,
 }
 
 impl<M: Send + 'static> Permit<M> {
@@ -128,10 +171,27 @@ impl<M: Send + 'static> Permit<M> {
     pub(crate) fn finish(mut self, outcome: Outcome) {
         self.outcome = outcome;
     }
+
+    /// Counts the request as answered and frees its place, but keeps the replica in use.
+    #[cfg(all(feature = "proxy", target_os = "linux"))]
+    pub(crate) fn hold(&mut self) {
+        let mut queue = self.pool.queue.lock();
+        queue.replicas.get(self.grant.actor.id()).into_iter().for_each(|it| it.held += 1);
+        queue.release(&self.grant, Outcome::Answered, Instant::now());
+        self.is_held = true;
+    }
 }
 
 impl<M: Send + 'static> Drop for Permit<M> {
     fn drop(&mut self) {
+        let replica = &self.grant.actor;
+        if self.is_held {
+            let mut queue = self.pool.queue.lock();
+            return queue.replicas.get(replica.id()).into_iter().for_each(|it| it.held -= 1);
+        }
+        if matches!(self.outcome, Outcome::TimedOut | Outcome::Unavailable) {
+            self.pool.doubt(replica);
+        }
         let now = Instant::now();
         self.pool.queue.lock().release(&self.grant, self.outcome, now);
     }

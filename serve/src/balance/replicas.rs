@@ -18,14 +18,20 @@ pub(crate) struct Replicas<M> {
 pub(crate) struct Replica<M> {
     pub(crate) actor: ActorRef<M>,
     pub(crate) open: usize,
+    /// The sum of the weights of the open requests.
+    pub(crate) weight: usize,
+    /// Long connections, which keep it in use but take no place in it.
+    pub(crate) held: usize,
     /// Answers in this interval.
     pub(crate) answered: usize,
     /// It has refused a request in this interval.
     pub(crate) is_suspended: bool,
+    /// It may be stuck, and gets no requests until it has answered a health check.
+    pub(crate) is_in_doubt: bool,
     /// Open requests from other nodes, as last reported.
     backlog: usize,
     prefetch: usize,
-    is_retired: bool,
+    pub(crate) is_retired: bool,
 }
 
 /// Which replicas a request accepts.
@@ -52,20 +58,20 @@ impl<M: Send + 'static> Replicas<M> {
                 None => self.entries.push(Replica::new(actor, backlog)),
             }
         }
-        self.entries.retain(|entry| !entry.is_retired || entry.open > 0);
+        self.entries.retain(|entry| !entry.is_retired || entry.users() > 0);
     }
 
     pub(crate) fn get(&mut self, id: ActorId) -> Option<&mut Replica<M>> {
         self.entries.iter_mut().find(|entry| entry.actor.id() == id)
     }
 
-    pub(crate) fn choose(&mut self, choice: Choice) -> Option<&mut Replica<M>> {
+    pub(crate) fn choose(&mut self, choice: Choice, weight: usize) -> Option<&mut Replica<M>> {
         let concurrency = self.concurrency;
-        let has_room = |entry: &&mut Replica<M>| entry.has_room(concurrency);
+        let has_room = |entry: &&mut Replica<M>| entry.has_room(concurrency, weight);
         // Rendezvous hashing: a change of replicas moves few keys.
         let rank = |key: u64| move |entry: &&mut Replica<M>| hash((key, entry.actor.id()));
         match choice {
-            Choice::Any => self.better_of_two().and_then(|index| self.entries.get_mut(index)),
+            Choice::Any => self.better_of_two(weight).and_then(|index| self.entries.get_mut(index)),
             Choice::Prefer(key) => self.entries.iter_mut().filter(has_room).max_by_key(rank(key)),
             Choice::Only(key) => {
                 let active = self.entries.iter_mut().filter(|entry| !entry.is_retired);
@@ -75,7 +81,7 @@ impl<M: Send + 'static> Replicas<M> {
     }
 
     pub(crate) fn has_room(&self) -> bool {
-        self.entries.iter().any(|entry| entry.has_room(self.concurrency))
+        self.entries.iter().any(|entry| entry.has_room(self.concurrency, 0))
     }
 
     pub(crate) fn actors(&self) -> impl Iterator<Item = &ActorRef<M>> {
@@ -86,14 +92,18 @@ impl<M: Send + 'static> Replicas<M> {
         self.actors().count()
     }
 
-    /// The requests that are being handled, without those that were sent ahead.
+    /// The places that are taken, without the requests that were sent ahead.
     pub(crate) fn busy(&self) -> usize {
         let active = self.entries.iter().filter(|entry| !entry.is_retired);
-        active.map(|entry| entry.open.min(self.concurrency)).sum()
+        let taken = |entry: &Replica<M>| match entry.is_in_doubt {
+            true => self.concurrency,
+            false => entry.open.max(entry.weight).max(entry.held.min(1)).min(self.concurrency),
+        };
+        active.map(taken).sum()
     }
 
     pub(crate) fn open(&self) -> impl Iterator<Item = (ActorId, usize)> {
-        self.entries.iter().map(|entry| (entry.actor.id(), entry.open))
+        self.entries.iter().map(|entry| (entry.actor.id(), entry.users()))
     }
 
     pub(crate) fn begin_interval(&mut self) {
@@ -103,24 +113,42 @@ impl<M: Send + 'static> Replicas<M> {
         }
     }
 
-    fn better_of_two(&self) -> Option<usize> {
+    fn better_of_two(&self, weight: usize) -> Option<usize> {
         let count = self.entries.len();
         let sample = || {
             let start = fastrand::usize(..count.max(1));
-            (start..count).chain(0..start).find(|&at| self.entries[at].has_room(self.concurrency))
+            (start..count)
+                .chain(0..start)
+                .find(|&at| self.entries[at].has_room(self.concurrency, weight))
         };
-        let load = |&at: &usize| self.entries[at].open.saturating_add(self.entries[at].backlog);
+        let load = |&at: &usize| self.entries[at].users().saturating_add(self.entries[at].backlog);
         [sample()?, sample()?].into_iter().min_by_key(load)
     }
 }
 
 impl<M> Replica<M> {
     fn new(actor: ActorRef<M>, backlog: usize) -> Self {
-        let (is_suspended, is_retired) = (false, false);
-        Self { actor, open: 0, answered: 0, is_suspended, backlog, prefetch: 0, is_retired }
+        Self {
+            actor,
+            open: 0,
+            weight: 0,
+            held: 0,
+            answered: 0,
+            is_suspended: false,
+            is_in_doubt: false,
+            backlog,
+            prefetch: 0,
+            is_retired: false,
+        }
     }
 
-    fn has_room(&self, concurrency: usize) -> bool {
-        !self.is_retired && !self.is_suspended && self.open < concurrency + self.prefetch
+    fn users(&self) -> usize {
+        self.open + self.held
+    }
+
+    fn has_room(&self, concurrency: usize, weight: usize) -> bool {
+        !(self.is_retired || self.is_suspended || self.is_in_doubt)
+            && self.open < concurrency + self.prefetch
+            && (weight == 0 || self.weight < concurrency + self.prefetch * weight)
     }
 }

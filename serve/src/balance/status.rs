@@ -26,6 +26,8 @@ pub struct VersionStatus {
     pub waiting: usize,
     /// Requests that were answered.
     pub answered: u64,
+    /// Those of the answered requests whose status was 500 or more.
+    pub errors: u64,
     /// Requests that a replica took and did not answer.
     pub failed: u64,
     /// Requests that were refused because of overload.
@@ -48,11 +50,19 @@ impl Meters {
         Self { service: service.to_owned(), version }
     }
 
+    /// Counts a replica that has crashed, hung, failed its health check or failed to start.
+    pub(crate) fn count_replica_failure(&self) {
+        let labels = [("service", self.service.as_str()), ("version", self.version)];
+        Counter::of("mobula_serve_replica_failures_total", &labels).increment(1);
+    }
+
     pub(crate) fn report(&self, before: &VersionStatus, now: &VersionStatus, times: &[Duration]) {
         let labels = [("service", self.service.as_str()), ("version", self.version)];
         Gauge::of("mobula_serve_replicas", &labels).set(now.replicas as f64);
         Gauge::of("mobula_serve_open", &labels).set(now.open as f64);
         Gauge::of("mobula_serve_waiting", &labels).set(now.waiting as f64);
+        // An alert sees the first failure only if the counter existed before.
+        Counter::of("mobula_serve_replica_failures_total", &labels).increment(0);
         let seconds = Histogram::of("mobula_serve_request_seconds", &labels);
         times.iter().for_each(|time| seconds.record(time.as_secs_f64()));
         for (outcome, count) in [

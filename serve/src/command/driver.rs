@@ -1,154 +1,177 @@
-//! The services of a Python script. The listener is on its node, and the replicas run anywhere.
+//! The requests of a Python script. `python/mobula/_serving/deployment.py` is the other side.
 
 use std::sync::Arc;
+use std::time::Instant;
 
-use clap::Parser;
-use mobula_actors::demand::Demand;
-use mobula_actors::{Fault, SpawnBoxed, Spec};
+use mobula_actors::{CallError, DEADLINE_MAX, Fault, SpawnBoxed, Why};
 use mobula_command::Needs;
-use mobula_environments::{DriverRequest, PythonCode, host_module};
-use mobula_http::Server;
-use mobula_node::NodeBuilder;
-use mobula_resources::process::Process;
+use mobula_environments::DriverRequest;
+use mobula_node::{Node, NodeBuilder};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::runtime::Handle;
 
-use super::class::{Class, ClassMsg};
-use super::settings::Settings;
-use crate::service::Service;
+use super::calls::{self, Call};
+use super::code::{self, Code};
+use super::deployment::Plan;
+use super::keeper::message::{KeeperMsg, Order};
+use super::keeper::{Keeper, Kept, nodes};
+use super::servers;
+use super::settings::{Interface, Settings};
+use crate::balance::hash;
+use crate::limits::{SCALING_INTERVAL, TAKE_OVER_TIMEOUT};
 
-const REPLICA: &str = "mobula.code.replica";
-
-/// `python/mobula/_serving/deployment.py` is the other side.
 #[derive(Deserialize)]
 struct Request {
     name: String,
     action: Action,
+    /// The command of a model server, for an action that has code.
+    #[serde(default)]
+    command: Vec<String>,
 }
 
 #[derive(Deserialize)]
 enum Action {
-    Start {
-        flags: Vec<String>,
-        needs: Needs,
-    },
-    /// The same for `mobula serve`, whose flags have been parsed. The answer is what it prints.
-    Serve {
-        settings: Box<Settings>,
-        needs: Needs,
-    },
+    Start(Box<Start>),
     Update,
+    Canary(f64),
+    CanaryShare(f64),
+    Promote,
+    Discard,
+    Rollback,
     Status,
     Stop,
+    Call(Call),
 }
 
-/// A service that stops, after its open requests, when this is dropped.
-struct Deployment {
-    service: Service<ClassMsg>,
-    server: Server,
-    settings: Settings,
-    demand: Demand,
-    runtime: Handle,
+#[derive(Deserialize)]
+struct Start {
+    interface: Interface,
+    settings: Given,
+    needs: Needs,
+    is_detached: bool,
+    #[serde(default)]
+    token: Option<String>,
 }
 
-/// Lets members with the right to send code run the replicas of their classes on this node.
+#[derive(Deserialize)]
+enum Given {
+    Flags(Vec<String>),
+    /// From the command line.
+    Parsed(Box<Settings>),
+}
+
+/// Stops a service, after its open requests, when its script ends.
+struct Attached(Arc<Kept>, Handle);
+
+/// Lets a node keep the services of scripts.
+pub fn add_keeper(builder: NodeBuilder) -> NodeBuilder {
+    builder.with(Keeper::default())
+}
+
+/// Lets members with the right to send code run their replicas on this node.
 pub fn host_replicas(builder: NodeBuilder) -> NodeBuilder {
-    host_module::<ClassMsg>(builder, REPLICA, "mobula._serving.sent")
+    code::host(builder)
 }
 
-/// Starts, changes or stops a service of a script, and returns the answer as JSON.
+/// Starts, changes, calls or stops a service for a script, and returns the answer as JSON.
 ///
 /// # Errors
 /// Fails if a setting is invalid, or if the replicas or the listener cannot start.
-pub async fn answer_driver(mut request: DriverRequest) -> Result<String, Fault> {
-    let Request { name, action } = serde_json::from_slice(&request.json)?;
-    let (key, code) = (key_of(&name), request.code.pop());
-    let code = || code.ok_or_else(|| Fault::new("the request has no class"));
-    let find = || {
-        let state = request.state.lock();
-        let found = state.get(&key).and_then(|value| value.downcast_ref::<Arc<Deployment>>());
-        found.cloned().ok_or_else(|| Fault::new(format!("the service {name} has been stopped")))
+pub async fn answer_driver(request: DriverRequest) -> Result<String, Fault> {
+    let Request { name, action, command } = serde_json::from_slice(&request.json)?;
+    let code = || {
+        let python =
+            request.code.first().cloned().ok_or_else(|| Fault::new("the request has no code"))?;
+        Ok::<_, Fault>(Code { id: fastrand::u64(..), python, command })
     };
-    let answer = match action {
-        Action::Start { flags, needs } => {
-            let (url, _) = start(&request, &name, code()?, parse(flags)?, &needs).await?;
-            json!(url)
-        }
-        Action::Serve { settings, needs } => {
-            let (url, class) = start(&request, &name, code()?, *settings, &needs).await?;
-            json!(format!("listening on {url}\n{class}"))
-        }
-        Action::Update => {
-            let Deployment { service, settings, demand, .. } = &*find()?;
-            json!(service.update(spec(code()?, settings, demand)).await?)
-        }
-        Action::Status => {
-            let status = find()?.service.status().stable;
-            json!({
-                "replicas": status.replicas, "open": status.open, "waiting": status.waiting,
-                "answered": status.answered, "failed": status.failed, "refused": status.refused,
-            })
-        }
-        Action::Stop => {
-            let deployment = find()?;
-            request.state.lock().remove(&key);
-            deployment.server.handle().drain().await;
-            json!(deployment.service.stop().await?)
-        }
+    let order = match action {
+        Action::Start(start) => return start.run(&request, name, code()?).await,
+        Action::Call(call) => return calls::answer(&request, &name, call).await,
+        Action::Update => Order::Update(code()?),
+        Action::Canary(share) => Order::Canary(code()?, share),
+        Action::CanaryShare(share) => Order::CanaryShare(share),
+        Action::Promote => Order::Promote,
+        Action::Discard => Order::Discard,
+        Action::Rollback => Order::Rollback,
+        Action::Status => Order::Status,
+        Action::Stop => Order::Stop,
     };
-    Ok(answer.to_string())
+    deliver(&request.node, &name, order).await
 }
 
-async fn start(
-    request: &DriverRequest,
-    name: &str,
-    code: PythonCode,
-    settings: Settings,
-    needs: &Needs,
-) -> Result<(String, Class), Fault> {
-    let demand = needs.demand();
-    let service = settings.service(name, spec(code, &settings, &demand));
-    let (service, server, class) =
-        settings.start(&request.node, service, settings.listener()).await?;
-    let (url, runtime) = (server.url(), Handle::current());
-    let deployment = Arc::new(Deployment { service, server, settings, demand, runtime });
-    request.state.lock().insert(key_of(name), Box::new(deployment));
-    Ok((url, class))
-}
-
-fn key_of(service: &str) -> String {
-    format!("service {service}")
-}
-
-fn parse(flags: Vec<String>) -> Result<Settings, Fault> {
-    Settings::try_parse_from([String::new()].into_iter().chain(flags)).map_err(|error| {
-        let text = error.to_string();
-        let cause = text.split("\n\n").next().unwrap_or_default();
-        Fault::new(cause.trim_start_matches("error: ").replace("--", ""))
-    })
-}
-
-fn spec(
-    code: PythonCode,
-    settings: &Settings,
-    demand: &Demand,
-) -> Spec<Process<ClassMsg, PythonCode>> {
-    let mut demand = demand.clone();
-    if *settings.replicas.end() > 1 {
-        // Each version has a tag of its own, so that the replicas it replaces do not count.
-        demand = demand.spread(format!("replica-{:08x}", fastrand::u32(..)));
+impl Start {
+    async fn run(self, request: &DriverRequest, name: String, code: Code) -> Result<String, Fault> {
+        let Self { interface, settings, needs, is_detached, token } = self;
+        let mut settings = match settings {
+            Given::Flags(flags) => Settings::of_flags(flags)?,
+            Given::Parsed(settings) => *settings,
+        };
+        settings.token = token;
+        if interface == Interface::Model {
+            settings.concurrency.get_or_insert_with(|| servers::slots(&code.command));
+        }
+        let (key, plan) =
+            (format!("service {name}"), Plan { name, interface, settings, needs, is_detached });
+        if is_detached {
+            return start_detached(&request.node, &plan, code).await;
+        }
+        let kept = Keeper::of(&request.node)?.add(plan, Arc::new(code))?;
+        // An interrupt drops this future, and then the service stops as soon as it has started.
+        let attached = Attached(kept.clone(), Handle::current());
+        let started = tokio::spawn(async move { kept.launch().await }).await??;
+        request.state.lock().insert(key, Box::new(attached));
+        Ok(started)
     }
-    Process::hosted(REPLICA, code).needs(demand).anywhere().start_timeout(settings.start_timeout)
 }
 
-impl Drop for Deployment {
+impl Drop for Attached {
     fn drop(&mut self) {
-        let (server, service) = (self.server.handle(), self.service.clone());
-        self.runtime.spawn_boxed(async move {
-            server.drain().await;
-            // It fails if the service has been stopped before.
-            let _ = service.stop().await;
-        });
+        let kept = self.0.clone();
+        // It fails if the service has been stopped before.
+        self.1.spawn_boxed(async move { drop(kept.obey(Order::Stop).await) });
     }
+}
+
+async fn start_detached(node: &Node, plan: &Plan, code: Code) -> Result<String, Fault> {
+    // The names of the services spread their controllers over the nodes.
+    let founder = nodes::lasting(node).into_iter().max_by_key(|other| hash((&plan.name, other)));
+    let keeper =
+        founder.and_then(|founder| node.extension_on::<Keeper>(founder)).ok_or_else(|| {
+            Fault::new(
+                "a detached service needs a cluster: start one with `mobula run -- mobula node`",
+            )
+        })?;
+    let start = keeper.call(|reply| KeeperMsg::Start(json!(plan).to_string(), code, reply));
+    start.timeout(DEADLINE_MAX).await?.map_err(Fault::new)
+}
+
+/// Hands an order to the node that controls the service, and waits for a take-over if there is one.
+async fn deliver(node: &Node, name: &str, order: Order) -> Result<String, Fault> {
+    if let Some(kept) = Keeper::of(node)?.get(name).filter(|kept| kept.is_in_control()) {
+        // An interrupt must not leave the change half done.
+        return tokio::spawn(async move { kept.obey(order).await }).await?;
+    }
+    let began = Instant::now();
+    while began.elapsed() < TAKE_OVER_TIMEOUT {
+        let host = nodes::controller_of(node, name).await.or_else(|| nodes::lasting(node).pop());
+        let keeper = host.and_then(|host| node.extension_on::<Keeper>(host));
+        let keeper = keeper.ok_or_else(|| Fault::new(nodes::no_such_service(name)))?;
+        let call = keeper.call(|reply| KeeperMsg::Order(name.to_owned(), order.clone(), reply));
+        match call.timeout(DEADLINE_MAX).await {
+            Ok(Some(outcome)) => return outcome.map_err(Fault::new),
+            Err(error @ CallError::Rejected(Why::Denied(_) | Why::Incompatible(_))) => {
+                return Err(error.into());
+            }
+            Err(error @ CallError::Unknown(_)) if !matches!(order, Order::Status) => {
+                return Err(Fault::new(format!(
+                    "the change may or may not have been made: {error}"
+                )));
+            }
+            _ => tokio::time::sleep(SCALING_INTERVAL).await,
+        }
+    }
+    Err(Fault::new(format!(
+        "no node controls the service {name} at the moment; it may still be starting"
+    )))
 }

@@ -1,4 +1,4 @@
-//! `mobula serve` on a cluster. It becomes a Python program that joins as any script does.
+//! `mobula serve` and `mobula llm` on a cluster. They become a Python program that joins as any script does.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -9,16 +9,23 @@ use mobula_environments::main_of;
 use mobula_node::NodeConfig;
 use serde_json::json;
 
-use super::args::ServeArgs;
+use super::args::{HostArgs, Target};
 
 const ACCESS_LOG: &str = "warn,mobula::process=info,mobula::http::access=info";
 
 /// Replaces this process, and so returns only an error.
-pub(super) fn exec(args: &ServeArgs) -> Result<Infallible, Box<dyn Error>> {
-    let service = json!({ "settings": args.settings.with_absolute_paths()?, "needs": args.needs });
-    let (source, name) = &args.target;
-    let request =
-        json!({ "source": source, "name": name, "arguments": args.arguments, "service": service });
+pub(super) fn exec(args: &HostArgs, target: &Target) -> Result<Infallible, Box<dyn Error>> {
+    let request = json!({
+        "target": target,
+        "name": args.name(target),
+        "variables": args.variables,
+        "is_local": args.is_local(),
+        "start": {
+            "settings": { "Parsed": args.settings.with_absolute_paths()? },
+            "needs": args.needs,
+            "is_detached": args.detach,
+        },
+    });
     let mut python = Command::new(args.python());
     python.args(["-c", &main_of("mobula._serving.command"), &request.to_string()]);
     python.env("MOBULA_BINARY", std::env::current_exe()?);

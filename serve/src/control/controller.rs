@@ -147,7 +147,10 @@ impl<M: Protocol> Controller<M> {
             Change::Update(version) => self.update(version).await,
             Change::Canary(version, share) => {
                 self.store(&version)?;
-                self.deploy(CANARY, Some(version)).await.map(|()| self.set_share(Some(share)))
+                self.deploy(CANARY, Some(version)).await?;
+                self.balancer.pools[CANARY].restart_counts();
+                self.set_share(Some(share));
+                Ok(())
             }
             Change::CanaryShare(share) => canary.map(|_| self.set_share(Some(share))),
             Change::Promote => {

@@ -5,39 +5,32 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use mobula_actors::demand::Place;
-use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{ActorRef, Exit, Protocol, SpawnBoxed};
-use mobula_node::extension;
+use mobula_actors::id::ActorId;
+use mobula_actors::{Exit, Protocol, SpawnBoxed};
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
+use crate::balance::health::Ailment;
 use crate::balance::listing::ListedReplica;
 use crate::balance::pool::Pool;
 use crate::control::home::Home;
+use crate::control::replica::{Replica, node_of, start_replica};
 use crate::control::reports::Followers;
 use crate::control::rollout::{Action, Rollout};
 use crate::control::scaler::{Scaler, Scaling};
 use crate::control::version::Version;
 use crate::limits::DRAIN_TIMEOUT;
-use crate::serving::{Movable, Serving};
-
-pub(crate) struct Replica<M> {
-    actor: ActorRef<M>,
-    node: Option<NodeId>,
-    /// The other node that it runs on, if it could run elsewhere too.
-    movable_from: Option<NodeId>,
-}
 
 pub(crate) enum Event<M> {
     Started(u64, Replica<M>),
     StartFailed(u64, String),
+    Unhealthy(u64, Ailment),
     Ended(u64, Exit),
 }
 
 pub(crate) struct Deployment<M> {
     pub(crate) rollout: Rollout<Version>,
-    /// At most three for each replica.
+    /// At most four for each replica.
     pub(crate) events: mpsc::UnboundedReceiver<Event<M>>,
     pub(crate) last_failure: Option<(SystemTime, String)>,
     sender: mpsc::UnboundedSender<Event<M>>,
@@ -61,7 +54,7 @@ impl<M: Protocol> Deployment<M> {
         let (sender, events) = mpsc::unbounded_channel();
         let (rollout, mut scaler) = (Rollout::new(scaling.min), Scaler::new(scaling));
         // The first replica stays for a while even if the service may sleep.
-        scaler.observe(Duration::ZERO, 1.0);
+        scaler.keep(Duration::ZERO, 1);
         let (ready, draining, began) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
         let last_failure = None;
         Self {
@@ -86,7 +79,7 @@ impl<M: Protocol> Deployment<M> {
             let node = node_of(&self.home, &actor);
             self.add(number, Replica { actor, node, movable_from: None });
         }
-        self.scaler.observe(self.began.elapsed(), self.ready.len() as f64);
+        self.scaler.keep(self.began.elapsed(), self.ready.len());
         self.rollout.resume(version);
     }
 
@@ -117,13 +110,14 @@ impl<M: Protocol> Deployment<M> {
                 if !(self.rollout.is_updating() && self.ready.is_empty()) {
                     tracing::warn!(target: "mobula::serve", service, %error, "a replica did not start");
                 }
-                self.last_failure = Some((SystemTime::now(), error.clone()));
+                self.note_failure(error.clone());
                 self.rollout.start_failed(number, error, now);
             }
+            Event::Unhealthy(number, ailment) => self.give_up(number, ailment),
             Event::Ended(number, exit) => {
                 if self.ready.remove(&number).is_some() && exit.is_abnormal() {
                     tracing::warn!(target: "mobula::serve", service, %exit, "replacing a replica");
-                    self.last_failure = Some((SystemTime::now(), exit.to_string()));
+                    self.note_failure(exit.to_string());
                 }
                 self.draining.remove(&number);
                 self.rollout.ended(number, now);
@@ -180,6 +174,33 @@ impl<M: Protocol> Deployment<M> {
         self.rollout.replicas().map(describe).collect()
     }
 
+    fn note_failure(&mut self, reason: String) {
+        self.pool.meters.count_replica_failure();
+        self.last_failure = Some((SystemTime::now(), reason));
+    }
+
+    /// Replaces a replica at once. Unless it hangs, it may finish its open requests.
+    fn give_up(&mut self, number: u64, ailment: Ailment) {
+        let draining = || self.draining.remove(&number).map(|(replica, _)| replica);
+        let Some(replica) = self.ready.remove(&number).or_else(draining) else { return };
+        let timeout = self.pool.health_check.get().and_then(|check| check.timeout);
+        let (now, timeout) = (self.began.elapsed(), timeout.unwrap_or_default());
+        let reason = match ailment {
+            Ailment::Reported(why) => {
+                self.draining.insert(number, (replica, now + timeout));
+                format!("its health check has failed: {why}")
+            }
+            Ailment::Hung => {
+                replica.actor.kill();
+                format!("it has answered no health check for {timeout:?}, so a call probably hangs")
+            }
+        };
+        let service = self.home.group.name();
+        tracing::warn!(target: "mobula::serve", service, reason, "replacing a replica");
+        self.note_failure(reason);
+        self.rollout.ended(number, now);
+    }
+
     fn start(&self, number: u64, version: Version) {
         let (home, id, sender) = (self.home.clone(), self.child_id(number), self.sender.clone());
         Handle::current().spawn_boxed(async move {
@@ -197,8 +218,21 @@ impl<M: Protocol> Deployment<M> {
             let service = self.home.group.name();
             tracing::warn!(target: "mobula::serve", service, %error, "other nodes cannot use a replica");
         }
-        let sender = self.sender.clone();
+        let (sender, (running, ended)) = (self.sender.clone(), oneshot::channel::<()>());
+        if let Some(check) = self.pool.health_check.get() {
+            let ailment = check.clone().first_ailment(replica.actor.clone());
+            let sender = sender.clone();
+            Handle::current().spawn_boxed(async move {
+                tokio::select! {
+                    // This fails only after the controller has ended.
+                    ailment = ailment => drop(sender.send(Event::Unhealthy(number, ailment))),
+                    () = sender.closed() => {}
+                    _ = ended => {}
+                }
+            });
+        }
         replica.actor.on_down(Box::new(move |down| {
+            drop(running);
             // This fails only after the controller has ended.
             let _ = sender.send(Event::Ended(number, down.exit));
         }));
@@ -227,37 +261,4 @@ impl<M: Protocol> Deployment<M> {
     fn child_id(&self, number: u64) -> String {
         format!("{}-{number}", self.label)
     }
-}
-
-async fn start_replica<M: Protocol>(
-    home: &Home<M>,
-    id: String,
-    version: &Version,
-) -> Result<Replica<M>, String> {
-    let spec = version.spec(&home.node.upgrade().ok_or("the node has stopped")?)?;
-    let actor = home.tree.spawn(id, spec).await.map_err(|error| error.to_string())?;
-    let (node, here) = (node_of(home, &actor), home.node.upgrade().and_then(|node| node.id()));
-    let movable_from = match node.filter(|_| node != here) {
-        Some(host) if version.settings().place == Place::Anywhere => {
-            announce(home, host, &actor).await
-        }
-        _ => None,
-    };
-    Ok(Replica { actor, node, movable_from })
-}
-
-fn node_of<M: Protocol>(home: &Home<M>, actor: &ActorRef<M>) -> Option<NodeId> {
-    Some(actor.address(&extension::carrier(&home.node.upgrade()?)?)?.node)
-}
-
-/// Makes a drain of another node wait for a replica there, and returns that node.
-async fn announce<M: Protocol>(
-    home: &Home<M>,
-    host: NodeId,
-    actor: &ActorRef<M>,
-) -> Option<NodeId> {
-    let serving = home.node.upgrade()?.extension_on::<Serving>(host)?;
-    // A node without this part refuses, and its drain does not wait.
-    let _ = serving.call(|reply| Movable(actor.id(), reply)).await;
-    Some(host)
 }

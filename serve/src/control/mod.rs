@@ -11,6 +11,7 @@ pub(crate) mod follower;
 mod history;
 pub(crate) mod home;
 pub(crate) mod orders;
+mod replica;
 pub(crate) mod reports;
 pub(crate) mod rollout;
 pub(crate) mod scaler;

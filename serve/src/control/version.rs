@@ -2,15 +2,21 @@
 
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::time::Duration;
 
+use mobula_actors::demand::{Mark, Place};
 use mobula_actors::id::NodeId;
 use mobula_actors::spawner::{IntoSeed, Seed};
 use mobula_actors::{Actor, Restart, Settings, Spec};
+use mobula_node::limits::PREEMPTION_TIMEOUT;
 use mobula_node::{Node, extension};
 use serde::{Deserialize, Serialize};
 
 use crate::error::ServiceError;
 use crate::limits::STORED_ARGS_BYTES_MAX;
+
+/// How long a replica with a priority waits for room, so that busy actors can make it.
+const WAIT_FOR_VICTIMS: Duration = PREEMPTION_TIMEOUT.saturating_add(Duration::from_secs(5));
 
 /// The spec of a replica, with the type of its actor erased. Only clones are equal.
 #[derive(Clone)]
@@ -47,7 +53,15 @@ impl Version {
     }
 
     pub(crate) fn spec<M>(&self, node: &Node) -> Result<ReplicaSpec<M>, String> {
-        Ok(ReplicaSpec(self.seed(node)?, self.settings().clone(), PhantomData))
+        let mut settings = self.settings().clone();
+        if settings.place == Place::Anywhere && settings.demand.needs_resources() {
+            // The controller replaces a replica that a higher priority pre-empts.
+            settings.demand = settings.demand.marked(Mark::Interruptible);
+        }
+        if settings.demand.priority_level() > 0 {
+            settings.placed_within.get_or_insert(WAIT_FOR_VICTIMS);
+        }
+        Ok(ReplicaSpec(self.seed(node)?, settings, PhantomData))
     }
 
     /// Encodes the spec, and checks that this node can decode it again.

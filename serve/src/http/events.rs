@@ -1,11 +1,15 @@
 //! Server-sent events.
 
-use std::convert::Infallible;
-
-use axum::body::Body;
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 use mobula_http::HttpError;
+
+use crate::http::relay::{COMMENT, Framing, Relay};
+use crate::limits::KEEP_ALIVE_INTERVAL;
+
+/// The data of events, each of which is one line.
+pub(crate) type Events = BoxStream<'static, Result<String, HttpError>>;
 
 /// Events that are ready at the same time share one write, up to this many.
 const EVENTS_PER_WRITE_MAX: usize = 32;
@@ -16,22 +20,25 @@ pub(super) const HEADERS: [(&str, &str); 3] = [
     ("x-accel-buffering", "no"),
 ];
 
-/// Sends each item, which is one line, as an event. An error in place of the first is returned.
-pub(crate) async fn respond(
-    mut items: BoxStream<'static, Result<String, HttpError>>,
-) -> Result<Response, HttpError> {
-    let Some(first) = items.next().await.transpose()? else { return Ok(HEADERS.into_response()) };
-    let writes = stream::iter([Ok(first)]).chain(items).ready_chunks(EVENTS_PER_WRITE_MAX);
-    Ok((HEADERS, Body::from_stream(writes.map(encode).map(Ok::<_, Infallible>))).into_response())
+/// Sends events. The headers wait briefly for the first, so that an early error has its status.
+pub(crate) async fn respond(relay: Relay, events: Events) -> Result<Response, HttpError> {
+    let mut chunks =
+        events.ready_chunks(EVENTS_PER_WRITE_MAX).flat_map(|it| stream::iter(join(it)));
+    let first = match tokio::time::timeout(KEEP_ALIVE_INTERVAL, chunks.next()).await {
+        Ok(Some(first)) => first?,
+        Ok(None) => return Ok(HEADERS.into_response()),
+        Err(_) => COMMENT,
+    };
+    let chunks = stream::iter([Ok(first)]).chain(chunks).boxed();
+    Ok(relay.respond(HEADERS.into_response(), Framing::Events, chunks))
 }
 
-pub(super) fn encode(items: Vec<Result<String, HttpError>>) -> String {
+/// Returns one chunk with the events before the first error, and that error.
+fn join(events: Vec<Result<String, HttpError>>) -> impl Iterator<Item = Result<Bytes, HttpError>> {
     let mut text = String::new();
-    for item in items {
-        match item {
-            Ok(data) => text.extend(["data: ", &data, "\n\n"]),
-            Err(error) => text.extend(["event: error\ndata: ", &error.to_json(), "\n\n"]),
-        }
-    }
-    text
+    let failed = events.into_iter().try_for_each(|data| {
+        text.extend(["data: ", &data?, "\n\n"]);
+        Ok(())
+    });
+    (!text.is_empty()).then(|| Ok(text.into())).into_iter().chain(failed.err().map(Err))
 }

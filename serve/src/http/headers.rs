@@ -7,7 +7,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use mobula_http::HttpError;
 
-use crate::balance::dispatch::RequestOptions;
+use crate::balance::options::RequestOptions;
 
 impl<S: Sync> FromRequestParts<S> for RequestOptions {
     type Rejection = HttpError;
@@ -33,8 +33,7 @@ impl RequestOptions {
                     within(text().parse().ok(), "2.5 (seconds)")
                 }
                 "grpc-timeout" => within(grpc_seconds(&text()), "2500m"),
-                "idempotency-key" if !value.is_empty() => Ok(options.idempotent()),
-                "x-affinity-key" => Ok(options.affinity(text())),
+                "x-affinity-key" if !value.is_empty() => Ok(options.affinity(text())),
                 "x-canary-key" => Ok(options.canary_key(text())),
                 _ => Ok(options),
             }

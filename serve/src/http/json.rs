@@ -1,7 +1,8 @@
-//! JSON bodies, with errors that name the field.
+//! JSON bodies and queries, with errors that name the field.
 
-use axum::extract::{FromRequest, Request};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::body::Body;
+use axum::extract::{FromRequest, Query, Request};
+use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::Response;
 use bytes::Bytes;
 use mobula_http::HttpError;
@@ -16,6 +17,10 @@ pub(super) async fn body(request: Request) -> Result<Bytes, HttpError> {
         let message = "compressed requests are not supported; send the body as it is";
         return Err(HttpError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
     }
+    raw_body(request).await
+}
+
+pub(super) async fn raw_body(request: Request) -> Result<Bytes, HttpError> {
     Bytes::from_request(request, &()).await.map_err(|error| HttpError::of_body(&error))
 }
 
@@ -33,6 +38,11 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, HttpError> {
     })
 }
 
+pub(super) fn query<In: DeserializeOwned>(uri: &Uri) -> Result<In, HttpError> {
+    let query = Query::try_from_uri(uri).map(|Query(input)| input);
+    query.map_err(|error| HttpError::new(StatusCode::UNPROCESSABLE_ENTITY, error.body_text()))
+}
+
 pub(super) fn encode(value: &impl Serialize) -> Result<String, HttpError> {
     serde_json::to_string(value).map_err(|error| {
         let message = format!("the answer cannot be written as JSON: {error}");
@@ -40,7 +50,7 @@ pub(super) fn encode(value: &impl Serialize) -> Result<String, HttpError> {
     })
 }
 
-pub(crate) fn json_text(text: String) -> Response {
+pub(crate) fn json_text(text: impl Into<Body>) -> Response {
     let mut response = Response::new(text.into());
     let json = const { HeaderValue::from_static("application/json") };
     response.headers_mut().insert(header::CONTENT_TYPE, json);

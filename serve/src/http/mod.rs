@@ -2,11 +2,16 @@
 
 pub(crate) mod events;
 mod headers;
-mod json;
+pub(crate) mod json;
 #[cfg(feature = "keyed")]
 pub(crate) mod keys;
+pub(crate) mod meter;
 pub(crate) mod openai;
 pub(crate) mod openapi;
+#[cfg(all(feature = "proxy", target_os = "linux"))]
+mod proxy;
+pub(crate) mod relay;
+pub(crate) mod route;
 mod routes;
 mod schema;
 pub(crate) mod upload;
@@ -15,7 +20,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::extract::Request;
 use axum::http::{Method, StatusCode, Uri};
+use axum::response::{Html, Response};
 use axum::routing::{MethodRouter, get};
 use mobula_actors::Protocol;
 use mobula_actors::carrier::BoxFuture;
@@ -26,7 +33,12 @@ use mobula_node::{Entrance, Node, ShutdownError, WeakNode};
 
 pub(crate) use self::json::json_text;
 use self::openapi::{OpenApi, Operation};
+use self::route::Route;
+use crate::balance::options::RequestOptions;
 use crate::service::Service;
+
+/// Shows `/openapi.json`, and sends requests from forms.
+const DOCS_PAGE: &str = include_str!("docs.html");
 
 /// The routes of an HTTP server. See the [crate] for an example.
 ///
@@ -38,13 +50,18 @@ use crate::service::Service;
 pub struct Http {
     router: Router,
     description: OpenApi,
+    /// An application that answers all other paths, and describes itself.
+    application: Option<MethodRouter>,
     listener: Listener,
     ready_checks: Vec<Box<dyn Fn() -> bool + Send + Sync>>,
     node: Option<WeakNode>,
 }
 
 /// A listener as its node knows it.
-struct HttpEntrance(ServerHandle);
+struct HttpEntrance {
+    server: ServerHandle,
+    is_essential: bool,
+}
 
 impl Http {
     /// Creates a server without routes, for port 8000 on loopback.
@@ -52,6 +69,7 @@ impl Http {
         Self {
             router: Router::new(),
             description: OpenApi::default(),
+            application: None,
             listener: Listener::new("8000"),
             ready_checks: Vec::new(),
             node: None,
@@ -94,14 +112,23 @@ impl Http {
     ///
     /// # Errors
     /// Returns [`ListenError`] if the listener cannot start.
-    pub async fn start(self) -> Result<Server, ListenError> {
-        let Self { router, description, mut listener, ready_checks, node } = self;
+    pub async fn start(mut self) -> Result<Server, ListenError> {
+        let router = self.take_router(self.listener.has_tokens());
+        self.start_with(router, true).await
+    }
+
+    /// Serves `router`. If it `is_essential`, its node is ready only while the listener is.
+    pub(crate) async fn start_with(
+        self,
+        router: Router,
+        is_essential: bool,
+    ) -> Result<Server, ListenError> {
+        let Self { mut listener, ready_checks, node, .. } = self;
         if !listener.has_metrics()
             && let Ok(metrics) = Metrics::install()
         {
             listener = listener.metrics(metrics);
         }
-        let router = described(router, &description).fallback(not_found);
         let mut listener = ready_checks.into_iter().fold(listener, Listener::ready_when);
         if node.iter().filter_map(WeakNode::upgrade).any(|it| engine(&it).propagates_traces()) {
             listener = listener.begin_traces();
@@ -110,9 +137,9 @@ impl Http {
             listener =
                 listener.alive_when(move || !node.upgrade().is_some_and(|node| node.is_fenced()));
         }
-        let server = listener.start(router.method_not_allowed_fallback(wrong_method)).await?;
+        let server = listener.start(router).await?;
         if let Some(node) = node.and_then(|node| node.upgrade()) {
-            node.add_entrance(Arc::new(HttpEntrance(server.handle())));
+            node.add_entrance(Arc::new(HttpEntrance { server: server.handle(), is_essential }));
         }
         tracing::info!(target: "mobula::serve", url = server.url(), "listening");
         Ok(server)
@@ -120,35 +147,63 @@ impl Http {
 
     /// Returns the routes and `/openapi.json`, for an axum application of your own.
     pub fn router(self) -> Router {
-        described(self.router, &self.description)
+        match self.application {
+            Some(application) => self.router.fallback(application),
+            None => described(self.router, &self.description, false),
+        }
     }
 
-    pub(crate) fn route<M: Protocol>(
+    /// Returns the routes as a listener serves them, and leaves none behind.
+    pub(crate) fn take_router(&mut self, has_tokens: bool) -> Router {
+        let router = std::mem::take(&mut self.router);
+        let router = match self.application.take() {
+            Some(application) => router.fallback(application),
+            None => described(router, &self.description, has_tokens).fallback(docs_or_not_found),
+        };
+        router.method_not_allowed_fallback(wrong_method)
+    }
+
+    /// Adds a route, whose handler finds `state` in its first argument.
+    pub(crate) fn route<M: Protocol, S: Send + Sync + 'static, Answer>(
         mut self,
         path: &str,
         service: &Service<M>,
         operation: Operation,
-        handler: MethodRouter,
-    ) -> Self {
+        state: S,
+        handler: impl Fn(Arc<Route<M, S>>, RequestOptions, Request) -> Answer
+        + Copy
+        + Send
+        + Sync
+        + 'static,
+    ) -> Self
+    where
+        Answer: Future<Output = Result<Response, HttpError>> + Send + 'static,
+    {
+        let handler = Route::new(path, service, state).serve(Some(operation.method()), handler);
+        self.description.add(path, service.name(), operation);
+        self.router = self.router.route(path, handler);
+        self.depend_on(service)
+    }
+
+    fn depend_on<M: Protocol>(mut self, service: &Service<M>) -> Self {
         let service = service.clone();
         self.node.get_or_insert_with(|| service.node.clone());
-        self.description.add(path, service.name(), operation);
         self.ready_checks.push(Box::new(move || service.is_ready()));
-        Self { router: self.router.route(path, handler), ..self }
+        self
     }
 }
 
 impl Entrance for HttpEntrance {
     fn is_ready(&self) -> bool {
-        self.0.is_ready()
+        !self.is_essential || self.server.is_ready()
     }
 
     fn is_closed(&self) -> bool {
-        self.0.is_closed()
+        self.server.is_closed()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.0.drain())
+        Box::pin(self.server.drain())
     }
 }
 
@@ -164,14 +219,21 @@ impl fmt::Debug for Http {
     }
 }
 
-fn described(router: Router, description: &OpenApi) -> Router {
-    let document = description.document().to_string();
+fn described(router: Router, description: &OpenApi, has_tokens: bool) -> Router {
+    let document = description.document(has_tokens).to_string();
     router.route("/openapi.json", get(move || async move { json_text(document) }))
 }
 
-async fn not_found(uri: Uri) -> HttpError {
-    let message = format!("there is no route {}; /openapi.json lists the routes", uri.path());
-    HttpError::new(StatusCode::NOT_FOUND, message)
+/// The page is no route, so that a program can have its own at that path.
+async fn docs_or_not_found(uri: Uri) -> Result<Html<&'static str>, HttpError> {
+    let message = match uri.path() {
+        "/docs" | "/docs/" => return Ok(Html(DOCS_PAGE)),
+        path if path.ends_with("/responses") => {
+            format!("there is no route {path}; let the client use the API for chat completions")
+        }
+        path => format!("there is no route {path}; /openapi.json lists the routes"),
+    };
+    Err(HttpError::new(StatusCode::NOT_FOUND, message))
 }
 
 async fn wrong_method(method: Method, uri: Uri) -> HttpError {

@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Query, Request};
-use axum::http::{StatusCode, Uri};
+use axum::extract::{FromRequest, Request};
 use axum::response::Response;
-use axum::routing::{get, post};
-use futures::StreamExt;
+use futures::{StreamExt, TryFutureExt};
 use mobula_actors::{Protocol, Reply, StreamSender, Wire};
-use mobula_http::HttpError;
+use mobula_http::{HttpError, refuse_foreign_link};
 use serde::de::DeserializeOwned;
 
-use crate::balance::dispatch::RequestOptions;
+use crate::balance::options::RequestOptions;
 use crate::http::openapi::Operation;
+use crate::http::route::Route;
 use crate::http::schema::schema_of;
 use crate::http::upload::Upload;
 use crate::http::{Http, events, json};
@@ -52,34 +51,37 @@ impl Http {
         service: &Service<M>,
         message: impl Fn(In, Reply<Out>) -> M + Send + Sync + 'static,
     ) -> Self {
-        let route = Arc::new((service.balancer.clone(), message));
-        let handler = move |options: RequestOptions, uri: Uri| async move {
-            let input = repeatable(move || query(&uri))?;
-            respond(route.0.call(options.idempotent(), input, &route.1).await?)
+        let handler = |route: Arc<Route<M, _>>, options, request: Request| async move {
+            refuse_foreign_link(request.extensions())?;
+            let uri = request.into_parts().0.uri;
+            let input = repeatable(move || json::query(&uri))?;
+            respond(route.balancer.call::<In, Out>(options, input, &route.state).await?)
         };
         let operation = Operation::query(&schema_of::<In>()).answers(schema_of::<Out>());
-        self.route(path, service, operation, get(handler))
+        self.route(path, &service.idempotent(), operation, message, handler)
     }
 
     /// Adds `POST path` with JSON in, and one server-sent event with JSON for each item.
     ///
-    /// The response begins with the first item, so an earlier failure has a status. A later one is
-    /// sent as an event of the type `error`.
+    /// The response begins with the first item, or after 5 s, so an earlier failure has a status. A later
+    /// one is sent as an event of the type `error`. While no item comes, comments keep the stream open.
     pub fn events<M: Protocol, In: DeserializeOwned + Send + 'static, Item: Wire>(
         self,
         path: &str,
         service: &Service<M>,
         message: impl Fn(In, StreamSender<Item>) -> M + Send + Sync + 'static,
     ) -> Self {
-        let route = Arc::new((service.balancer.clone(), message));
-        let handler = move |options: RequestOptions, request: Request| async move {
+        let handler = |route: Arc<Route<M, _>>, options, request| async move {
             let body = json::body(request).await?;
-            let input = repeatable(move || json::parse(&body))?;
-            let items = route.0.stream(options, input, &route.1).await?;
-            events::respond(items.map(|item| json::encode(&item?)).boxed()).await
+            let (input, relay) = (repeatable(move || json::parse(&body))?, route.relay());
+            let items = async move {
+                route.balancer.stream::<In, Item>(options, input, &route.state).await
+            };
+            let events = items.try_flatten_stream().map(|item| json::encode(&item?));
+            events::respond(relay, events.boxed()).await
         };
         let operation = Operation::json(schema_of::<In>()).streams(schema_of::<Item>());
-        self.route(path, service, operation, post(handler))
+        self.route(path, service, operation, message, handler)
     }
 
     /// Adds `POST path` for a raw body or a multipart form. It answers like
@@ -90,13 +92,13 @@ impl Http {
         service: &Service<M>,
         message: impl Fn(Upload, Reply<Result<Out, E>>) -> M + Send + Sync + 'static,
     ) -> Self {
-        let route = Arc::new((service.balancer.clone(), message));
-        let handler = move |options: RequestOptions, upload: Upload| async move {
+        let handler = |route: Arc<Route<M, _>>, options, request| async move {
+            let upload = Upload::from_request(request, &()).await?;
             let input = move || Some(upload.clone());
             let output = |answer: Result<Out, E>| respond(answer.map_err(E::into)?);
-            route.0.try_call(options, input, &route.1, output).await
+            route.balancer.try_call(options, input, &route.state, output).await
         };
-        self.route(path, service, Operation::upload().answers(schema_of::<Out>()), post(handler))
+        self.route(path, service, Operation::upload().answers(schema_of::<Out>()), message, handler)
     }
 
     fn post_json<
@@ -111,15 +113,14 @@ impl Http {
         message: impl Fn(In, Reply<T>) -> M + Send + Sync + 'static,
         output: fn(T) -> Result<Out, HttpError>,
     ) -> Self {
-        let route = Arc::new((service.balancer.clone(), message));
-        let handler = move |request: Request| async move {
-            let options = RequestOptions::from_headers(request.headers())?;
+        let handler = move |route: Arc<Route<M, _>>, options: RequestOptions, request| async move {
             let body = json::body(request).await?;
             let input = repeatable(move || json::parse(&body))?;
-            route.0.try_call(options, input, &route.1, |answer| respond(output(answer)?)).await
+            let output = |answer| respond(output(answer)?);
+            route.balancer.try_call::<In, T, _>(options, input, &route.state, output).await
         };
         let operation = Operation::json(schema_of::<In>()).answers(schema_of::<Out>());
-        self.route(path, service, operation, post(handler))
+        self.route(path, service, operation, message, handler)
     }
 }
 
@@ -129,11 +130,6 @@ fn repeatable<In>(
 ) -> Result<impl FnMut() -> Option<In>, HttpError> {
     let mut first = Some(parse()?);
     Ok(move || first.take().or_else(|| parse().ok()))
-}
-
-pub(super) fn query<In: DeserializeOwned>(uri: &Uri) -> Result<In, HttpError> {
-    let query = Query::try_from_uri(uri).map(|Query(input)| input);
-    query.map_err(|error| HttpError::new(StatusCode::UNPROCESSABLE_ENTITY, error.body_text()))
 }
 
 pub(super) fn respond(answer: impl Wire) -> Result<Response, HttpError> {

@@ -40,6 +40,23 @@ impl Upload {
     pub fn file(&self) -> Option<&Part> {
         self.parts.iter().find(|part| part.name.is_none() || part.file_name.is_some())
     }
+
+    /// Adds the wanted parameters of a query as further fields.
+    #[cfg(all(feature = "cli", target_os = "linux"))]
+    pub(crate) fn add_query(
+        &mut self,
+        uri: &axum::http::Uri,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<(), HttpError> {
+        let fields: Vec<(String, String)> = json::query(uri)?;
+        let part = |(name, text): (_, String)| Part {
+            name: Some(name),
+            data: Payload(text.into()),
+            ..Part::default()
+        };
+        self.parts.extend(fields.into_iter().filter(|(name, _)| is_wanted(name)).map(part));
+        Ok(())
+    }
 }
 
 impl<S: Sync> FromRequest<S> for Upload {

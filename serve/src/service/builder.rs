@@ -1,21 +1,20 @@
 //! The settings of a service, and its start.
 
 use std::fmt;
-use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 use std::time::Duration;
 
-use mobula_actors::Protocol;
+use mobula_actors::{Protocol, Reply};
 use mobula_node::Node;
 
 use super::Service;
+use crate::balance::health::HealthCheck;
 use crate::balance::{Balancer, Policy};
 use crate::control::scaler::Scaling;
 use crate::control::version::Version;
 use crate::control::{controller, standby};
 use crate::error::ServiceError;
-use crate::limits::{CONCURRENCY_MAX, REPLICAS_MAX, SCALE_DOWN_DEFAULT};
-use crate::serving::Serving;
+use crate::limits::{CONCURRENCY_MAX, HEALTH_GRACE, REPLICAS_MAX, SCALE_DOWN_DEFAULT};
 
 /// The settings of a service, made by [`Service::new`].
 #[must_use = "nothing runs until it is started"]
@@ -24,7 +23,8 @@ pub struct ServiceBuilder<M> {
     version: Version,
     scaling: Scaling,
     policy: Policy,
-    takes: PhantomData<fn(M)>,
+    health_check: Option<HealthCheck<M>>,
+    health_timeout: Option<Duration>,
 }
 
 impl<M: Protocol> ServiceBuilder<M> {
@@ -64,6 +64,45 @@ impl<M: Protocol> ServiceBuilder<M> {
         self
     }
 
+    /// Sets how long more replicas must be needed before they are started (default 0), for replicas
+    /// that take long to load. The first replica of a sleeping service starts at once.
+    pub fn scale_up_after(mut self, delay: Duration) -> Self {
+        self.scaling.up_after = delay;
+        self
+    }
+
+    /// Sends each replica this message every 2 s, and replaces one that answers with an error, or not
+    /// [in time](Self::health_timeout) because a handler hangs. A replica that has missed the deadline
+    /// of a request gets no others until it has answered the message.
+    ///
+    /// ```
+    /// # use mobula_actors::{Reply, protocol};
+    /// # use mobula_serve::ServiceBuilder;
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// enum ScorerMsg {
+    ///     Score(String, Reply<f32>),
+    ///     Health(Reply<Result<(), String>>),
+    /// }
+    /// # protocol!(ScorerMsg = "example.scorer/1");
+    /// # fn checked(scorers: ServiceBuilder<ScorerMsg>) -> ServiceBuilder<ScorerMsg> {
+    /// scorers.health_check(ScorerMsg::Health)
+    /// # }
+    /// ```
+    pub fn health_check(
+        mut self,
+        message: impl Fn(Reply<Result<(), String>>) -> M + Send + Sync + 'static,
+    ) -> Self {
+        self.health_check = Some(HealthCheck::new(message));
+        self
+    }
+
+    /// Sets how long a [health check](Self::health_check) may take (default: 5 s more than the
+    /// [timeout](Self::timeout)). It waits behind the current handler, so it must outlast the longest.
+    pub fn health_timeout(mut self, timeout: Duration) -> Self {
+        self.health_timeout = Some(timeout);
+        self
+    }
+
     /// Sets how long a replica must be unnecessary before it is stopped (default 60 s).
     pub fn scale_down_after(mut self, delay: Duration) -> Self {
         self.scaling.down_after = delay;
@@ -93,19 +132,31 @@ impl<M: Protocol> ServiceBuilder<M> {
         self.check().map_err(ServiceError::Setting)?;
         let _loading = node.not_ready();
         let balancer = Balancer::new(&self.name, self.policy);
+        if let Some(mut check) = self.health_check {
+            let default = self.policy.timeout.saturating_add(HEALTH_GRACE);
+            check.timeout = Some(self.health_timeout.unwrap_or(default));
+            balancer.set_health_check(&check);
+        }
         let control = if self.policy.is_on_cluster && node.id().is_some() {
             Box::pin(standby::start_or_join(node, balancer.clone(), self.scaling, self.version))
                 .await?
         } else {
             controller::start(node, balancer.clone(), self.scaling, self.version).await?
         };
-        Serving::add(node, &balancer);
-        Ok(Service { balancer, node: node.downgrade(), control: Some(control) })
+        Ok(Service::of(node, balancer, Some(control)))
     }
 
-    pub(super) fn new(name: String, version: Version) -> Self {
-        let scaling = Scaling { min: 1, max: 1, down_after: SCALE_DOWN_DEFAULT };
-        Self { name, version, scaling, policy: Policy::default(), takes: PhantomData }
+    pub(crate) fn new(name: String, version: Version) -> Self {
+        let scaling =
+            Scaling { min: 1, max: 1, up_after: Duration::ZERO, down_after: SCALE_DOWN_DEFAULT };
+        Self {
+            name,
+            version,
+            scaling,
+            policy: Policy::default(),
+            health_check: None,
+            health_timeout: None,
+        }
     }
 
     fn check(&self) -> Result<(), String> {
@@ -119,7 +170,10 @@ impl<M: Protocol> ServiceBuilder<M> {
         if !(1..=CONCURRENCY_MAX).contains(&self.policy.concurrency) {
             return Err(format!("the concurrency must be from 1 to {CONCURRENCY_MAX}"));
         }
-        if self.policy.timeout.is_zero() {
+        if self.health_timeout.is_some() && self.health_check.is_none() {
+            return Err("`health_timeout` needs a `health_check`".into());
+        }
+        if self.policy.timeout.is_zero() || self.health_timeout == Some(Duration::ZERO) {
             return Err("the timeout must be longer than zero".into());
         }
         Ok(())

@@ -114,3 +114,15 @@ async fn stopping_finishes_open_requests_and_refuses_new_ones() {
     });
     assert_eq!((stopped, read(open).await.body.as_str()), (Ok(()), "7"));
 }
+
+#[tokio::test]
+async fn a_replica_whose_handler_hangs_gets_no_requests_and_is_replaced() {
+    let mut scene = Scene::new(|service| {
+        service.health_check(Msg::Health).health_timeout(Duration::from_secs(1))
+    })
+    .await;
+    let hung = send(scene.at, "POST /block\r\nrequest-timeout: 1", "1").await;
+    let held = scene.held().await;
+    assert_eq!(read(hung).await.status, 504);
+    assert_ne!(soon(scene.service.call(Msg::Identify)).await.unwrap(), held.replica);
+}

@@ -1,7 +1,9 @@
 //! Requests and responses.
 
+use mobula_serve::{Http, Listener};
+
 use crate::client::{FORM, FORM_BODY, ask, eventually, read, send, soon};
-use crate::worker::Scene;
+use crate::worker::{Msg, Scene};
 
 #[tokio::test]
 async fn json_queries_and_uploads_reach_the_actor() {
@@ -122,12 +124,51 @@ async fn after_a_crash_only_the_request_that_had_not_run_is_retried() {
 }
 
 #[tokio::test]
-async fn an_idempotency_key_allows_one_more_attempt() {
+async fn a_request_runs_once_whatever_its_headers_say() {
     let mut scene = Scene::new(|service| service).await;
     let request = send(scene.at, "POST /hold\r\nidempotency-key: k", "1").await;
     drop(scene.held().await);
+    let response = read(request).await;
+    assert_eq!(response.status, 502);
+    assert!(response.head.contains("x-should-retry: false"));
+}
+
+#[tokio::test]
+async fn an_idempotent_route_gets_one_more_attempt() {
+    let mut scene = Scene::new(|service| service).await;
+    let request = send(scene.at, "POST /hold-twice", "1").await;
+    drop(scene.held().await);
     drop(scene.held().await);
     assert_eq!(read(request).await.status, 502);
+    let counted =
+        r#"mobula_serve_responses_total{service="worker",route="/hold-twice",status="502"} 1"#;
+    assert!(ask(scene.at, "GET /metrics", "").await.body.contains(counted));
+}
+
+#[tokio::test]
+async fn a_link_on_a_foreign_page_runs_no_handler_but_opens_the_description() {
+    let scene = Scene::new(|service| service).await;
+    let link =
+        "\r\nsec-fetch-site: cross-site\r\nsec-fetch-mode: navigate\r\nsec-fetch-dest: document";
+    assert_eq!(ask(scene.at, &format!("GET /version{link}"), "").await.status, 403);
+    assert_eq!(ask(scene.at, &format!("GET /docs{link}"), "").await.status, 200);
+}
+
+#[tokio::test]
+async fn the_description_says_which_bodies_and_tokens_are_required() {
+    let scene = Scene::new(|service| service).await;
+    let http = Http::new().post("/hold", &scene.service, Msg::Hold).post(
+        "/batch",
+        &scene.service,
+        Msg::Batch,
+    );
+    let server = http.listen(Listener::new("0").token("t")).start().await.unwrap();
+    let description =
+        ask(server.address(), "GET /openapi.json\r\nauthorization: Bearer t", "").await.json();
+    let is_required =
+        |path: &str| description["paths"][path]["post"]["requestBody"]["required"].as_bool();
+    assert_eq!([is_required("/hold"), is_required("/batch")], [Some(true), Some(false)]);
+    assert_eq!(description["components"]["securitySchemes"]["token"]["scheme"], "bearer");
 }
 
 #[tokio::test]

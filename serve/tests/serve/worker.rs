@@ -2,11 +2,13 @@
 
 use std::net::SocketAddr;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use mobula_actors::{Actor, ActorRef, Context, Fault, Reply, Spec, StreamSender, kind, protocol};
 use mobula_node::Node;
 use mobula_serve::{
-    Failure, Http, Listener, Metrics, ServeContext, Server, Service, ServiceBuilder, Upload,
+    ChatItem, EmbeddingRequest, Embeddings, Failure, FullChatRequest, Http, Listener, Metrics,
+    ServeContext, Server, Service, ServiceBuilder, Upload,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -15,6 +17,9 @@ use crate::client::{PATIENCE, soon};
 
 /// The one recorder of this process, which must be installed before any worker starts.
 static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics::install().unwrap());
+
+/// The time for each word of an endless text.
+const PACE: Duration = Duration::from_millis(1);
 
 /// The version that does not start.
 pub(crate) const BROKEN: u32 = 0;
@@ -41,6 +46,11 @@ pub(crate) enum Msg {
     Batch((), Reply<u32>),
     /// Calls the named services in a chain. The last hands its remaining seconds to the test.
     Chain(Vec<String>, Reply<u32>),
+    Health(Reply<Result<(), String>>),
+    /// Calls the first tool of the request.
+    Chat(FullChatRequest, StreamSender<ChatItem>),
+    /// The vector of a text has its length.
+    Embed(EmbeddingRequest, Reply<Result<Embeddings, Failure>>),
 }
 protocol!(Msg = "test.worker/1");
 
@@ -92,6 +102,21 @@ impl Actor for Worker {
                 }
             }
             Msg::Chain(services, reply) => self.chain(&services, reply, ctx).await?,
+            Msg::Health(reply) => reply.send(Ok(())),
+            Msg::Chat(request, mut sender) => {
+                let body: serde_json::Value = request.body.parse()?;
+                let name = body["tools"][0]["function"]["name"].as_str().unwrap().to_owned();
+                sender
+                    .send(ChatItem::Usage { prompt_tokens: 5, completion_tokens: Some(2) })
+                    .await?;
+                sender.send(ChatItem::ToolCall { name, arguments: "{}".into() }).await?;
+                sender.finish();
+            }
+            Msg::Embed(request, reply) => {
+                reply.send(Ok(Embeddings::new(
+                    request.input.iter().map(|text| [text.len() as f32]),
+                )));
+            }
         }
         Ok(())
     }
@@ -120,6 +145,11 @@ async fn say(text: &str, mut sender: StreamSender<String>) {
         match word {
             "FAIL" => return sender.fail(Fault::new("out of words")),
             "GONE" => return sender.fail(Failure::new(410, "gone").into_fault()),
+            "ENDLESS" => {
+                while sender.send("and ".into()).await.is_ok() {
+                    tokio::time::sleep(PACE).await;
+                }
+            }
             "WAIT" => return sender.abandoned().await,
             _ if sender.send(word.to_owned()).await.is_err() => return,
             _ => {}
@@ -187,10 +217,13 @@ pub(crate) async fn listen(service: &Service<Msg>) -> Server {
         .events("/words", service, Msg::Words)
         .upload("/size", service, Msg::Size)
         .post("/hold", service, Msg::Hold)
+        .post("/hold-twice", &service.idempotent(), Msg::Hold)
         .post("/block", service, Msg::Block)
         .post("/batch", service, Msg::Batch)
         .post("/chain", service, Msg::Chain)
         .openai("/v1", service, Msg::Words)
-        .openai_models("/v2", ["small", "large"], service, Msg::Words);
+        .openai_models("/v2", ["small", "large"], service, Msg::Words)
+        .openai_items("/v3", ["agent"], service, Msg::Chat)
+        .embeddings("/v3", service, Msg::Embed);
     http.listen(Listener::new("0").metrics(METRICS.clone())).start().await.unwrap()
 }

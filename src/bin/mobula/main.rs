@@ -71,10 +71,14 @@ enum Command {
     #[cfg(feature = "pipelines")]
     #[command(hide = true)]
     Pipeline,
-    /// Serves a Python class over HTTP, in as many processes as the load needs.
+    /// Serves a Python class or an ASGI application over HTTP, in as many processes as the load needs.
     #[cfg(feature = "serve")]
     #[command(after_help = mobula::serve::command::SERVE_HELP)]
     Serve(Box<mobula::serve::command::ServeArgs>),
+    /// Runs model servers such as llama.cpp or vLLM as supervised replicas behind one port.
+    #[cfg(feature = "serve")]
+    #[command(after_help = mobula::serve::command::LLM_HELP)]
+    Llm(Box<mobula::serve::command::LlmArgs>),
     /// Lists the workflows of a journal, stuck ones first, and signals, cancels or repairs them.
     #[cfg(feature = "durable")]
     Flows(mobula::durable::command::FlowsArgs),
@@ -109,6 +113,8 @@ fn main() -> ExitCode {
         Command::Pipeline => mobula::data::command::pipeline(),
         #[cfg(feature = "serve")]
         Command::Serve(flags) => mobula::serve::command::serve(&flags).map(|()| String::new()),
+        #[cfg(feature = "serve")]
+        Command::Llm(flags) => mobula::serve::command::llm(&flags).map(|()| String::new()),
         #[cfg(feature = "durable")]
         Command::Flows(flags) => mobula::durable::command::flows(&flags),
         #[cfg(feature = "durable")]

@@ -12,7 +12,7 @@ const ADDITIONS: [(&str, &[&str]); 6] = [
         &["run", "up", "down", "manifest", "submit", "dash", "top", "logs", "why", "profile"],
     ),
     ("full", &["node"]),
-    ("serve", &["serve"]),
+    ("serve", &["serve", "llm"]),
     ("tasks", &["tasks", "python"]),
 ];
 

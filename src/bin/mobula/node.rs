@@ -55,7 +55,7 @@ fn with_pipelines_and_services(mut node: PythonNode) -> PythonNode {
     {
         use mobula::serve::{Serving, command};
         node.tasks = node.tasks.on_request("services", command::answer_driver);
-        node.builder = node.builder.with(Serving::default());
+        node.builder = command::add_keeper(node.builder.with(Serving::default()));
         if node.runs_python {
             node.builder = command::host_replicas(node.builder);
         }

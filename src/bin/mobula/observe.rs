@@ -40,8 +40,9 @@ fn status_text(status: &Status) -> String {
     let mut text = table(&rows);
     for node in &status.nodes {
         let (kinds, labels) = (node.kinds.join(", "), node.labels.join(", "));
-        let counters = node.total.counters.iter().map(|(name, total)| {
-            format!("{name} {} of {total} free", node.free.counters.get(name).unwrap_or(&0))
+        let counters = node.total.resources().map(|(name, total)| {
+            let free = node.free.resources().find(|(other, _)| *other == name);
+            format!("{name} {} of {total} free", free.map_or(0.0, |(_, free)| free))
         });
         let counters: Vec<String> = counters.collect();
         let more = [("hosts", kinds), ("labels", labels), ("counts", counters.join(", "))];

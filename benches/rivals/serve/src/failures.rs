@@ -95,7 +95,7 @@ pub async fn leave() -> Outcome<Value> {
         let mut times = Vec::new();
         for id in 0..500_u64 {
             let mut connection = Connection::open(server.address()).await?;
-            connection.send("", &id.to_string()).await?;
+            connection.send("/", "", &id.to_string()).await?;
             while journal.recv().await? != Seen::Began(id) {}
             let left = Instant::now();
             drop(connection);

@@ -10,20 +10,41 @@ use tokio::time::{Instant, interval};
 
 use crate::client::Connection;
 
+pub struct Request {
+    pub path: &'static str,
+    pub headers: &'static str,
+    pub body: String,
+    /// What a successful response contains.
+    pub expected: String,
+}
+
 pub struct Record {
-    /// Its number, which is also its body.
+    /// Its number, from 0.
     pub id: u64,
     /// When it was due, from the start of the load.
     pub due: Duration,
     pub latency: Duration,
+    /// It is 0 if the connection broke, or if the answer was wrong.
     pub status: u16,
 }
 
-/// Sends `rate` requests a second until `work` has finished.
+/// Posts `rate` numbers a second to `/` until `work` has finished.
 pub async fn during(
     address: SocketAddr,
     rate: u32,
     headers: &'static str,
+    work: impl Future<Output = Outcome<()>>,
+) -> Outcome<Vec<Record>> {
+    let number =
+        |id: u64| Request { path: "/", headers, body: id.to_string(), expected: "".into() };
+    requests_during(address, rate, number, work).await
+}
+
+/// Like [`during`], with the request that `request` makes of each number.
+pub async fn requests_during(
+    address: SocketAddr,
+    rate: u32,
+    request: impl Fn(u64) -> Request,
     work: impl Future<Output = Outcome<()>>,
 ) -> Outcome<Vec<Record>> {
     let (mut idle, mut records, mut open) = (VecDeque::new(), Vec::new(), JoinSet::new());
@@ -35,24 +56,24 @@ pub async fn during(
             due = ticks.tick() => due,
         };
         while let Some(finished) = open.try_join_next() {
-            let finished: Outcome<_> = finished?;
             let (connection, record) = finished?;
-            idle.push_back(connection);
+            idle.extend(connection);
             records.push(record);
         }
         // Oldest first, so that none idles until the server closes it.
-        let kept = idle.pop_front();
+        let exchange = exchange(address, idle.pop_front(), request(id));
         open.spawn(async move {
-            let mut connection = match kept {
-                Some(connection) => connection,
-                None => Connection::open(address).await?,
-            };
-            let (status, _) = connection.post(headers, &format!("{id}")).await?;
-            Ok((connection, Record { id, due: due - began, latency: due.elapsed(), status }))
+            let (connection, status) =
+                exchange.await.map_or((None, 0), |(it, status)| (Some(it), status));
+            (connection, Record { id, due: due - began, latency: due.elapsed(), status })
         });
     }
-    let rest = open.join_all().await.into_iter().map(|finished| Ok(finished?.1));
-    records.into_iter().map(Ok).chain(rest).collect()
+    records.extend(open.join_all().await.into_iter().map(|(_, record)| record));
+    Ok(records)
+}
+
+pub fn failures(records: &[Record]) -> usize {
+    records.iter().filter(|record| record.status != 200).count()
 }
 
 pub async fn seconds(seconds: f64) -> Outcome<()> {
@@ -61,7 +82,25 @@ pub async fn seconds(seconds: f64) -> Outcome<()> {
 }
 
 pub fn p99_ms(times: impl IntoIterator<Item = Duration>) -> f64 {
+    percentile_ms(times, 99)
+}
+
+pub fn percentile_ms(times: impl IntoIterator<Item = Duration>, percent: usize) -> f64 {
     let mut times = Vec::from_iter(times);
     times.sort_unstable();
-    times.get(times.len() * 99 / 100).map_or(f64::NAN, |time| time.as_micros() as f64 / 1e3)
+    times.get(times.len() * percent / 100).map_or(f64::NAN, |time| time.as_micros() as f64 / 1e3)
+}
+
+async fn exchange(
+    address: SocketAddr,
+    kept: Option<Connection>,
+    request: Request,
+) -> Outcome<(Connection, u16)> {
+    let mut connection = match kept {
+        Some(connection) => connection,
+        None => Connection::open(address).await?,
+    };
+    let (status, body) = connection.post(request.path, request.headers, &request.body).await?;
+    let is_wrong = status == 200 && !body.contains(&request.expected);
+    Ok((connection, if is_wrong { 0 } else { status }))
 }

@@ -1,8 +1,12 @@
-//! Serving over HTTP: throughput beside axum, Ray Serve and LitServe, and scenarios for Mobula alone.
+//! Serving over HTTP: throughput beside axum, uvicorn, Ray Serve and LitServe, and scenarios.
 
 mod client;
 mod failures;
+mod isolation;
 mod load;
+mod models;
+mod programs;
+mod python;
 mod scenarios;
 mod servers;
 mod throughput;
@@ -12,7 +16,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use mobula_serve::command::{ServeArgs, serve};
+use mobula_serve::command::{LlmArgs, ServeArgs, llm, serve};
 use rivals_harness::{Outcome, Wanted, all_unless_named};
 use tokio::runtime::Runtime;
 
@@ -32,13 +36,27 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Measures Mobula under updates, failures and changing load (default: all scenarios).
-    Scenarios { names: Vec<Scenario> },
+    ///
+    /// `conversations` and `model_kill` need llama-server on PATH, and a model. `node_kill` builds the
+    /// program `mobula`, unless MOBULA_BINARY names one.
+    Scenarios {
+        names: Vec<Scenario>,
+        /// The GGUF file for llama-server. By default the one in MOBULA_TEST_GGUF.
+        #[arg(long, value_name = "FILE")]
+        model: Option<PathBuf>,
+    },
+    #[command(hide = true)]
+    Scenario { name: Scenario, file: Option<PathBuf> },
     #[command(hide = true)]
     Turn { who: Who, bench: Bench, python: PathBuf },
     #[command(hide = true)]
     Server { who: Who },
     #[command(hide = true)]
     Serve(Box<ServeArgs>),
+    #[command(hide = true)]
+    Llm(Box<LlmArgs>),
+    #[command(hide = true)]
+    Model { address: String },
 }
 
 fn main() -> ExitCode {
@@ -50,12 +68,15 @@ fn main() -> ExitCode {
 fn run(cli: Cli) -> Outcome<()> {
     match cli.command {
         None => throughput::compare(cli.wanted),
-        Some(Command::Scenarios { names }) => {
-            all_unless_named(names).into_iter().try_for_each(scenarios::run)
+        Some(Command::Scenarios { names, model }) => {
+            scenarios::run_all(all_unless_named(names), model.as_deref())
         }
+        Some(Command::Scenario { name, file }) => scenarios::run(name, file.as_deref()),
         Some(Command::Turn { who, bench, python }) => throughput::turn(who, bench, &python),
         Some(Command::Server { who: Who::Axum }) => Runtime::new()?.block_on(servers::axum()),
         Some(Command::Server { .. }) => Runtime::new()?.block_on(servers::mobula()),
         Some(Command::Serve(args)) => serve(&args).map_err(|error| error.to_string().into()),
+        Some(Command::Llm(args)) => llm(&args).map_err(|error| error.to_string().into()),
+        Some(Command::Model { address }) => Runtime::new()?.block_on(servers::model(&address)),
     }
 }

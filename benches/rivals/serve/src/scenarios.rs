@@ -1,5 +1,7 @@
 //! Mobula under updates and changing load. Each scenario prints one line of JSON.
 
+use std::env::{join_paths, split_paths, var_os};
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
@@ -11,9 +13,10 @@ use rivals_harness::{Outcome, name};
 use serde_json::{Value, json};
 
 use crate::client::Connection;
-use crate::failures;
+use crate::isolation::isolated;
 use crate::load::{during, p99_ms, seconds};
 use crate::worker::{Work, Worker, listen};
+use crate::{failures, models, programs, python};
 
 #[derive(Clone, Copy, ValueEnum)]
 pub enum Scenario {
@@ -33,9 +36,70 @@ pub enum Scenario {
     Leave,
     /// Three times the load that the replicas can take
     Overload,
+    /// The delay that `mobula llm` adds to the first token of a scripted server
+    #[value(name = "first_token")]
+    FirstToken,
+    /// The cached tokens of 20 conversations on two llama-servers, and on one alone
+    Conversations,
+    /// One of two llama-servers is killed in mid-stream, and then `mobula llm`
+    #[value(name = "model_kill")]
+    ModelKill,
+    /// 20 updates of a FastAPI application under load
+    #[value(name = "asgi_updates")]
+    AsgiUpdates,
+    /// One of the three nodes of a Python class is killed under load
+    #[value(name = "node_kill")]
+    NodeKill,
+    /// Good clients beside calls that hang, a stalled reader, bad rows and 2,000 idle sockets
+    #[value(name = "bad_neighbours")]
+    BadNeighbours,
 }
 
-pub fn run(scenario: Scenario) -> Outcome<()> {
+/// What a scenario with processes of its own needs in its namespaces.
+struct Needs {
+    /// The model, or the program `mobula`.
+    file: Option<PathBuf>,
+    python: Option<PathBuf>,
+}
+
+pub fn run_all(scenarios: Vec<Scenario>, model: Option<&Path>) -> Outcome<()> {
+    // What is missing should be told now, and not after minutes.
+    let needs = scenarios.iter().map(|&it| needs(it, model)).collect::<Outcome<Vec<_>>>()?;
+    scenarios.into_iter().zip(needs).try_for_each(|(scenario, needs)| match needs {
+        Some(needs) => run_isolated(scenario, needs),
+        None => run(scenario, None),
+    })
+}
+
+/// Returns nothing for a scenario that runs in this process.
+fn needs(scenario: Scenario, model: Option<&Path>) -> Outcome<Option<Needs>> {
+    let (file, python) = match scenario {
+        Scenario::FirstToken => (None, None),
+        Scenario::Conversations | Scenario::ModelKill => {
+            (Some(programs::model(model.map(Path::to_owned))?), None)
+        }
+        Scenario::AsgiUpdates | Scenario::BadNeighbours => (None, Some(programs::python()?)),
+        Scenario::NodeKill => (Some(programs::mobula()?), Some(programs::python()?)),
+        _ => return Ok(None),
+    };
+    Ok(Some(Needs { file, python }))
+}
+
+fn run_isolated(scenario: Scenario, Needs { file, python }: Needs) -> Outcome<()> {
+    // `mobula serve --python` would keep the replicas off the cluster.
+    let folder = python.and_then(|python| python.parent().map(Path::to_owned));
+    let path =
+        join_paths(folder.into_iter().chain(split_paths(&var_os("PATH").unwrap_or_default())))?;
+    isolated(|mut command| {
+        match command.args(["scenario", &name(scenario)]).args(file).env("PATH", path).status()? {
+            status if status.success() => Ok(()),
+            status => Err(format!("{} ended with {status}", name(scenario)).into()),
+        }
+    })
+}
+
+pub fn run(scenario: Scenario, file: Option<&Path>) -> Outcome<()> {
+    let file = file.ok_or("this scenario needs a file");
     let mut line = tokio::runtime::Runtime::new()?.block_on(async {
         match scenario {
             Scenario::Memory => memory(&Node::local()).await,
@@ -46,6 +110,12 @@ pub fn run(scenario: Scenario) -> Outcome<()> {
             Scenario::Step => step(&Node::local()).await,
             Scenario::Leave => failures::leave().await,
             Scenario::Overload => overload(&Node::local()).await,
+            Scenario::FirstToken => models::first_token().await,
+            Scenario::Conversations => models::conversations(file?).await,
+            Scenario::ModelKill => models::model_kill(file?).await,
+            Scenario::AsgiUpdates => python::asgi_updates().await,
+            Scenario::NodeKill => python::node_kill(file?).await,
+            Scenario::BadNeighbours => python::bad_neighbours().await,
         }
     })?;
     line["bench"] = name(scenario).into();
@@ -124,7 +194,7 @@ async fn memory(node: &Node) -> Outcome<Value> {
 async fn post_many(address: std::net::SocketAddr, count: u32) -> Outcome<()> {
     let mut connection = Connection::open(address).await?;
     for _ in 0..count {
-        if let (201.., error) = connection.post("", "0").await? {
+        if let (201.., error) = connection.post("/", "", "0").await? {
             return Err(error.into());
         }
     }

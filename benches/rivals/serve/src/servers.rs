@@ -1,7 +1,9 @@
-//! The same two routes, on bare axum and on services with one replica.
+//! The same two routes, on bare axum and on services with one replica, and a scripted model.
+
+use std::convert::Infallible;
 
 use axum::response::sse::{Event, Sse};
-use axum::routing::post;
+use axum::routing::{get, post};
 use axum::serve::ListenerExt;
 use axum::{Json, Router};
 use mobula_actors::{Actor, Context, Fault, Reply, StreamSender, protocol};
@@ -11,6 +13,7 @@ use rivals_harness::Outcome;
 use serde::{Deserialize, Serialize};
 
 pub const ADDRESS: &str = "127.0.0.1:8000";
+pub const CHAT: &str = "/v1/chat/completions";
 
 #[derive(Serialize, Deserialize)]
 struct Input {
@@ -28,8 +31,18 @@ pub async fn axum() -> Outcome<()> {
         Sse::new(futures::stream::iter((0..x).map(|y| Event::default().json_data(Output { y }))))
     };
     let router = Router::new().route("/", post(echo)).route("/events", post(count));
-    let listener = tokio::net::TcpListener::bind(ADDRESS).await?;
-    Ok(axum::serve(listener.tap_io(|stream| drop(stream.set_nodelay(true))), router).await?)
+    listen(ADDRESS, router).await
+}
+
+/// A model server that streams one token at once.
+pub async fn model(address: &str) -> Outcome<()> {
+    let chat = async |_: Json<serde_json::Value>| {
+        let events = [r#"{"choices":[{"index":0,"delta":{"content":"Hi"}}]}"#, "[DONE]"];
+        Sse::new(futures::stream::iter(
+            events.map(|it| Ok::<_, Infallible>(Event::default().data(it))),
+        ))
+    };
+    listen(address, Router::new().route("/health", get(async || ())).route(CHAT, post(chat))).await
 }
 
 pub async fn mobula() -> Outcome<()> {
@@ -39,6 +52,12 @@ pub async fn mobula() -> Outcome<()> {
     let http =
         Http::new().post("/", &noop, NoopMsg::Echo).events("/events", &count, NoopMsg::Count);
     Ok(http.listen(ADDRESS).serve(&node).await?)
+}
+
+async fn listen(address: &str, router: Router) -> Outcome<()> {
+    let listener = tokio::net::TcpListener::bind(address).await?;
+    println!("listening on {address}");
+    Ok(axum::serve(listener.tap_io(|stream| drop(stream.set_nodelay(true))), router).await?)
 }
 
 #[derive(Serialize, Deserialize)]

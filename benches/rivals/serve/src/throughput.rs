@@ -1,7 +1,6 @@
 //! Responses per second, measured by wrk.
 
-use std::env::{current_exe, temp_dir, var_os};
-use std::fs;
+use std::env::current_exe;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -11,9 +10,10 @@ use rivals_harness::{Outcome, Rounds, Sample, Unit, Wanted, all_unless_named, na
 use rivals_harness::{python_with, samples_of};
 
 use crate::client::Connection;
+use crate::isolation::{SOURCES, isolated};
+use crate::programs;
 use crate::servers::ADDRESS;
 
-const SOURCES: &str = env!("CARGO_MANIFEST_DIR");
 /// As requested by `post.lua`.
 const EVENTS: f64 = 100.0;
 
@@ -27,6 +27,8 @@ pub enum Bench {
     Python,
     #[value(name = "http_events")]
     Events,
+    #[value(name = "http_asgi")]
+    Asgi,
 }
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
@@ -36,46 +38,48 @@ pub enum Who {
     Axum,
     RayServe,
     Litserve,
+    Uvicorn,
 }
 
 pub fn compare(wanted: Wanted<Bench, Who>) -> Outcome<()> {
     let (benches, sides) = (all_unless_named(wanted.only), all_unless_named(wanted.who));
-    let python = match sides.contains(&Who::RayServe) || sides.contains(&Who::Litserve) {
+    let runs = |who| sides.contains(&who) && benches.iter().any(|&bench| takes_part(who, bench));
+    let python = match runs(Who::RayServe) || runs(Who::Litserve) {
         true => python_with("serve", &["ray[serve]==2.60.*", "litserve==0.2.19"])?,
         false => "python3".into(),
     };
+    let asgi_python =
+        if benches.contains(&Bench::Asgi) { programs::python()? } else { python.clone() };
     let rounds = Rounds { benches, sides, ours: &[Who::Mobula], rounds: wanted.rounds.into() };
-    rounds.run(|who, bench| match (who, bench) {
-        (Who::Axum, Bench::Python) | (Who::RayServe, Bench::Events) => Ok(Vec::new()),
-        (Who::Litserve, _) if bench != Bench::Python => Ok(Vec::new()),
+    rounds.run(|who, bench| match bench {
+        _ if !takes_part(who, bench) => Ok(Vec::new()),
+        Bench::Asgi => isolated_turn(who, bench, &asgi_python),
         _ => isolated_turn(who, bench, &python),
     })
 }
 
-/// Runs a turn in namespaces that have only loopback, and whose processes all end with it.
+fn takes_part(who: Who, bench: Bench) -> bool {
+    match who {
+        Who::Mobula => true,
+        Who::Axum => !matches!(bench, Bench::Python | Bench::Asgi),
+        Who::RayServe => !matches!(bench, Bench::Events | Bench::Asgi),
+        Who::Litserve => bench == Bench::Python,
+        Who::Uvicorn => bench == Bench::Asgi,
+    }
+}
+
 fn isolated_turn(who: Who, bench: Bench, python: &Path) -> Outcome<Vec<Sample>> {
-    let home = temp_dir().join(format!("rivals-{}", std::process::id()));
-    fs::create_dir(&home)?;
-    // Without this file, Ray queries the metadata services of clouds even with statistics off.
-    fs::write(home.join("ray_bootstrap_config.yaml"), "provider: {type: local}\n")?;
-    let mut command = Command::new("unshare");
-    command.args(["--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc"]);
-    command.args(["sh", "-c", r#"ip link set lo up && exec "$@""#, "sh"]);
-    command.arg(current_exe()?).args(["turn", &name(who), &name(bench)]).arg(python);
-    command.env_clear().env("PATH", var_os("PATH").unwrap_or_default());
-    command.envs([("HOME", &home), ("RAY_TMPDIR", &home)]);
-    // The second setting keeps Ray on 127.0.0.1.
-    command.envs([("RAY_USAGE_STATS_ENABLED", "0"), ("RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER", "0")]);
-    let samples = samples_of(command);
-    fs::remove_dir_all(home)?;
-    samples
+    isolated(|mut command| {
+        command.args(["turn", &name(who), &name(bench)]).arg(python);
+        samples_of(command)
+    })
 }
 
 pub fn turn(who: Who, bench: Bench, python: &Path) -> Outcome<()> {
     let mut server = server(who, bench, python)?.stdout(Stdio::null()).spawn()?;
     tokio::runtime::Runtime::new()?.block_on(wait_until_ready(&mut server))?;
     let (path, connections, factor, unit) = match bench {
-        Bench::Noop32 | Bench::Python => ("/", 32, 1.0, Unit::RequestsPerSecond),
+        Bench::Noop32 | Bench::Python | Bench::Asgi => ("/", 32, 1.0, Unit::RequestsPerSecond),
         Bench::Noop256 => ("/", 256, 1.0, Unit::RequestsPerSecond),
         Bench::Events => ("/events", 256, EVENTS, Unit::EventsPerSecond),
     };
@@ -92,10 +96,17 @@ fn server(who: Who, bench: Bench, python: &Path) -> Outcome<Command> {
     match (who, bench) {
         (Who::RayServe, _) => command.arg("ray_noop.py"),
         (Who::Litserve, _) => command.arg("litserve_noop.py"),
-        (_, Bench::Python) => command
-            .args(["serve", "mobula_noop.py:Noop", "--python"])
-            .arg(python)
-            .env("PYTHONPATH", Path::new(SOURCES).join("../../../python")),
+        (Who::Uvicorn, _) => command.args([
+            "-m",
+            "uvicorn",
+            "fastapi_noop:app",
+            "--no-access-log",
+            "--log-level=error",
+        ]),
+        (_, Bench::Python) => {
+            command.args(["serve", "mobula_noop.py:Noop", "--python"]).arg(python)
+        }
+        (_, Bench::Asgi) => command.args(["serve", "fastapi_noop.py:app", "--python"]).arg(python),
         _ => command.args(["server", &name(who)]),
     };
     Ok(command)
@@ -105,7 +116,7 @@ async fn wait_until_ready(server: &mut Child) -> Outcome<()> {
     let began = Instant::now();
     while server.try_wait()?.is_none() && began.elapsed() < Duration::from_secs(180) {
         if let Ok(mut connection) = Connection::open(ADDRESS.parse()?).await
-            && let Ok((200, body)) = connection.post("", r#"{"x": 7}"#).await
+            && let Ok((200, body)) = connection.post("/", "", r#"{"x": 7}"#).await
             && body.replace(' ', "") == r#"{"y":7}"#
         {
             return Ok(());

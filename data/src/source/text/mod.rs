@@ -205,7 +205,7 @@ impl TextReader<'_> {
             None => self.source.syntax.split(*file, self.load(number)?, *counted),
         };
         if current.count() as u64 != counted.rows {
-            return Err(Fault::new("the file has changed while the job was running"));
+            return Err(Fault::new(crate::storage::CHANGED));
         }
         let row_bytes = (place.bytes() / counted.rows) as usize + 8 * self.columns.fields().len();
         let length = (self.chunk_bytes / row_bytes.max(1)).clamp(1, BATCH_ROWS_MAX);

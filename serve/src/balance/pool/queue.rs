@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use mobula_actors::{ActorRef, Why};
+use mobula_actors::{ActorRef, Lost, Why};
 use tokio::sync::oneshot;
 
 use crate::balance::replicas::{Choice, Replicas};
 use crate::balance::status::VersionStatus;
 use crate::error::RequestError;
-use crate::limits::{AFFINITY_WAIT, CONCURRENCY_MAX, SCALING_INTERVAL};
+use crate::limits::{CONCURRENCY_MAX, SCALING_INTERVAL};
 
 /// How many requests that wait for a particular replica can be overtaken.
 const OVERTAKEN_MAX: usize = 64;
@@ -22,6 +22,9 @@ pub(crate) struct Ticket {
     pub(crate) arrived: Instant,
     pub(crate) deadline: Instant,
     pub(crate) affinity: Option<u64>,
+    pub(crate) affinity_wait: Duration,
+    /// The places that it counts for among the requests that block their replica; 0 if it does not.
+    pub(crate) weight: usize,
     /// It was admitted before, and keeps its place.
     pub(crate) is_retry: bool,
 }
@@ -30,6 +33,8 @@ pub(crate) struct Ticket {
 pub(crate) enum Outcome {
     Answered,
     Failed,
+    /// It failed because the replica did not answer in time.
+    TimedOut,
     Refused,
     Cancelled,
     /// The replica did not take the request, and should get no others for now.
@@ -47,6 +52,7 @@ pub(super) struct Grant<M> {
     at: Instant,
     /// The service times that it will take: more than 1 if it was sent ahead.
     turns: u32,
+    weight: usize,
 }
 
 pub(super) struct Queue<M> {
@@ -56,11 +62,25 @@ pub(super) struct Queue<M> {
     pub(super) measured: VersionStatus,
     /// From arrival to answer, for the requests of this interval.
     pub(super) answer_times: Vec<Duration>,
-    totals: VersionStatus,
+    pub(super) totals: VersionStatus,
     /// By arrival, and a number that makes the key unique.
     waiting: BTreeMap<(Instant, u64), (Ticket, oneshot::Sender<Grant<M>>)>,
     waiting_max: usize,
+    /// The places that the waiting requests will take.
+    waiting_places: usize,
     numbers: u64,
+}
+
+impl Outcome {
+    /// The outcome of a request that a replica was given.
+    pub(crate) fn of(error: Option<&RequestError>) -> Self {
+        match error {
+            None => Self::Answered,
+            Some(error) if error.is_unavailable() => Self::Unavailable,
+            Some(RequestError::Unknown(Lost::Deadline)) => Self::TimedOut,
+            Some(_) => Self::Failed,
+        }
+    }
 }
 
 impl<M: Send + 'static> Queue<M> {
@@ -73,6 +93,7 @@ impl<M: Send + 'static> Queue<M> {
             totals: VersionStatus::default(),
             waiting: BTreeMap::new(),
             waiting_max: 0,
+            waiting_places: 0,
             numbers: 0,
         }
     }
@@ -85,6 +106,7 @@ impl<M: Send + 'static> Queue<M> {
     pub(super) fn close(&mut self) {
         self.is_open = false;
         self.waiting.clear();
+        self.waiting_places = 0;
     }
 
     pub(super) fn admit(
@@ -110,17 +132,19 @@ impl<M: Send + 'static> Queue<M> {
         self.numbers += 1;
         let (place, (sender, receiver)) = ((ticket.arrived, self.numbers), oneshot::channel());
         self.waiting.insert(place, (ticket, sender));
+        self.waiting_places += ticket.weight.max(1);
         Ok(Admission::Queued { place, receiver, until })
     }
 
     pub(super) fn withdraw(&mut self, place: (Instant, u64), outcome: Outcome) {
-        self.waiting.remove(&place);
+        self.remove(place);
         self.count(outcome);
     }
 
     pub(super) fn release(&mut self, grant: &Grant<M>, outcome: Outcome, now: Instant) {
         if let Some(replica) = self.replicas.get(grant.actor.id()) {
             replica.open -= 1;
+            replica.weight -= grant.weight;
             replica.answered += usize::from(outcome == Outcome::Answered);
             replica.is_suspended |= outcome == Outcome::Unavailable;
         }
@@ -142,7 +166,7 @@ impl<M: Send + 'static> Queue<M> {
                 Some((*place, grant(&mut self.replicas, ticket, now)?))
             });
             let Some((place, grant)) = next else { return };
-            if let Some((_, sender)) = self.waiting.remove(&place) {
+            if let Some(sender) = self.remove(place) {
                 // This cannot fail: a request is withdrawn before its receiver is dropped.
                 let _ = sender.send(grant);
             }
@@ -166,7 +190,7 @@ impl<M: Send + 'static> Queue<M> {
         let status = self.status();
         let before = std::mem::replace(&mut self.measured, status);
         let answered = (status.answered - before.answered) as f64;
-        let unserved = status.waiting as f64 + (status.refused - before.refused) as f64;
+        let unserved = self.waiting_places as f64 + (status.refused - before.refused) as f64;
         // The part of an interval that a request takes. Without answers, the average is outdated.
         let share = status.service_time.div_duration_f64(SCALING_INTERVAL);
         let share = if answered > 0.0 { share.min(1.0) } else { 1.0 };
@@ -177,16 +201,22 @@ impl<M: Send + 'static> Queue<M> {
         busy + unserved * share
     }
 
+    fn remove(&mut self, place: (Instant, u64)) -> Option<oneshot::Sender<Grant<M>>> {
+        let (ticket, sender) = self.waiting.remove(&place)?;
+        self.waiting_places -= ticket.weight.max(1);
+        Some(sender)
+    }
+
     fn expected_wait(&self) -> Option<Duration> {
         let slots = self.replicas.active() * self.replicas.concurrency;
-        let turns = (self.waiting.len() + 1) as f64 / slots as f64;
+        let turns = (self.waiting_places + 1) as f64 / slots as f64;
         (slots > 0 && self.totals.answered > 0).then(|| self.totals.service_time.mul_f64(turns))
     }
 
     fn count(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Answered => self.totals.answered += 1,
-            Outcome::Failed => self.totals.failed += 1,
+            Outcome::Failed | Outcome::TimedOut => self.totals.failed += 1,
             Outcome::Refused => self.totals.refused += 1,
             Outcome::Cancelled => self.totals.cancelled += 1,
             Outcome::Unavailable => {}
@@ -200,12 +230,17 @@ fn grant<M: Send + 'static>(
     now: Instant,
 ) -> Option<Grant<M>> {
     let concurrency = replicas.concurrency;
-    let replica = replicas.choose(match ticket.affinity {
+    let may_wait = !ticket.is_retry && now - ticket.arrived < ticket.affinity_wait;
+    let choice = match ticket.affinity {
         None => Choice::Any,
-        Some(key) if now - ticket.arrived < AFFINITY_WAIT => Choice::Only(key),
+        Some(key) if may_wait => Choice::Only(key),
         Some(key) => Choice::Prefer(key),
-    })?;
+    };
+    let Ticket { arrived, weight, .. } = *ticket;
+    let replica = replicas.choose(choice, weight)?;
     replica.open += 1;
-    let turns = replica.open.div_ceil(concurrency) as u32;
-    Some(Grant { actor: replica.actor.clone(), arrived: ticket.arrived, at: now, turns })
+    replica.weight += weight;
+    let ahead = if weight > 0 { replica.weight } else { replica.open };
+    let turns = ahead.div_ceil(concurrency) as u32;
+    Some(Grant { actor: replica.actor.clone(), arrived, at: now, turns, weight })
 }

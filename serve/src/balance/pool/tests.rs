@@ -27,7 +27,14 @@ fn measured_queue(count: usize, now: Instant) -> Queue<()> {
 }
 
 fn ticket(arrived: Instant, seconds: u32) -> Ticket {
-    Ticket { arrived, deadline: arrived + SECOND * seconds, affinity: None, is_retry: false }
+    Ticket {
+        arrived,
+        deadline: arrived + SECOND * seconds,
+        affinity: None,
+        affinity_wait: AFFINITY_WAIT,
+        weight: 0,
+        is_retry: false,
+    }
 }
 
 #[tokio::test]
@@ -53,6 +60,18 @@ async fn a_request_waits_briefly_for_the_replica_of_its_key() {
     assert_eq!((queue.status().open, queue.status().waiting), (2, 0));
 }
 
+#[tokio::test]
+async fn requests_that_block_a_replica_count_as_a_whole_one_and_let_others_pass() {
+    let now = Instant::now();
+    let mut queue = measured_queue(1, now);
+    queue.open(32, 100);
+    let blocking = Ticket { weight: 32, ..ticket(now, 60) };
+    let _admitted =
+        [blocking, blocking, blocking, ticket(now, 60)].map(|it| queue.admit(it, now).unwrap());
+    assert_eq!((queue.status().open, queue.status().waiting), (2, 2));
+    assert_eq!(queue.measure(now), 3.0 * 32.0);
+}
+
 /// A queue and a scaler with requests of 20 ms, and replicas that start within one interval.
 struct Simulation {
     queue: Queue<()>,
@@ -73,7 +92,12 @@ impl Simulation {
         queue.open(1, 4_096);
         Self {
             queue,
-            scaler: Scaler::new(Scaling { min: 1, max: 64, down_after: SECOND * 5 }),
+            scaler: Scaler::new(Scaling {
+                min: 1,
+                max: 64,
+                up_after: Duration::ZERO,
+                down_after: SECOND * 5,
+            }),
             replicas: replicas(64),
             waiting: VecDeque::new(),
             running: VecDeque::new(),

@@ -15,8 +15,9 @@ use serde::Deserialize;
 
 use super::entities::{EntityRoutes, response_for};
 use super::request::{KeyRequest, bad_header};
+use crate::http::json::query;
 use crate::http::openapi::Operation;
-use crate::http::routes::query;
+use crate::http::relay::error_event;
 use crate::http::schema::schema_of;
 use crate::http::{events, json};
 
@@ -56,7 +57,7 @@ impl<E: Entity> EntityRoutes<E> {
                         let page = entity.events(Some(after?)).await.map_err(response_for);
                         Some(match page.and_then(|page| encode(page, &*show)) {
                             Ok((text, next)) => (text, Some(next)),
-                            Err(error) => (events::encode(vec![Err(error)]), None),
+                            Err(error) => (error_event(&error), None),
                         })
                     }
                 });

@@ -13,7 +13,7 @@ use super::Prefix;
 use super::request::{IDEMPOTENCY_KEY, KeyRequest};
 use crate::http::json;
 use crate::http::openapi::Operation;
-use crate::http::routes::{query, respond};
+use crate::http::routes::respond;
 use crate::http::schema::schema_of;
 
 /// The routes of one type of entity or keyed actor. Their paths are added to the one with the key, and may
@@ -108,8 +108,11 @@ impl<T: Target> MessageRoutes<T> {
         Self::new(self.prefix.route(method, path, operation, move |request| {
             let message = message.clone();
             Box::pin(async move {
-                let input =
-                    if only_reads { query(&request.uri) } else { json::parse(&request.body) }?;
+                let input = if only_reads {
+                    json::query(&request.uri)
+                } else {
+                    json::parse(&request.body)
+                }?;
                 let answer = T::call(request, only_reads, move |reply| message(input, reply));
                 respond(output(answer.await?)?)
             })

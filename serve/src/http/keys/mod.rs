@@ -21,6 +21,7 @@ use mobula_node::{Node, WeakNode};
 
 use self::request::KeyRequest;
 use crate::http::Http;
+use crate::http::meter::RouteMeter;
 use crate::http::openapi::Operation;
 
 /// The routes below one path with a key.
@@ -64,8 +65,11 @@ impl Prefix {
         self.http.description.add(&path, self.tag, operation.parameter("path", &self.parameter));
         let answer: Arc<dyn Fn(KeyRequest) -> Responding + Send + Sync> = Arc::new(answer);
         let (node, route) = (self.node.clone(), Arc::<str>::from(rest));
+        let meter = RouteMeter::new(self.tag, &path);
         let handler = move |request: Request| async move {
-            answer(KeyRequest::read(&node, route, request).await?).await
+            meter.counted(
+                async { answer(KeyRequest::read(&node, route, request).await?).await }.await,
+            )
         };
         self.http.router = self.http.router.route(&path, on(method, handler));
         self

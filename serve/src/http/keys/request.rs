@@ -7,11 +7,11 @@ use axum::extract::{FromRequestParts, Path, Request};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use bytes::Bytes;
 use mobula_actors::Why;
-use mobula_http::HttpError;
+use mobula_http::{HttpError, refuse_foreign_link};
 use mobula_node::keys::check_key;
 use mobula_node::{Node, WeakNode};
 
-use crate::balance::dispatch::RequestOptions;
+use crate::balance::options::RequestOptions;
 use crate::error::RequestError;
 use crate::http::json;
 use crate::limits::KEY_TIMEOUT;
@@ -38,6 +38,7 @@ impl KeyRequest {
         route: Arc<str>,
         request: Request,
     ) -> Result<Self, HttpError> {
+        refuse_foreign_link(request.extensions())?;
         let (mut parts, body) = request.into_parts();
         let invalid = |why| HttpError::new(StatusCode::BAD_REQUEST, why);
         // An outer router may have parameters of its own, which come first.

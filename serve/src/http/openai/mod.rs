@@ -1,26 +1,43 @@
-//! Chat completions, as OpenAI's clients request them.
+//! Chat completions and embeddings, as OpenAI's clients request them.
 
 mod completion;
+mod embeddings;
+mod item;
+pub(crate) mod models;
 mod request;
 mod stop;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::extract::Request;
-use axum::http::StatusCode;
-use axum::routing::{get, post};
+use axum::response::Response;
+use futures::{StreamExt, TryFutureExt};
 use mobula_actors::{Protocol, StreamSender};
 use mobula_http::HttpError;
 use serde_json::json;
 
-use self::completion::{Completion, unix_time};
+use self::completion::Completion;
+pub use self::embeddings::{EmbeddingRequest, Embeddings};
+pub use self::item::{ChatItem, FinishReason};
+use self::models::Models;
 use self::request::Body;
-pub use self::request::{ChatMessage, ChatRequest};
-use crate::balance::dispatch::RequestOptions;
+pub use self::request::{ChatMessage, ChatRequest, FullChatRequest};
+use crate::balance::options::RequestOptions;
 use crate::http::openapi::Operation;
+use crate::http::route::Route;
 use crate::http::schema::schema_of;
-use crate::http::{Http, json};
+use crate::http::{Http, events, json};
 use crate::service::Service;
+
+/// What a route for chat completions knows about its actor.
+pub(crate) struct Chat<M, Item> {
+    pub(crate) models: Models,
+    /// Whether the actor carries out an optional field of the request, such as `tools`.
+    pub(crate) takes: Box<dyn Fn(&str) -> bool + Send + Sync>,
+    pub(crate) message: Box<dyn Fn(FullChatRequest, StreamSender<Item>) -> M + Send + Sync>,
+    pub(crate) convert: fn(Item) -> ChatItem,
+}
 
 impl Http {
     /// Adds `POST prefix/chat/completions` and `GET prefix/models`, which lists the name of the
@@ -28,6 +45,7 @@ impl Http {
     ///
     /// The actor streams one piece of text for each token. The route ends the stream at
     /// `max_tokens` pieces or at a stop sequence, and joins the pieces unless the client streams.
+    /// It refuses tools and structured output; see [`openai_items`](Self::openai_items) for those.
     pub fn openai<M: Protocol, In: From<ChatRequest>, Token: Into<String> + Send + 'static>(
         self,
         prefix: &str,
@@ -50,46 +68,84 @@ impl Http {
         service: &Service<M>,
         message: impl Fn(In, StreamSender<Token>) -> M + Send + Sync + 'static,
     ) -> Self {
-        let models: Vec<String> = models.into_iter().map(Into::into).collect();
-        let (prefix, list) = (prefix.trim_end_matches('/'), list(&models));
-        let message = move |chat: ChatRequest, sender| message(chat.into(), sender);
-        let route = Arc::new((service.balancer.clone(), message, models));
-        let complete = move |options: RequestOptions, request: Request| async move {
-            let (balancer, message, models) = &*route;
-            let (chat, output) = json::parse::<Body>(&json::body(request).await?)?.check()?;
-            let (options, model) = (route_model(options, models, &chat.model)?, chat.model.clone());
-            let tokens = balancer.stream(options, move || Some(chat.clone()), message).await?;
-            Completion::new(model, output, tokens).respond().await
+        let chat = Chat {
+            models: Models::new(models, true),
+            takes: Box::new(|_| false),
+            message: Box::new(move |request, sender| message(request.chat.into(), sender)),
+            convert: |token: Token| ChatItem::Text(token.into()),
         };
-        let object = || json!({"type": "object"});
-        let operation = Operation::json(schema_of::<Body>()).answers(object()).streams(object());
-        let list = get(move || async move { json::json_text(list) });
-        self.route(&format!("{prefix}/chat/completions"), service, operation, post(complete)).route(
-            &format!("{prefix}/models"),
+        self.chat(prefix, service, chat)
+    }
+
+    /// Like [`openai_models`](Self::openai_models), for an actor that carries out `tools` and
+    /// `response_format` or refuses them itself, and that reports its usage and why it has ended. A
+    /// request for a model that is not listed gets 404.
+    ///
+    /// ```
+    /// # use mobula_actors::{StreamSender, protocol};
+    /// # use mobula_serve::{ChatItem, FullChatRequest, Http, Service};
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct Ask(FullChatRequest, StreamSender<ChatItem>);
+    /// # protocol!(Ask = "example.ask/1");
+    /// # fn routes(model: &Service<Ask>) -> Http {
+    /// Http::new().openai_items("/v1", ["small"], model, Ask)
+    /// # }
+    /// ```
+    pub fn openai_items<M: Protocol>(
+        self,
+        prefix: &str,
+        models: impl IntoIterator<Item: Into<String>>,
+        service: &Service<M>,
+        message: impl Fn(FullChatRequest, StreamSender<ChatItem>) -> M + Send + Sync + 'static,
+    ) -> Self {
+        let (models, message) = (Models::new(models, false), Box::new(message));
+        self.chat(
+            prefix,
             service,
-            Operation::query(&object()),
-            list,
+            Chat { models, takes: Box::new(|_| true), message, convert: |item| item },
         )
     }
+
+    pub(crate) fn chat<M: Protocol, Item: Send + 'static>(
+        self,
+        prefix: &str,
+        service: &Service<M>,
+        chat: Chat<M, Item>,
+    ) -> Self {
+        let (prefix, object) = (prefix.trim_end_matches('/'), || json!({"type": "object"}));
+        let operation = Operation::json(schema_of::<Body>()).answers(object()).streams(object());
+        let http = self.list_models(prefix, service, &chat.models);
+        http.route(&format!("{prefix}/chat/completions"), service, operation, chat, complete)
+    }
 }
 
-fn list(models: &[String]) -> String {
-    let created = unix_time();
-    let model = |id| json!({"id": id, "object": "model", "created": created, "owned_by": "mobula"});
-    json!({"object": "list", "data": models.iter().map(model).collect::<Vec<_>>()}).to_string()
-}
-
-fn route_model(
+async fn complete<M: Protocol, Item: Send + 'static>(
+    route: Arc<Route<M, Chat<M, Item>>>,
     options: RequestOptions,
-    models: &[String],
-    model: &str,
-) -> Result<RequestOptions, HttpError> {
-    if models.len() <= 1 {
-        return Ok(options);
+    request: Request,
+) -> Result<Response, HttpError> {
+    let body = json::body(request).await?;
+    let (chat, output) = json::parse::<Body>(&body)?.check(&route.state.takes)?;
+    let model = route.state.models.find(&chat.model)?.to_owned();
+    let options = route.state.models.route(options, &model);
+    let body = String::from_utf8_lossy(&body).trim_start_matches('\u{feff}').to_owned();
+    let request = FullChatRequest { chat, body };
+    let (began, timeout) = (Instant::now(), route.balancer.timeout_of(options));
+    let relay =
+        output.is_streamed.then(|| route.relay().limit_generation(route.balancer.policy().timeout));
+    let completion = async move {
+        let Chat { message, convert, .. } = &route.state;
+        let items = route.balancer.stream(options, || Some(request.clone()), message).await?;
+        Ok::<_, HttpError>(Completion::new(model, output, items, *convert))
+    };
+    match relay {
+        Some(relay) => {
+            events::respond(
+                relay,
+                completion.map_ok(Completion::into_chunks).try_flatten_stream().boxed(),
+            )
+            .await
+        }
+        None => completion.await?.whole(timeout.saturating_sub(began.elapsed())).await,
     }
-    if !models.iter().any(|known| known == model) {
-        let message = format!("there is no such model; choose one of {}", models.join(", "));
-        return Err(HttpError::new(StatusCode::NOT_FOUND, message).field("model"));
-    }
-    Ok(if options.affinity.is_some() { options } else { options.affinity(model) })
 }

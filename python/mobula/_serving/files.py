@@ -1,0 +1,135 @@
+"""A version of a class or an application: its file and its own modules, as they were at one moment.
+
+As a program, this writes one for `serve/src/command/local.rs`, and prints its interface.
+"""
+
+from __future__ import annotations
+
+import ast
+import importlib
+import json
+import os
+import pickle
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from importlib.util import resolve_name
+from pathlib import Path
+from types import ModuleType
+from typing import Any, NamedTuple
+
+from .._tasks import sources
+from .._tasks.sources import Source
+
+# Part of the error when the guess was wrong, after which the other interface is tried.
+WRONG_INTERFACE = ", and was started as "
+
+
+class ClassFile(NamedTuple):
+    source: str
+    name: str
+    arguments: Sequence[tuple[str, str]]
+    #: The content of the file, which the host of the replica may not have.
+    text: bytes | None
+    #: The modules of its folder that it imports.
+    modules: dict[str, Source] | None = None
+
+    @classmethod
+    def read(cls, source: str, name: str, arguments: Sequence[tuple[str, str]] = ()) -> ClassFile:
+        if not source.endswith(".py"):
+            return cls(source, name, arguments, None, _modules_in(Path.cwd(), [source]))
+        path = Path(source).resolve()
+        text = path.read_bytes()
+        return cls(str(path), name, arguments, text, _modules_in(path.parent, _imports(text, "")))
+
+    @property
+    def folder(self) -> str:
+        return os.getcwd() if self.text is None else os.path.dirname(self.source)
+
+    def interface(self) -> str:
+        """Guesses what the name stands for. Importing the file would need its packages on this machine."""
+        own = (self.modules or {}).get(self.source)
+        statements = _statements(self.text or (own.text if own else b""))
+        is_class = any(isinstance(it, ast.ClassDef) and it.name == self.name for it in statements)
+        return "Class" if is_class or self.name[0].isupper() else "Asgi"
+
+    def load(self) -> Any:
+        """Imports the file, and returns what the name stands for."""
+        if self.modules:
+            sources.adopt({**(sources.modules.adopted or {}), **self.modules}, may_unload=True)
+        found: Any = load(self.source, self.text)
+        for name in self.name.split("."):
+            if not hasattr(found, name):
+                raise LookupError(f"{self.source} has no class {self.name}, and no such application")
+            found = getattr(found, name)
+        if hasattr(type(found), "remote") and hasattr(found, "__wrapped__"):
+            raise TypeError(f"{self.name} is an actor or a task, not a plain class: leave out its decorator")
+        return found
+
+
+def load(source: str, text: bytes | None = None) -> ModuleType:
+    if not source.endswith(".py"):
+        return importlib.import_module(source)
+    path = Path(source).resolve()
+    sys.path.insert(0, str(path.parent))
+    # A file such as `queue.py` must not replace a module that is in use.
+    name = f"served_{path.stem}" if path.stem in sys.modules else path.stem
+    module = sys.modules[name] = ModuleType(name)
+    module.__file__ = str(path)
+    # Cached bytecode could hide an edit that was made within the same second.
+    exec(compile(path.read_bytes() if text is None else text, path, "exec", dont_inherit=True), vars(module))
+    return module
+
+
+def load_version(path: str) -> Any:
+    """Returns what `mobula serve` has written for this machine, or what a script has sent."""
+    if path.endswith(".version"):
+        with open(path, "rb") as file:
+            return ClassFile(*pickle.load(file))
+    # The replicas of `mobula serve` need no cloudpickle.
+    from .._tasks import parcel
+
+    return parcel.load(path)
+
+
+def _modules_in(folder: Path, names: Iterator[str] | list[str]) -> dict[str, Source]:
+    """Follows the import statements, also those inside functions, as far as they stay in the folder."""
+    found: dict[str, Source] = {}
+    wanted, seen = list(names), {""}
+    while wanted:
+        if (name := wanted.pop()) in seen:
+            continue
+        seen.add(name)
+        parent, base = name.rpartition(".")[0], folder.joinpath(*name.split("."))
+        wanted.append(parent)
+        for path, package in [(base / "__init__.py", name), (Path(f"{base}.py"), parent)]:
+            if path.is_file():
+                found[name] = Source(str(path), path.read_bytes())
+                wanted += _imports(found[name].text, package)
+                break
+    return found
+
+
+def _imports(text: bytes, package: str) -> Iterator[str]:
+    for node in (node for statement in _statements(text) for node in ast.walk(statement)):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            with suppress(ImportError):
+                module = resolve_name("." * node.level + (node.module or ""), package)
+                yield from (module, *(f"{module}.{alias.name}" for alias in node.names))
+
+
+def _statements(text: bytes) -> list[ast.stmt]:
+    """A replica reports a syntax error when it imports the file."""
+    try:
+        return ast.parse(text).body
+    except (SyntaxError, ValueError):
+        return []
+
+
+if __name__ == "__main__":
+    target, output = json.loads(sys.argv[1])
+    version = ClassFile.read(**target)
+    Path(output).write_bytes(pickle.dumps(tuple(version), 4))
+    print(json.dumps(version.interface()))

@@ -1,0 +1,73 @@
+"""The methods `chat` and `embeddings`, for OpenAI's clients. `serve/src/http/openai` is the other side."""
+
+from __future__ import annotations
+
+import json
+import sys
+from array import array
+from typing import Any
+
+from .marks import Embeddings, End, ToolCall, Usage
+from .methods import Endpoint, invalid
+
+# What a `chat` with `**kwargs` gets. Of the other fields it gets only those that it names.
+COMMON = ("model", "messages", "max_tokens", "temperature", "top_p", "seed")
+PENALTIES = ("frequency_penalty", "presence_penalty")
+
+
+def can_chat(chat: Endpoint | None) -> bool:
+    return chat is not None and "messages" in chat.types and not chat.batch_max
+
+
+def can_embed(embeddings: Endpoint | None) -> bool:
+    if embeddings is None or embeddings.batch_max or embeddings.is_stream or "input" not in embeddings.types:
+        return False
+    return embeddings.types.keys() - embeddings.defaults.keys() <= {"input", "model"}
+
+
+def chat_arguments(chat: Endpoint, request: dict[str, Any], *, is_strict: bool) -> dict[str, Any]:
+    common, body = request["chat"], json.loads(request["body"])
+    if "tools" in chat.types:
+        # The texts have been joined, and the calls of tools are still in the body.
+        common["messages"] = [{**sent, **it} for sent, it in zip(body["messages"], common["messages"])]
+    for name in PENALTIES if is_strict else ():
+        if body.get(name) and name not in chat.types:
+            raise invalid(name, "not supported by this model")
+    named = {name: value for name, value in {**body, **common}.items() if value is not None}
+    arguments = {
+        name: it for name, it in named.items() if name in chat.types or (chat.takes_any and name in COMMON)
+    }
+    return chat.checked(arguments) if is_strict else arguments
+
+
+def chat_item(item: Any) -> dict[str, Any]:
+    if isinstance(item, str):
+        return {"Text": item}
+    if isinstance(item, (ToolCall, Usage, End)):
+        return item.item()
+    raise TypeError(f"`chat` must yield strings, `ToolCall`, `Usage` or `End`, not {type(item).__name__}")
+
+
+def embedding_arguments(embeddings: Endpoint, request: dict[str, Any]) -> dict[str, Any]:
+    given = {name: it for name, it in request.items() if name in embeddings.types and it is not None}
+    return {**embeddings.default_values(), **given}
+
+
+def embeddings_of(result: Any) -> dict[str, Any]:
+    """Takes vectors, `Embeddings`, or a dictionary in the form of OpenAI's answer."""
+    vectors, tokens = result, None
+    if isinstance(result, Embeddings):
+        vectors, tokens = result.vectors, int(result.prompt_tokens)
+    elif isinstance(result, dict):
+        vectors, tokens = (
+            [it["embedding"] for it in result["data"]],
+            result.get("usage", {}).get("prompt_tokens"),
+        )
+    return {"vectors": [_little_endian(vector) for vector in vectors], "prompt_tokens": tokens}
+
+
+def _little_endian(vector: Any) -> bytes:
+    floats = array("f", vector.tolist() if hasattr(vector, "tolist") else vector)
+    if sys.byteorder == "big":
+        floats.byteswap()
+    return floats.tobytes()

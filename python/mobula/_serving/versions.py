@@ -1,0 +1,81 @@
+"""What a script sends to its node as a version of a service."""
+
+from __future__ import annotations
+
+import inspect
+import os
+import shlex
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple, Union
+
+from .._tasks import parcel
+from .._tasks.environment import pack_code
+from .._tasks.session import Session
+from .._tasks.signatures import Signature
+from .files import ClassFile
+from .methods import resolved
+from .replica import public_methods
+
+#: A class, or `"FILE.py:NAME"` or `"MODULE:NAME"` for a class or an ASGI application.
+Target = Union[type, str]
+Command = Union[str, Sequence[Union[str, int, "os.PathLike[str]"]]]
+
+
+class Version(NamedTuple):
+    #: The default name of the service.
+    name: str
+    #: `Class`, `Asgi` or `Model`.
+    interface: str
+    code: Any
+    command: Sequence[str] = ()
+
+    @classmethod
+    def of(cls, target: Target, args: Sequence[Any], kwargs: Mapping[str, Any] | None) -> Version:
+        if isinstance(target, str):
+            source, _, name = target.rpartition(":")
+            if not source or not name or args or kwargs:
+                raise ValueError(
+                    'name a file like "shop.py:app", and pass the class itself to give it arguments'
+                )
+            return cls.of_file(ClassFile.read(source, name))
+        if not isinstance(target, type):
+            remedy = "leave out `@mobula.actor`, and pass its arguments as `args=`"
+            remedy += '; for an application, name its file as in "shop.py:app"'
+            raise TypeError(f"a service needs a plain class, not {target!r}: {remedy}")
+        Signature.of(target, target.__name__).check(args, kwargs or {})
+        return cls(target.__name__, "Class", (target, args, kwargs or {}, _annotations(target)))
+
+    @classmethod
+    def of_file(cls, file: ClassFile) -> Version:
+        is_common = file.name in ("app", "application")
+        name = os.path.basename(file.source).removesuffix(".py") if is_common else file.name
+        return cls(name, file.interface(), file)
+
+    @classmethod
+    def of_command(cls, command: Command) -> Version:
+        words = shlex.split(command) if isinstance(command, str) else [str(word) for word in command]
+        return cls("llm", "Model", None, words)
+
+    def pack(self, session: Session) -> bytes:
+        setup = session.setup
+        if isinstance(self.code, ClassFile):
+            # Variables are sent to a cluster that lies wholly on this machine, where the files are at hand.
+            is_remote = setup.variables is None and not session.is_private
+            modules = pack_code(self.code.folder) if is_remote else b""
+            setup = setup._replace(path=[self.code.folder, *setup.path], code=modules or setup.code)
+        return parcel.pack(self.code, self.name, setup)
+
+
+def _annotations(kind: type) -> dict[str, dict[str, Any]]:
+    """Annotations that are texts refer to names of this script, which a replica does not have."""
+    found = {}
+    for name in public_methods(kind):
+        function = inspect.unwrap(getattr(kind, name))
+        texts = {
+            it: text for it, text in getattr(function, "__annotations__", {}).items() if type(text) is str
+        }
+        types = {it: resolved(text, function) for it, text in texts.items()}
+        # What cannot be resolved stays a text, so that `@deployment` can report it.
+        if known := {it: kind for it, kind in types.items() if kind is not Any or texts[it].endswith("Any")}:
+            found[name] = known
+    return found

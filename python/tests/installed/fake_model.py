@@ -1,0 +1,68 @@
+"""A server with OpenAI's API that does what its last message says. It takes a port and a word to answer."""
+
+import json
+import os
+import sys
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+WORD = sys.argv[2] if len(sys.argv) > 2 else "re"
+state = {"is_healthy": True, "closed": 0}
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def do_GET(self):
+        if self.path == "/health":
+            self.answer(200 if state["is_healthy"] else 503, {})
+        else:
+            self.answer(200, {"pid": os.getpid(), "gpus": os.environ.get("CUDA_VISIBLE_DEVICES"), **state})
+
+    def do_POST(self):
+        request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        text = request["messages"][-1]["content"]
+        if self.headers["authorization"] != f"Bearer {os.environ['LLAMA_API_KEY']}":
+            return self.answer(401, {"error": {"message": "a wrong key"}})
+        if "RUNS" in os.environ:
+            with open(os.environ["RUNS"], "a") as runs:
+                runs.write(f"{text}\n")
+        if text == "die":
+            os._exit(1)
+        if text.startswith("status "):
+            return self.answer(int(text.split()[1]), {"error": {"message": "as asked"}})
+        state["is_healthy"] &= text != "sicken"
+        if request.get("stream"):
+            return self.stream()
+        choice = {"message": {"role": "assistant", "content": f"{WORD}: {text}"}, "finish_reason": "stop"}
+        usage = {"prompt_tokens": len(text.split()), "completion_tokens": 2}
+        self.answer(200, {"choices": [choice], "usage": usage, "pid": os.getpid(), "request": request})
+
+    def stream(self):
+        """Sends one event, and waits until the client leaves."""
+        self.send_response(200)
+        self.send_header("content-type", "text/event-stream")
+        self.send_header("transfer-encoding", "chunked")
+        self.end_headers()
+        event = f"data: {json.dumps({'pid': os.getpid()})}\n\n".encode()
+        self.wfile.write(b"%x\r\n%s\r\n" % (len(event), event))
+        self.rfile.read(1)
+        self.close_connection = True
+        state["closed"] += 1
+
+    def answer(self, status, value):
+        body = json.dumps(value).encode()
+        self.send_response(status)
+        self.send_header("content-type", "application/json")
+        self.send_header("content-length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_):
+        pass
+
+
+if WORD == "broken":
+    sys.exit("there are no weights")
+ThreadingHTTPServer.request_queue_size = 128
+ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()

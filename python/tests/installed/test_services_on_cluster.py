@@ -1,0 +1,140 @@
+"""Services on three nodes call each other, and outlive their script and their node."""
+
+import os
+import re
+import signal
+import subprocess
+import tempfile
+from pathlib import Path
+from textwrap import dedent
+
+from served import FAKE_MODEL, ask, load, url_in
+from support import Launched, TestCase, eventually, has_ended
+
+SERVICES = """
+    import os
+    import mobula
+    from mobula.serving import HttpError
+
+    class Words:
+        def __init__(self, version=1):
+            self.version = version
+
+        def count(self, text: str):
+            if not text:
+                raise HttpError(422, "is empty", field="text")
+            return len(text.split())
+
+        def split(self, text: str):
+            yield from text.split()
+
+        def size(self, data: bytes):
+            return len(data)
+
+        def fill(self, size: int):
+            return "x" * size
+
+        def where(self):
+            return [self.version, os.getppid(), os.environ.get("CUDA_VISIBLE_DEVICES")]
+
+    class Front:
+        words = mobula.service("words")
+
+        async def report(self, text: str):
+            parts = [word async for word in await self.words.split(text)]
+            return [await self.words.count(text=text), parts]
+"""
+AWAIT_RECOVERY = """
+    import time
+    while mobula.serving.find("words").status()["replicas"] < 3:
+        time.sleep(0.1)
+"""
+
+
+class OnCluster(TestCase):
+    @classmethod
+    def setUpClass(cls):
+        folder = tempfile.TemporaryDirectory()
+        cls.addClassCleanup(folder.cleanup)
+        cls.cluster = Launched(Path(folder.name), cls.addClassCleanup, "--cpus=2", "--gpus=1")
+        (cls.cluster.folder / "services.py").write_text(dedent(SERVICES))
+
+    def python(self, source):
+        return self.cluster.python("import mobula; from services import *\n" + dedent(source))[0]
+
+    def test_detached_services_call_each_other_and_outlive_their_script_and_their_node(self):
+        words, front = self.python("""
+            options = dict(listen=0, detached=True)
+            print(mobula.serving.start(Words, name="words", replicas=3, gpus=0.5, **options).url)
+            print(mobula.serving.start(Front, **options).url)
+        """).split()
+        self.assertEqual(ask(front, "/report", "to be").json, [2, ["to", "be"]])
+        self.assertEqual(ask(front, "/report", "").error, (422, "text"))
+        places = {tuple(ask(words, "/where", {}).json[1:]) for _ in range(100)}
+        self.assertEqual(sorted(gpu for _, gpu in places), ["0", "1", "2"])
+        eventually(lambda: "the limit between nodes" in ask(words, "/fill", 3 << 20).text)
+        self.assertIn('"words"', self.cluster.page("services"))
+        self.python("""
+            assert mobula.service("words").size(bytes(100_000)).result() == 100_000
+            mobula.serving.find("words").update(Words, args=[2])
+        """)
+
+        # The node that has started it is killed, and another one is replaced as in a deploy.
+        founder = re.search(r'(node-\d) .*service="words"', self.cluster.log.read_text())[1]
+        other = min({"node-1", "node-2"} - {founder})
+        successors = [self.add_node(), self.add_node()]
+        for node, ending in [(founder, signal.SIGKILL), (other, signal.SIGTERM)]:
+            with load(lambda: ask(words, "/where", {}), 2) as answers:
+                self.end(node, ending)
+            self.assertEqual({it.json[0] for it in answers if it.status == 200}, {2})
+        eventually(lambda: (it := ask(words, "/where", {})).status == 200 and it.json[1] in successors)
+
+        eventually(lambda: ask(front, "/report", "or not").status == 200)
+        self.python("mobula.serving.find('words').rollback()")
+        self.assertEqual(ask(words, "/where", {}).json[0], 1)
+        self.python("mobula.serving.find('Front').stop(); mobula.serving.find('words').stop()")
+        eventually(lambda: is_closed(words))
+
+    def test_an_application_and_a_model_are_detached_from_the_command_line(self):
+        source = "from fastapi import FastAPI\nAPP = FastAPI()\nAPP.get('/')(lambda: 'shop')"
+        (self.cluster.folder / "shop.py").write_text(source)
+        shop = url_in(self.cluster.run("mobula", "serve", "shop.py:APP", "--listen=0", "--detach")[0])
+        llm = url_in(self.cluster.run("mobula", "llm", "--listen=0", "--detach", "--", *FAKE_MODEL)[0])
+        self.assertEqual({ask(shop, "/").json for _ in range(20)}, {"shop"})
+        large = {"messages": [{"role": "user", "content": "x" * (2 << 20)}]}
+        for _ in range(4):
+            self.assertTrue(ask(llm, "/v1/chat/completions", large).json["request"] == large)
+        taken = ["mobula", "serve", "services.py:Words", f"--listen={shop.split(':')[-1]}", "--detach"]
+        self.assertIn("cannot listen", self.cluster.run(*taken, status=1)[1])
+        answers = self.python("""
+            llm = mobula.llm.find("llm")
+            print(mobula.from_items([{"text": "hi"}]).generate(llm, "say {text}").to_arrow()["answer"][0])
+            llm.stop()
+            mobula.serving.find("APP").stop()
+        """)
+        self.assertEqual(answers, "re: say hi\n")
+
+    def add_node(self):
+        invitation = self.cluster.run("mobula", "invite")[0].strip()
+        command = ["mobula", "node", "--cpus=2", "--gpus=1"]
+        variables = {**self.cluster.variables, "MOBULA_INVITATION": invitation}
+        node = subprocess.Popen(command, env=variables, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+        self.addClassCleanup(node.communicate)
+        self.addClassCleanup(node.kill)
+        node.stdout.readline()
+        return node.pid
+
+    def end(self, node, ending):
+        """Ends a node, and waits until the service has all its replicas again."""
+        pid = self.cluster.pid(node)
+        os.kill(pid, ending)
+        eventually(lambda: has_ended(pid))
+        self.python(AWAIT_RECOVERY)
+
+
+def is_closed(url):
+    try:
+        ask(url, "/healthz")
+    except ConnectionError as error:
+        return isinstance(error, ConnectionRefusedError)
+    return False

@@ -1,0 +1,176 @@
+//! The part of a node that has the services of scripts.
+//!
+//! An ordinary service is kept by the node of its script. A detached one is kept by all lasting nodes:
+//! one controls it and copies its versions to the others, also to those that join later. They are its
+//! standbys, and each has a listener. [`kept`] is one such service, and [`nodes`] finds the right keeper.
+
+mod kept;
+pub(super) mod message;
+pub(super) mod nodes;
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use mobula_actors::id::NodeId;
+use mobula_actors::{Fault, SpawnBoxed};
+use mobula_http::ListenError;
+use mobula_net::Verb;
+use mobula_node::{Extension, Node, WeakNode};
+use parking_lot::Mutex;
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+
+use self::kept::COPY_TIMEOUT;
+pub(super) use self::kept::Kept;
+use self::message::{KeeperMsg, Order, Outcome, Versions};
+use super::code::Code;
+use super::deployment::{Plan, name_taken};
+
+/// How often a keeper looks for new nodes, and for services that have ended.
+const TENDING_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the code of a service that has never started here is kept while it has no controller.
+/// That claims its name only after it has copied the code to all nodes.
+const ORPHAN_TIMEOUT: Duration = COPY_TIMEOUT.saturating_mul(2);
+
+/// Clones refer to the same keeper.
+#[derive(Clone, Default)]
+pub(super) struct Keeper {
+    node: Arc<OnceLock<WeakNode>>,
+    services: Arc<Mutex<HashMap<String, Arc<Kept>>>>,
+}
+
+impl Keeper {
+    pub(super) fn of(node: &Node) -> Result<Self, Fault> {
+        let keeper = node.extension::<Self>().map(|keeper| Self::clone(&keeper));
+        keeper.ok_or_else(|| Fault::new("this node keeps no services"))
+    }
+
+    /// Reserves the name of a new service on this node. It runs once it has been [launched](Kept::launch).
+    pub(super) fn add(&self, plan: Plan, code: Arc<Code>) -> Result<Arc<Kept>, Fault> {
+        if self.get(&plan.name).is_some() {
+            return Err(name_taken(&plan.name));
+        }
+        let kept = self.insert(plan, Versions::new(code))?;
+        kept.claim();
+        Ok(kept)
+    }
+
+    /// Returns `None` if another node has to carry the order out.
+    pub(super) async fn obey(&self, name: &str, order: Order) -> Option<Outcome> {
+        let Some(kept) = self.get(name) else { return Some(Err(nodes::no_such_service(name))) };
+        kept.is_in_control().then_some(())?;
+        Some(kept.obey(order).await.map_err(|fault| fault.to_string()))
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<Arc<Kept>> {
+        self.get_code(name).filter(|kept| !kept.is_only_code())
+    }
+
+    /// Like [`get`](Self::get), also for a service of which this node has only the code.
+    fn get_code(&self, name: &str) -> Option<Arc<Kept>> {
+        self.services.lock().get(name).filter(|kept| !kept.has_ended()).cloned()
+    }
+
+    fn node(&self) -> Result<Node, Fault> {
+        self.node
+            .get()
+            .and_then(WeakNode::upgrade)
+            .ok_or_else(|| Fault::new("the node has stopped"))
+    }
+
+    fn insert(&self, plan: Plan, versions: Versions<Arc<Code>>) -> Result<Arc<Kept>, Fault> {
+        let kept = Arc::new(Kept::new(self.node()?.downgrade(), plan, versions));
+        self.services.lock().insert(kept.plan.name.clone(), kept.clone());
+        Handle::current().spawn_boxed(self.clone().tend(kept.clone()));
+        Ok(kept)
+    }
+
+    async fn tend(self, kept: Arc<Kept>) {
+        let mut orphaned_for = Duration::ZERO;
+        while !kept.has_ended() && orphaned_for < ORPHAN_TIMEOUT && self.node().is_ok() {
+            tokio::time::sleep(TENDING_INTERVAL).await;
+            orphaned_for = if kept.is_orphan().await {
+                orphaned_for + TENDING_INTERVAL
+            } else {
+                Duration::ZERO
+            };
+            if kept.is_in_control() || kept.is_launching() {
+                kept.inform_others().await;
+            }
+        }
+        self.services.lock().retain(|_, other| !Arc::ptr_eq(other, &kept));
+    }
+
+    async fn start_detached(&self, plan: &str, code: Code) -> Result<String, Fault> {
+        let (mut plan, node): (Plan, _) = (serde_json::from_str(plan)?, self.node()?);
+        // The others would take the copies of this service for those of the running one.
+        if nodes::controller_of(&node, &plan.name).await.is_some() && self.get(&plan.name).is_none()
+        {
+            return Err(name_taken(&plan.name));
+        }
+        if self.get(&plan.name).is_none() {
+            plan.settings.listen = free_address(&plan.settings.listen).await?;
+        }
+        self.add(plan, code.copy_to(&node).await?)?.launch().await
+    }
+
+    async fn copy(&self, plan: &str, versions: Versions<Code>) -> Result<(), Fault> {
+        let (plan, node): (Plan, _) = (serde_json::from_str(plan)?, self.node()?);
+        let mut copies = HashMap::new();
+        for code in versions.codes() {
+            copies.insert(code.id, code.clone().copy_to(&node).await?);
+        }
+        let versions = versions.map(|code| copies[&code.id].clone());
+        let kept = match self.get_code(&plan.name) {
+            Some(kept) if kept.is_same_service(&versions) => kept,
+            Some(kept) if !kept.is_only_code() => {
+                return Err(Fault::new(format!("another service named {} runs here", plan.name)));
+            }
+            _ => self.insert(plan, versions.clone())?,
+        };
+        kept.follow(versions).await
+    }
+}
+
+impl Extension for Keeper {
+    type Msg = KeeperMsg;
+    type Status = ();
+
+    fn right(_: &KeeperMsg) -> Option<Verb> {
+        None
+    }
+
+    async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
+        self.node.get_or_init(|| node.clone());
+        Ok(())
+    }
+
+    async fn handle(&self, _: NodeId, message: KeeperMsg) {
+        let (keeper, text) = (self.clone(), |fault: Fault| fault.to_string());
+        Handle::current().spawn_boxed(async move {
+            match message {
+                KeeperMsg::Start(plan, code, reply) => {
+                    reply.send(keeper.start_detached(&plan, code).await.map_err(text))
+                }
+                KeeperMsg::Order(name, order, reply) => reply.send(keeper.obey(&name, order).await),
+                KeeperMsg::Copy(plan, versions, reply) => {
+                    reply.send(keeper.copy(&plan, *versions).await.map_err(text))
+                }
+            }
+        });
+    }
+
+    async fn status(&self) {}
+}
+
+/// The nodes of one host share the port of a detached service, so they could not tell that another
+/// service has it. This also chooses one port for all in place of 0.
+async fn free_address(listen: &str) -> Result<String, Fault> {
+    let (host, port) = listen.rsplit_once(':').unwrap_or(("", listen));
+    let host = if host.is_empty() { "127.0.0.1" } else { host };
+    let bound = TcpListener::bind(format!("{host}:{port}")).await.and_then(|it| it.local_addr());
+    let bound =
+        bound.map_err(|error| ListenError::Address { address: listen.to_owned(), error })?;
+    Ok(format!("{host}:{}", bound.port()))
+}

@@ -1,0 +1,76 @@
+//! Counts the responses of one route by their status, and logs its failures.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use mobula_actors::observe::Counter;
+use mobula_http::HttpError;
+use parking_lot::{Mutex, RwLock};
+
+/// A route logs at most one failure in this time.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) struct RouteMeter {
+    service: String,
+    route: String,
+    counters: RwLock<Vec<(StatusCode, Counter)>>,
+    logged: Mutex<Option<Instant>>,
+}
+
+/// The extension of a streamed response. It is counted at its end, since it can still fail.
+#[derive(Clone, Copy)]
+pub(crate) struct CountedLater;
+
+impl RouteMeter {
+    pub(crate) fn new(service: &str, route: &str) -> Arc<Self> {
+        let (service, route) = (service.to_owned(), route.to_owned());
+        Arc::new(Self { service, route, counters: RwLock::default(), logged: Mutex::default() })
+    }
+
+    pub(crate) fn counted(&self, result: Result<Response, HttpError>) -> Response {
+        match result {
+            Ok(response) if response.extensions().get::<CountedLater>().is_some() => response,
+            Ok(response) => {
+                self.count(response.status());
+                response
+            }
+            Err(error) => {
+                self.count_error(&error);
+                error.into_response()
+            }
+        }
+    }
+
+    pub(crate) fn count(&self, status: StatusCode) {
+        if let Some((_, counter)) = self.counters.read().iter().find(|(of, _)| *of == status) {
+            return counter.increment(1);
+        }
+        let labels =
+            [("service", &*self.service), ("route", &self.route), ("status", status.as_str())];
+        let counter = Counter::of("mobula_serve_responses_total", &labels);
+        counter.increment(1);
+        self.counters.write().push((status, counter));
+    }
+
+    pub(crate) fn count_error(&self, error: &HttpError) {
+        let status = error.status();
+        self.count(status);
+        let is_limit =
+            matches!(status, StatusCode::PAYLOAD_TOO_LARGE | StatusCode::REQUEST_TIMEOUT);
+        if (status.is_server_error() || is_limit) && self.may_log() {
+            let (Self { service, route, .. }, status) = (self, status.as_u16());
+            tracing::warn!(target: "mobula::serve", service, route, status, %error, "a request failed");
+        }
+    }
+
+    fn may_log(&self) -> bool {
+        let mut logged = self.logged.lock();
+        let may_log = logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
+        if may_log {
+            *logged = Some(Instant::now());
+        }
+        may_log
+    }
+}

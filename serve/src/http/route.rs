@@ -1,0 +1,54 @@
+//! What all requests of one route to a service share.
+
+use std::sync::Arc;
+
+use axum::extract::Request;
+use axum::response::Response;
+use axum::routing::{MethodFilter, MethodRouter, any, on};
+use mobula_http::HttpError;
+
+use crate::balance::Balancer;
+use crate::balance::options::RequestOptions;
+use crate::http::meter::RouteMeter;
+use crate::http::relay::Relay;
+use crate::service::Service;
+
+/// `S` is what the handler needs besides, such as the constructor of its message.
+pub(crate) struct Route<M, S> {
+    pub(crate) balancer: Arc<Balancer<M>>,
+    pub(crate) state: S,
+    defaults: RequestOptions,
+    meter: Arc<RouteMeter>,
+}
+
+impl<M: Send + 'static, S: Send + Sync + 'static> Route<M, S> {
+    pub(crate) fn new(path: &str, service: &Service<M>, state: S) -> Self {
+        let (balancer, defaults) = (service.balancer.clone(), service.options);
+        Self { meter: RouteMeter::new(&balancer.name, path), balancer, state, defaults }
+    }
+
+    /// Answers requests with this method, or with any.
+    pub(crate) fn serve<Answer: Future<Output = Result<Response, HttpError>> + Send + 'static>(
+        self,
+        method: Option<MethodFilter>,
+        handler: impl Fn(Arc<Self>, RequestOptions, Request) -> Answer + Copy + Send + Sync + 'static,
+    ) -> MethodRouter {
+        let route = Arc::new(self);
+        let answer = move |request: Request| async move {
+            let result = match RequestOptions::from_headers(request.headers()) {
+                Ok(options) => handler(route.clone(), options.or(route.defaults), request).await,
+                Err(error) => Err(error),
+            };
+            route.meter.counted(result)
+        };
+        match method {
+            Some(method) => on(method, answer),
+            None => any(answer),
+        }
+    }
+
+    /// Prepares a streamed response.
+    pub(crate) fn relay(&self) -> Relay {
+        Relay::new(self.meter.clone(), &self.balancer)
+    }
+}

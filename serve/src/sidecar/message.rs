@@ -1,0 +1,111 @@
+//! Requests and responses as they travel between a listener and a sidecar.
+
+use std::fmt;
+
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use mobula_actors::{Payload, Reply, StreamSender, protocol};
+use mobula_resources::store::ObjectRef;
+use serde::{Deserialize, Serialize};
+
+use crate::balance::health::Verdict;
+
+/// Headers that concern only one connection.
+const HOP_BY_HOP: [&str; 7] = [
+    "connection",
+    "expect",
+    "keep-alive",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+];
+
+/// The messages of a [`Sidecar`](crate::Sidecar). Only the routes of
+/// [`Http::proxy`](crate::Http::proxy) make them.
+#[derive(Serialize, Deserialize)]
+pub struct ProxyMsg(pub(crate) Message);
+protocol!(ProxyMsg = "mobula.serve.proxy/1");
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Message {
+    Forward(Forwarded, StreamSender<Piece>),
+    /// Passes bytes of the client on, through the tunnel with this number. Answers whether it is open.
+    Write(u64, Payload, Reply<bool>),
+    /// Answers once the server passes its health checks.
+    AwaitHealth(Reply<Verdict>),
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Forwarded {
+    pub(crate) method: String,
+    /// The path and the query.
+    pub(crate) target: String,
+    pub(crate) headers: Headers,
+    pub(crate) body: Content,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Content {
+    Inline(Payload),
+    /// A body that may not fit into a message between nodes.
+    Stored(ObjectRef),
+}
+
+/// A response is a head and then chunks.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Piece {
+    Head { status: u16, headers: Headers, body: Following },
+    Chunk(Payload),
+}
+
+/// What follows a head.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Following {
+    Whole(Payload),
+    Chunks,
+    /// The chunks are the bytes of another protocol, and the client answers through this tunnel.
+    Tunnel(u64),
+}
+
+/// Lines of the form `name:value`, so that all headers take one allocation.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Headers(Vec<u8>);
+
+impl Headers {
+    /// Keeps the headers that are meant for the other end, and the request for a WebSocket.
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
+        let mut lines = Self(Vec::with_capacity(256));
+        let upgrade = headers.get(header::UPGRADE).map(HeaderValue::as_bytes);
+        let is_websocket =
+            upgrade.is_some_and(|protocol| protocol.eq_ignore_ascii_case(b"websocket"));
+        for (name, value) in headers {
+            if !HOP_BY_HOP.contains(&name.as_str()) && (is_websocket || name != header::UPGRADE) {
+                lines.push(name.as_str(), value.as_bytes());
+            }
+        }
+        if is_websocket {
+            lines.push("connection", b"upgrade");
+        }
+        lines
+    }
+
+    pub(crate) fn to_map(&self) -> HeaderMap {
+        let parse = |line: &[u8]| {
+            let (name, value) = line.split_at(line.iter().position(|&byte| byte == b':')?);
+            Some((HeaderName::from_bytes(name).ok()?, HeaderValue::from_bytes(&value[1..]).ok()?))
+        };
+        self.0.split(|&byte| byte == b'\n').filter_map(parse).collect()
+    }
+
+    pub(crate) fn push(&mut self, name: &str, value: &[u8]) {
+        for part in [name.as_bytes(), b":", value, b"\n"] {
+            self.0.extend_from_slice(part);
+        }
+    }
+}
+
+impl fmt::Debug for ProxyMsg {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ProxyMsg").finish_non_exhaustive()
+    }
+}

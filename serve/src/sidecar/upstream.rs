@@ -1,0 +1,248 @@
+//! The connections to one server.
+
+use std::collections::HashMap;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::BoxError;
+use axum::http::{HeaderValue, Request, Response, StatusCode, header};
+use bytes::{Bytes, BytesMut};
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body, Incoming};
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use mobula_actors::wire::discarding;
+use mobula_actors::{DEADLINE_MAX, Payload, StreamSender, Why};
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, WriteHalf};
+use tokio::net::{TcpStream, UnixStream};
+
+use super::message::{Content, Following, Forwarded, Headers, Piece};
+use crate::error::Failure;
+
+/// Servers close idle connections after 5 s. A request that crossed such a close would fail.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A body with a known length of up to this travels with its head.
+const WHOLE_BYTES_MAX: u64 = 256 << 10;
+const TUNNEL_READ_BYTES: usize = 16 << 10;
+
+type Connection = SendRequest<Full<Bytes>>;
+type TunnelInput = Arc<tokio::sync::Mutex<WriteHalf<TokioIo<Upgraded>>>>;
+
+pub(super) enum Address {
+    Port(u16),
+    Socket(PathBuf),
+}
+
+pub(super) struct Upstream {
+    address: Address,
+    authorization: Option<HeaderValue>,
+    /// The oldest comes first.
+    idle: Mutex<Vec<(Connection, Instant)>>,
+    tunnels: Mutex<HashMap<u64, TunnelInput>>,
+}
+
+/// Why a request has no response.
+enum Unanswered {
+    NotSent(BoxError),
+    Lost(BoxError),
+}
+
+impl Upstream {
+    pub(super) fn new(address: Address, key: Option<&String>) -> Self {
+        let authorization = key.and_then(|key| format!("Bearer {key}").try_into().ok());
+        Self { address, authorization, idle: Mutex::default(), tunnels: Mutex::default() }
+    }
+
+    /// Requests `path`, or only connects if there is none.
+    pub(super) async fn check(&self, path: Option<&str>) -> Result<(), String> {
+        let Some(path) = path else {
+            return self.connect().await.map(drop).map_err(|it| it.to_string());
+        };
+        let request = Request::get(path).body(Full::default()).map_err(|it| it.to_string())?;
+        match self.send(request).await {
+            Ok((response, _)) if response.status().is_success() => Ok(()),
+            Ok((response, _)) => Err(format!("{path} answers {}", response.status())),
+            Err(Unanswered::NotSent(error) | Unanswered::Lost(error)) => Err(error.to_string()),
+        }
+    }
+
+    /// If the client leaves, this closes the connection, which tells the server to stop.
+    pub(super) async fn forward(&self, forwarded: Forwarded, mut sender: StreamSender<Piece>) {
+        let request = match request_of(forwarded).await {
+            Ok(request) => request,
+            Err(failure) => return sender.fail(failure.into_fault()),
+        };
+        let relayed = match unless_abandoned(&sender, self.send(request)).await {
+            None => return,
+            Some(Ok((response, connection))) => self.relay(response, connection, &mut sender).await,
+            Some(Err(Unanswered::NotSent(_))) => {
+                return discarding(|| Why::Unreachable, || drop(sender));
+            }
+            // The dropped sender says that the request may have run.
+            Some(Err(Unanswered::Lost(_))) => return,
+        };
+        match relayed {
+            Ok(()) => sender.finish(),
+            Err(error) => {
+                let message = format!("the server has broken off its response: {error}");
+                sender.fail(Failure::new(502, message).into_fault());
+            }
+        }
+    }
+
+    /// Returns whether the tunnel is still open.
+    pub(super) async fn write(&self, tunnel: u64, bytes: &[u8]) -> bool {
+        let Some(input) = self.tunnels.lock().get(&tunnel).cloned() else { return false };
+        input.lock().await.write_all(bytes).await.is_ok()
+    }
+
+    async fn send(
+        &self,
+        mut request: Request<Full<Bytes>>,
+    ) -> Result<(Response<Incoming>, Connection), Unanswered> {
+        let headers = request.headers_mut();
+        headers.entry(header::HOST).or_insert(const { HeaderValue::from_static("localhost") });
+        if let Some(authorization) = &self.authorization {
+            headers.insert(header::AUTHORIZATION, authorization.clone());
+        }
+        loop {
+            let (mut connection, is_new) = match self.take_idle() {
+                Some(connection) => (connection, false),
+                None => (self.connect().await.map_err(Unanswered::NotSent)?, true),
+            };
+            // A connection that has closed gives the request back below.
+            let _ = connection.ready().await;
+            let mut error = match connection.try_send_request(request).await {
+                Ok(response) => return Ok((response, connection)),
+                Err(error) => error,
+            };
+            match error.take_message() {
+                Some(unsent) if !is_new => request = unsent,
+                Some(_) => return Err(Unanswered::NotSent(error.into_error().into())),
+                None => return Err(Unanswered::Lost(error.into_error().into())),
+            }
+        }
+    }
+
+    async fn relay(
+        &self,
+        mut response: Response<Incoming>,
+        connection: Connection,
+        sender: &mut StreamSender<Piece>,
+    ) -> Result<(), BoxError> {
+        let (status, headers) = (response.status().as_u16(), Headers::of(response.headers()));
+        let head = move |body| Piece::Head { status, headers, body };
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            return self.tunnel(hyper::upgrade::on(&mut response).await?, head, sender).await;
+        }
+        // Many servers close the connection just after an error, without saying so.
+        let connection = (!response.status().is_server_error()).then_some(connection);
+        let keep = || self.idle.lock().extend(connection.map(|it| (it, Instant::now())));
+        let mut body = response.into_body();
+        if body.size_hint().exact().is_some_and(|bytes| bytes <= WHOLE_BYTES_MAX) {
+            let Some(whole) = unless_abandoned(sender, body.collect()).await else { return Ok(()) };
+            let whole = Payload(whole?.to_bytes());
+            keep();
+            return pass_on(sender, head(Following::Whole(whole))).await;
+        }
+        pass_on(sender, head(Following::Chunks)).await?;
+        while let Some(frame) = unless_abandoned(sender, body.frame()).await {
+            let Some(frame) = frame else {
+                keep();
+                break;
+            };
+            if let Ok(chunk) = frame?.into_data() {
+                pass_on(sender, Piece::Chunk(Payload(chunk))).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn tunnel(
+        &self,
+        upgraded: Upgraded,
+        head: impl FnOnce(Following) -> Piece,
+        sender: &mut StreamSender<Piece>,
+    ) -> Result<(), BoxError> {
+        let (number, (mut output, input)) =
+            (fastrand::u64(..), tokio::io::split(TokioIo::new(upgraded)));
+        self.tunnels.lock().insert(number, Arc::new(input.into()));
+        let copied = async {
+            pass_on(sender, head(Following::Tunnel(number))).await?;
+            let mut buffer = BytesMut::new();
+            loop {
+                buffer.reserve(TUNNEL_READ_BYTES);
+                match unless_abandoned(sender, output.read_buf(&mut buffer)).await.transpose()? {
+                    None | Some(0) => return Ok(()),
+                    Some(_) => {
+                        pass_on(sender, Piece::Chunk(Payload(buffer.split().freeze()))).await?
+                    }
+                }
+            }
+        };
+        let copied = copied.await;
+        self.tunnels.lock().remove(&number);
+        copied
+    }
+
+    fn take_idle(&self) -> Option<Connection> {
+        let mut idle = self.idle.lock();
+        let expired = idle.partition_point(|(_, since)| since.elapsed() > IDLE_TIMEOUT);
+        idle.drain(..expired);
+        idle.pop().map(|(connection, _)| connection)
+    }
+
+    async fn connect(&self) -> Result<Connection, BoxError> {
+        match &self.address {
+            Address::Socket(path) => begin(UnixStream::connect(path).await?).await,
+            Address::Port(port) => {
+                let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, *port)).await?;
+                stream.set_nodelay(true)?;
+                begin(stream).await
+            }
+        }
+    }
+}
+
+async fn begin(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> Result<Connection, BoxError> {
+    let (connection, driver) = handshake(TokioIo::new(stream)).await?;
+    // Its errors reach the request that is under way.
+    tokio::spawn(driver.with_upgrades());
+    Ok(connection)
+}
+
+async fn request_of(forwarded: Forwarded) -> Result<Request<Full<Bytes>>, Failure> {
+    let Forwarded { method, target, headers, body } = forwarded;
+    let body = match body {
+        Content::Inline(Payload(bytes)) => bytes,
+        Content::Stored(object) => object.get().await.map_err(|error| {
+            Failure::new(503, format!("the body has not reached the replica: {error}"))
+        })?,
+    };
+    let request = Request::builder().method(&*method).uri(target).body(Full::new(body));
+    let mut request = request.map_err(|error| Failure::new(400, error.to_string()))?;
+    *request.headers_mut() = headers.to_map();
+    Ok(request)
+}
+
+/// The listener decides how long a slow client may take.
+async fn pass_on(sender: &mut StreamSender<Piece>, piece: Piece) -> Result<(), BoxError> {
+    sender.send(piece).timeout(DEADLINE_MAX).await.map_err(|unsent| unsent.to_string().into())
+}
+
+async fn unless_abandoned<T>(
+    sender: &StreamSender<Piece>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        done = work => Some(done),
+        () = sender.abandoned() => None,
+    }
+}
