@@ -220,9 +220,10 @@ class TwoNodes(TestCase):
         """)
         self.cluster.python("""
             import mobula, time
-            while [it.name for it in mobula.reservations()] != ["True"]:
+            while [it.name for it in (found := mobula.reservations())] != ["True"]:
                 time.sleep(0.02)
-            with mobula.reservations()[0] as pool:
+            with found[0] as pool:
                 mobula.get(pool.ready())
             assert pool.nodes() == [None]
+            pool.release()
         """)

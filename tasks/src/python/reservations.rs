@@ -1,13 +1,16 @@
 //! The requests of Python programs that concern reservations.
 
+use std::time::Duration;
+
 use mobula_actors::demand::Demand;
-use mobula_actors::{ActorRef, Exit, Fault, SpawnBoxed, SpawnError};
+use mobula_actors::{ActorRef, CallError, Exit, Fault, SpawnBoxed, SpawnError, Why};
 use mobula_decisions::placement::Layout;
 use mobula_environments::Python;
 use mobula_node::{Node, Reservation, ReservationSpec, ReservationStatus};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep};
 
 use super::needs::Needs;
 use super::reserver::reserve_detached;
@@ -15,6 +18,9 @@ use crate::protocol::{JobMsg, exit_of};
 
 /// The name of these requests among those to features.
 pub(super) const FEATURE: &str = "reservations";
+/// How long, and after what pauses, a request is repeated while a keeper ends or moves.
+const ASK_TIMEOUT: Duration = Duration::from_secs(30);
+const ASK_AGAIN: Duration = Duration::from_millis(20);
 
 /// Reservations are named by their ids in hexadecimal.
 #[derive(Deserialize)]
@@ -38,17 +44,13 @@ pub(super) async fn answer(node: Node, job: ActorRef<JobMsg>, json: &[u8]) -> Re
     Ok(match serde_json::from_slice(json)? {
         // The task continues if the program stops waiting, so that what it reserves ends with the job.
         Request::Reserve(wanted) => json!(tokio::spawn(reserve(node, job, wanted)).await??),
-        Request::Nodes(id) => match find(&node, &id).await? {
-            Some(reservation) => {
-                let nodes = reservation.status().await?.nodes.into_iter();
-                nodes.map(|node| node.map(|node| node.to_string())).collect()
-            }
+        Request::Nodes(id) => match ask(&node, &id, |it| async move { it.status().await }).await? {
+            Some(status) => status.nodes.iter().map(|it| it.map(|node| node.to_string())).collect(),
             None => Value::Null,
         },
-        Request::Release(id) => match find(&node, &id).await? {
-            Some(reservation) => json!(reservation.release().await?),
-            None => Value::Null,
-        },
+        Request::Release(id) => {
+            json!(ask(&node, &id, |it| async move { it.release().await }).await?)
+        }
         Request::List => node.reservations().await.iter().map(describe).collect(),
     })
 }
@@ -83,8 +85,23 @@ async fn end_with(job: ActorRef<JobMsg>, reservation: Reservation) {
     }
 }
 
-async fn find(node: &Node, id: &str) -> Result<Option<Reservation>, Fault> {
-    Ok(node.reservation(u64::from_str_radix(id, 16)?).await?)
+/// Returns `None` if the reservation has ended. Its name outlasts its keeper for a moment, so after a
+/// failed call only another lookup tells whether it has ended or has a new keeper.
+async fn ask<T, F: Future<Output = Result<T, CallError>>>(
+    node: &Node,
+    id: &str,
+    call: impl Fn(Reservation) -> F,
+) -> Result<Option<T>, Fault> {
+    let (id, began) = (u64::from_str_radix(id, 16)?, Instant::now());
+    while let Some(reservation) = node.reservation(id).await? {
+        match call(reservation).await {
+            Ok(answer) => return Ok(Some(answer)),
+            Err(error @ CallError::Rejected(Why::Denied(_))) => return Err(error.into()),
+            Err(error) if began.elapsed() >= ASK_TIMEOUT => return Err(error.into()),
+            Err(_) => sleep(ASK_AGAIN).await,
+        }
+    }
+    Ok(None)
 }
 
 fn describe(ReservationStatus { id, spec, .. }: &ReservationStatus) -> Value {
