@@ -30,6 +30,9 @@ mod inspect;
 mod journal;
 pub mod limits;
 mod projection;
+#[cfg(all(feature = "python", target_os = "linux"))]
+#[doc(hidden)]
+pub mod python;
 mod repair;
 mod request;
 mod run;

@@ -117,9 +117,10 @@ impl Journal {
                 "step {step} has not finished: fork from there or earlier"
             )));
         }
-        if let Some(step) = history.child_cancelled_after(from) {
+        if let Some(step) = history.cancelled_after(from) {
+            let what = if history.progress(step).child.is_some() { "the child of " } else { "" };
             return Err(JournalError::Invalid(format!(
-                "the child of step {step} was cancelled later: fork from step {step} or earlier"
+                "{what}step {step} was cancelled later: fork from step {step} or earlier"
             )));
         }
         if self.entries(&fork).await.is_ok() {

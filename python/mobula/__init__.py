@@ -1,4 +1,6 @@
-"""Distributed tasks, actors, pipelines and services for Python. `docs/python.md` of Mobula is the manual.
+"""Distributed tasks, actors, workflows, pipelines and services for Python.
+
+`docs/python.md` of Mobula is the manual.
 
 import mobula
 
@@ -37,6 +39,8 @@ __all__ = [
     "EnvError",
     "Err",
     "Executor",
+    "Fatal",
+    "Flow",
     "GetTimeoutError",
     "Group",
     "KeyedHandle",
@@ -45,6 +49,7 @@ __all__ = [
     "ObjectRef",
     "ObjectStoreError",
     "Ok",
+    "OverBudget",
     "Pipeline",
     "PipelineError",
     "PipelineWarning",
@@ -54,6 +59,8 @@ __all__ = [
     "Reply",
     "Reservation",
     "SerializationError",
+    "StepFailed",
+    "StepRun",
     "Stream",
     "Supervisor",
     "TaskCancelledError",
@@ -63,10 +70,18 @@ __all__ = [
     "UnschedulableError",
     "VersionError",
     "WorkerCrashedError",
+    "Workflow",
+    "WorkflowCancelled",
+    "WorkflowError",
+    "WorkflowFailed",
+    "WorkflowHandle",
+    "WorkflowStatus",
+    "WorkflowStuck",
     "actor",
     "after",
     "as_completed",
     "batched",
+    "current_step",
     "dashboard_url",
     "each",
     "every",
@@ -104,10 +119,12 @@ __all__ = [
     "task",
     "uniform",
     "wait",
+    "workflow",
 ]
 
 if TYPE_CHECKING:
     from . import data as data
+    from . import durable as durable
     from . import llm as llm
     from . import process as process
     from . import serving as serving
@@ -184,9 +201,26 @@ if TYPE_CHECKING:
         read_video,
         sql,
     )
+    from .durable import (
+        Fatal,
+        Flow,
+        OverBudget,
+        StepFailed,
+        StepRun,
+        Workflow,
+        WorkflowCancelled,
+        WorkflowError,
+        WorkflowFailed,
+        WorkflowHandle,
+        WorkflowStatus,
+        WorkflowStuck,
+        current_step,
+        workflow,
+    )
     from .process import Answer, CallError, Device, Err, Ok, Ref, Rejected, Reply, Unknown, batched, serve
 else:
     _OF_PROCESS = "Actor Answer CallError Device Err Ok Ref Rejected Reply Unknown batched serve".split()
+    _OF_DURABLE = "Fatal Flow OverBudget StepFailed StepRun current_step workflow".split()
 
     def __getattr__(name: str) -> Any:
         """Imports each part at its first use.
@@ -196,7 +230,8 @@ else:
         if name == "service" and name in __all__:
             return globals().setdefault(name, _import_module(f"{__name__}._serving.calls").service)
         if name in __all__:
-            parts = ["process"] if name in _OF_PROCESS else ["api", "data"]
+            is_durable = name in _OF_DURABLE or name.startswith("Workflow")
+            parts = ["process"] if name in _OF_PROCESS else ["durable"] if is_durable else ["api", "data"]
             modules = (_import_module(f"{__name__}.{it}") for it in parts)
             return globals().setdefault(name, next(getattr(it, name) for it in modules if name in it.__all__))
         if name.isidentifier() and not name.startswith("_") and _find_spec(f"{__name__}.{name}"):

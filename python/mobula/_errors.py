@@ -2,4 +2,4 @@
 
 
 class MobulaError(Exception):
-    """The base of the errors of tasks, actors, objects, pipelines and services."""
+    """The base of the errors of tasks, actors, objects, workflows, pipelines and services."""

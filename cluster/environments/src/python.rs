@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use mobula_actors::id::NodeId;
 use mobula_actors::protocol;
@@ -12,6 +12,7 @@ use mobula_node::{Extension, NodeBuilder};
 use mobula_resources::store::secret;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::SetOnce;
 
 use crate::environment::Environment;
 
@@ -29,7 +30,7 @@ pub fn main_of(module: &str) -> String {
 pub struct Python {
     interpreter: PathBuf,
     /// The name of the socket at which the node serves drivers, if it does.
-    pub socket: OnceLock<String>,
+    pub socket: SetOnce<String>,
     lent: Mutex<HashMap<String, Weak<Environment>>>,
 }
 

@@ -9,6 +9,7 @@ use super::text::printable;
 use crate::codec::{Name, encode};
 use crate::journal::Journal;
 use crate::limits::{BACKOFF_MIN, SCAN_INTERVAL};
+use crate::status::Status;
 use crate::time::Clock;
 use crate::workflow::format::{Command, Operation, Signal, Site};
 use crate::workflow::history::History;
@@ -23,13 +24,14 @@ pub(super) async fn send(
     let signal = Signal::new(name, encode(value)?, Some(Clock::System.now()));
     journal.command_open(workflow.clone(), Command::Signal(signal.clone())).await?;
     let deadline = Instant::now() + 2 * SCAN_INTERVAL;
+    let mut was_refused = false;
     while Instant::now() < deadline {
-        let (_, history) = journal.history(&workflow).await?;
+        let (summary, history) = journal.history(&workflow).await?;
         let has_arrived = history.has_seen(&signal);
         if has_arrived && history.signals.iter().all(|(_, waiting)| waiting.id != signal.id) {
             return Ok(None);
         }
-        match awaited(&history) {
+        match awaited(&history, name) {
             Some(site) if !site.awaits_signal(name) => {
                 let other = match site.operation {
                     Operation::Signal => format!("{:?}", site.name),
@@ -37,8 +39,14 @@ pub(super) async fn send(
                 };
                 return Ok(Some(format!("it waits for {other}, not for {name:?}")));
             }
-            Some(_) if has_arrived => {
-                let reason = printable(&journal.entries(&workflow).await?.0.reason);
+            // Code in another process looks at a signal after it has been stored.
+            Some(_) if has_arrived && summary.status != Status::Running => {
+                if !was_refused {
+                    // The status was read before the entries, so it may predate the signal.
+                    was_refused = true;
+                    continue;
+                }
+                let reason = printable(&summary.reason);
                 return Err(format!("the workflow did not take the signal: {reason}").into());
             }
             Some(_) => sleep(BACKOFF_MIN).await,
@@ -48,8 +56,11 @@ pub(super) async fn send(
     Ok(Some("no node has picked it up so far".into()))
 }
 
-fn awaited(history: &History) -> Option<&Site> {
-    let (_, step) = history.steps.last_key_value()?;
-    let is_wait = matches!(step.site.operation, Operation::Signal | Operation::First);
-    (is_wait && step.progress.result.is_none()).then_some(&step.site)
+/// Returns a wait for the signal with this name, or else the latest wait for others.
+fn awaited<'a>(history: &'a History, name: &str) -> Option<&'a Site> {
+    let open = history.steps.values().filter(|step| step.progress.result.is_none());
+    let waits = open
+        .map(|step| &step.site)
+        .filter(|site| matches!(site.operation, Operation::Signal | Operation::First));
+    waits.max_by_key(|site| site.awaits_signal(name))
 }

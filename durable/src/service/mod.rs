@@ -39,8 +39,8 @@ use crate::sink::delivery::Sink;
 use crate::sink::{self, Effect};
 use crate::time::Clock;
 use crate::upkeep;
-use crate::workflow::driver::host_workflow;
 use crate::workflow::flow::Workflow;
+use crate::workflow::native::host_workflow;
 
 /// A journal, and the kinds of entities, workflows and sinks that a node runs on it. Pass it to
 /// [`DurableBuilder::durable`].

@@ -94,20 +94,11 @@ impl Flow {
             Ok(())
         })
     }
-
-    /// Cancels the spawned children that still run, and waits for their end.
-    pub(super) async fn end_children(&self) {
-        self.execution.state().cancel_children(&self.spawned);
-        for step in &self.spawned {
-            // The code has not asked for this result.
-            let _ = self.execution.child_result(*step).await;
-        }
-    }
 }
 
 impl Step<'_> {
     /// Starts the child of this step, unless that has happened before.
-    async fn start_child(&self, kind: &str, input: Result<ByteBuf, JournalError>) {
+    pub(super) async fn start_child(&self, kind: &str, input: Result<ByteBuf, JournalError>) {
         let (progress, parent) =
             (self.execution.state().history.progress(self.number), &self.execution.name);
         if !self.options.despite_cancel {
@@ -141,7 +132,16 @@ impl Step<'_> {
 }
 
 impl Execution {
-    async fn child_result(&self, step: u32) -> StepResult {
+    /// Cancels those children of these steps that still run, and waits for their end.
+    pub(super) async fn end_children(&self, steps: &[u32]) {
+        self.state().cancel_children(steps);
+        for step in steps {
+            // The code has not asked for this result.
+            let _ = self.child_result(*step).await;
+        }
+    }
+
+    pub(super) async fn child_result(&self, step: u32) -> StepResult {
         let describe = |history: &History| {
             let site = history.steps.get(&step).map(|state| state.site.to_string());
             Condition::new(Status::Waiting, &site.unwrap_or_default(), None)

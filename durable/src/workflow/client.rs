@@ -7,10 +7,11 @@ use mobula_actors::{ActorRef, CallError, Lost, Why};
 use mobula_keyed::sharding;
 use mobula_node::Node;
 use serde::Serialize;
+use serde_bytes::ByteBuf;
 
 use super::flow::Workflow;
 use super::format::{Amounts, Start};
-use super::protocol::{FlowMsg, SentCommand, SentSignal, WorkflowError, WorkflowStatus};
+use super::protocol::{FlowMsg, Outcome, SentCommand, SentSignal, WorkflowError, WorkflowStatus};
 use crate::codec::{decode, encode, unique_id};
 use crate::idempotency::{IdempotencyKey, RequestId};
 use crate::request;
@@ -21,7 +22,7 @@ use crate::runtime::label;
 /// Requests are repeated for up to 30 s while nodes fail. If the future of a request is dropped, the
 /// request may still take effect.
 pub struct WorkflowRef<W> {
-    actor: ActorRef<FlowMsg>,
+    client: Client,
     budget: Amounts,
     workflow: PhantomData<fn() -> W>,
 }
@@ -41,8 +42,7 @@ impl<W: Workflow> WorkflowRef<W> {
     /// # Errors
     /// Fails if the input cannot be stored, or if no host answers.
     pub async fn start(self, input: W::Input) -> Result<Self, WorkflowError> {
-        let start = Start::new(encode(&input)?, self.budget.clone());
-        self.command(SentCommand::Start(start)).await?;
+        self.client.start(encode(&input)?, self.budget.clone()).await?;
         Ok(self)
     }
 
@@ -52,8 +52,7 @@ impl<W: Workflow> WorkflowRef<W> {
     /// # Errors
     /// Fails if the workflow does not exist or has ended, or if no host answers.
     pub async fn signal(&self, name: &str, value: impl Serialize) -> Result<(), WorkflowError> {
-        let signal = SentSignal { id: unique_id(), name: name.to_owned(), value: encode(&value)? };
-        self.command(SentCommand::Signal(signal)).await
+        self.client.signal(None, name, encode(&value)?).await
     }
 
     /// Like [`signal`](Self::signal), but the workflow gets one signal however often this is called with
@@ -67,12 +66,7 @@ impl<W: Workflow> WorkflowRef<W> {
         name: &str,
         value: impl Serialize,
     ) -> Result<(), WorkflowError> {
-        let value = encode(&value)?;
-        let id = key.into().identify(&[name.as_bytes(), &[0], &value].concat());
-        let RequestId { key, fingerprint } = id.map_err(WorkflowError::Invalid)?;
-        let signal =
-            SentSignal { id: format!("{key}\0{fingerprint}"), name: name.to_owned(), value };
-        self.command(SentCommand::Signal(signal)).await
+        self.client.signal(Some(key.into()), name, encode(&value)?).await
     }
 
     /// Returns where the workflow stands, without waiting for its end.
@@ -80,8 +74,7 @@ impl<W: Workflow> WorkflowRef<W> {
     /// # Errors
     /// Fails if the workflow does not exist or cannot be read, or if no host answers.
     pub async fn status(&self) -> Result<WorkflowStatus<W::Output>, WorkflowError> {
-        let WorkflowStatus { status, reason, output } =
-            request::call(&self.actor, FlowMsg::Status).await.map_err(WorkflowError::Call)??;
+        let WorkflowStatus { status, reason, output } = self.client.status().await?;
         let output = output.map(|output| decode(&output)).transpose()?;
         Ok(WorkflowStatus { status, reason, output })
     }
@@ -91,9 +84,7 @@ impl<W: Workflow> WorkflowRef<W> {
     /// # Errors
     /// As for [`status`](Self::status).
     pub async fn input(&self) -> Result<W::Input, WorkflowError> {
-        let input =
-            request::call(&self.actor, FlowMsg::Input).await.map_err(WorkflowError::Call)??;
-        Ok(decode(&input)?)
+        Ok(decode(&self.client.input().await?)?)
     }
 
     /// Cancels the workflow and its children. Running steps are dropped; they and all later ones fail
@@ -103,7 +94,7 @@ impl<W: Workflow> WorkflowRef<W> {
     /// # Errors
     /// Fails if the workflow does not exist, or if no host answers.
     pub async fn cancel(&self) -> Result<(), WorkflowError> {
-        self.command(SentCommand::Cancel).await
+        self.client.cancel().await
     }
 
     /// Waits, without a time limit, until the workflow has ended or is stuck.
@@ -111,9 +102,72 @@ impl<W: Workflow> WorkflowRef<W> {
     /// # Errors
     /// Returns the reason why there is no output, or that no node hosts the workflow.
     pub async fn result(&self) -> Result<W::Output, WorkflowError> {
+        Ok(decode(&self.client.result().await?)?)
+    }
+
+    #[track_caller]
+    pub(crate) fn new(node: &Node, id: &str) -> Self {
+        let client = Client::new(node, W::KIND, id);
+        Self { client, budget: Amounts::new(), workflow: PhantomData }
+    }
+}
+
+impl<W> Clone for WorkflowRef<W> {
+    fn clone(&self) -> Self {
+        Self { client: self.client.clone(), budget: self.budget.clone(), workflow: PhantomData }
+    }
+}
+
+impl<W: Workflow> fmt::Debug for WorkflowRef<W> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "WorkflowRef({})", W::KIND)
+    }
+}
+
+/// The requests of a [`WorkflowRef`], with encoded values.
+#[derive(Clone)]
+pub(crate) struct Client(ActorRef<FlowMsg>);
+
+impl Client {
+    #[track_caller]
+    pub(crate) fn new(node: &Node, kind: &str, id: &str) -> Self {
+        Self(sharding::reference::<_, FlowMsg>(node, &label(kind), id, None))
+    }
+
+    pub(crate) async fn start(&self, input: ByteBuf, budget: Amounts) -> Result<(), WorkflowError> {
+        self.command(SentCommand::Start(Start::new(input, budget))).await
+    }
+
+    pub(crate) async fn signal(
+        &self,
+        key: Option<IdempotencyKey>,
+        name: &str,
+        value: ByteBuf,
+    ) -> Result<(), WorkflowError> {
+        let request = key.map(|key| key.identify(&[name.as_bytes(), &[0], &value].concat()));
+        let id = match request.transpose().map_err(WorkflowError::Invalid)? {
+            Some(RequestId { key, fingerprint }) => format!("{key}\0{fingerprint}"),
+            None => unique_id(),
+        };
+        self.command(SentCommand::Signal(SentSignal { id, name: name.to_owned(), value })).await
+    }
+
+    pub(crate) async fn status(&self) -> Result<WorkflowStatus<ByteBuf>, WorkflowError> {
+        request::call(&self.0, FlowMsg::Status).await.map_err(WorkflowError::Call)?
+    }
+
+    pub(crate) async fn input(&self) -> Outcome {
+        request::call(&self.0, FlowMsg::Input).await.map_err(WorkflowError::Call)?
+    }
+
+    pub(crate) async fn cancel(&self) -> Result<(), WorkflowError> {
+        self.command(SentCommand::Cancel).await
+    }
+
+    pub(crate) async fn result(&self) -> Outcome {
         loop {
-            match request::call(&self.actor, FlowMsg::Watch).await {
-                Ok(Some(outcome)) => return Ok(decode(&outcome?)?),
+            match request::call(&self.0, FlowMsg::Watch).await {
+                Ok(Some(outcome)) => return outcome,
                 Ok(None)
                 | Err(CallError::Unknown(Lost::Deadline) | CallError::Rejected(Why::Expired)) => {}
                 Err(error) => return Err(WorkflowError::Call(error)),
@@ -121,27 +175,9 @@ impl<W: Workflow> WorkflowRef<W> {
         }
     }
 
-    #[track_caller]
-    pub(crate) fn new(node: &Node, id: &str) -> Self {
-        let actor = sharding::reference::<_, FlowMsg>(node, &label(W::KIND), id, None);
-        Self { actor, budget: Amounts::new(), workflow: PhantomData }
-    }
-
     async fn command(&self, command: SentCommand) -> Result<(), WorkflowError> {
-        request::call(&self.actor, |reply| FlowMsg::Command(command.clone(), reply))
+        request::call(&self.0, |reply| FlowMsg::Command(command.clone(), reply))
             .await
             .map_err(WorkflowError::Call)?
-    }
-}
-
-impl<W> Clone for WorkflowRef<W> {
-    fn clone(&self) -> Self {
-        Self { actor: self.actor.clone(), budget: self.budget.clone(), workflow: PhantomData }
-    }
-}
-
-impl<W: Workflow> fmt::Debug for WorkflowRef<W> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "WorkflowRef({})", W::KIND)
     }
 }

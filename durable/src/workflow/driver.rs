@@ -9,17 +9,15 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use mobula_actors::Reply;
 use mobula_keyed::sharding::{Event, Inbox};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::execution::Execution;
-use super::flow::{Flow, Workflow};
 use super::format::{Command, Entry, GIVES_UP_DOUBT, Start, StepError};
 use super::history::History;
 use super::protocol::{FlowMsg, Outcome, SentCommand, WorkflowError, WorkflowStatus, admit};
 use super::versions;
-use crate::codec::{Name, decode, encode, encode_unbounded};
-use crate::error::{catch_panic, storable};
-use crate::host::{Behaviour, Host, host};
+use crate::codec::{Name, encode_unbounded};
+use crate::host::Behaviour;
 use crate::journal::Outgoing;
 use crate::limits::BATCH_MESSAGES_MAX;
 use crate::run::{Halt, Run, Stored};
@@ -27,14 +25,15 @@ use crate::status::{Condition, Status};
 
 /// How often a waiting workflow checks whether it can leave memory.
 const IDLE: Duration = Duration::from_secs(5);
+/// How long a commit waits for the next steps of code in another process, which would need another.
+const TURN_PATIENCE: Duration = Duration::from_millis(5);
 
-pub(crate) fn host_workflow<W: Workflow>() -> Arc<dyn Host> {
-    host(W::KIND, Workflows { code: |execution| Box::pin(run_code::<W>(execution)), keep: W::KEEP })
-}
+pub(super) type Code = Box<dyn Fn(Arc<Execution>) -> BoxFuture<'static, ()> + Send + Sync>;
 
-struct Workflows {
-    code: fn(Arc<Execution>) -> BoxFuture<'static, ()>,
-    keep: Duration,
+/// The workflows of one kind.
+pub(super) struct Workflows {
+    pub(super) code: Code,
+    pub(super) keep: Duration,
 }
 
 impl Behaviour for Workflows {
@@ -85,44 +84,6 @@ impl Behaviour for Workflows {
     }
 }
 
-/// Runs the code of a workflow from the top, and records how it ends.
-async fn run_code<W: Workflow>(execution: Arc<Execution>) {
-    let start = execution
-        .until(|state| state.history.start.clone().filter(|_| state.history.end.is_none()))
-        .await;
-    let input = match decode(&start.input) {
-        Ok(input) => input,
-        Err(error) => {
-            let reason = format!("its input is {error}\ndeploy the code that began it");
-            execution.await_other_code(reason).await
-        }
-    };
-    let mut flow = Flow::new(execution.clone());
-    let result = match catch_panic(W::run(&mut flow, input)).await {
-        Ok(result) => result.and_then(|output| Ok(encode(&output)?)),
-        Err(panic) => {
-            let remedy = "deploy corrected code, or give it up with `mobula flows cancel`";
-            execution.await_other_code(format!("its code {panic}\n{remedy}")).await
-        }
-    };
-    let skipped =
-        execution.state().history.steps.get(&(flow.steps + 1)).map(|step| step.site.clone());
-    if let Some(site) = skipped {
-        return execution
-            .code_changed(flow.steps + 1, format!("was {site}, and the code now ends before it"))
-            .await;
-    }
-    flow.end_children().await;
-    let cancelled = execution.state().history.cancelled;
-    execution.end(result.map_err(|fault| {
-        if cancelled {
-            StepError::Cancelled
-        } else {
-            StepError::Failed(storable(&fault.to_string()))
-        }
-    }));
-}
-
 struct Driver<'a> {
     run: &'a mut Run,
     execution: Arc<Execution>,
@@ -144,6 +105,7 @@ impl Driver<'_> {
             tokio::select! {
                 biased;
                 () = self.advance() => {
+                    self.await_turn().await;
                     self.save().await?;
                     if self.execution.state().is_over() && !self.has_messages {
                         return self.leave().await;
@@ -185,6 +147,27 @@ impl Driver<'_> {
             if is_ready { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
+    }
+
+    /// Gives code in another process the time that code in this one takes within a poll.
+    async fn await_turn(&mut self) {
+        let patience = {
+            let state = self.execution.state();
+            if !state.is_in_turn {
+                return;
+            }
+            // A workflow that is only loaded must not appear to be running during its replay.
+            let is_replay = state.unsaved.is_empty()
+                && !self.run.has_staged()
+                && self.run.condition.status != Status::Running;
+            if is_replay { IDLE } else { TURN_PATIENCE }
+        };
+        let turn = poll_fn(|cx| {
+            let _ = self.code.as_mut().poll(cx);
+            if self.execution.state().is_in_turn { Poll::Pending } else { Poll::Ready(()) }
+        });
+        // The steps of a longer turn go into the next commit.
+        let _ = timeout(patience, turn).await;
     }
 
     /// Takes what has arrived, so that code that never waits for long still sees it.
@@ -324,6 +307,8 @@ impl Driver<'_> {
     }
 
     async fn save(&mut self) -> Result<(), Halt> {
+        // The code may have got stuck, or reached its children, since `advance` returned.
+        self.execution.state().pass_cancellation_on();
         self.end_if_cancelled_while_stuck();
         let entries = self.stage()?;
         if !entries.is_empty() || (self.run.has_staged() && self.run.sequence > 0) {

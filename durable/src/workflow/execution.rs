@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
+use serde_bytes::ByteBuf;
 use tokio::sync::Notify;
 
 use super::format::{Amounts, Command, Entry, Site, StepError, StepResult};
 use super::history::History;
 use super::options::Options;
 use crate::codec::{Name, decode};
+use crate::error::storable;
 use crate::journal::Outgoing;
 use crate::limits::STEPS_MAX;
 use crate::runtime::Runtime;
@@ -40,6 +42,10 @@ pub(super) struct State {
     pub(super) busy: usize,
     /// What each waiting step waits for.
     pub(super) waits: BTreeMap<u32, Condition>,
+    /// Whether code in another process is working out its next steps.
+    pub(super) is_in_turn: bool,
+    /// The number of steps that such code awaits. The workflow waits only if all of them do.
+    pub(super) open_steps: usize,
     pub(super) stuck: Option<String>,
     /// The step that is stuck has to be settled or corrected even if the workflow is cancelled.
     pub(super) must_be_settled: bool,
@@ -108,13 +114,14 @@ impl State {
             return Condition::new(status, &reason, Some(at.saturating_add(millis(keep))));
         }
         let next = self.waits.values().min_by_key(|wait| wait.wake_at.unwrap_or(Millis::MAX));
+        let has_work = self.busy > 0 || self.is_in_turn || self.waits.len() < self.open_steps;
         match (&self.stuck, next) {
             _ if self.history.start.is_none() => Condition::IDLE,
             // Without any time, scans would also ignore its messages.
             (Some(reason), _) if self.busy == 0 => {
                 Condition::new(Status::Stuck, reason, Some(Millis::MAX))
             }
-            (None, Some(wait)) if self.busy == 0 => wait.clone(),
+            (None, Some(wait)) if !has_work => wait.clone(),
             _ => Condition::new(Status::Running, "", Some(0)),
         }
     }
@@ -128,6 +135,15 @@ impl Execution {
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+
+    /// Returns the input once the workflow has started, and never if it has ended.
+    pub(super) async fn input(&self) -> ByteBuf {
+        self.until(|State { history, .. }| {
+            let start = history.start.as_ref().filter(|_| history.end.is_none());
+            start.map(|start| start.input.clone())
+        })
+        .await
     }
 
     /// Waits until `check` returns something.
@@ -210,6 +226,14 @@ impl Execution {
         }
     }
 
+    /// Gets stuck if the history goes on after the last step that the code has reached.
+    pub(super) async fn check_last(&self, last: u32, instead: &str) {
+        let skipped = self.state().history.steps.get(&(last + 1)).map(|step| step.site.clone());
+        if let Some(site) = skipped {
+            self.code_changed(last + 1, format!("was {site}, and the code now {instead}")).await
+        }
+    }
+
     pub(super) async fn code_changed<T>(&self, step: u32, difference: String) -> T {
         self.await_other_code(format!(
             "its code has changed: step {step} {difference}\n\
@@ -224,6 +248,15 @@ impl Execution {
             Ok(output) => output,
             Err(error) => self.code_changed(step, format!("has an output that is {error}")).await,
         }
+    }
+
+    /// Ends the workflow with what its code has returned. After a cancellation, any error counts as that.
+    pub(super) fn conclude(&self, result: Result<ByteBuf, String>) {
+        let cancelled = self.state().history.cancelled;
+        self.end(result.map_err(|error| match cancelled {
+            true => StepError::Cancelled,
+            false => StepError::Failed(storable(&error)),
+        }));
     }
 
     /// Records the end of the workflow and tells its parent.

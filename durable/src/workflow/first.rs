@@ -66,7 +66,7 @@ impl Flow {
 impl<'a, T> First<'a, T> {
     /// Also waits for a [signal](Flow::signal), whose value becomes the outcome.
     pub fn signal<S: Wire>(self, name: &str, outcome: impl FnOnce(S) -> T + Send + 'a) -> Self {
-        let awaited = Awaited::Signal(name.to_owned(), |value| decode::<S>(value).map(drop));
+        let awaited = Awaited::signal::<S>(name);
         let outcome = |value: StepResult| decode(&value.unwrap_or_default()).map(outcome);
         self.or(&format!("signal {name:?}"), awaited, outcome)
     }

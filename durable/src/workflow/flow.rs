@@ -15,7 +15,7 @@ use super::format::{Operation, Site, StepError};
 use super::options::Options;
 use super::step::{Step, StepRun};
 use super::waits::Awaited;
-use crate::codec::{decode, encode};
+use crate::codec::encode;
 use crate::limits::CONCURRENT_STEPS_MAX;
 use crate::time::{Millis, duration, millis};
 
@@ -226,8 +226,7 @@ impl Flow {
         Box::pin(async move {
             let deadline = self.reach(&site, &options).await.saturating_add(millis(timeout));
             let step = self.numbered(self.steps, &site, &options);
-            let awaited =
-                [Awaited::Signal(site.name.clone(), |value| decode::<T>(value).map(drop))];
+            let awaited = [Awaited::signal::<T>(&site.name)];
             Ok(match step.wait_until(deadline, &awaited).await? {
                 Some((_, value)) => Some(self.execution.output(self.steps, &value).await),
                 None => None,

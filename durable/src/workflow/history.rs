@@ -21,7 +21,16 @@ pub(crate) struct History {
     /// What is spent or reserved.
     pub(crate) used: Amounts,
     pub(crate) cancelled: bool,
+    /// What the code can react to, in the order of the journal.
+    pub(crate) events: Vec<Event>,
     pub(crate) end: Option<(StepResult, Millis)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Event {
+    /// This step has got its result.
+    Finished(u32),
+    Cancelled,
 }
 
 /// When a signal or a result has come. Earlier entries are smaller.
@@ -75,7 +84,10 @@ impl History {
                 self.signals.push((Arrival { entry: self.length, at: signal.at }, signal));
             }
             Entry::Patched { name, .. } => drop(self.patches.insert(name)),
-            Entry::Cancelled => self.cancelled = true,
+            Entry::Cancelled => {
+                self.cancelled = true;
+                self.events.push(Event::Cancelled);
+            }
             Entry::Ended { result, at } => self.end = Some((result, at)),
             entry => self.apply_to_step(entry),
         }
@@ -138,13 +150,11 @@ impl History {
         progress.child.clone().filter(|_| progress.open.is_some())
     }
 
-    /// Returns an earlier step whose child was cancelled only after this step was reached.
-    pub(crate) fn child_cancelled_after(&self, step: u32) -> Option<u32> {
+    /// Returns an earlier step that was cancelled only after this step was reached.
+    pub(crate) fn cancelled_after(&self, step: u32) -> Option<u32> {
         let reached_with = self.steps.get(&step)?.reached_with;
-        let is_cancelled_later = |Progress { child, result, finished, .. }: &Progress| {
-            child.is_some()
-                && *result == Some(Err(StepError::Cancelled))
-                && finished.entry > reached_with
+        let is_cancelled_later = |Progress { result, finished, .. }: &Progress| {
+            *result == Some(Err(StepError::Cancelled)) && finished.entry > reached_with
         };
         let mut earlier = self.steps.range(..step);
         earlier.find(|(_, it)| is_cancelled_later(&it.progress)).map(|(step, _)| *step)
@@ -169,12 +179,10 @@ impl History {
     }
 
     fn apply_to_step(&mut self, entry: Entry) {
-        let Some(StepState { site, progress, .. }) =
-            entry.step().and_then(|step| self.steps.get_mut(&step))
-        else {
-            return;
-        };
-        let held = progress.open.take().unwrap_or_default();
+        let Some(step) = entry.step() else { return };
+        let Some(StepState { site, progress, .. }) = self.steps.get_mut(&step) else { return };
+        let (held, had_result) =
+            (progress.open.take().unwrap_or_default(), progress.result.is_some());
         if let Entry::Attempted { reserved: actual, .. }
         | Entry::Failed { spent: actual, .. }
         | Entry::Finished { spent: actual, .. } = &entry
@@ -217,6 +225,12 @@ impl History {
                 self.signals.retain(|(_, waiting)| Some(&waiting.id) != signal.as_ref());
                 (progress.chosen, progress.result) = (Some(position), Some(Ok(value)));
             }
+            _ => {}
+        }
+        match (had_result, progress.result.is_some()) {
+            (false, true) => self.events.push(Event::Finished(step)),
+            // An operator has taken back a settled output.
+            (true, false) => self.events.retain(|event| *event != Event::Finished(step)),
             _ => {}
         }
     }

@@ -2,17 +2,20 @@
 //!
 //! `format` is what is stored, and `history` what follows from it. The code of a workflow adds to the
 //! history through `flow` and `step`, and the `driver` commits whenever that code waits. The two share
-//! an `execution`.
+//! an `execution`. That code is `native`, in Rust, or `foreign`, in another process.
 
 pub(crate) mod children;
 pub(crate) mod client;
-pub(crate) mod driver;
+mod driver;
 mod entities;
 mod execution;
 pub(crate) mod first;
 pub(crate) mod flow;
+#[cfg(all(feature = "python", target_os = "linux"))]
+pub(crate) mod foreign;
 pub(crate) mod format;
 pub(crate) mod history;
+pub(crate) mod native;
 mod options;
 pub(crate) mod protocol;
 pub(crate) mod step;

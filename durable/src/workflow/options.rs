@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::format::{Amounts, Operation};
 use super::history::History;
 
 /// The options of the next step.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Options {
     pub(super) retries: Option<u32>,
     pub(super) timeout: Option<Duration>,
@@ -14,6 +16,7 @@ pub(super) struct Options {
     pub(super) reserve: Amounts,
     pub(super) despite_cancel: bool,
     /// The step sends a message to an entity or a child, and has no body.
+    #[serde(skip)]
     pub(super) is_message: bool,
 }
 

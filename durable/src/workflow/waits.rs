@@ -1,10 +1,12 @@
 //! The steps that wait for a time, for signals or for children.
 
+use mobula_actors::Wire;
 use serde_bytes::ByteBuf;
 
 use super::format::{Entry, Operation, StepError};
 use super::history::{Arrival, History};
 use super::step::Step;
+use crate::codec::decode;
 use crate::error::JournalError;
 use crate::status::{Condition, Status};
 use crate::time::Millis;
@@ -12,12 +14,17 @@ use crate::time::Millis;
 /// Something that ends a wait before its deadline.
 pub(super) enum Awaited {
     /// A signal with this name whose value passes the check.
-    Signal(String, fn(&[u8]) -> Result<(), JournalError>),
+    Signal(String, Box<dyn Fn(&[u8]) -> Result<(), JournalError> + Send + Sync>),
     /// The end of the child of this step.
     Child(u32),
 }
 
 impl Awaited {
+    /// Accepts the signals whose value is a valid `T`.
+    pub(super) fn signal<T: Wire>(name: &str) -> Self {
+        Self::Signal(name.to_owned(), Box::new(|value| decode::<T>(value).map(drop)))
+    }
+
     /// Returns its first arrival that is in time, with the id and the value if it is a signal.
     fn find(
         &self,

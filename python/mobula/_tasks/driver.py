@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Any
 
+from .._durable import apps
 from . import features, sources
 from .debugger import Terminal
 from .env import Env, Path, set_default
@@ -51,13 +52,15 @@ def init(
     env: Env | None = None,
     dashboard: bool | int = False,
     key: Path | None = None,
+    journal: Path | None = None,
+    journal_key: Path | None = None,
 ) -> None:
     """Joins a cluster, or starts a private node. Without this call, the first task does so with the defaults.
 
     The first of these applies:
 
     1. `address` is an invitation, or the address of a node together with `key_file` and `certificate`.
-    2. `address` is `"local"`, or a capacity such as `cpus` is given: the node is private.
+    2. `address` is `"local"`, or a `journal` or a capacity such as `cpus` is given: the node is private.
     3. MOBULA_SOCKET names a node of this machine, as it does in a job of `mobula submit`.
     4. MOBULA_INVITATION holds an invitation.
     5. `mobula run` or `mobula up` has started `mobula node` in this directory, or in MOBULA_STATE.
@@ -68,21 +71,31 @@ def init(
     replaces the number that it detects. Objects take up to `store_memory` (30 % of the host's), and then go
     to the folder `spill`. `dashboard` is True or a port. Raises `MobulaError` if the cluster does not answer
     within 20 s. `key` is an alias of `key_file`.
+
+    With a `journal`, an SQLite file or a PostgreSQL URL, the node runs the workflows that have been declared
+    so far, and continues those that the journal has. `journal_key` is the file with the key that encrypts it.
     """
+    apps.check_not_importing()
     key = one_key_file(key_file, key)
     if env is not None and not isinstance(env, Env):
         raise TypeError(f"`env` must be a `mobula.Env`, not {env!r}")
-    has_own_node = any(it is not None for it in (cpus, gpus, resources, listen, key, certificate))
+    has_own_node = any(it is not None for it in (cpus, gpus, resources, listen, key, certificate, journal))
     place = place_of(address, may_search=not has_own_node)
     if place.seeds and (key is None or certificate is None):
         raise ValueError("joining an address needs `key_file` and `certificate`, or use `mobula invite`")
     if not place.is_cluster and cpus == 0:
         raise ValueError("`cpus` must be at least 1 without a cluster")
+    if journal is not None and place.is_cluster:
+        raise ValueError("in a cluster, workflows run on its nodes: use `mobula node --journal --app`")
+    if journal is None and journal_key is not None:
+        raise ValueError("`journal_key` needs a `journal`")
     named = {"key": key, "certificate": certificate, "listen": listen, "gpus": gpus, "spill": spill}
     flags = [f"--{name}={value}" for name, value in named.items() if value is not None]
     flags += [f"--resource={name}={amount}" for name, amount in checked_resources(resources or {}).items()]
     flags += [f"--store-memory={parse_bytes(store_memory)}"] if store_memory else []
     flags += [f"--cpus={cpus or 0}"] if place.is_cluster or cpus else []
+    flags += [] if journal is None else apps.flags()
+    flags += [] if journal_key is None else [f"--journal-key={os.fspath(journal_key)}"]
     setup = Setup.for_this_host()._replace(
         packages=package_versions() if check_versions and (place.is_cluster or listen) else None,
         code=pack_code(code) if code else b"",
@@ -100,7 +113,7 @@ def init(
                 note("this program uses a running node, whose own store and dashboard apply")
             driver = Driver(connect(place.socket), None, setup)
         else:
-            driver = Driver(*start_node(place, flags, setup, dashboard), setup)
+            driver = Driver(*start_node(place, flags, setup, dashboard, journal), setup)
         driver.is_private = not place.is_cluster and listen is None
         driver.is_shared = place.is_cluster or bool(dashboard)
         try:

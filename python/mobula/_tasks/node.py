@@ -28,7 +28,7 @@ OWN_GROUP: dict[str, Any] = (
 
 
 def start_node(
-    place: Place, flags: list[str], setup: Setup, dashboard: bool | int
+    place: Place, flags: list[str], setup: Setup, dashboard: bool | int, journal: Path | None
 ) -> tuple[socket.socket, subprocess.Popen[bytes]]:
     import subprocess
 
@@ -36,11 +36,12 @@ def start_node(
     flags += [f"--state={place.launched.state}"] if place.launched else []
     if place.is_cluster or dashboard:
         flags.append(f"--name={os.path.basename(sys.argv[0]).lstrip('-')[:100] or 'python'}-{os.getpid()}")
-    # Other users could read an invitation on the command line.
+    # Other users could read an invitation or the password of a journal on the command line.
     variables = {
         DRIVER_VARIABLE: setup.driver,
         "MOBULA_INVITATION": place.invitation,
         "MOBULA_DASHBOARD": "0" if dashboard is True else str(dashboard or ""),
+        **({} if journal is None else {"MOBULA_JOURNAL": os.fspath(journal)}),
     }
     command = [find_binary(), "python", "--driver", f"--interpreter={sys.executable}", *flags]
     ours, theirs = socket.socketpair()

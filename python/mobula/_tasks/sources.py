@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from hashlib import blake2b
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
-from importlib.util import spec_from_file_location
+from importlib.util import module_from_spec, spec_from_file_location
 from types import CodeType, ModuleType
 from typing import Any, NamedTuple
 
@@ -117,6 +117,19 @@ def adopt(sources: Snapshot, *, may_unload: bool) -> None:
             del sys.modules[name]
         modules.loaded.clear()
         modules.generation += 1
+
+
+def import_file(path: str) -> None:
+    """Imports a script under the name of its file, as other modules of its folder would."""
+    folder, name = os.path.split(os.path.splitext(path := os.path.abspath(path))[0])
+    sys.path.insert(0, folder)
+    # A file such as `queue.py` must not replace a module that is in use.
+    name = f"app_{name.replace('.', '_')}" if name in sys.modules or "." in name else name
+    with open(path, "rb") as file:
+        spec = spec_from_file_location(name, path, loader=_Loader(name, path, file.read()))
+    assert spec is not None and spec.loader is not None
+    sys.modules[name] = module_from_spec(spec)
+    spec.loader.exec_module(sys.modules[name])
 
 
 def _use(digest: bytes, may_unload: bool) -> None:

@@ -5,6 +5,8 @@ mod missing;
 #[cfg(feature = "tasks")]
 mod node;
 mod observe;
+#[cfg(feature = "tasks")]
+mod workflows;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -60,13 +62,13 @@ enum Command {
     #[cfg(feature = "tasks")]
     #[command(after_help = OBSERVE_HELP)]
     Tasks(ObserveArgs),
-    /// Runs a node for Python: tasks, actors, pipelines, services and jobs.
+    /// Runs a node for Python: tasks, actors, workflows, pipelines, services and jobs.
     #[cfg(all(feature = "tasks", feature = "operate"))]
     #[command(after_help = node::NODE_HELP)]
     Node(Box<node::NodeArgs>),
-    /// Runs a node for Python tasks and actors only, and prints its addresses.
+    /// Runs a node for Python tasks, actors and workflows only, and prints its addresses.
     #[cfg(feature = "tasks")]
-    Python(Box<mobula::tasks::command::PythonArgs>),
+    Python(Box<node::PythonNodeArgs>),
     /// Runs a pipeline for the Python package.
     #[cfg(feature = "pipelines")]
     #[command(hide = true)]

@@ -7,12 +7,15 @@ use mobula::actors::Fault;
 use mobula::tasks::TasksBuilder;
 use mobula::tasks::command::{PythonArgs, PythonNode};
 
+use crate::workflows::WorkflowArgs;
+
 #[cfg(feature = "operate")]
 pub(crate) const NODE_HELP: &str = "\
 Launchers set the key and the addresses, and MOBULA_INVITATION replaces them on another machine.
 
   mobula run -n 3 -- mobula node      a cluster and its dashboard
   python app.py                       in the same directory, it uses that cluster
+  mobula run -n 3 -- mobula node --journal postgres://db/shop --app shop.py
   mobula submit --lock uv.lock --folder . -- python train.py";
 
 /// The flags of `mobula node`.
@@ -22,21 +25,33 @@ pub(crate) struct NodeArgs {
     #[command(flatten)]
     python: PythonArgs,
     #[command(flatten)]
+    workflows: WorkflowArgs,
+    #[command(flatten)]
     operate: mobula::operate::command::OperateArgs,
+}
+
+/// The flags of `mobula python`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct PythonNodeArgs {
+    #[command(flatten)]
+    python: PythonArgs,
+    #[command(flatten)]
+    workflows: WorkflowArgs,
 }
 
 #[cfg(feature = "operate")]
 pub(crate) fn node(args: &NodeArgs) -> Result<String, Box<dyn Error>> {
     args.python.run(async |node| {
-        let node = with_pipelines_and_services(node);
+        let node = args.workflows.apply(with_pipelines_and_services(node)).await?;
         start(PythonNode { builder: args.operate.apply(node.builder)?, ..node }).await
     })
 }
 
-/// `mobula python` has only tasks and actors, unless it is the node of a script.
-pub(crate) fn python(args: &PythonArgs) -> Result<String, Box<dyn Error>> {
-    args.run(async |node| {
-        start(if node.is_driver { with_pipelines_and_services(node) } else { node }).await
+/// `mobula python` has no pipelines and services, unless it is the node of a script.
+pub(crate) fn python(args: &PythonNodeArgs) -> Result<String, Box<dyn Error>> {
+    args.python.run(async |node| {
+        let node = if node.is_driver { with_pipelines_and_services(node) } else { node };
+        start(args.workflows.apply(node).await?).await
     })
 }
 
@@ -47,7 +62,7 @@ fn with_pipelines_and_services(mut node: PythonNode) -> PythonNode {
         use mobula::data::{Pipelines, command};
         node.tasks = node.tasks.on_request("pipelines", command::answer_driver);
         node.builder = node.builder.with(Pipelines::default());
-        if node.runs_python {
+        if node.interpreter.is_some() {
             node.builder = command::host_stages(node.builder);
         }
     }
@@ -56,7 +71,7 @@ fn with_pipelines_and_services(mut node: PythonNode) -> PythonNode {
         use mobula::serve::{Serving, command};
         node.tasks = node.tasks.on_request("services", command::answer_driver);
         node.builder = command::add_keeper(node.builder.with(Serving::default()));
-        if node.runs_python {
+        if node.interpreter.is_some() {
             node.builder = command::host_replicas(node.builder);
         }
     }
@@ -75,7 +90,8 @@ async fn start(node: PythonNode) -> Result<Node, Fault> {
     let builder = node.builder.tasks(tasks);
     Ok(if !node.is_driver {
         command::start_member(builder, node.config).await?
-    } else if node.has_cluster || NodeConfig::variable("MOBULA_DASHBOARD").is_some() {
+    } else if node.has_cluster || node.has_log || NodeConfig::variable("MOBULA_DASHBOARD").is_some()
+    {
         command::start_driver(builder.config(node.config)).await?
     } else {
         // Nobody could read what it records.

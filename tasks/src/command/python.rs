@@ -65,11 +65,14 @@ pub struct PythonNode {
     pub builder: NodeBuilder,
     pub config: NodeConfig,
     pub tasks: Tasks,
-    pub runs_python: bool,
+    /// The Python of its workers, if it runs any.
+    pub interpreter: Option<PathBuf>,
     /// Whether it belongs to one Python program.
     pub is_driver: bool,
     /// Whether it joins other nodes, or they can join it.
     pub has_cluster: bool,
+    /// Whether it has something to tell its driver's terminal even without a cluster.
+    pub has_log: bool,
 }
 
 /// Runs a node until it is interrupted, or until its driver ends.
@@ -143,10 +146,11 @@ impl PythonArgs {
             runs_python.then(|| self.python.clone().unwrap_or_else(python_beside_program));
         let node = PythonNode {
             builder: self.capacity.apply(builder, nodes)?,
-            tasks: interpreter.into_iter().fold(Tasks::new().on_visitor(is_visitor), Tasks::python),
-            runs_python,
+            tasks: interpreter.iter().fold(Tasks::new().on_visitor(is_visitor), Tasks::python),
+            interpreter,
             is_driver: self.driver,
             has_cluster: config.listen.is_some() || !seeds.is_empty(),
+            has_log: false,
             config,
         };
         Ok((node, seeds))
@@ -216,6 +220,6 @@ fn serve_socket(node: &Node, name: Option<String>) -> Result<Option<Background>,
             "cannot open the socket {name}: {error}; give each node its own MOBULA_SOCKET"
         ))
     })?;
-    python.socket.get_or_init(|| name);
+    python.socket.set(name).map_err(|_| Fault::new("the node already has a socket"))?;
     Ok(Some(Background::spawn(driver::serve_all(node.clone(), owner, listener))))
 }

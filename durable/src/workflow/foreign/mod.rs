@@ -1,0 +1,94 @@
+//! Workflows whose code runs in other processes, as Python's does.
+//!
+//! History, retries, budgets and fencing stay on the node. In `turns`, it tells the code the events of
+//! its history, and learns which `steps` that has reached. `workers` are the processes.
+//!
+//! Invariants:
+//! - **FW-1** The code gets the events in the order of the journal, in its first run and in each replay.
+//! - **FW-2** No step begins until the code has reached all steps of the history.
+//! - **FW-3** No step advances while a turn is open or due, so no wait takes a signal that the code
+//!   would no longer receive.
+//! - **FW-4** The end of a process has the effect that the end of the node would have on its workflows.
+//!   Code that keeps ending its process continues alone in a spare one.
+
+mod protocol;
+mod steps;
+mod turns;
+mod workers;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mobula_actors::Fault;
+use tokio::time::timeout;
+
+use self::turns::{Interruption, Turns};
+pub(crate) use self::workers::{App, Workers};
+use super::driver::Workflows;
+use super::execution::Execution;
+use crate::host::{Host, host};
+use crate::limits::INTERRUPTIONS_MAX;
+
+/// After this many lost processes in a row, a workflow is kept away from the others.
+const ALONE_AFTER: u32 = 3;
+/// How long to wait for the end of a process after a call to it has failed.
+const END_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Starts a process to learn the kinds that its code declares, and returns their hosts.
+pub(crate) async fn hosts(workers: Workers) -> Result<Vec<Arc<dyn Host>>, Fault> {
+    let (declared, workers) = (workers.describe().await?, Arc::new(workers));
+    let hosts = declared.into_iter().map(|declared| {
+        let workers = workers.clone();
+        let code = Box::new(move |execution| Box::pin(run_code(execution, workers.clone())) as _);
+        host(&declared.kind, Workflows { code, keep: Duration::from_millis(declared.keep_ms) })
+    });
+    Ok(hosts.collect())
+}
+
+/// Runs the code in one process after another, until the workflow has ended (FW-4).
+async fn run_code(execution: Arc<Execution>, workers: Arc<Workers>) {
+    let input = execution.input().await;
+    let (mut losses, mut events_at_last_loss) = (0, 0);
+    loop {
+        prepare_replay(&execution);
+        let worker = match workers.take(&execution, losses >= ALONE_AFTER).await {
+            Ok(worker) => worker,
+            Err(why) => return stop(&execution, &format!("cannot be loaded: {why}")).await,
+        };
+        let Err(interruption) = Turns::new(&execution, &worker, input.clone()).run().await else {
+            return;
+        };
+        let events = execution.state().history.events.len();
+        match interruption {
+            Interruption::Idle => continue,
+            Interruption::LeavesSpare => {
+                losses = 0;
+                continue;
+            }
+            _ if events > events_at_last_loss => (losses, events_at_last_loss) = (1, events),
+            Interruption::InTurn(why) if losses + 1 >= INTERRUPTIONS_MAX => {
+                let cause =
+                    format!("has lost its process {INTERRUPTIONS_MAX} times in a row: {why}");
+                return stop(&execution, &cause).await;
+            }
+            _ => losses += 1,
+        }
+        // Otherwise the next run could be given the same process. A living one is fine, too.
+        let _ = timeout(END_PATIENCE, worker.ended()).await;
+    }
+}
+
+/// Forgets what the previous run of the code was doing.
+fn prepare_replay(execution: &Execution) {
+    let mut state = execution.state();
+    state.waits.clear();
+    state.dependent_children.clear();
+    state.new_patches.clear();
+    (state.is_in_turn, state.open_steps) = (true, 0);
+}
+
+async fn stop(execution: &Execution, cause: &str) {
+    execution.state().is_in_turn = false;
+    let remedy = "deploy corrected code, or give it up with `mobula flows cancel`";
+    execution.await_other_code(format!("its code {cause}\n{remedy}")).await
+}

@@ -1,0 +1,161 @@
+//! The messages to a process that runs the code of workflows. `python/mobula/_durable/worker.py` is the
+//! other side.
+
+use mobula_actors::{Reply, protocol};
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+
+use crate::workflow::format::{Amounts, Operation, Site, StepError, StepResult};
+use crate::workflow::options::Options;
+
+/// `execution` numbers the runs of code in the processes of one node.
+#[derive(Serialize, Deserialize)]
+pub(super) enum WorkerMsg {
+    Describe(Reply<Vec<Declared>>),
+    /// Passes the events to the code one at a time, and lets it run after each.
+    Turn {
+        execution: u64,
+        begin: Option<Begin>,
+        events: Vec<Told>,
+        reply: Reply<Turned>,
+    },
+    /// Asks why a wait would not take this value, if it would not.
+    Check {
+        execution: u64,
+        step: u32,
+        value: ByteBuf,
+        reply: Reply<Option<String>>,
+    },
+    Attempt {
+        execution: u64,
+        step: u32,
+        key: String,
+        attempt: u32,
+        reply: Reply<Attempted>,
+    },
+    Unload {
+        execution: u64,
+    },
+}
+protocol!(WorkerMsg = "mobula.workflow.worker/1");
+
+/// A kind that the process has code for.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Declared {
+    pub(super) kind: String,
+    pub(super) keep_ms: u64,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Begin {
+    pub(super) kind: String,
+    pub(super) id: String,
+    pub(super) input: ByteBuf,
+    /// The number of steps in the history, and its patches.
+    pub(super) recorded: usize,
+    pub(super) patches: Vec<String>,
+}
+
+/// An event of the history, as the code gets it.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Told {
+    Output { step: u32, value: ByteBuf },
+    Failed { step: u32, text: String, is_unknown: bool },
+    OverBudget { step: u32, text: String },
+    StepCancelled { step: u32 },
+    Cancelled,
+}
+
+/// What the code has done in one or several turns.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Turned {
+    /// The steps that it has reached, which are numbered in this order.
+    pub(super) steps: Vec<Reached>,
+    /// The steps that it no longer waits for.
+    pub(super) abandoned: Vec<u32>,
+    /// Whether it has reached more steps than fit into one answer.
+    pub(super) has_more: bool,
+    pub(super) end: Option<End>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Reached {
+    pub(super) name: String,
+    pub(super) location: String,
+    pub(super) action: Action,
+    pub(super) options: Options,
+    /// The patches whose new branch the code has taken since the previous step.
+    pub(super) patches: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Action {
+    Run,
+    Sleep { duration_ms: i64 },
+    Signal { timeout_ms: i64 },
+    Child { input: ByteBuf },
+    Now,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum End {
+    Completed(ByteBuf),
+    Failed(String),
+    /// The second line is the remedy.
+    Stuck(String),
+    /// The code was told the result of a step that it has not reached.
+    Diverged,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Attempted {
+    pub(super) outcome: AttemptOutcome,
+    pub(super) spent: Amounts,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum AttemptOutcome {
+    Output(ByteBuf),
+    /// The body has returned something that cannot be stored.
+    Unstorable(String),
+    Failed(String),
+    Fatal(String),
+    Unknown(String),
+}
+
+impl Told {
+    pub(super) fn of(step: u32, result: StepResult) -> Self {
+        match result {
+            Ok(value) => Self::Output { step, value },
+            Err(StepError::Cancelled) => Self::StepCancelled { step },
+            Err(error @ StepError::OverBudget { .. }) => {
+                Self::OverBudget { step, text: error.to_string() }
+            }
+            Err(error) => {
+                Self::Failed { step, text: error.to_string(), is_unknown: error.is_unknown() }
+            }
+        }
+    }
+
+    /// Returns about how many bytes it takes.
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Self::Output { value, .. } => value.len(),
+            Self::Failed { text, .. } | Self::OverBudget { text, .. } => text.len(),
+            Self::StepCancelled { .. } | Self::Cancelled => 0,
+        }
+    }
+}
+
+impl Reached {
+    pub(super) fn site(&self) -> Site {
+        let operation = match self.action {
+            Action::Run => Operation::Step,
+            Action::Sleep { .. } => Operation::Sleep,
+            Action::Signal { .. } => Operation::Signal,
+            Action::Child { .. } => Operation::Child,
+            Action::Now => Operation::Now,
+        };
+        Site { operation, name: self.name.clone(), location: self.location.clone() }
+    }
+}

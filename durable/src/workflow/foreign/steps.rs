@@ -1,0 +1,238 @@
+//! The steps that foreign code has reached, and that have no result yet.
+
+use std::collections::{BTreeMap, HashMap};
+use std::future::{pending, poll_fn};
+use std::sync::Arc;
+use std::task::Poll;
+
+use futures::StreamExt;
+use futures::future::{AbortHandle, Abortable, BoxFuture};
+use futures::stream::FuturesUnordered;
+use mobula_actors::Fault;
+use parking_lot::Mutex;
+use serde_bytes::ByteBuf;
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+
+use super::END_PATIENCE;
+use super::protocol::{Action, AttemptOutcome, Attempted, Reached};
+use super::workers::Worker;
+use crate::codec::encode;
+use crate::error::JournalError;
+use crate::limits::CONCURRENT_STEPS_MAX;
+use crate::time::Millis;
+use crate::workflow::execution::{Execution, State};
+use crate::workflow::format::StepError;
+use crate::workflow::step::{Attempt, Step, StepRun};
+use crate::workflow::waits::Awaited;
+
+/// What has to happen before the steps may advance further.
+pub(super) enum Due {
+    Turn,
+    /// The code has to say whether the wait of this step takes this value.
+    Check(u32, ByteBuf),
+    LeaveSpare,
+}
+
+pub(super) struct OpenSteps<'a> {
+    execution: &'a Execution,
+    worker: &'a Worker,
+    /// Each returns the number of its step.
+    futures: FuturesUnordered<Abortable<BoxFuture<'a, u32>>>,
+    open: BTreeMap<u32, Open>,
+    /// The open steps that wait for a signal, with its name.
+    signals: BTreeMap<u32, (String, Verdicts)>,
+    slots: Arc<Semaphore>,
+}
+
+struct Open {
+    abort: AbortHandle,
+    has_body: bool,
+    is_once: bool,
+}
+
+/// Why the code has refused the value of a signal, or `None` if it takes it.
+type Verdicts = Arc<Mutex<HashMap<ByteBuf, Option<String>>>>;
+
+impl<'a> OpenSteps<'a> {
+    pub(super) fn new(execution: &'a Execution, worker: &'a Worker) -> Self {
+        let (futures, open, signals) = Default::default();
+        let slots = Arc::new(Semaphore::new(CONCURRENT_STEPS_MAX));
+        Self { execution, worker, futures, open, signals, slots }
+    }
+
+    /// Adds the steps that have no result. They begin with the next [`advance`](Self::advance).
+    pub(super) fn open(&mut self, mut steps: Vec<(u32, Reached, Millis)>) {
+        let execution = self.execution;
+        steps.retain(|(number, ..)| execution.state().history.progress(*number).result.is_none());
+        // After an outage several timers are due, and the earliest must still fire first.
+        steps.sort_by_key(|(_, step, at)| match step.action {
+            Action::Sleep { duration_ms } => at.saturating_add(duration_ms),
+            _ => Millis::MIN,
+        });
+        for (number, step, at) in steps {
+            let (abort, registration) = AbortHandle::new_pair();
+            let (has_body, is_once) = (matches!(step.action, Action::Run), step.options.once);
+            self.open.insert(number, Open { abort, has_body, is_once });
+            let work = self.work(number, step, at);
+            self.futures.push(Abortable::new(work, registration));
+        }
+        execution.state().open_steps = self.open.len();
+    }
+
+    /// Cancels steps that the code no longer waits for. A `once` step that has begun runs to its end,
+    /// and a child ends in its own time.
+    pub(super) fn abandon(&mut self, steps: &[u32]) {
+        for &step in steps {
+            let progress = self.execution.state().history.progress(step);
+            let Some(open) = self.open.get(&step) else { continue };
+            if open.is_once && open.has_body && progress.open.is_some() {
+                continue;
+            }
+            self.close(step);
+            let mut state = self.execution.state();
+            match progress.child {
+                Some(_) => state.cancel_children(&[step]),
+                None if progress.result.is_none() => state.finish(step, Err(StepError::Cancelled)),
+                None => {}
+            }
+        }
+    }
+
+    /// Abandons all steps, and returns those whose children still run.
+    pub(super) fn abandon_all(&mut self) -> Vec<u32> {
+        self.abandon(&Vec::from_iter(self.open.keys().copied()));
+        let history = &self.execution.state().history;
+        let steps = history.steps.keys().copied();
+        steps.filter(|step| history.running_child(*step).is_some()).collect()
+    }
+
+    /// Keeps only the steps with a body, and records nothing.
+    pub(super) fn drop_waits(&mut self) {
+        let waits = self.open.iter().filter(|(_, open)| !open.has_body);
+        for step in Vec::from_iter(waits.map(|(step, _)| *step)) {
+            self.close(step);
+        }
+    }
+
+    /// Runs the open steps to their end.
+    pub(super) async fn finish(&mut self) {
+        while let Some(ended) = self.futures.next().await {
+            ended.into_iter().for_each(|step| self.close(step));
+        }
+    }
+
+    /// Runs the open steps until something is due, given the number of events that the code has got.
+    /// The driver polls this after each change of the history, so those need no waker.
+    pub(super) async fn advance(&mut self, told: usize) -> Due {
+        poll_fn(|cx| {
+            while self.due(told).is_none() {
+                match self.futures.poll_next_unpin(cx) {
+                    Poll::Ready(Some(Ok(step))) => self.close(step),
+                    Poll::Ready(Some(Err(_))) => continue,
+                    Poll::Ready(None) | Poll::Pending => break,
+                }
+            }
+            if self.worker.is_spare() && self.execution.state().busy == 0 {
+                return Poll::Ready(Due::LeaveSpare);
+            }
+            self.due(told).map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+
+    /// Notes what the code says about the value of a signal.
+    pub(super) fn judge(&self, step: u32, value: ByteBuf, refusal: Option<String>) {
+        if let Some((_, verdicts)) = self.signals.get(&step) {
+            verdicts.lock().insert(value, refusal);
+        }
+        self.execution.state().waits.remove(&step);
+        self.execution.changed.notify_waiters();
+    }
+
+    fn due(&self, told: usize) -> Option<Due> {
+        let history = &self.execution.state().history;
+        if history.events.len() > told {
+            return Some(Due::Turn);
+        }
+        self.signals.iter().find_map(|(step, (name, verdicts))| {
+            let verdicts = verdicts.lock();
+            let mut sent = history.signals.iter().filter(|(_, signal)| signal.name == *name);
+            let is_refused = |value| matches!(verdicts.get(value), Some(Some(_)));
+            let (_, next) = sent.find(|(_, signal)| !is_refused(&signal.value))?;
+            (!verdicts.contains_key(&next.value)).then(|| Due::Check(*step, next.value.clone()))
+        })
+    }
+
+    fn close(&mut self, step: u32) {
+        self.open.remove(&step).into_iter().for_each(|open| open.abort.abort());
+        self.signals.remove(&step);
+        let State { waits, open_steps, .. } = &mut *self.execution.state();
+        waits.remove(&step);
+        *open_steps = self.open.len();
+    }
+
+    /// Returns the future that gives a step its result. The code gets that from the history.
+    fn work(&mut self, number: u32, reached: Reached, at: Millis) -> BoxFuture<'a, u32> {
+        let (execution, worker, slots) = (self.execution, self.worker, self.slots.clone());
+        let (site, Reached { action, options, .. }) = (reached.site(), reached);
+        let is_signal = matches!(action, Action::Signal { .. });
+        let awaited = is_signal.then(|| self.await_signal(number, &site.name));
+        Box::pin(async move {
+            let step = Step { execution, number, site: &site, options: &options };
+            match action {
+                Action::Run => {
+                    let _slot = slots.acquire().await;
+                    drop(step.run(&|run| attempt(worker, number, run)).await);
+                }
+                Action::Sleep { duration_ms: wait_ms } | Action::Signal { timeout_ms: wait_ms } => {
+                    drop(step.wait_until(at.saturating_add(wait_ms), awaited.as_slice()).await);
+                }
+                Action::Child { input } => {
+                    step.start_child(&site.name, Ok(input)).await;
+                    drop(execution.child_result(number).await);
+                }
+                Action::Now => {
+                    let time = encode(&at).map_err(|error| StepError::Failed(error.to_string()));
+                    execution.state().finish(number, time);
+                }
+            }
+            number
+        })
+    }
+
+    fn await_signal(&mut self, step: u32, name: &str) -> Awaited {
+        let verdicts = Verdicts::default();
+        self.signals.insert(step, (name.to_owned(), verdicts.clone()));
+        let check = move |value: &[u8]| match verdicts.lock().get(serde_bytes::Bytes::new(value)) {
+            Some(None) => Ok(()),
+            Some(Some(refusal)) => Err(JournalError::Unreadable(refusal.clone())),
+            None => Err(JournalError::Unreadable("not checked yet".into())),
+        };
+        Awaited::Signal(name.to_owned(), Box::new(check))
+    }
+}
+
+fn attempt(worker: &Worker, step: u32, run: StepRun) -> Attempt<'_> {
+    Box::pin(async move {
+        let Attempted { outcome, spent } = match worker.attempt(step, &run).await {
+            Ok(attempted) => attempted,
+            Err(error) => {
+                // If the process has ended, this future is dropped, and the attempt stays open (FW-4).
+                tokio::select! {
+                    biased;
+                    () = worker.ended() => pending().await,
+                    () = sleep(END_PATIENCE) => return Err(Fault::unknown(error)),
+                }
+            }
+        };
+        spent.iter().for_each(|(unit, amount)| run.spent(unit, *amount));
+        match outcome {
+            AttemptOutcome::Output(output) => Ok(Ok(output)),
+            AttemptOutcome::Unstorable(why) => Ok(Err(JournalError::Invalid(why))),
+            AttemptOutcome::Failed(text) => Err(Fault::new(text)),
+            AttemptOutcome::Fatal(text) => Err(Fault::permanent(text)),
+            AttemptOutcome::Unknown(text) => Err(Fault::unknown(text)),
+        }
+    })
+}

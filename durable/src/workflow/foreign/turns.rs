@@ -1,0 +1,208 @@
+//! One run of the code of a workflow in a process: tells it what has happened, and records what it does.
+
+use std::collections::HashSet;
+use std::future::{pending, poll_fn};
+use std::pin::pin;
+use std::task::Poll;
+
+use mobula_actors::CallError;
+use serde_bytes::ByteBuf;
+
+use super::protocol::{Begin, End, Reached, Told, Turned};
+use super::steps::{Due, OpenSteps};
+use super::workers::Worker;
+use crate::time::Millis;
+use crate::workflow::execution::Execution;
+use crate::workflow::history::Event;
+
+/// The size from which no more events are added to a turn, far below that of a frame.
+const TURN_BYTES: usize = 4 << 20;
+
+/// Why the code has to be replayed in another process.
+pub(super) enum Interruption {
+    /// The process has ended while this workflow only waited.
+    Idle,
+    /// It has ended while the body of a step was running.
+    InAttempt,
+    /// It has not answered a turn.
+    InTurn(CallError),
+    /// The workflow does not need its spare process any more.
+    LeavesSpare,
+}
+
+pub(super) struct Turns<'a> {
+    execution: &'a Execution,
+    worker: &'a Worker,
+    steps: OpenSteps<'a>,
+    /// Goes with the first turn.
+    begin: Option<Begin>,
+    /// The number of events that the code has got.
+    told: usize,
+    /// The number of steps that it has reached.
+    reached: u32,
+    abandoned: HashSet<u32>,
+}
+
+impl<'a> Turns<'a> {
+    pub(super) fn new(execution: &'a Execution, worker: &'a Worker, input: ByteBuf) -> Self {
+        let history = &execution.state().history;
+        let begin = Begin {
+            kind: execution.name.kind.clone(),
+            id: execution.name.name.clone(),
+            input,
+            recorded: history.steps.len(),
+            patches: history.patches.iter().cloned().collect(),
+        };
+        let (steps, abandoned) = (OpenSteps::new(execution, worker), HashSet::new());
+        Self { execution, worker, steps, begin: Some(begin), told: 0, reached: 0, abandoned }
+    }
+
+    /// Returns when the workflow has ended, and never if it gets stuck.
+    pub(super) async fn run(mut self) -> Result<(), Interruption> {
+        let execution = self.execution;
+        if let Some(result) = unless_stuck(execution, self.run_to_end()).await {
+            return result;
+        }
+        execution.state().is_in_turn = false;
+        // Attempts that are under way still get their results.
+        self.steps.drop_waits();
+        tokio::select! {
+            biased;
+            () = self.steps.finish() => {}
+            () = self.worker.ended() => {}
+        }
+        drop(self);
+        pending().await
+    }
+
+    async fn run_to_end(&mut self) -> Result<(), Interruption> {
+        let result = loop {
+            self.execution.state().is_in_turn = true;
+            let turned = self.catch_up().await.map_err(Interruption::InTurn)?;
+            self.execution.state().is_in_turn = false;
+            match self.record(turned).await {
+                Some(result) => break result,
+                None => self.await_event().await?,
+            }
+        };
+        let children = self.steps.abandon_all();
+        tokio::select! {
+            biased;
+            () = self.steps.finish() => {}
+            () = self.worker.ended() => return Err(Interruption::InAttempt),
+        }
+        self.execution.end_children(&children).await;
+        self.execution.conclude(result);
+        Ok(())
+    }
+
+    /// Tells the code all events that it has not got yet (FW-1).
+    async fn catch_up(&mut self) -> Result<Turned, CallError> {
+        let mut all = Turned::default();
+        while all.end.is_none() {
+            let events = if all.has_more { Vec::new() } else { self.next_events() };
+            if events.is_empty() && self.begin.is_none() && !all.has_more {
+                break;
+            }
+            let turned = self.worker.turn(self.begin.take(), events).await?;
+            all.steps.extend(turned.steps);
+            all.abandoned.extend(turned.abandoned);
+            (all.has_more, all.end) = (turned.has_more, turned.end);
+        }
+        Ok(all)
+    }
+
+    fn next_events(&mut self) -> Vec<Told> {
+        let history = &self.execution.state().history;
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        while let Some(event) = history.events.get(self.told).filter(|_| bytes < TURN_BYTES) {
+            self.told += 1;
+            let told = match *event {
+                Event::Finished(step) if self.abandoned.contains(&step) => None,
+                Event::Finished(step) => history.progress(step).result.map(|it| Told::of(step, it)),
+                Event::Cancelled => Some(Told::Cancelled),
+            };
+            bytes += told.as_ref().map_or(0, Told::size);
+            events.extend(told);
+        }
+        events
+    }
+
+    /// Compares the steps with the history, and opens those without a result (FW-2). Returns how the
+    /// code has ended, if it has.
+    async fn record(&mut self, turned: Turned) -> Option<Result<ByteBuf, String>> {
+        let Turned { steps, abandoned, end, .. } = turned;
+        let (execution, first) = (self.execution, self.reached + 1);
+        let recorded = execution.state().history.steps.len() as u32;
+        self.reached += steps.len() as u32;
+        let (known, new): (Vec<_>, Vec<_>) =
+            (first..).zip(steps).partition(|(number, _)| *number <= recorded);
+        let known = reach(execution, known).await;
+        let result = match end {
+            Some(End::Stuck(reason)) => execution.await_other_code(reason).await,
+            Some(End::Completed(output)) => Some(Ok(output)),
+            Some(End::Failed(error)) => Some(Err(error)),
+            Some(End::Diverged) => {
+                let step = self.reached + 1;
+                execution.check_last(self.reached, "does not get there").await;
+                execution.code_changed(step, "is now reached later".into()).await
+            }
+            None => None,
+        };
+        let instead = if result.is_some() { "ends before it" } else { "does not get there" };
+        execution.check_last(self.reached, instead).await;
+        // In this order, a fork from one of the new steps finds the earlier ones finished.
+        let (earlier, later): (Vec<_>, Vec<_>) = abandoned.iter().partition(|it| **it <= recorded);
+        self.steps.open(known);
+        self.steps.abandon(&earlier);
+        self.steps.open(reach(execution, new).await);
+        self.steps.abandon(&later);
+        self.abandoned.extend(abandoned);
+        result
+    }
+
+    /// Lets the steps advance until the history has another event (FW-3).
+    async fn await_event(&mut self) -> Result<(), Interruption> {
+        loop {
+            let due = tokio::select! {
+                biased;
+                due = self.steps.advance(self.told) => due,
+                () = self.worker.ended() => return Err(match self.execution.state().busy {
+                    0 => Interruption::Idle,
+                    _ => Interruption::InAttempt,
+                }),
+            };
+            match due {
+                Due::Turn => return Ok(()),
+                Due::LeaveSpare => return Err(Interruption::LeavesSpare),
+                Due::Check(step, value) => {
+                    self.execution.state().is_in_turn = true;
+                    let refusal = self.worker.check(step, value.clone()).await;
+                    self.steps.judge(step, value, refusal.map_err(Interruption::InTurn)?);
+                    self.execution.state().is_in_turn = false;
+                }
+            }
+        }
+    }
+}
+
+/// Returns each step with the time at which it was first reached.
+async fn reach(execution: &Execution, steps: Vec<(u32, Reached)>) -> Vec<(u32, Reached, Millis)> {
+    let mut reached = Vec::new();
+    for (number, mut step) in steps {
+        execution.state().new_patches.extend(step.patches.drain(..));
+        let at = execution.reach(number, &step.site(), &step.options).await;
+        reached.push((number, step, at));
+    }
+    reached
+}
+
+/// Returns `None` as soon as the workflow is stuck, where `work` would wait forever.
+async fn unless_stuck<T>(execution: &Execution, work: impl Future<Output = T>) -> Option<T> {
+    let mut work = pin!(work);
+    poll_fn(|cx| match work.as_mut().poll(cx) {
+        Poll::Pending if execution.state().stuck.is_some() => Poll::Ready(None),
+        polled => polled.map(Some),
+    })
+    .await
+}

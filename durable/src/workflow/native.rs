@@ -1,0 +1,37 @@
+//! Runs the code of a workflow that is written in Rust.
+
+use std::sync::Arc;
+
+use super::driver::Workflows;
+use super::execution::Execution;
+use super::flow::{Flow, Workflow};
+use crate::codec::{decode, encode};
+use crate::error::catch_panic;
+use crate::host::{Host, host};
+
+pub(crate) fn host_workflow<W: Workflow>() -> Arc<dyn Host> {
+    let code = Box::new(|execution| Box::pin(run_code::<W>(execution)) as _);
+    host(W::KIND, Workflows { code, keep: W::KEEP })
+}
+
+/// Runs the code of a workflow from the top, and records how it ends.
+async fn run_code<W: Workflow>(execution: Arc<Execution>) {
+    let input = match decode(&execution.input().await) {
+        Ok(input) => input,
+        Err(error) => {
+            let reason = format!("its input is {error}\ndeploy the code that began it");
+            execution.await_other_code(reason).await
+        }
+    };
+    let mut flow = Flow::new(execution.clone());
+    let result = match catch_panic(W::run(&mut flow, input)).await {
+        Ok(result) => result.and_then(|output| Ok(encode(&output)?)),
+        Err(panic) => {
+            let remedy = "deploy corrected code, or give it up with `mobula flows cancel`";
+            execution.await_other_code(format!("its code {panic}\n{remedy}")).await
+        }
+    };
+    execution.check_last(flow.steps, "ends before it").await;
+    execution.end_children(&flow.spawned).await;
+    execution.conclude(result.map_err(|fault| fault.to_string()));
+}

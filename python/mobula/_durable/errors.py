@@ -1,0 +1,72 @@
+"""The exceptions of workflows."""
+
+from __future__ import annotations
+
+from .._errors import MobulaError
+from .._text import readable
+
+TEXT_LENGTH_MAX = 1_000
+
+
+class Fatal(MobulaError):
+    """Raised by a step, it ends the retries. Raised by a workflow, it fails that for good.
+
+    In a step with `once`, it also states that the step has had no effect.
+    """
+
+
+class StepFailed(MobulaError):
+    """A step or a child has no output. The message has the type and the text of its last exception.
+
+    `step` is the name of the step. `is_unknown` says whether it may have had its effect nevertheless, as
+    after a timeout.
+    """
+
+    def __init__(self, message: str, step: str = "", is_unknown: bool = False) -> None:
+        super().__init__(message)
+        self.step, self.is_unknown = step, is_unknown
+
+
+class OverBudget(StepFailed):
+    """A step did not run, or was not retried, because too little of a budget is left."""
+
+
+class WorkflowError(MobulaError):
+    """A request to a workflow has failed, or the workflow has no output."""
+
+
+class WorkflowFailed(WorkflowError):
+    """The workflow has ended with an error."""
+
+
+class WorkflowCancelled(WorkflowError):
+    """The workflow was cancelled."""
+
+
+class WorkflowStuck(WorkflowError):
+    """The workflow needs a person. The message has the reason and the remedy."""
+
+
+def described(error: BaseException) -> str:
+    """The type and the text of an exception, on one line and short enough for the journal."""
+    try:
+        text = " ".join(str(error).split())
+    except Exception:
+        text = ""
+    return f"{type(error).__name__}: {readable(text[:TEXT_LENGTH_MAX])}" if text else type(error).__name__
+
+
+def leaves(error: BaseException) -> list[BaseException]:
+    """The exceptions in a group, as a `TaskGroup` raises it, or else this one."""
+    if not any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__):
+        return [error]
+    return [leaf for part in getattr(error, "exceptions", ()) for leaf in leaves(part)]
+
+
+def failure_text(error: BaseException) -> str:
+    """What the journal says about a workflow that has ended with this exception."""
+    texts = (
+        f"step {it.step!r}: {it}" if isinstance(it, StepFailed) and it.step else described(it)
+        for it in leaves(error)
+    )
+    return readable("; ".join(texts))

@@ -1,0 +1,195 @@
+"""The event loop of one workflow. It runs only when it is told to, and always in the same order."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import logging
+from collections import deque
+from collections.abc import Awaitable, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import Context
+from functools import wraps
+from typing import Any, Callable, NoReturn, Protocol
+
+log = logging.getLogger("mobula.workflows")
+
+
+class Owner(Protocol):
+    """What a loop asks of the execution that it belongs to."""
+
+    def start_timer(self, timer: Timer, seconds: float) -> Callable[[], None]:
+        """Returns the function that stops the timer."""
+
+    def refuse(self, what: str) -> NoReturn:
+        """Stops the workflow, whose code has used something that a replay could not repeat."""
+
+
+class Future(asyncio.Future):  # type: ignore[type-arg]
+    """Sets of futures must not be ordered by addresses, which differ in a replay."""
+
+    order = 0
+
+    def __hash__(self) -> int:
+        return self.order
+
+
+class Task(asyncio.Task):  # type: ignore[type-arg]
+    def __init__(self, coroutine: Any, order: int, **options: Any) -> None:
+        self.order = order
+        super().__init__(coroutine, **options)
+
+    def __hash__(self) -> int:
+        return self.order
+
+
+class Timer(asyncio.TimerHandle):
+    stop: Callable[[], None]
+
+
+class Loop(asyncio.AbstractEventLoop):
+    """Has callbacks, tasks and timers, and refuses sockets, threads and processes."""
+
+    def __init__(self, owner: Owner) -> None:
+        self.owner = owner
+        self.ready: deque[asyncio.Handle] = deque()
+        #: The unfinished tasks, oldest first.
+        self.tasks: dict[Task, None] = {}
+        # Each has a counter of its own, since versions of Python differ in the futures that they create.
+        self.task_numbers, self.future_numbers = itertools.count(), itertools.count()
+        self.now = 0.0
+        self.is_unloaded = False
+
+    @contextmanager
+    def entered(self) -> Iterator[None]:
+        """Makes this the running loop. The caller must not be a task of another one."""
+        outer = asyncio._get_running_loop()
+        asyncio._set_running_loop(self)
+        try:
+            yield
+        finally:
+            asyncio._set_running_loop(outer)
+
+    def run_ready(self, goes_on: Callable[[], bool]) -> None:
+        while self.ready and goes_on():
+            handle = self.ready.popleft()
+            if not handle.cancelled():
+                handle._run()
+
+    def fire(self, timer: Timer) -> None:
+        self.now = max(self.now, timer.when())
+        self.ready.append(timer)
+
+    def call_soon(self, callback: Any, *args: Any, context: Context | None = None) -> asyncio.Handle:  # type: ignore[override]
+        handle = asyncio.Handle(callback, args, self, context)
+        self.ready.append(handle)
+        return handle
+
+    def call_later(self, delay: float, callback: Any, *args: Any, context: Context | None = None) -> Timer:  # type: ignore[override]
+        return self.call_at(self.now + delay, callback, *args, context=context)
+
+    def call_at(self, when: float, callback: Any, *args: Any, context: Context | None = None) -> Timer:  # type: ignore[override]
+        timer = Timer(when, callback, args, self, context)
+        timer.stop = self.owner.start_timer(timer, when - self.now)
+        return timer
+
+    def create_future(self) -> Future:
+        future = Future(loop=self)
+        future.order = next(self.future_numbers)
+        return future
+
+    def create_task(self, coro: Any, **options: Any) -> Task:
+        task = Task(coro, next(self.task_numbers), loop=self, **options)
+        self.tasks[task] = None
+        task.add_done_callback(self.tasks.pop)
+        return task
+
+    def time(self) -> float:
+        """Only timers advance it, so that it is the same in a replay."""
+        return self.now
+
+    def get_debug(self) -> bool:
+        return False
+
+    def get_task_factory(self) -> None:
+        return None
+
+    def is_running(self) -> bool:
+        return True
+
+    def is_closed(self) -> bool:
+        return False
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        error = context.get("exception")
+        if not self.is_unloaded and not isinstance(error, asyncio.CancelledError):
+            log.error("in a workflow: %s", context["message"], exc_info=error)
+
+    def _timer_handle_cancelled(self, timer: Timer) -> None:
+        timer.stop()
+
+
+def is_in_workflow() -> bool:
+    return isinstance(asyncio._get_running_loop(), Loop)
+
+
+def make_asyncio_repeatable() -> None:
+    """Replaces those parts of asyncio whose order depends on addresses or on the version of Python.
+
+    Outside workflows they do what they did. This has to run before programs import them.
+    """
+    for module in (asyncio, asyncio.tasks):
+        vars(module).update(
+            wait=_with_tasks_in_order(module.wait),
+            as_completed=_with_tasks_in_order(module.as_completed),
+            wait_for=_with_own_wait_for(module.wait_for),
+        )
+    vars(asyncio.tasks)["_GatheringFuture"].__hash__ = _hash_of_gathering
+
+
+def _with_tasks_in_order(function: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(function)
+    def call(fs: Iterable[Any], *args: Any, **options: Any) -> Any:
+        if is_in_workflow():
+            fs = [asyncio.ensure_future(it) for it in dict.fromkeys(fs)]
+        return function(fs, *args, **options)
+
+    return call
+
+
+def _with_own_wait_for(function: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(function)
+    def call(*args: Any, **options: Any) -> Any:
+        return (_wait_for if is_in_workflow() else function)(*args, **options)
+
+    return call
+
+
+async def _wait_for(fut: Awaitable[Any], timeout: float | None) -> Any:
+    """Before Python 3.12 the awaitable runs as a task, and so reaches its steps later than in 3.12."""
+    if timeout is None:
+        return await fut
+    task = asyncio.ensure_future(fut)
+    try:
+        await asyncio.wait([task], timeout=timeout)
+    finally:
+        is_late = task.cancel()
+        if is_late:
+            await asyncio.wait([task])
+    if is_late and task.cancelled():
+        raise asyncio.TimeoutError
+    return task.result()
+
+
+def _hash_of_gathering(future: asyncio.Future[Any]) -> int:
+    children = getattr(future, "_children", None)
+    return hash(children[0]) if children and isinstance(future.get_loop(), Loop) else object.__hash__(future)
+
+
+def _refusal(name: str) -> Callable[..., NoReturn]:
+    return lambda loop, *args, **options: loop.owner.refuse(f"the event loop's `{name}`")
+
+
+for _name in vars(asyncio.AbstractEventLoop).keys() - vars(Loop).keys():
+    if not _name.startswith("_"):
+        setattr(Loop, _name, _refusal(_name))

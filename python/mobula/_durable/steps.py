@@ -1,0 +1,113 @@
+"""A step that the code of a workflow has reached."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from contextvars import Context
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import Any, Callable, NamedTuple, Union
+
+from .._text import shown
+from . import locations
+from .limits import NAME_BYTES_MAX
+from .loop import Timer
+
+Duration = Union[float, timedelta]
+
+# The largest time that a journal holds, which stands for none.
+FOREVER_MS = 2**63 - 1
+AMOUNT_MAX = 2**64 - 1
+
+
+class Options(NamedTuple):
+    """See `Flow.options`."""
+
+    retries: int | None = None
+    timeout_ms: int | None = None
+    once: bool = False
+    reserve: Mapping[str, int] = {}
+    despite_cancel: bool = False
+    name: str | None = None
+    #: The stated type of the result, as a tuple so that it can be None.
+    returns: tuple[Any] | None = None
+
+    def for_node(self) -> dict[str, Any]:
+        seconds, ms = divmod(self.timeout_ms or 0, 1_000)
+        return {
+            "retries": self.retries,
+            "timeout": None if self.timeout_ms is None else {"secs": seconds, "nanos": ms * 1_000_000},
+            "once": self.once,
+            "reserve": self.reserve,
+            "despite_cancel": self.despite_cancel,
+        }
+
+
+class Body(NamedTuple):
+    function: Callable[..., Any]
+    args: tuple[Any, ...]
+    kwargs: dict[str, Any]
+    context: Context
+
+
+@dataclass(eq=False)
+class Step:
+    name: str
+    #: The variant of `Action` in the node's protocol, with its fields.
+    action: str
+    fields: dict[str, Any] | None
+    options: Options
+    returns: Any = Any
+    body: Body | None = None
+    location: str = field(default_factory=locations.here)
+    number: int = 0
+    #: What gets its result.
+    waiter: asyncio.Future[Any] | Timer | None = None
+
+    def for_node(self, patches: list[str]) -> dict[str, Any]:
+        return {
+            "name": self.name,
+            "location": self.location,
+            "action": self.action if self.fields is None else {self.action: self.fields},
+            "options": self.options.for_node(),
+            "patches": patches,
+        }
+
+    def size(self) -> int:
+        """About how many bytes `for_node` takes."""
+        return 200 + len(self.name) + len((self.fields or {}).get("input", b""))
+
+    def cleans_up(self) -> bool:
+        return self.options.despite_cancel and not isinstance(self.waiter, Timer)
+
+    def delays_cancellation(self) -> bool:
+        """The node cancels a child, and its end then comes as a result."""
+        return self.options.once or self.action == "Child" or self.cleans_up()
+
+
+def milliseconds(duration: Duration, name: str) -> int:
+    """A time that has already passed counts as none."""
+    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)) or seconds != seconds:
+        raise TypeError(f"`{name}` must be a number of seconds or a `timedelta`, not {duration!r}")
+    return FOREVER_MS if seconds * 1_000 >= FOREVER_MS else round(max(seconds, 0) * 1_000)
+
+
+def checked_amounts(amounts: Mapping[str, int], name: str) -> dict[str, int]:
+    """Returns the amounts of a budget as the node takes them."""
+    if not isinstance(amounts, Mapping) or not all(isinstance(unit, str) for unit in amounts):
+        raise TypeError(f"`{name}` must be a dict such as {{'tokens': 1000}}, not {amounts!r}")
+    for unit, amount in amounts.items():
+        if not hasattr(amount, "__index__") or not 0 <= amount <= AMOUNT_MAX:
+            raise ValueError(f"`{name}` needs a whole number from 0 on for {unit!r}, not {amount!r}")
+    return {unit: int(amount) for unit, amount in amounts.items()}
+
+
+def checked_name(name: str, what: str) -> str:
+    """The node has the same limits for ids and kinds."""
+    if not isinstance(name, str):
+        raise TypeError(f"{what} must be a string, not {name!r}")
+    if "\0" in name or len(name.encode()) > NAME_BYTES_MAX:
+        raise ValueError(f"{what} can have up to {NAME_BYTES_MAX} bytes and no NUL, unlike {shown(name)}")
+    return name

@@ -1,0 +1,147 @@
+"""Declares workflows."""
+
+from __future__ import annotations
+
+import inspect
+import os
+from collections.abc import Awaitable, Mapping
+from datetime import timedelta
+from functools import cached_property
+from typing import Any, Callable, Generic, TypeVar, Union
+
+from . import apps, values
+from .flow import UNSTATED, Flow
+from .handles import WorkflowHandle
+from .steps import Duration, checked_amounts, checked_name, milliseconds
+
+Input = TypeVar("Input")
+Output = TypeVar("Output")
+Code = Union[Callable[[Flow, Input], Awaitable[Output]], Callable[[Flow], Awaitable[Output]]]
+
+KEEP_DEFAULT = timedelta(days=7)
+
+
+def workflow(
+    kind: str,
+    *,
+    keep: Duration = KEEP_DEFAULT,
+    fails_on: type[Exception] | tuple[type[Exception], ...] = (),
+) -> Callable[[Code[Input, Output]], Workflow[Input, Output]]:
+    """Declares an async function that continues where it was after a crash.
+
+    To continue, it runs again from the top, and each step with a recorded result returns that. Clocks,
+    random numbers and I/O therefore belong inside steps. `kind` is the name and the version under which it
+    is stored, and `keep` is how long it stays after its end. `StepFailed`, `Fatal` and the types in
+    `fails_on` fail it for good; any other exception leaves it stuck until its code is corrected.
+
+        @mobula.workflow("shop.refund/1")
+        async def refund(flow: mobula.Flow, cents: int) -> int:
+            if not await flow.signal("approved", bool, timeout=timedelta(days=3)):
+                return 0
+            return await flow.options(once=True).step(pay, cents)
+    """
+    if callable(kind):
+        raise TypeError('a workflow needs a name under which it is stored: `@mobula.workflow("refund/1")`')
+    failures = fails_on if isinstance(fails_on, tuple) else (fails_on,)
+    if not all(isinstance(it, type) and issubclass(it, Exception) for it in failures):
+        raise TypeError(f"`fails_on` must be a class of exceptions or a tuple of them, not {fails_on!r}")
+
+    def declare(function: Code[Input, Output]) -> Workflow[Input, Output]:
+        made: Workflow[Input, Output] = Workflow(kind)
+        made.function, made.parameter = function, _input_parameter(function)
+        made.keep_ms, made.fails_on, made.__doc__ = milliseconds(keep, "keep"), failures, function.__doc__
+        earlier = apps.declared.get(kind, made).function
+        # A script may be imported under its own name as well.
+        if earlier is not None and _identity(earlier) != _identity(function):
+            raise ValueError(f"`{earlier.__name__}` and `{function.__name__}` both have the kind {kind!r}")
+        apps.declared[kind] = made
+        return made
+
+    return declare
+
+
+class Workflow(Generic[Input, Output]):
+    """A kind of workflow, as `@mobula.workflow` returns it.
+
+    The constructor refers to one whose code this program does not have, such as one in Rust:
+
+        refund = mobula.Workflow("shop.refund/1", returns=int)
+    """
+
+    function: Callable[..., Awaitable[Any]] | None = None
+    #: The parameter that takes the input, if the function has one.
+    parameter: inspect.Parameter | None = None
+    keep_ms = 0
+    fails_on: tuple[type[Exception], ...] = ()
+
+    def __init__(self, kind: str, *, returns: Any = Any) -> None:
+        self.kind, self._returns = checked_name(kind, "the kind of a workflow"), returns
+
+    def start(
+        self, id: str, input: Input = UNSTATED, *, budget: Mapping[str, int] | None = None
+    ) -> WorkflowHandle[Output]:
+        """Starts a workflow, and returns once that is on disk. One with this id is left as it is.
+
+        `budget` limits what its steps and children may reserve of each unit. Raises `SerializationError`
+        if the input does not fit its annotation, and `WorkflowError` if no node hosts the kind.
+        """
+        handle = self.at(id)
+        handle._start(self.encode_input(input), checked_amounts(budget or {}, "budget")).wait()
+        return handle
+
+    async def start_async(
+        self, id: str, input: Input = UNSTATED, *, budget: Mapping[str, int] | None = None
+    ) -> WorkflowHandle[Output]:
+        """Like `start`, for coroutines."""
+        handle = self.at(id)
+        await handle._start(self.encode_input(input), checked_amounts(budget or {}, "budget"))
+        return handle
+
+    def at(self, id: str) -> WorkflowHandle[Output]:
+        """Returns a handle of the workflow with this id, which need not exist yet."""
+        return WorkflowHandle(self.kind, checked_name(id, "the id of a workflow"), self.returns)
+
+    def __call__(self, *args: Any, **kwargs: Any) -> None:
+        remedy = "use `.start(id, input)`, or `flow.child(workflow, input)` in another workflow"
+        raise TypeError(f"a workflow cannot be called: {remedy}")
+
+    def __repr__(self) -> str:
+        return f"Workflow({self.kind!r})"
+
+    # Annotations are looked at late, since they may name classes that follow the function.
+    @cached_property
+    def returns(self) -> Any:
+        return self._returns if self.function is None else values.annotation_of(self.function, "return")
+
+    @cached_property
+    def takes(self) -> Any:
+        if self.function is None or self.parameter is None:
+            return Any
+        return values.annotation_of(self.function, self.parameter.name)
+
+    def encode_input(self, input: Any) -> bytes:
+        what = f"the input of {self.kind!r}"
+        if self.function is None:
+            return values.encode_untyped(None if input is UNSTATED else input, what)
+        if self.parameter is None:
+            if input is not UNSTATED:
+                raise TypeError(f"the workflow {self.kind!r} takes no input")
+            return values.encode(None, Any, what)
+        if input is UNSTATED and self.parameter.default is inspect.Parameter.empty:
+            raise TypeError(f"the workflow {self.kind!r} needs its input `{self.parameter.name}`")
+        return values.encode(self.parameter.default if input is UNSTATED else input, self.takes, what)
+
+
+def _input_parameter(function: Callable[..., Any]) -> inspect.Parameter | None:
+    if not inspect.iscoroutinefunction(function):
+        raise TypeError(f"a workflow is an `async def`, unlike {getattr(function, '__name__', function)!r}")
+    parameters = list(inspect.signature(function).parameters.values())
+    positional = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+    if len(parameters) not in (1, 2) or any(it.kind not in positional for it in parameters):
+        remedy = "put several values into a dataclass"
+        raise TypeError(f"the workflow `{function.__name__}` takes `flow` and at most one input: {remedy}")
+    return parameters[1] if len(parameters) == 2 else None
+
+
+def _identity(function: Callable[..., Any]) -> tuple[str, str]:
+    return os.path.realpath(inspect.unwrap(function).__code__.co_filename), function.__qualname__

@@ -1,0 +1,32 @@
+"""A private PostgreSQL server that listens on a Unix socket."""
+
+import os
+import shutil
+import subprocess
+import tempfile
+import unittest
+from glob import glob
+
+# PostgreSQL refuses to run as root.
+NOBODY = 65_534
+
+
+def start(add_cleanup):
+    """Returns the URL of an empty database, or skips the test if PostgreSQL is not installed."""
+    path = os.pathsep.join([*glob("/usr/lib/postgresql/*/bin"), os.environ["PATH"]])
+    if not shutil.which("initdb", path=path):
+        raise unittest.SkipTest("needs PostgreSQL")
+    folder = tempfile.mkdtemp()
+    add_cleanup(shutil.rmtree, folder)
+    options = {"cwd": folder, "env": {"PATH": path, "PGDATA": "data"}, "check": True}
+    if os.geteuid() == 0:
+        os.chown(folder, NOBODY, NOBODY)
+        options.update(user=NOBODY, group=NOBODY)
+
+    def run(*command):
+        subprocess.run(command, stdout=subprocess.DEVNULL, **options)
+
+    run("initdb", "--no-sync", "--no-locale", "--auth=trust", "--encoding=UTF8", "--username=test")
+    run("pg_ctl", "start", "--log=log", f"--options=-c listen_addresses= -k {folder}")
+    add_cleanup(run, "pg_ctl", "stop", "--mode=immediate")
+    return f"postgresql:///postgres?user=test&host={folder}"

@@ -1,0 +1,225 @@
+"""The event loop of a workflow, with a scripted engine in place of the node."""
+
+import asyncio
+import hashlib
+import json
+import random
+import sys
+import unittest
+from unittest.mock import patch
+
+from mobula._durable import values
+from mobula._durable.execution import Execution
+from mobula._durable.flow import Flow
+from mobula._durable.loop import log, make_asyncio_repeatable
+from mobula._durable.steps import Options
+
+make_asyncio_repeatable()
+
+
+class Run:
+    """Runs code, and keeps what a node would know of it."""
+
+    def __init__(self, code, events=()):
+        self.execution = Execution("id", 0, [])
+        self.steps, self.open, self.events, self.end = [], set(), [], None
+
+        async def main():
+            return values.encode(await code(Flow(self.execution, Options())), object, "its result")
+
+        self.execution.begin(main, ())
+        self.note()
+        for event in events:
+            self.tell(event)
+
+    def note(self):
+        report = self.execution.report()
+        for step in report["steps"]:
+            self.steps.append(step["name"] or "timer")
+            self.open.add(len(self.steps))
+        self.open -= set(report["abandoned"])
+        self.end = report["end"]
+
+    def tell(self, event):
+        self.events.append(event)
+        self.execution.tell(event)
+        self.note()
+
+    def finish(self, number):
+        self.open.remove(number)
+        self.tell({"Output": {"step": number, "value": values.encode(number, int, "")}})
+
+    def finish_named(self, name):
+        self.finish(self.steps.index(name) + 1)
+
+    def waits_for(self):
+        return [self.steps[number - 1] for number in sorted(self.open)]
+
+
+def step(flow, name, **options):
+    return flow.options(name=name, **options).step(lambda: None)
+
+
+def program(choose, depth):
+    """Returns a random tree of the ways to run things at a time."""
+    ways = ["sequence", "gather", "wait", "completed", "timeout", "gatherings"]
+    if depth == 0:
+        return choose.choice(["step", "step", "sleep"]), []
+    return choose.choice(ways), [
+        program(choose, choose.randrange(depth)) for _ in range(choose.randint(2, 3))
+    ]
+
+
+async def interpret(flow, tree, path="p"):
+    way, parts = tree
+
+    def runs():
+        return [interpret(flow, part, f"{path}.{index}") for index, part in enumerate(parts)]
+
+    if way == "step":
+        return await step(flow, path)
+    if way == "sleep":
+        return await asyncio.sleep(1)
+    if way == "sequence":
+        return [await interpret(flow, part, f"{path}.{index}") for index, part in enumerate(parts)]
+    if way == "gather":
+        return await asyncio.gather(*runs())
+    if way == "completed":
+        return [await it for it in asyncio.as_completed(runs())]
+    if way == "timeout":
+        try:
+            return await asyncio.wait_for(interpret(flow, ("gather", parts), path), 5)
+        except asyncio.TimeoutError:
+            return await step(flow, f"{path} late")
+    futures = [asyncio.gather(it) if way == "gatherings" else asyncio.ensure_future(it) for it in runs()]
+    done, rest = await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
+    # The order of these sets decides the order of the steps.
+    later = [await step(flow, f"{path} after {futures.index(it)}") for it in rest]
+    return [[it.result() for it in done], later]
+
+
+def random_run(seed):
+    choose = random.Random(seed)
+    tree = program(choose, 3)
+
+    def code(flow):
+        return interpret(flow, tree)
+
+    run = Run(code)
+    while run.end is None:
+        run.finish(choose.choice(sorted(run.open)))
+    return code, run
+
+
+class Replays(unittest.TestCase):
+    def test_random_programs_continue_alike_from_every_prefix_of_their_history(self):
+        """PW-1"""
+        garbage = []
+        for seed in range(60):
+            code, first = random_run(seed)
+            self.assertIn("Completed", first.end, seed)
+            for length in range(len(first.events) + 1):
+                # This changes the addresses of the next tasks.
+                garbage.append([object() for _ in range(length)])
+                crashed = Run(code, first.events[:length])
+                self.assertEqual(crashed.steps, first.steps[: len(crashed.steps)], seed)
+                crashed.execution.unload()
+                self.assertEqual(crashed.execution.loop.tasks, {})
+            self.assertEqual((crashed.steps, crashed.end), (first.steps, first.end), seed)
+
+    def test_every_version_of_python_numbers_the_steps_of_these_programs_alike(self):
+        """The digest is that of Python 3.9 and 3.14. If it changes, stored workflows would get stuck."""
+        steps = json.dumps([random_run(seed)[1].steps for seed in range(200)])
+        self.assertEqual(hashlib.sha256(steps.encode()).hexdigest()[:16], "8023287d43ee75ff")
+
+    def test_a_cancellation_waits_for_a_step_that_runs_once_and_lets_each_branch_clean_up(self):
+        """PW-2, PW-3"""
+
+        async def branch(flow, name):
+            try:
+                await step(flow, name)
+            finally:
+                await step(flow, f"undo {name}", despite_cancel=True)
+                await step(flow, f"report {name}", despite_cancel=True)
+
+        async def code(flow):
+            await step(flow, "pay", once=True)
+            await asyncio.gather(branch(flow, "a"), branch(flow, "b"))
+
+        run = Run(code, ["Cancelled"])
+        self.assertEqual(run.waits_for(), ["pay"])
+        run.finish_named("pay")
+        self.assertEqual(run.waits_for(), ["undo a", "undo b"])
+        for name in ["undo a", "report a", "undo b"]:
+            run.finish_named(name)
+        self.assertEqual((run.waits_for(), run.end), (["report b"], None))
+        run.finish_named("report b")
+        self.assertEqual(run.end, {"Failed": "CancelledError"})
+
+    def test_a_step_that_the_node_has_cancelled_starts_no_clean_up_beside_a_payment(self):
+        async def code(flow):
+            try:
+                await asyncio.gather(step(flow, "pay", once=True), step(flow, "mail"), return_exceptions=True)
+            finally:
+                await step(flow, "refund", despite_cancel=True)
+                await asyncio.sleep(5)
+
+        run = Run(code, ["Cancelled", {"StepCancelled": {"step": 2}}])
+        self.assertEqual(run.steps, ["pay", "mail"])
+        for name in ["pay", "refund", "timer"]:
+            self.assertIsNone(run.end)
+            run.finish_named(name)
+        self.assertEqual(run.end, {"Failed": "CancelledError"})
+
+    def test_no_further_payment_begins_after_the_function_has_failed(self):
+        async def pay_all(flow):
+            while True:
+                await step(flow, "pay", once=True)
+
+        async def code(flow):
+            await asyncio.gather(pay_all(flow), step(flow, "check"))
+
+        run = Run(code, [{"Failed": {"step": 2, "text": "no", "is_unknown": False}}])
+        self.assertEqual((run.steps, run.end), (["pay", "check"], {"Failed": "step 'check': no"}))
+
+    def test_the_end_of_the_function_cancels_its_other_tasks(self):
+        async def code(flow):
+            background = asyncio.create_task(step(flow, "background"))
+            return await step(flow, "main"), background.done()
+
+        run = Run(code)
+        run.finish_named("main")
+        self.assertEqual((run.waits_for(), values.decode(run.end["Completed"], list)), ([], [1, False]))
+
+    @unittest.skipIf(sys.version_info < (3, 11), "needs `TaskGroup`")
+    def test_a_failed_step_in_a_task_group_fails_the_workflow(self):
+        async def code(flow):
+            async with asyncio.timeout(5), asyncio.TaskGroup() as group:
+                group.create_task(step(flow, "a"))
+                group.create_task(step(flow, "b"))
+
+        run = Run(code, [{"Failed": {"step": 2, "text": "KeyError: 7", "is_unknown": False}}])
+        self.assertEqual((run.open, run.end), ({2}, {"Failed": "step 'a': KeyError: 7"}))
+
+    def test_what_a_replay_could_not_repeat_stops_the_workflow_and_names_the_line(self):
+        async def thread(flow):
+            try:
+                await asyncio.to_thread(print)
+            except BaseException:
+                return "swallowed"
+
+        async def socket(flow):
+            await asyncio.open_connection("127.0.0.1", 9)
+
+        async def event(flow):
+            await asyncio.Event().wait()
+
+        async def exits(flow):
+            sys.exit(3)
+
+        cases = {thread: "`run_in_executor`", socket: "`create_connection`", event: "no step"}
+        for code, words in {**cases, exits: "raised SystemExit: 3"}.items():
+            with self.subTest(words), patch.object(log, "error"):
+                run = Run(code)
+                run.execution.unload()
+                self.assertRegex(run.end["Stuck"], rf"{words} \(test_workflow_replays.py:\d+\)\n")

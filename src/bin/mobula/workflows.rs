@@ -1,0 +1,64 @@
+//! The flags with which a node runs workflows in Python.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use mobula::actors::Fault;
+use mobula::tasks::command::PythonNode;
+
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Workflows")]
+pub(crate) struct WorkflowArgs {
+    /// A Python file or module whose workflows this node runs. May be given more than once.
+    #[arg(long, value_name = "FILE")]
+    app: Vec<String>,
+    /// Where they are stored: an SQLite file, which only one node can have, or a PostgreSQL URL. The
+    /// default is the variable MOBULA_JOURNAL.
+    #[arg(long, value_name = "LOCATION", requires = "app")]
+    journal: Option<OsString>,
+    /// The key of an encrypted journal.
+    #[arg(long, value_name = "FILE", requires = "app")]
+    journal_key: Option<PathBuf>,
+    /// A folder of a script's `sys.path`.
+    #[arg(long, hide = true)]
+    app_folder: Vec<String>,
+}
+
+#[cfg(feature = "durable")]
+impl WorkflowArgs {
+    /// Lets the programs of a node reach workflows, and makes it a host of those of its apps.
+    pub(crate) async fn apply(&self, mut node: PythonNode) -> Result<PythonNode, Fault> {
+        use mobula::durable::{Durable, DurableBuilder, Journal, JournalOptions, python};
+
+        node.tasks = node.tasks.on_request("workflows", python::answer_driver);
+        if self.app.is_empty() {
+            return Ok(node);
+        }
+        let Some(interpreter) = &node.interpreter else {
+            return Err(Fault::new(
+                "a node with `--cpus 0` runs no Python, so it cannot have `--app`",
+            ));
+        };
+        let Some(location) = self.journal.clone().or_else(|| std::env::var_os("MOBULA_JOURNAL"))
+        else {
+            return Err(Fault::new(
+                "`--app` needs a journal: name it with --journal or MOBULA_JOURNAL",
+            ));
+        };
+        let options = self.journal_key.iter().fold(Journal::options(), JournalOptions::key_file);
+        let durable = Durable::new(options.open(location).await?);
+        let (sources, folders) = (self.app.clone(), self.app_folder.clone());
+        let durable = python::host_workflows(durable, interpreter, sources, folders).await?;
+        Ok(PythonNode { builder: node.builder.durable(durable), has_log: true, ..node })
+    }
+}
+
+#[cfg(not(feature = "durable"))]
+impl WorkflowArgs {
+    pub(crate) async fn apply(&self, node: PythonNode) -> Result<PythonNode, Fault> {
+        match self.app.is_empty() {
+            true => Ok(node),
+            false => Err(Fault::new("`--app` needs a build with the feature `durable`")),
+        }
+    }
+}
