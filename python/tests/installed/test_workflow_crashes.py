@@ -32,7 +32,7 @@ class WithJournal(TestCase):
 
 class Kills(WithJournal):
     def test_a_kill_of_the_worker_in_each_step_repeats_only_that_step(self):
-        """FW-1, FW-4"""
+        """FC-1, FC-4"""
         self.kill_in_each_step(lambda: None)
 
     def test_a_kill_of_the_node_in_each_step_repeats_only_that_step(self):
@@ -112,7 +112,7 @@ class Scripts(WithJournal):
         return subprocess.run([sys.executable, file], **options)
 
     def test_changed_code_stops_before_anything_runs_and_a_patch_lets_it_continue(self):
-        """FW-2"""
+        """FC-2"""
         until_waiting = "run = order.start('o')\n    while run.status().status != 'waiting': time.sleep(0.01)"
         old = "await flow.step(say, 'charged')\nreturn await flow.signal('go')"
         self.assertIn("charged", self.script(old, until_waiting).stderr)

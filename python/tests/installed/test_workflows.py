@@ -111,7 +111,7 @@ class Workflows(TestCase):
         self.assertEqual(notes(self.folder), ["asleep", "woken", "parent"])
 
     def test_a_wait_that_has_timed_out_takes_no_signal(self):
-        """FW-3"""
+        """FC-3"""
         run = self.start("timeouts")
         eventually(lambda: notes(self.folder) == ["listening"])
         run.signal("late", 1)

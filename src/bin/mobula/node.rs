@@ -7,7 +7,7 @@ use mobula::actors::Fault;
 use mobula::tasks::TasksBuilder;
 use mobula::tasks::command::{PythonArgs, PythonNode};
 
-use crate::workflows::WorkflowArgs;
+use super::workflows::WorkflowArgs;
 
 #[cfg(feature = "operate")]
 pub(crate) const NODE_HELP: &str = "\

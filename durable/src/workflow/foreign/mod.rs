@@ -4,11 +4,11 @@
 //! its history, and learns which `steps` that has reached. `workers` are the processes.
 //!
 //! Invariants:
-//! - **FW-1** The code gets the events in the order of the journal, in its first run and in each replay.
-//! - **FW-2** No step begins until the code has reached all steps of the history.
-//! - **FW-3** No step advances while a turn is open or due, so no wait takes a signal that the code
+//! - **FC-1** The code gets the events in the order of the journal, in its first run and in each replay.
+//! - **FC-2** No step begins until the code has reached all steps of the history.
+//! - **FC-3** No step advances while a turn is open or due, so no wait takes a signal that the code
 //!   would no longer receive.
-//! - **FW-4** The end of a process has the effect that the end of the node would have on its workflows.
+//! - **FC-4** The end of a process has the effect that the end of the node would have on its workflows.
 //!   Code that keeps ending its process continues alone in a spare one.
 
 mod protocol;
@@ -45,7 +45,7 @@ pub(crate) async fn hosts(workers: Workers) -> Result<Vec<Arc<dyn Host>>, Fault>
     Ok(hosts.collect())
 }
 
-/// Runs the code in one process after another, until the workflow has ended (FW-4).
+/// Runs the code in one process after another, until the workflow has ended (FC-4).
 async fn run_code(execution: Arc<Execution>, workers: Arc<Workers>) {
     let input = execution.input().await;
     let (mut losses, mut events_at_last_loss) = (0, 0);

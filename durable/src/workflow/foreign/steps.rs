@@ -218,7 +218,7 @@ fn attempt(worker: &Worker, step: u32, run: StepRun) -> Attempt<'_> {
         let Attempted { outcome, spent } = match worker.attempt(step, &run).await {
             Ok(attempted) => attempted,
             Err(error) => {
-                // If the process has ended, this future is dropped, and the attempt stays open (FW-4).
+                // If the process has ended, this future is dropped, and the attempt stays open (FC-4).
                 tokio::select! {
                     biased;
                     () = worker.ended() => pending().await,

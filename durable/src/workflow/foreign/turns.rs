@@ -96,7 +96,7 @@ impl<'a> Turns<'a> {
         Ok(())
     }
 
-    /// Tells the code all events that it has not got yet (FW-1).
+    /// Tells the code all events that it has not got yet (FC-1).
     async fn catch_up(&mut self) -> Result<Turned, CallError> {
         let mut all = Turned::default();
         while all.end.is_none() {
@@ -128,7 +128,7 @@ impl<'a> Turns<'a> {
         events
     }
 
-    /// Compares the steps with the history, and opens those without a result (FW-2). Returns how the
+    /// Compares the steps with the history, and opens those without a result (FC-2). Returns how the
     /// code has ended, if it has.
     async fn record(&mut self, turned: Turned) -> Option<Result<ByteBuf, String>> {
         let Turned { steps, abandoned, end, .. } = turned;
@@ -161,7 +161,7 @@ impl<'a> Turns<'a> {
         result
     }
 
-    /// Lets the steps advance until the history has another event (FW-3).
+    /// Lets the steps advance until the history has another event (FC-3).
     async fn await_event(&mut self) -> Result<(), Interruption> {
         loop {
             let due = tokio::select! {
