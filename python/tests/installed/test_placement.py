@@ -220,8 +220,10 @@ class TwoNodes(TestCase):
         """)
         self.cluster.python("""
             import mobula, time
-            while [it.name for it in (found := mobula.reservations())] != ["True"]:
+            found = []
+            while [it.name for it in found] != ["True"]:
                 time.sleep(0.02)
+                found = mobula.reservations()
             with found[0] as pool:
                 mobula.get(pool.ready())
             assert pool.nodes() == [None]
