@@ -14,6 +14,8 @@ use tracing::{Event, Level, Metadata, Subscriber, span};
 use crate::{ask, send, start};
 
 const HARD_LIMIT: &str = "MOBULA_TEST_HARD_LIMIT";
+/// The test that becomes the listener if that variable is set.
+const SERVER: &str = "process::a_listener_in_a_process_of_its_own_answers";
 
 /// A listener in a process whose soft limit is 1,024. It ends with its standard input.
 struct Process {
@@ -34,7 +36,7 @@ impl Process {
             setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
         }
         let mut command = Command::new(env::current_exe().unwrap());
-        command.args(["--exact", "process::listen", "--ignored", "--nocapture"]);
+        command.args(["--exact", SERVER, "--nocapture"]);
         command.env(HARD_LIMIT, hard_limit.to_string());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
@@ -49,9 +51,16 @@ impl Process {
 }
 
 #[tokio::test]
-#[ignore = "the other tests of this file run it as their server"]
-async fn listen() {
-    let Ok(hard) = env::var(HARD_LIMIT) else { return };
+async fn a_listener_in_a_process_of_its_own_answers() {
+    if let Ok(hard) = env::var(HARD_LIMIT) {
+        return listen(&hard).await;
+    }
+    let Some(server) = Process::start(1024) else { return };
+    assert!(ask(server.address, "GET /healthz", "").await.starts_with("200"));
+    assert!(server.child.wait_with_output().unwrap().status.success());
+}
+
+async fn listen(hard: &str) {
     let limit = Rlimit { current: Some(1024), maximum: hard.parse().ok() };
     setrlimit(Resource::Nofile, limit).unwrap();
     tracing::subscriber::set_global_default(PrintWarnings).unwrap();
