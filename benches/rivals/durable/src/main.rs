@@ -1,4 +1,4 @@
-//! Entities and workflows beside the databases that they use, and beside DBOS and Restate.
+//! Entities and workflows beside the databases that they use, and beside DBOS, Restate and Temporal.
 //! Every commit is synced.
 
 mod bare;
@@ -7,17 +7,19 @@ mod ours;
 #[path = "../../../../durable/tests/durable/server.rs"]
 #[expect(dead_code, reason = "the tests use more of it")]
 mod server;
+mod sides;
 
 use std::cell::LazyCell;
-use std::process::Command;
 
 use clap::{Parser, ValueEnum};
-use rivals_harness::{Outcome, Rounds, Sample, Wanted, all_unless_named, python_with, samples_of};
+use rivals_harness::{Outcome, Rounds, Sample, Wanted, all_unless_named};
 
-use crate::load::{Load, STEPS, WORKFLOWS};
+use crate::load::Load;
 use crate::server::Server;
 
 /// Measures durable entities and workflows. Set TMPDIR to a folder on the disk to be measured.
+///
+/// The benches in Python build the program `mobula`, unless MOBULA_BINARY names one.
 #[derive(Parser)]
 struct Flags {
     #[command(flatten)]
@@ -35,6 +37,11 @@ enum Bench {
     DurableCall,
     /// 64 workflows of 20 steps at a time, on PostgreSQL. Restate has its own log.
     WorkflowSteps,
+    /// The same with workflows in Python. Temporal's development server has an SQLite file.
+    PythonWorkflowSteps,
+    /// 100,000 workflows in Python that wait for a signal, on SQLite: the resident memory for each (B),
+    /// and the median (us) and the longest (ms) time from a signal to the next step.
+    PythonSleepers,
     /// With a million entities on SQLite: until 10,000 interrupted workflows have finished (ms), and
     /// the median first call to an entity (us).
     DurableRestart,
@@ -47,6 +54,7 @@ enum Who {
     Postgres,
     Dbos,
     Restate,
+    Temporal,
 }
 
 fn main() -> Outcome<()> {
@@ -75,57 +83,19 @@ async fn turn(
         (Who::Mobula, Bench::DurableCall) => ours::commits(file, Load::Single).await?,
         (Who::Mobula, Bench::WorkflowSteps) => ours::steps(&database()?).await?,
         (Who::Mobula, Bench::DurableRestart) => return ours::restart(file).await,
+        (Who::Mobula, Bench::PythonWorkflowSteps) => return sides::mobula_steps(&database()?),
+        (Who::Mobula, Bench::PythonSleepers) => return sides::mobula_sleepers(file),
         (Who::Sqlite, Bench::DurableCommitsSqlite) => bare::sqlite_groups(file).await?,
         (Who::Sqlite, Bench::DurableCall) => bare::sqlite_single(file).await?,
         (Who::Postgres, Bench::DurableCommitsPostgres) => {
             bare::postgres_groups(&database()?).await?
         }
-        (Who::Dbos, Bench::WorkflowSteps) => return dbos(&database()?),
-        (Who::Restate, Bench::WorkflowSteps) => return restate(file),
+        (Who::Dbos, Bench::WorkflowSteps | Bench::PythonWorkflowSteps) => {
+            return sides::dbos(&database()?);
+        }
+        (Who::Restate, Bench::WorkflowSteps) => return sides::restate_in_javascript(file),
+        (Who::Restate, Bench::PythonWorkflowSteps) => return sides::restate_in_python(file),
+        (Who::Temporal, Bench::PythonWorkflowSteps) => return sides::temporal(file),
         _ => return Ok(Vec::new()),
     }])
-}
-
-fn dbos(database: &str) -> Outcome<Vec<Sample>> {
-    let mut python = Command::new(python_with("dbos", &["dbos==3.9.0"])?);
-    python.args([
-        "-c",
-        include_str!("dbos_side.py"),
-        database,
-        &WORKFLOWS.to_string(),
-        &STEPS.to_string(),
-    ]);
-    samples_of(python)
-}
-
-fn restate(data: &str) -> Outcome<Vec<Sample>> {
-    let folder = std::env::current_exe()?.with_file_name("restate");
-    std::fs::create_dir_all(&folder)?;
-    if !folder.join("package-lock.json").exists() {
-        // The only install script among these packages reports the installation.
-        let mut npm = Command::new("npm");
-        npm.args(["install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix", "."]);
-        npm.args(["@restatedev/restate-server@1.8.1", "@restatedev/restate-sdk@1.17.2"]);
-        if !npm
-            .current_dir(&folder)
-            .stdout(std::io::stderr())
-            .status()
-            .is_ok_and(|end| end.success())
-        {
-            return Err("cannot install Restate: this side needs Node.js and npm".into());
-        }
-    }
-    std::fs::write(folder.join("side.mjs"), include_str!("restate_side.mjs"))?;
-    // The server looks for updates even without telemetry, so it gets a network of its own.
-    let mut node = Command::new("unshare");
-    node.args([
-        "--map-root-user",
-        "--net",
-        "sh",
-        "-c",
-        r#"ip link set lo up && exec node "$@""#,
-        "sh",
-    ]);
-    node.current_dir(folder).args(["side.mjs", data, &WORKFLOWS.to_string(), &STEPS.to_string()]);
-    samples_of(node)
 }
