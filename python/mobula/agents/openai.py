@@ -1,0 +1,87 @@
+"""Runs agents of OpenAI's Agents SDK in workflows, with each call of a model or a tool as a step."""
+
+from __future__ import annotations
+
+import copy
+from typing import Any, TypeVar
+
+try:
+    from agents import FunctionTool, RunConfig, Runner
+    from agents.mcp import MCPServer
+except ImportError as error:
+    raise ImportError(
+        f"this adapter needs OpenAI's Agents SDK ({error}): pip install 'mobula[openai-agents]'",
+        name=error.name,
+    ) from error
+
+from .._durable.flow import current_flow
+from .._durable.queues import Queue
+from ._calls import EXTRA_TOKENS, MAX_TOKENS, RETRIES, ModelOptions
+from ._openai_runner import install_runner
+from ._openai_steps import Run, current_run
+from ._openai_tools import ONCE, is_agent
+
+__all__ = ["once", "run"]
+
+Marked = TypeVar("Marked")
+
+
+async def run(
+    agent: Any,
+    input: Any,
+    *,
+    max_tokens: int = MAX_TOKENS,
+    extra_tokens: int = EXTRA_TOKENS,
+    queue: Queue | None = None,
+    retries: int = RETRIES,
+    stream: bool = True,
+    **options: Any,
+) -> Any:
+    """Is `Runner.run` with each call of a model, a function tool, an MCP server or the session as a step.
+
+    This includes the agents that handoffs, tools and guardrails run. The `options` and the result are those
+    of `Runner.run`, which is all that happens outside a workflow. The agents in the result are copies.
+
+    Each attempt of a model call waits for its turn in the `queue`, and reserves "tokens": one for each byte
+    of the request, the agent's `max_tokens`, and `extra_tokens` (1,024) for what the provider adds. An agent
+    without that setting gets `max_tokens` (4,096). A failed call is tried again `retries` times (10). Its
+    text is written to the stream of the workflow, unless `stream` is false.
+
+    Raises `StepFailed` when a call has no attempt left, `OverBudget`, and `UserError` for what cannot be a
+    step, such as a local shell.
+
+        @mobula.workflow("support/1")
+        async def support(flow: mobula.Flow, question: str) -> str:
+            return (await mobula.agents.openai.run(triage, question)).final_output
+    """
+    model_options = ModelOptions(max_tokens, extra_tokens, queue, retries, stream)
+    if current_flow() is None:
+        return await Runner.run(agent, input, **options)
+    install_runner()
+    outer = current_run.get(None)
+    this = outer._replace(model_options=model_options) if outer else Run(model_options, RunConfig(), [])
+    token = current_run.set(this)
+    try:
+        return await Runner.run(agent, input, **options)
+    finally:
+        current_run.reset(token)
+
+
+def once(tool: Marked) -> Marked:
+    """Returns a copy of a function tool or an MCP server whose calls a workflow never repeats.
+
+    After a crash in such a call, the workflow is stuck until `mobula flows settle` says what has happened.
+    Raises `TypeError` for any other tool, including an agent.
+
+        @mobula.agents.openai.once
+        @function_tool
+        def pay(cents: int) -> str: ...
+    """
+    if not isinstance(tool, (FunctionTool, MCPServer)) or is_agent(tool):
+        raise TypeError(
+            f"`once` takes a function tool or an MCP server, not this {type(tool).__name__}: "
+            "put it above `@function_tool`, and mark the tools of an agent instead of the agent"
+        )
+    marked: Marked = copy.copy(tool)
+    setattr(marked, ONCE, True)
+    return marked

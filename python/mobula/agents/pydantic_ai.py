@@ -1,0 +1,152 @@
+"""Runs agents of Pydantic AI in workflows, with each call of a model or a tool as a step."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterable, Mapping
+from datetime import datetime, timedelta, timezone
+from typing import Any, Callable, NoReturn
+
+try:
+    from pydantic_ai import AbstractToolset, ModelAPIError, UserError
+    from pydantic_ai._utils import disable_threads
+    from pydantic_ai.durable_exec import (
+        JSON_CODEC,
+        BaseDurabilityCapability,
+        DurabilityEngineSpec,
+        replay_scope,
+    )
+except ImportError as error:
+    raise ImportError(
+        f"this adapter needs Pydantic AI ({error}): pip install 'mobula[pydantic-ai]'", name=error.name
+    ) from error
+
+from .._durable.errors import OverBudget, StepFailed, leaves
+from .._durable.flow import current_flow
+from .._durable.queues import Queue
+from ._calls import EXTRA_TOKENS, MAX_TOKENS, RETRIES, ModelOptions
+from ._pydantic_models import StreamingModel, is_model_step, writing_text
+from ._pydantic_steps import METADATA_KEY, Backend
+
+__all__ = ["MobulaDurability"]
+
+
+class MobulaDurability(BaseDurabilityCapability):  # type: ignore[misc]
+    """Makes each call of a model, a function tool or an MCP server a step, if the agent runs in a workflow.
+
+    Anywhere else the agent works as usual. It needs a `name`, and each toolset needs an `id`.
+
+    Each attempt of a model call waits for its turn in the `queue`, and reserves "tokens": one for each byte
+    of the request, the agent's `max_tokens`, and `extra_tokens` (1,024) for what the provider adds. An agent
+    without that setting gets `max_tokens` (4,096). A failed call is tried again `retries` times (10). Its
+    text is written to the stream of the workflow, unless `stream` is false. `models`, `name` and
+    `event_stream_handler` are those of Pydantic AI's other engines.
+
+    A tool takes options of `Flow.options` from its metadata, such as `metadata={"mobula": {"once": True}}`.
+    A run raises `StepFailed` when a call has no attempt left, `OverBudget`, and `UserError` for a toolset
+    whose calls cannot be steps.
+
+        agent = Agent(model, name="clerk", tools=[look_up], capabilities=[MobulaDurability()])
+
+        @mobula.workflow("support/1")
+        async def support(flow: mobula.Flow, question: str) -> str:
+            return (await agent.run(question)).output
+    """
+
+    engine_spec = DurabilityEngineSpec(
+        engine_name="Mobula",
+        durable_unit_noun="step",
+        durable_container_noun="workflow",
+        codec=JSON_CODEC,
+        serialization_failure=lambda error: UserError(f"the result has no form in JSON: {error}"),
+        # The loop of a workflow has no sockets, so each step connects for itself.
+        toolset_lifecycles={
+            "function": "enter-outside-durable",
+            "mcp": "enter-outside-durable",
+            "dynamic": "enter-never",
+        },
+        unsupported_runtime_toolset_kinds=frozenset({"function", "mcp", "dynamic"}),
+        tool_config_key=METADATA_KEY,
+        thread_wakeable_loop=False,
+        _records_unit_failures=True,
+    )
+    _records_wrapper_toolset_leaves = True
+
+    def __init__(
+        self,
+        *,
+        max_tokens: int = MAX_TOKENS,
+        extra_tokens: int = EXTRA_TOKENS,
+        queue: Queue | None = None,
+        retries: int = RETRIES,
+        stream: bool = True,
+        models: Mapping[str, Any] | None = None,
+        name: str | None = None,
+        event_stream_handler: Callable[..., Any] | None = None,
+    ) -> None:
+        super().__init__(models=models, name=name, event_stream_handler=event_stream_handler)
+        self._options = ModelOptions(max_tokens, extra_tokens, queue, retries, stream)
+
+    @property
+    def in_durable_context(self) -> bool:
+        """Whether the code of a workflow is running. In the body of a step it is not."""
+        return current_flow() is not None
+
+    def get_durable_operation_backend(self) -> Backend:
+        """Returns what turns the operations of the agent into steps."""
+        return Backend(self.name, self._options, self._build_resolve_tool_config({}))
+
+    def get_wrapper_model(self, model: Any) -> Any:
+        """Lets the model stream its text, also in a run that only asks for the whole answer."""
+        return StreamingModel(model) if self._options.stream and is_model_step.get() else None
+
+    def get_wrapper_toolset(self, toolset: Any) -> Any:
+        """Replaces the toolsets by ones whose calls are steps."""
+        if self.in_durable_context:
+            toolset.apply(_refuse_unknown)
+        return super().get_wrapper_toolset(toolset)
+
+    def get_run_clock(self) -> Callable[[], datetime] | None:
+        """Returns a clock that only timers advance, so that a `timeout` ends a replay at the same step."""
+        if not self.in_durable_context:
+            return None
+        loop = asyncio.get_running_loop()
+        zero = datetime.now(timezone.utc) - timedelta(seconds=loop.time())
+        return lambda: zero + timedelta(seconds=loop.time())
+
+    async def wrap_run(self, ctx: Any, *, handler: Any) -> Any:
+        """Keeps threads out of the code of the workflow, and replayed calls out of traces."""
+        if not self.in_durable_context:
+            return await handler()
+        with disable_threads(), replay_scope():
+            return await super().wrap_run(ctx, handler=handler)
+
+    async def on_run_error(self, ctx: Any, *, error: BaseException) -> NoReturn:
+        """Raises the error of a model as `StepFailed` again, which fails a workflow for good."""
+        causes = [it.__cause__ if isinstance(it, ModelAPIError) else it for it in leaves(error)]
+        failures = [it for it in causes if isinstance(it, StepFailed)]
+        if len(failures) < len(causes):
+            raise error
+        raise next((it for it in failures if isinstance(it, OverBudget)), failures[-1])
+
+    def _model_stream_event_handler(self) -> Any:
+        handler = super()._model_stream_event_handler()
+
+        async def handle(ctx: Any, events: AsyncIterable[Any]) -> None:
+            events = writing_text(events)
+            if handler is not None:
+                await handler(ctx, events)
+            async for _ in events:
+                pass
+
+        return handle if self._options.stream else handler
+
+
+def _refuse_unknown(toolset: Any) -> None:
+    """Pydantic AI would call a kind of toolset that it does not know again in every replay."""
+    kinds = [kind for kind in type(toolset).__mro__ if kind.__module__.startswith("pydantic_ai.")]
+    if kinds[0] is AbstractToolset:
+        raise UserError(
+            f"the calls of `{type(toolset).__name__}` cannot be steps, since Pydantic AI does not know this "
+            "kind of toolset: pass `DynamicToolset(lambda ctx: toolset, id=...)` instead"
+        )

@@ -1,0 +1,233 @@
+"""The tests that both adapters must pass. Each class needs `app`, the module with the agents."""
+
+import asyncio
+import importlib
+import importlib.util
+import json
+import os
+import signal
+import subprocess
+import tempfile
+import unittest
+import uuid
+from pathlib import Path
+from unittest import mock
+
+import mobula
+from agents_model import Model, notes
+from mobula._durable import apps
+from mobula._tasks.driver import current, find_binary
+from support import PATIENCE_S, eventually, has_ended
+
+PARALLEL = [[["look", {"name": "slow"}], ["look", {"name": "fast"}]], "Found {}"]
+# The reservations depend on this unused turn more than on their margin.
+PADDING = "x" * 5_000
+AMPLE = {"tokens": 1_000_000}
+
+
+def load(app, *packages):
+    """Imports the agents for one module of tests, so that the nodes of others need not import a framework."""
+    for package in packages:
+        if importlib.util.find_spec(package) is None:
+            raise unittest.SkipTest(f"the package `{package}` is not installed")
+    for table in apps.workflows, apps.entities, os.environ:
+        patch = mock.patch.dict(table, clear=table is not os.environ)
+        patch.start()
+        unittest.addModuleCleanup(patch.stop)
+    return importlib.import_module(app)
+
+
+class WithModel:
+    def setUp(self):
+        super().setUp()
+        self.model = Model(self.folder, self.addCleanup)
+
+    def job(self, script, case="plain", **options):
+        return self.app.Job(case, str(self.folder), self.model.url, json.dumps(script), options)
+
+    def start(self, script, case="plain", budget=AMPLE, **options):
+        self.name = uuid.uuid4().hex
+        return self.app.support.start(self.name, self.job(script, case, **options), budget=budget)
+
+    def answer(self, *args, **options):
+        return self.start(*args, **options).result(PATIENCE_S)
+
+    def hold(self, *names):
+        for name in names:
+            (self.folder / f"hold {name}").touch()
+
+    def release(self, name):
+        (self.folder / f"hold {name}").unlink()
+
+    def flows(self, *args):
+        command = [find_binary(), "flows", f"--journal={self.journal}", *args]
+        return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+    def report(self):
+        return json.loads(self.flows("--json", "show", self.name))
+
+    def steps(self):
+        return [it["description"].split('"')[1] for it in self.report()["steps"]]
+
+
+class Kills(WithModel):
+    def test_a_kill_of_the_worker_in_each_step_repeats_no_finished_call(self):
+        self.kill_in_each_step(is_node=False)
+
+    def test_a_kill_of_the_node_in_each_step_repeats_no_finished_call(self):
+        self.kill_in_each_step(is_node=True)
+
+    def kill_in_each_step(self, is_node):
+        self.journal = self.folder / "agents.db"
+        self.addCleanup(mobula.shutdown)
+        mobula.init(journal=self.journal, cpus=1)
+        self.hold("model-0", "slow", "fast", "model-1")
+        self.start([*PARALLEL, PADDING])
+        # Both tools run at the second kill, and only the first at the third.
+        stages = [["model-0"], ["fast", "slow"], ["slow"], ["model-1"]]
+        expected = {}
+        for finished, running in enumerate(stages):
+            expected.update({name: expected.get(name, 1) for name in running})
+            self.wait_for(expected, finished)
+            worker = int(notes(self.folder, 1)[-1])
+            os.kill(current().node.pid if is_node else worker, signal.SIGKILL)
+            eventually(lambda: has_ended(worker))  # noqa: B023
+            if is_node:
+                mobula.shutdown()
+                mobula.init(journal=self.journal, cpus=1)
+            expected.update({name: expected[name] + 1 for name in running})
+            self.wait_for(expected, finished)
+            self.release(running[0])
+        run = self.app.support.at(self.name)
+        self.assertEqual(run.result(PATIENCE_S), "Found SLOW FAST")
+        self.assertEqual(
+            sorted(notes(self.folder)), ["fast"] * 2 + sorted(["model-0", "model-1"] * 2) + ["slow"] * 3
+        )
+        # The provider has also billed the two answers that were lost.
+        self.assertLessEqual(sum(self.model.bills), self.report()["used"]["tokens"])
+        self.assertEqual("".join(it.value for it in run.read() if it.type == "item"), "Found SLOW FAST")
+
+    def wait_for(self, calls, finished):
+        eventually(lambda: all(notes(self.folder).count(name) >= count for name, count in calls.items()))
+        eventually(lambda: sum(it["output"] is not None for it in self.report()["steps"]) == finished)
+
+
+class Crashes(WithModel):
+    def crash_test(self, script, check, case="plain", budget=AMPLE):
+        def check_and_forget(run):
+            check(run)
+            self.model.bills.clear()
+
+        test = mobula.CrashTest(self.app.support, self.job(script, case), budget=budget)
+        self.assertGreater(test.run(check_and_forget), 4)
+
+    def test_no_crash_changes_the_answer_or_exceeds_a_budget_that_has_no_room_for_a_lost_call(self):
+        budget, answers = 28_000, set()
+
+        def check(run):
+            answers.add(run.result)
+            self.assertLessEqual(sum(self.model.bills), run.used["tokens"])
+            self.assertLessEqual(run.used["tokens"], budget)
+            self.assertLessEqual(run.count("clerk.model"), 2)
+            self.assertLessEqual(run.count("clerk.tool.look"), 4)
+
+        self.crash_test([*PARALLEL, PADDING], check, budget={"tokens": budget})
+        self.assertEqual(answers, {"Found SLOW FAST", "over budget"})
+
+    def test_a_tool_with_once_runs_once_whatever_crashes(self):
+        def check(run):
+            self.assertEqual((run.result, run.count("clerk.tool.pay")), ("PAY", 1))
+
+        self.crash_test([[["pay", {}]], "{}"], check)
+
+    def test_outside_a_workflow_an_agent_works_as_usual(self):
+        self.assertEqual(asyncio.run(self.app.plain(self.job(PARALLEL))), "Found SLOW FAST")
+        self.assertFalse([it for it in self.model.requests[0] if it.startswith("max_")])
+
+    def test_options_are_checked(self):
+        for options in {"max_tokens": 0}, {"retries": "1"}:
+            with self.assertRaisesRegex(ValueError, f"`{next(iter(options))}` must be a whole number"):
+                asyncio.run(self.app.plain(self.job(["unused"], **options)))
+
+
+class OnNode(WithModel):
+    @classmethod
+    def setUpClass(cls):
+        folder = tempfile.TemporaryDirectory()
+        cls.addClassCleanup(folder.cleanup)
+        cls.journal = Path(folder.name, "agents.db")
+        mobula.init(journal=cls.journal, cpus=1)
+        cls.addClassCleanup(mobula.shutdown)
+
+    def assert_stuck(self, reason, *args):
+        run = self.start(*args)
+        self.addCleanup(run.cancel)
+        self.assertRaisesRegex(mobula.WorkflowStuck, reason, run.result, PATIENCE_S)
+
+    def texts(self, run):
+        return [(it.step, it.value) for it in run.read() if it.type == "item"]
+
+    def test_text_is_streamed_in_pieces_and_the_reported_usage_is_charged(self):
+        pieces = [("clerk.model", it) for it in ("Found", " SLOW", " FAST")]
+        self.assertEqual(self.texts(self.start(PARALLEL)), pieces)
+        self.assertEqual(self.report()["used"], {"tokens": sum(self.model.bills)})
+        self.assertEqual(self.steps(), ["clerk.model", "clerk.tool.look", "clerk.tool.look", "clerk.model"])
+
+    def test_without_streaming_nothing_is_written(self):
+        run = self.start(PARALLEL, stream=False)
+        self.assertEqual((self.texts(run), run.result()), ([], "Found SLOW FAST"))
+        self.assertFalse(self.model.requests[0].get("stream"))
+        self.assertEqual(self.report()["used"], {"tokens": sum(self.model.bills)})
+
+    def test_an_answer_is_limited_by_the_agent_or_else_by_the_option(self):
+        self.assertEqual(self.answer(["short"], "limited", {"tokens": 4_000}), "short")
+        self.assertEqual(self.answer(["short"], "plain", {"tokens": 4_000}, max_tokens=9), "short")
+        self.assertEqual(self.answer(["short"], "plain", {"tokens": 4_000}), "over budget")
+        limits = [it.get("max_completion_tokens") or it["max_tokens"] for it in self.model.requests]
+        self.assertEqual(limits, [7, 9])
+
+    def test_a_refusal_is_not_retried_and_costs_nothing_but_a_rate_limit_is_retried(self):
+        for status, calls in (400, 1), (429, 2):
+            before = len(self.model.requests)
+            self.assertRaisesRegex(mobula.WorkflowFailed, str(status), self.answer, [status], retries=1)
+            self.assertEqual(len(self.model.requests) - before, calls)
+            self.assertEqual(self.report()["used"].get("tokens", 0), 0)
+
+    def test_a_model_call_waits_for_its_queue(self):
+        self.hold("model-0")
+        first = self.start(["first"], queue="models")
+        eventually(lambda: notes(self.folder))
+        second = self.start(["second"], queue="models")
+        eventually(lambda: "models" in second.status().reason)
+        self.assertEqual(notes(self.folder), ["model-0"])
+        self.release("model-0")
+        self.assertEqual([first.result(PATIENCE_S), second.result(PATIENCE_S)], ["first", "second"])
+
+    def test_the_calls_of_an_agent_that_is_a_tool_are_steps(self):
+        inner = json.dumps([[["look", {"name": "deep"}]], "{}"])
+        self.assertEqual(self.answer([[["delegate", {"input": inner}]], "Got {}"]), "Got DEEP")
+        self.assertEqual(self.steps()[1:-1], ["helper.model", "helper.tool.look", "helper.model"])
+
+    def test_the_end_of_the_budget_in_such_an_agent_reaches_the_workflow_and_not_the_model(self):
+        """Only the helper reads the long result, so the outer agent could still afford a call."""
+        inner = json.dumps([[["bulk", {}]], "unused"])
+        script = [[["delegate", {"input": inner}]], "It has failed"]
+        self.assertEqual(self.answer(script, budget={"tokens": 50_000}), "over budget")
+        self.assertEqual(notes(self.folder), ["model-0", "model-0"])
+
+    def test_a_tool_that_fails_for_good_fails_the_workflow_and_cancels_the_other(self):
+        self.hold("slow")
+        script = [[["look", {"name": "slow"}], ["explode", {}]], "unused"]
+        self.assertRaisesRegex(mobula.WorkflowFailed, "clerk.tool.explode.*broken", self.answer, script)
+
+    def test_the_tools_of_an_mcp_server_are_steps(self):
+        calls = [["fetch", {"name": "near"}], ["fetch", {"name": "far"}]]
+        self.assertEqual(self.answer([calls, "{}"], "with_mcp"), "NEAR FAR")
+        self.assertEqual([it["attempts"] for it in self.report()["steps"]], [1] * 5)
+        self.assertEqual(self.steps()[2:4], ["clerk.tool.fetch"] * 2)
+
+
+class WithoutFramework:
+    def test_a_missing_framework_names_the_extra(self):
+        source = f"import sys; sys.modules[{self.package!r}] = None; import mobula.agents.{self.adapter}"
+        self.assertRegex(self.run_program(source).stderr, rf"ImportError: .*'mobula\[{self.extra}\]'")

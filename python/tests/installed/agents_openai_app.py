@@ -1,0 +1,157 @@
+"""The agents of OpenAI's Agents SDK that the tests run."""
+
+import sys
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+
+import mobula
+from agents_model import client, note, switch_off_telemetry
+
+switch_off_telemetry()
+
+import agents  # noqa: E402
+from agents import Agent, RunContextWrapper, function_tool  # noqa: E402
+from agents.mcp import MCPServerStdio  # noqa: E402
+from mobula.agents.openai import once, run  # noqa: E402
+
+# Without its exporter, a test can switch tracing on.
+agents.set_trace_processors([])
+
+
+@dataclass
+class Job:
+    case: str
+    folder: str
+    url: str
+    script: str
+    options: dict
+
+
+@dataclass
+class Parcel:
+    weight: tuple
+
+
+@function_tool
+def look(ctx: RunContextWrapper[Job], name: str) -> str:
+    return note(ctx.context.folder, name)
+
+
+@once
+@function_tool
+def pay(ctx: RunContextWrapper[Job]) -> str:
+    return note(ctx.context.folder, "pay")
+
+
+@function_tool
+async def bulk() -> str:
+    return "x" * 100_000
+
+
+@function_tool(failure_error_function=None)
+async def explode() -> str:
+    raise mobula.Fatal("broken")
+
+
+@function_tool
+async def value(index: int):
+    text = agents.ToolOutputText(text="words")
+    return [Parcel((1, 2)), {"big": 2**80}, {1: b"x"}, text, [text], None][index]
+
+
+async def is_large(ctx, arguments, call_id):
+    return arguments["cents"] > 100
+
+
+@function_tool(needs_approval=is_large)
+def refund(ctx: RunContextWrapper[Job], cents: int) -> str:
+    return note(ctx.context.folder, f"refund-{cents}")
+
+
+@cache
+def provider_at(url):
+    """The client would retry, if the adapter let it."""
+    return agents.OpenAIProvider(openai_client=client(url), use_responses=False)
+
+
+def agent_for(job, name="clerk", **parts):
+    model = provider_at(job.url).get_model("scripted")
+    helper = Agent("helper", model=model, tools=[look, bulk]).as_tool("delegate", "Asks a helper.")
+    return Agent(name, **{"model": model, "tools": [look, pay, explode, value, refund, helper], **parts})
+
+
+@mobula.workflow("agents.openai/1")
+async def support(flow: mobula.Flow, job: Job) -> str:
+    try:
+        return await globals()[job.case](job)
+    except mobula.OverBudget:
+        return "over budget"
+
+
+async def plain(job, agent=None, **options):
+    options.update({key: mobula.Queue(it, 1) if key == "queue" else it for key, it in job.options.items()})
+    return (await run(agent or agent_for(job), job.script, context=job, **options)).final_output
+
+
+async def limited(job):
+    return await plain(job, agent_for(job, model_settings=agents.ModelSettings(max_tokens=7)))
+
+
+async def with_mcp(job):
+    arguments = [str(Path(__file__).with_name("agents_mcp.py")), job.folder]
+    params = {"command": sys.executable, "args": arguments}
+    server = MCPServerStdio(params, client_session_timeout_seconds=None, cache_tools_list=True)
+    return await plain(job, agent_for(job, mcp_servers=[server]))
+
+
+async def with_handoffs(job):
+    """The agents form a cycle, and get their models from a provider."""
+    first, second = (Agent(name, model="scripted", tools=[look]) for name in ("first", "second"))
+    first.handoffs, second.handoffs = [second], [agents.handoff(first)]
+    return await plain(job, first, run_config=agents.RunConfig(model_provider=provider_at(job.url)))
+
+
+async def with_guardrail(job):
+    @agents.input_guardrail(run_in_parallel=False)
+    async def screen(ctx, agent, input):
+        result = await agents.Runner.run(agent_for(job, "screener"), '["fine"]')
+        return agents.GuardrailFunctionOutput(None, result.final_output != "fine")
+
+    return await plain(job, agent_for(job, input_guardrails=[screen]))
+
+
+async def with_session(job):
+    path = Path(job.folder, "session.db")
+    session = agents.SQLiteSession("talk", path)
+    try:
+        return " ".join([await plain(job, session=session) for _ in range(2)])
+    finally:
+        session.close()
+
+
+async def with_approval(job):
+    agent = agent_for(job)
+    result = await run(agent, job.script, context=job)
+    state = result.to_state()
+    asked = [it.arguments for it in result.interruptions]
+    for interruption in result.interruptions:
+        state.approve(interruption)
+    return f"{asked} {(await run(agent, state)).final_output}"
+
+
+async def with_shell(job):
+    return await plain(job, agent_for(job, tools=[agents.LocalShellTool(executor=str)]))
+
+
+async def with_streaming_helper(job):
+    helper = agent_for(job, "helper").as_tool("delegate", "Asks a helper.", on_stream=print)
+    return await plain(job, agent_for(job, tools=[helper]))
+
+
+async def with_late_tool(job):
+    class Hooks(agents.RunHooks):
+        async def on_llm_end(self, context, agent, response):
+            agent.tools.append(agents.function_tool(lambda: "", name_override="late"))
+
+    return await plain(job, hooks=Hooks())

@@ -1,0 +1,64 @@
+"""Agents of Pydantic AI in workflows."""
+
+import importlib.util
+import subprocess
+import sys
+import unittest
+from pathlib import Path
+
+import agents_cases
+from agents_cases import PARALLEL
+from support import PATIENCE_S, TestCase
+
+
+def setUpModule():
+    Case.app = agents_cases.load("agents_pydantic_app", "pydantic_ai", "openai", "fastmcp")
+
+
+class Case(TestCase):
+    package, adapter, extra = "pydantic_ai", "pydantic_ai", "pydantic-ai"
+
+
+class Conformance(Case):
+    @unittest.skipUnless(importlib.util.find_spec("pytest"), "the suite of Pydantic AI needs `pytest`")
+    def test_the_suite_for_durable_engines_passes_without_a_skip(self):
+        suite = Path(__file__).with_name("agents_conformance.py")
+        command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", suite]
+        command.append(f"--basetemp={self.folder / 'cases'}")
+        done = subprocess.run(command, cwd=self.folder, capture_output=True, text=True, timeout=PATIENCE_S)
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+        self.assertNotIn("skipped", done.stdout)
+
+
+class Kills(agents_cases.Kills, Case):
+    pass
+
+
+class Crashes(agents_cases.Crashes, agents_cases.WithoutFramework, Case):
+    pass
+
+
+class OnNode(agents_cases.OnNode, Case):
+    def test_a_streamed_run_writes_each_piece_once(self):
+        run = self.start(PARALLEL, "streamed")
+        self.assertEqual([text for _, text in self.texts(run)], ["Found", " SLOW", " FAST"])
+        self.assertEqual(run.result(), "Found SLOW FAST")
+        self.assertEqual(self.report()["used"], {"tokens": sum(self.model.bills)})
+
+    def test_a_fallback_follows_a_refusal_even_to_a_model_that_cannot_stream(self):
+        run = self.start([404], "with_fallback")
+        self.assertEqual(self.texts(run), [("clerk.model", "from the spare")])
+        self.assertEqual(run.result(), "from the spare")
+
+    def test_the_timeout_of_a_run_cancels_its_step(self):
+        self.hold("model-0")
+        self.assertEqual(self.answer(["late"], "impatient"), "RunTimedOut")
+
+    def test_each_step_connects_to_the_server_of_a_dynamic_toolset(self):
+        self.assertEqual(self.answer([[["fetch", {"name": "far"}]], "{}"], "with_dynamic_mcp"), "FAR")
+
+    def test_what_cannot_be_a_step_is_refused_with_a_remedy_that_works(self):
+        self.assert_stuck("`Own` cannot be steps.*DynamicToolset", ["unused"], "with_own_toolset")
+        self.assert_stuck("cannot be added at runtime", ["unused"], "with_late_toolset")
+        self.assert_stuck("unknown option 'onse'", [[["pay", {}]]], "with_misspelt_option")
+        self.assertEqual(self.answer(["fine"], "with_own_dynamic_toolset"), "fine")
