@@ -269,6 +269,9 @@ mod manual {
     #[cfg(feature = "durable")]
     #[doc = include_str!("../docs/durable-trees.md")]
     struct DurableTrees;
+    #[cfg(feature = "durable")]
+    #[doc = include_str!("../docs/long-workflows.md")]
+    struct LongWorkflows;
     #[cfg(feature = "tasks")]
     #[doc = include_str!("../docs/tasks.md")]
     struct Tasks;

@@ -4,6 +4,8 @@
 
 #[path = "python/interop.rs"]
 mod interop;
+#[path = "python/languages.rs"]
+mod languages;
 
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;

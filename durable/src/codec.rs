@@ -16,17 +16,26 @@ use serde::de::DeserializeOwned;
 use serde_bytes::ByteBuf;
 
 use crate::error::{JournalError, Result};
-use crate::limits::VALUE_BYTES_MAX;
+use crate::limits::{RESULT_BYTES_MAX, VALUE_BYTES_MAX};
 
 const PLAIN: u8 = 0;
 const ENCRYPTED: u8 = 1;
 
 /// Encodes a value of the application.
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<ByteBuf> {
+    encode_within(value, VALUE_BYTES_MAX)
+}
+
+/// Encodes the result of a step or a workflow.
+pub(crate) fn encode_result<T: Serialize + ?Sized>(value: &T) -> Result<ByteBuf> {
+    encode_within(value, RESULT_BYTES_MAX)
+}
+
+fn encode_within<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<ByteBuf> {
     let bytes = encode_unbounded(value)?;
-    if bytes.len() > VALUE_BYTES_MAX {
+    if bytes.len() > limit {
         return Err(JournalError::Invalid(format!(
-            "a value has {} bytes; the limit is {VALUE_BYTES_MAX}: store it elsewhere and keep its name",
+            "a value has {} bytes; the limit is {limit}: store it elsewhere and keep its name",
             bytes.len()
         )));
     }

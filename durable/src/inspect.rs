@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::codec::{Name, Slot, decode};
+use crate::codec::{Name, Slot};
 use crate::entity::Entity;
 use crate::error::{JournalError, Result};
 use crate::journal::{Journal, queries};
+use crate::runtime::SCHEDULE_KIND;
 use crate::status::Status;
 use crate::store::{Row, Statement, sql};
 use crate::workflow::format::Entry;
@@ -28,6 +29,18 @@ pub struct Overview {
     pub backlog: BTreeMap<String, i64>,
     /// What has gone wrong between nodes and the database.
     pub incidents: Vec<Incident>,
+    /// The schedules, by their next times.
+    pub schedules: Vec<ScheduleSummary>,
+}
+
+/// A schedule in an [`Overview`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct ScheduleSummary {
+    /// Its name.
+    pub name: String,
+    /// When it next starts a workflow, in Unix milliseconds.
+    pub next_ms: i64,
 }
 
 /// The status of one workflow, entity or sink.
@@ -83,6 +96,8 @@ pub struct WorkflowReport {
     pub steps: Vec<StepReport>,
     /// The names of the signals that no step has received, oldest first.
     pub unreceived: Vec<String>,
+    /// How often it has continued as new. The input and the steps are those since the last time.
+    pub continued: u64,
 }
 
 /// One step in a [`WorkflowReport`].
@@ -131,7 +146,8 @@ impl Journal {
         let incidents = self
             .select(sql!("SELECT cause, times, last_at, detail FROM mobula_incident"), incident)
             .await?;
-        Ok(Overview { counts, actors, backlog, incidents })
+        let schedules = self.select(schedules(limit), schedule).await?;
+        Ok(Overview { counts, actors, backlog, incidents, schedules })
     }
 
     /// Returns the keys of up to `limit` entities of the type `E` that have stored something, in the
@@ -167,6 +183,7 @@ impl Journal {
             input: history.start.map(|start| json(&start.input)).unwrap_or_default(),
             output: history.end.and_then(|(result, _)| result.ok()).map(|output| json(&output)),
             used: history.used,
+            continued: history.continued,
             steps: history.steps.into_iter().map(step_report).collect(),
             unreceived: history.signals.into_iter().map(|(_, signal)| signal.name).collect(),
         })
@@ -175,7 +192,7 @@ impl Journal {
     pub(crate) async fn history(&self, workflow: &Name) -> Result<(Summary, History)> {
         let (summary, entries) = self.entries(workflow).await?;
         let mut history = History::default();
-        entries.into_iter().for_each(|entry| history.apply(entry));
+        history.extend(entries);
         Ok((summary, history))
     }
 
@@ -200,17 +217,26 @@ impl Journal {
                 return Ok((summary(actor)?, entries));
             }
             for record in records {
-                sequence += 1;
+                // The records before a continuation are deleted, perhaps while this reads.
+                let follows_gap = record.integer(0)? != sequence + 1;
+                sequence = record.integer(0)?;
                 let read = self.sealer.open::<Vec<Entry>>(
                     workflow,
                     Slot::Record(sequence),
                     record.bytes(1)?,
                 );
-                entries.extend(read.map_err(|error| {
+                let read = read.map_err(|error| {
                     JournalError::Unreadable(format!(
                         "record {sequence} is not that of a workflow: {error}"
                     ))
-                })?);
+                })?;
+                if matches!(read.get(1), Some(Entry::Continued(_))) {
+                    entries.clear();
+                } else if follows_gap {
+                    let missing = format!("record {} is missing", sequence - 1);
+                    return Err(JournalError::Unreadable(missing));
+                }
+                entries.extend(read);
             }
         }
     }
@@ -241,6 +267,19 @@ fn set_aside(limit: u32) -> Statement {
          FROM mobula_message WHERE due_at IS NULL GROUP BY kind, name LIMIT $2",
         "\ncorrect the cause, then use `mobula flows retry`; or drop them with `mobula flows skip`", i64::from(limit),
     )
+}
+
+fn schedules(limit: u32) -> Statement {
+    sql!(
+        "SELECT name, due_at FROM mobula_message WHERE kind = $1 AND timer <> '' AND due_at IS NOT NULL
+         ORDER BY due_at LIMIT $2",
+        SCHEDULE_KIND,
+        i64::from(limit),
+    )
+}
+
+fn schedule(row: &Row) -> Result<ScheduleSummary> {
+    Ok(ScheduleSummary { name: row.text(0)?.to_owned(), next_ms: row.integer(1)? })
 }
 
 fn summary(row: &Row) -> Result<Summary> {
@@ -295,6 +334,29 @@ fn json(value: &[u8]) -> Value {
     if value.is_empty() {
         return Value::Null;
     }
-    decode(value)
-        .unwrap_or_else(|_| format!("({} bytes that JSON cannot show)", value.len()).into())
+    let read = rmpv::decode::read_value(&mut &*value);
+    read.map_or_else(|_| unshown(value), |value| json_of(&value))
+}
+
+fn json_of(value: &rmpv::Value) -> Value {
+    use rmpv::Value::{Array, Binary, Boolean, Ext, F32, F64, Integer, Map, Nil, String};
+    match value {
+        Nil => Value::Null,
+        Boolean(value) => (*value).into(),
+        Integer(number) => number.as_i64().map_or_else(|| number.as_u64().into(), Value::from),
+        F32(number) => (*number).into(),
+        F64(number) => (*number).into(),
+        String(text) => text.as_str().map_or_else(|| unshown(text.as_bytes()), Value::from),
+        Binary(bytes) | Ext(_, bytes) => unshown(bytes),
+        Array(items) => items.iter().map(json_of).collect(),
+        Map(entries) => {
+            let name =
+                |key: &rmpv::Value| key.as_str().map_or_else(|| key.to_string(), str::to_owned);
+            entries.iter().map(|(key, value)| (name(key), json_of(value))).collect()
+        }
+    }
+}
+
+fn unshown(bytes: &[u8]) -> Value {
+    format!("({} bytes that JSON cannot show)", bytes.len()).into()
 }

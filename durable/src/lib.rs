@@ -33,10 +33,13 @@ mod projection;
 #[cfg(all(feature = "python", target_os = "linux"))]
 #[doc(hidden)]
 pub mod python;
+mod queue;
 mod repair;
 mod request;
 mod run;
 mod runtime;
+#[cfg(feature = "schedules")]
+mod schedule;
 mod service;
 mod sink;
 mod sink_names;
@@ -58,9 +61,12 @@ pub use entity::{Entity, Tx};
 pub use error::JournalError;
 pub use feed::{Feed, FeedError};
 pub use idempotency::IdempotencyKey;
-pub use inspect::{Incident, Overview, StepReport, Summary, WorkflowReport};
+pub use inspect::{Incident, Overview, ScheduleSummary, StepReport, Summary, WorkflowReport};
 pub use journal::{Journal, JournalOptions};
 pub use projection::{Change, Projection};
+pub use queue::Queue;
+#[cfg(feature = "schedules")]
+pub use schedule::Schedule;
 pub use service::{Durable, DurableBuilder, DurableNode, DurableStatus, DurableTrees};
 pub use sink::Effect;
 pub use status::Status;
@@ -68,6 +74,6 @@ pub use workflow::children::Child;
 pub use workflow::client::WorkflowRef;
 pub use workflow::first::First;
 pub use workflow::flow::{Flow, Workflow};
-pub use workflow::format::StepError;
+pub use workflow::format::{StepError, StreamEvent};
 pub use workflow::protocol::{WorkflowError, WorkflowStatus};
-pub use workflow::step::StepRun;
+pub use workflow::step_run::StepRun;

@@ -2,8 +2,18 @@
 
 use std::time::Duration;
 
-/// The maximum encoded size of an event, message, effect, input, signal or result.
+/// The maximum encoded size of an event, message, effect, input, signal or item of a stream.
 pub const VALUE_BYTES_MAX: usize = 512 << 10;
+/// The maximum encoded size of the result of a step or a workflow.
+pub const RESULT_BYTES_MAX: usize = 16 << 20;
+/// The total size of the results above [`VALUE_BYTES_MAX`] from which a workflow begins no more steps.
+pub const LARGE_RESULTS_BYTES_MAX: usize = 256 << 20;
+/// The maximum size of the stream of a workflow. An item counts with 64 bytes more than its value.
+pub const STREAM_BYTES_MAX: usize = 64 << 20;
+/// How much of its stream a workflow keeps when it continues as new.
+pub const STREAM_BYTES_KEPT: usize = 1 << 20;
+/// How long the items of a stream are collected for one commit.
+pub const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum size of everything that the handler of one message stores.
 pub const TRANSACTION_BYTES_MAX: usize = 16 << 20;
 /// The maximum size of a snapshot. A larger entity keeps all its events instead.

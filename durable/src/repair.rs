@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_bytes::ByteBuf;
 
-use crate::codec::{Name, Slot, encode, encode_unbounded, unique_id};
+use crate::codec::{Name, Slot, encode, encode_result, encode_unbounded, unique_id};
 use crate::error::{JournalError, Result};
 use crate::journal::{Journal, Outgoing, queries};
 use crate::runtime::projection_kind;
@@ -42,7 +42,7 @@ impl Journal {
     /// # Errors
     /// Fails unless the workflow is stuck with a step in doubt.
     pub async fn settle(&self, kind: &str, id: &str, output: impl Serialize) -> Result<()> {
-        let output = encode(&output)?;
+        let output = encode_result(&output)?;
         self.resolve(Name::checked(kind, id)?, Some(output)).await
     }
 
@@ -131,6 +131,7 @@ impl Journal {
                 Entry::Started(start) => {
                     Some(Entry::Started(Start::new(start.input, start.budget)))
                 }
+                entry if entry.is_incidental() => None,
                 entry => entry.step().is_some_and(|step| step < from).then_some(entry),
             });
         let body =

@@ -17,8 +17,8 @@ use crate::sink_names::SinkNames;
 use crate::store::sql;
 use crate::time::{Clock, Millis};
 
-/// Is told the workflow, number, name and output of each step whose body has run.
-pub(crate) type StepObserver = Box<dyn Fn(&Name, u32, &str, Option<&[u8]>) + Send + Sync>;
+/// Is told the key, name and output of each step whose body has run.
+pub(crate) type StepObserver = Box<dyn Fn(String, &str, Option<&[u8]>) + Send + Sync>;
 
 pub(crate) struct Runtime {
     pub(crate) journal: Journal,
@@ -38,6 +38,9 @@ pub(crate) struct Runtime {
     has_wakes: Notify,
 }
 
+/// The kind of the entities of schedules.
+pub(crate) const SCHEDULE_KIND: &str = "mobula.schedule";
+
 /// Returns the kind of the actors of a projection, which is also its name in `mobula_meta`.
 pub(crate) fn projection_kind(name: &str) -> String {
     format!("projection:{name}")
@@ -46,6 +49,13 @@ pub(crate) fn projection_kind(name: &str) -> String {
 /// Returns the label of the nodes that host a kind.
 pub(crate) fn label(kind: &str) -> String {
     format!("durable:{kind}")
+}
+
+/// A host that has only just ended is still listed, and its requests wait for the next one.
+#[cfg(feature = "schedules")]
+pub(crate) fn is_hosted(node: &Node, kind: &str) -> bool {
+    let label = label(kind);
+    node.members().iter().any(|member| member.labels.contains(&label))
 }
 
 impl Runtime {

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::codec::Name;
 use crate::journal::{Journal, JournalOptions};
+use crate::runtime::SCHEDULE_KIND;
 use crate::store::{FORMAT, sql};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -72,6 +73,8 @@ enum FlowAction {
     Retry { id: String },
     /// Delete the oldest message that an entity or a sink is retrying, or else has set aside.
     Skip { id: String },
+    /// Remove a schedule. The workflows that it has started go on.
+    Unschedule { name: String },
 }
 
 /// The arguments of `mobula journal`.
@@ -176,15 +179,19 @@ impl JournalArgs {
 
 impl FlowsArgs {
     async fn act(&self, journal: &Journal, action: &FlowAction) -> Result<String> {
-        use FlowAction::{Cancel, Fork, Retry, Settle, Show, Signal, Skip};
+        use FlowAction::{Cancel, Fork, Retry, Settle, Show, Signal, Skip, Unschedule};
         let (Show { id }
         | Signal { id, .. }
         | Cancel { id }
         | Settle { id, .. }
         | Fork { id, .. }
         | Retry { id }
-        | Skip { id }) = action;
-        let kind = &self.kind_of(journal, id).await?;
+        | Skip { id }
+        | Unschedule { name: id }) = action;
+        let kind = &match action {
+            Unschedule { .. } => SCHEDULE_KIND.to_owned(),
+            _ => self.kind_of(journal, id).await?,
+        };
         match action {
             Show { .. } => return self.render(&journal.report(kind, id).await?, text::report),
             Signal { name, value, .. } => {
@@ -205,6 +212,7 @@ impl FlowsArgs {
             Settle { done: None, .. } => journal.run_again(kind, id).await?,
             Fork { new_id, from, .. } => journal.fork(kind, id, new_id, *from).await?,
             Retry { .. } => journal.retry(kind, id).await?,
+            Unschedule { .. } => journal.unschedule(id).await?,
         }
         self.render(&serde_json::json!({ "stored": true }), |_| format!("{STORED}\n"))
     }

@@ -17,6 +17,13 @@ pub(super) fn overview(overview: &Overview) -> String {
     for (kind, count) in &overview.backlog {
         text += &format!("messages waiting for {}: {count}\n", printable(kind));
     }
+    for schedule in &overview.schedules {
+        text += &format!(
+            "schedule {}: next {}\n",
+            printable(&schedule.name),
+            relative(schedule.next_ms)
+        );
+    }
     for incident in &overview.incidents {
         let (cause, times) = (&incident.cause, incident.times);
         text += &format!(
@@ -31,6 +38,9 @@ pub(super) fn overview(overview: &Overview) -> String {
 pub(super) fn report(report: &WorkflowReport) -> String {
     let mut text = summaries(std::slice::from_ref(&report.summary));
     text += &format!("\ninput: {}\n", value(&report.input));
+    if report.continued > 0 {
+        text += &format!("continued as new: {}\n", report.continued);
+    }
     text.extend(report.output.iter().map(|output| format!("output: {}\n", value(output))));
     text.extend(
         report.used.iter().map(|(unit, amount)| format!("used: {amount} {}\n", printable(unit))),

@@ -7,17 +7,16 @@ use mobula_actors::wire::detached;
 use mobula_actors::{Fault, Reply, Wire, interchange};
 use serde_bytes::ByteBuf;
 
-use super::store::Crashing;
 use crate::codec::{Name, encode_unbounded};
 use crate::entity::input::{EntityError, Input, Request};
 use crate::feed::FeedError;
 use crate::host::Host;
 
 /// The answer of an entity to a scripted call.
-pub(super) type Answer = Result<ByteBuf, EntityError>;
+pub(crate) type Answer = Result<ByteBuf, EntityError>;
 
 #[derive(Clone)]
-pub(super) enum Action {
+pub(crate) enum Action {
     /// A message or a command, which is stored in the journal.
     Store(Name, Vec<u8>),
     /// A call with its position among the calls.
@@ -28,14 +27,14 @@ pub(super) enum Action {
 }
 
 /// The entities of one process.
-pub(super) struct Process<'a> {
-    pub(super) hosts: &'a [Arc<dyn Host>],
-    pub(super) store: &'a Crashing,
+pub(crate) struct Process<'a> {
+    pub(crate) hosts: &'a [Arc<dyn Host>],
+    pub(crate) has_crashed: &'a (dyn Fn() -> bool + Sync),
 }
 
 impl Process<'_> {
     /// Returns `None` if the process crashes first.
-    pub(super) async fn call(
+    pub(crate) async fn call(
         &self,
         entity: &Name,
         request: &Request,
@@ -66,7 +65,7 @@ impl Process<'_> {
         let host = self.hosts.iter().find(|host| host.kind() == entity.kind);
         let answer = host.and_then(|host| host.deliver(&entity.name, &input));
         let mut answer = answer.ok_or_else(|| not_hosted(&entity.kind))?;
-        while !self.store.has_crashed() {
+        while !(self.has_crashed)() {
             let is_active = host.is_some_and(|host| host.active() > 0);
             match answer.take() {
                 Some(answer) => {

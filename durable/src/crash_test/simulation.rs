@@ -20,7 +20,7 @@ use crate::runtime::Runtime;
 use crate::status::Status;
 use crate::store::sql;
 use crate::time::{Clock, Millis, duration};
-use crate::workflow::format::StepResult;
+use crate::workflow::format::{Amounts, StepResult};
 
 const TICK: Duration = Duration::from_millis(500);
 /// The number of ticks after which a workflow is taken to run forever. Sleeping takes none.
@@ -28,8 +28,7 @@ const TICKS_MAX: usize = 200_000;
 
 /// A run of the body of a step.
 pub(super) struct Executed {
-    workflow: Name,
-    step: u32,
+    key: String,
     pub(super) name: String,
     output: Option<ByteBuf>,
 }
@@ -40,6 +39,7 @@ pub(super) struct Simulation {
     root: Name,
     /// How the root has ended. A long script outlasts its history.
     end: Option<StepResult>,
+    pub(super) used: Amounts,
     clock: Clock,
     /// What is still to be sent, the earliest last.
     script: Vec<(Millis, Action)>,
@@ -53,8 +53,8 @@ impl Simulation {
         script.sort_by_key(|(at, _)| *at);
         script.reverse();
         let (journal, clock) = (Journal::memory().await?, Clock::Virtual(Instant::now()));
-        let (executed, end, answers, states) = Default::default();
-        Ok(Self { journal, executed, root, end, clock, script, answers, states })
+        let (executed, end, used, answers, states) = Default::default();
+        Ok(Self { journal, executed, root, end, used, clock, script, answers, states })
     }
 
     /// Runs one process until the workflow ends. Returns `None` if the process crashes first.
@@ -68,7 +68,7 @@ impl Simulation {
         let runtime = self.runtime(store.clone(), context, hosts);
         hosts.iter().try_for_each(|host| host.start(&runtime, None))?;
         for _ in 0..TICKS_MAX {
-            self.play(Process { hosts, store: &store }).await?;
+            self.play(Process { hosts, has_crashed: &|| store.has_crashed() }).await?;
             tick(&runtime, hosts).await;
             if store.has_crashed() {
                 hosts.iter().for_each(|host| host.abort());
@@ -84,6 +84,9 @@ impl Simulation {
             }
             if hosts.iter().all(|host| host.active() == 0) {
                 self.skip_ahead(hosts).await?;
+            } else if !self.has_messages_until(self.clock.horizon()).await? {
+                // Idle entities would otherwise stay for hundreds of ticks.
+                hosts.iter().for_each(|host| host.reload());
             }
         }
         Err(Fault::new("the workflow does not end"))
@@ -99,14 +102,9 @@ impl Simulation {
         journal.store = store;
         let mut runtime = Runtime::new(journal, context, self.clock);
         runtime.projections = projections(hosts);
-        runtime.step_observer = Some(Box::new(move |workflow, step, name, output| {
-            let (workflow, name) = (workflow.clone(), name.to_owned());
-            executed.lock().push(Executed {
-                workflow,
-                step,
-                name,
-                output: output.map(ByteBuf::from),
-            });
+        runtime.step_observer = Some(Box::new(move |key, name, output| {
+            let (name, output) = (name.to_owned(), output.map(ByteBuf::from));
+            executed.lock().push(Executed { key, name, output });
         }));
         Arc::new(runtime)
     }
@@ -152,17 +150,21 @@ impl Simulation {
 
     /// Returns the result of the workflow once nothing that it has caused is left to do.
     async fn result(&mut self) -> Result<Option<StepResult>, Fault> {
-        let due =
-            sql!("SELECT id FROM mobula_message WHERE due_at <= $1 LIMIT 1", self.clock.now());
         // A command after the end of the workflow would change nothing.
         let is_for_others =
             |action: &Action| !matches!(action, Action::Store(to, _) if *to == self.root);
-        let has_backlog = !self.journal.store.read(due).await?.is_empty()
+        let has_backlog = self.has_messages_until(self.clock.now()).await?
             || self.script.iter().any(|(_, action)| is_for_others(action));
         if self.end.is_none() {
-            self.end = self.journal.history(&self.root).await?.1.end.map(|(result, _)| result);
+            let (_, history) = self.journal.history(&self.root).await?;
+            (self.end, self.used) = (history.end.map(|(result, _)| result), history.used);
         }
         Ok(self.end.clone().filter(|_| !has_backlog))
+    }
+
+    async fn has_messages_until(&self, time: Millis) -> Result<bool, Fault> {
+        let due = sql!("SELECT id FROM mobula_message WHERE due_at <= $1 LIMIT 1", time);
+        Ok(!self.journal.store.read(due).await?.is_empty())
     }
 
     /// Settles steps in doubt as an operator would who knows what has happened.
@@ -173,16 +175,18 @@ impl Simulation {
             }
             let workflow = Name::new(&actor.kind, &actor.id);
             let history = self.journal.history(&workflow).await;
-            let doubt = history.ok().and_then(|(_, history)| history.in_doubt());
+            let doubt = history.ok().and_then(|(_, history)| {
+                history.in_doubt().map(|(step, attempt)| (history.key(step), attempt))
+            });
             // There is one crash, so a second attempt in doubt is the fault of the step.
-            let Some((step, 1)) = doubt.filter(|_| actor.reason.starts_with("in doubt")) else {
+            let Some((key, 1)) = doubt.filter(|_| actor.reason.starts_with("in doubt")) else {
                 return Err(Fault::new(format!("{} is stuck: {}", actor.kind, actor.reason)));
             };
             let output = self
                 .executed
                 .lock()
                 .iter()
-                .rfind(|run| run.workflow == workflow && run.step == step)
+                .rfind(|run| run.key == key)
                 .and_then(|run| run.output.clone());
             self.journal.resolve(workflow, output).await?;
         }

@@ -66,4 +66,9 @@ impl Request {
         let id = key.map(|key| key.identify(&message)).transpose().map_err(EntityError::Invalid)?;
         Ok(Self { message, id })
     }
+
+    #[cfg(all(feature = "python", target_os = "linux"))]
+    pub(crate) fn has_key(&self) -> bool {
+        self.id.is_some()
+    }
 }

@@ -21,7 +21,7 @@ use crate::codec::{Name, encode};
 use crate::context::Context;
 use crate::error::{JournalError, Result};
 use crate::journal::Outgoing;
-use crate::limits::RETRY_FOR_DEFAULT;
+use crate::limits::{RETRY_FOR_DEFAULT, SNAPSHOT_EVENTS};
 use crate::runtime::Runtime;
 use crate::sink;
 use crate::time::Clock;
@@ -81,6 +81,8 @@ pub trait Entity: Default + Wire + Sync {
     /// Whether events are kept after two snapshots have covered them. With all events, the state can
     /// be rebuilt even if its type changes completely.
     const KEEP_EVENTS: bool = false;
+    /// The least number of events between two snapshots (default 1,000). Large events load sooner with fewer.
+    const SNAPSHOT_EVENTS: usize = SNAPSHOT_EVENTS;
     /// How long the answer to a request with an [idempotency key](crate::EntityRef::call_once) is kept at
     /// least (default 24 hours). After that, a repeat counts as a new request.
     const KEEP_ANSWERS: Duration = Duration::from_hours(24);
@@ -119,7 +121,7 @@ pub(crate) type Answer = Box<dyn FnOnce() + Send>;
 
 /// The consequences of one message to an [`Entity`]. They take effect together or not at all.
 pub struct Tx<E: Entity> {
-    me: Name,
+    pub(crate) me: Name,
     pub(crate) clock: Clock,
     context: Context,
     events: Vec<E::Event>,

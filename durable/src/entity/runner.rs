@@ -217,7 +217,7 @@ impl<E: Entity> Active<'_, E> {
     }
 
     fn warn_of(&self, fault: &Fault) {
-        tracing::warn!(target: "mobula::durable", kind = E::KIND, name = self.run.name.name, %fault, "a message failed and has no effect");
+        tracing::warn!(target: "mobula::durable", kind = self.run.name.kind, name = self.run.name.name, %fault, "a message failed and has no effect");
     }
 
     async fn handle_feed(
@@ -343,7 +343,7 @@ impl<E: Entity> Active<'_, E> {
         for timer in tx.cancelled_timers {
             self.run.stage(sql!(
                 "DELETE FROM mobula_message WHERE kind = $1 AND name = $2 AND timer = $3",
-                E::KIND,
+                &*tx.me.kind,
                 &*tx.me.name,
                 &*timer
             ));

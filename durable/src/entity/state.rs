@@ -10,7 +10,7 @@ use super::Entity;
 use super::fields::{self, Fields};
 use crate::codec::{Slot, decode, encode_unbounded};
 use crate::error::{JournalError, Result};
-use crate::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_EVENTS};
+use crate::limits::SNAPSHOT_BYTES_MAX;
 use crate::run::{Halt, Records, Run};
 use crate::store::sql;
 
@@ -100,10 +100,10 @@ impl<E: Entity> State<E> {
             self.fields.extend(record.fields.iter().cloned());
         }
         self.log.count(record);
-        if self.log.events >= SNAPSHOT_EVENTS && self.log.bytes >= self.log.snapshot_bytes {
+        if self.log.events >= E::SNAPSHOT_EVENTS && self.log.bytes >= self.log.snapshot_bytes {
             (self.log.events, self.log.bytes) = (0, 0);
             if let Err(error) = self.stage_snapshot(run) {
-                tracing::warn!(target: "mobula::durable", kind = E::KIND, name = run.name.name, %error, "no snapshot was taken, so all events are kept");
+                tracing::warn!(target: "mobula::durable", kind = run.name.kind, name = run.name.name, %error, "no snapshot was taken, so all events are kept");
             }
         }
         run.commit(record).await
@@ -130,7 +130,7 @@ impl<E: Entity> State<E> {
                     return Ok((Self { log: Log { lost, ..log }, ..state }, skipped));
                 }
                 Err(error) => {
-                    tracing::warn!(target: "mobula::durable", kind = E::KIND, name = records.name.name, %error, "a snapshot is skipped");
+                    tracing::warn!(target: "mobula::durable", kind = records.name.kind, name = records.name.name, %error, "a snapshot is skipped");
                     skipped = Some(format!("snapshot {snapshot} cannot be read: {error}"));
                 }
             }

@@ -14,7 +14,7 @@ use mobula_keyed::sharding::Inbox;
 use serde::Serialize;
 
 pub(crate) use self::messages::Stored;
-pub(crate) use self::records::Records;
+pub(crate) use self::records::{Records, unreadable};
 use crate::codec::{Name, Slot, encode_unbounded, random};
 use crate::error::{JournalError, Result};
 use crate::journal::queries;
@@ -43,6 +43,8 @@ pub(crate) struct Run {
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) name: Name,
     pub(crate) id: i64,
+    /// The number of the first record when the run began, or 1 if there was none.
+    pub(crate) first: i64,
     /// The number of the latest record.
     pub(crate) sequence: i64,
     /// Whether there were stored messages when the run began.
@@ -139,6 +141,12 @@ impl Run {
         Ok(())
     }
 
+    /// Makes the record of the next commit the only one.
+    pub(crate) fn forget_records(&mut self) {
+        let delete = "DELETE FROM mobula_record WHERE actor = $1 AND sequence <= $2";
+        self.stage(sql!(delete, self.id, self.sequence));
+    }
+
     /// Runs the staged statements without a record, and so without the fence.
     pub(crate) async fn flush(&mut self) {
         if self.has_staged() {
@@ -203,6 +211,7 @@ impl Run {
             token: row.integer(1)?,
             condition: Condition::new(Status::parse(row.text(3)?), row.text(4)?, row.optional(5)),
             sequence: row.optional(6).unwrap_or(0),
+            first: row.optional(8).unwrap_or(1),
             had_messages: row.optional(7).is_some(),
             staged: Vec::new(),
             receivers: Vec::new(),
@@ -222,7 +231,8 @@ fn claim(runtime: &Runtime, actor: &Name, token: i64, dead: &str) -> Vec<Stateme
         sql!(
             "SELECT id, run, node, status, reason, wake_at,
                 (SELECT max(sequence) FROM mobula_record WHERE actor = a.id),
-                (SELECT id FROM mobula_message WHERE kind = $1 AND name = $2 LIMIT 1)
+                (SELECT id FROM mobula_message WHERE kind = $1 AND name = $2 LIMIT 1),
+                (SELECT min(sequence) FROM mobula_record WHERE actor = a.id)
              FROM mobula_actor a WHERE kind = $1 AND name = $2",
             kind, name,
         ),

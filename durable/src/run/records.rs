@@ -37,11 +37,6 @@ impl<'a> Records<'a> {
         mut after: i64,
         mut apply: impl FnMut(R) -> Result<()>,
     ) -> Result<(), Halt> {
-        let stuck = |sequence, why: &dyn std::fmt::Display| {
-            Halt::Stuck(format!(
-                "record {sequence} cannot be read: {why}\ndeploy code that reads it, or restore a backup"
-            ))
-        };
         while after < self.sequence {
             let rows = self.runtime.committer.read(queries::records(self.id, after)).await;
             if rows.is_empty() {
@@ -49,9 +44,11 @@ impl<'a> Records<'a> {
             }
             for (sequence, row) in (after + 1..=self.sequence).zip(rows) {
                 if row.integer(0)? != sequence {
-                    return Err(stuck(sequence, &"it is missing"));
+                    return Err(unreadable(sequence, &"it is missing"));
                 }
-                self.open(&row).and_then(&mut apply).map_err(|error| stuck(sequence, &error))?;
+                self.open(&row)
+                    .and_then(&mut apply)
+                    .map_err(|error| unreadable(sequence, &error))?;
                 after = sequence;
             }
         }
@@ -62,4 +59,10 @@ impl<'a> Records<'a> {
     pub(crate) fn open<R: DeserializeOwned>(self, row: &Row) -> Result<R> {
         self.runtime.journal.sealer.open(self.name, Slot::Record(row.integer(0)?), row.bytes(1)?)
     }
+}
+
+pub(crate) fn unreadable(sequence: i64, why: &dyn std::fmt::Display) -> Halt {
+    Halt::Stuck(format!(
+        "record {sequence} cannot be read: {why}\ndeploy code that reads it, or restore a backup"
+    ))
 }

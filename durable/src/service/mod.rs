@@ -34,6 +34,7 @@ use crate::journal::Journal;
 use crate::limits::SINK_BACKLOG_DEFAULT;
 use crate::projection::Projection;
 use crate::projection::runner::Projector;
+use crate::queue::{HostsQueues, Line};
 use crate::runtime::{label, projection_kind};
 use crate::sink::delivery::Sink;
 use crate::sink::{self, Effect};
@@ -87,6 +88,17 @@ impl Durable {
     pub fn workflow<W: Workflow>(mut self) -> Self {
         self.hosts.push(host_workflow::<W>());
         self
+    }
+
+    /// Hosts the [queues](crate::Queue) of the journal. Each node whose workflows use one needs this.
+    pub fn queues(self) -> Self {
+        self.entity::<Line>().state(HostsQueues)
+    }
+
+    /// Hosts the [schedules](crate::Schedule) of the journal.
+    #[cfg(feature = "schedules")]
+    pub fn schedules(self) -> Self {
+        self.entity::<crate::schedule::Scheduler>()
     }
 
     /// Delivers the values that entities [emit](crate::Tx::emit) under `name`, one at a time and on
@@ -249,7 +261,7 @@ impl Extension for Durable {
         let mut tables = vec![self.snapshot().table()];
         // All nodes would list the same workflows.
         if self.started.get().is_some_and(|started| started.directory.owns(0)) {
-            tables.extend(status::workflows(&self.journal).await);
+            tables.extend(status::workflows(&self.journal).await.into_iter().flatten());
         }
         tables
     }

@@ -68,7 +68,7 @@ impl DurableStatus {
 }
 
 /// Returns what `mobula flows` lists, unless the database does not answer.
-pub(super) async fn workflows(journal: &Journal) -> Option<StatusTable> {
+pub(super) async fn workflows(journal: &Journal) -> Option<Vec<StatusTable>> {
     let overview =
         tokio::time::timeout(LIST_TIMEOUT, journal.overview(LISTED_MAX)).await.ok()?.ok()?;
     let mut table =
@@ -80,7 +80,11 @@ pub(super) async fn workflows(journal: &Journal) -> Option<StatusTable> {
         let remedy = remedy.unwrap_or_default().into();
         table.push([id.into(), kind.into(), status.as_str().into(), reason, remedy, since]);
     }
-    Some(table)
+    let mut schedules = StatusTable::new("Schedules of workflows", ["Name", "Next run"]);
+    for schedule in &overview.schedules {
+        schedules.push([schedule.name.as_str().into(), time(schedule.next_ms)]);
+    }
+    Some([table].into_iter().chain((!overview.schedules.is_empty()).then_some(schedules)).collect())
 }
 
 pub(super) fn time(time: Millis) -> StatusValue {

@@ -3,17 +3,21 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use mobula_actors::{ActorRef, CallError, Lost, Why};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use mobula_actors::{ActorRef, CallError, Lost, Why, Wire};
 use mobula_keyed::sharding;
 use mobula_node::Node;
 use serde::Serialize;
 use serde_bytes::ByteBuf;
 
 use super::flow::Workflow;
-use super::format::{Amounts, Start};
-use super::protocol::{FlowMsg, Outcome, SentCommand, SentSignal, WorkflowError, WorkflowStatus};
+use super::format::{Amounts, Start, StreamEvent};
+use super::protocol::{
+    FlowMsg, Outcome, Read, SentCommand, SentSignal, WorkflowError, WorkflowStatus,
+};
 use crate::codec::{decode, encode, unique_id};
 use crate::idempotency::{IdempotencyKey, RequestId};
+use crate::limits::VALUE_BYTES_MAX;
 use crate::request;
 use crate::runtime::label;
 
@@ -105,6 +109,46 @@ impl<W: Workflow> WorkflowRef<W> {
         Ok(decode(&self.client.result().await?)?)
     }
 
+    /// Returns the events of the workflow's stream after a position, each with its own. 0 is the beginning.
+    /// It waits for what steps [write](crate::StepRun::write), goes on when nodes fail, and ends with the
+    /// workflow. A reader that begins after the last position that it has seen misses and repeats nothing.
+    ///
+    /// # Errors
+    /// The stream ends with an error if the workflow does not exist or is stuck, if an item is no `T`, if
+    /// the position has not been reached, or if no host answers.
+    ///
+    /// # Examples
+    /// ```
+    /// use futures::TryStreamExt;
+    /// use mobula_durable::{StreamEvent, Workflow, WorkflowError, WorkflowRef};
+    ///
+    /// async fn print<W: Workflow>(chat: &WorkflowRef<W>) -> Result<(), WorkflowError> {
+    ///     let mut events = chat.read::<String>(0);
+    ///     while let Some((_position, event)) = events.try_next().await? {
+    ///         match event {
+    ///             StreamEvent::Item { value, .. } => print!("{value}"),
+    ///             StreamEvent::Retry { .. } => println!(" (starting again)"),
+    ///             _ => {}
+    ///         }
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    #[must_use]
+    pub fn read<T: Wire>(
+        &self,
+        after: u64,
+    ) -> BoxStream<'static, Result<(u64, StreamEvent<T>), WorkflowError>> {
+        let events = self.client.events(after).map(|event| {
+            let (position, event) = event?;
+            Ok((position, decode_event(event)?))
+        });
+        let until_error = |has_failed: &mut bool, event: Result<_, _>| {
+            std::future::ready((!std::mem::replace(has_failed, event.is_err())).then_some(event))
+        };
+        events.scan(false, until_error).boxed()
+    }
+
     #[track_caller]
     pub(crate) fn new(node: &Node, id: &str) -> Self {
         let client = Client::new(node, W::KIND, id);
@@ -153,7 +197,12 @@ impl Client {
     }
 
     pub(crate) async fn status(&self) -> Result<WorkflowStatus<ByteBuf>, WorkflowError> {
-        request::call(&self.0, FlowMsg::Status).await.map_err(WorkflowError::Call)?
+        let mut status =
+            request::call(&self.0, FlowMsg::Status).await.map_err(WorkflowError::Call)??;
+        if let Some(output) = status.output.take() {
+            status.output = Some(self.whole(output).await?);
+        }
+        Ok(status)
     }
 
     pub(crate) async fn input(&self) -> Outcome {
@@ -167,7 +216,7 @@ impl Client {
     pub(crate) async fn result(&self) -> Outcome {
         loop {
             match request::call(&self.0, FlowMsg::Watch).await {
-                Ok(Some(outcome)) => return outcome,
+                Ok(Some(outcome)) => return self.whole(outcome?).await,
                 Ok(None)
                 | Err(CallError::Unknown(Lost::Deadline) | CallError::Rejected(Why::Expired)) => {}
                 Err(error) => return Err(WorkflowError::Call(error)),
@@ -175,9 +224,55 @@ impl Client {
         }
     }
 
+    /// Returns the next events after a position, of which there may be none for now.
+    pub(crate) async fn read(&self, after: u64) -> Read {
+        let read = request::call(&self.0, |reply| FlowMsg::Read(after, reply));
+        read.await.map_err(WorkflowError::Call)?
+    }
+
+    fn events(
+        &self,
+        after: u64,
+    ) -> BoxStream<'static, Result<(u64, StreamEvent<ByteBuf>), WorkflowError>> {
+        let pages = stream::try_unfold((self.clone(), Some(after)), async |(client, after)| {
+            let Some(after) = after else { return Ok(None) };
+            let Some(page) = client.read(after).await? else { return Ok(None) };
+            let next = match page.last() {
+                Some((_, StreamEvent::End(_))) => None,
+                last => Some(last.map_or(after, |(position, _)| *position)),
+            };
+            Ok::<_, WorkflowError>(Some((stream::iter(page).map(Ok), (client, next))))
+        });
+        pages.try_flatten().boxed()
+    }
+
+    /// Fetches an output that was too large for a message, and for which an empty one stands.
+    async fn whole(&self, mut output: ByteBuf) -> Outcome {
+        let mut has_more = output.is_empty();
+        while has_more {
+            let offset = output.len() as u64;
+            let part = request::call(&self.0, |reply| FlowMsg::Output(offset, reply));
+            let part = part.await.map_err(WorkflowError::Call)??;
+            has_more = part.len() == VALUE_BYTES_MAX;
+            output.extend_from_slice(&part);
+        }
+        Ok(output)
+    }
+
     async fn command(&self, command: SentCommand) -> Result<(), WorkflowError> {
         request::call(&self.0, |reply| FlowMsg::Command(command.clone(), reply))
             .await
             .map_err(WorkflowError::Call)?
     }
+}
+
+fn decode_event<T: Wire>(event: StreamEvent<ByteBuf>) -> Result<StreamEvent<T>, WorkflowError> {
+    Ok(match event {
+        StreamEvent::Item { step, writer, value } => {
+            StreamEvent::Item { step, writer, value: decode(&value)? }
+        }
+        StreamEvent::Retry { writer } => StreamEvent::Retry { writer },
+        StreamEvent::Gap => StreamEvent::Gap,
+        StreamEvent::End(status) => StreamEvent::End(status),
+    })
 }

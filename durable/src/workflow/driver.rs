@@ -7,26 +7,29 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use mobula_actors::Reply;
 use mobula_keyed::sharding::{Event, Inbox};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::answers::{Callers, View};
 use super::execution::Execution;
 use super::format::{Command, Entry, GIVES_UP_DOUBT, Start, StepError};
 use super::history::History;
-use super::protocol::{FlowMsg, Outcome, SentCommand, WorkflowError, WorkflowStatus, admit};
+use super::protocol::{FlowMsg, SentCommand, WorkflowError, admit};
 use super::versions;
 use crate::codec::{Name, encode_unbounded};
 use crate::host::Behaviour;
 use crate::journal::Outgoing;
 use crate::limits::BATCH_MESSAGES_MAX;
-use crate::run::{Halt, Run, Stored};
+use crate::queue::LineMsg;
+use crate::run::{Halt, Run, Stored, unreadable};
 use crate::status::{Condition, Status};
 
 /// How often a waiting workflow checks whether it can leave memory.
 const IDLE: Duration = Duration::from_secs(5);
 /// How long a commit waits for the next steps of code in another process, which would need another.
 const TURN_PATIENCE: Duration = Duration::from_millis(5);
+/// How long a workflow that has ended waits for the request for the next part of its output or stream.
+const PART_PATIENCE: Duration = Duration::from_secs(1);
 
 pub(super) type Code = Box<dyn Fn(Arc<Execution>) -> BoxFuture<'static, ()> + Send + Sync>;
 
@@ -34,6 +37,12 @@ pub(super) type Code = Box<dyn Fn(Arc<Execution>) -> BoxFuture<'static, ()> + Se
 pub(super) struct Workflows {
     pub(super) code: Code,
     pub(super) keep: Duration,
+}
+
+impl Workflows {
+    fn begin(&self, execution: &Arc<Execution>) -> BoxFuture<'static, ()> {
+        Box::pin(futures::FutureExt::fuse((self.code)(execution.clone())))
+    }
 }
 
 impl Behaviour for Workflows {
@@ -47,13 +56,7 @@ impl Behaviour for Workflows {
         inbox: &'a Inbox<FlowMsg>,
     ) -> BoxFuture<'a, Result<(), Halt>> {
         Box::pin(async move {
-            let mut history = History::default();
-            run.records()
-                .replay(0, |entries: Vec<Entry>| {
-                    entries.into_iter().for_each(|entry| history.apply(entry));
-                    Ok(())
-                })
-                .await?;
+            let history = load(run).await?;
             let age = history
                 .end
                 .as_ref()
@@ -62,9 +65,9 @@ impl Behaviour for Workflows {
                 return run.erase().await;
             }
             let execution = Execution::new(run.runtime.clone(), run.name.clone(), history);
-            let code = Box::pin(futures::FutureExt::fuse((self.code)(execution.clone())));
-            let (acks, watchers, has_messages) = (Vec::new(), Vec::new(), run.had_messages);
-            Driver { run, execution, code, keep: self.keep, acks, watchers, has_messages }
+            let (code, has_messages) = (self.begin(&execution), run.had_messages);
+            let (acks, callers) = Default::default();
+            Driver { run, workflows: self, execution, code, acks, callers, has_messages }
                 .drive(inbox)
                 .await
         })
@@ -84,15 +87,27 @@ impl Behaviour for Workflows {
     }
 }
 
+async fn load(run: &Run) -> Result<History, Halt> {
+    let mut history = History::default();
+    let apply = |entries: Vec<Entry>| {
+        history.extend(entries);
+        Ok(())
+    };
+    run.records().replay(run.first - 1, apply).await?;
+    if run.first > 1 && history.continued == 0 {
+        return Err(unreadable(1, &"it is missing"));
+    }
+    Ok(history)
+}
+
 struct Driver<'a> {
     run: &'a mut Run,
+    workflows: &'a Workflows,
     execution: Arc<Execution>,
     code: BoxFuture<'static, ()>,
-    keep: Duration,
     /// The answers to requests, which wait for the next commit.
-    acks: Vec<Box<dyn FnOnce(&History, &Condition) + Send + Sync>>,
-    /// The callers that wait for the end.
-    watchers: Vec<Reply<Option<Outcome>>>,
+    acks: Vec<Box<dyn FnOnce(View<'_>) + Send + Sync>>,
+    callers: Callers,
     has_messages: bool,
 }
 
@@ -108,7 +123,7 @@ impl Driver<'_> {
                     self.await_turn().await;
                     self.save().await?;
                     if self.execution.state().is_over() && !self.has_messages {
-                        return self.leave().await;
+                        return self.leave(inbox).await;
                     }
                 }
                 event = inbox.next(), if listens => match event {
@@ -118,14 +133,13 @@ impl Driver<'_> {
                 },
                 () = sleep_until(idle_at) => {
                     let horizon = self.run.runtime.clock.horizon();
-                    if self.watchers.is_empty() && self.run.condition.wake_at.is_none_or(|at| at > horizon) {
+                    if self.callers.is_empty() && self.run.condition.wake_at.is_none_or(|at| at > horizon) {
                         return Ok(());
                     }
                 }
             }
             if Instant::now() >= idle_at {
-                // Callers that are still interested ask again.
-                self.watchers.drain(..).for_each(|watcher| watcher.send(None));
+                self.callers.dismiss();
                 idle_at = Instant::now() + IDLE;
             }
         }
@@ -142,8 +156,9 @@ impl Driver<'_> {
             let has_changes = has_entries || !self.acks.is_empty() || self.run.has_staged();
             let is_ready = has_changes
                 || state.wants_messages
+                || state.next_input.is_some()
                 || state.is_over()
-                || state.condition(self.keep) != self.run.condition;
+                || state.condition(self.workflows.keep) != self.run.condition;
             if is_ready { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
@@ -229,6 +244,12 @@ impl Driver<'_> {
                     .set_aside(message, &format!("the signal {:?} waits: {error}", signal.name));
                 self.run.had_messages = true;
             }
+            Command::Admit { queue, ticket }
+                if self.execution.state().history.place_of(ticket).is_none() =>
+            {
+                self.run.send(LineMsg::Leave(ticket.clone()).to(queue));
+                self.run.consume(message);
+            }
             _ => {
                 self.execution.state().gives_up_doubt |= message.timer == GIVES_UP_DOUBT;
                 self.run.consume(message);
@@ -271,22 +292,24 @@ impl Driver<'_> {
             self.read_stored().await?;
         }
         match message {
-            FlowMsg::Watch(reply) => self.watchers.push(reply),
+            FlowMsg::Watch(reply) => self.callers.watchers.push(reply),
+            FlowMsg::Read(after, reply) => {
+                self.callers.readers.push((after, reply));
+                // Readers are answered after each commit, and this asks for one.
+                self.acks.push(Box::new(|_| {}));
+            }
             FlowMsg::Command(command, reply) => {
                 let command = command.received_at(self.run.runtime.clock.now());
                 let admitted = admit(&self.execution.state().history, &command);
                 if admitted.is_ok() && self.apply(command) {
                     self.has_messages |= self.run.had_messages;
                 }
-                self.acks.push(Box::new(|_, _| reply.send(admitted)));
+                self.acks.push(Box::new(|_| reply.send(admitted)));
             }
-            FlowMsg::Status(reply) => self.acks.push(Box::new(|history, condition| {
-                reply.send(WorkflowStatus::of(history, condition.status, &condition.reason));
-            })),
-            FlowMsg::Input(reply) => self.acks.push(Box::new(|history, _| {
-                let input = history.start.as_ref().map(|start| start.input.clone());
-                reply.send(input.ok_or(WorkflowError::NotFound));
-            })),
+            FlowMsg::Status(_) | FlowMsg::Input(_) | FlowMsg::Output(..) => {
+                let now = self.run.runtime.clock.now();
+                self.acks.push(Box::new(move |view| view.answer(message, now)));
+            }
         }
         Ok(())
     }
@@ -310,6 +333,10 @@ impl Driver<'_> {
         // The code may have got stuck, or reached its children, since `advance` returned.
         self.execution.state().pass_cancellation_on();
         self.end_if_cancelled_while_stuck();
+        if let Some(successor) = self.execution.successor() {
+            self.run.forget_records();
+            (self.code, self.execution) = (self.workflows.begin(&successor), successor);
+        }
         let entries = self.stage()?;
         if !entries.is_empty() || (self.run.has_staged() && self.run.sequence > 0) {
             self.run.commit(&entries).await?;
@@ -319,17 +346,22 @@ impl Driver<'_> {
         self.execution.state().commits += 1;
         self.execution.changed.notify_waiters();
         let state = self.execution.state();
-        self.acks.drain(..).for_each(|answer| answer(&state.history, &self.run.condition));
+        let view = view(&state.history, &self.run.condition);
+        self.acks.drain(..).for_each(|answer| answer(view));
+        self.callers.publish(view);
         Ok(())
     }
 
     fn stage(&mut self) -> Result<Vec<Entry>, Halt> {
         let mut state = self.execution.state();
+        if state.history.end.is_some() || (state.stuck.is_some() && state.busy == 0) {
+            state.leave_queues();
+        }
         for (to, command) in state.outgoing.drain(..) {
             self.run.send(Outgoing::now(to, encode_unbounded(&command)?));
         }
         state.messages.drain(..).for_each(|message| self.run.send(message));
-        self.run.set_condition(state.condition(self.keep));
+        self.run.set_condition(state.condition(self.workflows.keep));
         Ok(std::mem::take(&mut state.unsaved))
     }
 
@@ -348,22 +380,26 @@ impl Driver<'_> {
         }
     }
 
-    /// A workflow is not reported as stuck if an operator has just intervened.
-    async fn leave(mut self) -> Result<(), Halt> {
+    async fn leave(mut self, inbox: &Inbox<FlowMsg>) -> Result<(), Halt> {
+        // A workflow is not reported as stuck if an operator has just intervened.
         if self.run.condition.status == Status::Stuck && !self.run.messages().await?.is_empty() {
-            self.watchers.drain(..).for_each(|watcher| watcher.send(None));
+            self.callers.dismiss();
         }
-        self.answer_watchers();
+        let (history, stuck) = {
+            let mut state = self.execution.state();
+            (std::mem::take(&mut state.history), state.stuck.clone())
+        };
+        let view = view(&history, &self.run.condition);
+        self.callers.conclude(view, stuck.as_deref());
+        while view.has_several_parts()
+            && let Ok(Event::Message(message)) = timeout(PART_PATIENCE, inbox.next()).await
+        {
+            view.answer(message, self.run.runtime.clock.now());
+        }
         Ok(())
     }
+}
 
-    fn answer_watchers(self) {
-        let state = self.execution.state();
-        let outcome = match (&state.history.end, &state.stuck) {
-            (Some((result, _)), _) => Some(result.clone().map_err(WorkflowError::from_end)),
-            (None, Some(reason)) => Some(Err(WorkflowError::Stuck(reason.clone()))),
-            (None, None) => state.history.start.is_none().then_some(Err(WorkflowError::NotFound)),
-        };
-        self.watchers.into_iter().for_each(|watcher| watcher.send(outcome.clone()));
-    }
+fn view<'a>(history: &'a History, condition: &'a Condition) -> View<'a> {
+    View { history, status: condition.status, reason: &condition.reason }
 }

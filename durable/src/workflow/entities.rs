@@ -33,7 +33,7 @@ impl<E: Entity> Tx<E> {
         budget: &[(&str, u64)],
     ) -> Result<()> {
         let budget = budget.iter().map(|&(unit, amount)| (unit.to_owned(), amount)).collect();
-        self.command::<W>(id, &Command::Start(Start::new(encode(&input)?, budget)))
+        self.command(W::KIND, id, &Command::Start(Start::new(encode(&input)?, budget)))
     }
 
     /// Sends a [signal](Flow::signal) to a workflow, exactly once. It has no effect on one that has
@@ -48,11 +48,11 @@ impl<E: Entity> Tx<E> {
         value: impl Serialize,
     ) -> Result<()> {
         let signal = Signal::new(name, encode(&value)?, Some(self.clock.now()));
-        self.command::<W>(id, &Command::Signal(signal))
+        self.command(W::KIND, id, &Command::Signal(signal))
     }
 
-    fn command<W: Workflow>(&mut self, id: &str, command: &Command) -> Result<()> {
-        self.messages.push(Outgoing::now(Name::checked(W::KIND, id)?, encode_unbounded(command)?));
+    pub(super) fn command(&mut self, kind: &str, id: &str, command: &Command) -> Result<()> {
+        self.messages.push(Outgoing::now(Name::checked(kind, id)?, encode_unbounded(command)?));
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 //! not polled during a commit.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use crate::codec::{Name, decode};
 use crate::error::storable;
 use crate::journal::Outgoing;
 use crate::limits::STEPS_MAX;
+use crate::queue::LineMsg;
 use crate::runtime::Runtime;
 use crate::status::{Condition, Status};
 use crate::time::{Millis, millis};
@@ -62,11 +64,15 @@ pub(super) struct State {
     pub(super) evicted: bool,
     /// The code waits until the driver has read the stored messages once more.
     pub(super) wants_messages: bool,
+    /// The input with which the code wants to continue as new.
+    pub(super) next_input: Option<ByteBuf>,
 }
 
 impl State {
     pub(super) fn record(&mut self, entry: Entry) {
-        self.history.apply(entry.clone());
+        if let Some(place) = self.history.apply(entry.clone()) {
+            self.messages.push(LineMsg::Leave(place.ticket).to(&place.queue));
+        }
         self.unsaved.push(entry);
     }
 
@@ -84,7 +90,7 @@ impl State {
         if !self.history.cancelled {
             return;
         }
-        let mut steps = std::mem::take(&mut self.dependent_children);
+        let mut steps = take(&mut self.dependent_children);
         if self.stuck.is_some() && !std::mem::replace(&mut self.has_cancelled_the_rest, true) {
             let dependent = self.history.steps.iter().filter(|(_, it)| !it.progress.despite_cancel);
             steps = dependent.map(|(step, _)| *step).collect();
@@ -196,6 +202,13 @@ impl Execution {
         self.get_stuck(reason).await
     }
 
+    /// Gets stuck because the code has done what `cause` says.
+    pub(super) async fn code_failed<T>(&self, cause: &str) -> T {
+        self.state().is_in_turn = false;
+        let remedy = "deploy corrected code, or give it up with `mobula flows cancel`";
+        self.await_other_code(format!("its code {cause}\n{remedy}")).await
+    }
+
     /// Records a step, or compares it with the history. Returns when it was first reached.
     pub(super) async fn reach(&self, step: u32, site: &Site, options: &Options) -> Millis {
         let known = self
@@ -208,7 +221,7 @@ impl Execution {
             Some((was, at)) if (was.operation, &was.name) == (site.operation, &site.name) => at,
             Some((was, _)) => self.code_changed(step, format!("was {was} and is now {site}")).await,
             None if step > STEPS_MAX => {
-                self.get_stuck(format!("it has more than {STEPS_MAX} steps\ncancel it, and split the work over child workflows")).await
+                self.get_stuck(format!("it has more than {STEPS_MAX} steps\ncancel it, and let the code continue as new, or split the work over children")).await
             }
             None => {
                 if let Some(option) = options.ineffective(site.operation) {
@@ -217,7 +230,7 @@ impl Execution {
                     return self.await_other_code(format!("{reason}\nremove the option, and deploy")).await;
                 }
                 let (mut state, at) = (self.state(), self.runtime.clock.now());
-                for name in std::mem::take(&mut state.new_patches) {
+                for name in take(&mut state.new_patches) {
                     state.record(Entry::Patched { name, step });
                 }
                 state.record(Entry::Reached { step, site: site.clone(), at });
@@ -279,8 +292,20 @@ impl Execution {
         state.record(Entry::Ended { result, at });
     }
 
+    /// Returns the execution that takes the place of this one, if its code has continued as new.
+    pub(super) fn successor(&self) -> Option<Arc<Self>> {
+        let mut old = self.state();
+        let input = old.next_input.take()?;
+        old.leave_queues();
+        let (outgoing, messages) = (take(&mut old.outgoing), take(&mut old.messages));
+        let mut new = State { outgoing, messages, evicted: old.evicted, ..State::default() };
+        old.history.continuation(input).into_iter().for_each(|entry| new.record(entry));
+        let (runtime, name) = (self.runtime.clone(), self.name.clone());
+        Some(Arc::new(Self { runtime, name, state: Mutex::new(new), changed: Notify::new() }))
+    }
+
     /// Returns the idempotency key of a step.
     pub(super) fn key(&self, step: u32) -> String {
-        format!("{}-{step}", self.state().history.start.as_ref().map_or("", |start| &start.seed))
+        self.state().history.key(step)
     }
 }

@@ -111,14 +111,17 @@ impl<'a, T: Send + 'a> IntoFuture for First<'a, T> {
                 return Ok(None);
             };
             let result = match awaited[position] {
-                Awaited::Child(child) => step.execution.state().history.progress(child).result,
+                Awaited::Child(child) => {
+                    flow.joined.insert(child);
+                    flow.execution.state().history.progress(child).result
+                }
                 Awaited::Signal(..) => None,
             };
             match outcomes.swap_remove(position)(result.unwrap_or(Ok(value))) {
                 Ok(outcome) => Ok(Some(outcome)),
                 Err(error) => {
                     let difference = format!("has an outcome that is {error}");
-                    step.execution.code_changed(step.number, difference).await
+                    flow.execution.code_changed(flow.steps, difference).await
                 }
             }
         })

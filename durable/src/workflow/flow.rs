@@ -13,10 +13,12 @@ use tokio::sync::Semaphore;
 use super::execution::Execution;
 use super::format::{Operation, Site, StepError};
 use super::options::Options;
-use super::step::{Step, StepRun};
+use super::step::Step;
+use super::step_run::StepRun;
 use super::waits::Awaited;
-use crate::codec::encode;
+use crate::codec::{encode, encode_result};
 use crate::limits::CONCURRENT_STEPS_MAX;
+use crate::queue::Queue;
 use crate::time::{Millis, duration, millis};
 
 /// An async function that continues where it was after a crash.
@@ -92,6 +94,8 @@ pub struct Flow {
     pub(super) steps: u32,
     /// The steps whose children run beside the code.
     pub(super) spawned: Vec<u32>,
+    /// Those among them whose results the code has got.
+    pub(super) joined: BTreeSet<u32>,
     /// The patches that this workflow has passed before they existed.
     unpatched: BTreeSet<String>,
     options: Options,
@@ -145,6 +149,13 @@ impl Flow {
         self
     }
 
+    /// Lets each attempt of the next step wait for its turn in a queue. A [timeout](Self::timeout) begins
+    /// after that.
+    pub fn queue(&mut self, queue: &Queue) -> &mut Self {
+        self.options.queue = Some(queue.clone());
+        self
+    }
+
     /// Runs the next step even if the workflow has been cancelled, for cleaning up.
     pub fn despite_cancel(&mut self) -> &mut Self {
         self.options.despite_cancel = true;
@@ -194,7 +205,9 @@ impl Flow {
                     let _slot = slots.acquire().await;
                     let result = step
                         .run(&|run| {
-                            Box::pin(async move { Ok(encode(&body(run, item.clone()).await?)) })
+                            Box::pin(
+                                async move { Ok(encode_result(&body(run, item.clone()).await?)) },
+                            )
                         })
                         .await;
                     Ok(step.execution.output(step.number, &result?).await)
@@ -269,9 +282,59 @@ impl Flow {
         true
     }
 
+    /// Starts this workflow, which is `W`, again with another input and an empty history, so that it can go
+    /// on forever. It keeps its id, its parent, what is left of its budget, its unreceived signals and the end
+    /// of its stream. Callers that wait for its result keep waiting.
+    ///
+    /// # Errors
+    /// This returns only with an error: after a cancellation, if the input cannot be stored, if `W` is another
+    /// workflow, or if a [spawned](Self::spawn) child has not been joined.
+    ///
+    /// # Examples
+    /// ```
+    /// # use std::time::Duration;
+    /// # use mobula_actors::Fault;
+    /// # use mobula_durable::{Flow, Workflow};
+    /// struct Poll;
+    ///
+    /// impl Workflow for Poll {
+    ///     const KIND: &'static str = "shop.poll/1";
+    ///     type Input = u64;
+    ///     type Output = ();
+    ///
+    ///     async fn run(flow: &mut Flow, round: u64) -> Result<(), Fault> {
+    ///         flow.sleep(Duration::from_secs(60)).await?;
+    ///         flow.continue_as_new::<Self>(round + 1).await
+    ///     }
+    /// }
+    /// ```
+    pub fn continue_as_new<W: Workflow>(
+        &mut self,
+        input: W::Input,
+    ) -> BoxFuture<'_, Result<W::Output, Fault>> {
+        let input = encode(&input);
+        Box::pin(async move {
+            let (input, kind) = (input?, &self.execution.name.kind);
+            if W::KIND != kind {
+                return Err(Fault::new(format!("{kind} cannot continue as {}", W::KIND)));
+            }
+            if self.execution.state().history.cancelled {
+                return Err(StepError::Cancelled.into());
+            }
+            if let Some(step) = self.spawned.iter().find(|step| !self.joined.contains(step)) {
+                return Err(Fault::new(format!(
+                    "it cannot continue as new before it has joined the child of step {step}"
+                )));
+            }
+            self.execution.check_last(self.steps, "continues as new before it").await;
+            self.execution.state().next_input = Some(input);
+            std::future::pending().await
+        })
+    }
+
     pub(super) fn new(execution: Arc<Execution>) -> Self {
-        let (spawned, unpatched, options) = Default::default();
-        Self { execution, steps: 0, spawned, unpatched, options }
+        let (spawned, joined, unpatched, options) = Default::default();
+        Self { execution, steps: 0, spawned, joined, unpatched, options }
     }
 
     #[track_caller]

@@ -8,6 +8,7 @@ use serde_bytes::ByteBuf;
 use thiserror::Error;
 
 use crate::codec::{Name, unique_id};
+use crate::status::Status;
 use crate::time::Millis;
 
 /// The `timer` of a stored cancellation by an operator who has seen that the workflow is stuck.
@@ -114,6 +115,26 @@ pub(crate) enum Entry {
         name: String,
         step: u32,
     },
+    /// The running attempt of a step has added these items to the stream.
+    Wrote {
+        step: u32,
+        items: Vec<ByteBuf>,
+    },
+    /// A step has asked a queue for a place, which it keeps until its next attempt has ended.
+    Queued {
+        step: u32,
+        queue: String,
+        ticket: String,
+    },
+    Admitted {
+        step: u32,
+    },
+    /// A step has given up its place without the end of an attempt.
+    Dequeued {
+        step: u32,
+    },
+    /// Follows `Started` in a workflow that has continued as new. The earlier records are deleted.
+    Continued(Carried),
     Signalled(Signal),
     Cancelled,
     Ended {
@@ -132,10 +153,61 @@ impl Entry {
             | Self::Settled { step, .. }
             | Self::Chose { step, .. }
             | Self::Patched { step, .. }
+            | Self::Wrote { step, .. }
+            | Self::Queued { step, .. }
+            | Self::Admitted { step }
+            | Self::Dequeued { step }
             | Self::Finished { step, .. } => Some(*step),
-            Self::Started(_) | Self::Signalled(_) | Self::Cancelled | Self::Ended { .. } => None,
+            Self::Started(_)
+            | Self::Continued(_)
+            | Self::Signalled(_)
+            | Self::Cancelled
+            | Self::Ended { .. } => None,
         }
     }
+
+    /// Whether it concerns the stream or a queue, and says nothing about the outcome of its step.
+    pub(crate) fn is_incidental(&self) -> bool {
+        use Entry::{Admitted, Dequeued, Queued, Wrote};
+        matches!(self, Wrote { .. } | Queued { .. } | Admitted { .. } | Dequeued { .. })
+    }
+}
+
+/// What a workflow keeps when it continues as new, besides its start and its unreceived signals.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Carried {
+    /// How often it has continued, including this time.
+    pub(crate) times: u64,
+    pub(crate) used: Amounts,
+    /// The ids of its latest signals, oldest first.
+    pub(crate) signal_ids: Vec<String>,
+    /// The number of events that its stream no longer has, and those that follow them.
+    pub(crate) dropped: u64,
+    pub(crate) stream: Vec<StreamEvent<ByteBuf>>,
+}
+
+/// What a reader gets from the stream of a workflow. See [`WorkflowRef::read`](crate::WorkflowRef::read).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum StreamEvent<T> {
+    /// A step has [written](crate::StepRun::write) a value.
+    Item {
+        /// The name of the step.
+        step: String,
+        /// The attempt that has written it. This is the position of that attempt's first item.
+        writer: u64,
+        /// What it has written.
+        value: T,
+    },
+    /// An attempt has failed or was interrupted, so its items no longer count. Another may follow.
+    Retry {
+        /// The `writer` of the items to discard.
+        writer: u64,
+    },
+    /// The events up to this position are no longer kept, because the workflow has continued as new.
+    Gap,
+    /// The workflow has ended with this status, and nothing follows.
+    End(Status),
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -235,6 +307,11 @@ pub(crate) enum Command {
         step: u32,
         attempt: u32,
         output: Option<ByteBuf>,
+    },
+    /// A queue gives a ticket its place, or asks whether that is still needed.
+    Admit {
+        queue: String,
+        ticket: String,
     },
 }
 

@@ -1,11 +1,16 @@
 //! The state of a workflow that follows from its entries. It has no clock and does no I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use serde_bytes::ByteBuf;
 
 use super::format::{
-    Amounts, Command, Entry, Operation, Signal, Site, Start, StepError, StepResult, is_unknown,
+    Amounts, Carried, Command, Entry, Operation, Signal, Site, Start, StepError, StepResult,
+    is_unknown,
 };
+use super::stream::Stream;
 use crate::codec::Name;
+use crate::limits::{SIGNALS_MAX, VALUE_BYTES_MAX};
 use crate::time::Millis;
 
 #[derive(Default)]
@@ -15,6 +20,7 @@ pub(crate) struct History {
     /// The signals that no step has received yet, oldest first.
     pub(crate) signals: Vec<(Arrival, Signal)>,
     signal_ids: BTreeSet<String>,
+    latest_signal_ids: VecDeque<String>,
     pub(crate) patches: BTreeSet<String>,
     /// The number of entries.
     length: u64,
@@ -24,6 +30,20 @@ pub(crate) struct History {
     /// What the code can react to, in the order of the journal.
     pub(crate) events: Vec<Event>,
     pub(crate) end: Option<(StepResult, Millis)>,
+    pub(crate) stream: Stream,
+    /// The places in queues, by their steps.
+    pub(crate) places: BTreeMap<u32, Place>,
+    /// The total size of the results that no other value could have.
+    pub(crate) large_bytes: usize,
+    /// How often the workflow has continued as new.
+    pub(crate) continued: u64,
+}
+
+#[derive(Clone)]
+pub(crate) struct Place {
+    pub(crate) queue: String,
+    pub(crate) ticket: String,
+    pub(crate) is_admitted: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,17 +90,29 @@ pub(crate) struct Progress {
     settled: bool,
 }
 
+impl Extend<Entry> for History {
+    fn extend<I: IntoIterator<Item = Entry>>(&mut self, entries: I) {
+        entries.into_iter().for_each(|entry| drop(self.apply(entry)));
+    }
+}
+
 impl History {
-    pub(crate) fn apply(&mut self, entry: Entry) {
+    /// Returns the place in a queue that the entry gives up, if any.
+    pub(crate) fn apply(&mut self, entry: Entry) -> Option<Place> {
         self.length += 1;
         match entry {
             Entry::Started(start) => self.start = Some(start),
+            Entry::Continued(Carried { times, used, signal_ids, dropped, stream }) => {
+                signal_ids.iter().for_each(|id| self.note_signal(id));
+                (self.continued, self.used) = (times, used);
+                self.stream = Stream::continued(dropped, stream);
+            }
             Entry::Reached { step, site, at } => {
                 let (reached_with, progress) = (self.length, Progress::default());
                 self.steps.insert(step, StepState { site, reached_at: at, reached_with, progress });
             }
             Entry::Signalled(signal) => {
-                self.signal_ids.insert(signal.id.clone());
+                self.note_signal(&signal.id);
                 self.signals.push((Arrival { entry: self.length, at: signal.at }, signal));
             }
             Entry::Patched { name, .. } => drop(self.patches.insert(name)),
@@ -89,8 +121,33 @@ impl History {
                 self.events.push(Event::Cancelled);
             }
             Entry::Ended { result, at } => self.end = Some((result, at)),
-            entry => self.apply_to_step(entry),
+            Entry::Wrote { step, items } => {
+                self.stream.append(step, &self.steps.get(&step)?.site.name, items);
+            }
+            Entry::Queued { step, queue, ticket } => {
+                self.places.insert(step, Place { queue, ticket, is_admitted: false });
+            }
+            Entry::Admitted { step } => self.places.get_mut(&step)?.is_admitted = true,
+            Entry::Dequeued { step } => return self.places.remove(&step),
+            entry @ Entry::Attempted { .. } => self.apply_to_step(entry),
+            entry => return self.end_attempt(entry),
         }
+        None
+    }
+
+    /// Returns the first entries of the workflow after it has continued as new.
+    pub(crate) fn continuation(&self, input: ByteBuf) -> Vec<Entry> {
+        let Some(Start { budget, parent, .. }) = self.start.clone() else { return Vec::new() };
+        let (times, used, (dropped, stream)) =
+            (self.continued + 1, self.used.clone(), self.stream.tail());
+        let signal_ids = self.latest_signal_ids.clone().into();
+        let mut entries = vec![
+            Entry::Started(Start { parent, ..Start::new(input, budget) }),
+            Entry::Continued(Carried { times, used, signal_ids, dropped, stream }),
+        ];
+        entries.extend(self.signals.iter().map(|(_, signal)| Entry::Signalled(signal.clone())));
+        entries.extend(self.cancelled.then_some(Entry::Cancelled));
+        entries
     }
 
     /// Returns the entry for a command, or `None` if it changes nothing.
@@ -109,7 +166,15 @@ impl History {
             }
             Command::Settle { step, attempt, output } => (self.in_doubt() == Some((step, attempt)))
                 .then_some(Entry::Settled { step, output }),
+            Command::Admit { ticket, .. } => {
+                let (step, place) = self.place_of(&ticket)?;
+                (!place.is_admitted).then_some(Entry::Admitted { step: *step })
+            }
         }
+    }
+
+    pub(crate) fn place_of(&self, ticket: &str) -> Option<(&u32, &Place)> {
+        self.places.iter().find(|(_, place)| place.ticket == ticket)
     }
 
     pub(crate) fn has_seen(&self, signal: &Signal) -> bool {
@@ -127,6 +192,11 @@ impl History {
     pub(crate) fn is_in_time(&self, arrival: Arrival, step: u32, deadline: Millis) -> bool {
         let is_earlier = self.steps.get(&step).is_some_and(|it| arrival.entry < it.reached_with);
         is_earlier || arrival.at.is_none_or(|at| at <= deadline)
+    }
+
+    /// Returns the idempotency key of a step.
+    pub(crate) fn key(&self, step: u32) -> String {
+        format!("{}-{step}", self.start.as_ref().map_or("", |start| &start.seed))
     }
 
     pub(crate) fn progress(&self, step: u32) -> Progress {
@@ -176,6 +246,32 @@ impl History {
     fn left(&self, unit: &str) -> Option<u64> {
         let ceiling = self.start.as_ref()?.budget.get(unit)?;
         Some(ceiling.saturating_sub(self.used.get(unit).copied().unwrap_or(0)))
+    }
+
+    fn note_signal(&mut self, id: &str) {
+        if self.signal_ids.insert(id.to_owned()) {
+            self.latest_signal_ids.push_back(id.to_owned());
+            if self.latest_signal_ids.len() > SIGNALS_MAX {
+                self.latest_signal_ids.pop_front();
+            }
+        }
+    }
+
+    fn end_attempt(&mut self, entry: Entry) -> Option<Place> {
+        let step = entry.step()?;
+        let has_failed = match &entry {
+            Entry::Finished { result: Ok(output), .. }
+            | Entry::Settled { output: Some(output), .. } => {
+                self.large_bytes += if output.len() > VALUE_BYTES_MAX { output.len() } else { 0 };
+                false
+            }
+            // What was written until a cancellation stays, since nothing replaces it.
+            Entry::Finished { result: Err(StepError::Cancelled), .. } => false,
+            _ => true,
+        };
+        self.stream.close(step, has_failed);
+        self.apply_to_step(entry);
+        self.places.remove(&step)
     }
 
     fn apply_to_step(&mut self, entry: Entry) {

@@ -4,6 +4,8 @@
 //! history through `flow` and `step`, and the `driver` commits whenever that code waits. The two share
 //! an `execution`. That code is `native`, in Rust, or `foreign`, in another process.
 
+mod admission;
+mod answers;
 pub(crate) mod children;
 pub(crate) mod client;
 mod driver;
@@ -18,6 +20,8 @@ pub(crate) mod history;
 pub(crate) mod native;
 mod options;
 pub(crate) mod protocol;
-pub(crate) mod step;
+mod step;
+pub(crate) mod step_run;
+pub(crate) mod stream;
 mod versions;
 mod waits;

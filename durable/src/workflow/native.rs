@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::driver::Workflows;
 use super::execution::Execution;
 use super::flow::{Flow, Workflow};
-use crate::codec::{decode, encode};
+use crate::codec::{decode, encode_result};
 use crate::error::catch_panic;
 use crate::host::{Host, host};
 
@@ -25,11 +25,8 @@ async fn run_code<W: Workflow>(execution: Arc<Execution>) {
     };
     let mut flow = Flow::new(execution.clone());
     let result = match catch_panic(W::run(&mut flow, input)).await {
-        Ok(result) => result.and_then(|output| Ok(encode(&output)?)),
-        Err(panic) => {
-            let remedy = "deploy corrected code, or give it up with `mobula flows cancel`";
-            execution.await_other_code(format!("its code {panic}\n{remedy}")).await
-        }
+        Ok(result) => result.and_then(|output| Ok(encode_result(&output)?)),
+        Err(panic) => execution.code_failed(&panic).await,
     };
     execution.check_last(flow.steps, "ends before it").await;
     execution.end_children(&flow.spawned).await;

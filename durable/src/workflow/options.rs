@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::format::{Amounts, Operation};
 use super::history::History;
+use crate::queue::Queue;
 
 /// The options of the next step.
 #[derive(Default, Serialize, Deserialize)]
@@ -15,6 +16,7 @@ pub(super) struct Options {
     pub(super) once: bool,
     pub(super) reserve: Amounts,
     pub(super) despite_cancel: bool,
+    pub(super) queue: Option<Queue>,
     /// The step sends a message to an entity or a child, and has no body.
     #[serde(skip)]
     pub(super) is_message: bool,
@@ -35,6 +37,7 @@ impl Options {
             ("`retries`", has_retries && !has_body),
             ("`retries` together with `once`", has_retries && self.once),
             ("`timeout`", self.timeout.is_some() && !has_body),
+            ("`queue`", self.queue.is_some() && !has_body),
             ("`once`", self.once && !does_work),
             ("`reserve`", !self.reserve.is_empty() && !does_work),
         ];

@@ -7,6 +7,7 @@ use thiserror::Error;
 
 use super::format::{Command, Signal, Start, StepError};
 use super::history::History;
+use super::stream::Page;
 use crate::error::JournalError;
 use crate::limits::SIGNALS_MAX;
 use crate::status::Status;
@@ -70,6 +71,8 @@ impl From<JournalError> for WorkflowError {
 }
 
 pub(crate) type Outcome = Result<ByteBuf, WorkflowError>;
+/// `None` if the position is that of the end.
+pub(crate) type Read = Result<Option<Page>, WorkflowError>;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum FlowMsg {
@@ -78,6 +81,10 @@ pub(crate) enum FlowMsg {
     Watch(Reply<Option<Outcome>>),
     Status(Reply<Result<WorkflowStatus<ByteBuf>, WorkflowError>>),
     Input(Reply<Outcome>),
+    /// Asks for the output from an offset on. The other answers have an empty output in place of a large one.
+    Output(u64, Reply<Outcome>),
+    /// Answered with the events after a position, or with none after a few seconds.
+    Read(u64, Reply<Read>),
 }
 protocol!(FlowMsg = "mobula.workflow/1");
 
@@ -104,7 +111,8 @@ impl FlowMsg {
             Self::Command(_, reply) => reply.send(Err(error)),
             Self::Watch(reply) => reply.send(Some(Err(error))),
             Self::Status(reply) => reply.send(Err(error)),
-            Self::Input(reply) => reply.send(Err(error)),
+            Self::Input(reply) | Self::Output(_, reply) => reply.send(Err(error)),
+            Self::Read(_, reply) => reply.send(Err(error)),
         }
     }
 }
@@ -118,18 +126,6 @@ impl SentCommand {
             }
             Self::Cancel => Command::Cancel,
         }
-    }
-}
-
-impl WorkflowStatus<ByteBuf> {
-    pub(super) fn of(
-        history: &History,
-        status: Status,
-        reason: &str,
-    ) -> Result<Self, WorkflowError> {
-        history.start.as_ref().ok_or(WorkflowError::NotFound)?;
-        let output = history.end.as_ref().and_then(|(result, _)| result.clone().ok());
-        Ok(Self { status, reason: reason.to_owned(), output })
     }
 }
 

@@ -3,13 +3,11 @@
 //! An attempt is recorded before its body runs, in the same commit as the result of the previous
 //! step. A step therefore costs one commit, and after a crash it is known which bodies may have run.
 
-use std::sync::Arc;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use mobula_actors::Fault;
-use mobula_node::Node;
-use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
 use tracing::Instrument;
 
@@ -17,56 +15,11 @@ use super::execution::Execution;
 use super::format::{self, Amounts, Entry, Site, StepError, StepResult};
 use super::history::{History, Progress};
 use super::options::Options;
-use crate::context::Context;
+use super::step_run::StepRun;
 use crate::error::{JournalError, catch_panic, storable};
-use crate::limits::{INTERRUPTIONS_MAX, RETRIES_DEFAULT};
+use crate::limits::{INTERRUPTIONS_MAX, LARGE_RESULTS_BYTES_MAX, RETRIES_DEFAULT, WRITE_INTERVAL};
 use crate::status::{Condition, Status};
 use crate::time::backoff;
-
-/// One attempt of a step, as its body sees it.
-#[derive(Clone, Debug)]
-pub struct StepRun {
-    key: String,
-    attempt: u32,
-    spent: Arc<Mutex<Amounts>>,
-    context: Context,
-}
-
-impl StepRun {
-    /// Returns an idempotency key, which is unique to this step and the same for all its attempts.
-    #[must_use]
-    pub fn key(&self) -> &str {
-        &self.key
-    }
-
-    /// Returns the number of this attempt, from 1.
-    #[must_use]
-    pub fn attempt(&self) -> u32 {
-        self.attempt
-    }
-
-    /// Returns the node on which this step runs. Do not store it.
-    ///
-    /// # Errors
-    /// Fails if the node has ended, and in a `CrashTest`, which has none.
-    pub fn node(&self) -> Result<Node, Fault> {
-        self.context.node()
-    }
-
-    /// Returns the value of this type that was passed to [`Durable::state`](crate::Durable::state).
-    ///
-    /// # Errors
-    /// Fails if this node has none.
-    pub fn state<S: Send + Sync + 'static>(&self) -> Result<Arc<S>, Fault> {
-        self.context.state()
-    }
-
-    /// States what the attempt has cost in total. The rest of its reservation returns to the budget;
-    /// without this call, all of it counts as spent.
-    pub fn spent(&self, unit: &str, amount: u64) {
-        self.spent.lock().insert(unit.to_owned(), amount);
-    }
-}
 
 /// An attempt's fault, or its output, which may have failed to encode.
 pub(super) type Attempt<'a> = BoxFuture<'a, Result<Result<ByteBuf, JournalError>, Fault>>;
@@ -97,20 +50,19 @@ impl Step<'_> {
                 return result;
             }
             self.recover(&progress).await;
+            if let Some(queue) = &self.options.queue {
+                Box::pin(self.await_admission(queue)).await;
+            }
             let delays_drain = self.execution.runtime.attempts.admit(self.options.once).await;
             if self.begin(None).await {
                 let busy = Busy::new(self.execution);
                 let commits = self.execution.state().commits;
                 self.execution.until(|state| (state.commits > commits).then_some(())).await;
-                let run = StepRun {
-                    key: self.execution.key(self.number),
-                    attempt: progress.attempts + 1,
-                    spent: Arc::default(),
-                    context: self.execution.runtime.context.clone(),
-                };
-                let ending = self.attempt(body(run.clone())).await;
+                let run = self.new_run(progress.attempts + 1);
+                let ending = self.attempt(body(run.clone()), &run).await;
                 drop((busy, delays_drain));
-                let spent = std::mem::take(&mut *run.spent.lock());
+                let (spent, items) = run.close();
+                self.record_items(items);
                 self.conclude(ending, spent.clone()).await;
                 self.report_units(&spent).await;
             }
@@ -122,6 +74,7 @@ impl Step<'_> {
         let (step, reserved) = (self.number, self.options.reserve.clone());
         self.execution.until(|state| (!state.is_halted()).then_some(())).await;
         self.check_units().await;
+        self.check_size().await;
         let mut state = self.execution.state();
         let cancelled = self.options.is_cancelled(&state.history).then_some(StepError::Cancelled);
         if let Some(error) = cancelled.or_else(|| state.history.afford(&reserved).err()) {
@@ -143,6 +96,22 @@ impl Step<'_> {
                 "step {step}, {site}, reserves {unit}\n\
                  correct the unit and deploy; for no limit, start workflows with a budget of u64::MAX"
             )).await
+        }
+    }
+
+    /// The whole history is in memory whenever the workflow runs.
+    async fn check_size(&self) {
+        let is_too_large = {
+            let history = &self.execution.state().history;
+            history.large_bytes >= LARGE_RESULTS_BYTES_MAX && !history.cancelled
+        };
+        if is_too_large {
+            self.execution
+                .get_stuck(format!(
+                    "its large results have reached {LARGE_RESULTS_BYTES_MAX} bytes\n\
+                 cancel it, and let the code continue as new, or store such results elsewhere"
+                ))
+                .await
         }
     }
 
@@ -193,7 +162,26 @@ impl Step<'_> {
         )).await
     }
 
-    async fn attempt(&self, body: Attempt<'_>) -> Ending {
+    fn new_run(&self, attempt: u32) -> StepRun {
+        let (key, context) = (self.execution.key(self.number), &self.execution.runtime.context);
+        StepRun::new(key, attempt, context.clone(), self.execution.state().history.stream.bytes)
+    }
+
+    /// The first item is recorded at once, and the later ones share commits.
+    async fn record_stream(&self, run: &StepRun) -> Infallible {
+        loop {
+            self.record_items(run.next_items().await);
+            tokio::time::sleep(WRITE_INTERVAL).await;
+        }
+    }
+
+    fn record_items(&self, items: Vec<ByteBuf>) {
+        if !items.is_empty() {
+            self.execution.state().record(Entry::Wrote { step: self.number, items });
+        }
+    }
+
+    async fn attempt(&self, body: Attempt<'_>, run: &StepRun) -> Ending {
         let span = tracing::info_span!(target: "mobula::durable", "step", workflow = self.execution.name.name, name = self.site.name);
         let timeout = self.options.timeout.unwrap_or(Duration::MAX);
         let cancelled =
@@ -210,6 +198,7 @@ impl Step<'_> {
                 Err(panic) => Ending::Unknown(Fault::new(panic)),
             },
             () = tokio::time::sleep(timeout) => Ending::Unknown(Fault::new(format!("no result within {timeout:?}"))),
+            never = self.record_stream(run) => match never {},
         }
     }
 
@@ -221,7 +210,7 @@ impl Step<'_> {
             } else {
                 None
             };
-            observe(&execution.name, step, &site.name, output);
+            observe(execution.key(step), &site.name, output);
         }
         let progress = execution.state().history.progress(step);
         let (fault, is_unknown) = match ending {

@@ -7,7 +7,8 @@
 
 use mobula_keyed::sharding::{self, Directory};
 
-use super::protocol::{FlowMsg, SentCommand, WorkflowError, WorkflowStatus, admit};
+use super::answers::View;
+use super::protocol::{FlowMsg, SentCommand, WorkflowError};
 use crate::codec::Name;
 use crate::run::Run;
 use crate::runtime::{Runtime, label};
@@ -79,27 +80,13 @@ pub(super) async fn pass_on(runtime: &Runtime, workflow: Name, message: FlowMsg)
 
 async fn answer_from_journal(runtime: &Runtime, workflow: &Name, message: FlowMsg) {
     let Ok((summary, history)) = runtime.journal.history(workflow).await else { return };
-    let unhosted = || {
+    if history.end.is_none() && !matches!(message, FlowMsg::Input(_)) {
         let kind = &workflow.kind;
-        WorkflowError::Stuck(format!(
-            "it runs as {kind}, which no node hosts\nhost that version too"
-        ))
-    };
-    match (message, history.end.clone()) {
-        (FlowMsg::Watch(reply), Some((result, _))) => {
-            reply.send(Some(result.map_err(WorkflowError::from_end)));
-        }
-        (FlowMsg::Status(reply), Some(_)) => {
-            reply.send(WorkflowStatus::of(&history, summary.status, &summary.reason));
-        }
-        (FlowMsg::Input(reply), _) => {
-            reply.send(history.start.map(|start| start.input).ok_or(WorkflowError::NotFound));
-        }
-        (FlowMsg::Command(command, reply), Some(_)) => {
-            reply.send(admit(&history, &command.received_at(runtime.clock.now())));
-        }
-        (message, None) => message.refuse(unhosted()),
+        let reason = format!("it runs as {kind}, which no node hosts\nhost that version too");
+        return message.refuse(WorkflowError::Stuck(reason));
     }
+    let view = View { history: &history, status: summary.status, reason: &summary.reason };
+    view.answer(message, runtime.clock.now());
 }
 
 /// Returns the kind and status in a row if it is that of another version of `kind`.

@@ -27,6 +27,7 @@ mod choices;
 mod cluster;
 #[cfg(feature = "cli")]
 mod command;
+mod continuations;
 #[cfg(feature = "test-util")]
 mod crash_points;
 mod deploys;
@@ -41,11 +42,15 @@ mod outcomes;
 mod projections;
 mod providers;
 mod proxy;
+mod queues;
 mod requests;
 mod rollout;
+#[cfg(feature = "schedules")]
+mod schedules;
 mod server;
 mod shop;
 mod sinks;
+mod streams;
 mod support;
 mod till;
 mod together;

@@ -56,7 +56,7 @@ async fn a_once_step_is_in_doubt_after_any_unknown_outcome_and_fails_only_after_
                 0 => Err(CallError::Unknown(Lost::Deadline).into()),
                 1 => Err(Fault::new(format!("bank: {}", Fault::unknown("no answer")))),
                 2 => Ok(late.await?),
-                3 => Ok("x".repeat(1 << 20)),
+                3 => Ok("x".repeat(17 << 20)),
                 _ => Err(Fault::new("declined")),
             }
         });

@@ -73,7 +73,7 @@ impl Actor for Pocket {
     }
 }
 
-/// Adds two signals to its input.
+/// Adds two signals to its input, and writes each sum.
 struct Sum;
 
 impl Workflow for Sum {
@@ -84,6 +84,7 @@ impl Workflow for Sum {
     async fn run(flow: &mut Flow, mut sum: u64) -> Result<u64, Fault> {
         for _ in 0..2 {
             sum += flow.signal("add", Duration::MAX).await?.unwrap_or(0);
+            flow.step("show", |run| async move { run.write(&sum) }).await?;
         }
         Ok(sum)
     }
@@ -105,7 +106,7 @@ async fn start() -> (Node, Server, SocketAddr) {
             pocket.get("", JarMsg::Count).try_post("/coins", JarMsg::Add)
         })
         .workflow::<Sum>(&node, "/sums/{id}", |sum| {
-            sum.start().status().signal::<u64>("add").cancel()
+            sum.start().status().signal::<u64>("add").cancel().stream::<u64>()
         });
     let server = http.listen(Listener::new("0").limits(limits)).start().await.unwrap();
     let at = server.address();
@@ -175,6 +176,7 @@ async fn a_workflow_is_started_signalled_read_and_cancelled() {
             ("POST /sums/7/add key=a", "1", 200, ""),
             ("POST /sums/7/add key=a", "2", 422, "a different request"),
             ("POST /sums/7/add", "10", 200, ""),
+            ("GET /sums/7/stream", "", 200, "event: end"),
             ("GET /sums/7", "", 200, r#"{"status":"completed","reason":"","output":111}"#),
             ("POST /sums/7/add", "1", 409, "has ended"),
             ("POST /sums/8", "0", 200, ""),
@@ -247,4 +249,28 @@ async fn a_browser_follows_an_entity_resumes_and_does_not_hold_up_a_drain() {
     assert_eq!(live.next("data: ").await.unwrap(), "3");
     soon(server.drain()).await;
     assert_eq!(live.next("data: ").await, None);
+}
+
+#[tokio::test]
+async fn a_browser_resumes_the_stream_of_a_workflow_and_stops_at_its_end() {
+    let (_node, _server, at) = start().await;
+    expect(at, &[("POST /sums/7", "100", 200, ""), ("POST /sums/7/add", "1", 200, "")]).await;
+    let mut live = EventSource::open(at, "GET /sums/7/stream").await;
+    assert_eq!(live.next("data: ").await.unwrap(), r#"{"step":"show","writer":1,"value":101}"#);
+    expect(at, &[("POST /sums/7/add", "10", 200, "")]).await;
+    let mut resumed = EventSource::open(at, "GET /sums/7/stream\r\nLast-Event-ID: 1").await;
+    for source in [&mut live, &mut resumed] {
+        assert!(source.next("data: ").await.unwrap().ends_with(r#""value":111}"#));
+        assert_eq!(source.next("data: ").await.unwrap(), r#"{"status":"completed"}"#);
+    }
+    expect(
+        at,
+        &[
+            ("GET /sums/7/stream\r\nLast-Event-ID: 3", "", 204, ""),
+            ("GET /sums/7/stream?after=4", "", 422, "only reached the position 3"),
+            ("GET /sums/7/stream?after=x", "", 400, "after"),
+            ("GET /sums/8/stream", "", 404, "no workflow has this id"),
+        ],
+    )
+    .await;
 }

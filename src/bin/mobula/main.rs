@@ -87,6 +87,10 @@ enum Command {
     /// Backs up or copies a journal, or erases data in it.
     #[cfg(feature = "durable")]
     Journal(mobula::durable::command::JournalArgs),
+    /// Runs a `mobula.CrashTest` for the Python package.
+    #[cfg(all(feature = "crash-test", feature = "tasks"))]
+    #[command(hide = true)]
+    CrashTest,
     #[cfg(feature = "operate")]
     #[command(flatten)]
     Operate(Box<mobula::operate::command::Command>),
@@ -121,6 +125,11 @@ fn main() -> ExitCode {
         Command::Flows(flags) => mobula::durable::command::flows(&flags),
         #[cfg(feature = "durable")]
         Command::Journal(flags) => mobula::durable::command::journal(&flags),
+        #[cfg(all(feature = "crash-test", feature = "tasks"))]
+        Command::CrashTest => {
+            let ended = mobula::durable::python::crash_test();
+            ended.map(|()| String::new()).map_err(|fault| fault.to_string().into())
+        }
         #[cfg(feature = "operate")]
         Command::Operate(command) => return command.run(),
     };

@@ -9,19 +9,26 @@ use mobula::tasks::command::PythonNode;
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Workflows")]
 pub(crate) struct WorkflowArgs {
-    /// A Python file or module whose workflows this node runs. May be given more than once.
+    /// A Python file or module whose workflows and entities this node runs. May be given more than once.
     #[arg(long, value_name = "FILE")]
     app: Vec<String>,
     /// Where they are stored: an SQLite file, which only one node can have, or a PostgreSQL URL. The
-    /// default is the variable MOBULA_JOURNAL.
-    #[arg(long, value_name = "LOCATION", requires = "app")]
+    /// default with --app is the variable MOBULA_JOURNAL.
+    #[arg(long, value_name = "LOCATION")]
     journal: Option<OsString>,
     /// The key of an encrypted journal.
-    #[arg(long, value_name = "FILE", requires = "app")]
+    #[arg(long, value_name = "FILE")]
     journal_key: Option<PathBuf>,
     /// A folder of a script's `sys.path`.
     #[arg(long, hide = true)]
     app_folder: Vec<String>,
+}
+
+impl WorkflowArgs {
+    fn is_unused(&self) -> bool {
+        let has_journal = self.journal.is_some() || self.journal_key.is_some();
+        !has_journal && self.app.is_empty() && self.app_folder.is_empty()
+    }
 }
 
 #[cfg(feature = "durable")]
@@ -31,18 +38,18 @@ impl WorkflowArgs {
         use mobula::durable::{Durable, DurableBuilder, Journal, JournalOptions, python};
 
         node.tasks = node.tasks.on_request("workflows", python::answer_driver);
-        if self.app.is_empty() {
+        if self.is_unused() {
             return Ok(node);
         }
         let Some(interpreter) = &node.interpreter else {
             return Err(Fault::new(
-                "a node with `--cpus 0` runs no Python, so it cannot have `--app`",
+                "a node with `--cpus 0` runs no Python, so it cannot have a journal",
             ));
         };
         let Some(location) = self.journal.clone().or_else(|| std::env::var_os("MOBULA_JOURNAL"))
         else {
             return Err(Fault::new(
-                "`--app` needs a journal: name it with --journal or MOBULA_JOURNAL",
+                "workflows need a journal: name it with --journal or MOBULA_JOURNAL",
             ));
         };
         let options = self.journal_key.iter().fold(Journal::options(), JournalOptions::key_file);
@@ -56,9 +63,9 @@ impl WorkflowArgs {
 #[cfg(not(feature = "durable"))]
 impl WorkflowArgs {
     pub(crate) async fn apply(&self, node: PythonNode) -> Result<PythonNode, Fault> {
-        match self.app.is_empty() {
+        match self.is_unused() {
             true => Ok(node),
-            false => Err(Fault::new("`--app` needs a build with the feature `durable`")),
+            false => Err(Fault::new("workflows need a build with the feature `durable`")),
         }
     }
 }

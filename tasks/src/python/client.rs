@@ -120,7 +120,7 @@ impl Client {
 
     fn ask_feature(&mut self, frame: &Frame, code: &[u64]) -> Result<(), TaskError> {
         let feature = Feature {
-            data: frame.inline()?.clone(),
+            data: frame.data.clone()?.into(),
             code: code.iter().map(|id| self.get(*id)).collect::<Result<_, _>>()?,
             job: self.jobs.get(frame.argument)?.0,
             state: self.state.clone(),

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use mobula_actors::{ActorRef, Fault};
 use mobula_decisions::placement::{Capacity, Dimension};
 use mobula_environments::{DriverRequest, DriverState, PythonCode};
@@ -17,11 +16,12 @@ use super::reservations;
 use crate::owner::Owner;
 use crate::owner::handle::{Handle, read};
 use crate::protocol::JobMsg;
+use crate::value::Value;
 
 /// A request to another feature, such as running a pipeline.
 pub(super) struct Feature {
     /// The name of the request, a zero byte, and JSON.
-    pub(super) data: Bytes,
+    pub(super) data: Value,
     pub(super) code: Vec<Handle>,
     pub(super) job: ActorRef<JobMsg>,
     pub(super) state: DriverState,
@@ -29,8 +29,9 @@ pub(super) struct Feature {
 
 impl Feature {
     pub(super) async fn serve(self, node: Node, owner: Arc<Owner>) -> Result<String, Fault> {
-        let end = self.data.iter().position(|byte| *byte == 0).unwrap_or_default();
-        let (name, json) = (String::from_utf8_lossy(&self.data[..end]), self.data.slice(end..));
+        let data = self.data.read().await?;
+        let end = data.iter().position(|byte| *byte == 0).unwrap_or_default();
+        let (name, json) = (String::from_utf8_lossy(&data[..end]), data.slice(end..));
         let json = json.slice(json.len().min(1)..);
         if name == reservations::FEATURE {
             return Ok(reservations::answer(node, self.job, &json).await?.to_string());

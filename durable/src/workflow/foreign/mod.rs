@@ -1,7 +1,8 @@
 //! Workflows whose code runs in other processes, as Python's does.
 //!
 //! History, retries, budgets and fencing stay on the node. In `turns`, it tells the code the events of
-//! its history, and learns which `steps` that has reached. `workers` are the processes.
+//! its history, and learns which `steps` that has reached. `workers` makes the calls to the processes of the
+//! `pool`, which also run the methods of `entities`.
 //!
 //! Invariants:
 //! - **FC-1** The code gets the events in the order of the journal, in its first run and in each replay.
@@ -11,38 +12,56 @@
 //! - **FC-4** The end of a process has the effect that the end of the node would have on its workflows.
 //!   Code that keeps ending its process continues alone in a spare one.
 
+mod bodies;
+pub(crate) mod entities;
+mod pool;
 mod protocol;
 mod steps;
 mod turns;
 mod workers;
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::Fault;
 use tokio::time::timeout;
 
+use self::entities::ForeignEntity;
+pub(crate) use self::pool::{App, Pool};
+pub(crate) use self::protocol::{Declared, Invocation};
 use self::turns::{Interruption, Turns};
-pub(crate) use self::workers::{App, Workers};
+pub(crate) use self::workers::Source;
+#[cfg(feature = "test-util")]
+pub(crate) use self::workers::Tester;
+use self::workers::Workers;
 use super::driver::Workflows;
 use super::execution::Execution;
+use crate::entity::runner::Entities;
 use crate::host::{Host, host};
 use crate::limits::INTERRUPTIONS_MAX;
+use crate::service::Durable;
 
 /// After this many lost processes in a row, a workflow is kept away from the others.
 const ALONE_AFTER: u32 = 3;
 /// How long to wait for the end of a process after a call to it has failed.
 const END_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Starts a process to learn the kinds that its code declares, and returns their hosts.
-pub(crate) async fn hosts(workers: Workers) -> Result<Vec<Arc<dyn Host>>, Fault> {
-    let (declared, workers) = (workers.describe().await?, Arc::new(workers));
-    let hosts = declared.into_iter().map(|declared| {
-        let workers = workers.clone();
-        let code = Box::new(move |execution| Box::pin(run_code(execution, workers.clone())) as _);
-        host(&declared.kind, Workflows { code, keep: Duration::from_millis(declared.keep_ms) })
-    });
-    Ok(hosts.collect())
+/// Hosts the kinds that foreign code declares.
+pub(crate) fn add_hosts(mut durable: Durable, declared: &[Declared], source: Source) -> Durable {
+    let workers = Arc::new(Workers::new(source));
+    durable.hosts.extend(declared.iter().map(|declared| host_of(declared, workers.clone())));
+    durable.states.push(workers);
+    durable
+}
+
+fn host_of(declared: &Declared, workers: Arc<Workers>) -> Arc<dyn Host> {
+    match declared {
+        Declared::Workflow { kind, keep_ms } => {
+            let code = Box::new(move |it| Box::pin(run_code(it, workers.clone())) as _);
+            host(kind, Workflows { code, keep: Duration::from_millis(*keep_ms) })
+        }
+        Declared::Entity { kind } => host(kind, Entities::<ForeignEntity>(PhantomData)),
+    }
 }
 
 /// Runs the code in one process after another, until the workflow has ended (FC-4).
@@ -51,9 +70,9 @@ async fn run_code(execution: Arc<Execution>, workers: Arc<Workers>) {
     let (mut losses, mut events_at_last_loss) = (0, 0);
     loop {
         prepare_replay(&execution);
-        let worker = match workers.take(&execution, losses >= ALONE_AFTER).await {
+        let worker = match workers.take(execution.runtime.node(), losses >= ALONE_AFTER).await {
             Ok(worker) => worker,
-            Err(why) => return stop(&execution, &format!("cannot be loaded: {why}")).await,
+            Err(why) => return execution.code_failed(&format!("cannot be loaded: {why}")).await,
         };
         let Err(interruption) = Turns::new(&execution, &worker, input.clone()).run().await else {
             return;
@@ -69,7 +88,7 @@ async fn run_code(execution: Arc<Execution>, workers: Arc<Workers>) {
             Interruption::InTurn(why) if losses + 1 >= INTERRUPTIONS_MAX => {
                 let cause =
                     format!("has lost its process {INTERRUPTIONS_MAX} times in a row: {why}");
-                return stop(&execution, &cause).await;
+                return execution.code_failed(&cause).await;
             }
             _ => losses += 1,
         }
@@ -85,10 +104,4 @@ fn prepare_replay(execution: &Execution) {
     state.dependent_children.clear();
     state.new_patches.clear();
     (state.is_in_turn, state.open_steps) = (true, 0);
-}
-
-async fn stop(execution: &Execution, cause: &str) {
-    execution.state().is_in_turn = false;
-    let remedy = "deploy corrected code, or give it up with `mobula flows cancel`";
-    execution.await_other_code(format!("its code {cause}\n{remedy}")).await
 }

@@ -5,6 +5,7 @@ use mobula_actors::{Reply, protocol};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
+use crate::time::Millis;
 use crate::workflow::format::{Amounts, Operation, Site, StepError, StepResult};
 use crate::workflow::options::Options;
 
@@ -26,6 +27,7 @@ pub(super) enum WorkerMsg {
         value: ByteBuf,
         reply: Reply<Option<String>>,
     },
+    /// Begins the body of a step. It is answered as soon as that has ended or has written something.
     Attempt {
         execution: u64,
         step: u32,
@@ -33,17 +35,37 @@ pub(super) enum WorkerMsg {
         attempt: u32,
         reply: Reply<Attempted>,
     },
+    /// Asks in the same way about a body that has not ended.
+    Follow {
+        execution: u64,
+        step: u32,
+        attempt: u32,
+        reply: Reply<Attempted>,
+    },
+    Abort {
+        execution: u64,
+        step: u32,
+        attempt: u32,
+    },
     Unload {
         execution: u64,
+    },
+    /// Runs a method of an entity on this state.
+    Handle {
+        kind: String,
+        key: String,
+        state: Option<ByteBuf>,
+        invocation: Invocation,
+        reply: Reply<Handled>,
     },
 }
 protocol!(WorkerMsg = "mobula.workflow.worker/1");
 
 /// A kind that the process has code for.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Declared {
-    pub(super) kind: String,
-    pub(super) keep_ms: u64,
+pub(crate) enum Declared {
+    Workflow { kind: String, keep_ms: u64 },
+    Entity { kind: String },
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -91,9 +113,21 @@ pub(super) struct Reached {
 #[derive(Serialize, Deserialize)]
 pub(super) enum Action {
     Run,
-    Sleep { duration_ms: i64 },
-    Signal { timeout_ms: i64 },
-    Child { input: ByteBuf },
+    /// Calls an entity, with the key of the step as the idempotency key.
+    Call {
+        kind: String,
+        key: String,
+        invocation: Invocation,
+    },
+    Sleep {
+        duration_ms: i64,
+    },
+    Signal {
+        timeout_ms: i64,
+    },
+    Child {
+        input: ByteBuf,
+    },
     Now,
 }
 
@@ -101,6 +135,8 @@ pub(super) enum Action {
 pub(super) enum End {
     Completed(ByteBuf),
     Failed(String),
+    /// It continues as new with this input.
+    Continued(ByteBuf),
     /// The second line is the remedy.
     Stuck(String),
     /// The code was told the result of a step that it has not reached.
@@ -109,7 +145,9 @@ pub(super) enum End {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Attempted {
-    pub(super) outcome: AttemptOutcome,
+    pub(super) items: Vec<ByteBuf>,
+    /// `None` while the body runs, or has more items.
+    pub(super) outcome: Option<AttemptOutcome>,
     pub(super) spent: Amounts,
 }
 
@@ -121,6 +159,42 @@ pub(super) enum AttemptOutcome {
     Failed(String),
     Fatal(String),
     Unknown(String),
+}
+
+/// A call of a method of an entity. The names of its fields are part of the format.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Invocation {
+    pub(crate) method: String,
+    pub(crate) arguments: ByteBuf,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Handled {
+    /// The state is `None` if it has not changed.
+    Done {
+        answer: ByteBuf,
+        state: Option<ByteBuf>,
+        effects: Vec<Effect>,
+    },
+    Failed(String),
+    Fatal(String),
+}
+
+/// What a method has asked of its transaction.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Effect {
+    Send { kind: String, key: String, invocation: Invocation },
+    Remind { timer: String, delay_ms: Millis, invocation: Invocation },
+    Forget { timer: String },
+    Start { kind: String, id: String, input: ByteBuf, budget: Amounts },
+    Signal { kind: String, id: String, name: String, value: ByteBuf },
+}
+
+impl Action {
+    /// Whether it has attempts.
+    pub(super) fn has_body(&self) -> bool {
+        matches!(self, Self::Run | Self::Call { .. })
+    }
 }
 
 impl Told {
@@ -150,7 +224,7 @@ impl Told {
 impl Reached {
     pub(super) fn site(&self) -> Site {
         let operation = match self.action {
-            Action::Run => Operation::Step,
+            Action::Run | Action::Call { .. } => Operation::Step,
             Action::Sleep { .. } => Operation::Sleep,
             Action::Signal { .. } => Operation::Signal,
             Action::Child { .. } => Operation::Child,

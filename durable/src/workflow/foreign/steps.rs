@@ -1,29 +1,27 @@
 //! The steps that foreign code has reached, and that have no result yet.
 
 use std::collections::{BTreeMap, HashMap};
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
 use futures::StreamExt;
 use futures::future::{AbortHandle, Abortable, BoxFuture};
 use futures::stream::FuturesUnordered;
-use mobula_actors::Fault;
 use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
 use tokio::sync::Semaphore;
-use tokio::time::sleep;
 
-use super::END_PATIENCE;
-use super::protocol::{Action, AttemptOutcome, Attempted, Reached};
+use super::bodies::{attempt, call};
+use super::protocol::{Action, Reached};
 use super::workers::Worker;
-use crate::codec::encode;
+use crate::codec::{Name, encode};
 use crate::error::JournalError;
 use crate::limits::CONCURRENT_STEPS_MAX;
 use crate::time::Millis;
 use crate::workflow::execution::{Execution, State};
 use crate::workflow::format::StepError;
-use crate::workflow::step::{Attempt, Step, StepRun};
+use crate::workflow::step::Step;
 use crate::workflow::waits::Awaited;
 
 /// What has to happen before the steps may advance further.
@@ -72,7 +70,7 @@ impl<'a> OpenSteps<'a> {
         });
         for (number, step, at) in steps {
             let (abort, registration) = AbortHandle::new_pair();
-            let (has_body, is_once) = (matches!(step.action, Action::Run), step.options.once);
+            let (has_body, is_once) = (step.action.has_body(), step.options.once);
             self.open.insert(number, Open { abort, has_body, is_once });
             let work = self.work(number, step, at);
             self.futures.push(Abortable::new(work, registration));
@@ -185,6 +183,10 @@ impl<'a> OpenSteps<'a> {
                     let _slot = slots.acquire().await;
                     drop(step.run(&|run| attempt(worker, number, run)).await);
                 }
+                Action::Call { kind, key, invocation } => {
+                    let (_slot, entity) = (slots.acquire().await, Name { kind, name: key });
+                    drop(step.run(&|run| call(worker, &entity, &invocation, run)).await);
+                }
                 Action::Sleep { duration_ms: wait_ms } | Action::Signal { timeout_ms: wait_ms } => {
                     drop(step.wait_until(at.saturating_add(wait_ms), awaited.as_slice()).await);
                 }
@@ -211,28 +213,4 @@ impl<'a> OpenSteps<'a> {
         };
         Awaited::Signal(name.to_owned(), Box::new(check))
     }
-}
-
-fn attempt(worker: &Worker, step: u32, run: StepRun) -> Attempt<'_> {
-    Box::pin(async move {
-        let Attempted { outcome, spent } = match worker.attempt(step, &run).await {
-            Ok(attempted) => attempted,
-            Err(error) => {
-                // If the process has ended, this future is dropped, and the attempt stays open (FC-4).
-                tokio::select! {
-                    biased;
-                    () = worker.ended() => pending().await,
-                    () = sleep(END_PATIENCE) => return Err(Fault::unknown(error)),
-                }
-            }
-        };
-        spent.iter().for_each(|(unit, amount)| run.spent(unit, *amount));
-        match outcome {
-            AttemptOutcome::Output(output) => Ok(Ok(output)),
-            AttemptOutcome::Unstorable(why) => Ok(Err(JournalError::Invalid(why))),
-            AttemptOutcome::Failed(text) => Err(Fault::new(text)),
-            AttemptOutcome::Fatal(text) => Err(Fault::permanent(text)),
-            AttemptOutcome::Unknown(text) => Err(Fault::unknown(text)),
-        }
-    })
 }

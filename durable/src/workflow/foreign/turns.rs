@@ -15,7 +15,7 @@ use crate::time::Millis;
 use crate::workflow::execution::Execution;
 use crate::workflow::history::Event;
 
-/// The size from which no more events are added to a turn, far below that of a frame.
+/// The size of the events of one turn, unless there is only one. A frame holds the largest result.
 const TURN_BYTES: usize = 4 << 20;
 
 /// Why the code has to be replayed in another process.
@@ -28,6 +28,11 @@ pub(super) enum Interruption {
     InTurn(CallError),
     /// The workflow does not need its spare process any more.
     LeavesSpare,
+}
+
+enum Ending {
+    Result(Result<ByteBuf, String>),
+    Continued(ByteBuf),
 }
 
 pub(super) struct Turns<'a> {
@@ -76,12 +81,12 @@ impl<'a> Turns<'a> {
     }
 
     async fn run_to_end(&mut self) -> Result<(), Interruption> {
-        let result = loop {
+        let ending = loop {
             self.execution.state().is_in_turn = true;
             let turned = self.catch_up().await.map_err(Interruption::InTurn)?;
             self.execution.state().is_in_turn = false;
             match self.record(turned).await {
-                Some(result) => break result,
+                Some(ending) => break ending,
                 None => self.await_event().await?,
             }
         };
@@ -92,7 +97,10 @@ impl<'a> Turns<'a> {
             () = self.worker.ended() => return Err(Interruption::InAttempt),
         }
         self.execution.end_children(&children).await;
-        self.execution.conclude(result);
+        match ending {
+            Ending::Result(result) => self.execution.conclude(result),
+            Ending::Continued(input) => self.execution.state().next_input = Some(input),
+        }
         Ok(())
     }
 
@@ -115,14 +123,17 @@ impl<'a> Turns<'a> {
     fn next_events(&mut self) -> Vec<Told> {
         let history = &self.execution.state().history;
         let (mut events, mut bytes) = (Vec::new(), 0);
-        while let Some(event) = history.events.get(self.told).filter(|_| bytes < TURN_BYTES) {
-            self.told += 1;
+        while let Some(event) = history.events.get(self.told) {
             let told = match *event {
                 Event::Finished(step) if self.abandoned.contains(&step) => None,
                 Event::Finished(step) => history.progress(step).result.map(|it| Told::of(step, it)),
                 Event::Cancelled => Some(Told::Cancelled),
             };
             bytes += told.as_ref().map_or(0, Told::size);
+            if bytes > TURN_BYTES && !events.is_empty() {
+                break;
+            }
+            self.told += 1;
             events.extend(told);
         }
         events
@@ -130,7 +141,7 @@ impl<'a> Turns<'a> {
 
     /// Compares the steps with the history, and opens those without a result (FC-2). Returns how the
     /// code has ended, if it has.
-    async fn record(&mut self, turned: Turned) -> Option<Result<ByteBuf, String>> {
+    async fn record(&mut self, turned: Turned) -> Option<Ending> {
         let Turned { steps, abandoned, end, .. } = turned;
         let (execution, first) = (self.execution, self.reached + 1);
         let recorded = execution.state().history.steps.len() as u32;
@@ -138,10 +149,11 @@ impl<'a> Turns<'a> {
         let (known, new): (Vec<_>, Vec<_>) =
             (first..).zip(steps).partition(|(number, _)| *number <= recorded);
         let known = reach(execution, known).await;
-        let result = match end {
+        let ending = match end {
             Some(End::Stuck(reason)) => execution.await_other_code(reason).await,
-            Some(End::Completed(output)) => Some(Ok(output)),
-            Some(End::Failed(error)) => Some(Err(error)),
+            Some(End::Completed(output)) => Some(Ending::Result(Ok(output))),
+            Some(End::Failed(error)) => Some(Ending::Result(Err(error))),
+            Some(End::Continued(input)) => Some(Ending::Continued(input)),
             Some(End::Diverged) => {
                 let step = self.reached + 1;
                 execution.check_last(self.reached, "does not get there").await;
@@ -149,7 +161,7 @@ impl<'a> Turns<'a> {
             }
             None => None,
         };
-        let instead = if result.is_some() { "ends before it" } else { "does not get there" };
+        let instead = if ending.is_some() { "ends before it" } else { "does not get there" };
         execution.check_last(self.reached, instead).await;
         // In this order, a fork from one of the new steps finds the earlier ones finished.
         let (earlier, later): (Vec<_>, Vec<_>) = abandoned.iter().partition(|it| **it <= recorded);
@@ -158,7 +170,7 @@ impl<'a> Turns<'a> {
         self.steps.open(reach(execution, new).await);
         self.steps.abandon(&later);
         self.abandoned.extend(abandoned);
-        result
+        ending
     }
 
     /// Lets the steps advance until the history has another event (FC-3).

@@ -1,147 +1,113 @@
-//! The processes that run foreign code. Each is started by the first workflow that needs it, and holds
-//! many of them.
+//! Where foreign code runs, and the calls to it.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::{BoxFuture, Shared};
+use futures::future::BoxFuture;
 use mobula_actors::limits::DEADLINE_MAX;
-use mobula_actors::{ActorRef, CallError, Exit, Fault, Reply, SpawnError, Why};
-use mobula_environments::Python;
+use mobula_actors::wire::detached;
+use mobula_actors::{CallError, Fault, Lost, Reply, Why, Wire};
 use mobula_node::Node;
-use mobula_resources::process::Program;
-use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
 use tokio::time::sleep;
 
-use super::protocol::{Attempted, Begin, Declared, Told, Turned, WorkerMsg};
-use crate::limits::BACKOFF_MIN;
-use crate::workflow::execution::Execution;
-use crate::workflow::step::StepRun;
-
-/// How long a process may take to import its code.
-const IMPORT_TIMEOUT: Duration = Duration::from_secs(300);
-/// How often a process is started before its workflows are stuck.
-const STARTS_MAX: u32 = 3;
-/// The number of workflows in each running process from which another process is started.
-const CROWD: usize = 8;
-
-/// The code that a process imports.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct App {
-    /// Files or names of modules.
-    pub(crate) sources: Vec<String>,
-    /// The folders in which modules are looked for first.
-    pub(crate) folders: Vec<String>,
-}
+use super::entities;
+use super::pool::{Pool, Seat};
+use super::protocol::{Attempted, Begin, Handled, Invocation, Told, Turned, WorkerMsg};
+use crate::codec::{Name, decode, encode_unbounded};
+use crate::entity::input::{EntityError, Request};
+use crate::limits::{BACKOFF_MIN, REQUEST_TIMEOUT};
+use crate::workflow::step_run::StepRun;
 
 pub(crate) struct Workers {
-    program: Program,
-    app: App,
-    pool: OnceLock<Pool>,
+    source: Source,
     executions: AtomicU64,
 }
 
-/// A process for each core of the node, and as many spare ones.
-struct Pool {
-    /// The shared ones, and the spare ones.
-    slots: Mutex<[Vec<Slot>; 2]>,
-    free_spares: Arc<Semaphore>,
+pub(crate) enum Source {
+    Pool(Box<Pool>),
+    #[cfg_attr(not(feature = "test-util"), expect(dead_code, reason = "only crash tests have one"))]
+    Tester(Arc<dyn Tester>),
 }
 
-/// The place of a process. Each workflow in it holds a clone, so the count of references is its load.
-type Slot = Arc<Mutex<Option<Starting>>>;
-/// `None` if the node is stopping.
-type Starting = Shared<BoxFuture<'static, Option<Result<Process, String>>>>;
+/// The process of a crash test, which runs the code itself and has no node.
+pub(crate) trait Tester: Send + Sync {
+    /// Returns the answer to an encoded message. It blocks, since virtual time passes whenever nothing does.
+    fn exchange(&self, message: Vec<u8>) -> ByteBuf;
+    /// Returns how long the next attempt waits, which shuffles concurrent steps.
+    fn delay(&self) -> Duration;
+    fn ask<'a>(
+        &'a self,
+        entity: &'a Name,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<ByteBuf, EntityError>>;
+}
 
-#[derive(Clone)]
-struct Process {
-    actor: ActorRef<WorkerMsg>,
-    ended: Arc<SetOnce<()>>,
+enum Link {
+    Seat(Seat),
+    Tester(Arc<dyn Tester>),
 }
 
 /// The place of one workflow in a process. Dropping it unloads the code there.
 pub(super) struct Worker {
-    process: Process,
+    link: Link,
     execution: u64,
-    // The slot must be free before its permit is, so it is dropped first.
-    _slot: Slot,
-    spare: Option<OwnedSemaphorePermit>,
+}
+
+/// An attempt in a process. Dropping it before its end cancels its body.
+pub(super) struct Running<'a> {
+    worker: &'a Worker,
+    step: u32,
+    run: &'a StepRun,
+    has_begun: bool,
+    has_ended: bool,
 }
 
 impl Workers {
-    pub(crate) fn new(program: Program, app: App) -> Self {
-        Self { program, app, pool: OnceLock::new(), executions: AtomicU64::new(0) }
-    }
-
-    /// Each kind is a label of its node, so this runs before that node exists.
-    pub(super) async fn describe(&self) -> Result<Vec<Declared>, Fault> {
-        let node = Node::local();
-        let declared = async {
-            let process = spawn(&node, self.program.clone(), self.app.clone()).await;
-            let process = process.map_err(|error| Fault::new(cause_of(error)))?;
-            Ok(process.actor.call(WorkerMsg::Describe).timeout(IMPORT_TIMEOUT).await?)
-        };
-        let declared = declared.await;
-        node.stop().await;
-        declared
+    pub(crate) fn new(source: Source) -> Self {
+        Self { source, executions: AtomicU64::new(0) }
     }
 
     /// Returns a place in a running process, or why none starts. Waits forever if the node is stopping.
-    pub(super) async fn take(&self, execution: &Execution, alone: bool) -> Result<Worker, String> {
-        let Some(pool) = self.pool_of(execution) else { return pending().await };
-        let spare = match alone {
-            true => pool.free_spares.clone().acquire_owned().await.ok(),
-            false => None,
-        };
-        let slot = pool.choose(alone);
-        let Some(process) = self.process_in(&slot, execution).await else { return pending().await };
-        let execution = self.executions.fetch_add(1, Ordering::Relaxed);
-        Ok(Worker { process: process?, execution, _slot: slot, spare })
+    pub(super) async fn take(&self, node: Option<Node>, alone: bool) -> Result<Worker, String> {
+        let Some(link) = self.link(node, alone).await else { return pending().await };
+        Ok(Worker { link: link?, execution: self.executions.fetch_add(1, Ordering::Relaxed) })
     }
 
-    fn pool_of(&self, execution: &Execution) -> Option<&Pool> {
-        let node = execution.runtime.node()?;
-        Some(self.pool.get_or_init(|| Pool::of(&node)))
-    }
-
-    /// Starts a process in the slot, unless one runs or starts there.
-    fn process_in(&self, slot: &Slot, execution: &Execution) -> Starting {
-        let mut slot = slot.lock();
-        slot.take_if(|starting| match starting.clone().now_or_never() {
-            Some(Some(Ok(process))) => process.ended.initialized(),
-            Some(_) => true,
-            None => false,
+    pub(super) async fn handle(
+        &self,
+        node: Option<Node>,
+        entity: &Name,
+        state: &Option<ByteBuf>,
+        invocation: &Invocation,
+    ) -> Result<Handled, Fault> {
+        let link =
+            self.link(node, false).await.ok_or_else(|| Fault::new("its node is stopping"))?;
+        let link = link.map_err(|why| Fault::new(format!("its code cannot be loaded: {why}")))?;
+        let handled = link.call(REQUEST_TIMEOUT, |reply| WorkerMsg::Handle {
+            kind: entity.kind.clone(),
+            key: entity.name.clone(),
+            state: state.clone(),
+            invocation: invocation.clone(),
+            reply,
         });
-        let starting = slot.get_or_insert_with(|| {
-            // In a task, since the workflows that wait for it may leave memory.
-            let task = start(execution.runtime.node(), self.program.clone(), self.app.clone());
-            tokio::spawn(task).map(|started| started.ok().flatten()).boxed().shared()
-        });
-        starting.clone()
-    }
-}
-
-impl Pool {
-    fn of(node: &Node) -> Self {
-        let cpu_milli = node.members().first().map_or(0, |own| own.cpu_milli.0);
-        let cores = (cpu_milli as usize).div_ceil(1_000).max(1);
-        let slots = || (0..cores).map(|_| Slot::default()).collect();
-        let slots = Mutex::new([slots(), slots()]);
-        Self { slots, free_spares: Arc::new(Semaphore::new(cores)) }
+        let method = &invocation.method;
+        handled.await.map_err(|error| match error {
+            CallError::Unknown(Lost::Deadline) => {
+                Fault::new(format!("`{method}` has not returned within {REQUEST_TIMEOUT:?}"))
+            }
+            _ => Fault::new(format!("the process of `{method}` has ended")),
+        })
     }
 
-    /// Returns the first slot with room, or else the one with the least load.
-    fn choose(&self, alone: bool) -> Slot {
-        let [shared, spare] = &*self.slots.lock();
-        let (slots, room) = if alone { (spare, 1) } else { (shared, CROWD) };
-        let chosen = slots.iter().min_by_key(|slot| Arc::strong_count(slot).max(room));
-        chosen.cloned().unwrap_or_default()
+    /// Returns `None` if the node is stopping.
+    async fn link(&self, node: Option<Node>, alone: bool) -> Option<Result<Link, String>> {
+        Some(match &self.source {
+            Source::Pool(pool) => pool.seat(node, alone).await?.map(Link::Seat),
+            Source::Tester(tester) => Ok(Link::Tester(tester.clone())),
+        })
     }
 }
 
@@ -152,13 +118,13 @@ impl Worker {
         events: Vec<Told>,
     ) -> Result<Turned, CallError> {
         let execution = self.execution;
-        self.call(|reply| WorkerMsg::Turn {
+        let turn = |reply| WorkerMsg::Turn {
             execution,
             begin: begin.clone(),
             events: events.clone(),
             reply,
-        })
-        .await
+        };
+        self.link.call(DEADLINE_MAX, turn).await
     }
 
     pub(super) async fn check(
@@ -167,84 +133,106 @@ impl Worker {
         value: ByteBuf,
     ) -> Result<Option<String>, CallError> {
         let execution = self.execution;
-        self.call(|reply| WorkerMsg::Check { execution, step, value: value.clone(), reply }).await
+        let check = |reply| WorkerMsg::Check { execution, step, value: value.clone(), reply };
+        self.link.call(DEADLINE_MAX, check).await
     }
 
-    pub(super) async fn attempt(&self, step: u32, run: &StepRun) -> Result<Attempted, CallError> {
-        let (execution, key, attempt) = (self.execution, run.key(), run.attempt());
-        self.call(|reply| WorkerMsg::Attempt { execution, step, key: key.into(), attempt, reply })
-            .await
+    /// The body begins with the first call of [`Running::progress`].
+    pub(super) async fn attempt<'a>(&'a self, step: u32, run: &'a StepRun) -> Running<'a> {
+        if let Link::Tester(tester) = &self.link {
+            sleep(tester.delay()).await;
+        }
+        Running { worker: self, step, run, has_begun: false, has_ended: false }
+    }
+
+    /// Returns the encoded answer of an entity.
+    pub(super) async fn ask(
+        &self,
+        run: &StepRun,
+        entity: &Name,
+        request: &Request,
+    ) -> Result<Result<ByteBuf, EntityError>, Fault> {
+        Ok(match &self.link {
+            Link::Seat(_) => entities::ask(&run.node()?, entity, request).await,
+            Link::Tester(tester) => tester.ask(entity, request).await,
+        })
     }
 
     /// Waits until the process has ended.
     pub(super) async fn ended(&self) {
-        self.process.ended.wait().await;
+        match &self.link {
+            Link::Seat(seat) => seat.ended().await,
+            Link::Tester(_) => pending().await,
+        }
     }
 
     pub(super) fn is_spare(&self) -> bool {
-        self.spare.is_some()
+        matches!(&self.link, Link::Seat(seat) if seat.is_spare())
     }
+}
 
-    async fn call<T: Send + 'static>(
+impl Running<'_> {
+    /// Waits until the body has ended or has written something.
+    pub(super) async fn progress(&mut self) -> Result<Attempted, CallError> {
+        let (execution, step, run) = (self.worker.execution, self.step, self.run);
+        let has_begun = std::mem::replace(&mut self.has_begun, true);
+        let attempt = run.attempt();
+        let message = |reply| match has_begun {
+            true => WorkerMsg::Follow { execution, step, attempt, reply },
+            false => WorkerMsg::Attempt { execution, step, key: run.key().into(), attempt, reply },
+        };
+        let attempted = self.worker.link.call(DEADLINE_MAX, message).await?;
+        self.has_ended = attempted.outcome.is_some();
+        Ok(attempted)
+    }
+}
+
+impl Link {
+    async fn call<T: Wire>(
         &self,
+        timeout: Duration,
         message: impl Fn(Reply<T>) -> WorkerMsg,
     ) -> Result<T, CallError> {
+        let actor = match self {
+            Self::Seat(seat) => seat.actor(),
+            Self::Tester(tester) => {
+                let message = detached::request(message, encode_unbounded);
+                let answer = message.and_then(|message| decode(&tester.exchange(message)));
+                return answer
+                    .map_err(|why| CallError::Unknown(Lost::Undecodable(why.to_string())));
+            }
+        };
         loop {
-            match self.process.actor.call(&message).timeout(DEADLINE_MAX).await {
+            match actor.call(&message).timeout(timeout).await {
                 Err(CallError::Rejected(Why::Full | Why::TooManyCalls)) => sleep(BACKOFF_MIN).await,
                 answer => return answer,
             }
+        }
+    }
+
+    fn cast(&self, message: WorkerMsg) {
+        match self {
+            Self::Seat(seat) => {
+                if let Err(full) = seat.actor().cast(message) {
+                    seat.actor().notify(full.message);
+                }
+            }
+            Self::Tester(tester) => drop(encode_unbounded(&message).map(|it| tester.exchange(it))),
         }
     }
 }
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        let actor = &self.process.actor;
-        if let Err(full) = actor.cast(WorkerMsg::Unload { execution: self.execution }) {
-            actor.notify(full.message);
+        self.link.cast(WorkerMsg::Unload { execution: self.execution });
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        if self.has_begun && !self.has_ended {
+            let (execution, step, attempt) = (self.worker.execution, self.step, self.run.attempt());
+            self.worker.link.cast(WorkerMsg::Abort { execution, step, attempt });
         }
-    }
-}
-
-/// Starts a process whose steps can use the tasks, actors and services of its node.
-async fn start(
-    node: Option<Node>,
-    mut program: Program,
-    app: App,
-) -> Option<Result<Process, String>> {
-    let node = node?;
-    if let Some(python) = node.extension::<Python>() {
-        program = program.env("MOBULA_SOCKET", python.socket.wait().await);
-    }
-    let mut starts = 0;
-    loop {
-        starts += 1;
-        let why = match spawn(&node, program.clone(), app.clone()).await {
-            Ok(process) => return Some(Ok(process)),
-            Err(SpawnError::Stopping) => return None,
-            Err(error) => cause_of(error),
-        };
-        tracing::error!(target: "mobula::durable", "a process for workflows did not start: {why}");
-        if starts == STARTS_MAX {
-            // The last line of a traceback is the exception.
-            return Some(Err(why.lines().last().unwrap_or_default().to_owned()));
-        }
-    }
-}
-
-async fn spawn(node: &Node, program: Program, app: App) -> Result<Process, SpawnError> {
-    let actor = node.spawn(program.spec(app).start_timeout(IMPORT_TIMEOUT)).await?;
-    let process = Process { actor, ended: Arc::default() };
-    let ended = process.ended.clone();
-    // A run ends only once.
-    process.actor.on_down(Box::new(move |_| _ = ended.set(())));
-    Ok(process)
-}
-
-fn cause_of(error: SpawnError) -> String {
-    match error {
-        SpawnError::Start(Exit::InitFailed(fault)) => fault.to_string(),
-        error => error.to_string(),
     }
 }

@@ -1,6 +1,8 @@
 //! The events of an entity as server-sent events, for a browser's `EventSource`.
 
 use std::convert::Infallible;
+use std::fmt::Display;
+use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::Extension;
@@ -21,10 +23,10 @@ use crate::http::relay::error_event;
 use crate::http::schema::schema_of;
 use crate::http::{events, json};
 
-const LAST_EVENT_ID: &str = "Last-Event-ID";
+pub(super) const LAST_EVENT_ID: &str = "Last-Event-ID";
 
 #[derive(Deserialize)]
-struct Start {
+pub(super) struct Start {
     after: Option<String>,
 }
 
@@ -69,14 +71,15 @@ impl<E: Entity> EntityRoutes<E> {
 }
 
 /// A browser that reconnects sends the original query too, so the header counts first.
-fn start(request: &KeyRequest) -> Result<Option<EventId>, HttpError> {
+pub(super) fn start<Id: FromStr<Err: Display>>(
+    request: &KeyRequest,
+) -> Result<Option<Id>, HttpError> {
     let header = request.headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty());
     let (name, id) = match header {
         Some(id) => (LAST_EVENT_ID, Some(String::from_utf8_lossy(id.as_bytes()).into_owned())),
         None => ("after", query::<Start>(&request.uri)?.after),
     };
-    id.map(|id| id.parse::<EventId>().map_err(|error| bad_header(name, &error.to_string())))
-        .transpose()
+    id.map(|id| id.parse::<Id>().map_err(|error| bad_header(name, &error.to_string()))).transpose()
 }
 
 fn encode<Event, Shown: Wire>(

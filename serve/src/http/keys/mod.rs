@@ -8,6 +8,8 @@ pub(crate) mod keyed;
 pub(crate) mod messages;
 mod request;
 #[cfg(feature = "durable")]
+mod stream;
+#[cfg(feature = "durable")]
 pub(crate) mod workflows;
 
 use std::sync::Arc;

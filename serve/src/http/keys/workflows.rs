@@ -13,8 +13,9 @@ use mobula_http::HttpError;
 use mobula_node::Node;
 use serde_json::Value;
 
-use super::Prefix;
+use super::follow::{LAST_EVENT_ID, Start};
 use super::request::{IDEMPOTENCY_KEY, KeyRequest};
+use super::{Prefix, stream};
 use crate::error::RequestError;
 use crate::http::openapi::Operation;
 use crate::http::routes::respond;
@@ -132,6 +133,23 @@ impl<W: Workflow> WorkflowRoutes<W> {
         })
     }
 
+    /// Adds `GET /stream`, which sends what the steps [write](mobula_durable::StepRun::write) as server-sent
+    /// events, from the beginning or from `?after=ID`. A browser that reconnects misses and repeats nothing.
+    ///
+    /// A `message` has the `step`, the `writer` and the `value`. `retry` names a `writer` whose items no longer
+    /// count, `gap` stands for events that are no longer kept, and `end` has the `status`. A request after
+    /// that gets 204, which stops a browser.
+    #[track_caller]
+    pub fn stream<T: Wire>(self) -> Self {
+        let operation = Operation::query(&schema_of::<Start>()).parameter("header", LAST_EVENT_ID);
+        let operation = operation.streams(schema_of::<stream::Item<T>>());
+        let prefix = self.prefix.route(MethodFilter::GET, "/stream", operation, |request| {
+            let workflow = request.node.workflow::<W>(&request.key);
+            Box::pin(async move { stream::respond::<W, T>(workflow, &request).await })
+        });
+        Self { prefix, ..self }
+    }
+
     fn status_schema() -> Value {
         schema_of::<WorkflowStatus<W::Output>>()
     }
@@ -175,7 +193,7 @@ fn sorted(value: Value) -> Value {
     }
 }
 
-fn response_for(error: WorkflowError) -> HttpError {
+pub(super) fn response_for(error: WorkflowError) -> HttpError {
     let with = |status| HttpError::new(status, error.to_string());
     match error {
         WorkflowError::Call(error) => RequestError::from(error).into(),

@@ -1,0 +1,71 @@
+//! The bodies of the steps of foreign code: its own functions, and calls to entities.
+
+use std::future::pending;
+
+use mobula_actors::Fault;
+use tokio::time::sleep;
+
+use super::END_PATIENCE;
+use super::entities::{MethodAnswer, request_for};
+use super::protocol::{AttemptOutcome, Attempted, Invocation};
+use super::workers::Worker;
+use crate::codec::Name;
+use crate::entity::client::read_answer;
+use crate::entity::input::EntityError;
+use crate::error::JournalError;
+use crate::idempotency::IdempotencyKey;
+use crate::workflow::step::Attempt;
+use crate::workflow::step_run::StepRun;
+
+pub(super) fn attempt(worker: &Worker, step: u32, run: StepRun) -> Attempt<'_> {
+    Box::pin(async move {
+        let mut running = worker.attempt(step, &run).await;
+        let outcome = loop {
+            let Attempted { items, outcome, spent } = match running.progress().await {
+                Ok(attempted) => attempted,
+                Err(error) => {
+                    // If the process has ended, this future is dropped, and the attempt stays open (FC-4).
+                    tokio::select! {
+                        biased;
+                        () = worker.ended() => pending().await,
+                        () = sleep(END_PATIENCE) => return Err(Fault::unknown(error)),
+                    }
+                }
+            };
+            if let Err(full) = items.into_iter().try_for_each(|item| run.write_encoded(item)) {
+                return Ok(Err(JournalError::Invalid(full.to_string())));
+            }
+            if let Some(outcome) = outcome {
+                spent.iter().for_each(|(unit, amount)| run.spent(unit, *amount));
+                break outcome;
+            }
+        };
+        match outcome {
+            AttemptOutcome::Output(output) => Ok(Ok(output)),
+            AttemptOutcome::Unstorable(why) => Ok(Err(JournalError::Invalid(why))),
+            AttemptOutcome::Failed(text) => Err(Fault::new(text)),
+            AttemptOutcome::Fatal(text) => Err(Fault::permanent(text)),
+            AttemptOutcome::Unknown(text) => Err(Fault::unknown(text)),
+        }
+    })
+}
+
+/// The entity handles all attempts as one request, even if a replay encodes its arguments otherwise.
+pub(super) fn call<'a>(
+    worker: &'a Worker,
+    entity: &'a Name,
+    invocation: &'a Invocation,
+    run: StepRun,
+) -> Attempt<'a> {
+    Box::pin(async move {
+        let key = IdempotencyKey::from(run.key()).for_content(&invocation.method);
+        let request = request_for(invocation.clone(), Some(key));
+        let request = request.map_err(|error| Fault::permanent(error.to_string()))?;
+        let answer = worker.ask(&run, entity, &request).await?;
+        match answer.and_then(|answer| read_answer::<MethodAnswer>(&answer)) {
+            Ok(answer) => answer.map(Ok).map_err(Fault::permanent),
+            Err(EntityError::Failed(error)) => Err(Fault::new(error)),
+            Err(error) => Err(Fault::new(error.to_string())),
+        }
+    })
+}

@@ -1,0 +1,76 @@
+//! Workflows that start at the times of a cron pattern.
+
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::time::{Duration, SystemTime};
+
+use mobula_durable::{Durable, DurableNode, Journal, Schedule, Status};
+
+use crate::shop::Double;
+use crate::support::{Database, eventually, in_time};
+
+/// 2027-03-01T00:00:00Z.
+const MARCH: u64 = 1_803_859_200;
+
+fn at(hours: u64) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(MARCH) + Duration::from_hours(hours)
+}
+
+async fn completed(journal: &Journal) -> Vec<String> {
+    let mut actors = journal.overview(10).await.unwrap().actors;
+    actors.retain(|actor| actor.status == Status::Completed);
+    actors.sort_by_key(|actor| actor.id.clone());
+    actors.into_iter().map(|actor| actor.id).collect()
+}
+
+#[tokio::test]
+async fn each_time_runs_once_and_after_an_outage_only_the_latest() {
+    static HOURS: AtomicU64 = AtomicU64::new(0);
+    let hosting =
+        |it: Durable| it.workflow::<Double>().schedules().clock(|| at(HOURS.load(SeqCst)));
+    let database = Database::postgres().unwrap_or_else(Database::sqlite);
+    let journal = database.journal().await;
+    let set = async |node| {
+        let nightly = Schedule::new(node, "nightly").zone("Europe/Berlin").budget("tokens", 10);
+        nightly.set::<Double>("0 3 * * *", 21).await.unwrap()
+    };
+    let node = database.node(hosting).await;
+    assert_eq!((set(&node).await, set(&node).await), (at(2), at(2)));
+    HOURS.store(2, SeqCst);
+    eventually(async || !completed(&journal).await.is_empty()).await;
+    node.stop().await;
+    HOURS.store(3 * 24 + 5, SeqCst);
+    let node = database.node(hosting).await;
+    // A program sets its schedules whenever it starts, which must not lose the missed time.
+    set(&node).await;
+    eventually(async || completed(&journal).await.len() == 2).await;
+    let runs = ["nightly/2027-03-01T02:00:00Z", "nightly/2027-03-04T02:00:00Z"];
+    assert_eq!(completed(&journal).await, runs);
+    assert_eq!(in_time(node.workflow::<Double>(runs[1]).result()).await, Ok(42));
+    assert_eq!(set(&node).await, at(4 * 24 + 2));
+    let listed = async || journal.overview(10).await.unwrap().schedules;
+    assert_eq!(listed().await[0].next_ms as u64, 1_000 * (MARCH + (4 * 24 + 2) * 3_600));
+    journal.unschedule("nightly").await.unwrap();
+    eventually(async || listed().await.is_empty()).await;
+    assert_eq!(Schedule::new(&node, "nightly").remove().await, Ok(false));
+    assert!(journal.unschedule("nightly").await.is_err());
+}
+
+#[tokio::test]
+async fn what_would_never_run_is_refused() {
+    let database = Database::sqlite();
+    let node = database.node(Durable::schedules).await;
+    let cases = [
+        ("at three", "UTC", "is no cron pattern"),
+        ("0 3 * * *", "Berlin", "is no time zone"),
+        ("0 3 30 2 *", "UTC", "has no further time"),
+    ];
+    for (pattern, zone, why) in cases {
+        let error =
+            Schedule::new(&node, "a").zone(zone).set::<Double>(pattern, 0).await.unwrap_err();
+        assert!(error.to_string().contains(why), "{error}");
+    }
+    node.stop().await;
+    let node = database.node(Durable::workflow::<Double>).await;
+    let error = Schedule::new(&node, "a").set::<Double>("0 3 * * *", 0).await.unwrap_err();
+    assert!(error.to_string().contains("no node hosts schedules"), "{error}");
+}
