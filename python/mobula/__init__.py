@@ -33,8 +33,16 @@ __all__ = [
     "Answer",
     "Asha",
     "CallError",
+    "Completion",
+    "CrashRun",
+    "CrashTest",
     "Device",
     "Down",
+    "Entity",
+    "EntityError",
+    "EntityFailed",
+    "EntityHandle",
+    "EntityMethod",
     "Env",
     "EnvError",
     "Err",
@@ -53,6 +61,7 @@ __all__ = [
     "Pipeline",
     "PipelineError",
     "PipelineWarning",
+    "Queue",
     "Ref",
     "Rejected",
     "RemoteFunction",
@@ -62,10 +71,12 @@ __all__ = [
     "StepFailed",
     "StepRun",
     "Stream",
+    "StreamEvent",
     "Supervisor",
     "TaskCancelledError",
     "TaskError",
     "Timer",
+    "Transaction",
     "Unknown",
     "UnschedulableError",
     "VersionError",
@@ -84,6 +95,7 @@ __all__ = [
     "current_step",
     "dashboard_url",
     "each",
+    "entity",
     "every",
     "exit_actor",
     "from_arrow",
@@ -117,6 +129,7 @@ __all__ = [
     "supervise",
     "sweep",
     "task",
+    "tx",
     "uniform",
     "wait",
     "workflow",
@@ -202,11 +215,22 @@ if TYPE_CHECKING:
         sql,
     )
     from .durable import (
+        Completion,
+        CrashRun,
+        CrashTest,
+        Entity,
+        EntityError,
+        EntityFailed,
+        EntityHandle,
+        EntityMethod,
         Fatal,
         Flow,
         OverBudget,
+        Queue,
         StepFailed,
         StepRun,
+        StreamEvent,
+        Transaction,
         Workflow,
         WorkflowCancelled,
         WorkflowError,
@@ -215,12 +239,15 @@ if TYPE_CHECKING:
         WorkflowStatus,
         WorkflowStuck,
         current_step,
+        entity,
+        tx,
         workflow,
     )
     from .process import Answer, CallError, Device, Err, Ok, Ref, Rejected, Reply, Unknown, batched, serve
 else:
     _OF_PROCESS = "Actor Answer CallError Device Err Ok Ref Rejected Reply Unknown batched serve".split()
-    _OF_DURABLE = "Fatal Flow OverBudget StepFailed StepRun current_step workflow".split()
+    _OF_DURABLE = "Completion Fatal Flow OverBudget Queue StreamEvent Transaction".split()
+    _OF_DURABLE += "current_step entity tx workflow".split()
 
     def __getattr__(name: str) -> Any:
         """Imports each part at its first use.
@@ -230,7 +257,7 @@ else:
         if name == "service" and name in __all__:
             return globals().setdefault(name, _import_module(f"{__name__}._serving.calls").service)
         if name in __all__:
-            is_durable = name in _OF_DURABLE or name.startswith("Workflow")
+            is_durable = name in _OF_DURABLE or name.startswith(("Crash", "Entity", "Step", "Workflow"))
             parts = ["process"] if name in _OF_PROCESS else ["durable"] if is_durable else ["api", "data"]
             modules = (_import_module(f"{__name__}.{it}") for it in parts)
             return globals().setdefault(name, next(getattr(it, name) for it in modules if name in it.__all__))

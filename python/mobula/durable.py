@@ -1,4 +1,4 @@
-"""Workflows: async functions that continue where they were after any crash.
+"""Workflows, which continue where they were after any crash, and entities, whose state survives one.
 
 `docs/python-workflows.md` of Mobula is the manual. All of these names are also in `mobula` itself.
 
@@ -13,7 +13,12 @@
 """
 
 from ._durable.attempts import StepRun, current_step
+from ._durable.chat import Completion
+from ._durable.crash_test import CrashRun, CrashTest
+from ._durable.entities import Entity, EntityHandle, EntityMethod, entity
 from ._durable.errors import (
+    EntityError,
+    EntityFailed,
     Fatal,
     OverBudget,
     StepFailed,
@@ -24,14 +29,28 @@ from ._durable.errors import (
 )
 from ._durable.flow import Flow
 from ._durable.handles import WorkflowHandle, WorkflowStatus
+from ._durable.queues import Queue
+from ._durable.streams import StreamEvent
+from ._durable.transactions import Transaction, tx
 from ._durable.workflows import Workflow, workflow
 
 __all__ = [
+    "Completion",
+    "CrashRun",
+    "CrashTest",
+    "Entity",
+    "EntityError",
+    "EntityFailed",
+    "EntityHandle",
+    "EntityMethod",
     "Fatal",
     "Flow",
     "OverBudget",
+    "Queue",
     "StepFailed",
     "StepRun",
+    "StreamEvent",
+    "Transaction",
     "Workflow",
     "WorkflowCancelled",
     "WorkflowError",
@@ -40,5 +59,7 @@ __all__ = [
     "WorkflowStatus",
     "WorkflowStuck",
     "current_step",
+    "entity",
+    "tx",
     "workflow",
 ]

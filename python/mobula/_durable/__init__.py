@@ -1,5 +1,6 @@
-"""Workflows in Python. The node has the engine; `durable/src/workflow/foreign` is the other side.
+"""Workflows and entities in Python. The engine is the node's, in `durable/src/workflow/foreign`.
 
-`workflows` declares them, and `handles` starts and controls them. In a `worker` process, an `execution`
-runs the code of each on a `loop` of its own, and `attempts` runs the bodies of its steps.
+`workflows` and `entities` declare them, and `handles`, `streams` and `maps` send `requests` to them. A `host`
+runs their code, in a `worker` process or in a `crash_test`: an `execution` runs that of each workflow on a
+`loop` of its own, `attempts` runs the bodies of its steps, and `transactions` the methods of entities.
 """

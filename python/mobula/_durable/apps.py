@@ -1,24 +1,38 @@
-"""The workflows that this process has declared, and how a node finds their code again."""
+"""The workflows and entities that this process has declared, and how a node finds their code again."""
 
 from __future__ import annotations
 
+import inspect
 import os
 import sys
 from typing import TYPE_CHECKING, Any, Callable
 
 if TYPE_CHECKING:
+    from .entities import Entity
     from .workflows import Workflow
 
-declared: dict[str, Workflow[Any, Any]] = {}
+workflows: dict[str, Workflow[Any, Any]] = {}
+entities: dict[str, Entity[Any]] = {}
 #: Whether a worker is importing the code, which must not start or use a node meanwhile.
 is_importing = False
+#: Whether this process is a worker, whose main thread must not block.
+is_worker = False
+#: Whether a crash test is running code, which has no node then.
+is_crash_test = False
+
+
+def check_kind(kind: str, code: Callable[..., Any]) -> None:
+    """Raises `ValueError` if other code has this kind. A script may be imported under its own name too."""
+    if kind.startswith("mobula."):
+        raise ValueError(f"kinds that begin with 'mobula.' are reserved, such as {kind!r}")
+    earlier = _code().get(kind, code)
+    if _identity(earlier) != _identity(code):
+        raise ValueError(f"`{earlier.__name__}` and `{code.__name__}` both have the kind {kind!r}")
 
 
 def flags() -> list[str]:
-    """The flags with which a node imports the modules that have declared workflows."""
-    if not declared:
-        raise ValueError("a journal needs workflows: declare or import them before `mobula.init`")
-    sources = {_source_of(it.function): None for it in declared.values() if it.function is not None}
+    """The flags with which a node imports the modules that have declared something."""
+    sources = {_source_of(code): None for code in _code().values()}
     folders = [os.path.abspath(folder) for folder in sys.path if isinstance(folder, str)]
     return [*(f"--app={source}" for source in sources), *(f"--app-folder={it}" for it in folders)]
 
@@ -31,12 +45,23 @@ def check_not_importing() -> None:
         )
 
 
+def _code() -> dict[str, Callable[..., Any]]:
+    functions = {kind: it.function for kind, it in workflows.items() if it.function is not None}
+    return {**functions, **{kind: it.cls for kind, it in entities.items()}}
+
+
+def _identity(code: Callable[..., Any]) -> tuple[str, str]:
+    compiled = getattr(inspect.unwrap(code), "__code__", None)
+    file = compiled.co_filename if compiled else getattr(sys.modules.get(code.__module__), "__file__", "")
+    return os.path.realpath(file or ""), code.__qualname__
+
+
 def _source_of(function: Callable[..., Any]) -> str:
     module = sys.modules.get(function.__module__)
     file, spec = getattr(module, "__file__", None) or "", getattr(module, "__spec__", None)
     if "<locals>" in function.__qualname__ or not os.path.isfile(file):
         raise ValueError(
-            f"the node cannot import the workflow `{function.__name__}`: declare it at the top of a file, "
+            f"the node cannot import `{function.__name__}`: declare it at the top of a file, "
             "and import it from there"
         )
     return str(spec.name) if spec and spec.name != "__main__" else os.path.abspath(file)

@@ -4,33 +4,38 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import threading
+from collections import deque
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import Any
+from typing import Any, Callable
 
 from .._tasks.errors import SerializationError
 from . import values
 from .errors import Fatal, described
-from .limits import THREADS_MAX
+from .limits import ANSWER_BYTES, RESULT_BYTES_MAX, STREAM_BYTES_MAX
 from .loop import log
 from .steps import Body, Step, checked_amounts
 
+# What an item counts for besides its value.
+ITEM_BYTES = 64
+
 _current: ContextVar[StepRun] = ContextVar("mobula.step")
-_threads = ThreadPoolExecutor(THREADS_MAX, "mobula-step")
 
 
 class StepRun:
     """One attempt of a step, as its body sees it. See `mobula.current_step`."""
 
-    def __init__(self, key: str, attempt: int) -> None:
+    def __init__(self, key: str, attempt: int, announce: Callable[[], None]) -> None:
         #: An idempotency key, which is unique to this step and the same for all its attempts.
         self.key = key
         #: The number of this attempt, from 1.
         self.attempt = attempt
         self._spent: dict[str, int] = {}
+        self._items: deque[bytes] = deque()
+        # None once the attempt has ended.
+        self._room: int | None = STREAM_BYTES_MAX
+        self._announce = announce
 
     def spent(self, unit: str, amount: int) -> None:
         """States what the attempt has cost in total.
@@ -38,6 +43,26 @@ class StepRun:
         The rest of its reservation returns to the budget. Without this call, all of it counts as spent.
         """
         self._spent.update(checked_amounts({unit: amount}, "spent"))
+
+    def write(self, item: Any) -> None:
+        """Adds an item to the stream of the workflow, which callers `read`. This does not block.
+
+        It is committed within 50 ms, or with the result. If the attempt fails, readers are told to discard
+        it. Raises `Fatal` if the item cannot be stored or the stream is full, and after the attempt has been
+        cancelled or has timed out.
+        """
+        try:
+            data = values.encode_untyped(item, "an item of the stream")
+        except SerializationError as error:
+            raise Fatal(str(error)) from None
+        room = self._room
+        if room is None:
+            raise Fatal("the attempt has ended")
+        if room < len(data) + ITEM_BYTES:
+            raise Fatal(f"the stream has reached {STREAM_BYTES_MAX} bytes: write less, or continue as new")
+        self._room = room - len(data) - ITEM_BYTES
+        self._items.append(data)
+        self._announce()
 
 
 def current_step() -> StepRun:
@@ -52,17 +77,58 @@ def current_step() -> StepRun:
     return run
 
 
-def is_in_async_step() -> bool:
-    return _current.get(None) is not None and threading.current_thread() is threading.main_thread()
+class Attempt:
+    """Runs a body in a task of the running loop."""
+
+    def __init__(self, workflow: str, step: Step, body: Body, key: str, number: int) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.waiter: asyncio.Future[None] | None = None
+        self.run, context = StepRun(key, number, self._announce), body.context.copy()
+        context.run(_current.set, self.run)
+        self.task = context.run(self.loop.create_task, self._finish(workflow, step, body))
+        self.outcome: dict[str, Any] | None = None
+
+    async def progress(self) -> dict[str, Any]:
+        """Waits until the body has ended or has written something. Returns an `Attempted` of the protocol."""
+        waiting = self.run._items
+        # From here on, a write in another thread finds the waiter.
+        self.waiter = waiter = self.loop.create_future()
+        if self.outcome is None and not waiting:
+            await waiter
+        self.waiter = None
+        items, size = [], 0
+        while waiting and size < ANSWER_BYTES:
+            items.append(waiting.popleft())
+            size += len(items[-1]) + ITEM_BYTES
+        # A frame has room for the largest result only if that is alone.
+        is_last = not waiting and len((self.outcome or {}).get("Output", b"")) + size <= RESULT_BYTES_MAX
+        outcome = self.outcome if is_last else None
+        return {"items": items, "outcome": outcome, "spent": dict(self.run._spent)}
+
+    def abort(self) -> None:
+        self.run._room = None
+        self.task.cancel()
+
+    async def _finish(self, workflow: str, step: Step, body: Body) -> None:
+        self.outcome = await _outcome(workflow, step, body, self.run)
+        self.run._room = None
+        self._wake()
+
+    def _announce(self) -> None:
+        if self.waiter is not None:
+            self.loop.call_soon_threadsafe(self._wake)
+
+    def _wake(self) -> None:
+        if self.waiter is not None and not self.waiter.done():
+            self.waiter.set_result(None)
 
 
-async def attempt(workflow: str, step: Step, key: str, number: int) -> dict[str, Any]:
-    """Returns an `Attempted` of the node's protocol."""
-    assert step.body is not None
-    run, context = StepRun(key, number), step.body.context.copy()
-    context.run(_current.set, run)
-    task = context.run(asyncio.ensure_future, _outcome(workflow, step, step.body, run))
-    return {"outcome": await task, "spent": dict(run._spent)}
+async def call_anywhere(call: partial[Any]) -> Any:
+    """Awaits a coroutine function, and runs any other in a thread."""
+    if inspect.iscoroutinefunction(call.func):
+        return await call()
+    result = await asyncio.get_running_loop().run_in_executor(None, copy_context().run, _guarded, call)
+    return await result if inspect.isawaitable(result) else result
 
 
 async def _outcome(workflow: str, step: Step, body: Body, run: StepRun) -> dict[str, Any]:
@@ -78,7 +144,8 @@ async def _outcome(workflow: str, step: Step, body: Body, run: StepRun) -> dict[
         # An exception can come after the effect as well as before it.
         return {"Unknown" if step.options.once or _may_have_run(error) else "Failed": described(error)}
     try:
-        return {"Output": values.encode(result, step.returns, f"the result of {step.name!r}")}
+        what = f"the result of {step.name!r}"
+        return {"Output": values.encode(result, step.returns, what, RESULT_BYTES_MAX)}
     except Exception as error:
         return {"Unstorable": described(error).removeprefix(f"{SerializationError.__name__}: ")}
 
@@ -86,11 +153,7 @@ async def _outcome(workflow: str, step: Step, body: Body, run: StepRun) -> dict[
 async def _call(body: Body) -> Any:
     # What a body did to its arguments would be missing in a replay, and would spoil the next attempt.
     args, kwargs = values.copied((body.args, body.kwargs), {})
-    call = partial(body.function, *args, **kwargs)
-    if inspect.iscoroutinefunction(body.function):
-        return await call()
-    result = await asyncio.get_running_loop().run_in_executor(_threads, copy_context().run, _guarded, call)
-    return await result if inspect.isawaitable(result) else result
+    return await call_anywhere(partial(body.function, *args, **kwargs))
 
 
 def _guarded(call: partial[Any]) -> Any:
@@ -98,7 +161,7 @@ def _guarded(call: partial[Any]) -> Any:
         return call()
     except StopIteration as error:
         # A future cannot hold this one, and would never be done.
-        raise RuntimeError("the step raised StopIteration") from error
+        raise RuntimeError("the function raised StopIteration") from error
 
 
 def _may_have_run(error: BaseException) -> bool:

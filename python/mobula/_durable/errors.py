@@ -1,4 +1,4 @@
-"""The exceptions of workflows."""
+"""The exceptions of workflows and entities."""
 
 from __future__ import annotations
 
@@ -45,6 +45,14 @@ class WorkflowCancelled(WorkflowError):
 
 class WorkflowStuck(WorkflowError):
     """The workflow needs a person. The message has the reason and the remedy."""
+
+
+class EntityError(MobulaError):
+    """A call of an entity has no answer. If no host has answered, it may still have taken effect."""
+
+
+class EntityFailed(EntityError):
+    """The method has raised an exception, or its process has ended. Nothing is stored."""
 
 
 def described(error: BaseException) -> str:

@@ -16,11 +16,10 @@ from typing import Any, Callable, NoReturn
 
 from . import locations, values
 from .errors import Fatal, OverBudget, StepFailed, described, failure_text, leaves
+from .limits import ANSWER_BYTES
 from .loop import Loop, Timer, log
 from .steps import Options, Step, milliseconds
 
-# The size from which no more steps are added to an answer, far below that of a frame.
-ANSWER_BYTES = 4 << 20
 # How often the tasks of a workflow are cancelled when it leaves memory.
 UNLOAD_ROUNDS = 100
 CORRECT_IT = "deploy corrected code, or give it up with `mobula flows cancel`"
@@ -31,7 +30,8 @@ class Stopped(BaseException):
 
 
 class Execution:
-    def __init__(self, id: str, recorded: int, patches: Iterable[str]) -> None:
+    def __init__(self, id: str, recorded: int, patches: Iterable[str], kind: str = "") -> None:
+        self.kind = kind
         self.id, self.loop = id, Loop(self)  # type: ignore[abstract]
         self.recorded, self.reached = recorded, 0
         self.patches = dict.fromkeys(patches, True)
@@ -73,7 +73,8 @@ class Execution:
             steps.append(step.for_node(patches))
             size += step.size()
         abandoned, self.abandoned = self.abandoned, []
-        has_more = bool(self.new_steps)
+        # A frame has room for the largest result only if that is alone.
+        has_more = bool(self.new_steps or (steps and self.end))
         end = None if has_more else self.end
         return {"steps": steps, "abandoned": abandoned, "has_more": has_more, "end": end}
 
@@ -104,6 +105,20 @@ class Execution:
             return await future
         finally:
             self._abandon(step)
+
+    async def continue_as_new(self, input: bytes) -> NoReturn:
+        if self.is_cancelled:
+            raise asyncio.CancelledError
+        for step in self.open.values():
+            if step.does_work():
+                place = f"{step.name!r} ({step.location})"
+                raise RuntimeError(
+                    f"it cannot continue as new while {place} runs: await or cancel that first"
+                )
+        self.end = self.end or {"Continued": input}
+        # Only unloading ends this wait.
+        await self.loop.create_future()
+        raise AssertionError
 
     def patched(self, name: str) -> bool:
         if name not in self.patches:

@@ -3,25 +3,30 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Coroutine, Mapping
+from collections.abc import Awaitable, Coroutine, Mapping, Sequence
 from contextvars import copy_context
 from datetime import datetime, timedelta, timezone
 from functools import partial
-from typing import TYPE_CHECKING, Any, Callable, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Callable, NoReturn, TypeVar, overload
 
 from .._tasks.hints import P, T
-from . import values
+from . import apps, values
+from .chat import Chat, Completion
+from .entities import EntityMethod
+from .execution import Execution
+from .limits import COUNT_MAX, checked_name
+from .loop import Loop
+from .queues import Queue
 from .readers import reader_of
-from .steps import FOREVER_MS, Body, Duration, Options, Step, checked_amounts, checked_name, milliseconds
+from .steps import FOREVER_MS, Body, Duration, Options, Step, checked_amounts, milliseconds
 
 if TYPE_CHECKING:
-    from .execution import Execution
+    from ..llm import Model
     from .workflows import Workflow
 
 Input = TypeVar("Input")
 
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
-RETRIES_MAX = 2**32 - 1
 UNSTATED: Any = object()
 
 
@@ -48,6 +53,7 @@ class Flow:
         once: bool | None = None,
         reserve: Mapping[str, int] | None = None,
         despite_cancel: bool | None = None,
+        queue: Queue | None = None,
         name: str | None = None,
         returns: Any = UNSTATED,
     ) -> Flow:
@@ -55,19 +61,22 @@ class Flow:
 
         A step is tried again `retries` times (10), and each attempt may take `timeout` (no limit). With
         `once` it never repeats. `reserve` is taken from the budget before each attempt, or given to a
-        child. `despite_cancel` is for cleaning up. `name` and `returns` replace the name of the function
-        and the annotation of its result.
+        child. `despite_cancel` is for cleaning up. Each attempt waits for its turn in the `queue`. `name` and
+        `returns` replace the name of the function and the annotation of its result.
 
             await flow.options(retries=3, reserve={"tokens": 4000}).step(judge, claim)
         """
-        if retries is not None and (type(retries) is not int or not 0 <= retries <= RETRIES_MAX):
+        if retries is not None and (type(retries) is not int or not 0 <= retries <= COUNT_MAX):
             raise ValueError(f"`retries` must be a whole number from 0 on, not {retries!r}")
+        if queue is not None and not isinstance(queue, Queue):
+            raise TypeError(f"`queue` must be a `mobula.Queue`, not {queue!r}")
         stated: dict[str, Any] = {
             "retries": retries,
             "timeout_ms": None if timeout is None else milliseconds(timeout, "timeout"),
             "once": None if once is None else bool(once),
             "reserve": None if reserve is None else checked_amounts(reserve, "reserve"),
             "despite_cancel": None if despite_cancel is None else bool(despite_cancel),
+            "queue": queue,
             "name": None if name is None else checked_name(name, "the name of a step"),
             "returns": None if returns is UNSTATED else (returns,),
         }
@@ -89,17 +98,43 @@ class Flow:
 
         It runs again after an exception, and if its process ends before the result is stored;
         `mobula.current_step().key` lets the receiver of an effect detect that. Raises `StepFailed` when
-        no attempt is left, and `OverBudget`.
+        no attempt is left, and `OverBudget`. The method of an entity takes effect once in all attempts.
         """
         if not callable(function):
             getattr(function, "close", lambda: None)()
             raise TypeError("a step takes a function and its arguments: `flow.step(pay, 5)`, not `pay(5)`")
         options = self._options
+        if isinstance(function, EntityMethod):
+            (returns,) = options.returns or (function.returns,)
+            fields = function.addressed(args, kwargs)
+            return self._perform(Step(options.name or function.__name__, "Call", fields, options, returns))
         (returns,) = options.returns or (values.annotation_of(function, "return"),)
         # All attempts get the arguments as they are now, whatever the code does with them meanwhile.
         args, kwargs = values.copied((args, kwargs), {})
         body = Body(function, args, kwargs, copy_context())
         return self._perform(Step(options.name or _name_of(function), "Run", None, options, returns, body))
+
+    def chat(
+        self,
+        server: Model | str,
+        messages: Sequence[Mapping[str, Any]] | str,
+        *,
+        max_tokens: int,
+        api_key: str | None = None,
+        **fields: Any,
+    ) -> Coroutine[Any, Any, Completion]:
+        """Asks a language model, in a step that writes the text to the stream and charges the real usage.
+
+        `server` is a pool from `mobula.llm`, its name, or the base URL of a server with OpenAI's API.
+        `fields` are further fields of the request, such as `model` or `tools`. Unless the options reserve
+        "tokens", each attempt reserves `max_tokens`, one for each byte of the request, and 64 for the model's
+        template. Raises as `step` does.
+
+            answer = await flow.chat("smol", [{"role": "user", "content": question}], max_tokens=200)
+        """
+        chat = Chat(server, api_key, messages, max_tokens, fields, self.id)
+        reserve = {"tokens": chat.most_tokens, **self._options.reserve}
+        return self.options(name=self._options.name or "chat", reserve=reserve).step(chat.complete)
 
     def sleep(self, duration: Duration) -> Coroutine[Any, Any, None]:
         """Waits for some seconds or a `timedelta`. A workflow that waits for long uses no memory."""
@@ -152,6 +187,17 @@ class Flow:
         self._check_loop()
         return self._execution.patched(checked_name(name, "the name of a patch"))
 
+    def continue_as_new(self, input: Any = UNSTATED) -> Coroutine[Any, Any, NoReturn]:
+        """Starts this workflow again with another input and an empty history, so that it can go on forever.
+
+        It keeps its id, its parent, what is left of its budget, its unreceived signals and the end of its
+        stream. Awaiting this never returns. It raises `RuntimeError` while a step or a child runs.
+
+            return await flow.continue_as_new(summary)
+        """
+        self._check_loop()
+        return self._execution.continue_as_new(apps.workflows[self._execution.kind].encode_input(input))
+
     def __repr__(self) -> str:
         return f"Flow({self.id!r})"
 
@@ -172,6 +218,13 @@ class Flow:
     def _check_loop(self) -> None:
         if asyncio._get_running_loop() is not self._execution.loop:
             raise RuntimeError("only the code of a workflow can use its `flow`, and a step cannot")
+
+
+def current_flow() -> Flow | None:
+    """The flow of the workflow whose code is running. None anywhere else, also in the body of a step."""
+    loop = asyncio._get_running_loop()
+    owner = loop.owner if isinstance(loop, Loop) else None
+    return Flow(owner, Options()) if isinstance(owner, Execution) else None
 
 
 async def _moment(execution: Execution, step: Step) -> datetime:

@@ -1,27 +1,19 @@
-"""Starts and controls workflows from any Python process. `durable/src/python.rs` is the other side."""
+"""Controls workflows from any Python process."""
 
 from __future__ import annotations
 
-import asyncio
-import json
-from base64 import b64decode, b64encode
-from collections.abc import Generator
-from threading import TIMEOUT_MAX
+from base64 import b64decode
+from collections.abc import AsyncIterator, Generator, Iterator
 from typing import Any, Generic, NamedTuple
 
-from .._tasks import features
-from .._tasks.driver import current
-from .._tasks.errors import GetTimeoutError
 from .._tasks.hints import T
-from .._tasks.waiting import settled
 from . import values
-from .attempts import is_in_async_step
-from .errors import WorkflowCancelled, WorkflowError, WorkflowFailed, WorkflowStuck
-from .loop import Loop
+from .errors import WorkflowError
+from .limits import checked_name
 from .readers import Mismatch, name_of
-from .steps import Duration, checked_name, milliseconds
-
-ERRORS = {"failed": WorkflowFailed, "cancelled": WorkflowCancelled, "stuck": WorkflowStuck}
+from .requests import Request, check_may_block, text_of
+from .steps import Duration, milliseconds
+from .streams import Reader, StreamEvent, server_sent, server_sent_async
 
 
 class WorkflowStatus(NamedTuple):
@@ -51,10 +43,9 @@ class WorkflowHandle(Generic[T]):
         Raises `WorkflowFailed`, `WorkflowCancelled` or `WorkflowStuck`, and `GetTimeoutError` after the
         `timeout`, when the workflow goes on.
         """
-        if is_in_async_step():
-            raise RuntimeError("`result()` would block the workflows of this process: use `await handle`")
+        check_may_block("result()", "await handle")
         seconds = None if timeout is None else milliseconds(timeout, "timeout") / 1_000
-        return self._output(_Request(self, "result").wait(seconds))
+        return self._output(self._request("result").wait(seconds))
 
     def signal(self, name: str, value: Any = None, *, key: str | None = None) -> None:
         """Stores a signal, which the workflow receives when it next waits for one with this name.
@@ -66,15 +57,44 @@ class WorkflowHandle(Generic[T]):
 
     def cancel(self) -> None:
         """Cancels the workflow and its children. Its code gets `asyncio.CancelledError`."""
-        _Request(self, "cancel").wait()
+        self._request("cancel").wait()
 
     def status(self) -> WorkflowStatus:
         """Returns where the workflow stands, without waiting for its end."""
-        return self._status(_Request(self, "status").wait())
+        return self._status(self._request("status").wait())
+
+    def read(self, after: int = 0, kind: Any = Any) -> Iterator[StreamEvent]:
+        """Yields what the steps write, as values of this `kind`, from the position `after` to the end.
+
+        It goes on when nodes fail. A reader that begins after the last position that it has seen misses and
+        repeats nothing. Raises `WorkflowStuck` if the workflow gets stuck.
+
+            for event in run.read():
+                if event.type == "item":
+                    print(event.value, end="")
+        """
+        return (event for page in Reader(self._request, after, kind).pages() for event in page)
+
+    def sse(self, last_event_id: str | None = None) -> Iterator[bytes]:
+        """Yields the events of `read` as the body of a `text/event-stream`, for any web framework.
+
+        Pass the header `Last-Event-ID`, with which a browser resumes. Errors are sent as events too.
+        """
+        return server_sent(self._request, last_event_id)
+
+    async def read_async(self, after: int = 0, kind: Any = Any) -> AsyncIterator[StreamEvent]:
+        """Like `read`, for coroutines."""
+        async for page in Reader(self._request, after, kind).pages_async():
+            for event in page:
+                yield event
+
+    def sse_async(self, last_event_id: str | None = None) -> AsyncIterator[bytes]:
+        """Like `sse`, for coroutines."""
+        return server_sent_async(self._request, last_event_id)
 
     async def result_async(self) -> T:
         """Like `result`, for coroutines."""
-        return self._output(await _Request(self, "result"))
+        return self._output(await self._request("result"))
 
     async def signal_async(self, name: str, value: Any = None, *, key: str | None = None) -> None:
         """Like `signal`, for coroutines."""
@@ -82,11 +102,11 @@ class WorkflowHandle(Generic[T]):
 
     async def cancel_async(self) -> None:
         """Like `cancel`, for coroutines."""
-        await _Request(self, "cancel")
+        await self._request("cancel")
 
     async def status_async(self) -> WorkflowStatus:
         """Like `status`, for coroutines."""
-        return self._status(await _Request(self, "status"))
+        return self._status(await self._request("status"))
 
     def __await__(self) -> Generator[Any, None, T]:
         return self.result_async().__await__()
@@ -94,13 +114,16 @@ class WorkflowHandle(Generic[T]):
     def __repr__(self) -> str:
         return f"WorkflowHandle({self.kind!r}, {self.id!r})"
 
-    def _start(self, input: bytes, budget: dict[str, int]) -> _Request:
-        return _Request(self, {"start": {"input": b64encode(input).decode(), "budget": budget}})
+    def _request(self, action: Any) -> Request:
+        return Request(self.kind, self.id, action)
 
-    def _signal(self, name: str, value: Any, key: str | None) -> _Request:
+    def _start(self, input: bytes, budget: dict[str, int]) -> Request:
+        return self._request({"start": {"input": text_of(input), "budget": budget}})
+
+    def _signal(self, name: str, value: Any, key: str | None) -> Request:
         data = values.encode_untyped(value, f"the signal {checked_name(name, 'the name of a signal')!r}")
         key = None if key is None else checked_name(key, "`key`")
-        return _Request(self, {"signal": {"name": name, "value": b64encode(data).decode(), "key": key}})
+        return self._request({"signal": {"name": name, "value": text_of(data), "key": key}})
 
     def _status(self, answer: list[Any]) -> WorkflowStatus:
         status, reason, output = answer
@@ -114,34 +137,3 @@ class WorkflowHandle(Generic[T]):
                 f"the output of {self.id!r} is no {name_of(self._returns)}: {error}"
             ) from None
         return output
-
-
-class _Request:
-    """A request that has been sent to the node. Either `wait` for its answer or await it."""
-
-    def __init__(self, handle: WorkflowHandle[Any], action: Any) -> None:
-        if isinstance(loop := asyncio._get_running_loop(), Loop):
-            loop.owner.refuse("the handle of a workflow")
-        request = {"kind": handle.kind, "id": handle.id, "action": action}
-        self.id, self.sent = handle.id, features.send(current(), "workflows", request)
-
-    def wait(self, seconds: float | None = None) -> Any:
-        try:
-            if not self.sent.wait(None if seconds is None else min(seconds, TIMEOUT_MAX)):
-                raise GetTimeoutError(f"the workflow {self.id!r} has not ended within {seconds:g} s")
-        finally:
-            features.release(self.sent)
-        return self._answer()
-
-    def __await__(self) -> Generator[Any, None, Any]:
-        try:
-            yield from settled(self.sent).__await__()
-        finally:
-            features.release(self.sent)
-        return self._answer()
-
-    def _answer(self) -> Any:
-        answer = json.loads(bytes(self.sent.answer()[0]))
-        if "error" in answer:
-            raise ERRORS.get(answer["status"], WorkflowError)(answer["error"])
-        return answer["value"]

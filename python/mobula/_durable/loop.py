@@ -138,6 +138,8 @@ def make_asyncio_repeatable() -> None:
 
     Outside workflows they do what they did. This has to run before programs import them.
     """
+    if hasattr(asyncio.wait, "__wrapped__"):
+        return
     for module in (asyncio, asyncio.tasks):
         vars(module).update(
             wait=_with_tasks_in_order(module.wait),

@@ -9,10 +9,9 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any, Callable, NamedTuple, Union
 
-from .._text import shown
 from . import locations
-from .limits import NAME_BYTES_MAX
 from .loop import Timer
+from .queues import Queue
 
 Duration = Union[float, timedelta]
 
@@ -29,6 +28,7 @@ class Options(NamedTuple):
     once: bool = False
     reserve: Mapping[str, int] = {}
     despite_cancel: bool = False
+    queue: Queue | None = None
     name: str | None = None
     #: The stated type of the result, as a tuple so that it can be None.
     returns: tuple[Any] | None = None
@@ -41,6 +41,7 @@ class Options(NamedTuple):
             "once": self.once,
             "reserve": self.reserve,
             "despite_cancel": self.despite_cancel,
+            "queue": self.queue and self.queue._for_node(),
         }
 
 
@@ -76,7 +77,12 @@ class Step:
 
     def size(self) -> int:
         """About how many bytes `for_node` takes."""
-        return 200 + len(self.name) + len((self.fields or {}).get("input", b""))
+        fields = self.fields or {}
+        value = fields.get("input") or fields.get("invocation", {}).get("arguments", b"")
+        return 200 + len(self.name) + len(value)
+
+    def does_work(self) -> bool:
+        return self.action in ("Run", "Call", "Child")
 
     def cleans_up(self) -> bool:
         return self.options.despite_cancel and not isinstance(self.waiter, Timer)
@@ -102,12 +108,3 @@ def checked_amounts(amounts: Mapping[str, int], name: str) -> dict[str, int]:
         if not hasattr(amount, "__index__") or not 0 <= amount <= AMOUNT_MAX:
             raise ValueError(f"`{name}` needs a whole number from 0 on for {unit!r}, not {amount!r}")
     return {unit: int(amount) for unit, amount in amounts.items()}
-
-
-def checked_name(name: str, what: str) -> str:
-    """The node has the same limits for ids and kinds."""
-    if not isinstance(name, str):
-        raise TypeError(f"{what} must be a string, not {name!r}")
-    if "\0" in name or len(name.encode()) > NAME_BYTES_MAX:
-        raise ValueError(f"{what} can have up to {NAME_BYTES_MAX} bytes and no NUL, unlike {shown(name)}")
-    return name

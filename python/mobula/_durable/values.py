@@ -22,16 +22,19 @@ from .errors import described
 from .limits import VALUE_BYTES_MAX
 from .readers import Mismatch, is_model, name_of, reader_of
 
-PLAIN = (type(None), bool, int, float, str, bytes, list, dict)
+SCALARS = (type(None), bool, int, float, str, bytes)
+PLAIN = (*SCALARS, list, dict)
 SEQUENCES = (list, tuple, deque)
 
 
-def encode(value: Any, kind: Any, what: str) -> bytes:
+def encode(value: Any, kind: Any, what: str, limit: int = VALUE_BYTES_MAX) -> bytes:
     """Raises `SerializationError` unless the value would be the same after it is read as a `kind`.
 
     `what` names the value in that error.
     """
-    data = _encoded(value, what)
+    data = _encoded(value, what, limit)
+    if type(value) in SCALARS and (kind is Any or kind is type(value)):
+        return data
     try:
         rebuilt = decode(data, kind)
         _compare(value, rebuilt, "")
@@ -40,7 +43,7 @@ def encode(value: Any, kind: Any, what: str) -> bytes:
     except TypeError as error:
         raise SerializationError(f"{what} cannot be stored: {error}") from None
     # A dict may lack fields of its class, whose defaults must not be drawn again in each replay.
-    return data if kind is Any or type(rebuilt) in (str, bytes) else _encoded(rebuilt, what)
+    return data if kind is Any else _encoded(rebuilt, what, limit)
 
 
 def encode_untyped(value: Any, what: str) -> bytes:
@@ -48,9 +51,20 @@ def encode_untyped(value: Any, what: str) -> bytes:
     return _encoded(value, what) if _fields(value) is None else encode(value, type(value), what)
 
 
+def packed(message: Any) -> bytes:
+    """Encodes plain values for the node, without checks and without a limit."""
+    out = bytearray()
+    _write(message, out)
+    return bytes(out)
+
+
+def unpacked(data: bytes) -> Any:
+    return _read(data, 0)[0]
+
+
 def decode(data: bytes, kind: Any) -> Any:
     """Raises `Mismatch` if the value is no `kind`."""
-    return reader_of(kind)(_read(data, 0)[0])
+    return reader_of(kind)(unpacked(data))
 
 
 def problem_of(error: Exception, kind: Any) -> str:
@@ -105,16 +119,16 @@ def copied(value: Any, copies: dict[int, Any]) -> Any:
     return copy
 
 
-def _encoded(value: Any, what: str) -> bytes:
+def _encoded(value: Any, what: str, limit: int = VALUE_BYTES_MAX) -> bytes:
     out = bytearray()
     try:
         _write(value, out)
     except (Unsendable, OverflowError, RecursionError, ValueError) as error:
         why = str(error).replace("cannot be sent", "has no stored form")
         raise SerializationError(f"{what} cannot be stored: {why}") from None
-    if len(out) > VALUE_BYTES_MAX:
+    if len(out) > limit:
         remedy = "store it elsewhere and keep its name"
-        raise SerializationError(f"{what} has {len(out)} bytes; the limit is {VALUE_BYTES_MAX}: {remedy}")
+        raise SerializationError(f"{what} has {len(out)} bytes; the limit is {limit}: {remedy}")
     return bytes(out)
 
 

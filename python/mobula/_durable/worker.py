@@ -1,90 +1,47 @@
-"""The process that runs the code of workflows. Its messages are in `durable/src/workflow/foreign`."""
+"""The process in which a node runs the code of workflows and entities."""
 
 from __future__ import annotations
 
+import asyncio
 import importlib
 import os
 import resource
 import signal
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from functools import partial
 from types import ModuleType
-from typing import Any
 
 from .._process.actor import Actor
 from .._process.run import serve
-from .._process.values import Unsendable
 from .._tasks.sources import import_file
-from . import apps, limits, locations, values
-from .attempts import attempt as run_attempt
+from . import apps, limits, locations
 from .execution import Execution, Stopped
-from .flow import Flow
+from .host import Host
 from .loop import make_asyncio_repeatable
-from .readers import reader_of
-from .steps import Options
-from .workflows import Workflow
 
 # Attempts may take long, and no turn must wait behind them.
 MESSAGES_AT_ONCE = 1 << 20
 
 
-class Worker(Actor):
+class Worker(Host, Actor):
     def __init__(self, sources: list[str], folders: list[str]) -> None:
-        self.executions: dict[int, Execution] = {}
+        super().__init__()
         self.running: Execution | None = None
         make_asyncio_repeatable()
         _import(sources, folders)
+        self.describe()
+        apps.is_worker = True
         signal.signal(signal.SIGALRM, self._interrupt)
         # Each step may have connections of its own.
         with suppress(ValueError, OSError):
             most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
             resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-
-    def describe(self) -> list[dict[str, Any]]:
-        return [{"kind": kind, "keep_ms": it.keep_ms} for kind, it in apps.declared.items()]
-
-    def turn(self, execution: int, begin: dict[str, Any] | None, events: list[Any]) -> Any:
-        if begin is not None:
-            self.executions[execution] = self._begin(**begin)
-        found = self.executions.get(execution)
-        if found is None:
-            return _unloaded()
-        for event in events:
-            with self._watched(found):
-                found.tell(event)
-        return found.report()
-
-    def check(self, execution: int, step: int, value: bytes) -> Any:
-        found = self.executions.get(execution)
-        return _unloaded() if found is None else found.refusal_of(step, bytes(value))
-
-    def attempt(self, execution: int, step: int, key: str, attempt: int) -> Any:
-        found = self.executions.get(execution)
-        if found is None or step not in found.bodies:
-            return _unloaded()
-        return run_attempt(found.id, found.bodies[step], key, attempt)
-
-    def unload(self, execution: int) -> None:
-        if (found := self.executions.pop(execution, None)) is not None:
-            with self._watched(found):
-                found.unload()
-
-    def _begin(self, kind: str, id: str, input: bytes, recorded: int, patches: list[str]) -> Execution:
-        execution = Execution(id, recorded, patches)
-        if (workflow := apps.declared.get(kind)) is None:
-            execution.get_stuck(f"its code no longer declares {kind!r}", "deploy the code that began it")
-            return execution
-        try:
-            arguments = [] if workflow.parameter is None else [values.decode(bytes(input), workflow.takes)]
-        except Exception as error:
-            reason = f"its input is {values.problem_of(error, workflow.takes)}"
-            execution.get_stuck(reason, "deploy the code that began it")
-            return execution
-        with self._watched(execution):
-            execution.begin(partial(_run, workflow, Flow(execution, Options()), arguments), workflow.fails_on)
-        return execution
+        # All steps share this, also through `asyncio.to_thread`, and the default has only a few threads.
+        loop = asyncio.new_event_loop()
+        loop.set_default_executor(ThreadPoolExecutor(limits.THREADS_MAX, "mobula-step"))
+        self._mobula_loop = loop, False
 
     @contextmanager
     def _watched(self, execution: Execution) -> Iterator[None]:
@@ -107,11 +64,6 @@ class Worker(Actor):
             raise Stopped(reason)
 
 
-async def _run(workflow: Workflow[Any, Any], flow: Flow, arguments: list[Any]) -> bytes:
-    assert workflow.function is not None
-    return values.encode(await workflow.function(flow, *arguments), workflow.returns, "its result")
-
-
 def _import(sources: list[str], folders: list[str]) -> None:
     sys.path[:] = dict.fromkeys([*(folders or [os.getcwd()]), *sys.path])
     apps.is_importing = True
@@ -122,21 +74,13 @@ def _import(sources: list[str], folders: list[str]) -> None:
         elif os.path.realpath(source) not in _imported_files():
             import_file(source)
     apps.is_importing = False
-    if not apps.declared:
-        raise LookupError(f"{', '.join(sources)} has no function with `@mobula.workflow`")
-    for workflow in apps.declared.values():
-        # A type without a stored form is refused before any workflow starts.
-        reader_of(workflow.takes), reader_of(workflow.returns)
+    if not apps.workflows and not apps.entities:
+        raise LookupError(f"{', '.join(sources)} has nothing with `@mobula.workflow` or `@mobula.entity`")
 
 
 def _imported_files() -> set[str]:
     files = (vars(it).get("__file__") for it in list(sys.modules.values()) if type(it) is ModuleType)
     return {os.path.realpath(file) for file in files if file}
-
-
-def _unloaded() -> Unsendable:
-    """The answer to a message that `Unload` has overtaken, for which nobody waits."""
-    return Unsendable("the workflow has been unloaded")
 
 
 if __name__ == "__main__":

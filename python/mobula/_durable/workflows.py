@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import inspect
-import os
 from collections.abc import Awaitable, Mapping
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import cached_property
 from typing import Any, Callable, Generic, TypeVar, Union
 
 from . import apps, values
-from .flow import UNSTATED, Flow
+from .flow import EPOCH, UNSTATED, Flow
 from .handles import WorkflowHandle
-from .steps import Duration, checked_amounts, checked_name, milliseconds
+from .limits import checked_name
+from .requests import Request, text_of
+from .steps import Duration, checked_amounts, milliseconds
 
 Input = TypeVar("Input")
 Output = TypeVar("Output")
@@ -50,11 +51,8 @@ def workflow(
         made: Workflow[Input, Output] = Workflow(kind)
         made.function, made.parameter = function, _input_parameter(function)
         made.keep_ms, made.fails_on, made.__doc__ = milliseconds(keep, "keep"), failures, function.__doc__
-        earlier = apps.declared.get(kind, made).function
-        # A script may be imported under its own name as well.
-        if earlier is not None and _identity(earlier) != _identity(function):
-            raise ValueError(f"`{earlier.__name__}` and `{function.__name__}` both have the kind {kind!r}")
-        apps.declared[kind] = made
+        apps.check_kind(kind, function)
+        apps.workflows[kind] = made
         return made
 
     return declare
@@ -101,6 +99,36 @@ class Workflow(Generic[Input, Output]):
         """Returns a handle of the workflow with this id, which need not exist yet."""
         return WorkflowHandle(self.kind, checked_name(id, "the id of a workflow"), self.returns)
 
+    def schedule(
+        self,
+        name: str,
+        pattern: str,
+        input: Input = UNSTATED,
+        *,
+        zone: str = "UTC",
+        budget: Mapping[str, int] | None = None,
+    ) -> datetime:
+        """Starts a workflow at each time of a cron pattern from now on, and returns the next such time.
+
+        The schedule is stored under `name`, in place of an earlier one, and each run has the id `NAME/TIME`.
+        After an outage only the latest missed time runs. Raises `WorkflowError` for an invalid pattern or
+        time zone.
+
+            report.schedule("nightly", "0 3 * * *", zone="Europe/Berlin")
+        """
+        plan = {
+            "pattern": checked_name(pattern, "the pattern"),
+            "zone": checked_name(zone, "`zone`"),
+            "input": text_of(self.encode_input(input)),
+            "budget": checked_amounts(budget or {}, "budget"),
+        }
+        next_ms = Request(self.kind, checked_name(name, "the name of a schedule"), {"schedule": plan}).wait()
+        return EPOCH + timedelta(milliseconds=next_ms)
+
+    def unschedule(self, name: str) -> bool:
+        """Removes a schedule, and returns whether it existed. The workflows that it has started go on."""
+        return bool(Request(self.kind, checked_name(name, "the name of a schedule"), "unschedule").wait())
+
     def __call__(self, *args: Any, **kwargs: Any) -> None:
         remedy = "use `.start(id, input)`, or `flow.child(workflow, input)` in another workflow"
         raise TypeError(f"a workflow cannot be called: {remedy}")
@@ -141,7 +169,3 @@ def _input_parameter(function: Callable[..., Any]) -> inspect.Parameter | None:
         remedy = "put several values into a dataclass"
         raise TypeError(f"the workflow `{function.__name__}` takes `flow` and at most one input: {remedy}")
     return parameters[1] if len(parameters) == 2 else None
-
-
-def _identity(function: Callable[..., Any]) -> tuple[str, str]:
-    return os.path.realpath(inspect.unwrap(function).__code__.co_filename), function.__qualname__

@@ -6,11 +6,15 @@ MOBULA_TEST_GGUF names the file that `examples/llm/to_gguf.py` writes.
 import json
 import os
 import shutil
+import subprocess
 import unittest
 
+import mobula
 import openai
+from bank_app import chat
+from mobula._tasks.driver import find_binary
 from served import Served
-from support import REPOSITORY, TestCase
+from support import PATIENCE_S, REPOSITORY, TestCase
 
 GGUF = os.environ.get("MOBULA_TEST_GGUF")
 QUESTION = [{"role": "user", "content": "What is the capital of France?"}]
@@ -24,6 +28,7 @@ class Llama(TestCase):
         command = ["llama-server", "-m", os.path.abspath(GGUF), "--host", "127.0.0.1", "--port", "{port}"]
         command += "-t 1 -c 4096 -np 2 --offline --no-ui --embeddings --pooling mean".split()
         command += ["--chat-template-file", str(REPOSITORY / "examples/llm/tools.jinja")]
+        cls.command = command
         cls.url = Served(cls.addClassCleanup, "llm", "--replicas=2", "--", *command).url + "/v1"
         cls.client = openai.OpenAI(base_url=cls.url, api_key="none")
         cls.addClassCleanup(cls.client.close)
@@ -35,6 +40,18 @@ class Llama(TestCase):
         *chunks, last = self.chat(QUESTION, stream=True, stream_options={"include_usage": True})
         self.assertIn("Paris", "".join(it.choices[0].delta.content or "" for it in chunks))
         self.assertGreater(last.usage.completion_tokens, 0)
+
+    def test_a_workflow_is_charged_the_usage_of_a_pool(self):
+        mobula.init(journal=self.folder / "chat.db", cpus=1)
+        self.addCleanup(mobula.shutdown)
+        mobula.llm.start("smol", self.command)
+        run = chat.start("chat", ("smol", QUESTION[0]["content"]), budget={"tokens": 1_000})
+        answer = run.result(PATIENCE_S)
+        self.assertEqual("".join(it.value for it in run.read() if it.type == "item"), answer.text)
+        self.assertEqual(answer.prompt_tokens, self.chat(QUESTION).usage.prompt_tokens)
+        show = [find_binary(), "flows", f"--journal={self.folder / 'chat.db'}", "--json", "show", "chat"]
+        used = json.loads(subprocess.check_output(show))["used"]
+        self.assertEqual(used, {"tokens": answer.prompt_tokens + answer.completion_tokens})
 
     def test_each_conversation_finds_its_cache(self):
         for number in range(4):

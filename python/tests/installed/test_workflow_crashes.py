@@ -150,7 +150,8 @@ class Scripts(WithJournal):
         self.assertIn('under `if __name__ == "__main__":`', self.script("pass", "pass").stderr)
         inline = "import mobula\n@mobula.workflow('a')\nasync def a(flow): ...\nmobula.init(journal='j.db')"
         self.assertIn("declare it at the top of a file", self.run_program(inline).stderr)
-        self.assertIn("needs workflows", self.run_program("import mobula; mobula.init(journal='j')").stderr)
+        undeclared = "import mobula; mobula.init(journal='j'); mobula.Workflow('a').start('b')"
+        self.assertIn("declare it before `mobula.init", self.run_program(undeclared).stderr)
 
 
 class ThreeNodes(TestCase):

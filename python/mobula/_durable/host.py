@@ -1,0 +1,116 @@
+"""Answers the messages of the engine, which are in `durable/src/workflow/foreign/protocol.rs`."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial
+from typing import Any
+
+from .._process.values import Unsendable
+from . import apps, transactions, values
+from .attempts import Attempt
+from .execution import Execution
+from .flow import Flow
+from .limits import RESULT_BYTES_MAX
+from .readers import reader_of
+from .steps import Body, Options, Step
+from .workflows import Workflow
+
+
+class Host:
+    def __init__(self) -> None:
+        self.executions: dict[int, Execution] = {}
+        #: The attempts whose outcome the engine has not got, by execution, step and number.
+        self.attempts: dict[tuple[int, int, int], Attempt] = {}
+
+    def describe(self) -> list[dict[str, Any]]:
+        """A type without a stored form is refused before anything starts."""
+        declared: list[dict[str, Any]] = []
+        for kind, workflow in apps.workflows.items():
+            reader_of(workflow.takes), reader_of(workflow.returns)
+            declared.append({"Workflow": {"kind": kind, "keep_ms": workflow.keep_ms}})
+        for kind, entity in apps.entities.items():
+            entity.check_types()
+            declared.append({"Entity": {"kind": kind}})
+        return declared
+
+    def turn(self, execution: int, begin: dict[str, Any] | None, events: list[Any]) -> Any:
+        if begin is not None:
+            self.executions[execution] = self._begin(**begin)
+        found = self.executions.get(execution)
+        if found is None:
+            return _unloaded()
+        for event in events:
+            with self._watched(found):
+                found.tell(event)
+        return found.report()
+
+    def check(self, execution: int, step: int, value: bytes) -> Any:
+        found = self.executions.get(execution)
+        return _unloaded() if found is None else found.refusal_of(step, bytes(value))
+
+    async def attempt(self, execution: int, step: int, key: str, attempt: int) -> Any:
+        found = self.executions.get(execution)
+        if found is None or (reached := found.bodies.get(step)) is None:
+            raise _unloaded()
+        self.attempts[execution, step, attempt] = Attempt(
+            found.id, reached, self._body(reached), key, attempt
+        )
+        return await self.follow(execution, step, attempt)
+
+    async def follow(self, execution: int, step: int, attempt: int) -> Any:
+        if (running := self.attempts.get((execution, step, attempt))) is None:
+            raise _unloaded()
+        progress = await running.progress()
+        if progress["outcome"] is not None:
+            self.attempts.pop((execution, step, attempt), None)
+        return progress
+
+    def abort(self, execution: int, step: int, attempt: int) -> None:
+        if (running := self.attempts.pop((execution, step, attempt), None)) is not None:
+            running.abort()
+
+    def unload(self, execution: int) -> None:
+        if (found := self.executions.pop(execution, None)) is not None:
+            with self._watched(found):
+                found.unload()
+
+    async def handle(self, kind: str, key: str, state: bytes | None, invocation: dict[str, Any]) -> Any:
+        stored = None if state is None else bytes(state)
+        return await transactions.handle(
+            kind, key, stored, invocation["method"], bytes(invocation["arguments"])
+        )
+
+    def _begin(self, kind: str, id: str, input: bytes, recorded: int, patches: list[str]) -> Execution:
+        execution = Execution(id, recorded, patches, kind)
+        if (workflow := apps.workflows.get(kind)) is None:
+            execution.get_stuck(f"its code no longer declares {kind!r}", "deploy the code that began it")
+            return execution
+        try:
+            arguments = [] if workflow.parameter is None else [values.decode(bytes(input), workflow.takes)]
+        except Exception as error:
+            reason = f"its input is {values.problem_of(error, workflow.takes)}"
+            execution.get_stuck(reason, "deploy the code that began it")
+            return execution
+        with self._watched(execution):
+            execution.begin(partial(_run, workflow, Flow(execution, Options()), arguments), workflow.fails_on)
+        return execution
+
+    def _body(self, step: Step) -> Body:
+        assert step.body is not None
+        return step.body
+
+    def _watched(self, execution: Execution) -> AbstractContextManager[None]:
+        """Surrounds each run of the code of a workflow."""
+        return nullcontext()
+
+
+async def _run(workflow: Workflow[Any, Any], flow: Flow, arguments: list[Any]) -> bytes:
+    assert workflow.function is not None
+    result = await workflow.function(flow, *arguments)
+    return values.encode(result, workflow.returns, "its result", RESULT_BYTES_MAX)
+
+
+def _unloaded() -> Unsendable:
+    """The answer to a message that `Unload` or `Abort` has overtaken, for which nobody waits."""
+    return Unsendable("the workflow has been unloaded")

@@ -1,0 +1,55 @@
+"""Ordered keys and bytes in the journal, for adapters. `durable/src/python/map.rs` is the other side.
+
+Each call has two forms: `Request.wait` blocks, and awaiting the request does not.
+"""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from . import values
+from .entities import ERRORS
+from .limits import checked_name
+from .requests import Request, text_of
+
+KIND = "mobula.map"
+#: All keys and values of one change together may have this size.
+CHANGE_BYTES_MAX = 500 << 10
+#: A key that begins with a prefix sorts before the prefix and this.
+LAST = "\U0010ffff"
+
+
+class Found(NamedTuple):
+    entries: list[tuple[str, bytes]]
+    #: Whether further entries within the limit did not fit into the answer.
+    has_more: bool
+
+
+def change(
+    map: str, *, remove: Sequence[str] = (), put: Mapping[str, bytes] = {}, add: Mapping[str, bytes] = {}
+) -> Request:
+    """Removes the keys with these prefixes, sets `put`, and sets `add` where no key exists, in one commit."""
+    parts = {"remove": list(remove), "put": dict(put), "add": dict(add)}
+    return _request(map, {"change": text_of(values.packed(parts))})
+
+
+def scan(map: str, start: str, end: str, *, reverse: bool = False, limit: int = 2**31) -> Request:
+    """Asks for the entries from `start` to before `end`. Pass the answer to `found`."""
+    wanted = {"start": start, "end": end, "reverse": reverse, "limit": limit}
+    return _request(map, {"scan": text_of(values.packed(wanted))})
+
+
+def found(answer: str) -> Found:
+    page = values.unpacked(b64decode(answer))
+    return Found([(key, bytes(value)) for key, value in page["entries"]], page["has_more"])
+
+
+def clear(map: str) -> Request:
+    """Erases the map with its history."""
+    return _request(map, "clear")
+
+
+def _request(map: str, action: object) -> Request:
+    return Request(KIND, checked_name(map, "the name of a map"), action, ERRORS)

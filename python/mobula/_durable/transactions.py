@@ -1,0 +1,153 @@
+"""Runs a method of an entity on its stored state."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextvars import ContextVar
+from functools import partial
+from typing import Any, Callable
+
+from .._tasks.errors import SerializationError
+from . import apps, values
+from .attempts import call_anywhere
+from .entities import Entity, EntityMethod, invocation, running
+from .errors import Fatal, described
+from .flow import UNSTATED
+from .handles import WorkflowHandle
+from .limits import RESULT_BYTES_MAX, checked_name
+from .loop import log
+from .readers import is_model
+from .steps import Duration, checked_amounts, milliseconds
+from .workflows import Workflow
+
+# Besides these, a frame has to hold the state and the answer.
+EFFECT_BYTES_MAX = RESULT_BYTES_MAX - (1 << 20)
+
+_current: ContextVar[Transaction] = ContextVar("mobula.tx")
+
+
+class Transaction:
+    """What a method of an entity causes besides its new state. All of it is stored together, or none."""
+
+    def __init__(self, entity: Entity[Any], key: str, instance: Any) -> None:
+        #: The key of the entity.
+        self.key = key
+        self._entity, self._instance = entity, instance
+        self._effects: list[dict[str, Any]] = []
+
+    def send(self, method: EntityMethod, /, *args: Any, **kwargs: Any) -> None:
+        """Calls a method of an entity later, exactly once, and without its result.
+
+        Messages from one entity to another keep their order.
+
+            mobula.tx().send(Account.at("ben").deposit, cents)
+        """
+        if not isinstance(method, EntityMethod):
+            raise TypeError("`send` takes a method and its arguments: `send(Account.at(key).deposit, 5)`")
+        self._effects.append({"Send": method.addressed(args, kwargs)})
+
+    def remind(
+        self, timer: str, delay: Duration, method: Callable[..., Any], /, *args: Any, **kwargs: Any
+    ) -> None:
+        """Calls a method of this entity after `delay`, in place of an earlier timer with this name.
+
+        A timer that becomes due while no node runs fires when one does.
+
+            mobula.tx().remind("expiry", timedelta(days=30), self.expire)
+        """
+        name = getattr(method, "__name__", "")
+        if getattr(method, "__self__", None) is not self._instance or name not in self._entity.methods:
+            raise TypeError("`remind` takes a public method of this entity, such as `self.expire`")
+        reminder = {
+            "timer": checked_name(timer, "the name of a timer"),
+            "delay_ms": milliseconds(delay, "delay"),
+            "invocation": invocation(self._entity.methods[name], name, args, kwargs),
+        }
+        self._effects.append({"Remind": reminder})
+
+    def forget(self, timer: str) -> None:
+        """Cancels the timer with this name, if there is one."""
+        self._effects.append({"Forget": {"timer": checked_name(timer, "the name of a timer")}})
+
+    def start(
+        self,
+        workflow: Workflow[Any, Any],
+        id: str,
+        input: Any = UNSTATED,
+        *,
+        budget: Mapping[str, int] | None = None,
+    ) -> None:
+        """Starts a workflow, which is how an entity acts on the world. One with this id is left as it is."""
+        start = {"input": workflow.encode_input(input), "budget": checked_amounts(budget or {}, "budget")}
+        self._effects.append({"Start": {"kind": workflow.kind, "id": workflow.at(id).id, **start}})
+
+    def signal(self, run: WorkflowHandle[Any], name: str, value: Any = None) -> None:
+        """Sends a signal to a workflow, exactly once. One that does not exist gets it when it starts."""
+        data = values.encode_untyped(value, f"the signal {checked_name(name, 'the name of a signal')!r}")
+        self._effects.append({"Signal": {"kind": run.kind, "id": run.id, "name": name, "value": data}})
+
+
+def tx() -> Transaction:
+    """Returns the transaction of the running method of an entity. Raises `RuntimeError` anywhere else."""
+    transaction = _current.get(None)
+    if transaction is None:
+        raise RuntimeError("`tx` can only be called in a method of an entity")
+    return transaction
+
+
+async def handle(kind: str, key: str, state: bytes | None, method: str, arguments: bytes) -> dict[str, Any]:
+    """Returns a `Handled` of the node's protocol."""
+    try:
+        return {"Done": await _run(apps.entities[kind], key, state, method, arguments)}
+    except Fatal as error:
+        return {"Fatal": described(error)}
+    except BaseException as error:
+        log.warning("`%s` of the %s %r has failed", method, kind, key, exc_info=error)
+        return {"Failed": described(error)}
+
+
+async def _run(
+    entity: Entity[Any], key: str, state: bytes | None, method: str, arguments: bytes
+) -> dict[str, Any]:
+    if (function := entity.methods.get(method)) is None:
+        raise LookupError(f"the code of this node has no method `{method}`")
+    named = {
+        name: _decoded(bytes(data), values.annotation_of(function, name), f"`{name}`")
+        for name, data in values.unpacked(arguments).items()
+    }
+    instance = entity.cls() if state is None else _decoded(state, entity.cls, "the stored state")
+    transaction = Transaction(entity, key, instance)
+    outer_transaction, outer_entity = _current.set(transaction), running.set((entity.kind, key))
+    try:
+        result = await call_anywhere(partial(function, instance, **named))
+    finally:
+        # Later messages inherit the context of this task.
+        _current.reset(outer_transaction)
+        running.reset(outer_entity)
+    answer = values.encode(result, values.annotation_of(function, "return"), f"the result of `{method}`")
+    if len(values.packed(transaction._effects)) > EFFECT_BYTES_MAX:
+        raise ValueError(f"`{method}` sends more than {EFFECT_BYTES_MAX} bytes at once")
+    return {"answer": answer, "state": _new_state(entity, state, instance), "effects": transaction._effects}
+
+
+def _decoded(data: bytes, kind: Any, what: str) -> Any:
+    try:
+        return values.decode(data, kind)
+    except Exception as error:
+        raise SerializationError(f"{what} is {values.problem_of(error, kind)}") from None
+
+
+def _new_state(entity: Entity[Any], stored: bytes | None, instance: Any) -> bytes | None:
+    """None if nothing has changed."""
+    if not is_model(entity.cls):
+        for name in getattr(instance, "__dict__", {}).keys() - instance.__dataclass_fields__.keys():
+            raise SerializationError(f"`self.{name}` would be lost: declare it in the class, with its type")
+    state = values.encode(instance, entity.cls, "the state")
+    if stored is None:
+        return None if state == values.encode(entity.cls(), entity.cls, "the state") else state
+    if state != stored:
+        # A field that this code does not know may be that of a later release, as after a rollback.
+        fields, earlier = values.unpacked(state), values.unpacked(stored)
+        if isinstance(earlier, dict) and not earlier.keys() <= fields.keys():
+            state = values.packed({**earlier, **fields})
+    return None if state == stored else state

@@ -1,0 +1,147 @@
+"""The entities of the tests, and workflows with streams, queues and continuations."""
+
+import asyncio
+import dataclasses
+import os
+import time
+from datetime import timedelta
+from decimal import Decimal
+from pathlib import Path
+
+import mobula
+from shop_app import note
+
+DAY = timedelta(days=1)
+COUNTER = mobula.Queue("counter", concurrency=2)
+
+
+@dataclasses.dataclass
+class Booking:
+    text: str
+    amount: Decimal
+
+
+@mobula.entity("bank.account")
+class Account:
+    LIMIT = 1_000
+
+    cents: int = 0
+    bookings: list[Booking] = []  # noqa: RUF012 (Each entity gets a copy.)
+
+    def deposit(self, cents: int, text: str = "cash") -> int:
+        self.bookings.append(Booking(text, Decimal(cents) / 100))
+        self.cents += cents
+        if self.cents < 0:
+            raise mobula.Fatal("not covered")
+        if self.cents > Account.LIMIT:
+            raise ValueError("too much")
+        return self.cents
+
+    async def statement(self) -> list[Booking]:
+        return self.bookings
+
+    def transfer(self, to: str, cents: int) -> None:
+        mobula.tx().send(Account.at(to).deposit, cents, text=f"from {mobula.tx().key}")
+        self.deposit(-cents)
+
+    def promise(self, name: str, delay: timedelta, cents: int) -> None:
+        mobula.tx().remind(name, delay, self.deposit, cents)
+
+    def retract(self, name: str) -> None:
+        mobula.tx().forget(name)
+
+    def close(self) -> None:
+        mobula.tx().start(tally, mobula.tx().key, self.cents)
+        mobula.tx().signal(tally.at(mobula.tx().key), "add", 0)
+
+    def misbehave(self, how: str) -> None:
+        self.cents += 1
+        if how == "exit":
+            os._exit(1)
+        if how == "attribute":
+            self.cache = 1
+        if how == "itself":
+            Account.at(mobula.tx().key).statement()
+
+
+def say(*words: object) -> None:
+    for word in words:
+        mobula.current_step().write(word)
+
+
+@mobula.workflow("bank.tally/1", keep=float("inf"))
+async def tally(flow: mobula.Flow, total: int) -> int:
+    """Adds up signals until one is 0."""
+    if not (added := await flow.signal("add", int)):
+        return total
+    await flow.options(reserve={"tokens": 1}).step(say, added)
+    return await flow.continue_as_new(total + added)
+
+
+@mobula.workflow("bank.careless/1")
+async def careless(flow: mobula.Flow) -> None:
+    background = asyncio.ensure_future(flow.step(asyncio.sleep, 600))
+    await asyncio.sleep(0)
+    await flow.continue_as_new()
+    await background
+
+
+def send_mail(text: str) -> str:
+    raise mobula.Fatal("tests send no mail")
+
+
+@mobula.workflow("bank.payday/1", keep=float("inf"))
+async def payday(flow: mobula.Flow, cents: int) -> list[int]:
+    pay = flow.options(queue=COUNTER, reserve={"tokens": 10})
+    balances = await asyncio.gather(*(pay.step(Account.at(it).deposit, cents) for it in ("anna", "ben")))
+    if await flow.signal("mail", bool, timeout=3 * DAY):
+        await flow.options(once=True).step(send_mail, f"you have got {cents}")
+    return list(balances)
+
+
+def speak(folder: Path) -> str:
+    say("one", {"then": b"\x02"})
+    note(folder, "speak")
+    say("three")
+    return "said"
+
+
+@mobula.workflow("bank.speech/1")
+async def speech(flow: mobula.Flow, folder: Path) -> str:
+    return await flow.step(speak, folder)
+
+
+@mobula.workflow("bank.visit/1", keep=float("inf"))
+async def visit(flow: mobula.Flow, folder: Path) -> str:
+    return await flow.options(queue=COUNTER).step(note, folder, flow.id)
+
+
+@mobula.workflow("bank.bulk/1")
+async def bulk(flow: mobula.Flow, seed: bytes) -> bytes:
+    parts = await asyncio.gather(*(flow.step(lambda: seed * 40) for _ in range(2)))
+    await flow.step(end_process_once)
+    return parts[0][1:] + parts[1][:1]
+
+
+def end_process_once() -> None:
+    if mobula.current_step().attempt == 1:
+        os._exit(1)
+
+
+@mobula.workflow("bank.crowd/1")
+async def crowd(flow: mobula.Flow, folder: Path) -> int:
+    async def wait(number: int) -> None:
+        await asyncio.to_thread(note, folder, "crowd")
+
+    return len(await asyncio.gather(*(flow.step(wait, number) for number in range(50))))
+
+
+@mobula.workflow("bank.moody/1")
+async def moody(flow: mobula.Flow) -> None:
+    for _ in range(2):
+        await flow.options(name=str(time.monotonic_ns())).step(int)
+
+
+@mobula.workflow("bank.chat/1")
+async def chat(flow: mobula.Flow, request: tuple[str, str]) -> mobula.Completion:
+    return await flow.options(retries=2).chat(*request, max_tokens=20)

@@ -1,0 +1,224 @@
+"""Entities, streams, queues, schedules and continuations in Python."""
+
+import asyncio
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
+from decimal import Decimal
+from pathlib import Path
+
+import bank_app
+import mobula
+import postgres
+import shop_app
+from bank_app import DAY, Account, Booking, bulk, careless, crowd, payday, speech, tally, visit
+from mobula._tasks.driver import find_binary
+from shop_app import notes
+from support import PATIENCE_S, Launched, TestCase, eventually
+
+
+class WithJournal(TestCase):
+    @classmethod
+    def setUpClass(cls):
+        folder = tempfile.TemporaryDirectory()
+        cls.addClassCleanup(folder.cleanup)
+        cls.journal = Path(folder.name) / "bank.db"
+        mobula.init(journal=cls.journal, cpus=1)
+        cls.addClassCleanup(mobula.shutdown)
+
+    def flows(self, *args):
+        command = [find_binary(), "flows", f"--journal={self.journal}", *args]
+        return subprocess.run(command, capture_output=True, text=True).stdout
+
+
+class Entities(WithJournal):
+    def test_calls_are_typed_run_one_at_a_time_and_survive_their_node(self):
+        account = Account.at("typed")
+        with ThreadPoolExecutor(8) as pool:
+            self.assertEqual(sorted(pool.map(account.deposit, [1] * 40)), list(range(1, 41)))
+        self.assertEqual([account.deposit.call_once("order", 5, text="tea") for _ in range(2)], [45, 45])
+        mobula.shutdown()
+        mobula.init(journal=self.journal, cpus=1)
+        self.assertEqual(asyncio.run(account.deposit.call_once_async("order", 5, "tea")), 45)
+        self.assertRaisesRegex(mobula.EntityError, "different request", account.deposit.call_once, "order", 6)
+        bookings = asyncio.run(account.statement.call_async())
+        self.assertEqual((len(bookings), bookings[-1]), (41, Booking("tea", Decimal("0.05"))))
+        self.assertEqual(Account.at("nobody").statement(), [])
+
+    def test_a_method_that_fails_stores_and_sends_nothing(self):
+        account = Account.at("careful")
+        for call, argument, why in [
+            (account.deposit, 5_000, "^ValueError: too much$"),
+            (lambda cents: account.transfer("lucky", cents), 5, "^Fatal: not covered$"),
+            (account.misbehave, "exit", "the process of `misbehave` has ended"),
+            (account.misbehave, "attribute", "`self.cache` would be lost"),
+            (account.misbehave, "itself", "would wait for itself"),
+        ]:
+            self.assertRaisesRegex(mobula.EntityFailed, why, call, argument)
+        self.assertRaisesRegex(mobula.SerializationError, "`cents` of `deposit`", account.deposit, "five")
+        self.assertRaisesRegex(TypeError, "`deposit`: missing", account.deposit)
+        self.assertRaisesRegex(AttributeError, "it has deposit", getattr, account, "withdraw")
+        self.assertEqual((account.deposit(0), Account.at("lucky").deposit(0)), (0, 0))
+
+    def test_messages_timers_and_workflows_follow_from_a_transaction(self):
+        sender, receiver = Account.at("sender"), Account.at("receiver")
+        sender.deposit(10)
+        sender.transfer("receiver", 4)
+        eventually(receiver.statement)
+        receiver.promise("kept", DAY, 100)
+        receiver.promise("retracted", DAY, 100)
+        receiver.retract("retracted")
+        receiver.promise("kept", timedelta(), 1)
+        eventually(lambda: len(receiver.statement()) == 2)
+        self.assertEqual([it.text for it in receiver.statement()], ["from sender", "cash"])
+        receiver.close()
+        eventually(lambda: "receiver" in self.flows())
+        self.assertEqual(tally.at("receiver").result(PATIENCE_S), 5)
+
+    def test_classes_that_would_lose_something_are_refused(self):
+        def declare(**members):
+            mobula.entity("bank.wrong")(type("Wrong", (), members))
+
+        self.assertRaisesRegex(TypeError, "needs a default", declare, __annotations__={"cents": int})
+        self.assertRaisesRegex(TypeError, "no type annotation", declare, items=[])
+        self.assertRaisesRegex(TypeError, "no `__init__`", declare, __init__=lambda self: None)
+        self.assertRaisesRegex(TypeError, "stored by name", declare, add=lambda self, *items: None)
+        self.assertRaisesRegex(ValueError, "both have", mobula.entity("bank.tally/1"), type("Other", (), {}))
+
+
+class Workflows(WithJournal):
+    def test_a_reader_that_is_cut_off_at_any_position_misses_and_repeats_nothing(self):
+        (self.folder / "hold speak").touch()
+        run = speech.start("speech", self.folder)
+        live = run.read()
+        events = [next(live), next(live)]
+        eventually(lambda: notes(self.folder))
+        os.kill(int(notes(self.folder, 2)[0]), signal.SIGKILL)
+        events.append(next(live))
+        (self.folder / "hold speak").unlink()
+        events += live
+        one, two = ("item", "one"), ("item", {"then": b"\x02"})
+        expected = [one, two, ("retry", None), one, two, ("item", "three"), ("end", "completed")]
+        self.assertEqual([(it.type, it.value) for it in events], expected)
+        self.assertEqual([it.writer for it in events], [1, 1, 1, 4, 4, 4, 0])
+        for after in range(len(events) + 1):
+            self.assertEqual(list(run.read(after)), events[after:])
+
+        async def body(last_event_id):
+            return b"".join([part async for part in run.sse_async(last_event_id)])
+
+        rest = (
+            b'event: message\nid: 6\ndata: {"step": "speak", "writer": 4, "value": "three"}\n\n'
+            b'event: end\nid: 7\ndata: {"status": "completed"}\n\n'
+        )
+        self.assertEqual((b"".join(run.sse("5")), asyncio.run(body("5"))), (rest, rest))
+        self.assertIn(b'"value": {"then": [2]}', asyncio.run(body(None)))
+        self.assertIn(b"event: error", asyncio.run(body("five")))
+        self.assertRaisesRegex(mobula.WorkflowError, "item 2 is not a valid str", list, run.read(kind=str))
+
+    def test_a_workflow_continues_as_new_with_its_signals_budget_and_stream(self):
+        run = tally.start("tally", 0, budget={"tokens": 5})
+        for added in [1, 2, 3, 0]:
+            run.signal("add", added)
+        self.assertEqual(run.result(PATIENCE_S), 6)
+        self.assertEqual([it.value for it in run.read()], [1, 2, 3, "completed"])
+        report = json.loads(self.flows("--json", "show", "tally"))
+        self.assertEqual((report["continued"], report["used"], len(report["steps"])), (3, {"tokens": 3}, 1))
+        why = "cannot continue as new while 'sleep'"
+        self.assertRaisesRegex(mobula.WorkflowStuck, why, careless.start("careless").result, PATIENCE_S)
+
+    def test_inputs_and_results_may_be_as_large_as_their_limits(self):
+        seed = bytes(range(256)) * 1_600
+        self.assertTrue(bulk.start("bulk", seed).result(PATIENCE_S) == (seed * 40)[1:] + seed[:1])
+        larger = bulk.start("larger", seed + bytes(20_000))
+        self.assertRaisesRegex(mobula.WorkflowFailed, "the limit is 16777216", larger.result, PATIENCE_S)
+
+    def test_threads_of_asyncio_are_not_limited_by_the_cores(self):
+        (self.folder / "hold crowd").touch()
+        run = crowd.start("crowd", self.folder)
+        eventually(lambda: len(notes(self.folder)) == 50)
+        (self.folder / "hold crowd").unlink()
+        self.assertEqual(run.result(PATIENCE_S), 50)
+
+    def test_a_schedule_starts_workflows_until_it_is_removed(self):
+        first = tally.schedule("often", "* * * * * *", 7)
+        id = f"often/{first:%Y-%m-%dT%H:%M:%SZ}"
+        eventually(lambda: "often/" in self.flows())
+        self.assertIn("schedule often: next", self.flows())
+        self.assertEqual([tally.unschedule("often"), tally.unschedule("often")], [True, False])
+        started = min(it["id"] for it in json.loads(self.flows("--json"))["actors"] if "often/" in it["id"])
+        self.assertGreaterEqual(started, id)
+        tally.at(started).signal("add", 0)
+        self.assertEqual(tally.at(started).result(PATIENCE_S), 7)
+        noon = tally.schedule("daily", "0 12 * * *", 0, zone="Asia/Tokyo")
+        self.assertTrue(noon.hour == 3 and noon - datetime.now(timezone.utc) <= DAY)
+        self.assertRaisesRegex(mobula.WorkflowError, "no cron pattern", tally.schedule, "a", "daily", 0)
+
+
+class Stored(TestCase):
+    def test_entities_queues_streams_and_schedules_of_the_first_format_continue(self):
+        shutil.copy(Path(__file__).parents[1] / "fixtures/entities-1.sqlite", self.folder / "bank.db")
+        self.addCleanup(os.chdir, os.getcwd())
+        # The visits in the fixture note their steps in the working directory of the node.
+        os.chdir(self.folder)
+        mobula.init(journal="bank.db", cpus=1)
+        self.addCleanup(mobula.shutdown)
+        self.assertEqual([visit.at(id).result(PATIENCE_S) for id in "abc"], ["a", "b", "c"])
+        # A timer of the fixture has become due.
+        eventually(lambda: len(Account.at("anna").statement()) == 2)
+        self.assertEqual(Account.at("anna").deposit(0), 12)
+        tally.at("tally").signal("add", 0)
+        self.assertEqual([it.value for it in tally.at("tally").read()], [1, 2, "completed"])
+        self.assertEqual(tally.at("tally").result(), 3)
+        self.assertTrue(payday.unschedule("far"))
+
+    def test_older_code_keeps_the_fields_that_it_does_not_know(self):
+        def run(field, call):
+            lines = ["import mobula", "@mobula.entity('note')", "class Note:", f"    {field}: int = 0"]
+            lines += ["    def add(self) -> int:", f"        self.{field} += 1; return self.{field}"]
+            lines += ["if __name__ == '__main__':", f"    mobula.init(journal='n.db', cpus=1); print({call})"]
+            (self.folder / "notes.py").write_text("\n".join(lines))
+            options = {"cwd": self.folder, "text": True, "timeout": PATIENCE_S}
+            return subprocess.check_output([sys.executable, "notes.py"], **options)
+
+        self.assertEqual(
+            [run(it, "Note.at('a').add()") for it in ("new", "old", "new")], ["1\n", "1\n", "2\n"]
+        )
+
+
+class ThreeNodes(TestCase):
+    def test_a_queue_keeps_its_limit_and_entities_their_state_when_a_node_is_killed(self):
+        url = postgres.start(self.addCleanup)
+        shutil.copy(shop_app.__file__, self.folder)
+        flags = "--cpus=1", f"--journal={url}", f"--app={shutil.copy(bank_app.__file__, self.folder)}"
+        cluster = Launched(self.folder, self.addCleanup, *flags)
+        for id in "abcdef":
+            (self.folder / f"hold {id}").touch()
+        cluster.python("""
+            import pathlib, bank_app
+            bank_app.tally.schedule("far", "0 0 0 1 1 * 2999", 0)
+            for id in "abcdef":
+                bank_app.visit.start(id, pathlib.Path.cwd())
+                bank_app.Account.at(id).deposit.call_once("first", 5)
+        """)
+        eventually(lambda: len(set(notes(self.folder))) >= 2)
+        eventually(lambda: cluster.page("workflows").count("for its turn in the queue") == 4)
+        self.assertEqual(len(set(notes(self.folder))), 2)
+        eventually(lambda: "Next run" in cluster.page("workflows"))
+        calls, worker = len(notes(self.folder)), notes(self.folder, 2)[-1]
+        os.kill(int(Path(f"/proc/{worker}/stat").read_text().rpartition(")")[2].split()[1]), signal.SIGKILL)
+        eventually(lambda: len(notes(self.folder)) > calls)
+        eventually(lambda: cluster.page("workflows").count("for its turn in the queue") == 4)
+        for id in "abcdef":
+            (self.folder / f"hold {id}").unlink()
+        printed, _ = cluster.python("""
+            from bank_app import Account, visit
+            print([(visit.at(id).result(), Account.at(id).deposit.call_once("second", 1)) for id in "abcdef"])
+        """)
+        self.assertEqual(printed.strip(), str([(id, 6) for id in "abcdef"]))
