@@ -167,8 +167,8 @@ def _take_snapshot() -> None:
 
 
 def _own_specs() -> list[tuple[str, Any]]:
-    # An attribute of a lazy module would import it.
-    named = ((name, module) for name, module in sys.modules.copy().items() if isinstance(module, ModuleType))
+    # An attribute of a lazy module would import it, and cffi's libraries only claim to be modules.
+    named = ((name, it) for name, it in sys.modules.copy().items() if issubclass(type(it), ModuleType))
     specs = ((name, object.__getattribute__(module, "__dict__").get("__spec__")) for name, module in named)
     return [(name, it) for name, it in specs if getattr(it, "name", None) == name and _is_own(it.origin)]
 

@@ -11,6 +11,14 @@ class Programs(TestCase):
         done = self.run_program(re.search("```python\n(.*?)```", page, re.S)[1], PATH="")
         self.assertEqual((done.returncode, done.stdout), (0, "[0, 1, 4, 9]\n9\n"), done.stderr)
 
+    def test_an_object_that_only_claims_to_be_a_module_is_no_obstacle(self):
+        done = self.run_program("""
+            import mobula, sys, types
+            sys.modules["library"] = type("Lib", (), {"__slots__": (), "__class__": types.ModuleType})()
+            print(mobula.get(mobula.task(abs).remote(-1)))
+        """)
+        self.assertEqual(done.stdout, "1\n", done.stderr)
+
     def test_no_process_outlives_a_killed_driver_or_node(self):
         for victim in ("os.getpid()", "pids[0]"):
             done = self.run_program(f"""
