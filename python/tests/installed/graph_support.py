@@ -1,0 +1,37 @@
+"""Imports an app whose libraries may be missing."""
+
+import os
+import tempfile
+import unittest
+from importlib import import_module
+from importlib.util import find_spec
+from unittest.mock import patch
+
+from mobula._durable import apps
+
+# Nodes and their workers inherit these.
+OFFLINE = {
+    "LANGSMITH_TRACING": "false",
+    "LANGSMITH_TRACING_V2": "false",
+    "LANGCHAIN_TRACING_V2": "false",
+    "OTEL_SDK_DISABLED": "true",
+    "no_proxy": "*",
+}
+
+
+def load(app, *libraries):
+    """For `setUpModule`. The nodes of that module import only this app, and those of others do not."""
+    for library in libraries:
+        if not find_spec(library.partition(".")[0]) or not find_spec(library):
+            raise unittest.SkipTest(f"{library} is not installed")
+    for table in apps.workflows, apps.entities:
+        alone = patch.dict(table, clear=True)
+        alone.start()
+        unittest.addModuleCleanup(alone.stop)
+    # Each new worker would take seconds to compile libraries that were installed without their bytecode.
+    cache = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
+    unittest.addModuleCleanup(cache.cleanup)
+    variables = patch.dict(os.environ, OFFLINE, PYTHONPYCACHEPREFIX=cache.name, PYTHONDONTWRITEBYTECODE="")
+    variables.start()
+    unittest.addModuleCleanup(variables.stop)
+    return import_module(app)
