@@ -114,6 +114,7 @@ def refused(state):
 
 GRAPHS = {
     "pair": parallel(a=asking(Scripted(label="a")), b=asking(Silent(label="b"))),
+    "chain": parallel(a=lambda state: {"log": [Silent(label=it).invoke("Well?").text for it in "ab"]}),
     "flaky": parallel(a=asking(Scripted(label="a")), b=flaky),
     "talkative": parallel(a=asking(Scripted(label="a"))).add_edge("a", "a"),
     "refused": parallel(a=refused),

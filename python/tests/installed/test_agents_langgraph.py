@@ -146,8 +146,8 @@ class WithJournal(TestCase):
     def test_no_model_is_called_beyond_the_reservation_or_the_budget(self):
         self.assert_fails(self.start("pair", "poor", {"tokens": 199}, tokens=100, calls=2), "budget")
         self.assertEqual(app.notes(self.folder), [])
-        self.assert_fails(self.start("pair", "wide", {"tokens": 999}, tokens=100), "more model calls than")
-        self.assertLessEqual(len(app.notes(self.folder)), 1)
+        self.assert_fails(self.start("chain", "wide", {"tokens": 999}, tokens=100), "more model calls than")
+        self.assertEqual(app.notes(self.folder), ["a"])
 
     def test_a_graph_without_a_bound_stops_once_the_budget_is_used_up(self):
         run = self.start("talkative", budget={"tokens": 25})
