@@ -142,12 +142,12 @@ async def _collect(events: Any) -> Any:
     )
     charge(usage.total_tokens)
     checkpoint_reason = getattr(control, "checkpoint_reason", None)
-    if last.type == "response.failed" or getattr(control, "rejected", False):
-        raise ModelBehaviorError(f"the model has failed while it answered: {response.error}")
     if last.type == "response.incomplete" and not checkpoint_reason:
         reason = getattr(response.incomplete_details, "reason", None)
         remedy = ": raise `max_tokens`" if reason == "max_output_tokens" else ""
         raise Fatal(f"the answer of the model is incomplete ({reason}){remedy}")
+    if last.type == "response.failed" or getattr(control, "rejected", False):
+        raise ModelBehaviorError(f"the model has failed while it answered: {response.error}")
     return ModelResponse._from_provider_output(
         output=response.output or items,
         usage=usage,

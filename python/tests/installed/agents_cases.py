@@ -43,7 +43,7 @@ class WithModel:
         self.model = Model(self.folder, self.addCleanup)
 
     def job(self, script, case="plain", **options):
-        return self.app.Job(case, str(self.folder), self.model.url, json.dumps(script), options)
+        return self.app.Job(case, str(self.model.folder), self.model.url, json.dumps(script), options)
 
     def start(self, script, case="plain", budget=AMPLE, **options):
         self.name = uuid.uuid4().hex
@@ -54,10 +54,11 @@ class WithModel:
 
     def hold(self, *names):
         for name in names:
-            (self.folder / f"hold {name}").touch()
+            (self.model.folder / f"hold {name}").touch()
 
-    def release(self, name):
-        (self.folder / f"hold {name}").unlink()
+    def release(self, *names):
+        for name in names:
+            (self.model.folder / f"hold {name}").unlink()
 
     def flows(self, *args):
         command = [find_binary(), "flows", f"--journal={self.journal}", *args]
@@ -71,45 +72,51 @@ class WithModel:
 
 
 class Kills(WithModel):
-    def test_a_kill_of_the_worker_in_each_step_repeats_no_finished_call(self):
-        self.kill_in_each_step(is_node=False)
-
-    def test_a_kill_of_the_node_in_each_step_repeats_no_finished_call(self):
-        self.kill_in_each_step(is_node=True)
-
-    def kill_in_each_step(self, is_node):
+    def test_kills_of_the_worker_and_of_the_node_in_each_step_repeat_no_finished_call(self):
+        """One workflow is held at each place, since a new worker needs seconds to import the framework."""
         self.journal = self.folder / "agents.db"
         self.addCleanup(mobula.shutdown)
         mobula.init(journal=self.journal, cpus=1)
-        self.hold("model-0", "slow", "fast", "model-1")
-        self.start([*PARALLEL, PADDING])
-        # Both tools run at the second kill, and only the first at the third.
-        stages = [["model-0"], ["fast", "slow"], ["slow"], ["model-1"]]
-        expected = {}
-        for finished, running in enumerate(stages):
-            expected.update({name: expected.get(name, 1) for name in running})
-            self.wait_for(expected, finished)
-            worker = int(notes(self.folder, 1)[-1])
-            os.kill(current().node.pid if is_node else worker, signal.SIGKILL)
-            eventually(lambda: has_ended(worker))  # noqa: B023
-            if is_node:
-                mobula.shutdown()
-                mobula.init(journal=self.journal, cpus=1)
-            expected.update({name: expected[name] + 1 for name in running})
-            self.wait_for(expected, finished)
-            self.release(running[0])
-        run = self.app.support.at(self.name)
-        self.assertEqual(run.result(PATIENCE_S), "Found SLOW FAST")
-        self.assertEqual(
-            sorted(notes(self.folder)), ["fast"] * 2 + sorted(["model-0", "model-1"] * 2) + ["slow"] * 3
-        )
-        # The provider has also billed the two answers that were lost.
-        self.assertLessEqual(sum(self.model.bills), self.report()["used"]["tokens"])
-        self.assertEqual("".join(it.value for it in run.read() if it.type == "item"), "Found SLOW FAST")
+        # The calls that are running at the kills, and the number of those that have finished.
+        places = [(["model-0"], 0), (["slow", "fast"], 1), (["slow"], 2), (["fast"], 2), (["model-1"], 3)]
+        held = [(self.held_in(running), running, finished) for running, finished in places]
 
-    def wait_for(self, calls, finished):
-        eventually(lambda: all(notes(self.folder).count(name) >= count for name, count in calls.items()))
-        eventually(lambda: sum(it["output"] is not None for it in self.report()["steps"]) == finished)
+        def wait_for_attempt(number):
+            for model, running, finished in held:
+                folder, self.name = model.folder, model.folder.name
+                eventually(lambda: all(notes(folder).count(it) >= number for it in running))  # noqa: B023
+                eventually(lambda: self.finished() == finished)  # noqa: B023
+            return int(notes(folder, 1)[-1])
+
+        os.kill(wait_for_attempt(1), signal.SIGKILL)
+        worker = wait_for_attempt(2)
+        os.kill(current().node.pid, signal.SIGKILL)
+        eventually(lambda: has_ended(worker))
+        mobula.shutdown()
+        mobula.init(journal=self.journal, cpus=1)
+        wait_for_attempt(3)
+        for model, running, _ in held:
+            self.model, self.name = model, model.folder.name
+            self.release(*running)
+            run = self.app.support.at(self.name)
+            self.assertEqual(run.result(PATIENCE_S), "Found SLOW FAST")
+            calls = ["model-0", "slow", "fast", "model-1", *running, *running]
+            self.assertCountEqual(notes(self.model.folder), calls)
+            # The provider has also billed the answers that were lost.
+            self.assertLessEqual(sum(self.model.bills), self.report()["used"]["tokens"])
+            self.assertEqual("".join(it.value for it in run.read() if it.type == "item"), "Found SLOW FAST")
+
+    def held_in(self, calls):
+        """Starts a workflow with a model and a folder of its own, after which it is named."""
+        folder = self.folder / "+".join(calls)
+        folder.mkdir()
+        self.model = Model(folder, self.addCleanup)
+        self.hold(*calls)
+        self.app.support.start(folder.name, self.job([*PARALLEL, PADDING]), budget=AMPLE)
+        return self.model
+
+    def finished(self):
+        return sum(it["output"] is not None for it in self.report()["steps"])
 
 
 class Crashes(WithModel):
@@ -217,6 +224,7 @@ class OnNode(WithModel):
 
     def test_a_tool_that_fails_for_good_fails_the_workflow_and_cancels_the_other(self):
         self.hold("slow")
+        self.addCleanup(self.release, "slow")
         script = [[["look", {"name": "slow"}], ["explode", {}]], "unused"]
         self.assertRaisesRegex(mobula.WorkflowFailed, "clerk.tool.explode.*broken", self.answer, script)
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 
 def switch_off_telemetry():
-    """Call this before a framework is imported. Workers do not inherit these variables."""
+    """Call this before a framework is imported."""
     os.environ.update(OPENAI_AGENTS_DISABLE_TRACING="1", PYDANTIC_AI_NO_BANNER="1")
     os.environ.update(FASTMCP_CHECK_FOR_UPDATES="off", no_proxy="127.0.0.1")
 
@@ -54,13 +54,13 @@ class Handler(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers["content-length"]))
         request = json.loads(body)
         self.server.requests.append(request)
-        messages = request["messages"]
+        messages = request.get("messages") or [message_of(it) for it in request["input"]]
         first = next(index for index, it in enumerate(messages) if it["role"] == "user")
         number = sum(it["role"] == "assistant" for it in messages)
         turn = json.loads(messages[first]["content"])[number]
         if isinstance(turn, int):
             return self.answer(turn, "application/json", json.dumps({"error": {"message": "as asked"}}))
-        most = request.get("max_completion_tokens") or request.get("max_tokens") or 10**6
+        most = next((it for name, it in request.items() if name.startswith("max_")), 10**6)
         usage = {"prompt_tokens": len(body), "completion_tokens": most, "total_tokens": len(body) + most}
         self.server.bills.append(usage["total_tokens"])
         note(self.server.folder, f"model-{number}", self.headers["x-pid"])
@@ -72,7 +72,31 @@ class Handler(BaseHTTPRequestHandler):
         else:
             whole = {"tool_calls": [tool_call(number, index, *call) for index, call in enumerate(turn)]}
             deltas, reason = [whole], "tool_calls"
+        if "input" in request:
+            return self.send_response_events(deltas, whole, usage)
         self.send_answer(request, deltas, whole, reason, usage)
+
+    def send_response_events(self, deltas, whole, usage):
+        """The same answer in the Responses API, where each word counts against the limit of tokens."""
+        calls = whole.get("tool_calls", ())
+        output = [{"type": "function_call", "call_id": it["id"], **it["function"]} for it in calls]
+        events = [
+            {"type": "response.output_text.delta", "delta": it["content"]} for it in deltas if not calls
+        ]
+        if not calls:
+            content = [{"type": "output_text", "text": whole["content"], "annotations": []}]
+            output.append({"type": "message", "id": "text", "role": "assistant", "content": content})
+        counts = {"input_tokens": usage["prompt_tokens"], "output_tokens": usage["completion_tokens"]}
+        response = {
+            "id": "answer",
+            "output": output,
+            "usage": {**counts, "total_tokens": usage["total_tokens"]},
+        }
+        response["status"] = "incomplete" if len(deltas) > usage["completion_tokens"] else "completed"
+        if response["status"] == "incomplete":
+            response["incomplete_details"] = {"reason": "max_output_tokens"}
+        events.append({"type": f"response.{response['status']}", "response": response})
+        self.answer(200, "text/event-stream", "".join(f"data: {json.dumps(it)}\n\n" for it in events))
 
     def send_answer(self, request, deltas, whole, reason, usage):
         head = {"id": "answer", "created": 1, "model": request["model"]}
@@ -103,6 +127,13 @@ class Handler(BaseHTTPRequestHandler):
 def tool_call(turn, index, name, arguments):
     function = {"name": name, "arguments": json.dumps(arguments)}
     return {"index": index, "id": f"call-{turn}-{index}", "type": "function", "function": function}
+
+
+def message_of(item):
+    """An item of the Responses API as a message. Each tool call counts as a turn."""
+    if item.get("type") == "function_call_output":
+        return {"role": "tool", "content": item["output"]}
+    return {"role": "assistant", **item}
 
 
 def text_of(content):

@@ -70,9 +70,9 @@ def refund(ctx: RunContextWrapper[Job], cents: int) -> str:
 
 
 @cache
-def provider_at(url):
+def provider_at(url, use_responses=False):
     """The client would retry, if the adapter let it."""
-    return agents.OpenAIProvider(openai_client=client(url), use_responses=False)
+    return agents.OpenAIProvider(openai_client=client(url), use_responses=use_responses)
 
 
 def agent_for(job, name="clerk", **parts):
@@ -110,6 +110,11 @@ async def with_handoffs(job):
     first, second = (Agent(name, model="scripted", tools=[look]) for name in ("first", "second"))
     first.handoffs, second.handoffs = [second], [agents.handoff(first)]
     return await plain(job, first, run_config=agents.RunConfig(model_provider=provider_at(job.url)))
+
+
+async def with_responses(job):
+    provider = provider_at(job.url, use_responses=True)
+    return await plain(job, agent_for(job, model=None), run_config=agents.RunConfig(model_provider=provider))
 
 
 async def with_guardrail(job):

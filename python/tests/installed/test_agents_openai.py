@@ -5,9 +5,10 @@ import json
 from unittest import mock
 
 import agents_cases
+import mobula
 from agents_cases import PARALLEL
 from agents_model import notes
-from support import TestCase
+from support import PATIENCE_S, TestCase
 
 
 def setUpModule():
@@ -62,6 +63,16 @@ class OnNode(agents_cases.OnNode, Case):
         script = [there, [["look", {"name": "a"}]], back, [["look", {"name": "b"}]], "done"]
         self.assertEqual(self.answer(script, "with_handoffs"), "done")
         self.assertEqual([self.steps().count(it) for it in ("first.model", "first.tool.look")], [5, 2])
+
+    def test_the_responses_api_streams_too_and_an_incomplete_answer_is_paid_once(self):
+        run = self.start([[["look", {"name": "a"}]], "Found {}"], "with_responses")
+        self.assertEqual(([text for _, text in self.texts(run)], run.result()), (["Found", " A"], "Found A"))
+        self.assertEqual(self.report()["used"], {"tokens": sum(self.model.bills)})
+        run = self.start(["too many words"], "with_responses", max_tokens=2)
+        self.assertRaisesRegex(
+            mobula.WorkflowFailed, "incomplete.*raise `max_tokens`", run.result, PATIENCE_S
+        )
+        self.assertEqual([self.report()["used"]["tokens"]], self.model.bills[2:])
 
     def test_the_model_calls_of_a_guardrail_are_steps(self):
         self.assertEqual(self.answer(["done"], "with_guardrail"), "done")
