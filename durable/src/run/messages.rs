@@ -18,6 +18,12 @@ pub(crate) struct Stored {
     body: Vec<u8>,
 }
 
+impl Stored {
+    pub(crate) fn size(&self) -> usize {
+        self.body.len()
+    }
+}
+
 impl Run {
     /// Returns the first stored messages that are due now or soon.
     pub(crate) async fn messages(&self) -> Result<Vec<Stored>> {

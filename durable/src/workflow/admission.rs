@@ -2,7 +2,7 @@
 
 use super::execution::State;
 use super::format::Entry;
-use super::history::History;
+use super::history::{History, Place};
 use super::step::Step;
 use crate::codec::{Name, unique_id};
 use crate::entity::Entity;
@@ -32,6 +32,7 @@ impl Step<'_> {
 
     async fn ask(&self, Queue { name, limits }: &Queue) {
         let Self { execution, number: step, site, .. } = *self;
+        self.check_limits().await;
         let problem = match Name::checked(Line::KIND, name) {
             Err(error) => Some(format!("with an invalid name: {error}\ncorrect it, and deploy")),
             Ok(_) if execution.runtime.context.state::<HostsQueues>().is_err() => {
@@ -45,12 +46,21 @@ impl Step<'_> {
         }
         let (mut state, id) = (execution.state(), unique_id());
         state.record(Entry::Queued { step, queue: name.to_string(), ticket: id.clone() });
-        let ticket = Ticket { id, workflow: execution.name.clone() };
-        state.messages.push(LineMsg::Ask(ticket, *limits).to(name));
+        let ticket = Ticket { id: id.clone(), workflow: execution.name.clone() };
+        state.asks.push((id, LineMsg::Ask(ticket, *limits).to(name)));
     }
 }
 
 impl State {
+    /// A queue must not hear of a ticket that a replay draws before it gets stuck again. Its admission
+    /// would wake the workflow for the next such replay.
+    pub(super) fn leave(&mut self, Place { queue, ticket, .. }: Place) {
+        match self.asks.iter().position(|(id, _)| *id == ticket) {
+            Some(position) => drop(self.asks.remove(position)),
+            None => self.messages.push(LineMsg::Leave(ticket).to(&queue)),
+        }
+    }
+
     /// Gives up the places of all steps, none of which may be running.
     pub(super) fn leave_queues(&mut self) {
         for step in Vec::from_iter(self.history.places.keys().copied()) {

@@ -27,7 +27,7 @@ pub(super) struct Callers {
 impl View<'_> {
     /// Answers at once and changes nothing, so a command must be for a workflow that has ended.
     pub(super) fn answer(self, message: FlowMsg, now: Millis) {
-        let Some(start) = &self.history.start else {
+        let Some(input) = self.history.first_input() else {
             return message.refuse(WorkflowError::NotFound);
         };
         match message {
@@ -40,7 +40,7 @@ impl View<'_> {
                     (self.reason.to_owned(), self.outcome().and_then(Result::ok));
                 reply.send(Ok(WorkflowStatus { status: self.status, reason, output }));
             }
-            FlowMsg::Input(reply) => reply.send(Ok(start.input.clone())),
+            FlowMsg::Input(reply) => reply.send(Ok(input.clone())),
             FlowMsg::Output(offset, reply) => {
                 let rest = self.output().and_then(|output| output.get(offset as usize..));
                 let part = rest.map(|rest| ByteBuf::from(&rest[..rest.len().min(VALUE_BYTES_MAX)]));

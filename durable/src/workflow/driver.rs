@@ -19,7 +19,7 @@ use super::versions;
 use crate::codec::{Name, encode_unbounded};
 use crate::host::Behaviour;
 use crate::journal::Outgoing;
-use crate::limits::BATCH_MESSAGES_MAX;
+use crate::limits::{BATCH_MESSAGES_MAX, GROUP_BYTES};
 use crate::queue::LineMsg;
 use crate::run::{Halt, Run, Stored, unreadable};
 use crate::status::{Condition, Status};
@@ -27,7 +27,8 @@ use crate::status::{Condition, Status};
 /// How often a waiting workflow checks whether it can leave memory.
 const IDLE: Duration = Duration::from_secs(5);
 /// How long a commit waits for the next steps of code in another process, which would need another.
-const TURN_PATIENCE: Duration = Duration::from_millis(5);
+/// A busy process has dozens of turns before it.
+const TURN_PATIENCE: Duration = Duration::from_millis(20);
 /// How long a workflow that has ended waits for the request for the next part of its output or stream.
 const PART_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -205,7 +206,14 @@ impl Driver<'_> {
     async fn read_stored(&mut self) -> Result<(), Halt> {
         let messages = self.run.messages().await?;
         self.has_messages = messages.len() == BATCH_MESSAGES_MAX;
+        let mut bytes = 0;
         for message in &messages {
+            // The results of many children would not fit into one record.
+            if bytes >= GROUP_BYTES {
+                self.has_messages = true;
+                break;
+            }
+            bytes += message.size();
             if self.receive_stored(message).await?.is_break() {
                 break;
             }
@@ -265,7 +273,7 @@ impl Driver<'_> {
     /// The entity that has sent a start cannot be told that its id was taken.
     async fn report_lost_start(&mut self, command: &Command) {
         let Command::Start(new) = command else { return };
-        if self.execution.state().history.start.as_ref().is_some_and(|it| it.input != new.input) {
+        if self.execution.state().history.first_input().is_some_and(|input| *input != new.input) {
             let Name { kind, name } = &self.run.name;
             let detail =
                 format!("{kind} {name:?} exists with another input, so a start had no effect");
@@ -361,6 +369,7 @@ impl Driver<'_> {
             self.run.send(Outgoing::now(to, encode_unbounded(&command)?));
         }
         state.messages.drain(..).for_each(|message| self.run.send(message));
+        state.asks.drain(..).for_each(|(_, ask)| self.run.send(ask));
         self.run.set_condition(state.condition(self.workflows.keep));
         Ok(std::mem::take(&mut state.unsaved))
     }

@@ -18,7 +18,6 @@ use crate::codec::{Name, decode};
 use crate::error::storable;
 use crate::journal::Outgoing;
 use crate::limits::STEPS_MAX;
-use crate::queue::LineMsg;
 use crate::runtime::Runtime;
 use crate::status::{Condition, Status};
 use crate::time::{Millis, millis};
@@ -39,6 +38,8 @@ pub(super) struct State {
     pub(super) outgoing: Vec<(Name, Command)>,
     /// The unsaved messages to entities.
     pub(super) messages: Vec<Outgoing>,
+    /// The unsaved requests for places in queues, with their tickets.
+    pub(super) asks: Vec<(String, Outgoing)>,
     pub(super) commits: u64,
     /// The number of attempts under way.
     pub(super) busy: usize,
@@ -71,7 +72,7 @@ pub(super) struct State {
 impl State {
     pub(super) fn record(&mut self, entry: Entry) {
         if let Some(place) = self.history.apply(entry.clone()) {
-            self.messages.push(LineMsg::Leave(place.ticket).to(&place.queue));
+            self.leave(place);
         }
         self.unsaved.push(entry);
     }

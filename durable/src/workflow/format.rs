@@ -178,6 +178,8 @@ impl Entry {
 pub(crate) struct Carried {
     /// How often it has continued, including this time.
     pub(crate) times: u64,
+    /// The input of its very first start, with which a repeated start is compared.
+    pub(crate) first_input: ByteBuf,
     pub(crate) used: Amounts,
     /// The ids of its latest signals, oldest first.
     pub(crate) signal_ids: Vec<String>,

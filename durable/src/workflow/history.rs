@@ -37,6 +37,7 @@ pub(crate) struct History {
     pub(crate) large_bytes: usize,
     /// How often the workflow has continued as new.
     pub(crate) continued: u64,
+    first_input: Option<ByteBuf>,
 }
 
 #[derive(Clone)]
@@ -102,9 +103,9 @@ impl History {
         self.length += 1;
         match entry {
             Entry::Started(start) => self.start = Some(start),
-            Entry::Continued(Carried { times, used, signal_ids, dropped, stream }) => {
+            Entry::Continued(Carried { times, first_input, used, signal_ids, dropped, stream }) => {
                 signal_ids.iter().for_each(|id| self.note_signal(id));
-                (self.continued, self.used) = (times, used);
+                (self.continued, self.first_input, self.used) = (times, Some(first_input), used);
                 self.stream = Stream::continued(dropped, stream);
             }
             Entry::Reached { step, site, at } => {
@@ -140,10 +141,11 @@ impl History {
         let Some(Start { budget, parent, .. }) = self.start.clone() else { return Vec::new() };
         let (times, used, (dropped, stream)) =
             (self.continued + 1, self.used.clone(), self.stream.tail());
+        let first_input = self.first_input().cloned().unwrap_or_default();
         let signal_ids = self.latest_signal_ids.clone().into();
         let mut entries = vec![
             Entry::Started(Start { parent, ..Start::new(input, budget) }),
-            Entry::Continued(Carried { times, used, signal_ids, dropped, stream }),
+            Entry::Continued(Carried { times, first_input, used, signal_ids, dropped, stream }),
         ];
         entries.extend(self.signals.iter().map(|(_, signal)| Entry::Signalled(signal.clone())));
         entries.extend(self.cancelled.then_some(Entry::Cancelled));
@@ -192,6 +194,11 @@ impl History {
     pub(crate) fn is_in_time(&self, arrival: Arrival, step: u32, deadline: Millis) -> bool {
         let is_earlier = self.steps.get(&step).is_some_and(|it| arrival.entry < it.reached_with);
         is_earlier || arrival.at.is_none_or(|at| at <= deadline)
+    }
+
+    /// Returns the input with which the workflow was started, whatever it has continued with.
+    pub(crate) fn first_input(&self) -> Option<&ByteBuf> {
+        self.first_input.as_ref().or_else(|| Some(&self.start.as_ref()?.input))
     }
 
     /// Returns the idempotency key of a step.

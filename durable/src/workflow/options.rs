@@ -8,8 +8,9 @@ use super::format::{Amounts, Operation};
 use super::history::History;
 use crate::queue::Queue;
 
-/// The options of the next step.
+/// The options of the next step. Foreign code states only those that are set.
 #[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Options {
     pub(super) retries: Option<u32>,
     pub(super) timeout: Option<Duration>,

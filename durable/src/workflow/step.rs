@@ -73,8 +73,7 @@ impl Step<'_> {
     pub(super) async fn begin(&self, child: Option<crate::codec::Name>) -> bool {
         let (step, reserved) = (self.number, self.options.reserve.clone());
         self.execution.until(|state| (!state.is_halted()).then_some(())).await;
-        self.check_units().await;
-        self.check_size().await;
+        self.check_limits().await;
         let mut state = self.execution.state();
         let cancelled = self.options.is_cancelled(&state.history).then_some(StepError::Cancelled);
         if let Some(error) = cancelled.or_else(|| state.history.afford(&reserved).err()) {
@@ -84,6 +83,12 @@ impl Step<'_> {
         let despite_cancel = self.options.despite_cancel && child.is_some();
         state.record(Entry::Attempted { step, reserved, child, despite_cancel });
         true
+    }
+
+    /// Gets stuck if no attempt may begin until a person has acted.
+    pub(super) async fn check_limits(&self) {
+        self.check_units().await;
+        self.check_size().await;
     }
 
     /// A misspelt unit would have no limit.

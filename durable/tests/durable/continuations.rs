@@ -33,7 +33,7 @@ async fn it_keeps_its_budget_signals_and_stream_and_drops_its_records(database: 
     let node = database.node(Durable::workflow::<Tally>).await;
     let tally = node.workflow::<Tally>("7").start(999).await.unwrap();
     tally.signal_once("1", "add", 1).await.unwrap();
-    assert_eq!(tally.input().await, Ok(210));
+    assert_eq!(tally.input().await, Ok(0));
     journal.fork(Tally::KIND, "7", "fork", 1).await.unwrap();
     node.workflow::<Tally>("fork").signal("add", 0).await.unwrap();
     assert_eq!(node.workflow::<Tally>("fork").result().await, Ok(210));

@@ -20,6 +20,8 @@ from .steps import Body, Step, checked_amounts
 # What an item counts for besides its value.
 ITEM_BYTES = 64
 
+Answer = Callable[[Any], None]
+
 _current: ContextVar[StepRun] = ContextVar("mobula.step")
 
 
@@ -55,14 +57,18 @@ class StepRun:
             data = values.encode_untyped(item, "an item of the stream")
         except SerializationError as error:
             raise Fatal(str(error)) from None
-        room = self._room
-        if room is None:
-            raise Fatal("the attempt has ended")
+        room = self._check_running()
         if room < len(data) + ITEM_BYTES:
             raise Fatal(f"the stream has reached {STREAM_BYTES_MAX} bytes: write less, or continue as new")
         self._room = room - len(data) - ITEM_BYTES
         self._items.append(data)
         self._announce()
+
+    def _check_running(self) -> int:
+        """A thread runs on after its attempt has ended. Returns the room that the stream has left."""
+        if (room := self._room) is None:
+            raise Fatal("the attempt has ended")
+        return room
 
 
 def current_step() -> StepRun:
@@ -82,45 +88,47 @@ class Attempt:
 
     def __init__(self, workflow: str, step: Step, body: Body, key: str, number: int) -> None:
         self.loop = asyncio.get_running_loop()
-        self.waiter: asyncio.Future[None] | None = None
+        self.answer: Answer | None = None
+        self.outcome: dict[str, Any] | None = None
         self.run, context = StepRun(key, number, self._announce), body.context.copy()
         context.run(_current.set, self.run)
         self.task = context.run(self.loop.create_task, self._finish(workflow, step, body))
-        self.outcome: dict[str, Any] | None = None
 
-    async def progress(self) -> dict[str, Any]:
-        """Waits until the body has ended or has written something. Returns an `Attempted` of the protocol."""
-        waiting = self.run._items
-        # From here on, a write in another thread finds the waiter.
-        self.waiter = waiter = self.loop.create_future()
-        if self.outcome is None and not waiting:
-            await waiter
-        self.waiter = None
-        items, size = [], 0
-        while waiting and size < ANSWER_BYTES:
-            items.append(waiting.popleft())
-            size += len(items[-1]) + ITEM_BYTES
-        # A frame has room for the largest result only if that is alone.
-        is_last = not waiting and len((self.outcome or {}).get("Output", b"")) + size <= RESULT_BYTES_MAX
-        outcome = self.outcome if is_last else None
-        return {"items": items, "outcome": outcome, "spent": dict(self.run._spent)}
+    def follow(self, answer: Answer) -> None:
+        """Passes an `Attempted` of the protocol to `answer`, once the body has ended or written something."""
+        # From here on, a write in another thread announces itself.
+        self.answer = answer
+        self._report()
 
     def abort(self) -> None:
-        self.run._room = None
+        self.run._room = self.answer = None
         self.task.cancel()
 
     async def _finish(self, workflow: str, step: Step, body: Body) -> None:
         self.outcome = await _outcome(workflow, step, body, self.run)
         self.run._room = None
-        self._wake()
+        self._report()
 
     def _announce(self) -> None:
-        if self.waiter is not None:
-            self.loop.call_soon_threadsafe(self._wake)
+        if self.answer is not None:
+            self.loop.call_soon_threadsafe(self._report)
 
-    def _wake(self) -> None:
-        if self.waiter is not None and not self.waiter.done():
-            self.waiter.set_result(None)
+    def _report(self) -> None:
+        answer, outcome, waiting = self.answer, self.outcome, self.run._items
+        if answer is None or (outcome is None and not waiting):
+            return
+        self.answer = None
+        items, size = [], 0
+        while waiting and size < ANSWER_BYTES:
+            items.append(waiting.popleft())
+            size += len(items[-1]) + ITEM_BYTES
+        progress: dict[str, Any] = {"items": items} if items else {}
+        # A frame has room for the largest result only if that is alone.
+        if outcome and not waiting and len(outcome.get("Output", b"")) + size <= RESULT_BYTES_MAX:
+            progress["outcome"] = outcome
+            if self.run._spent:
+                progress["spent"] = dict(self.run._spent)
+        answer(progress)
 
 
 async def call_anywhere(call: partial[Any]) -> Any:
@@ -152,7 +160,7 @@ async def _outcome(workflow: str, step: Step, body: Body, run: StepRun) -> dict[
 
 async def _call(body: Body) -> Any:
     # What a body did to its arguments would be missing in a replay, and would spoil the next attempt.
-    args, kwargs = values.copied((body.args, body.kwargs), {})
+    args, kwargs = values.copied_arguments(body.args, body.kwargs)
     return await call_anywhere(partial(body.function, *args, **kwargs))
 
 

@@ -97,6 +97,7 @@ class Chat:
             raise
         with closing(connection):
             sockets.append(connection.sock)
+            run._check_running()
             connection.request("POST", path, self.body, headers)
             response = connection.getresponse()
             if response.status != 200:

@@ -9,7 +9,6 @@ import asyncio
 import inspect
 import subprocess
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import IO, Any, Callable, Generic
 
 from .._process.values import Unsendable
@@ -172,8 +171,18 @@ class _TestHost(Host):
     def answer(self, message: str, fields: dict[str, Any]) -> Any:
         fields.pop("reply", None)
         answer = getattr(self, message.lower())(**fields)
-        with suppress(Unsendable):
-            return self.loop.run_until_complete(answer) if inspect.isawaitable(answer) else answer
+        answer = self.loop.run_until_complete(answer) if inspect.isawaitable(answer) else answer
+        return None if isinstance(answer, Unsendable) else answer
+
+    async def attempt(self, **fields: Any) -> Any:
+        progress = self.loop.create_future()
+        self.begin_attempt(progress.set_result, **fields)
+        return await progress
+
+    async def follow(self, **fields: Any) -> Any:
+        progress = self.loop.create_future()
+        self.follow_attempt(progress.set_result, **fields)
+        return await progress
 
     def close(self) -> None:
         for execution in list(self.executions):

@@ -18,7 +18,7 @@ from .limits import COUNT_MAX, checked_name
 from .loop import Loop
 from .queues import Queue
 from .readers import reader_of
-from .steps import FOREVER_MS, Body, Duration, Options, Step, checked_amounts, milliseconds
+from .steps import FOREVER_MS, NO_OPTIONS, Body, Duration, Options, Step, checked_amounts, milliseconds
 
 if TYPE_CHECKING:
     from ..llm import Model
@@ -110,7 +110,7 @@ class Flow:
             return self._perform(Step(options.name or function.__name__, "Call", fields, options, returns))
         (returns,) = options.returns or (values.annotation_of(function, "return"),)
         # All attempts get the arguments as they are now, whatever the code does with them meanwhile.
-        args, kwargs = values.copied((args, kwargs), {})
+        args, kwargs = values.copied_arguments(args, kwargs)
         body = Body(function, args, kwargs, copy_context())
         return self._perform(Step(options.name or _name_of(function), "Run", None, options, returns, body))
 
@@ -224,7 +224,7 @@ def current_flow() -> Flow | None:
     """The flow of the workflow whose code is running. None anywhere else, also in the body of a step."""
     loop = asyncio._get_running_loop()
     owner = loop.owner if isinstance(loop, Loop) else None
-    return Flow(owner, Options()) if isinstance(owner, Execution) else None
+    return Flow(owner, NO_OPTIONS) if isinstance(owner, Execution) else None
 
 
 async def _moment(execution: Execution, step: Step) -> datetime:

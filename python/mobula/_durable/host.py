@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from typing import Any
+from typing import Any, Callable
 
 from .._process.values import Unsendable
 from . import apps, transactions, values
-from .attempts import Attempt
+from .attempts import Answer, Attempt
 from .execution import Execution
 from .flow import Flow
 from .limits import RESULT_BYTES_MAX
 from .readers import reader_of
-from .steps import Body, Options, Step
+from .steps import NO_OPTIONS, Body, Step
 from .workflows import Workflow
 
 
@@ -41,30 +40,28 @@ class Host:
         if found is None:
             return _unloaded()
         for event in events:
-            with self._watched(found):
-                found.tell(event)
+            self._watch(found, found.tell, event)
         return found.report()
 
     def check(self, execution: int, step: int, value: bytes) -> Any:
         found = self.executions.get(execution)
         return _unloaded() if found is None else found.refusal_of(step, bytes(value))
 
-    async def attempt(self, execution: int, step: int, key: str, attempt: int) -> Any:
+    def begin_attempt(self, answer: Answer, execution: int, step: int, key: str, attempt: int) -> None:
         found = self.executions.get(execution)
-        if found is None or (reached := found.bodies.get(step)) is None:
-            raise _unloaded()
-        self.attempts[execution, step, attempt] = Attempt(
-            found.id, reached, self._body(reached), key, attempt
-        )
-        return await self.follow(execution, step, attempt)
+        if found is not None and (reached := found.bodies.get(step)) is not None:
+            running = Attempt(found.id, reached, self._body(reached), key, attempt)
+            self.attempts[execution, step, attempt] = running
+        self.follow_attempt(answer, execution, step, attempt)
 
-    async def follow(self, execution: int, step: int, attempt: int) -> Any:
-        if (running := self.attempts.get((execution, step, attempt))) is None:
-            raise _unloaded()
-        progress = await running.progress()
-        if progress["outcome"] is not None:
-            self.attempts.pop((execution, step, attempt), None)
-        return progress
+    def follow_attempt(self, answer: Answer, execution: int, step: int, attempt: int) -> None:
+        def report(progress: dict[str, Any]) -> None:
+            if "outcome" in progress:
+                del self.attempts[execution, step, attempt]
+            answer(progress)
+
+        running = self.attempts.get((execution, step, attempt))
+        return answer(_unloaded()) if running is None else running.follow(report)
 
     def abort(self, execution: int, step: int, attempt: int) -> None:
         if (running := self.attempts.pop((execution, step, attempt), None)) is not None:
@@ -72,8 +69,7 @@ class Host:
 
     def unload(self, execution: int) -> None:
         if (found := self.executions.pop(execution, None)) is not None:
-            with self._watched(found):
-                found.unload()
+            self._watch(found, found.unload)
 
     async def handle(self, kind: str, key: str, state: bytes | None, invocation: dict[str, Any]) -> Any:
         stored = None if state is None else bytes(state)
@@ -92,17 +88,17 @@ class Host:
             reason = f"its input is {values.problem_of(error, workflow.takes)}"
             execution.get_stuck(reason, "deploy the code that began it")
             return execution
-        with self._watched(execution):
-            execution.begin(partial(_run, workflow, Flow(execution, Options()), arguments), workflow.fails_on)
+        code = partial(_run, workflow, Flow(execution, NO_OPTIONS), arguments)
+        self._watch(execution, execution.begin, code, workflow.fails_on)
         return execution
 
     def _body(self, step: Step) -> Body:
         assert step.body is not None
         return step.body
 
-    def _watched(self, execution: Execution) -> AbstractContextManager[None]:
-        """Surrounds each run of the code of a workflow."""
-        return nullcontext()
+    def _watch(self, execution: Execution, run: Callable[..., None], *args: Any) -> None:
+        """Calls something that runs the code of a workflow."""
+        run(*args)
 
 
 async def _run(workflow: Workflow[Any, Any], flow: Flow, arguments: list[Any]) -> bytes:

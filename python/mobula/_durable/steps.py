@@ -34,15 +34,22 @@ class Options(NamedTuple):
     returns: tuple[Any] | None = None
 
     def for_node(self) -> dict[str, Any]:
+        """Only the options that are set, since encoding them is a good part of what a step costs."""
+        if self is NO_OPTIONS:
+            return {}
         seconds, ms = divmod(self.timeout_ms or 0, 1_000)
-        return {
+        options = {
             "retries": self.retries,
             "timeout": None if self.timeout_ms is None else {"secs": seconds, "nanos": ms * 1_000_000},
-            "once": self.once,
-            "reserve": self.reserve,
-            "despite_cancel": self.despite_cancel,
+            "once": self.once or None,
+            "reserve": self.reserve or None,
+            "despite_cancel": self.despite_cancel or None,
             "queue": self.queue and self.queue._for_node(),
         }
+        return {name: value for name, value in options.items() if value is not None}
+
+
+NO_OPTIONS = Options()
 
 
 class Body(NamedTuple):

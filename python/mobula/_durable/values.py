@@ -33,7 +33,8 @@ def encode(value: Any, kind: Any, what: str, limit: int = VALUE_BYTES_MAX) -> by
     `what` names the value in that error.
     """
     data = _encoded(value, what, limit)
-    if type(value) in SCALARS and (kind is Any or kind is type(value)):
+    is_wide = type(value) is int and value.bit_length() > 63
+    if type(value) in SCALARS and kind in (Any, type(value)) and not is_wide:
         return data
     try:
         rebuilt = decode(data, kind)
@@ -92,10 +93,19 @@ def annotation_of(function: Callable[..., Any], name: str) -> Any:
         raise TypeError(f"a type of `{function.__name__}` is unknown ({error}): {remedy}") from None
 
 
+def copied_arguments(args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+    copies: dict[int, Any] = {}
+    return tuple([copied(it, copies) for it in args]), {
+        name: copied(it, copies) for name, it in kwargs.items()
+    }
+
+
 def copied(value: Any, copies: dict[int, Any]) -> Any:
     """Copies containers, dataclasses and models, and shares everything else, such as clients."""
     kind = type(value)
     copy: Any
+    if kind in SCALARS:
+        return value
     if id(value) in copies:
         return copies[id(value)]
     if kind is tuple or (isinstance(value, tuple) and hasattr(kind, "_make")):

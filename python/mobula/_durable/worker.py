@@ -8,12 +8,15 @@ import os
 import resource
 import signal
 import sys
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import suppress
+from contextvars import copy_context
+from functools import partial
 from types import ModuleType
+from typing import Any, Callable
 
 from .._process.actor import Actor
+from .._process.rights import Reply
 from .._process.run import serve
 from .._tasks.sources import import_file
 from . import apps, limits, locations
@@ -32,7 +35,7 @@ class Worker(Host, Actor):
         make_asyncio_repeatable()
         _import(sources, folders)
         self.describe()
-        apps.is_worker = True
+        apps.is_worker, self.context = True, copy_context()
         signal.signal(signal.SIGALRM, self._interrupt)
         # Each step may have connections of its own.
         with suppress(ValueError, OSError):
@@ -41,15 +44,26 @@ class Worker(Host, Actor):
         # All steps share this, also through `asyncio.to_thread`, and the default has only a few threads.
         loop = asyncio.new_event_loop()
         loop.set_default_executor(ThreadPoolExecutor(limits.THREADS_MAX, "mobula-step"))
-        self._mobula_loop = loop, False
+        self._mobula_loop = loop, True
 
-    @contextmanager
-    def _watched(self, execution: Execution) -> Iterator[None]:
+    # As coroutines, these two would cost another task, and a pass of the loop between any two messages.
+    def attempt(self, execution: int, step: int, key: str, attempt: int, reply: Reply) -> None:
+        self.begin_attempt(partial(self._send, reply), execution, step, key, attempt)
+
+    def follow(self, execution: int, step: int, attempt: int, reply: Reply) -> None:
+        self.follow_attempt(partial(self._send, reply), execution, step, attempt)
+
+    def _send(self, reply: Reply, value: Any) -> None:
+        reply.send(value)
+        # All answers of a pass of the loop leave together. Later messages must not get this step's context.
+        self.context.run(reply._node.messages_wait)
+
+    def _watch(self, execution: Execution, run: Callable[..., None], *args: Any) -> None:
         try:
             self.running = execution
             # It repeats for code that catches everything.
             signal.setitimer(signal.ITIMER_REAL, limits.TURN_S_MAX, 1)
-            yield
+            run(*args)
         except Stopped:
             pass
         finally:

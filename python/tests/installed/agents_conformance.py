@@ -67,9 +67,10 @@ class Node:
         self.end = report.result()["end"]
 
     async def attempt(self, number, name):
-        progress = await self.host.attempt(1, number, f"{self.id}/{number}", 1)
-        while progress["outcome"] is None:
-            progress = await self.host.follow(1, number, 1)
+        answers = asyncio.Queue()
+        self.host.begin_attempt(answers.put_nowait, 1, number, f"{self.id}/{number}", 1)
+        while "outcome" not in (progress := await answers.get()):
+            self.host.follow_attempt(answers.put_nowait, 1, number, 1)
         ((kind, value),) = progress["outcome"].items()
         if kind == "Output":
             return number, name, {"Output": {"step": number, "value": value}}

@@ -136,6 +136,19 @@ async def crowd(flow: mobula.Flow, folder: Path) -> int:
     return len(await asyncio.gather(*(flow.step(wait, number) for number in range(50))))
 
 
+def doubt() -> None:
+    raise TimeoutError
+
+
+@mobula.workflow("bank.backlog/1")
+async def backlog(flow: mobula.Flow, folder: Path) -> None:
+    """Only one of its steps is ever admitted in a minute."""
+    slow = flow.options(queue=mobula.Queue(flow.id, per_minute=1))
+    steps = asyncio.gather(*(slow.step(note, folder, "admitted") for _ in range(100)))
+    await flow.signal("pay")
+    await asyncio.gather(steps, flow.options(once=True).step(doubt))
+
+
 @mobula.workflow("bank.moody/1")
 async def moody(flow: mobula.Flow) -> None:
     for _ in range(2):

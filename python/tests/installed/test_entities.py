@@ -5,10 +5,12 @@ import json
 import os
 import shutil
 import signal
+import sqlite3
 import subprocess
 import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
@@ -17,7 +19,7 @@ import bank_app
 import mobula
 import postgres
 import shop_app
-from bank_app import DAY, Account, Booking, bulk, careless, crowd, payday, speech, tally, visit
+from bank_app import DAY, Account, Booking, backlog, bulk, careless, crowd, payday, speech, tally, visit
 from mobula._tasks.driver import find_binary
 from shop_app import notes
 from support import PATIENCE_S, Launched, TestCase, eventually
@@ -145,6 +147,22 @@ class Workflows(WithJournal):
         eventually(lambda: len(notes(self.folder)) == 50)
         (self.folder / "hold crowd").unlink()
         self.assertEqual(run.result(PATIENCE_S), 50)
+
+    def test_a_long_backlog_waits_and_its_replays_ask_no_queue_once_it_is_stuck(self):
+        def asked():
+            with closing(sqlite3.connect(self.journal)) as journal:
+                records = "mobula_record JOIN mobula_actor ON id = actor WHERE kind = 'mobula.queue'"
+                is_quiet = not journal.execute("SELECT id FROM mobula_message WHERE due_at = 0").fetchall()
+                return is_quiet and journal.execute(f"SELECT max(sequence) FROM {records}").fetchone()
+
+        run = backlog.start("backlog", self.folder)
+        eventually(lambda: notes(self.folder) and run.status().status == "waiting")
+        run.signal("pay")
+        self.assertRaisesRegex(mobula.WorkflowStuck, "in doubt", run.result, PATIENCE_S)
+        eventually(asked)
+        before = asked()
+        self.assertRaisesRegex(mobula.WorkflowStuck, "in doubt", run.result, PATIENCE_S)
+        self.assertEqual(asked(), before)
 
     def test_a_schedule_starts_workflows_until_it_is_removed(self):
         first = tally.schedule("often", "* * * * * *", 7)

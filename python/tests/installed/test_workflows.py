@@ -83,7 +83,7 @@ class Workflows(TestCase):
             ("listed_failure", mobula.WorkflowFailed, "ZeroDivisionError"),
             ("mistake", mobula.WorkflowStuck, r"raised IndexError: list index .* \(shop_app.py:\d+\)"),
             ("ineffective", mobula.WorkflowStuck, "`retries` has no effect on step 1, sleep"),
-            ("nested_handle", mobula.WorkflowStuck, r"uses the handle of a workflow \(shop_app.py"),
+            ("nested_handle", mobula.WorkflowStuck, r"uses a handle of 'shop.square/1' \(shop_app.py"),
         ]:
             with self.subTest(name):
                 self.assertRaisesRegex(error, words, self.start(name).result, PATIENCE_S)

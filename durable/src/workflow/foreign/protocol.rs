@@ -143,7 +143,8 @@ pub(super) enum End {
     Diverged,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Attempted {
     pub(super) items: Vec<ByteBuf>,
     /// `None` while the body runs, or has more items.

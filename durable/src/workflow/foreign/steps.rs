@@ -1,12 +1,13 @@
 //! The steps that foreign code has reached, and that have no result yet.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
 use futures::StreamExt;
-use futures::future::{AbortHandle, Abortable, BoxFuture};
+use futures::future::{AbortHandle, Abortable, BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
@@ -40,13 +41,23 @@ pub(super) struct OpenSteps<'a> {
     open: BTreeMap<u32, Open>,
     /// The open steps that wait for a signal, with its name.
     signals: BTreeMap<u32, (String, Verdicts)>,
+    /// By the name of their queue, so that a backlog in one holds up no other steps.
+    lanes: HashMap<QueueName, Lane>,
+}
+
+type QueueName = Option<Cow<'static, str>>;
+
+/// The open steps with a body, of which only so many run at a time.
+struct Lane {
     slots: Arc<Semaphore>,
+    steps: usize,
 }
 
 struct Open {
     abort: AbortHandle,
     has_body: bool,
     is_once: bool,
+    queue: QueueName,
 }
 
 /// Why the code has refused the value of a signal, or `None` if it takes it.
@@ -54,9 +65,8 @@ type Verdicts = Arc<Mutex<HashMap<ByteBuf, Option<String>>>>;
 
 impl<'a> OpenSteps<'a> {
     pub(super) fn new(execution: &'a Execution, worker: &'a Worker) -> Self {
-        let (futures, open, signals) = Default::default();
-        let slots = Arc::new(Semaphore::new(CONCURRENT_STEPS_MAX));
-        Self { execution, worker, futures, open, signals, slots }
+        let (futures, open, signals, lanes) = Default::default();
+        Self { execution, worker, futures, open, signals, lanes }
     }
 
     /// Adds the steps that have no result. They begin with the next [`advance`](Self::advance).
@@ -71,11 +81,13 @@ impl<'a> OpenSteps<'a> {
         for (number, step, at) in steps {
             let (abort, registration) = AbortHandle::new_pair();
             let (has_body, is_once) = (step.action.has_body(), step.options.once);
-            self.open.insert(number, Open { abort, has_body, is_once });
-            let work = self.work(number, step, at);
+            let queue = step.options.queue.as_ref().map(|queue| queue.name.clone());
+            let slots = has_body.then(|| self.enter_lane(queue.clone()));
+            self.open.insert(number, Open { abort, has_body, is_once, queue });
+            let work = self.work(number, step, at, slots);
             self.futures.push(Abortable::new(work, registration));
         }
-        execution.state().open_steps = self.open.len();
+        execution.state().open_steps = self.active();
     }
 
     /// Cancels steps that the code no longer waits for. A `once` step that has begun runs to its end,
@@ -163,28 +175,50 @@ impl<'a> OpenSteps<'a> {
     }
 
     fn close(&mut self, step: u32) {
-        self.open.remove(&step).into_iter().for_each(|open| open.abort.abort());
+        if let Some(open) = self.open.remove(&step) {
+            open.abort.abort();
+            if let Some(lane) = self.lanes.get_mut(&open.queue).filter(|_| open.has_body) {
+                lane.steps -= 1;
+            }
+        }
         self.signals.remove(&step);
         let State { waits, open_steps, .. } = &mut *self.execution.state();
         waits.remove(&step);
-        *open_steps = self.open.len();
+        *open_steps = self.active();
+    }
+
+    /// Returns the number of open steps without those that only wait for a slot.
+    fn active(&self) -> usize {
+        let waiting = self.lanes.values().map(|it| it.steps.saturating_sub(CONCURRENT_STEPS_MAX));
+        self.open.len() - waiting.sum::<usize>()
+    }
+
+    fn enter_lane(&mut self, queue: QueueName) -> Arc<Semaphore> {
+        let empty = || Lane { slots: Arc::new(Semaphore::new(CONCURRENT_STEPS_MAX)), steps: 0 };
+        let lane = self.lanes.entry(queue).or_insert_with(empty);
+        lane.steps += 1;
+        lane.slots.clone()
     }
 
     /// Returns the future that gives a step its result. The code gets that from the history.
-    fn work(&mut self, number: u32, reached: Reached, at: Millis) -> BoxFuture<'a, u32> {
-        let (execution, worker, slots) = (self.execution, self.worker, self.slots.clone());
+    fn work(
+        &mut self,
+        number: u32,
+        reached: Reached,
+        at: Millis,
+        slots: Option<Arc<Semaphore>>,
+    ) -> BoxFuture<'a, u32> {
+        let (execution, worker) = (self.execution, self.worker);
         let (site, Reached { action, options, .. }) = (reached.site(), reached);
         let is_signal = matches!(action, Action::Signal { .. });
         let awaited = is_signal.then(|| self.await_signal(number, &site.name));
         Box::pin(async move {
             let step = Step { execution, number, site: &site, options: &options };
+            let _slot = OptionFuture::from(slots.map(Semaphore::acquire_owned)).await;
             match action {
-                Action::Run => {
-                    let _slot = slots.acquire().await;
-                    drop(step.run(&|run| attempt(worker, number, run)).await);
-                }
+                Action::Run => drop(step.run(&|run| attempt(worker, number, run)).await),
                 Action::Call { kind, key, invocation } => {
-                    let (_slot, entity) = (slots.acquire().await, Name { kind, name: key });
+                    let entity = Name { kind, name: key };
                     drop(step.run(&|run| call(worker, &entity, &invocation, run)).await);
                 }
                 Action::Sleep { duration_ms: wait_ms } | Action::Signal { timeout_ms: wait_ms } => {

@@ -11,11 +11,11 @@ use mobula_actors::wire::detached;
 use mobula_actors::{CallError, Fault, Lost, Reply, Why, Wire};
 use mobula_node::Node;
 use serde_bytes::ByteBuf;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::entities;
 use super::pool::{Pool, Seat};
 use super::protocol::{Attempted, Begin, Handled, Invocation, Told, Turned, WorkerMsg};
+use super::{END_PATIENCE, entities};
 use crate::codec::{Name, decode, encode_unbounded};
 use crate::entity::input::{EntityError, Request};
 use crate::limits::{BACKOFF_MIN, REQUEST_TIMEOUT};
@@ -94,12 +94,17 @@ impl Workers {
             reply,
         });
         let method = &invocation.method;
-        handled.await.map_err(|error| match error {
-            CallError::Unknown(Lost::Deadline) => {
-                Fault::new(format!("`{method}` has not returned within {REQUEST_TIMEOUT:?}"))
+        match handled.await {
+            Ok(handled) => Ok(handled),
+            Err(CallError::Unknown(Lost::Deadline)) => {
+                Err(Fault::new(format!("`{method}` has not returned within {REQUEST_TIMEOUT:?}")))
             }
-            _ => Fault::new(format!("the process of `{method}` has ended")),
-        })
+            // The next message must not be given the same process.
+            Err(error) => Err(Fault::new(match timeout(END_PATIENCE, link.ended()).await {
+                Ok(()) => format!("the process of `{method}` has ended"),
+                Err(_) => format!("the process of `{method}` has not answered: {error}"),
+            })),
+        }
     }
 
     /// Returns `None` if the node is stopping.
@@ -160,10 +165,7 @@ impl Worker {
 
     /// Waits until the process has ended.
     pub(super) async fn ended(&self) {
-        match &self.link {
-            Link::Seat(seat) => seat.ended().await,
-            Link::Tester(_) => pending().await,
-        }
+        self.link.ended().await;
     }
 
     pub(super) fn is_spare(&self) -> bool {
@@ -207,6 +209,13 @@ impl Link {
                 Err(CallError::Rejected(Why::Full | Why::TooManyCalls)) => sleep(BACKOFF_MIN).await,
                 answer => return answer,
             }
+        }
+    }
+
+    async fn ended(&self) {
+        match self {
+            Self::Seat(seat) => seat.ended().await,
+            Self::Tester(_) => pending().await,
         }
     }
 
