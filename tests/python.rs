@@ -60,7 +60,8 @@ fn install() -> Option<PathBuf> {
     };
     let wheel = build_wheel(pip("wheel"), &wheels);
     let requirements = Path::new(PACKAGE).join("tests/requirements.txt");
-    run(pip("install").args(["--no-compile", "--requirement"]).arg(requirements).arg(&wheel));
+    // The tests start hundreds of interpreters, which may be told not to write bytecode themselves.
+    run(pip("install").arg("--requirement").arg(requirements).arg(&wheel));
     // Its version is the same as in the last run.
     run(pip("install").args(["--force-reinstall", "--no-deps"]).arg(&wheel));
     Some(python)

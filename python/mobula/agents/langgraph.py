@@ -21,7 +21,7 @@ except ImportError as error:
     raise ImportError(f"this adapter needs LangGraph ({error}): pip install 'mobula[langgraph]'") from error
 
 from .._durable.attempts import current_step
-from .._durable.chat import PASSING
+from .._durable.chat import is_refused_for_good
 from .._durable.errors import Fatal, StepFailed, described
 from .._durable.flow import Flow, current_flow
 from .._durable.queues import Queue
@@ -186,7 +186,7 @@ def _output_of(graph: CompiledStateGraph, values: Any) -> Any:
 def _is_final(error: Exception) -> bool:
     """Whether another attempt would fail in the same way, as when a provider refuses the request."""
     status = getattr(error, "status_code", None)
-    is_refused = isinstance(status, int) and 400 <= status < 500 and status not in PASSING
+    is_refused = isinstance(status, int) and is_refused_for_good(status)
     return is_refused or isinstance(error, (GraphRecursionError, InvalidUpdateError))
 
 

@@ -1,7 +1,6 @@
 """Imports an app whose libraries may be missing."""
 
 import os
-import tempfile
 import unittest
 from importlib import import_module
 from importlib.util import find_spec
@@ -28,10 +27,7 @@ def load(app, *libraries):
         alone = patch.dict(table, clear=True)
         alone.start()
         unittest.addModuleCleanup(alone.stop)
-    # Each new worker would take seconds to compile libraries that were installed without their bytecode.
-    cache = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
-    unittest.addModuleCleanup(cache.cleanup)
-    variables = patch.dict(os.environ, OFFLINE, PYTHONPYCACHEPREFIX=cache.name, PYTHONDONTWRITEBYTECODE="")
+    variables = patch.dict(os.environ, OFFLINE)
     variables.start()
     unittest.addModuleCleanup(variables.stop)
     return import_module(app)

@@ -57,21 +57,13 @@ def main() -> None:
     share = load._replace(callers=load.callers // PROCESSES)
     context = multiprocessing.get_context("spawn")
     with ExitStack() as stack:
-        processes = [
-            stack.enter_context(ProcessPoolExecutor(1, context))
-            for _ in range(PROCESSES)
-        ]
+        processes = [stack.enter_context(ProcessPoolExecutor(1, context)) for _ in range(PROCESSES)]
         for number, process in enumerate(processes):
-            process.submit(
-                launch, database, f"process-{number}", share.callers
-            ).result()
+            process.submit(launch, database, f"process-{number}", share.callers).result()
             stack.callback(process.submit, DBOS.destroy)
 
         async def call_for(seconds: float) -> int:
-            calls = (
-                asyncio.wrap_future(process.submit(call, share, seconds))
-                for process in processes
-            )
+            calls = (asyncio.wrap_future(process.submit(call, share, seconds)) for process in processes)
             return sum(await asyncio.gather(*calls))
 
         asyncio.run(report(call_for))

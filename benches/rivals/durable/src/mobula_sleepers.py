@@ -42,9 +42,7 @@ async def put_to_sleep(number: int) -> None:
     handle = await conversation.start_async(str(number), number)
     while (state := await handle.status_async()).status != "waiting":
         if state.status != "running":
-            raise RuntimeError(
-                f"conversation {number} is {state.status}: {state.reason}"
-            )
+            raise RuntimeError(f"conversation {number} is {state.status}: {state.reason}")
         await asyncio.sleep(0.1)
 
 
@@ -53,9 +51,7 @@ async def memory_after(numbers: range) -> int:
     for first in range(0, len(numbers), WAVE):
         # The even pace bounds how many are in memory at a time, and so the allocators' high-water marks.
         wave = map(put_to_sleep, numbers[first : first + WAVE])
-        await asyncio.wait_for(
-            asyncio.gather(asyncio.sleep(WAVE_SECONDS), *wave), TIMEOUT_SECONDS
-        )
+        await asyncio.wait_for(asyncio.gather(asyncio.sleep(WAVE_SECONDS), *wave), TIMEOUT_SECONDS)
     await asyncio.sleep(REST_SECONDS)
     sizes = resident_sizes_below(os.getpid())
     megabytes = " + ".join(f"{size / 1e6:.1f}" for size in sizes)

@@ -49,11 +49,7 @@ async def measure(load: Load) -> None:
         async def run(id: str, steps: int) -> int:
             return int(await post(f"{INGRESS}/count/{id}/run", steps))
 
-        await once_ready(
-            lambda: post(
-                f"{ADMIN}/deployments", {"uri": f"http://127.0.0.1:{ENDPOINT_PORT}"}
-            )
-        )
+        await once_ready(lambda: post(f"{ADMIN}/deployments", {"uri": f"http://127.0.0.1:{ENDPOINT_PORT}"}))
         await once_ready(lambda: run("first", 1))
         await report(partial(load.call, run))
 

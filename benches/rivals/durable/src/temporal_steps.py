@@ -43,9 +43,7 @@ class CountUp:
         count = 0
         for _ in range(steps):
             # Local activities are less durable: all of them would be stored together, after the last one.
-            count = await workflow.execute_activity(
-                add, count, start_to_close_timeout=timedelta(minutes=1)
-            )
+            count = await workflow.execute_activity(add, count, start_to_close_timeout=timedelta(minutes=1))
         return count
 
 

@@ -28,9 +28,7 @@ class Load(NamedTuple):
     callers: int
     steps: int
 
-    async def call(
-        self, run: Callable[[str, int], Awaitable[int]], seconds: float
-    ) -> int:
+    async def call(self, run: Callable[[str, int], Awaitable[int]], seconds: float) -> int:
         """Returns how many steps were done. `run` takes a new id and counts up to a number in steps."""
         end = time.monotonic() + seconds
 
@@ -39,9 +37,7 @@ class Load(NamedTuple):
             while time.monotonic() < end:
                 count = await run(uuid.uuid4().hex, self.steps)
                 if count != self.steps:
-                    raise RuntimeError(
-                        f"a workflow of {self.steps} steps has returned {count!r}"
-                    )
+                    raise RuntimeError(f"a workflow of {self.steps} steps has returned {count!r}")
                 done += count
             return done
 
@@ -66,9 +62,7 @@ async def report(call_for: Callable[[float], Awaitable[int]]) -> None:
 def running(command: list[str], env: dict[str, str]) -> Iterator[None]:
     """Runs a server that sees no other variables than `env`, and kills it with its children afterwards."""
     # Standard output is reserved for the samples.
-    with subprocess.Popen(
-        command, env=env, stdout=sys.stderr, start_new_session=True
-    ) as server:
+    with subprocess.Popen(command, env=env, stdout=sys.stderr, start_new_session=True) as server:
         try:
             yield
         finally:
