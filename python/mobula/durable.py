@@ -23,8 +23,10 @@ from ._durable.errors import (
     OverBudget,
     StepFailed,
     WorkflowCancelled,
+    WorkflowEnded,
     WorkflowError,
     WorkflowFailed,
+    WorkflowNotFound,
     WorkflowStuck,
 )
 from ._durable.flow import Flow
@@ -53,9 +55,11 @@ __all__ = [
     "Transaction",
     "Workflow",
     "WorkflowCancelled",
+    "WorkflowEnded",
     "WorkflowError",
     "WorkflowFailed",
     "WorkflowHandle",
+    "WorkflowNotFound",
     "WorkflowStatus",
     "WorkflowStuck",
     "current_step",

@@ -38,7 +38,8 @@ pub async fn host_workflows(
     let program = Program::new(interpreter).args(["-u", "-c", &main_of("mobula._durable.worker")]);
     let program = Installed::inherited().fold(program, |it, (name, value)| it.env(name, value));
     // A replay must find the strings of a set in the same order.
-    let pool = Pool::new(program.env("PYTHONHASHSEED", "0"), App { sources, folders });
+    let mut pool =
+        Pool::new(program.env("PYTHONHASHSEED", "0"), App { sources, folders, snapshot: None });
     let declared = pool.describe().await;
     let declared =
         declared.map_err(|why| Fault::new(format!("cannot load the workflows: {why}")))?;

@@ -134,7 +134,8 @@ impl From<WorkflowError> for Refusal {
             WorkflowError::Failed(_) => "failed",
             WorkflowError::Cancelled => "cancelled",
             WorkflowError::Stuck(_) => "stuck",
-            WorkflowError::Call(_) => "unanswered",
+            WorkflowError::NotFound => "not found",
+            WorkflowError::Ended => "ended",
             _ => "",
         };
         Self { status, error: error.to_string() }
@@ -145,7 +146,6 @@ impl From<EntityError> for Refusal {
     fn from(error: EntityError) -> Self {
         match error {
             EntityError::Failed(error) => Self { status: "failed", error },
-            EntityError::Call(error) => Self { status: "unanswered", error: error.to_string() },
             error => Self { status: "", error: error.to_string() },
         }
     }

@@ -99,7 +99,7 @@ impl Step<'_> {
             self.execution.state().must_be_settled = self.options.despite_cancel;
             self.execution.get_stuck(format!(
                 "step {step}, {site}, reserves {unit}\n\
-                 correct the unit and deploy; for no limit, start workflows with a budget of u64::MAX"
+                 correct the unit and deploy, or cancel it and start another whose budget has that unit"
             )).await
         }
     }

@@ -127,7 +127,7 @@ class CrashTest(Generic[T]):
             raise RuntimeError("a crash test has an event loop of its own: run it in a plain function")
         make_asyncio_repeatable()
         host = _TestHost(self._mocks)
-        test = {**self._test, "declared": host.describe()}
+        test = {**self._test, "declared": host.declared()}
         command = [find_binary(), "crash-test"]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as engine:
             assert engine.stdin is not None and engine.stdout is not None

@@ -35,6 +35,14 @@ class WorkflowError(MobulaError):
     """A request to a workflow has failed, or the workflow has no output."""
 
 
+class WorkflowNotFound(WorkflowError):
+    """No workflow has the id."""
+
+
+class WorkflowEnded(WorkflowError):
+    """The workflow has ended, and takes no more signals."""
+
+
 class WorkflowFailed(WorkflowError):
     """The workflow has ended with an error."""
 

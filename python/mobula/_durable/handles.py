@@ -30,8 +30,8 @@ class WorkflowStatus(NamedTuple):
 class WorkflowHandle(Generic[T]):
     """One workflow, from `Workflow.start` or `Workflow.at`. Awaiting the handle gives its result.
 
-    Requests are repeated for up to 30 s while nodes fail. All of them raise `WorkflowError` if no workflow
-    has the id, or if no host answers.
+    Requests are repeated for up to 30 s while nodes fail. All of them raise `WorkflowNotFound` if no workflow
+    has the id, and `WorkflowError` if no host answers.
     """
 
     def __init__(self, kind: str, id: str, returns: Any) -> None:
@@ -50,7 +50,7 @@ class WorkflowHandle(Generic[T]):
     def signal(self, name: str, value: Any = None, *, key: str | None = None) -> None:
         """Stores a signal, which the workflow receives when it next waits for one with this name.
 
-        However often this is called with the same `key`, it gets one signal. Raises `WorkflowError` if the
+        However often this is called with the same `key`, it gets one signal. Raises `WorkflowEnded` if the
         workflow has ended.
         """
         self._signal(name, value, key).wait()

@@ -22,7 +22,7 @@ class Host:
         #: The attempts whose outcome the engine has not got, by execution, step and number.
         self.attempts: dict[tuple[int, int, int], Attempt] = {}
 
-    def describe(self) -> list[dict[str, Any]]:
+    def declared(self) -> list[dict[str, Any]]:
         """A type without a stored form is refused before anything starts."""
         declared: list[dict[str, Any]] = []
         for kind, workflow in apps.workflows.items():

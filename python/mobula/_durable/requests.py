@@ -14,7 +14,14 @@ from .._tasks.driver import current
 from .._tasks.errors import GetTimeoutError
 from .._tasks.waiting import settled
 from . import apps
-from .errors import WorkflowCancelled, WorkflowError, WorkflowFailed, WorkflowStuck
+from .errors import (
+    WorkflowCancelled,
+    WorkflowEnded,
+    WorkflowError,
+    WorkflowFailed,
+    WorkflowNotFound,
+    WorkflowStuck,
+)
 from .loop import Loop
 
 #: The exceptions for the statuses in the node's answers. The empty status stands for all others.
@@ -24,6 +31,8 @@ OF_WORKFLOWS: Errors = {
     "failed": WorkflowFailed,
     "cancelled": WorkflowCancelled,
     "stuck": WorkflowStuck,
+    "not found": WorkflowNotFound,
+    "ended": WorkflowEnded,
     "": WorkflowError,
 }
 

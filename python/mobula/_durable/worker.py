@@ -18,23 +18,27 @@ from typing import Any, Callable
 from .._process.actor import Actor
 from .._process.rights import Reply
 from .._process.run import serve
-from .._tasks.sources import import_file
-from . import apps, limits, locations
+from .._tasks.sources import Source, import_file, importing_from
+from .._tasks.sources import snapshot as current_snapshot
+from . import apps, limits, locations, values
 from .execution import Execution, Stopped
 from .host import Host
-from .loop import make_asyncio_repeatable
+from .loop import log, make_asyncio_repeatable
 
 # Attempts may take long, and no turn must wait behind them.
 MESSAGES_AT_ONCE = 1 << 20
+SNAPSHOT_BYTES_MAX = 15 << 20
 
 
 class Worker(Host, Actor):
-    def __init__(self, sources: list[str], folders: list[str]) -> None:
+    def __init__(self, sources: list[str], folders: list[str], snapshot: bytes | None) -> None:
         super().__init__()
         self.running: Execution | None = None
         make_asyncio_repeatable()
-        _import(sources, folders)
-        self.describe()
+        kept = {} if snapshot is None else values.unpacked(bytes(snapshot))
+        with importing_from({name: Source(*source) for name, source in kept.items()}):
+            _import(sources, folders)
+        self.declared()
         apps.is_worker, self.context = True, copy_context()
         signal.signal(signal.SIGALRM, self._interrupt)
         # Each step may have connections of its own.
@@ -45,6 +49,14 @@ class Worker(Host, Actor):
         loop = asyncio.new_event_loop()
         loop.set_default_executor(ThreadPoolExecutor(limits.THREADS_MAX, "mobula-step"))
         self._mobula_loop = loop, True
+
+    def describe(self) -> dict[str, Any]:
+        kept = values.packed({name: list(source) for name, source in current_snapshot().items()})
+        if len(kept) > SNAPSHOT_BYTES_MAX:
+            log.warning(
+                "the app is too large to be kept, so edits of its files reach the processes of this node"
+            )
+        return {"declared": self.declared(), "snapshot": kept if len(kept) <= SNAPSHOT_BYTES_MAX else None}
 
     # As coroutines, these two would cost another task, and a pass of the loop between any two messages.
     def attempt(self, execution: int, step: int, key: str, attempt: int, reply: Reply) -> None:

@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from hashlib import blake2b
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import module_from_spec, spec_from_file_location
+from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any, NamedTuple
 
@@ -119,14 +120,25 @@ def adopt(sources: Snapshot, *, may_unload: bool) -> None:
         modules.generation += 1
 
 
+@contextmanager
+def importing_from(sources: Snapshot) -> Iterator[None]:
+    """Like `adopt`, for a process that afterwards takes snapshots of its own, as a driver does."""
+    modules.adopted = sources
+    try:
+        yield
+    finally:
+        modules.adopted = None
+
+
 def import_file(path: str) -> None:
     """Imports a script under the name of its file, as other modules of its folder would."""
     folder, name = os.path.split(os.path.splitext(path := os.path.abspath(path))[0])
     sys.path.insert(0, folder)
     # A file such as `queue.py` must not replace a module that is in use.
     name = f"app_{name.replace('.', '_')}" if name in sys.modules or "." in name else name
-    with open(path, "rb") as file:
-        spec = spec_from_file_location(name, path, loader=_Loader(name, path, file.read()))
+    text = next((it.text for it in (modules.adopted or {}).values() if it.path == path), None)
+    loader = _Loader(name, path, Path(path).read_bytes() if text is None else text)
+    spec = spec_from_file_location(name, path, loader=loader)
     assert spec is not None and spec.loader is not None
     sys.modules[name] = module_from_spec(spec)
     spec.loader.exec_module(sys.modules[name])
@@ -157,8 +169,9 @@ def _take_snapshot() -> None:
         modules.has_imported |= getattr(spec, "_initializing", False)
         with suppress(OSError):
             if modules.read.get(name, (None,))[0] is not spec:
-                with open(spec.origin, "rb") as file:
-                    modules.read[name] = spec, Source(os.path.abspath(spec.origin), file.read())
+                is_kept = isinstance(spec.loader, _Loader)
+                text = spec.loader.text if is_kept else Path(spec.origin).read_bytes()
+                modules.read[name] = spec, Source(os.path.abspath(spec.origin), text)
             sources[name] = modules.read[name][1]
     if sources != modules.snapshots[modules.digest]:
         digest = blake2b(repr(sorted(sources.items())).encode(), digest_size=16).digest() if sources else b""

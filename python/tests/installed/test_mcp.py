@@ -105,7 +105,7 @@ class OnCluster(TestCase):
         self.assertEqual(self.call("refund_status", id="paid")["output"], CLAIM)
         self.assertRaisesRegex(mobula.WorkflowFailed, "budget", app.refund.at("dear").result, PATIENCE_S)
         self.assertRaises(mobula.WorkflowCancelled, app.refund.at("dropped").result, PATIENCE_S)
-        self.assertIn("WorkflowError", self.call("refund_status", id="unknown"))
+        self.assertIn("WorkflowNotFound", self.call("refund_status", id="unknown"))
 
     def test_replicas_of_mobula_serve_reach_the_cluster(self):
         url = self.serve("mobula", "serve", "mcp_server.py:app", "--listen=0", "--replicas=2")

@@ -96,9 +96,9 @@ class Kills(WithJournal):
 
 
 class Scripts(WithJournal):
-    def script(self, code, main="print(order.start('o').result())", file="my-shop.py"):
+    def script(self, code, main="print(order.start('o').result())", file="my-shop.py", imports="os"):
         lines = [
-            "import asyncio, sys, time, mobula",
+            f"import asyncio, sys, time, mobula, {imports}",
             "def say(text: str) -> str: print(text); return text",
             "@mobula.workflow('order/1')",
             "async def order(flow):",
@@ -140,6 +140,15 @@ class Scripts(WithJournal):
         self.assertEqual(self.flows("fork", "o", "late", "--from=4").returncode, 0)
         forked = json.loads(self.script(code, "print(order.at('late').result())").stdout)
         self.assertEqual((forked[0], forked[1] > last), (first, True))
+
+    def test_a_node_keeps_its_code_when_the_files_change(self):
+        (self.folder / "words.py").write_text(
+            "import os, mobula\nWORD = 'old'\ndef die(): mobula.current_step().attempt > 1 or os._exit(1)"
+        )
+        edit = "[open(it, 'w').close() for it in (__file__, 'words.py')]"
+        code = "await flow.step(words.die)\nreturn words.WORD"
+        done = self.script(code, f"run = {edit}; print(order.start('o').result())", imports="words")
+        self.assertEqual(done.stdout, "old\n", done.stderr)
 
     def test_code_that_blocks_is_stopped_at_its_line(self):
         shorten = "vars(sys.modules['mobula._durable.limits']).update(TURN_S_MAX=0.2)"

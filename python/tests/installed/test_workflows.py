@@ -46,7 +46,8 @@ class Workflows(TestCase):
         self.assertEqual(run.status(), ("completed", "", (cents, order)))
         report = json.loads(self.flows("--json", "show", "order").stdout)
         self.assertEqual((report["input"]["cents"], report["used"]), (500, {"tokens": 20}))
-        self.assertRaisesRegex(mobula.WorkflowError, "has ended", run.signal, "clerk", True)
+        self.assertRaises(mobula.WorkflowEnded, run.signal, "clerk", True)
+        self.assertRaises(mobula.WorkflowNotFound, refund.at("nothing").status)
 
     def test_handles_can_be_awaited_and_values_keep_their_types(self):
         async def main():

@@ -12,9 +12,10 @@ use mobula_node::Node;
 use mobula_resources::process::Program;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
 
-use super::protocol::{Declared, WorkerMsg};
+use super::protocol::{Declared, Description, WorkerMsg};
 
 /// How long a process may take to import its code.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -30,6 +31,8 @@ pub(crate) struct App {
     pub(crate) sources: Vec<String>,
     /// The folders in which modules are looked for first.
     pub(crate) folders: Vec<String>,
+    /// What the first process has found there, so that later ones ignore edits of the files.
+    pub(crate) snapshot: Option<ByteBuf>,
 }
 
 pub(crate) struct Pool {
@@ -71,16 +74,18 @@ impl Pool {
 
     /// Starts a process to learn the kinds that its code declares. Each is a label of its node, so this
     /// runs before that node exists.
-    pub(crate) async fn describe(&self) -> Result<Vec<Declared>, Fault> {
+    pub(crate) async fn describe(&mut self) -> Result<Vec<Declared>, Fault> {
         let node = Node::local();
-        let declared = async {
+        let description = async {
             let process = spawn(&node, self.program.clone(), self.app.clone()).await;
             let process = process.map_err(|error| Fault::new(cause_of(error)))?;
-            Ok(process.actor.call(WorkerMsg::Describe).timeout(IMPORT_TIMEOUT).await?)
+            Ok::<_, Fault>(process.actor.call(WorkerMsg::Describe).timeout(IMPORT_TIMEOUT).await?)
         };
-        let declared = declared.await;
+        let description = description.await;
         node.stop().await;
-        declared
+        let Description { declared, snapshot } = description?;
+        self.app.snapshot = snapshot;
+        Ok(declared)
     }
 
     /// Returns a seat in a running process, or why none starts. Returns `None` if the node is stopping.

@@ -12,7 +12,7 @@ use crate::workflow::options::Options;
 /// `execution` numbers the runs of code in the processes of one node.
 #[derive(Serialize, Deserialize)]
 pub(super) enum WorkerMsg {
-    Describe(Reply<Vec<Declared>>),
+    Describe(Reply<Description>),
     /// Passes the events to the code one at a time, and lets it run after each.
     Turn {
         execution: u64,
@@ -60,6 +60,13 @@ pub(super) enum WorkerMsg {
     },
 }
 protocol!(WorkerMsg = "mobula.workflow.worker/1");
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Description {
+    pub(super) declared: Vec<Declared>,
+    /// The code as the process has imported it, in a form of its own.
+    pub(super) snapshot: Option<ByteBuf>,
+}
 
 /// A kind that the process has code for.
 #[derive(Serialize, Deserialize)]
