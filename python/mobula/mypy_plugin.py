@@ -1,4 +1,4 @@
-"""Tells mypy what `@mobula.actor` makes of a class, since mypy ignores the result of class decorators.
+"""Tells mypy what `@mobula.actor` and `@mobula.entity` make of a class, since it ignores class decorators.
 
 [tool.mypy]
 plugins = ["mobula.mypy_plugin"]
@@ -8,18 +8,19 @@ from __future__ import annotations
 
 from typing import Callable
 
-from mypy.nodes import ARG_STAR, ARG_STAR2, Argument, Var
+from mypy.nodes import ARG_POS, ARG_STAR, ARG_STAR2, Argument, Var
 from mypy.plugin import ClassDefContext, Plugin
 from mypy.plugins.common import add_method_to_class
 from mypy.types import AnyType, CallableType, Type, TypeOfAny, UnionType
 
 ACTORS = "mobula._tasks.actors"
+ENTITIES = "mobula._durable.entities"
 ANY = AnyType(TypeOfAny.explicit)
 
 
 class MobulaPlugin(Plugin):
     def get_class_decorator_hook_2(self, fullname: str) -> Callable[[ClassDefContext], bool] | None:
-        return _add_methods if fullname == f"{ACTORS}.actor" else None
+        return {f"{ACTORS}.actor": _add_methods, f"{ENTITIES}.entity": _add_at}.get(fullname)
 
 
 def plugin(version: str) -> type[Plugin]:
@@ -33,6 +34,13 @@ def _add_methods(context: ClassDefContext) -> bool:
     options = [Argument(Var("options"), ANY, None, ARG_STAR2)]
     add_method_to_class(api, cls, "remote", _constructor_arguments(context), handle, is_staticmethod=True)
     add_method_to_class(api, cls, "options", options, remote_class, is_staticmethod=True)
+    return True
+
+
+def _add_at(context: ClassDefContext) -> bool:
+    api, text = context.api, context.api.named_type("builtins.str")
+    key, handle = Argument(Var("key"), text, None, ARG_POS), api.named_type(f"{ENTITIES}.EntityHandle")
+    add_method_to_class(api, context.cls, "at", [key], handle, is_staticmethod=True)
     return True
 
 

@@ -11,7 +11,7 @@ const ADDITIONS: [(&str, &[&str]); 6] = [
         "operate",
         &["run", "up", "down", "manifest", "submit", "dash", "top", "logs", "why", "profile"],
     ),
-    ("full", &["node"]),
+    ("full", &["node", "crash-test"]),
     ("serve", &["serve", "llm"]),
     ("tasks", &["tasks", "python"]),
 ];
