@@ -19,7 +19,6 @@ from .entities import Entity, EntityMethod
 from .errors import WorkflowCancelled, WorkflowError, WorkflowFailed
 from .flow import UNSTATED
 from .host import Host
-from .limits import checked_name
 from .loop import make_asyncio_repeatable
 from .steps import Body, Duration, Step, checked_amounts, milliseconds
 from .workflows import Workflow
@@ -102,7 +101,7 @@ class CrashTest(Generic[T]):
 
     def signal(self, after: Duration, name: str, value: Any = None) -> CrashTest[T]:
         """Sends a signal at this time after the start."""
-        data = values.encode_untyped(value, f"the signal {checked_name(name, 'the name of a signal')!r}")
+        data = values.encode_signal(name, value)
         return self._add(after, {"Signal": {"name": name, "value": data}})
 
     def cancel(self, after: Duration) -> CrashTest[T]:

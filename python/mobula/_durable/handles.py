@@ -121,7 +121,7 @@ class WorkflowHandle(Generic[T]):
         return self._request({"start": {"input": text_of(input), "budget": budget}})
 
     def _signal(self, name: str, value: Any, key: str | None) -> Request:
-        data = values.encode_untyped(value, f"the signal {checked_name(name, 'the name of a signal')!r}")
+        data = values.encode_signal(name, value)
         key = None if key is None else checked_name(key, "`key`")
         return self._request({"signal": {"name": name, "value": text_of(data), "key": key}})
 

@@ -15,8 +15,6 @@ from .limits import checked_name
 from .requests import Request, text_of
 
 KIND = "mobula.map"
-#: All keys and values of one change together may have this size.
-CHANGE_BYTES_MAX = 500 << 10
 #: A key that begins with a prefix sorts before the prefix and this.
 LAST = "\U0010ffff"
 
@@ -30,7 +28,10 @@ class Found(NamedTuple):
 def change(
     map: str, *, remove: Sequence[str] = (), put: Mapping[str, bytes] = {}, add: Mapping[str, bytes] = {}
 ) -> Request:
-    """Removes the keys with these prefixes, sets `put`, and sets `add` where no key exists, in one commit."""
+    """Removes the keys with these prefixes, sets `put`, and sets `add` where no key exists, in one commit.
+
+    The whole change may have 512 KiB.
+    """
     parts = {"remove": list(remove), "put": dict(put), "add": dict(add)}
     return _request(map, {"change": text_of(values.packed(parts))})
 

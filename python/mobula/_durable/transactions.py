@@ -83,7 +83,7 @@ class Transaction:
 
     def signal(self, run: WorkflowHandle[Any], name: str, value: Any = None) -> None:
         """Sends a signal to a workflow, exactly once. One that does not exist gets it when it starts."""
-        data = values.encode_untyped(value, f"the signal {checked_name(name, 'the name of a signal')!r}")
+        data = values.encode_signal(name, value)
         self._effects.append({"Signal": {"kind": run.kind, "id": run.id, "name": name, "value": data}})
 
 

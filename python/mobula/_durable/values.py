@@ -19,7 +19,7 @@ from .._process import forms, pack
 from .._process.values import Unsendable
 from .._tasks.errors import SerializationError
 from .errors import described
-from .limits import VALUE_BYTES_MAX
+from .limits import VALUE_BYTES_MAX, checked_name
 from .readers import Mismatch, is_model, name_of, reader_of
 
 SCALARS = (type(None), bool, int, float, str, bytes)
@@ -50,6 +50,11 @@ def encode(value: Any, kind: Any, what: str, limit: int = VALUE_BYTES_MAX) -> by
 def encode_untyped(value: Any, what: str) -> bytes:
     """Like `encode`, for a value whose type only its receiver states."""
     return _encoded(value, what) if _fields(value) is None else encode(value, type(value), what)
+
+
+def encode_signal(name: str, value: Any) -> bytes:
+    """Also checks the name."""
+    return encode_untyped(value, f"the signal {checked_name(name, 'the name of a signal')!r}")
 
 
 def packed(message: Any) -> bytes:
