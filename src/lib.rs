@@ -141,6 +141,8 @@ pub use mobula_resources::process;
 pub use mobula_resources::store;
 #[cfg(feature = "serve")]
 pub use mobula_serve as serve;
+#[cfg(feature = "streams")]
+pub use mobula_streams as streams;
 pub use mobula_supervision as supervision;
 #[cfg(feature = "tasks")]
 pub use mobula_tasks as tasks;

@@ -67,7 +67,7 @@ const UNSAFE: [&str; 10] = [
 ];
 
 /// The folders of the crates.
-const CRATES: [&str; 12] = [
+const CRATES: [&str; 13] = [
     "src",
     "actors",
     "supervision",
@@ -78,6 +78,7 @@ const CRATES: [&str; 12] = [
     "http",
     "operate",
     "serve",
+    "streams",
     "tables",
     "tasks",
 ];

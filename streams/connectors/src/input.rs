@@ -1,0 +1,84 @@
+//! What a stream needs of a source.
+
+use bytes::Bytes;
+
+use crate::{Outcome, unknown_option};
+
+/// The place after a record, in a notation of the connector's own. Journals store it.
+pub type Position = String;
+
+/// The description of a source. Creating one does no I/O.
+pub trait Input: Send + Sync + 'static {
+    /// Identifies the source in journals and messages, as in `kafka:payments`. It has no address of a
+    /// server, which may change, and no secret.
+    fn name(&self) -> String;
+
+    /// Sets an option, or returns why it is refused.
+    fn set(&mut self, option: &str, _value: &str) -> Result<(), String> {
+        Err(unknown_option(&self.name(), option))
+    }
+
+    /// Returns the number of partitions, within about 10 s. This must not block its thread.
+    fn partitions(&self) -> Outcome<'_, u32> {
+        Box::pin(async { Ok(1) })
+    }
+
+    /// Begins to read some partitions for a stream, each after a position or from its start. This and the
+    /// reader run on a thread of their own, which they may block.
+    fn open<'a>(
+        &'a self,
+        stream: &'a str,
+        partitions: &'a [(u32, Option<Position>)],
+    ) -> Outcome<'a, Box<dyn Reader>>;
+}
+
+/// Reads partitions. The records after a position are always the same, however they are cut into fetches.
+pub trait Reader: Send {
+    /// Returns up to `limit` further records of a partition, without waiting for any. An idle stream calls
+    /// this every few milliseconds. After a fault that is not permanent, it is called again.
+    fn fetch(&mut self, partition: u32, limit: usize) -> Outcome<'_, Fetched>;
+
+    /// Says where a person finds a record that this reader has returned, as in `day.jsonl, line 7`.
+    fn locate(&self, partition: u32, offset: u64) -> String {
+        format!("partition {partition}, offset {offset}")
+    }
+
+    /// Is told that a checkpoint covers a partition up to a position. This serves monitoring tools only,
+    /// and does not wait.
+    fn processed(&mut self, _partition: u32, _position: &Position) {}
+}
+
+/// Consecutive records of a partition.
+#[derive(Debug)]
+pub struct Fetched {
+    /// The records, of which there may be none.
+    pub records: Vec<Record>,
+    /// The position after the last of them. It is ignored if there are none.
+    pub position: Position,
+    /// What follows them.
+    pub rest: Rest,
+    /// About how many records follow them.
+    pub lag: u64,
+}
+
+/// What follows the records that a reader has returned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rest {
+    /// There are more records, or it is unknown whether there are.
+    More,
+    /// The source is reachable, and has no more records for now. Event time may advance without it.
+    CaughtUp,
+    /// The partition has ended.
+    Finished,
+}
+
+/// A record as its source has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    /// Identifies the record in its partition, and orders records of the same time. There may be gaps.
+    pub offset: u64,
+    /// The source's own timestamp in Unix milliseconds, if it has one.
+    pub time: Option<i64>,
+    /// The content, or why it cannot be read.
+    pub value: Result<Bytes, String>,
+}

@@ -1,0 +1,27 @@
+//! The sources and sinks of streams: each moves bytes, and knows nothing of keys, time or nodes.
+//!
+//! An [`Input`] can be read again from any [`Position`], and an [`Output`] remembers the last round that it
+//! has delivered. Streams build their guarantees on these two properties.
+//!
+//! Programs use the connectors through `mobula::streams::Source` and `Sink`. This crate is internal to
+//! Mobula and carries no promise of stability.
+
+mod input;
+mod output;
+
+pub use input::{Fetched, Input, Position, Reader, Record, Rest};
+pub use output::{Item, Output, Writer};
+
+/// The maximum size of a record.
+pub const RECORD_BYTES_MAX: usize = 512 << 10;
+/// The size from which a reader adds no more records to one [`Fetched`].
+pub const FETCH_BYTES: usize = 1 << 20;
+
+/// The result of a connector. After a [permanent](mobula_actors::Fault::permanent) fault, whose text has
+/// the cause and the remedy, the stream is stuck. After any other it tries again.
+pub type Outcome<'a, T> = futures::future::BoxFuture<'a, Result<T, mobula_actors::Fault>>;
+
+/// Returns the error for an option that a connector does not have.
+fn unknown_option(connector: &str, option: &str) -> String {
+    format!("{connector} has no option {option:?}")
+}

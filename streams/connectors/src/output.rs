@@ -1,0 +1,58 @@
+//! What a stream needs of a sink.
+
+use bytes::Bytes;
+
+use crate::{Outcome, unknown_option};
+
+/// The description of a sink. Creating one does no I/O.
+pub trait Output: Send + Sync + 'static {
+    /// Identifies the sink within its stream, as in `kafka:alerts`. It has no address of a server, which
+    /// may change, and no secret.
+    fn name(&self) -> String;
+
+    /// Sets an option, or returns why it is refused.
+    fn set(&mut self, option: &str, _value: &str) -> Result<(), String> {
+        Err(unknown_option(&self.name(), option))
+    }
+
+    /// Whether the sink stores the [keys](Item::key) of items.
+    fn has_keys(&self) -> bool {
+        false
+    }
+
+    /// Whether output becomes visible only with [`Writer::publish`].
+    fn waits_for_checkpoints(&self) -> bool {
+        false
+    }
+
+    /// Takes the sink over for a stream. An earlier writer may still run, and both together must deliver
+    /// no round twice. This and the writer run on a thread of their own, which they may block.
+    fn open<'a>(&'a self, stream: &'a str) -> Outcome<'a, Box<dyn Writer>>;
+}
+
+/// Delivers rounds, whose numbers grow but have gaps. After any fault it is dropped, and a new one is opened.
+pub trait Writer: Send {
+    /// Returns the last round that had been delivered when this writer was opened.
+    fn delivered(&self) -> Option<u64>;
+
+    /// Delivers the items of all rounds since the last call, together with the number of the last one:
+    /// either all of this or nothing. There is at least one item.
+    fn write<'a>(&'a mut self, round: u64, items: &'a [Item]) -> Outcome<'a, ()>;
+
+    /// Makes all that was written durable and visible, because `round` is a checkpoint. Possibly nothing
+    /// was written. A stream that repeats rounds has its checkpoints at the same ones.
+    fn publish(&mut self, _round: u64) -> Outcome<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+/// An encoded result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item {
+    /// Its event time in Unix milliseconds.
+    pub time: i64,
+    /// The key, if the sink has a function for it.
+    pub key: Option<Bytes>,
+    /// The content, which is JSON unless the sink has another encoding.
+    pub value: Bytes,
+}
