@@ -15,6 +15,6 @@ pub use connect::{ConnectArgs, OBSERVE_HELP, ObserveArgs};
 pub use launched::{Launched, PYTHON_MARK, STATE_DEFAULT};
 pub use member::{MemberArgs, learn_members, local_address_towards, python_beside_program};
 pub use needs::Needs;
-pub use output::{print, silent_text, table};
+pub use output::{print, printable, silent_text, table};
 pub use ticket::{INVITATION_VARIABLE, Ticket};
 pub use values::{amount, name_and_value, size};

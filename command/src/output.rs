@@ -20,6 +20,11 @@ pub fn print(text: &str) -> Result<(), String> {
     }
 }
 
+/// Replaces control characters, with which a text could act on the terminal.
+pub fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
 /// Formats one line for each node that did not reply in time.
 pub fn silent_text(silent: &[NodeId]) -> String {
     silent.iter().map(|node| format!("no reply from {node}\n")).collect()

@@ -204,7 +204,7 @@ impl FlowsArgs {
                 return Ok(if self.json {
                     json
                 } else {
-                    format!("skipped: {}\n", text::printable(&error))
+                    format!("skipped: {}\n", mobula_command::printable(&error))
                 });
             }
             Cancel { .. } => journal.cancel(kind, id).await?,

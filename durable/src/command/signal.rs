@@ -1,11 +1,11 @@
 //! `mobula flows signal`. Only the code of a workflow knows the type of a signal, so the command
 //! waits to see whether a node accepts it.
 
+use mobula_command::printable;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::Result;
-use super::text::printable;
 use crate::codec::{Name, encode};
 use crate::journal::Journal;
 use crate::limits::{BACKOFF_MIN, SCAN_INTERVAL};

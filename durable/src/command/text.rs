@@ -1,6 +1,6 @@
 //! The output of `mobula flows` for a terminal.
 
-use mobula_command::table;
+use mobula_command::{printable, table};
 
 use crate::inspect::{Overview, StepReport, Summary, WorkflowReport};
 use crate::status::Status;
@@ -95,11 +95,6 @@ fn value(value: &serde_json::Value) -> String {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
     }
-}
-
-/// Keeps text from the application from controlling the terminal.
-pub(super) fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }
 
 fn relative(time: Millis) -> String {

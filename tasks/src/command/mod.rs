@@ -7,7 +7,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
-use mobula_command::{ObserveArgs, silent_text, table};
+use mobula_command::{ObserveArgs, printable, silent_text, table};
 use mobula_node::NodeStatus;
 use serde_json::json;
 
@@ -69,9 +69,4 @@ fn note(task: &TaskStatus) -> String {
     let mut notes: Vec<_> = counts.map(|(count, what)| format!("{count} {what}")).collect();
     notes.extend((!task.missing.is_empty()).then(|| printable(&task.missing)));
     notes.join("; ")
-}
-
-/// Text from other nodes must not control the terminal.
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }
