@@ -29,6 +29,8 @@ mod idempotency;
 mod inspect;
 mod journal;
 pub mod limits;
+#[doc(hidden)]
+pub mod log;
 mod projection;
 #[cfg(all(feature = "python", target_os = "linux"))]
 #[doc(hidden)]

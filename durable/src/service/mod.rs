@@ -23,7 +23,8 @@ use tokio::runtime::Handle;
 
 pub use self::node::{DurableNode, DurableTrees};
 use self::protocol::{DurableMsg, Request};
-use self::started::{JOURNAL_LABEL, Started};
+pub(crate) use self::started::JOURNAL_LABEL;
+use self::started::Started;
 pub use self::status::DurableStatus;
 use crate::codec::Name;
 use crate::context::States;
@@ -35,7 +36,7 @@ use crate::limits::SINK_BACKLOG_DEFAULT;
 use crate::projection::Projection;
 use crate::projection::runner::Projector;
 use crate::queue::{HostsQueues, Line};
-use crate::runtime::{label, projection_kind};
+use crate::runtime::{Runtime, label, projection_kind};
 use crate::sink::delivery::Sink;
 use crate::sink::{self, Effect};
 use crate::time::Clock;
@@ -191,6 +192,10 @@ impl Durable {
     pub fn clock(mut self, now: fn() -> SystemTime) -> Self {
         self.clock = Clock::Injected(now);
         self
+    }
+
+    pub(crate) fn runtime(&self) -> Option<Arc<Runtime>> {
+        self.started.get().map(|started| started.runtime.clone())
     }
 
     fn journal_label(&self) -> String {

@@ -25,7 +25,7 @@ use crate::witness::Witness;
 use crate::{host, upkeep, waker};
 
 /// The start of the label that names the journal of a node.
-pub(super) const JOURNAL_LABEL: &str = "journal:";
+pub(crate) const JOURNAL_LABEL: &str = "journal:";
 
 pub(super) struct Started {
     pub(super) runtime: Arc<Runtime>,
