@@ -324,6 +324,8 @@ pub mod prelude {
     pub use crate::operate::{OperateBuilder as _, OperateNode as _};
     pub use crate::placement::Layout;
     pub use crate::store::{ObjectError, ObjectRef, StoreConfig};
+    #[cfg(feature = "streams")]
+    pub use crate::streams::{StreamsBuilder as _, StreamsNode as _};
     #[cfg(feature = "tasks")]
     pub use crate::tasks::{InteropNode as _, TasksBuilder as _, TasksNode as _};
 }

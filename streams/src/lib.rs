@@ -1,1 +1,41 @@
-//! Streams.
+//! Streams pass events in the order of their time through an actor for each key, and deliver each result once.
+//!
+//! - A [`Source`] reads Kafka, JetStream or files, and a [`Sink`] takes the results.
+//! - A [`StreamActor`] is the state of one key, with timers in event time.
+//! - A [`Stream`] chains them. [`Stream::run`] runs it over history, and [`Streams`] keeps it running on a
+//!   cluster.
+//!
+//! The journal stores which input was processed, and now and then the state. After a failure, a stream
+//! returns to its checkpoint and repeats the same work.
+//!
+//! Programs use this crate as `mobula::streams`. The manual is `docs/streams.md`.
+//!
+//! Invariants:
+//! - **SR-1** The results follow from the input and the recorded rounds, whatever the number of workers is.
+//! - **SR-2** A round is committed before it runs, and a sink skips the rounds that it has delivered.
+//! - **SR-3** Event time never advances past a partition that may have unread records.
+
+mod actor;
+mod archive;
+mod batch;
+#[cfg(feature = "cli")]
+pub mod command;
+mod coordinator;
+mod define;
+mod error;
+mod format;
+mod graph;
+pub mod limits;
+mod protocol;
+mod service;
+mod site;
+mod status;
+mod steps;
+mod time;
+
+pub use actor::{StreamActor, StreamContext};
+pub use define::{Effect, Sink, Source, Stream};
+pub use error::StreamError;
+pub use service::{Reading, StreamRef, Streams, StreamsBuilder, StreamsNode};
+pub use status::{PartitionStatus, SetAside, StageStatus, StreamState, StreamStatus};
+pub use time::{DAY, HOUR, MINUTE, Millis, SECOND};

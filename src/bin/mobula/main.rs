@@ -84,6 +84,9 @@ enum Command {
     /// Lists the workflows of a journal, stuck ones first, and signals, cancels or repairs them.
     #[cfg(feature = "durable")]
     Flows(mobula::durable::command::FlowsArgs),
+    /// Shows the lag, the watermark and the slowest stage of each stream, and repairs stuck ones.
+    #[cfg(feature = "streams")]
+    Streams(mobula::streams::command::StreamsArgs),
     /// Backs up or copies a journal, or erases data in it.
     #[cfg(feature = "durable")]
     Journal(mobula::durable::command::JournalArgs),
@@ -125,6 +128,8 @@ fn main() -> ExitCode {
         Command::Flows(flags) => mobula::durable::command::flows(&flags),
         #[cfg(feature = "durable")]
         Command::Journal(flags) => mobula::durable::command::journal(&flags),
+        #[cfg(feature = "streams")]
+        Command::Streams(flags) => mobula::streams::command::streams(&flags),
         #[cfg(all(feature = "crash-test", feature = "tasks"))]
         Command::CrashTest => {
             let ended = mobula::durable::python::crash_test();

@@ -4,7 +4,7 @@ use clap::Error;
 use clap::error::{ContextKind, ErrorKind};
 
 /// The subcommands of each addition.
-const ADDITIONS: [(&str, &[&str]); 6] = [
+const ADDITIONS: [(&str, &[&str]); 7] = [
     ("data", &["pipeline"]),
     ("durable", &["flows", "journal"]),
     (
@@ -13,6 +13,7 @@ const ADDITIONS: [(&str, &[&str]); 6] = [
     ),
     ("full", &["node", "crash-test"]),
     ("serve", &["serve", "llm"]),
+    ("streams", &["streams"]),
     ("tasks", &["tasks", "python"]),
 ];
 

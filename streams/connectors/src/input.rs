@@ -1,6 +1,7 @@
 //! What a stream needs of a source.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::{Outcome, unknown_option};
 
@@ -16,6 +17,11 @@ pub trait Input: Send + Sync + 'static {
     /// Sets an option, or returns why it is refused.
     fn set(&mut self, option: &str, _value: &str) -> Result<(), String> {
         Err(unknown_option(&self.name(), option))
+    }
+
+    /// Whether its readers come to [`Rest::Finished`].
+    fn ends(&self) -> bool {
+        false
     }
 
     /// Returns the number of partitions, within about 10 s. This must not block its thread.
@@ -62,7 +68,7 @@ pub struct Fetched {
 }
 
 /// What follows the records that a reader has returned.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rest {
     /// There are more records, or it is unknown whether there are.
     More,

@@ -1,0 +1,124 @@
+//! The actor that a stream has for each key.
+
+use std::fmt;
+
+use mobula_actors::{Fault, Wire};
+use serde::Serialize;
+
+use crate::time::Millis;
+
+/// The state of one key in a stage of a stream, and what events do to it.
+///
+/// A key begins as `Default`, and gets its events in the order of their time. Handlers run again after a
+/// crash, so they must depend only on the state, the event and the context. The state is stored with the
+/// names of its fields: give a new field `#[serde(default)]`.
+///
+/// # Examples
+/// ```
+/// use mobula_actors::Fault;
+/// use mobula_streams::{StreamActor, StreamContext};
+///
+/// #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// struct Total(u64);
+///
+/// impl StreamActor for Total {
+///     const KIND: &'static str = "total";
+///     type In = (String, u64);
+///     type Out = (String, u64);
+///
+///     fn handle(&mut self, (shop, cents): Self::In, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+///         self.0 += cents;
+///         ctx.emit((shop, self.0));
+///         Ok(())
+///     }
+/// }
+/// ```
+pub trait StreamActor: Default + Wire {
+    /// The name under which the state is stored and read. It has letters, digits, `-`, `_` and `.`, and no
+    /// other stage of the stream has it.
+    const KIND: &'static str;
+    /// A key without timers is deleted after this much event time without an event. By default it stays.
+    const KEEP: Option<Millis> = None;
+
+    /// The events that it receives.
+    type In: Wire;
+    /// The events that it passes on.
+    type Out: Wire;
+
+    /// Handles an event.
+    ///
+    /// # Errors
+    /// An error sets the event aside as bad, and undoes all that was done through `ctx`. Changes to the
+    /// state remain.
+    fn handle(&mut self, event: Self::In, ctx: &mut StreamContext<Self>) -> Result<(), Fault>;
+
+    /// Runs at a time that was passed to [`StreamContext::wake_at`].
+    ///
+    /// # Errors
+    /// An error has the same effect as in [`handle`](Self::handle). The default always fails.
+    fn wake(&mut self, _ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        Err(Fault::new("it has set a timer, but has no method `wake`"))
+    }
+
+    /// Returns what a request over HTTP sees at the event time `now`. By default, that is the whole state.
+    fn view(&self, _now: Millis) -> impl Serialize {
+        self
+    }
+}
+
+/// What a handler knows of its event, and what it can do besides changing its state.
+pub struct StreamContext<A: StreamActor> {
+    pub(crate) key: String,
+    pub(crate) time: Millis,
+    pub(crate) outputs: Vec<A::Out>,
+    pub(crate) orders: Vec<Order>,
+}
+
+/// A change to the entry of a key, which is made if the handler succeeds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    WakeAt(Millis),
+    CancelWake(Millis),
+    Forget,
+}
+
+impl<A: StreamActor> StreamContext<A> {
+    /// Returns the key of this actor.
+    #[must_use]
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Returns the time of the event or timer. For a late event, this is the watermark that it has missed.
+    #[must_use]
+    pub fn time(&self) -> Millis {
+        self.time
+    }
+
+    /// Passes an event on, with the current time.
+    pub fn emit(&mut self, event: A::Out) {
+        self.outputs.push(event);
+    }
+
+    /// Runs [`StreamActor::wake`] at an event time, before any event of that time. A key can have many
+    /// timers, but only one for each time. A time that is not in the future stands for the next millisecond.
+    pub fn wake_at(&mut self, time: Millis) {
+        self.orders.push(Order::WakeAt(time.max(self.time.saturating_add(1))));
+    }
+
+    /// Removes the timer for a time, if there is one.
+    pub fn cancel_wake(&mut self, time: Millis) {
+        self.orders.push(Order::CancelWake(time));
+    }
+
+    /// Deletes the state and all timers of this key when the handler has returned.
+    pub fn forget(&mut self) {
+        self.orders.push(Order::Forget);
+    }
+}
+
+impl<A: StreamActor> fmt::Debug for StreamContext<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "StreamContext({:?} at {})", self.key, self.time)
+    }
+}

@@ -1,0 +1,176 @@
+//! Events, the order among them, and batches whose type is erased.
+
+use std::any::Any;
+use std::collections::VecDeque;
+use std::fmt::{self, Write};
+
+use bytes::Bytes;
+use mobula_actors::Wire;
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use crate::time::Millis;
+
+/// A partition of one of the sources of a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct PartitionId {
+    pub(crate) source: u16,
+    pub(crate) number: u16,
+}
+
+/// What has set a chain of events off. Timers come before records of the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Cause {
+    /// The negated number of the stage: its own timers come before the output of earlier stages' timers.
+    Timer(i8),
+    Record(PartitionId),
+}
+
+/// The place of an event in an order that depends neither on workers nor on timing (SR-1).
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Stamp {
+    pub(crate) time: Millis,
+    pub(crate) cause: Cause,
+    pub(crate) offset: u64,
+    /// The key of a timer, and then the index among the outputs of each handler.
+    path: SmallVec<[u8; 16]>,
+}
+
+impl Stamp {
+    pub(crate) fn of_record(time: Millis, partition: PartitionId, offset: u64) -> Self {
+        Self { time, cause: Cause::Record(partition), offset, path: SmallVec::new() }
+    }
+
+    pub(crate) fn of_timer(time: Millis, stage: usize, key: &str) -> Self {
+        let path = key.bytes().chain([0]).collect();
+        Self { time, cause: Cause::Timer(-(stage as i8)), offset: 0, path }
+    }
+
+    /// Returns the stamp of an output of the handler of this event.
+    #[inline]
+    pub(crate) fn output(&self, index: usize) -> Self {
+        let mut path = SmallVec::from_slice(&self.path);
+        path.push(index.min(255) as u8);
+        if index >= 255 {
+            path.extend((index as u32).to_be_bytes());
+        }
+        Self { path, ..*self }
+    }
+
+    /// Returns a text that no other event at the same place of the stream has.
+    pub(crate) fn id(&self) -> String {
+        let mut id = match self.cause {
+            Cause::Timer(stage) => format!("t{}.{}.", -stage, self.time),
+            Cause::Record(from) => format!("{}.{}.{}.", from.source, from.number, self.offset),
+        };
+        // Writing to a `String` cannot fail.
+        let _ = self.path.iter().try_for_each(|byte| write!(id, "{byte:02x}"));
+        id
+    }
+}
+
+impl fmt::Display for Stamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.cause {
+            Cause::Record(from) => write!(f, "partition {}, offset {}", from.number, self.offset),
+            Cause::Timer(_) => {
+                let key = self.path.split(|byte| *byte == 0).next().unwrap_or_default();
+                write!(f, "the timer of {:?} at {}", String::from_utf8_lossy(key), self.time)
+            }
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Event<T> {
+    pub(crate) stamp: Stamp,
+    pub(crate) value: T,
+}
+
+pub(crate) type Events<T> = VecDeque<Event<T>>;
+pub(crate) type Batch = Box<dyn AnyEvents>;
+
+/// What readers and workers do with events of any type.
+pub(crate) trait AnyEvents: Any + Send {
+    fn extend_with(&mut self, other: Batch);
+    /// Puts the events in the order of their stamps. This is fast if they consist of sorted runs.
+    fn sort(&mut self);
+    /// Removes the first events and returns them.
+    fn take_first(&mut self, count: usize) -> Batch;
+    /// Passes each stamp to `keep` in order, which may change it or drop its event.
+    fn review(&mut self, keep: &mut dyn FnMut(&mut Stamp) -> bool);
+    fn encode(&self) -> Result<Bytes, String>;
+}
+
+impl<T: Wire> AnyEvents for Events<T> {
+    fn extend_with(&mut self, other: Batch) {
+        self.append(&mut typed(other));
+    }
+
+    fn sort(&mut self) {
+        self.make_contiguous().sort_by(|a, b| a.stamp.cmp(&b.stamp));
+    }
+
+    fn take_first(&mut self, count: usize) -> Batch {
+        if 2 * count < self.len() {
+            return Box::new(self.drain(..count).collect::<Self>());
+        }
+        let rest = self.split_off(count);
+        Box::new(std::mem::replace(self, rest))
+    }
+
+    fn review(&mut self, keep: &mut dyn FnMut(&mut Stamp) -> bool) {
+        self.retain_mut(|event| keep(&mut event.stamp));
+    }
+
+    /// Values keep the names of their fields, so that the two versions in a deploy understand each other.
+    fn encode(&self) -> Result<Bytes, String> {
+        let stamps: Vec<_> = self.iter().map(|event| &event.stamp).collect();
+        let mut bytes = postcard::to_allocvec(&stamps).map_err(|error| error.to_string())?;
+        for Event { value, .. } in self {
+            rmp_serde::encode::write_named(&mut bytes, value).map_err(|error| error.to_string())?;
+        }
+        Ok(bytes.into())
+    }
+}
+
+/// Reverses [`AnyEvents::encode`].
+pub(crate) fn decode<T: Wire>(bytes: &[u8]) -> Result<Batch, String> {
+    let (stamps, values): (Vec<Stamp>, _) =
+        postcard::take_from_bytes(bytes).map_err(|error| error.to_string())?;
+    let mut values = rmp_serde::Deserializer::from_read_ref(values);
+    let mut events = Events::with_capacity(stamps.len());
+    for stamp in stamps {
+        let value = T::deserialize(&mut values).map_err(|error| error.to_string())?;
+        events.push_back(Event { stamp, value });
+    }
+    Ok(Box::new(events))
+}
+
+pub(crate) fn typed<T: Wire>(batch: Batch) -> Events<T> {
+    let batch: Box<dyn Any> = batch;
+    *batch.downcast().expect("`Stream<T>` connects only steps whose types fit")
+}
+
+/// Joins batches into a sorted one.
+pub(crate) fn merged(batches: Vec<Batch>) -> Option<Batch> {
+    let mut batches = batches.into_iter();
+    let mut all = batches.next()?;
+    batches.for_each(|batch| all.extend_with(batch));
+    all.sort();
+    Some(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outputs_keep_their_order_however_many_there_are() {
+        let record = Stamp::of_record(5, PartitionId { source: 0, number: 0 }, 0);
+        let mut stamps = vec![Stamp::of_timer(5, 1, "z"), Stamp::of_timer(5, 0, "a").output(300)];
+        stamps.push(Stamp::of_timer(5, 0, "ab"));
+        stamps.extend((0..600).flat_map(|n| [0, 400].map(|next| record.output(n).output(next))));
+        assert!(stamps.is_sorted_by(|a, b| a < b && a.id() != b.id()));
+    }
+}

@@ -1,0 +1,235 @@
+//! One attempt to run a stream: from its checkpoint through the recorded rounds, and on with new ones.
+
+mod notices;
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use super::checkpoints::Checkpoints;
+use super::figures::Figures;
+use super::frontier::Frontier;
+use super::rounds::Rounds;
+use super::sites::Sites;
+use super::store::Store;
+use crate::error::{Halt, StreamError};
+use crate::format::{Checkpoint, Round, Tick, shard_of};
+use crate::limits::{ROUND_INTERVAL, ROUNDS_OPEN_MAX};
+use crate::protocol::{Answer, Found};
+use crate::site::Post;
+use crate::site::letters::{Child, Letter, ReaderMsg, WorkerMsg};
+use crate::status::{StreamState, StreamStatus};
+use crate::steps::{Form, owner};
+use crate::time::{Millis, NEVER, now};
+
+/// A round that is not full waits while this many are being computed, and grows meanwhile.
+const SMALL_ROUNDS_MAX: usize = 2;
+/// How long the coordinator sleeps if nothing happens.
+const QUIET_PAUSE: Duration = Duration::from_millis(25);
+
+pub(super) struct Attempt<'a> {
+    pub(super) sites: Sites,
+    /// Whether it takes no more records, so that it can end with a checkpoint.
+    pub(super) is_closing: bool,
+    store: &'a mut Store,
+    frontier: Frontier,
+    rounds: Rounds,
+    checkpoints: Checkpoints,
+    figures: Figures,
+    /// The number of children that are not ready yet.
+    unopened: usize,
+    /// The recorded rounds that have not begun again. It is `None` once the readers read ahead.
+    recorded: Option<VecDeque<Round>>,
+    last_recorded: u64,
+    last_begin: Instant,
+    problems: BTreeMap<Child, String>,
+    reads: HashMap<u64, Answer<Found>>,
+    reads_sent: u64,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(sites: Sites, store: &'a mut Store) -> Self {
+        let (Post { graph, plan, .. }, history) = (&*sites.post, &store.history);
+        let partitions = plan.readers.iter().flat_map(|reader| &reader.partitions).map(|id| {
+            let source = &graph.sources[usize::from(id.source)];
+            let name = match sites.partitions[usize::from(id.source)] {
+                1 => source.input.name(),
+                _ => format!("{}/{}", source.input.name(), id.number),
+            };
+            (*id, name, source.timing.clone())
+        });
+        let last = history.rounds.last().map_or(history.checkpoint.tick, |round| round.tick);
+        let reports = plan.readers.len() + plan.workers.len() * graph.stages.len();
+        Self {
+            is_closing: false,
+            frontier: Frontier::new(partitions, last.watermark, now()),
+            rounds: Rounds::after(history.checkpoint.tick, graph.sinks.len(), reports),
+            checkpoints: Checkpoints::new(graph.checkpoint_interval(), Instant::now()),
+            figures: Figures::new(history.checkpoint.totals.clone(), Instant::now()),
+            unopened: plan.readers.len() + plan.workers.len() + graph.sinks.len(),
+            recorded: Some(history.rounds.clone().into()),
+            last_recorded: last.number,
+            last_begin: Instant::now(),
+            problems: BTreeMap::new(),
+            reads: HashMap::new(),
+            reads_sent: 0,
+            sites,
+            store,
+        }
+    }
+
+    /// Does what can be done now, and returns how long to wait for notices. It must not be cancelled.
+    pub(super) async fn advance(&mut self) -> Result<Duration, Halt> {
+        if self.unopened > 0 {
+            return Ok(QUIET_PAUSE);
+        }
+        if let Some(checkpoint) = self.checkpoints.finish(self.rounds.delivered.number) {
+            self.store.complete(Checkpoint { taken_at: Some(now()), ..checkpoint }).await?;
+            self.sites.tell_readers(|| ReaderMsg::Stored);
+        }
+        self.repeat_recorded();
+        let (round, part) = (self.next_round(), self.checkpoints.next_part(Instant::now()));
+        if round.is_none() && part.is_none() {
+            return Ok(ROUND_INTERVAL
+                .checked_sub(self.last_begin.elapsed())
+                .unwrap_or(QUIET_PAUSE));
+        }
+        // SR-2
+        self.store.commit(round.as_ref(), part).await?;
+        round.iter().for_each(|round| self.begin(round));
+        Ok(Duration::ZERO)
+    }
+
+    /// Whether the checkpoint covers all that this attempt has done.
+    pub(super) fn is_saved(&self) -> bool {
+        self.rounds.begun.number == self.store.history.checkpoint.tick.number
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.is_saved() && self.rounds.begun.is_last && self.frontier.lowest(now()).is_none()
+    }
+
+    /// Whether the state is at least as new as anything that was delivered or read before.
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.unopened == 0 && self.rounds.computed.number >= self.last_recorded
+    }
+
+    pub(super) fn problem(&self) -> Option<&String> {
+        self.problems.values().next()
+    }
+
+    pub(super) fn read(&mut self, kind: &str, key: String, form: Form, reply: Answer<Found>) {
+        let Post { graph, plan, .. } = &*self.sites.post;
+        let Some(stage) = graph.stage_of(kind) else {
+            let why = format!("the stream has no stage {kind:?}, but only {:?}", graph.kinds());
+            return reply.send(Err(StreamError::Invalid(why)));
+        };
+        // Without events there are no rounds, but the windows of a view still have to move.
+        let now = if self.rounds.computing() == 0 { self.watermark() } else { NEVER };
+        let (id, worker) = (self.reads_sent, owner(shard_of(&key), plan.workers.len()));
+        self.reads_sent += 1;
+        self.reads.insert(id, reply);
+        self.sites.post.send(Letter::Worker(worker, WorkerMsg::Read { id, stage, key, form, now }));
+    }
+
+    pub(super) fn waiting_reads(&self) -> usize {
+        self.reads.len()
+    }
+
+    pub(super) fn status(&mut self) -> StreamStatus {
+        let (stages, partitions) =
+            (self.figures.stages(Instant::now()), self.frontier.status(now()));
+        let is_quiet = self.rounds.open() == 0 && !self.has_due_work();
+        let watermark = if is_quiet { self.watermark() } else { self.rounds.delivered.watermark };
+        let totals = &self.figures.totals;
+        StreamStatus {
+            name: self.sites.post.plan.stream.clone(),
+            state: self.state(),
+            reason: self.problem().cloned(),
+            nodes: self.sites.count(),
+            records: totals.records,
+            lag: partitions.iter().map(|partition| partition.lag).sum(),
+            late: totals.late,
+            bad: totals.bad,
+            latest_bad: totals.latest_bad.clone().into(),
+            watermark: (watermark > NEVER).then_some(watermark),
+            held_back_by: self.frontier.lowest(now()).map(|(_, name)| name.to_owned()),
+            checkpoint_at: self.store.history.checkpoint.taken_at,
+            partitions,
+            stages,
+        }
+    }
+
+    fn state(&self) -> StreamState {
+        if self.problem().is_some() {
+            StreamState::Waiting
+        } else if self.is_finished() {
+            StreamState::Finished
+        } else if self.has_caught_up() {
+            StreamState::Running
+        } else {
+            StreamState::Starting
+        }
+    }
+
+    fn repeat_recorded(&mut self) {
+        while self.rounds.open() < ROUNDS_OPEN_MAX
+            && let Some(recorded) = &mut self.recorded
+        {
+            match recorded.pop_front() {
+                Some(round) => self.begin(&round),
+                None => {
+                    self.recorded = None;
+                    self.sites.tell_readers(|| ReaderMsg::ReadAhead);
+                }
+            }
+        }
+    }
+
+    fn next_round(&mut self) -> Option<Round> {
+        let may_be_small = self.rounds.computing() < SMALL_ROUNDS_MAX
+            && self.last_begin.elapsed() >= ROUND_INTERVAL;
+        let has_room = self.recorded.is_none() && self.rounds.open() < ROUNDS_OPEN_MAX;
+        if !has_room || !(may_be_small || self.frontier.fills_a_round()) {
+            return None;
+        }
+        let chunks = if self.is_closing { Vec::new() } else { self.frontier.admit(now()) };
+        let has_ended = chunks.is_empty() && self.frontier.lowest(now()).is_none();
+        let may_save = !self.checkpoints.is_under_way();
+        let is_last = has_ended && may_save && !self.rounds.begun.is_last;
+        let is_time_to_save = self.is_closing || self.checkpoints.is_due(Instant::now());
+        let saves = is_last || (may_save && is_time_to_save && !self.is_saved());
+        if chunks.is_empty() && !saves && (self.is_closing || !self.has_due_work()) {
+            return None;
+        }
+        let history = &self.store.history;
+        let tick = Tick {
+            number: history.last_round + 1,
+            watermark: self.watermark().max(if is_last { self.frontier.newest() } else { NEVER }),
+            is_last,
+            checkpoint: saves
+                .then(|| self.checkpoints.next_shards(&history.checkpoint, self.figures.bytes())),
+        };
+        self.last_begin = Instant::now();
+        Some(Round { tick, chunks })
+    }
+
+    fn begin(&mut self, round: &Round) {
+        if round.tick.checkpoint.is_some() {
+            self.checkpoints.begin();
+        }
+        self.rounds.begin(round);
+        self.sites.begin(round);
+    }
+
+    /// Returns the watermark that a round would have now.
+    fn watermark(&self) -> Millis {
+        self.frontier.lowest(now()).map_or(NEVER, |(time, _)| time).max(self.rounds.begun.watermark)
+    }
+
+    /// Whether a timer or an event is due that no round has covered.
+    fn has_due_work(&self) -> bool {
+        self.figures
+            .due()
+            .is_some_and(|due| self.rounds.begun.watermark < due && due <= self.watermark())
+    }
+}

@@ -1,0 +1,102 @@
+//! What an attempt does with the notices of its children.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::timeout;
+
+use super::Attempt;
+use crate::coordinator::checkpoints::successor;
+use crate::coordinator::rounds::Computed;
+use crate::error::{Halt, Repair};
+use crate::site::Post;
+use crate::site::letters::{Child, Letter, Notice, SAVING, WriterMsg};
+use crate::time::now;
+
+impl Attempt<'_> {
+    /// Waits at most `pause` for a notice, and handles all that have come. Cancelling this loses none.
+    pub(in crate::coordinator) async fn listen(&mut self, pause: Duration) -> Result<(), Halt> {
+        let (queue, mut notices) = (&mut self.sites.notices, Vec::new());
+        if !pause.is_zero() || !queue.is_empty() {
+            // After the pause there is simply nothing to handle.
+            let _ = timeout(pause, queue.recv_many(&mut notices, usize::MAX)).await;
+        }
+        notices.into_iter().try_for_each(|notice| self.take(notice))?;
+        for (sink, rounds) in self.rounds.loads() {
+            self.sites.post.send(Letter::Writer(sink, WriterMsg::Deliver(rounds)));
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, notice: Notice) -> Result<(), Halt> {
+        match notice {
+            Notice::Opened(child, holdings) => {
+                self.unopened -= 1;
+                self.figures
+                    .holdings
+                    .extend(holdings.into_iter().map(|(name, it)| ((name, child), it)));
+            }
+            Notice::SinkOpened { sink, delivered } => {
+                self.unopened -= 1;
+                self.check_sink(sink, delivered.unwrap_or(0))?;
+            }
+            Notice::Offers(offers) => {
+                offers.iter().for_each(|offer| self.frontier.offer(offer, now()))
+            }
+            Notice::Done(report) => {
+                if let Some(round) = self.rounds.report(*report) {
+                    self.computed(round)?;
+                }
+            }
+            Notice::Delivered { sink, busy } => {
+                self.rounds.load_delivered(sink);
+                self.figures.add_time(&self.sink_name(sink), Child::Writer(sink), busy);
+            }
+            Notice::Read { id, answer } => {
+                if let Some(reply) = self.reads.remove(&id) {
+                    reply.send(answer);
+                }
+            }
+            Notice::Waits(child, Some(reason)) => _ = self.problems.insert(child, reason),
+            Notice::Waits(child, None) => _ = self.problems.remove(&child),
+            Notice::Halt(halt) => return Err(halt),
+        }
+        Ok(())
+    }
+
+    fn computed(&mut self, mut round: Computed) -> Result<(), Halt> {
+        let (Post { graph, plan, .. }, history) = (&*self.sites.post, &self.store.history);
+        self.figures.add(&mut round);
+        self.figures.check_bad(&round, graph.bad_share, history)?;
+        self.figures.check_memory(plan, graph.memory_bytes)?;
+        self.rounds.approve(&mut round);
+        if let Some(checkpoint) = successor(&history.checkpoint, round.tick, &self.figures.totals) {
+            let times = round.reports.iter().flat_map(|report| &report.busy);
+            let encoding: Duration = times.filter(|(name, _)| name == SAVING).map(|it| it.1).sum();
+            let sections = round.reports.into_iter().flat_map(|report| report.sections).collect();
+            self.checkpoints.store(
+                checkpoint,
+                sections,
+                encoding / plan.workers.len().max(1) as u32,
+                Instant::now(),
+            );
+        }
+        Ok(())
+    }
+
+    /// A sink that is ahead of the journal would skip new rounds.
+    fn check_sink(&self, sink: usize, delivered: u64) -> Result<(), Halt> {
+        if delivered <= self.store.history.last_round {
+            return Ok(());
+        }
+        let cause = match self.store.log {
+            Some(_) => "the journal is new, or was restored from a backup",
+            None => "remove that, or write elsewhere",
+        };
+        let reason = format!("{} has output of an earlier run: {cause}", self.sink_name(sink));
+        Err(Halt::Stuck { reason, repair: Some(Repair::ContinueAfter(delivered)) })
+    }
+
+    fn sink_name(&self, sink: usize) -> String {
+        self.sites.post.graph.sinks[sink].name()
+    }
+}

@@ -1,0 +1,135 @@
+//! Adds up what the children report, and checks it against the limits of the stream.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use super::rounds::Computed;
+use crate::error::{Halt, Repair};
+use crate::format::{History, Totals};
+use crate::limits::{BAD_RECORDS_KEPT, BAD_WINDOW_RECORDS};
+use crate::site::letters::{Child, Plan};
+use crate::status::StageStatus;
+use crate::steps::Holdings;
+use crate::time::Millis;
+
+/// Shares of time refer to one or two of these periods.
+const BUSY_PERIOD: Duration = Duration::from_secs(5);
+
+pub(super) struct Figures {
+    pub(super) totals: Totals,
+    pub(super) holdings: BTreeMap<(String, Child), Holdings>,
+    /// For each recent round with bad records, the total of records before it and the number of its bad ones.
+    recent_bad: VecDeque<(u64, u64)>,
+    /// The time of each stage on each thread, since the previous period began and since this one did.
+    busy: HashMap<(String, Child), [Duration; 2]>,
+    periods: [Instant; 2],
+}
+
+impl Figures {
+    pub(super) fn new(totals: Totals, now: Instant) -> Self {
+        let (holdings, recent_bad, busy) = Default::default();
+        Self { totals, holdings, recent_bad, busy, periods: [now; 2] }
+    }
+
+    pub(super) fn add(&mut self, round: &mut Computed) {
+        self.totals.records += round.records;
+        for report in &mut round.reports {
+            self.totals.late += report.late;
+            self.totals.bad += report.bad;
+            self.totals.latest_bad.extend(report.latest_bad.drain(..));
+            self.holdings.insert((report.name.clone(), report.from), report.holdings);
+            report.busy.iter().for_each(|(name, time)| self.add_time(name, report.from, *time));
+        }
+        let latest = &mut self.totals.latest_bad;
+        latest.drain(..latest.len().saturating_sub(BAD_RECORDS_KEPT));
+    }
+
+    pub(super) fn add_time(&mut self, name: &str, child: Child, time: Duration) {
+        self.busy
+            .entry((name.to_owned(), child))
+            .or_default()
+            .iter_mut()
+            .for_each(|sum| *sum += time);
+    }
+
+    /// Stops a stream whose definition evidently does not fit its input, before the round is delivered.
+    pub(super) fn check_bad(
+        &mut self,
+        round: &Computed,
+        share: f64,
+        history: &History,
+    ) -> Result<(), Halt> {
+        if round.tick.number <= history.tolerated_until || share >= 1.0 {
+            return Ok(());
+        }
+        let Totals { records, bad: all_bad, latest_bad, .. } = &self.totals;
+        let new = round.reports.iter().map(|report| report.bad).sum();
+        self.recent_bad.extend((new > 0).then_some((*records - round.records, new)));
+        // A round counts only if it lies within the window as a whole.
+        let window = round.records.max(BAD_WINDOW_RECORDS);
+        while self.recent_bad.pop_front_if(|(before, _)| *before + window < *records).is_some() {}
+        let bad: u64 = self.recent_bad.iter().map(|(_, bad)| bad).sum();
+        let is_all =
+            all_bad >= records && (round.tick.is_last || *records >= BAD_RECORDS_KEPT as u64);
+        match latest_bad
+            .back()
+            .filter(|_| bad as f64 > share * window as f64 || (is_all && bad > 0))
+        {
+            Some(latest) => Err(Halt::Stuck {
+                reason: format!(
+                    "{bad} of the last {} records are bad, such as {latest}; correct the cause, or raise `bad_rows_max`",
+                    window.min(*records)
+                ),
+                repair: Some(Repair::SkipBadRecords(history.last_round)),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn check_memory(&self, plan: &Plan, limit: u64) -> Result<(), Halt> {
+        let mut sites = HashMap::<usize, u64>::new();
+        for ((_, child), holdings) in &self.holdings {
+            *sites.entry(plan.site_of(*child)).or_default() += holdings.bytes;
+        }
+        let Some(bytes) = sites.into_values().max().filter(|bytes| *bytes > limit) else {
+            return Ok(());
+        };
+        let remedy = match self.holdings.iter().max_by_key(|(_, holdings)| holdings.bytes) {
+            Some(((kind, Child::Worker(_)), _)) => format!("let {kind} forget old keys"),
+            _ => "lower `disorder`, since events wait in memory that long".into(),
+        };
+        Err(Halt::stuck(format!(
+            "it has {bytes} bytes on one node, and `memory` allows {limit}: raise that, add nodes, or {remedy}"
+        )))
+    }
+
+    /// Returns the earliest timer or waiting event.
+    pub(super) fn due(&self) -> Option<Millis> {
+        self.holdings.values().filter_map(|holdings| holdings.due).min()
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.holdings.values().map(|holdings| holdings.bytes).sum()
+    }
+
+    /// Returns the stages, the slowest first.
+    pub(super) fn stages(&mut self, now: Instant) -> Vec<StageStatus> {
+        if now - self.periods[1] >= BUSY_PERIOD {
+            self.periods = [self.periods[1], now];
+            self.busy.values_mut().for_each(|times| *times = [times[1], Duration::ZERO]);
+        }
+        let mut stages = BTreeMap::<&str, StageStatus>::new();
+        for ((name, _), holdings) in &self.holdings {
+            let stage = stages.entry(name).or_default();
+            (stage.keys, stage.bytes) = (stage.keys + holdings.keys, stage.bytes + holdings.bytes);
+        }
+        for ((name, _), [time, _]) in &self.busy {
+            let stage = stages.entry(name).or_default();
+            stage.busy = stage.busy.max(time.div_duration_f64(now - self.periods[0]).min(1.0));
+        }
+        let mut stages: Vec<_> =
+            stages.into_iter().map(|(name, it)| StageStatus { name: name.into(), ..it }).collect();
+        stages.sort_by(|a, b| b.busy.total_cmp(&a.busy));
+        stages
+    }
+}

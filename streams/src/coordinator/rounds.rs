@@ -1,0 +1,114 @@
+//! Follows each round from its beginning until all sinks have it.
+
+use std::collections::VecDeque;
+
+use crate::format::{Round, Tick};
+use crate::site::letters::Report;
+use crate::steps::Encoded;
+
+type Loads = Vec<(Tick, Vec<Encoded>)>;
+
+pub(super) struct Rounds {
+    /// The latest round that has begun, been computed, and been delivered.
+    pub(super) begun: Tick,
+    pub(super) computed: Tick,
+    pub(super) delivered: Tick,
+    computing: VecDeque<Computed>,
+    delivering: VecDeque<Tick>,
+    sinks: Vec<Outbox>,
+    reports_per_round: usize,
+}
+
+pub(super) struct Computed {
+    pub(super) tick: Tick,
+    pub(super) records: u64,
+    pub(super) reports: Vec<Report>,
+}
+
+#[derive(Default)]
+struct Outbox {
+    waiting: Loads,
+    /// The first of the rounds that the writer is delivering.
+    busy_from: Option<u64>,
+}
+
+impl Rounds {
+    pub(super) fn after(tick: Tick, sinks: usize, reports_per_round: usize) -> Self {
+        Self {
+            begun: tick,
+            computed: tick,
+            delivered: tick,
+            computing: VecDeque::new(),
+            delivering: VecDeque::new(),
+            sinks: (0..sinks).map(|_| Outbox::default()).collect(),
+            reports_per_round,
+        }
+    }
+
+    pub(super) fn computing(&self) -> usize {
+        self.computing.len()
+    }
+
+    pub(super) fn open(&self) -> usize {
+        self.computing.len() + self.delivering.len()
+    }
+
+    pub(super) fn begin(&mut self, round: &Round) {
+        let records = round.chunks.iter().map(|chunk| u64::from(chunk.records)).sum();
+        self.begun = round.tick;
+        self.computing.push_back(Computed { tick: round.tick, records, reports: Vec::new() });
+    }
+
+    /// Returns the round if this was its last report. Each child reports in order, so rounds end in order.
+    pub(super) fn report(&mut self, report: Report) -> Option<Computed> {
+        self.computing
+            .iter_mut()
+            .find(|round| round.tick.number == report.round)?
+            .reports
+            .push(report);
+        self.computing.pop_front_if(|round| round.reports.len() == self.reports_per_round)
+    }
+
+    /// Queues the results of a round for their sinks.
+    pub(super) fn approve(&mut self, Computed { tick, reports, .. }: &mut Computed) {
+        for (sink, outbox) in self.sinks.iter_mut().enumerate() {
+            let mut results = Vec::new();
+            reports
+                .iter_mut()
+                .filter_map(|it| it.outputs.get_mut(sink))
+                .for_each(|it| results.append(it));
+            if !results.is_empty() || tick.checkpoint.is_some() {
+                outbox.waiting.push((*tick, results));
+            }
+        }
+        self.computed = *tick;
+        self.delivering.push_back(*tick);
+        self.close_delivered();
+    }
+
+    /// Returns all that waits for each free writer, up to a checkpoint. A slow sink so gets larger loads.
+    pub(super) fn loads(&mut self) -> impl Iterator<Item = (usize, Loads)> {
+        let free =
+            self.sinks.iter_mut().enumerate().filter(|(_, outbox)| outbox.busy_from.is_none());
+        free.filter_map(|(sink, Outbox { waiting, busy_from })| {
+            *busy_from = Some(waiting.first()?.0.number);
+            let checkpoint = waiting.iter().position(|(tick, _)| tick.checkpoint.is_some());
+            Some((sink, waiting.drain(..checkpoint.map_or(waiting.len(), |at| at + 1)).collect()))
+        })
+    }
+
+    pub(super) fn load_delivered(&mut self, sink: usize) {
+        if let Some(outbox) = self.sinks.get_mut(sink) {
+            outbox.busy_from = None;
+        }
+        self.close_delivered();
+    }
+
+    fn close_delivered(&mut self) {
+        let oldest = |it: &Outbox| it.busy_from.or_else(|| Some(it.waiting.first()?.0.number));
+        let missing = self.sinks.iter().filter_map(oldest).min().unwrap_or(u64::MAX);
+        while let Some(tick) = self.delivering.pop_front_if(|tick| tick.number < missing) {
+            self.delivered = tick;
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Plans who runs where, starts the sites, and gives them the checkpoint.
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use mobula_actors::{Actor, ActorRef};
+use mobula_node::WeakNode;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+use super::store::Store;
+use crate::batch::PartitionId;
+use crate::error::Halt;
+use crate::format::{History, Round, Section};
+use crate::graph::Graph;
+use crate::limits::{PARTITIONS_MAX, REQUEST_TIMEOUT, WORKERS_MAX};
+use crate::protocol::{Request, StreamsMsg};
+use crate::site::letters::{Letter, Notice, Plan, ReaderMsg, ReaderPlan, WorkerMsg, WriterMsg};
+use crate::site::{Post, SiteMsg, StreamSite};
+use crate::steps::owner;
+
+/// The nodes of an attempt.
+pub(super) struct Hosts {
+    pub(super) node: WeakNode,
+    pub(super) others: Vec<ActorRef<StreamsMsg>>,
+    /// The cores of this node, and then those of the others.
+    pub(super) cores: Vec<usize>,
+}
+
+/// Dropping this ends all sites.
+pub(super) struct Sites {
+    pub(super) post: Arc<Post>,
+    pub(super) notices: UnboundedReceiver<Notice>,
+    /// The number of partitions of each source.
+    pub(super) partitions: Vec<u32>,
+    actors: Vec<ActorRef<SiteMsg>>,
+}
+
+impl Sites {
+    pub(super) async fn start(
+        name: &str,
+        graph: &Arc<Graph>,
+        hosts: Hosts,
+        store: &Store,
+    ) -> Result<Self, Halt> {
+        let mut partitions = Vec::new();
+        for source in 0..graph.sources.len() {
+            let is_read = !is_replaced(graph, source, &store.history);
+            partitions.push(if is_read { count_partitions(graph, source).await? } else { 0 });
+        }
+        let plan = plan(name, graph, &hosts.cores, &partitions, &store.history);
+        let (coordinator, notices) = unbounded_channel();
+        let post = Post::new(hosts.node, graph.clone(), plan, 0, Some(coordinator));
+        let mut sites = Self { post, notices, partitions, actors: Vec::new() };
+        let started = sites.spawn(&hosts.others).await;
+        started.map_err(|fault| {
+            Halt::Passing(format!("it cannot start on one of its nodes: {fault}"))
+        })?;
+        sites.restore(store).await?;
+        Ok(sites)
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.actors.len()
+    }
+
+    /// Gives each reader its chunks of a round.
+    pub(super) fn begin(&self, round: &Round) {
+        for (number, reader) in self.post.plan.readers.iter().enumerate() {
+            let own = round
+                .chunks
+                .iter()
+                .filter(|it| reader.partitions.binary_search(&it.partition).is_ok());
+            let round = Round { tick: round.tick, chunks: own.copied().collect() };
+            self.post.send(Letter::Reader(number, ReaderMsg::Round(round)));
+        }
+    }
+
+    pub(super) fn tell_readers(&self, message: fn() -> ReaderMsg) {
+        (0..self.post.plan.readers.len())
+            .for_each(|it| self.post.send(Letter::Reader(it, message())));
+    }
+
+    async fn spawn(&mut self, others: &[ActorRef<StreamsMsg>]) -> Result<(), mobula_actors::Fault> {
+        let node = self.post.node.upgrade().ok_or(mobula_node::NoNode)?;
+        self.actors.push(node.spawn(StreamSite::spec(self.post.clone())).await?);
+        drop(node);
+        for (site, host) in (1..).zip(others) {
+            let (stream, plan) = (self.post.plan.stream.clone(), self.post.plan.clone());
+            let start = host
+                .call(|reply| StreamsMsg { stream, request: Request::Start { plan, site, reply } });
+            self.actors
+                .push(start.timeout(REQUEST_TIMEOUT).await?.map_err(mobula_actors::Fault::new)?);
+        }
+        let connect = |reply| SiteMsg::Connect(self.actors.clone(), reply);
+        let calls: Vec<_> =
+            self.actors.iter().map(|site| site.call(connect).timeout(REQUEST_TIMEOUT)).collect();
+        try_join_all(calls).await?;
+        Ok(())
+    }
+
+    async fn restore(&self, store: &Store) -> Result<(), Halt> {
+        let Post { graph, plan, .. } = &*self.post;
+        for chunk in store.history.rounds.iter().flat_map(|round| &round.chunks) {
+            self.reader_of(chunk.partition)?;
+        }
+        for part in store.history.checkpoint.needed_parts() {
+            for section in store.sections(part).await? {
+                let letter = match section {
+                    Section::Keys { kind, shard, keys } => graph.stage_of(&kind).map(|stage| {
+                        Letter::Worker(
+                            owner(shard, plan.workers.len()),
+                            WorkerMsg::Restore { stage, keys },
+                        )
+                    }),
+                    Section::Partition(id, _) | Section::Held(id, _) => self
+                        .reader_of(id)?
+                        .map(|reader| Letter::Reader(reader, ReaderMsg::Restore(section))),
+                };
+                letter.into_iter().for_each(|letter| self.post.send(letter));
+            }
+        }
+        self.tell_readers(|| ReaderMsg::Open);
+        (0..plan.workers.len()).for_each(|it| self.post.send(Letter::Worker(it, WorkerMsg::Open)));
+        (0..graph.sinks.len()).for_each(|it| self.post.send(Letter::Writer(it, WriterMsg::Open)));
+        Ok(())
+    }
+
+    /// Returns `None` for a source that is no longer read.
+    fn reader_of(&self, partition: PartitionId) -> Result<Option<usize>, Halt> {
+        let source = usize::from(partition.source);
+        match (self.post.plan.reader_of(partition), self.partitions.get(source)) {
+            (None, Some(1..)) => Err(Halt::stuck(format!(
+                "{} has lost its partition {}, so it is not the source that was read: give the stream a new name",
+                self.post.graph.sources[source].input.name(),
+                partition.number
+            ))),
+            (reader, _) => Ok(reader),
+        }
+    }
+}
+
+impl Drop for Sites {
+    fn drop(&mut self) {
+        // A site that misses this ends when it finds that the first one is gone.
+        self.actors.iter().for_each(|site| _ = site.cast(SiteMsg::End));
+    }
+}
+
+async fn count_partitions(graph: &Graph, source: usize) -> Result<u32, Halt> {
+    let input = &graph.sources[source].input;
+    match input.partitions().await.map_err(|fault| Halt::of(&input.name(), &fault))? {
+        count @ 1..=PARTITIONS_MAX => Ok(count),
+        count => Err(Halt::stuck(format!(
+            "{} has {count} partitions, and a stream reads 1 to {PARTITIONS_MAX}",
+            input.name()
+        ))),
+    }
+}
+
+/// Whether a source is history that the checkpoint has left behind.
+fn is_replaced(graph: &Graph, source: usize, history: &History) -> bool {
+    let mut chunks = history.rounds.iter().flat_map(|round| &round.chunks);
+    history.checkpoint.tick.watermark >= graph.sources[source].timing.span.end - 1
+        && !chunks.any(|chunk| usize::from(chunk.partition.source) == source)
+}
+
+fn plan(name: &str, graph: &Graph, cores: &[usize], partitions: &[u32], history: &History) -> Plan {
+    // The sites take turns, beginning with the coordinator's, which so reads each source that is not divided.
+    let has_turn =
+        move |turn, site: usize| turn < graph.workers_per_node.unwrap_or(cores[site]).max(1);
+    let turns = (0..WORKERS_MAX)
+        .flat_map(|turn| (0..cores.len()).filter(move |site| has_turn(turn, *site)));
+    let places: Vec<_> = turns.take(WORKERS_MAX).collect();
+    let mut readers = Vec::new();
+    for (source, &count) in partitions.iter().enumerate() {
+        for (first, &site) in (0..count as u16).zip(&places) {
+            let numbers = (first..count as u16).step_by(places.len());
+            let partitions =
+                numbers.map(|number| PartitionId { source: source as u16, number }).collect();
+            readers.push(ReaderPlan { site, source, partitions });
+        }
+    }
+    Plan {
+        stream: name.to_owned(),
+        readers,
+        workers: if graph.stages.is_empty() { Vec::new() } else { places },
+        watermark: history.checkpoint.tick.watermark,
+        skipped: history.skipped.clone(),
+    }
+}

@@ -1,0 +1,128 @@
+//! The history of a stream, in memory and in the journal.
+
+use mobula_durable::log::Log;
+
+use crate::error::{Halt, Repair};
+use crate::format::{Checkpoint, History, Record, Round, Section};
+use crate::graph::Graph;
+
+/// None of its commits may be cancelled.
+pub(super) struct Store {
+    /// `None` for a run without a journal.
+    pub(super) log: Option<Log>,
+    pub(super) history: History,
+}
+
+impl Store {
+    pub(super) fn new(log: Option<Log>) -> Self {
+        Self { log, history: History::default() }
+    }
+
+    /// Reads the history for an attempt. Its commit also shows that no other node has taken over.
+    pub(super) async fn begin(&mut self, graph: &Graph) -> Result<(), Halt> {
+        let Some(log) = &mut self.log else { return Ok(()) };
+        for record in log.records().await? {
+            match record {
+                Record::History(history) => self.history = *history,
+                Record::Round(round) => add_round(&mut self.history, round),
+                Record::Parts => {}
+            }
+        }
+        if self.history.last_round > 0 {
+            check_fit(&self.history, graph)?;
+        }
+        (self.history.sources, self.history.kinds) = (graph.source_names(), graph.kinds());
+        // These belong to a checkpoint that was not completed.
+        log.delete_parts(self.history.checkpoint.parts.end..i64::MAX);
+        self.save().await
+    }
+
+    /// Returns the sections of a part that still count.
+    pub(super) async fn sections(&self, part: i64) -> Result<Vec<Section>, Halt> {
+        let Some(log) = &self.log else { return Ok(Vec::new()) };
+        let mut sections: Vec<Section> =
+            postcard::from_bytes(&log.part(part).await?).map_err(Halt::damaged)?;
+        let History { checkpoint, kinds_since, .. } = &self.history;
+        sections.retain(|section| match section {
+            Section::Keys { kind, shard, .. } => {
+                let since =
+                    checkpoint.shards_since.get(usize::from(*shard)).max(kinds_since.get(kind));
+                since <= Some(&part)
+            }
+            _ => checkpoint.parts.contains(&part),
+        });
+        Ok(sections)
+    }
+
+    /// Commits a round, a part of a checkpoint, or both.
+    pub(super) async fn commit(
+        &mut self,
+        round: Option<&Round>,
+        part: Option<(i64, Vec<Section>)>,
+    ) -> Result<(), Halt> {
+        if let Some(log) = &mut self.log {
+            if let Some((number, sections)) = part {
+                log.add_part(number, &postcard::to_allocvec(&sections).map_err(Halt::damaged)?);
+            }
+            log.append(&round.cloned().map_or(Record::Parts, Record::Round)).await?;
+        }
+        if let Some(round) = round {
+            add_round(&mut self.history, round.clone());
+        }
+        Ok(())
+    }
+
+    /// Completes a checkpoint whose parts are stored, and deletes what it replaces.
+    pub(super) async fn complete(&mut self, checkpoint: Checkpoint) -> Result<(), Halt> {
+        if let Some(log) = &mut self.log {
+            log.delete_parts(0..checkpoint.needed_parts().start);
+        }
+        self.history.rounds.retain(|round| round.tick.number > checkpoint.tick.number);
+        self.history.skipped.retain(|event| event.time >= checkpoint.tick.watermark);
+        self.history.checkpoint = checkpoint;
+        self.save().await
+    }
+
+    pub(super) async fn repair(&mut self, repair: &Repair) -> Result<(), Halt> {
+        let history = &mut self.history;
+        match repair {
+            Repair::SkipEvent(event) => history.skipped.push(event.clone()),
+            Repair::SkipBadRecords(round) => history.tolerated_until = *round,
+            Repair::ContinueAfter(round) => history.last_round = history.last_round.max(*round),
+            Repair::ForgetRounds => history.rounds.clear(),
+            Repair::ForgetKind(kind) => {
+                history.kinds.retain(|other| other != kind);
+                history.kinds_since.insert(kind.clone(), history.checkpoint.parts.end);
+            }
+        }
+        self.save().await
+    }
+
+    async fn save(&mut self) -> Result<(), Halt> {
+        let Some(log) = &mut self.log else { return Ok(()) };
+        Ok(log.replace(&Record::History(Box::new(self.history.clone()))).await?)
+    }
+}
+
+fn add_round(history: &mut History, round: Round) {
+    history.last_round = round.tick.number;
+    history.rounds.push(round);
+}
+
+/// Refuses a definition that would misread the stored positions, or lose state.
+fn check_fit(history: &History, graph: &Graph) -> Result<(), Halt> {
+    if !graph.source_names().starts_with(&history.sources) {
+        return Err(Halt::stuck(format!(
+            "it has read {}, but now has the sources {}: merge new sources after the old ones, or give the stream a new name",
+            history.sources.join(", "),
+            graph.source_names().join(", ")
+        )));
+    }
+    match history.kinds.iter().find(|kind| graph.stage_of(kind).is_none()) {
+        Some(kind) => Err(Halt::Stuck {
+            reason: format!("it has state of the kind {kind}, but no such stage any more"),
+            repair: Some(Repair::ForgetKind(kind.clone())),
+        }),
+        None => Ok(()),
+    }
+}

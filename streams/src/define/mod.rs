@@ -1,0 +1,11 @@
+//! The typed methods with which programs define streams.
+
+mod call;
+mod sink;
+mod source;
+mod stream;
+
+pub use self::call::Effect;
+pub use self::sink::Sink;
+pub use self::source::Source;
+pub use self::stream::Stream;

@@ -1,0 +1,133 @@
+//! Where results go, and how they are encoded.
+
+use std::fmt;
+use std::future::ready;
+
+use bytes::Bytes;
+use mobula_actors::{Fault, Wire};
+use mobula_connectors::Output;
+
+use crate::batch::{Batch, Event, typed};
+use crate::error::{Work, catch_panic};
+use crate::graph::Graph;
+use crate::limits::RECORD_BYTES_MAX;
+use crate::steps::{Encoded, Scope, Step};
+use crate::time::Millis;
+
+type Encode<T> = Box<dyn Fn(&T, &mut Vec<u8>) -> Result<(), Fault> + Send + Sync>;
+type Key<T> = Box<dyn Fn(&Event<T>) -> String + Send + Sync>;
+
+/// The destination of events of the type `T`, which are written as JSON unless [`encode`](Self::encode) says
+/// otherwise. Pass it to [`Stream::write`](crate::Stream::write).
+///
+/// No method does I/O or fails. A mistake is reported when the stream is run, or when its node starts.
+#[must_use]
+pub struct Sink<T> {
+    pub(crate) output: Box<dyn Output>,
+    pub(crate) encode: Encode<T>,
+    pub(crate) key: Option<Key<T>>,
+    pub(crate) mistakes: Vec<String>,
+}
+
+impl<T: Wire> Sink<T> {
+    /// Creates a sink from a connector.
+    #[doc(hidden)]
+    pub fn new(output: impl Output) -> Self {
+        let encode = |event: &T, bytes: &mut Vec<u8>| Ok(serde_json::to_writer(bytes, event)?);
+        Self { output: Box::new(output), encode: Box::new(encode), key: None, mistakes: Vec::new() }
+    }
+
+    /// Encodes events with this function. An error, or more than 512 KiB, sets the event aside. It is a
+    /// mistake for a sink that stores fields rather than bytes.
+    pub fn encode(
+        mut self,
+        encode: impl Fn(&T) -> Result<Vec<u8>, Fault> + Send + Sync + 'static,
+    ) -> Self {
+        if !self.output.takes_any_bytes() {
+            self.mistakes.push(format!(
+                "{} has no use for `encode`: change its events with `map`",
+                self.output.name()
+            ));
+        }
+        self.encode =
+            Box::new(move |event, bytes| encode(event).map(|encoded| bytes.extend(encoded)));
+        self
+    }
+
+    /// Gives each record in Kafka a key, which also decides its partition. It is a mistake for other sinks.
+    pub fn key(mut self, key: impl Fn(&T) -> String + Send + Sync + 'static) -> Self {
+        if !self.output.has_keys() {
+            self.mistakes.push(format!("{} stores no `key`", self.output.name()));
+        }
+        self.key = Some(Box::new(move |event| key(&event.value)));
+        self
+    }
+
+    /// Sets an option of the connector, such as `security.protocol` for Kafka. An unknown one is a mistake.
+    pub fn option(mut self, name: &str, value: &str) -> Self {
+        self.mistakes.extend(self.output.set(name, value).err());
+        self
+    }
+
+    /// Adds the sink to a graph, and returns the step that gives it the events from a time on.
+    pub(crate) fn attach(self, from: Millis, graph: &mut Graph) -> Box<dyn Step> {
+        let Self { output, encode, key, mistakes } = self;
+        graph.mistakes.extend(mistakes);
+        Box::new(Write { name: output.name(), sink: graph.add_sink(output), from, encode, key })
+    }
+}
+
+impl<T> fmt::Debug for Sink<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Sink").field(&self.output.name()).finish()
+    }
+}
+
+struct Write<T> {
+    name: String,
+    sink: usize,
+    from: Millis,
+    encode: Encode<T>,
+    key: Option<Key<T>>,
+}
+
+impl<T: Wire> Step for Write<T> {
+    fn run<'a>(&'a self, batch: Batch, scope: &'a mut Scope) -> Work<'a, Batch> {
+        // All results share one buffer, which saves an allocation for each.
+        let (events, mut buffer, mut written) = (typed::<T>(batch), Vec::new(), Vec::new());
+        for event in events.iter().filter(|event| event.stamp.time >= self.from) {
+            let start = buffer.len();
+            match catch_panic(|| self.append(event, &mut buffer)).flatten() {
+                Ok(key) => written.push((&event.stamp, key, start..buffer.len())),
+                Err(why) => scope.set_aside(
+                    &event.stamp,
+                    format!("it cannot be written to {}: {why}", self.name),
+                ),
+            }
+        }
+        let buffer = Bytes::from(buffer);
+        let results = written.into_iter().map(|(stamp, key, place)| Encoded {
+            stamp: stamp.clone(),
+            key,
+            value: buffer.slice(place),
+        });
+        scope.outputs[self.sink].extend(results);
+        Box::pin(ready(Ok(Box::new(events) as Batch)))
+    }
+}
+
+impl<T> Write<T> {
+    /// Encodes an event, and returns its key.
+    fn append(&self, event: &Event<T>, buffer: &mut Vec<u8>) -> Result<Option<Bytes>, String> {
+        let start = buffer.len();
+        (self.encode)(&event.value, buffer).map_err(|fault| fault.to_string())?;
+        // A record that was set aside is larger as text, and must not be set aside again.
+        if buffer.len() - start > RECORD_BYTES_MAX && self.from != Millis::MIN {
+            return Err(format!(
+                "it has {} bytes, and the limit is {RECORD_BYTES_MAX}",
+                buffer.len() - start
+            ));
+        }
+        Ok(self.key.as_ref().map(|key| key(event).into()))
+    }
+}

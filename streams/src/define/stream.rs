@@ -1,0 +1,157 @@
+//! The chain of stages, steps and sinks that follows a source.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mobula_actors::Wire;
+use mobula_node::Node;
+
+use super::Sink;
+use crate::actor::StreamActor;
+use crate::coordinator::run_once;
+use crate::error::StreamError;
+use crate::graph::Graph;
+use crate::status::{SetAside, StreamStatus};
+use crate::steps::Step;
+use crate::steps::keyed::ByKey;
+use crate::steps::plain::each;
+use crate::time::Millis;
+
+/// The definition of a stream whose latest step gives events of the type `T`. It begins as a
+/// [`Source`](crate::Source), and is run by [`run`](Self::run) or [`Streams`](crate::Streams).
+///
+/// Its functions run again after a crash, so they must depend only on their event. If one panics, that
+/// event is set aside as bad.
+#[must_use]
+pub struct Stream<T> {
+    pub(crate) graph: Graph,
+    events: PhantomData<fn() -> T>,
+}
+
+impl<T: Wire> Stream<T> {
+    /// Passes each event to the actor of its key, and continues with what the actors emit. An event whose
+    /// key has more than 255 bytes or a NUL is set aside.
+    pub fn by<A: StreamActor<In = T>>(
+        mut self,
+        key: impl Fn(&T) -> String + Send + Sync + 'static,
+    ) -> Stream<A::Out> {
+        if A::KEEP.is_some_and(|keep| keep <= 0) {
+            self.graph.mistakes.push(format!("the `KEEP` of {} must be positive", A::KIND));
+        }
+        self.graph.add_stage(Box::new(ByKey::<A>(Arc::new(key))));
+        Stream::of(self.graph)
+    }
+
+    /// Replaces each event, and keeps its time.
+    pub fn map<U: Wire>(self, map: impl Fn(T) -> U + Send + Sync + 'static) -> Stream<U> {
+        self.step(each("`map`", move |_, event, _| Ok(Some(map(event)))))
+    }
+
+    /// Drops the events for which `keep` is false.
+    pub fn filter(self, keep: impl Fn(&T) -> bool + Send + Sync + 'static) -> Self {
+        self.step(each("`filter`", move |_, event: T, _| Ok(keep(&event).then_some(event))))
+    }
+
+    /// Replaces the events by the answers of a service, which gets up to 256 at a time and returns one for
+    /// each, in their order. `request` is usually a variant of its protocol.
+    ///
+    /// The stream waits while the service is missing, slow or failing. A batch may be asked more than once.
+    #[cfg(feature = "serve")]
+    pub fn ask<U: Wire, M: mobula_actors::Protocol>(
+        self,
+        service: &str,
+        request: impl Fn(Vec<T>, mobula_actors::Reply<Vec<U>>) -> M + Send + Sync + 'static,
+    ) -> Stream<U>
+    where
+        T: Clone + Sync,
+    {
+        self.step(Box::new(crate::steps::ask::Ask {
+            service: service.to_owned(),
+            request: Box::new(request),
+        }))
+    }
+
+    /// Writes the events to a sink in the order of their time, and passes them on.
+    pub fn write(mut self, sink: Sink<T>) -> Self {
+        let step = sink.attach(self.graph.output_from, &mut self.graph);
+        self.step(step)
+    }
+
+    /// Writes the bad records of the whole stream to a sink. The status keeps the latest 100 in any case.
+    pub fn bad(mut self, sink: Sink<SetAside>) -> Self {
+        let step = sink.attach(Millis::MIN, &mut self.graph);
+        if self.graph.bad.replace(step).is_some() {
+            self.graph.mistakes.push("a stream has only one sink for bad records".into());
+        }
+        self
+    }
+
+    /// Diverts late events to a sink. By default, they are handled at the watermark that they have missed.
+    pub fn late(mut self, sink: Sink<SetAside>) -> Self {
+        let step = sink.attach(Millis::MIN, &mut self.graph);
+        if self.graph.late.replace(step).is_some() {
+            self.graph.mistakes.push("a stream has only one sink for late events".into());
+        }
+        self
+    }
+
+    /// Sets the share of the last 10,000 records that may be bad before the stream is stuck (default 0.01).
+    /// It is also stuck if its first 100 records are all bad, unless the share is 1.
+    pub fn bad_rows_max(mut self, share: f64) -> Self {
+        self.graph.bad_share = share;
+        self
+    }
+
+    /// Sets the size of the encoded state and the waiting events on one node above which the stream is stuck
+    /// (default 2 GiB). The process needs several times as much.
+    pub fn memory(mut self, bytes: u64) -> Self {
+        self.graph.memory_bytes = bytes;
+        self
+    }
+
+    /// Sets the number of workers on each node, from 1 to 64. The default is one for each of its cores.
+    pub fn workers(mut self, count: usize) -> Self {
+        self.graph.workers_per_node = Some(count);
+        self
+    }
+
+    /// Sets the least time between checkpoints. The default is 1 s, or 10 s for a stream that writes files,
+    /// since each checkpoint publishes one.
+    pub fn checkpoint_interval(mut self, interval: Duration) -> Self {
+        self.graph.checkpoint_interval = Some(interval);
+        self
+    }
+
+    /// Runs the stream on this node until its input ends, and returns its final status. It uses no journal,
+    /// so each run begins afresh. Timers that are still set at the end fire once.
+    ///
+    /// # Errors
+    /// Fails on a mistake in the definition, on whatever would make a stream stuck, and if a server fails for
+    /// 30 s. What was delivered until then remains.
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops the stream.
+    pub async fn run(self, node: &Node) -> Result<StreamStatus, StreamError> {
+        run_once(self.graph, node).await
+    }
+
+    pub(crate) fn of(graph: Graph) -> Self {
+        Self { graph, events: PhantomData }
+    }
+
+    pub(crate) fn step<U: Wire>(mut self, step: Box<dyn Step>) -> Stream<U> {
+        self.graph.add_step(step);
+        Stream::of(self.graph)
+    }
+}
+
+impl<T> fmt::Debug for Stream<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Stream")
+            .field(&self.graph.source_names())
+            .field(&self.graph.kinds())
+            .finish()
+    }
+}

@@ -1,0 +1,104 @@
+//! Why a stream does not run or answer.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use futures::future::BoxFuture;
+use mobula_actors::Fault;
+use mobula_durable::log::LogError;
+use serde::{Deserialize, Serialize};
+
+use crate::batch::Stamp;
+
+/// A failed run of a stream, or a failed request to one.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum StreamError {
+    /// The definition or the request has a mistake. Nothing was changed.
+    #[error("{0}")]
+    Invalid(String),
+    /// The stream cannot continue without a person. What it has delivered so far remains.
+    #[error("{0}")]
+    Stuck(String),
+    /// The stream, or a server that it needs, has not answered in time.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// Why an attempt to run a stream ends early.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Halt {
+    /// Another attempt may succeed.
+    Passing(String),
+    /// The user's code has panicked or ended its process.
+    Crashed {
+        reason: String,
+        event: Option<Stamp>,
+    },
+    Stuck {
+        reason: String,
+        repair: Option<Repair>,
+    },
+    /// Another node coordinates the stream now.
+    Fenced,
+}
+
+/// What an operator can allow, so that a stuck stream continues.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Repair {
+    SkipEvent(Stamp),
+    /// Tolerates all bad records up to this round.
+    SkipBadRecords(u64),
+    /// Numbers the next rounds after this one, which a sink already has.
+    ContinueAfter(u64),
+    /// Forgets the rounds since the checkpoint, whose input has changed.
+    ForgetRounds,
+    /// Drops the state of a kind that is no stage any more.
+    ForgetKind(String),
+}
+
+pub(crate) type Work<'a, T> = BoxFuture<'a, Result<T, Halt>>;
+
+impl Halt {
+    pub(crate) fn stuck(reason: impl Into<String>) -> Self {
+        Self::Stuck { reason: reason.into(), repair: None }
+    }
+
+    /// Turns the fault of a connector into a halt that names it.
+    pub(crate) fn of(connector: &str, fault: &Fault) -> Self {
+        let reason = format!("{connector}: {fault}");
+        if fault.is_permanent() { Self::stuck(reason) } else { Self::Passing(reason) }
+    }
+
+    pub(crate) fn damaged(why: impl std::fmt::Display) -> Self {
+        Self::stuck(format!("its data in the journal cannot be read: {why}: restore a backup"))
+    }
+
+    pub(crate) fn reason(&self) -> &str {
+        match self {
+            Self::Passing(reason) | Self::Crashed { reason, .. } | Self::Stuck { reason, .. } => {
+                reason
+            }
+            Self::Fenced => "another node has taken the stream over",
+        }
+    }
+}
+
+impl From<LogError> for Halt {
+    fn from(error: LogError) -> Self {
+        match error {
+            LogError::Fenced => Self::Fenced,
+            LogError::Unreadable(why) => Self::damaged(why),
+        }
+    }
+}
+
+/// Runs the user's code, and turns a panic into its message.
+#[inline]
+pub(crate) fn catch_panic<T>(code: impl FnOnce() -> T) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(code)).map_err(|panic| describe(&*panic))
+}
+
+fn describe(panic: &dyn std::any::Any) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    format!("panicked: {}", text.or_else(|| panic.downcast_ref().copied()).unwrap_or("no message"))
+}

@@ -1,0 +1,186 @@
+//! What a stream keeps in the journal. All of this is a stored format, which `docs/formats.md` describes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+use mobula_connectors::Position;
+use serde::{Deserialize, Serialize};
+
+use crate::batch::{PartitionId, Stamp};
+use crate::status::SetAside;
+use crate::time::{Millis, NEVER};
+
+/// The kind of the actors of the journal whose rows belong to streams.
+pub(crate) const KIND: &str = "mobula.stream";
+pub(crate) const SHARDS: usize = 256;
+
+/// Returns the shard of a key: the top byte of its FNV-1a hash times the golden ratio. The hash of keyed
+/// actors would take as long as a small handler.
+#[inline]
+pub(crate) fn shard_of(key: &str) -> u8 {
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    (key.bytes().fold(0xcbf2_9ce4_8422_2325, step).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Record {
+    /// Replaces all earlier records.
+    History(Box<History>),
+    Round(Round),
+    /// Only adds or deletes parts.
+    Parts,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct History {
+    pub(crate) sources: Vec<String>,
+    pub(crate) kinds: Vec<String>,
+    /// For each kind whose state was dropped, the part from which its sections count again.
+    pub(crate) kinds_since: BTreeMap<String, i64>,
+    pub(crate) checkpoint: Checkpoint,
+    /// The rounds after the checkpoint.
+    pub(crate) rounds: Vec<Round>,
+    /// The highest number that a round has had.
+    pub(crate) last_round: u64,
+    /// The events that an operator has set aside.
+    pub(crate) skipped: Vec<Stamp>,
+    /// Up to this round, any number of records may be bad.
+    pub(crate) tolerated_until: u64,
+}
+
+/// A portion of the input, with everything that a clock has decided about it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Round {
+    pub(crate) tick: Tick,
+    pub(crate) chunks: Vec<Chunk>,
+}
+
+/// What every stage knows of a round.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Tick {
+    pub(crate) number: u64,
+    /// Events and timers up to and including this time are handled.
+    pub(crate) watermark: Millis,
+    /// The input has ended, so later events and timers are handled too.
+    pub(crate) is_last: bool,
+    /// A checkpoint follows, which stores these shards whole, and the changed keys of the others.
+    pub(crate) checkpoint: Option<Shards>,
+}
+
+/// Consecutive shards, which may wrap around.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Shards {
+    pub(crate) first: u8,
+    pub(crate) count: u16,
+}
+
+/// The next records of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Chunk {
+    pub(crate) partition: PartitionId,
+    pub(crate) records: u32,
+    /// When they were first read.
+    pub(crate) clock: Millis,
+    pub(crate) checksum: u32,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Checkpoint {
+    pub(crate) tick: Tick,
+    pub(crate) taken_at: Option<Millis>,
+    /// The parts that this checkpoint has added. Each is a list of [`Section`]s in postcard.
+    pub(crate) parts: Range<i64>,
+    /// For each shard, the part from which its sections count.
+    pub(crate) shards_since: Vec<i64>,
+    pub(crate) totals: Totals,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Totals {
+    pub(crate) records: u64,
+    pub(crate) late: u64,
+    pub(crate) bad: u64,
+    pub(crate) latest_bad: VecDeque<SetAside>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Section {
+    /// One [`StoredKey`] after the other. A later one replaces an earlier one with the same key.
+    Keys {
+        kind: String,
+        shard: u8,
+        keys: Bytes,
+    },
+    Partition(PartitionId, Progress),
+    /// Records that wait for the watermark, each with its time and offset.
+    Held(PartitionId, Vec<(Millis, u64, Bytes)>),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoredKey<'a> {
+    pub(crate) key: &'a str,
+    pub(crate) last_event: Millis,
+    pub(crate) timers: Vec<Millis>,
+    /// It is empty if the key was deleted.
+    #[serde(serialize_with = "as_bytes")]
+    pub(crate) state: &'a [u8],
+}
+
+/// How far a partition has been taken into rounds.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    pub(crate) position: Option<Position>,
+    /// The newest time of its events, none of which counts as later than the clock was.
+    pub(crate) reached: Millis,
+}
+
+impl Tick {
+    /// Returns the time up to which events and timers are handled in this round.
+    pub(crate) fn until(&self) -> Millis {
+        if self.is_last { Millis::MAX } else { self.watermark }
+    }
+}
+
+impl Shards {
+    pub(crate) fn contains(self, shard: u8) -> bool {
+        u16::from(shard.wrapping_sub(self.first)) < self.count
+    }
+}
+
+impl Checkpoint {
+    /// Returns all parts that it needs, among them those of earlier checkpoints.
+    pub(crate) fn needed_parts(&self) -> Range<i64> {
+        self.shards_since.iter().copied().min().unwrap_or(0)..self.parts.end
+    }
+}
+
+impl Default for Checkpoint {
+    fn default() -> Self {
+        Self {
+            tick: Tick { number: 0, watermark: NEVER, is_last: false, checkpoint: None },
+            taken_at: None,
+            parts: 0..0,
+            shards_since: vec![0; SHARDS],
+            totals: Totals::default(),
+        }
+    }
+}
+
+impl Section {
+    /// The size from which a further section is begun.
+    pub(crate) const BYTES: usize = 256 << 10;
+
+    /// Returns about how large it is.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Keys { keys, .. } => keys.len(),
+            Self::Partition(..) => 64,
+            Self::Held(_, records) => records.iter().map(|(.., record)| 16 + record.len()).sum(),
+        }
+    }
+}
+
+fn as_bytes<S: serde::Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
+}

@@ -1,0 +1,177 @@
+//! The definition of a stream, with its types erased.
+
+use std::collections::HashSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use mobula_connectors::{Input, Output};
+
+use crate::limits::{
+    BAD_SHARE_DEFAULT, CHECKPOINT_INTERVAL, CHECKPOINT_INTERVAL_WITH_FILES, MEMORY_BYTES_DEFAULT,
+    NAME_BYTES_MAX, STAGES_MAX, WORKERS_MAX,
+};
+use crate::steps::{Keyed, Step};
+use crate::time::{Millis, NEVER};
+
+pub(crate) struct Graph {
+    pub(crate) sources: Vec<SourceSpec>,
+    pub(crate) stages: Vec<Box<dyn Keyed>>,
+    /// The steps before the first keyed stage, which readers run, and then those after each stage.
+    pub(crate) steps: Vec<Vec<Box<dyn Step>>>,
+    pub(crate) sinks: Vec<Box<dyn Output>>,
+    /// These two steps take batches of `SetAside`.
+    pub(crate) bad: Option<Box<dyn Step>>,
+    pub(crate) late: Option<Box<dyn Step>>,
+    /// The number of the sink for the archive.
+    pub(crate) archive: Option<usize>,
+    /// Earlier events only build the state.
+    pub(crate) output_from: Millis,
+    pub(crate) bad_share: f64,
+    pub(crate) memory_bytes: u64,
+    pub(crate) workers_per_node: Option<usize>,
+    pub(crate) checkpoint_interval: Option<Duration>,
+    /// What the methods of the definition have refused.
+    pub(crate) mistakes: Vec<String>,
+}
+
+pub(crate) struct SourceSpec {
+    pub(crate) input: Box<dyn Input>,
+    pub(crate) layout: Layout,
+    /// Takes a batch of `Bytes`, keeps its order, and sets the times of the events that have their own.
+    pub(crate) decode: Box<dyn Step>,
+    pub(crate) timing: Timing,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Layout {
+    /// The records are roughly in the order of their time.
+    Log,
+    /// The records have to be sorted first.
+    Unsorted,
+    Archive,
+}
+
+/// How the events of a source move event time.
+#[derive(Clone)]
+pub(crate) struct Timing {
+    pub(crate) disorder: Millis,
+    pub(crate) idle_after: Option<Millis>,
+    /// Events of other times are ignored, because another source has them.
+    pub(crate) span: Range<Millis>,
+}
+
+impl Timing {
+    /// Returns the watermark of a partition whose events have reached a time.
+    #[inline]
+    pub(crate) fn watermark(&self, reached: Millis) -> Millis {
+        (reached - self.disorder).max(self.span.start) - 1
+    }
+}
+
+impl Graph {
+    pub(crate) fn new() -> Self {
+        Self {
+            sources: Vec::new(),
+            stages: Vec::new(),
+            steps: vec![Vec::new()],
+            sinks: Vec::new(),
+            bad: None,
+            late: None,
+            archive: None,
+            output_from: NEVER,
+            bad_share: BAD_SHARE_DEFAULT,
+            memory_bytes: MEMORY_BYTES_DEFAULT,
+            workers_per_node: None,
+            checkpoint_interval: None,
+            mistakes: Vec::new(),
+        }
+    }
+
+    pub(crate) fn add_step(&mut self, step: Box<dyn Step>) {
+        self.steps[self.stages.len()].push(step);
+    }
+
+    pub(crate) fn add_stage(&mut self, stage: Box<dyn Keyed>) {
+        self.stages.push(stage);
+        self.steps.push(Vec::new());
+    }
+
+    /// Returns the number of the new sink.
+    pub(crate) fn add_sink(&mut self, sink: Box<dyn Output>) -> usize {
+        self.sinks.push(sink);
+        self.sinks.len() - 1
+    }
+
+    pub(crate) fn source_names(&self) -> Vec<String> {
+        self.sources.iter().map(|source| source.input.name()).collect()
+    }
+
+    pub(crate) fn kinds(&self) -> Vec<String> {
+        self.stages.iter().map(|stage| stage.kind().to_owned()).collect()
+    }
+
+    pub(crate) fn stage_of(&self, kind: &str) -> Option<usize> {
+        self.stages.iter().position(|stage| stage.kind() == kind)
+    }
+
+    /// Returns a number that is the same on all nodes whose definitions can work together.
+    pub(crate) fn shape(&self) -> u32 {
+        let steps: Vec<_> = self.steps.iter().map(Vec::len).collect();
+        let shape = (self.source_names(), self.kinds(), steps, self.sink_names());
+        crc32fast::hash(format!("{shape:?}").as_bytes())
+    }
+
+    pub(crate) fn checkpoint_interval(&self) -> Duration {
+        let has_files = self.sinks.iter().any(|sink| sink.waits_for_checkpoints());
+        let default = if has_files { CHECKPOINT_INTERVAL_WITH_FILES } else { CHECKPOINT_INTERVAL };
+        self.checkpoint_interval.unwrap_or(default)
+    }
+
+    /// Returns the first mistake in the definition.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        if let Some(mistake) = self.mistakes.first() {
+            return Err(mistake.clone());
+        }
+        self.kinds().iter().try_for_each(|kind| check_name("kind", kind))?;
+        if let Some(kind) = repeated(self.kinds()) {
+            return Err(format!("two stages have the kind {kind:?}: give each its own"));
+        }
+        let exact = self.sinks.iter().filter(|sink| sink.keeps_progress());
+        if let Some(sink) = repeated(exact.map(|sink| sink.name()).collect()) {
+            return Err(format!("{sink} is written twice: give each sink its own destination"));
+        }
+        if self.stages.len() > STAGES_MAX {
+            return Err(format!("a stream has at most {STAGES_MAX} keyed stages"));
+        }
+        if !(0.0..=1.0).contains(&self.bad_share) {
+            return Err(format!("`bad_rows_max` is a share from 0 to 1, not {}", self.bad_share));
+        }
+        if self.workers_per_node.is_some_and(|count| !(1..=WORKERS_MAX).contains(&count)) {
+            return Err(format!("`workers` must be from 1 to {WORKERS_MAX}"));
+        }
+        Ok(())
+    }
+
+    fn sink_names(&self) -> Vec<String> {
+        self.sinks.iter().map(|sink| sink.name()).collect()
+    }
+}
+
+/// Names become parts of URLs, files and Kafka's ids.
+pub(crate) fn check_name(what: &str, name: &str) -> Result<(), String> {
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    if is_plain
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.len() <= NAME_BYTES_MAX
+    {
+        return Ok(());
+    }
+    Err(format!(
+        "the {what} {name:?} must begin with an ASCII letter or digit, and have at most {NAME_BYTES_MAX} bytes of those, `-`, `_` and `.`"
+    ))
+}
+
+pub(crate) fn repeated(names: Vec<String>) -> Option<String> {
+    let mut seen = HashSet::new();
+    names.into_iter().find_map(|name| seen.replace(name))
+}

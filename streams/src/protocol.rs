@@ -1,0 +1,65 @@
+//! The messages between the nodes that have streams, and the labels by which they find each other.
+
+use bytes::Bytes;
+use mobula_actors::{ActorRef, Reply, protocol};
+use serde::{Deserialize, Serialize};
+
+use crate::error::StreamError;
+use crate::graph::Graph;
+use crate::site::SiteMsg;
+use crate::site::letters::Plan;
+use crate::status::StreamStatus;
+use crate::steps::Form;
+use crate::time::Millis;
+
+/// The protocol of [`Streams`](crate::Streams).
+#[derive(Debug, Serialize, Deserialize)]
+pub struct StreamsMsg {
+    pub(crate) stream: String,
+    pub(crate) request: Request,
+}
+protocol!(StreamsMsg = "mobula.streams/1");
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Request {
+    /// Starts a site in place of any earlier one.
+    Start {
+        plan: Plan,
+        site: usize,
+        reply: Reply<Result<ActorRef<SiteMsg>, String>>,
+    },
+    /// The coordinator has left, so that another node can take over.
+    Released,
+    Status(Answer<StreamStatus>),
+    Ask(Question),
+}
+
+/// A request that the coordinator takes up between its rounds.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Question {
+    Read { kind: String, key: String, form: Form, reply: Answer<Found> },
+    Repair(Action, Answer<()>),
+}
+
+/// The coordinator answers, and any other node drops the reply.
+pub(crate) type Answer<T> = Reply<Result<T, StreamError>>;
+/// The time and the content of a read, if the key has a state.
+pub(crate) type Found = Option<(Millis, Bytes)>;
+
+/// What an operator does to a stuck stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Action {
+    Retry,
+    Skip,
+    Accept,
+}
+
+/// Returns the label of all nodes that have a stream.
+pub(crate) fn label(stream: &str) -> String {
+    format!("stream:{stream}")
+}
+
+/// Returns the label of those whose definitions can work together.
+pub(crate) fn shape_label(stream: &str, graph: &Graph) -> String {
+    format!("stream:{stream}:{:08x}", graph.shape())
+}

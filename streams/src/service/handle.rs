@@ -1,0 +1,190 @@
+//! Requests to a running stream, from any node.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use mobula_actors::{CallError, Why};
+use mobula_node::keys::Directory;
+use mobula_node::{Node, WeakNode};
+use tokio::time::{Instant, sleep};
+
+use super::Streams;
+use crate::actor::StreamActor;
+use crate::error::StreamError;
+use crate::limits::{BACKOFF_MIN, REQUEST_TIMEOUT};
+use crate::protocol::{Action, Answer, Found, Question, Request, StreamsMsg, label};
+use crate::status::{StreamState, StreamStatus};
+use crate::steps::Form;
+use crate::time::Millis;
+
+/// Adds streams to a [`Node`], which need not run them.
+pub trait StreamsNode {
+    /// Returns a handle of the stream with this name.
+    fn stream(&self, name: &str) -> StreamRef;
+}
+
+/// A handle of a stream. Cloning is cheap, and it does not keep its node alive.
+///
+/// Requests wait while the stream restarts, and fail with [`StreamError::Unavailable`] after 30 s.
+///
+/// # Examples
+/// ```
+/// # use mobula_streams::{StreamError, StreamsNode};
+/// # async fn show(node: mobula_node::Node) -> Result<(), StreamError> {
+/// let status = node.stream("fraud").status().await?;
+/// println!("{}, {} records behind", status.state, status.lag);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct StreamRef {
+    pub(super) name: Arc<str>,
+    node: WeakNode,
+    hosts: Arc<Directory>,
+    /// The index of the host that has answered last.
+    hint: Arc<AtomicUsize>,
+}
+
+/// A copy of the state of a key.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Reading<A> {
+    /// The state.
+    pub state: A,
+    /// The event time that its stage has reached, at which windows should be read.
+    pub time: Millis,
+}
+
+impl StreamsNode for Node {
+    fn stream(&self, name: &str) -> StreamRef {
+        let hosts = Directory::of(self, &label(name));
+        StreamRef { name: name.into(), node: self.downgrade(), hosts, hint: Arc::default() }
+    }
+}
+
+impl StreamRef {
+    /// Returns the state of a key, or `None` if it has none. It includes all events whose results have been
+    /// delivered.
+    ///
+    /// # Errors
+    /// Fails if the stream has no such stage, is stuck, or does not answer.
+    pub async fn read<A: StreamActor>(&self, key: &str) -> Result<Option<Reading<A>>, StreamError> {
+        let Some((time, bytes)) = self.find(A::KIND, key, Form::State).await? else {
+            return Ok(None);
+        };
+        let invalid = |why| {
+            StreamError::Invalid(format!("the state of {key:?} does not fit its type: {why}"))
+        };
+        Ok(Some(Reading { state: rmp_serde::from_slice(&bytes).map_err(invalid)?, time }))
+    }
+
+    /// Returns the state and the figures of the stream, which are at most about 50 ms old.
+    ///
+    /// # Errors
+    /// Fails if no node answers for the stream.
+    pub async fn status(&self) -> Result<StreamStatus, StreamError> {
+        self.request(Request::Status).await
+    }
+
+    /// Waits until the input has ended and all results are delivered, however long that takes.
+    ///
+    /// # Errors
+    /// Fails if the stream gets stuck, or if no node answers for it.
+    pub async fn finished(&self) -> Result<StreamStatus, StreamError> {
+        loop {
+            let status = self.status().await?;
+            match status.state {
+                StreamState::Finished => return Ok(status),
+                StreamState::Stuck => {
+                    return Err(StreamError::Stuck(status.reason.unwrap_or_default()));
+                }
+                _ => sleep(BACKOFF_MIN).await,
+            }
+        }
+    }
+
+    /// Starts a stuck stream again from its checkpoint, after the cause was corrected.
+    ///
+    /// # Errors
+    /// Fails if the stream is not stuck.
+    pub async fn retry(&self) -> Result<(), StreamError> {
+        self.repair(Action::Retry).await
+    }
+
+    /// Sets aside the event that crashes a handler, or the bad records of which there are too many.
+    ///
+    /// # Errors
+    /// Fails unless the stream is stuck for one of these reasons.
+    pub async fn skip(&self) -> Result<(), StreamError> {
+        self.repair(Action::Skip).await
+    }
+
+    /// Accepts the consequence that the status of a stuck stream names: repeated output, or the loss of
+    /// the state of a removed stage.
+    ///
+    /// # Errors
+    /// Fails unless the stream is stuck for such a reason.
+    pub async fn accept(&self) -> Result<(), StreamError> {
+        self.repair(Action::Accept).await
+    }
+
+    pub(crate) async fn repair(&self, action: Action) -> Result<(), StreamError> {
+        // Otherwise the request could wait, and then allow something that nobody has seen.
+        match self.status().await?.state {
+            StreamState::Stuck => {
+                self.request(|reply| Request::Ask(Question::Repair(action, reply))).await
+            }
+            state => Err(StreamError::Invalid(format!("the stream is not stuck, but {state}"))),
+        }
+    }
+
+    pub(crate) async fn find(
+        &self,
+        kind: &str,
+        key: &str,
+        form: Form,
+    ) -> Result<Found, StreamError> {
+        self.request(|reply| {
+            Request::Ask(Question::Read { kind: kind.into(), key: key.into(), form, reply })
+        })
+        .await
+    }
+
+    /// Asks the hosts in turn until the coordinator answers.
+    async fn request<T: Send + 'static>(
+        &self,
+        request: impl Fn(Answer<T>) -> Request,
+    ) -> Result<T, StreamError> {
+        let (name, deadline) = (&self.name, Instant::now() + REQUEST_TIMEOUT);
+        while Instant::now() < deadline && self.hosts.node().is_some() {
+            let (view, first) = (self.hosts.view(), self.hint.load(Ordering::Relaxed));
+            for turn in 0..view.hosts.len() {
+                let index = (first + turn) % view.hosts.len();
+                let host = self
+                    .node
+                    .upgrade()
+                    .and_then(|node| node.extension_on::<Streams>(view.hosts[index]));
+                let Some(host) = host else { continue };
+                let call = host
+                    .call(|reply| StreamsMsg { stream: name.to_string(), request: request(reply) });
+                match call.timeout(deadline - Instant::now()).await {
+                    Ok(answer) => {
+                        self.hint.store(index, Ordering::Relaxed);
+                        return answer;
+                    }
+                    Err(CallError::Rejected(why @ (Why::Denied(_) | Why::TooLarge { .. }))) => {
+                        return Err(StreamError::Invalid(why.to_string()));
+                    }
+                    Err(_) => {}
+                }
+            }
+            sleep(BACKOFF_MIN).await;
+        }
+        Err(StreamError::Unavailable(match self.hosts.view().hosts.len() {
+            0 => format!("no node has a stream with the name {name:?}"),
+            _ => format!(
+                "the stream {name} does not answer: `mobula streams` shows what it waits for"
+            ),
+        }))
+    }
+}

@@ -1,0 +1,137 @@
+//! What readers and workers both do in a round: run steps, pass the events on, and report.
+
+use std::collections::HashMap;
+use std::mem::take;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::letters::{Child, Letter, Notice, Parcel, Report, WorkerMsg};
+use super::post::Post;
+use crate::batch::{Batch, Cause, Event, Events};
+use crate::error::Halt;
+use crate::format::{Section, Tick};
+use crate::limits::BAD_RECORDS_KEPT;
+use crate::status::SetAside;
+use crate::steps::{Holdings, Scope};
+use crate::time::NEVER;
+
+pub(super) struct Chain {
+    pub(super) post: Arc<Post>,
+    pub(super) me: Child,
+    pub(super) scope: Scope,
+    /// The bad records and the number of late events in this round.
+    pub(super) bad: Events<SetAside>,
+    pub(super) late: u64,
+    /// The time of the steps that have a name of their own.
+    pub(super) busy: Vec<(String, Duration)>,
+}
+
+/// What only the reader or the stage knows of its round.
+pub(super) struct Summary {
+    pub(super) name: String,
+    pub(super) holdings: Holdings,
+    pub(super) sections: Vec<Section>,
+    /// All the time that the round has taken on this thread.
+    pub(super) busy: Duration,
+}
+
+impl Chain {
+    pub(super) fn new(post: Arc<Post>, me: Child) -> Self {
+        let status = post.clone();
+        let scope = Scope {
+            node: post.node.clone(),
+            kept: HashMap::new(),
+            waits_for: Box::new(move |reason| status.notify(Notice::Waits(me, reason))),
+            skipped: post.plan.skipped.clone(),
+            outputs: post.graph.sinks.iter().map(|_| Vec::new()).collect(),
+            bad: Vec::new(),
+        };
+        Self { post, me, scope, bad: Events::new(), late: 0, busy: Vec::new() }
+    }
+
+    /// Takes events through the steps that precede the stage `next`, and sends them to its workers.
+    pub(super) async fn pass_on(
+        &mut self,
+        next: usize,
+        tick: Tick,
+        events: Option<Batch>,
+    ) -> Result<(), Halt> {
+        let events = match events {
+            Some(events) => Some(self.run_steps(next, events).await?),
+            None => None,
+        };
+        let Post { graph, plan, site, .. } = &*self.post;
+        let Some(stage) = graph.stages.get(next) else { return Ok(()) };
+        let shares = events.map(|events| stage.split(events, plan.workers.len(), &mut self.scope));
+        let mut shares = shares.into_iter().flatten();
+        for (worker, its_site) in plan.workers.iter().enumerate() {
+            let events = match shares.next() {
+                None => Parcel::Empty,
+                Some(share) if its_site == site => Parcel::Local(share),
+                Some(share) => Parcel::Encoded(share.encode().map_err(|why| {
+                    Halt::stuck(format!("an event for {} cannot be encoded: {why}", stage.kind()))
+                })?),
+            };
+            self.post.send(Letter::Worker(worker, WorkerMsg::Events { stage: next, tick, events }));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn report(&mut self, tick: Tick, summary: Summary) -> Result<(), Halt> {
+        let Summary { name, holdings, sections, busy } = summary;
+        let (bad, latest_bad) = self.divert_bad().await?;
+        let own = busy.saturating_sub(self.busy.iter().map(|(_, time)| *time).sum());
+        self.busy.push((name.clone(), own));
+        self.post.notify(Notice::Done(Box::new(Report {
+            from: self.me,
+            round: tick.number,
+            name,
+            holdings,
+            busy: take(&mut self.busy),
+            late: take(&mut self.late),
+            bad,
+            latest_bad,
+            outputs: self.scope.outputs.iter_mut().map(take).collect(),
+            sections,
+        })));
+        Ok(())
+    }
+
+    async fn run_steps(&mut self, next: usize, mut events: Batch) -> Result<Batch, Halt> {
+        let graph = &self.post.graph;
+        // History has built all state by now, so no model has to score it.
+        if next == graph.stages.len() && graph.output_from != NEVER {
+            events.review(&mut |stamp| stamp.time >= graph.output_from);
+        }
+        for step in &graph.steps[next] {
+            let began = Instant::now();
+            events = step.run(events, &mut self.scope).await?;
+            self.busy.extend(step.name().map(|name| (name, began.elapsed())));
+        }
+        Ok(events)
+    }
+
+    /// Gives the bad records to their sink, and returns their number and the last ones.
+    async fn divert_bad(&mut self) -> Result<(u64, Vec<SetAside>), Halt> {
+        let (graph, mut bad) = (&self.post.graph, take(&mut self.bad));
+        for (stamp, reason) in self.scope.bad.drain(..) {
+            let source = match stamp.cause {
+                Cause::Record(from) => graph.sources.get(usize::from(from.source)),
+                Cause::Timer(_) => None,
+            };
+            let source = source.map(|source| source.input.name()).unwrap_or_default();
+            let value =
+                SetAside { source, position: stamp.to_string(), reason, record: String::new() };
+            bad.push_back(Event { stamp, value });
+        }
+        let latest = bad.iter().skip(bad.len().saturating_sub(BAD_RECORDS_KEPT));
+        let result = (bad.len() as u64, latest.map(|event| event.value.shortened()).collect());
+        if let Some(sink) = graph.bad.as_ref().filter(|_| !bad.is_empty()) {
+            sink.run(Box::new(bad), &mut self.scope).await?;
+        }
+        match self.scope.bad.pop() {
+            Some((_, why)) => Err(Halt::stuck(format!("the sink for bad records fails: {why}"))),
+            None => Ok(result),
+        }
+    }
+}

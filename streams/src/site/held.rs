@@ -1,0 +1,102 @@
+//! The events of a reader that wait for the watermark.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::batch::{self, AnyEvents, Batch, Event, Events, PartitionId};
+use crate::format::Section;
+use crate::steps::Holdings;
+use crate::time::Millis;
+
+/// About what a waiting event needs beside its record.
+const OVERHEAD_BYTES: usize = 150;
+
+/// Events of one partition, and their records in the same order. Checkpoints and archives store records.
+pub(super) struct Run {
+    pub(super) partition: PartitionId,
+    pub(super) events: Batch,
+    pub(super) records: Events<Bytes>,
+}
+
+impl Run {
+    /// Passes the time and the record of each event to `keep`, which may change that time or drop the
+    /// event. Afterwards, each record has the time of its event.
+    pub(super) fn review(&mut self, mut keep: impl FnMut(&mut Millis, &Event<Bytes>) -> bool) {
+        let (records, mut next, mut kept) = (&mut self.records, 0, 0);
+        self.events.review(&mut |stamp| {
+            let is_kept = keep(&mut stamp.time, &records[next]);
+            records[next].stamp.time = stamp.time;
+            if is_kept && kept < next {
+                records.swap(kept, next);
+            }
+            (next, kept) = (next + 1, kept + usize::from(is_kept));
+            is_kept
+        });
+        records.truncate(kept);
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Held {
+    /// Sorted runs, by their earliest time and a number of their own.
+    runs: BTreeMap<(Millis, u64), Run>,
+    added: u64,
+    bytes: usize,
+}
+
+impl Held {
+    pub(super) fn add(&mut self, mut run: Run) {
+        run.events.sort();
+        run.records.sort();
+        self.bytes += run.records.iter().map(footprint).sum::<usize>();
+        self.insert(run);
+    }
+
+    /// Returns the events up to a time in order, and passes their records to `released`.
+    pub(super) fn release(
+        &mut self,
+        until: Millis,
+        mut released: impl FnMut(Event<Bytes>),
+    ) -> Option<Batch> {
+        let mut due = Vec::new();
+        while let Some(first) = self.runs.first_entry().filter(|first| first.key().0 <= until) {
+            let mut run = first.remove();
+            let count = run.records.partition_point(|record| record.stamp.time <= until);
+            due.push(run.events.take_first(count));
+            for record in run.records.drain(..count) {
+                self.bytes -= footprint(&record);
+                released(record);
+            }
+            self.insert(run);
+        }
+        batch::merged(due)
+    }
+
+    pub(super) fn save(&self) -> impl Iterator<Item = Section> {
+        let stored =
+            |Event { stamp, value }: &Event<Bytes>| (stamp.time, stamp.offset, value.clone());
+        self.runs
+            .values()
+            .map(move |run| Section::Held(run.partition, run.records.iter().map(stored).collect()))
+    }
+
+    pub(super) fn holdings(&self) -> Holdings {
+        Holdings {
+            keys: 0,
+            bytes: self.bytes as u64,
+            due: self.runs.keys().next().map(|key| key.0),
+        }
+    }
+
+    fn insert(&mut self, run: Run) {
+        if let Some(first) = run.records.front() {
+            self.added += 1;
+            self.runs.insert((first.stamp.time, self.added), run);
+        }
+    }
+}
+
+fn footprint(record: &Event<Bytes>) -> usize {
+    record.value.len() + OVERHEAD_BYTES
+}

@@ -1,0 +1,144 @@
+//! Turns records into events, and decides which of them are bad or late.
+
+use std::collections::HashMap;
+use std::sync::Once;
+
+use bytes::Bytes;
+use mobula_connectors::Record;
+
+use super::held::Run;
+use crate::archive;
+use crate::batch::{Event, Events, PartitionId, Stamp};
+use crate::error::Halt;
+use crate::format::Chunk;
+use crate::graph::{Layout, SourceSpec, Timing};
+use crate::limits::{FUTURE_MAX, RECORD_BYTES_MAX};
+use crate::steps::Scope;
+use crate::time::{Millis, NEVER, millis};
+
+/// A record that is set aside, with the reason.
+pub(super) type Refused = (Event<Bytes>, String);
+
+/// The decoded records of a chunk.
+pub(super) struct Decoded {
+    pub(super) run: Run,
+    pub(super) bad: Vec<Refused>,
+    /// The newest time of its events, but no later than the clock.
+    pub(super) reached: Millis,
+}
+
+pub(super) fn chunk_of(partition: PartitionId, records: &[Record], clock: Millis) -> Chunk {
+    // The checksum is several times faster for one long text than for many short ones.
+    let values: Vec<&[u8]> =
+        records.iter().map(|it| it.value.as_deref().unwrap_or_default()).collect();
+    Chunk {
+        partition,
+        records: records.len() as u32,
+        clock,
+        checksum: crc32fast::hash(&values.join(&b'\n')),
+    }
+}
+
+pub(super) async fn decode_chunk(
+    source: &SourceSpec,
+    chunk: Chunk,
+    records: Vec<Record>,
+    scope: &mut Scope,
+) -> Result<Decoded, Halt> {
+    let (mut readable, mut bad) = (Events::with_capacity(records.len()), Vec::new());
+    for mut record in records {
+        if source.layout == Layout::Archive {
+            archive::unwrap(&mut record);
+        }
+        let stamp =
+            Stamp::of_record(record.time.unwrap_or(chunk.clock), chunk.partition, record.offset);
+        match record.value.and_then(check_size) {
+            Ok(value) => readable.push_back(Event { stamp, value }),
+            Err(reason) => bad.push((Event { stamp, value: Bytes::new() }, reason)),
+        }
+    }
+    let mut run = decode(source, chunk.partition, readable, &mut bad, scope).await?;
+    let (mut newest, latest) = (NEVER, chunk.clock + millis(FUTURE_MAX));
+    run.review(|time, record| {
+        if !(NEVER / 2..=latest).contains(time) {
+            bad.push((record.clone(), impossible_time(*time)));
+            return false;
+        }
+        let is_wanted = source.timing.span.contains(time);
+        if is_wanted {
+            newest = newest.max(*time);
+        }
+        is_wanted
+    });
+    warn_of_seconds(newest, chunk.clock);
+    Ok(Decoded { run, bad, reached: newest.min(chunk.clock) })
+}
+
+/// Decodes records, and moves those that fail to `bad`. The others keep the times that they had.
+pub(super) async fn decode(
+    source: &SourceSpec,
+    partition: PartitionId,
+    mut records: Events<Bytes>,
+    bad: &mut Vec<Refused>,
+    scope: &mut Scope,
+) -> Result<Run, Halt> {
+    let events = source.decode.run(Box::new(records.clone()), scope).await?;
+    let mut reasons: HashMap<_, _> =
+        scope.bad.drain(..).map(|(stamp, why)| (stamp.offset, why)).collect();
+    if !reasons.is_empty() {
+        records.retain(|record| {
+            let Some(reason) = reasons.remove(&record.stamp.offset) else { return true };
+            bad.push((record.clone(), reason));
+            false
+        });
+    }
+    Ok(Run { partition, events, records })
+}
+
+/// Decides which events of a chunk are late. In a single partition that is never idle, the result does
+/// not depend on how the records were cut into rounds.
+pub(super) struct Lateness<'a> {
+    pub(super) timing: &'a Timing,
+    /// The watermark of the stream before this round.
+    pub(super) watermark: Millis,
+    pub(super) reached: &'a mut Millis,
+    pub(super) clock: Millis,
+}
+
+impl Lateness<'_> {
+    /// Returns the watermark that the next event has missed, if it is late.
+    pub(super) fn missed_by(&mut self, time: Millis) -> Option<Millis> {
+        let watermark = self.timing.watermark(*self.reached).max(self.watermark);
+        *self.reached = time.min(self.clock).max(*self.reached);
+        (time <= watermark).then_some(watermark)
+    }
+}
+
+/// Returns a record as text that loses none of its bytes.
+pub(super) fn text_of(record: &[u8]) -> String {
+    record
+        .utf8_chunks()
+        .map(|it| format!("{}{}", it.valid(), it.invalid().escape_ascii()))
+        .collect()
+}
+
+fn check_size(value: Bytes) -> Result<Bytes, String> {
+    match value.len() {
+        ..=RECORD_BYTES_MAX => Ok(value),
+        bytes => Err(format!("it has {bytes} bytes, and the limit is {RECORD_BYTES_MAX}")),
+    }
+}
+
+fn impossible_time(time: Millis) -> String {
+    let what = if time < 0 { "millions of years ago" } else { "more than a minute in the future" };
+    format!("its time {time} is {what}; times are milliseconds since 1970")
+}
+
+fn warn_of_seconds(time: Millis, clock: Millis) {
+    static WARNING: Once = Once::new();
+    if (1_000_000_000..clock / 999).contains(&time) {
+        WARNING.call_once(|| {
+            tracing::warn!(target: "mobula::streams", time, "event times are in January 1970: if they are seconds, multiply them by 1,000");
+        });
+    }
+}

@@ -1,0 +1,162 @@
+//! What the coordinator, the readers, the workers and the writers of one attempt tell each other.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::batch::{Batch, PartitionId, Stamp};
+use crate::error::{Halt, StreamError};
+use crate::format::{Chunk, Round, Section, Tick};
+use crate::status::SetAside;
+use crate::steps::{Encoded, Form, Holdings};
+use crate::time::Millis;
+
+/// The name under which the time for encoding checkpoints is reported. No kind can have it.
+pub(crate) const SAVING: &str = "(checkpoints)";
+
+/// Who runs where in one attempt. Sites have numbers, and site 0 has the coordinator and all writers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Plan {
+    pub(crate) stream: String,
+    pub(crate) readers: Vec<ReaderPlan>,
+    /// The site of each worker.
+    pub(crate) workers: Vec<usize>,
+    /// The watermark of the checkpoint.
+    pub(crate) watermark: Millis,
+    pub(crate) skipped: Vec<Stamp>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ReaderPlan {
+    pub(crate) site: usize,
+    pub(crate) source: usize,
+    pub(crate) partitions: Vec<PartitionId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) enum Child {
+    Reader(usize),
+    Worker(usize),
+    Writer(usize),
+}
+
+impl Plan {
+    pub(crate) fn site_of(&self, child: Child) -> usize {
+        match child {
+            Child::Reader(number) => self.readers[number].site,
+            Child::Worker(number) => self.workers[number],
+            Child::Writer(_) => 0,
+        }
+    }
+
+    pub(crate) fn reader_of(&self, partition: PartitionId) -> Option<usize> {
+        self.readers.iter().position(|reader| reader.partitions.contains(&partition))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Letter {
+    Coordinator(Notice),
+    Reader(usize, ReaderMsg),
+    Worker(usize, WorkerMsg),
+    Writer(usize, WriterMsg),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum ReaderMsg {
+    Restore(Section),
+    Open,
+    Round(Round),
+    /// The recorded rounds have been sent, so the reader may offer new records.
+    ReadAhead,
+    /// The latest checkpoint is complete.
+    Stored,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum WorkerMsg {
+    Restore {
+        stage: usize,
+        keys: Bytes,
+    },
+    Open,
+    /// Each sender has one for each round, even without events.
+    Events {
+        stage: usize,
+        tick: Tick,
+        events: Parcel,
+    },
+    Read {
+        id: u64,
+        stage: usize,
+        key: String,
+        form: Form,
+        now: Millis,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Parcel {
+    Empty,
+    Encoded(Bytes),
+    #[serde(skip)]
+    Local(Batch),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum WriterMsg {
+    Open,
+    /// Only the last of these rounds can be a checkpoint.
+    Deliver(Vec<(Tick, Vec<Encoded>)>),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Notice {
+    /// A reader or a worker has loaded its share of the checkpoint.
+    Opened(Child, Vec<(String, Holdings)>),
+    SinkOpened {
+        sink: usize,
+        delivered: Option<u64>,
+    },
+    Offers(Vec<Offer>),
+    Done(Box<Report>),
+    Delivered {
+        sink: usize,
+        busy: Duration,
+    },
+    Read {
+        id: u64,
+        answer: Result<Option<(Millis, Bytes)>, StreamError>,
+    },
+    Waits(Child, Option<String>),
+    Halt(Halt),
+}
+
+/// What a reader has found in a partition.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Offer {
+    pub(crate) partition: PartitionId,
+    /// The time that the partition has reached in rounds.
+    pub(crate) reached: Millis,
+    /// New records, and the time that they reach.
+    pub(crate) chunk: Option<(Chunk, Millis)>,
+    pub(crate) rest: mobula_connectors::Rest,
+    pub(crate) lag: u64,
+}
+
+/// What a reader, or one stage of a worker, has made of a round.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub(crate) from: Child,
+    pub(crate) round: u64,
+    /// The name of the source, or the kind.
+    pub(crate) name: String,
+    pub(crate) holdings: Holdings,
+    pub(crate) busy: Vec<(String, Duration)>,
+    pub(crate) late: u64,
+    pub(crate) bad: u64,
+    pub(crate) latest_bad: Vec<SetAside>,
+    pub(crate) outputs: Vec<Vec<Encoded>>,
+    pub(crate) sections: Vec<Section>,
+}

@@ -1,0 +1,117 @@
+//! A *site* is one node's share of one attempt to run a stream: an actor whose children do the work.
+//!
+//! A `reader` decodes partitions and holds their events until the watermark has passed them. A `worker` has
+//! some shards of every keyed stage, and a `writer` has a sink. Each has a thread of its own. When any of
+//! them ends, the coordinator ends all sites and starts new ones.
+
+mod chain;
+mod feed;
+mod held;
+mod intake;
+pub(crate) mod letters;
+mod post;
+mod reader;
+mod worker;
+mod writer;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mobula_actors::{Actor, ActorRef, Context, Fault};
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::task::JoinSet;
+
+use self::letters::{Child, Letter, Notice};
+use self::post::Children;
+pub(crate) use self::post::{Post, SiteMsg};
+use self::reader::StreamReader;
+use self::worker::StreamWorker;
+use self::writer::StreamWriter;
+use crate::error::Halt;
+
+pub(crate) struct StreamSite {
+    post: Arc<Post>,
+    /// The frames of each other site that await their last one.
+    frames: HashMap<usize, Vec<Bytes>>,
+    links: JoinSet<()>,
+}
+
+impl Actor for StreamSite {
+    type Args = Arc<Post>;
+    type Msg = SiteMsg;
+
+    async fn start(post: Arc<Post>, ctx: &mut Context<Self>) -> Result<Self, Fault> {
+        let children = Children {
+            readers: spawn::<StreamReader>(&post, post.plan.readers.len(), Child::Reader, ctx)
+                .await?,
+            workers: spawn::<StreamWorker>(&post, post.plan.workers.len(), Child::Worker, ctx)
+                .await?,
+            writers: spawn::<StreamWriter>(&post, post.graph.sinks.len(), Child::Writer, ctx)
+                .await?,
+        };
+        post.children.get_or_init(|| children);
+        Ok(Self { post, frames: HashMap::new(), links: JoinSet::new() })
+    }
+
+    async fn handle(&mut self, message: SiteMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
+        match message {
+            SiteMsg::Connect(sites, reply) => {
+                self.connect(sites, &ctx.me());
+                reply.send(());
+            }
+            SiteMsg::Frame { from, bytes, is_last, reply } => {
+                reply.send(());
+                let frames = self.frames.entry(from).or_default();
+                frames.push(bytes);
+                if is_last {
+                    let letters: Vec<Letter> =
+                        postcard::from_bytes(&std::mem::take(frames).concat())?;
+                    letters.into_iter().for_each(|letter| _ = self.post.deliver(letter));
+                }
+            }
+            SiteMsg::End => ctx.stop(),
+        }
+        Ok(())
+    }
+}
+
+impl StreamSite {
+    fn connect(&mut self, sites: Vec<ActorRef<SiteMsg>>, me: &ActorRef<SiteMsg>) {
+        let mut links = HashMap::new();
+        for (number, site) in sites.into_iter().enumerate().filter(|it| it.0 != self.post.site) {
+            let ((link, queue), post, me) = (unbounded_channel(), self.post.clone(), me.clone());
+            links.insert(number, link);
+            self.links.spawn(async move {
+                let Err(fault) = post::carry(post.site, site, queue).await else { return };
+                match number {
+                    0 => me.stop(),
+                    _ => post.notify(Notice::Halt(Halt::Passing(format!(
+                        "a node does not answer: {fault}"
+                    )))),
+                }
+            });
+        }
+        self.post.links.get_or_init(|| links);
+    }
+}
+
+/// Starts those of the readers, workers or writers that belong to this site.
+async fn spawn<A: Actor<Args = (Arc<Post>, usize)>>(
+    post: &Arc<Post>,
+    count: usize,
+    child: fn(usize) -> Child,
+    ctx: &mut Context<StreamSite>,
+) -> Result<HashMap<usize, ActorRef<A::Msg>>, Fault> {
+    let mut actors = HashMap::new();
+    for number in (0..count).filter(|number| post.plan.site_of(child(*number)) == post.site) {
+        let spec = A::spec((post.clone(), number)).on_thread().mailbox_unbounded();
+        let (actor, post) = (ctx.spawn(spec.shutdown_brutal()).await?, post.clone());
+        actor.on_down(Box::new(move |down| {
+            let reason = format!("one of its actors has ended: {}", down.exit);
+            post.notify(Notice::Halt(Halt::Passing(reason)));
+        }));
+        actors.insert(number, actor);
+    }
+    Ok(actors)
+}

@@ -1,0 +1,131 @@
+//! Delivers letters in order, within a site and between sites. If one may be lost, the attempt ends.
+//!
+//! Sending never waits, so workers that send to each other cannot deadlock. The number of open rounds
+//! bounds all queues.
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use mobula_actors::{Actor, ActorRef, Context, Fault, Reply, protocol};
+use mobula_node::WeakNode;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+use tokio::time::timeout;
+
+use super::letters::{Child, Letter, Notice, Plan, ReaderMsg, WorkerMsg, WriterMsg};
+use crate::error::Halt;
+use crate::graph::Graph;
+use crate::limits::REQUEST_TIMEOUT;
+
+/// The size of a message between sites, well within the limit of the network.
+const FRAME_BYTES: usize = 512 << 10;
+/// How often an idle site checks that the others are there.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum SiteMsg {
+    /// Names all sites in the order of their numbers.
+    Connect(Vec<ActorRef<Self>>, Reply<()>),
+    /// A piece of a list of letters.
+    Frame {
+        from: usize,
+        bytes: Bytes,
+        is_last: bool,
+        reply: Reply<()>,
+    },
+    End,
+}
+protocol!(SiteMsg = "mobula.streams.site/1");
+
+/// What the children of a site know of their attempt, and their way to the others.
+pub(crate) struct Post {
+    pub(crate) node: WeakNode,
+    pub(crate) graph: Arc<Graph>,
+    pub(crate) plan: Plan,
+    pub(super) site: usize,
+    coordinator: Option<UnboundedSender<Notice>>,
+    pub(super) children: OnceLock<Children>,
+    pub(super) links: OnceLock<HashMap<usize, UnboundedSender<Letter>>>,
+}
+
+#[derive(Default)]
+pub(super) struct Children {
+    pub(super) readers: HashMap<usize, ActorRef<ReaderMsg>>,
+    pub(super) workers: HashMap<usize, ActorRef<WorkerMsg>>,
+    pub(super) writers: HashMap<usize, ActorRef<WriterMsg>>,
+}
+
+impl Post {
+    pub(crate) fn new(
+        node: WeakNode,
+        graph: Arc<Graph>,
+        plan: Plan,
+        site: usize,
+        coordinator: Option<UnboundedSender<Notice>>,
+    ) -> Arc<Self> {
+        let (children, links) = Default::default();
+        Arc::new(Self { node, graph, plan, site, coordinator, children, links })
+    }
+
+    pub(crate) fn send(&self, letter: Letter) {
+        let site = match letter {
+            Letter::Coordinator(_) | Letter::Writer(..) => 0,
+            Letter::Reader(number, _) => self.plan.site_of(Child::Reader(number)),
+            Letter::Worker(number, _) => self.plan.site_of(Child::Worker(number)),
+        };
+        match self.links.get().and_then(|links| links.get(&site)) {
+            // A link that has failed has ended the attempt.
+            Some(link) => _ = link.send(letter),
+            None => _ = self.deliver(letter),
+        }
+    }
+
+    pub(super) fn notify(&self, notice: Notice) {
+        self.send(Letter::Coordinator(notice));
+    }
+
+    /// Returns `None` if the receiver has ended, which ends the attempt.
+    pub(super) fn deliver(&self, letter: Letter) -> Option<()> {
+        let children = self.children.get()?;
+        match letter {
+            Letter::Coordinator(notice) => self.coordinator.as_ref()?.send(notice).ok(),
+            Letter::Reader(number, message) => children.readers.get(&number)?.cast(message).ok(),
+            Letter::Worker(number, message) => children.workers.get(&number)?.cast(message).ok(),
+            Letter::Writer(number, message) => children.writers.get(&number)?.cast(message).ok(),
+        }
+    }
+}
+
+/// Carries letters to another site until that fails. All that wait travel together.
+pub(super) async fn carry(
+    from: usize,
+    to: ActorRef<SiteMsg>,
+    mut queue: UnboundedReceiver<Letter>,
+) -> Result<(), Fault> {
+    let mut letters = Vec::new();
+    while timeout(PROBE_INTERVAL, queue.recv_many(&mut letters, 64)).await != Ok(0) {
+        let mut rest = Bytes::from(postcard::to_allocvec(&letters)?);
+        letters.clear();
+        while !rest.is_empty() {
+            let bytes = rest.split_to(rest.len().min(FRAME_BYTES));
+            let frame = |reply| SiteMsg::Frame { from, bytes, is_last: rest.is_empty(), reply };
+            to.call(frame).timeout(REQUEST_TIMEOUT).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Ends a child whose message has failed, and tells the coordinator why.
+pub(super) fn conclude<A: Actor>(
+    result: Result<(), Halt>,
+    post: &Post,
+    ctx: &mut Context<A>,
+) -> Result<(), Fault> {
+    if let Err(halt) = result {
+        post.notify(Notice::Halt(halt));
+        ctx.stop();
+    }
+    Ok(())
+}

@@ -1,0 +1,226 @@
+//! A keyed stage whose actors are written in Rust.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mobula_actors::{Fault, Wire};
+use mobula_node::keys::check_key;
+
+use super::table::{Occasion, State, Table};
+use super::{Form, Holdings, Keyed, Scope, Stage, owner};
+use crate::actor::{Order, StreamActor, StreamContext};
+use crate::batch::{self, Batch, Event, Events, Stamp, typed};
+use crate::error::{Halt, Work, catch_panic};
+use crate::format::{Shards, Tick, shard_of};
+use crate::time::Millis;
+
+/// It runs in the sender and again in the receiver, which is cheaper than carrying the key along.
+pub(crate) type KeyOf<T> = Arc<dyn Fn(&T) -> String + Send + Sync>;
+
+pub(crate) struct ByKey<A: StreamActor>(pub(crate) KeyOf<A::In>);
+
+impl<A: StreamActor> Keyed for ByKey<A> {
+    fn kind(&self) -> &str {
+        A::KIND
+    }
+
+    fn split(&self, batch: Batch, workers: usize, scope: &mut Scope) -> Vec<Batch> {
+        split(A::KIND, &*self.0, batch, workers, scope)
+    }
+
+    fn decode(&self, bytes: &[u8]) -> Result<Batch, String> {
+        batch::decode::<A::In>(bytes)
+    }
+
+    fn start(&self, number: usize) -> Box<dyn Stage> {
+        Box::new(Actors::<A> {
+            number,
+            key_of: self.0.clone(),
+            table: Table::new(A::KEEP),
+            ctx: StreamContext {
+                key: String::new(),
+                time: 0,
+                outputs: Vec::new(),
+                orders: Vec::new(),
+            },
+            outputs: Events::new(),
+        })
+    }
+}
+
+/// Implements [`Keyed::split`].
+pub(crate) fn split<T: Wire>(
+    kind: &str,
+    key_of: &dyn Fn(&T) -> String,
+    batch: Batch,
+    workers: usize,
+    scope: &mut Scope,
+) -> Vec<Batch> {
+    let events = typed::<T>(batch);
+    let room = events.len() * 9 / 8 / workers;
+    let mut shares: Vec<_> = (0..workers).map(|_| Events::with_capacity(room)).collect();
+    for event in events {
+        let key = catch_panic(|| key_of(&event.value));
+        match key.and_then(|key| check_key(&key).map(|()| shard_of(&key))) {
+            Ok(shard) => shares[owner(shard, workers)].push_back(event),
+            Err(why) => scope.set_aside(&event.stamp, format!("it has no key for {kind}: {why}")),
+        }
+    }
+    shares.into_iter().map(|share| Box::new(share) as Batch).collect()
+}
+
+struct Actors<A: StreamActor> {
+    number: usize,
+    key_of: KeyOf<A::In>,
+    table: Table<A>,
+    ctx: StreamContext<A>,
+    outputs: Events<A::Out>,
+}
+
+impl<A: StreamActor> Actors<A> {
+    fn run_round(
+        &mut self,
+        events: Events<A::In>,
+        tick: Tick,
+        scope: &mut Scope,
+    ) -> Result<Batch, Halt> {
+        self.outputs.reserve(events.len());
+        for Event { stamp, value } in events {
+            self.fire_timers(stamp.time, tick, scope)?;
+            self.ctx.key = (self.key_of)(&value);
+            self.call(&stamp, Occasion::Event(stamp.time), scope, |actor, ctx| {
+                actor.handle(value, ctx)
+            })?;
+        }
+        self.fire_timers(tick.until(), tick, scope)?;
+        Ok(Box::new(std::mem::take(&mut self.outputs)))
+    }
+
+    fn fire_timers(&mut self, until: Millis, tick: Tick, scope: &mut Scope) -> Result<(), Halt> {
+        while let Some((time, key)) = self.table.take_timer(until) {
+            (*key).clone_into(&mut self.ctx.key);
+            self.call(
+                &Stamp::of_timer(time, self.number, &key),
+                Occasion::Timer,
+                scope,
+                |actor, ctx| {
+                    actor.wake(ctx)?;
+                    // After the end of the input, a periodic timer would fire for ever.
+                    if time > tick.watermark {
+                        ctx.orders.retain(|order| !matches!(order, Order::WakeAt(_)));
+                    }
+                    Ok(())
+                },
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Runs a handler of the actor whose key is in the context.
+    fn call(
+        &mut self,
+        stamp: &Stamp,
+        occasion: Occasion,
+        scope: &mut Scope,
+        handler: impl FnOnce(&mut A, &mut StreamContext<A>) -> Result<(), Fault>,
+    ) -> Result<(), Halt> {
+        let Self { table, ctx, outputs, .. } = self;
+        ctx.time = stamp.time;
+        let actor = live(table.touch(&ctx.key, occasion), &ctx.key)?;
+        if scope.skips(stamp) {
+            return Ok(());
+        }
+        let handled = catch_panic(|| handler(actor, ctx));
+        if let Err(fault) = handled.map_err(|panic| crashed(A::KIND, &ctx.key, stamp, &panic))? {
+            scope.set_aside(stamp, format!("{} {:?} has refused it: {fault}", A::KIND, ctx.key));
+            ctx.outputs.clear();
+            ctx.orders.clear();
+        }
+        let emitted = ctx.outputs.drain(..).enumerate();
+        outputs.extend(emitted.map(|(index, value)| Event { stamp: stamp.output(index), value }));
+        ctx.orders.drain(..).for_each(|order| table.apply(&ctx.key, order));
+        Ok(())
+    }
+
+    fn encoded(&mut self, key: &str, form: Form, now: Millis) -> Result<Option<Bytes>, Halt> {
+        let Some(state) = self.table.get(key, now) else { return Ok(None) };
+        let (actor, mut bytes) = (live(state, key)?, Vec::new());
+        let written = catch_panic(|| match form {
+            Form::State => encode(actor, &mut bytes),
+            Form::View => {
+                serde_json::to_writer(&mut bytes, &actor.view(now)).map_err(|it| it.to_string())
+            }
+        });
+        written.flatten().map(|()| Some(bytes.into())).map_err(Halt::stuck)
+    }
+}
+
+impl<A: StreamActor> Stage for Actors<A> {
+    fn restore(&mut self, keys: &[u8]) -> Result<(), Halt> {
+        self.table.restore(keys)
+    }
+
+    fn run<'a>(
+        &'a mut self,
+        events: Option<Batch>,
+        tick: Tick,
+        scope: &'a mut Scope,
+    ) -> Work<'a, Batch> {
+        Box::pin(ready(self.run_round(events.map(typed).unwrap_or_default(), tick, scope)))
+    }
+
+    fn save<'a>(
+        &'a mut self,
+        whole: Shards,
+        now: Millis,
+        _: &'a mut Scope,
+    ) -> Work<'a, Vec<(u8, Bytes)>> {
+        let saved = self.table.save(whole, now, encode);
+        Box::pin(ready(saved.map_err(|why| Halt::stuck(format!("{}: {why}", A::KIND)))))
+    }
+
+    fn read<'a>(
+        &'a mut self,
+        key: &'a str,
+        form: Form,
+        now: Millis,
+        _: &'a mut Scope,
+    ) -> Work<'a, Option<Bytes>> {
+        Box::pin(ready(self.encoded(key, form, now)))
+    }
+
+    fn holdings(&self) -> Holdings {
+        self.table.holdings()
+    }
+}
+
+/// Returns the actor of a key, which is created or decoded first if necessary.
+fn live<'a, A: StreamActor>(state: &'a mut State<A>, key: &str) -> Result<&'a mut A, Halt> {
+    loop {
+        *state = State::Live(match state {
+            State::Live(actor) => return Ok(actor),
+            State::New => A::default(),
+            State::Stored(bytes) => {
+                rmp_serde::from_slice(bytes).map_err(|why| unreadable(A::KIND, key, &why))?
+            }
+        });
+    }
+}
+
+fn encode<A: StreamActor>(actor: &A, bytes: &mut Vec<u8>) -> Result<(), String> {
+    rmp_serde::encode::write_named(bytes, actor).map_err(|error| error.to_string())
+}
+
+fn crashed(kind: &str, key: &str, stamp: &Stamp, panic: &str) -> Halt {
+    Halt::Crashed {
+        reason: format!("at {stamp}, {kind} {key:?} {panic}"),
+        event: Some(stamp.clone()),
+    }
+}
+
+fn unreadable(kind: &str, key: &str, why: &rmp_serde::decode::Error) -> Halt {
+    Halt::stuck(format!(
+        "the stored state of {kind} {key:?} does not fit its type: {why}: give new fields `#[serde(default)]`, and deploy again"
+    ))
+}

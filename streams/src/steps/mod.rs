@@ -1,0 +1,91 @@
+//! The work that is done to batches of events. Only this and `define` know their types.
+
+#[cfg(feature = "serve")]
+pub(crate) mod ask;
+pub(crate) mod keyed;
+pub(crate) mod plain;
+mod scope;
+pub(crate) mod table;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::scope::{Encoded, Scope};
+use crate::batch::Batch;
+use crate::error::{Halt, Work};
+use crate::format::{Shards, Tick};
+use crate::time::Millis;
+
+/// Work without a state. It keeps the order of the events.
+pub(crate) trait Step: Send + Sync {
+    fn run<'a>(&'a self, batch: Batch, scope: &'a mut Scope) -> Work<'a, Batch>;
+
+    /// The name under which its time is shown. Without one, that counts for the stage before it.
+    fn name(&self) -> Option<String> {
+        None
+    }
+}
+
+/// The definition of a keyed stage.
+pub(crate) trait Keyed: Send + Sync {
+    fn kind(&self) -> &str;
+    /// Divides its input among the workers, and sets events with an invalid key aside.
+    fn split(&self, batch: Batch, workers: usize, scope: &mut Scope) -> Vec<Batch>;
+    /// Decodes input from another node.
+    fn decode(&self, bytes: &[u8]) -> Result<Batch, String>;
+    /// Creates one worker's share of the stage with this number.
+    fn start(&self, number: usize) -> Box<dyn Stage>;
+}
+
+/// The keys of a stage in one worker.
+pub(crate) trait Stage: Send {
+    /// Loads a section of a checkpoint.
+    fn restore(&mut self, keys: &[u8]) -> Result<(), Halt>;
+    /// Handles sorted events together with the timers that are due.
+    fn run<'a>(
+        &'a mut self,
+        events: Option<Batch>,
+        tick: Tick,
+        scope: &'a mut Scope,
+    ) -> Work<'a, Batch>;
+    /// Returns the sections of a checkpoint, each with its shard.
+    fn save<'a>(
+        &'a mut self,
+        whole: Shards,
+        now: Millis,
+        scope: &'a mut Scope,
+    ) -> Work<'a, Vec<(u8, Bytes)>>;
+    /// Returns `None` if the key has no state. An error is passed to the caller, and the stream continues.
+    fn read<'a>(
+        &'a mut self,
+        key: &'a str,
+        form: Form,
+        now: Millis,
+        scope: &'a mut Scope,
+    ) -> Work<'a, Option<Bytes>>;
+    fn holdings(&self) -> Holdings;
+}
+
+/// What a read returns.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Form {
+    /// The state, encoded as it is stored.
+    State,
+    /// The actor's view, as JSON.
+    View,
+}
+
+/// What a stage or a reader keeps between rounds.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Holdings {
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+    /// The earliest timer or waiting event.
+    pub(crate) due: Option<Millis>,
+}
+
+/// Returns the worker that has a shard.
+#[inline]
+pub(crate) fn owner(shard: u8, workers: usize) -> usize {
+    usize::from(shard) % workers
+}

@@ -1,0 +1,252 @@
+//! The keys of a stage in one worker: their states and timers, and what has changed since the checkpoint.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hashbrown::HashMap;
+use hashbrown::hash_map::EntryRef;
+
+use super::Holdings;
+use crate::actor::Order;
+use crate::error::Halt;
+use crate::format::{SHARDS, Section, Shards, StoredKey, shard_of};
+use crate::limits::STATE_BYTES_MAX;
+use crate::time::Millis;
+
+/// About what the table needs for a key or a timer, beside the text of the key and the state.
+const OVERHEAD_BYTES: usize = 100;
+
+pub(crate) struct Table<S> {
+    shards: Vec<Shard<S>>,
+    timers: BTreeSet<(Millis, Arc<str>)>,
+    keep: Option<Millis>,
+    /// The sum of [`Entry::bytes`].
+    bytes: usize,
+}
+
+struct Shard<S> {
+    entries: HashMap<Arc<str>, Entry<S>>,
+    /// The keys that were changed or deleted since the last checkpoint.
+    changed: Vec<Arc<str>>,
+}
+
+struct Entry<S> {
+    key: Arc<str>,
+    state: State<S>,
+    timers: BTreeSet<Millis>,
+    last_event: Millis,
+    /// Its size at the last checkpoint.
+    bytes: usize,
+    is_changed: bool,
+}
+
+pub(crate) enum State<S> {
+    New,
+    /// A key is decoded by its first event after a restart.
+    Stored(Box<[u8]>),
+    Live(S),
+}
+
+/// Why a handler runs.
+#[derive(Clone, Copy)]
+pub(crate) enum Occasion {
+    Event(Millis),
+    Timer,
+}
+
+impl<S> Table<S> {
+    pub(crate) fn new(keep: Option<Millis>) -> Self {
+        let shards = (0..SHARDS).map(|_| Shard { entries: HashMap::new(), changed: Vec::new() });
+        Self { shards: shards.collect(), timers: BTreeSet::new(), keep, bytes: 0 }
+    }
+
+    /// Returns the state of a key for a handler, and notes the key for the next checkpoint.
+    pub(crate) fn touch(&mut self, key: &str, occasion: Occasion) -> &mut State<S> {
+        let Shard { entries, changed } = &mut self.shards[usize::from(shard_of(key))];
+        let entry = match entries.entry_ref(key) {
+            EntryRef::Occupied(entry) => entry.into_mut(),
+            EntryRef::Vacant(place) => {
+                let entry = Entry::new(&key.into());
+                place.insert_with_key(entry.key.clone(), entry)
+            }
+        };
+        if let Occasion::Event(time) = occasion {
+            // The result must not depend on whether a checkpoint has removed the key already.
+            if entry.has_expired(self.keep, time) {
+                entry.state = State::New;
+            }
+            entry.last_event = time;
+        }
+        if !std::mem::replace(&mut entry.is_changed, true) {
+            changed.push(entry.key.clone());
+        }
+        &mut entry.state
+    }
+
+    /// Carries out an order of the handler of a [touched](Self::touch) key.
+    pub(crate) fn apply(&mut self, key: &str, order: Order) {
+        let entries = &mut self.shards[usize::from(shard_of(key))].entries;
+        let Some(entry) = entries.get_mut(key) else { return };
+        match order {
+            Order::WakeAt(time) => {
+                if entry.timers.insert(time) {
+                    self.timers.insert((time, entry.key.clone()));
+                }
+            }
+            Order::CancelWake(time) => {
+                entry.timers.remove(&time);
+                self.timers.remove(&(time, entry.key.clone()));
+            }
+            Order::Forget => {
+                for time in &entry.timers {
+                    self.timers.remove(&(*time, entry.key.clone()));
+                }
+                self.bytes -= entry.bytes;
+                entries.remove(key);
+            }
+        }
+    }
+
+    /// Removes the earliest timer, if it is due.
+    pub(crate) fn take_timer(&mut self, until: Millis) -> Option<(Millis, Arc<str>)> {
+        let (time, key) = self.timers.first().filter(|(time, _)| *time <= until)?.clone();
+        self.apply(&key, Order::CancelWake(time));
+        Some((time, key))
+    }
+
+    /// Returns the state of a key, for reading or decoding only.
+    pub(crate) fn get(&mut self, key: &str, now: Millis) -> Option<&mut State<S>> {
+        let entry = self.shards[usize::from(shard_of(key))].entries.get_mut(key)?;
+        (!entry.has_expired(self.keep, now)).then_some(&mut entry.state)
+    }
+
+    pub(crate) fn restore(&mut self, mut keys: &[u8]) -> Result<(), Halt> {
+        while !keys.is_empty() {
+            let stored: StoredKey<'_>;
+            (stored, keys) = postcard::take_from_bytes(keys).map_err(Halt::damaged)?;
+            self.apply(stored.key, Order::Forget);
+            if stored.state.is_empty() {
+                continue;
+            }
+            let key = Arc::from(stored.key);
+            let (state, bytes) = (State::Stored(stored.state.into()), footprint(&stored));
+            let entry = Entry { state, bytes, last_event: stored.last_event, ..Entry::new(&key) };
+            self.shards[usize::from(shard_of(stored.key))].entries.insert(key, entry);
+            self.bytes += bytes;
+            stored.timers.iter().for_each(|time| self.apply(stored.key, Order::WakeAt(*time)));
+        }
+        Ok(())
+    }
+
+    /// Encodes the changed keys, and all keys of some shards, from which it first removes the expired ones.
+    pub(crate) fn save(
+        &mut self,
+        whole: Shards,
+        now: Millis,
+        encode: Encode<S>,
+    ) -> Result<Vec<(u8, Bytes)>, String> {
+        let mut saved = Saved { total: self.bytes, ..Saved::default() };
+        for (number, Shard { entries, changed }) in (0..=u8::MAX).zip(&mut self.shards) {
+            saved.shard = number;
+            if whole.contains(number) {
+                changed.clear();
+                let expired = entries.extract_if(|_, entry| entry.has_expired(self.keep, now));
+                saved.total -= expired.map(|(_, entry)| entry.bytes).sum::<usize>();
+                entries.values_mut().try_for_each(|entry| saved.add(entry, encode))?;
+            }
+            for key in changed.drain(..) {
+                match entries.get_mut(&key) {
+                    Some(entry) if entry.is_changed => saved.add(entry, encode)?,
+                    Some(_) => {}
+                    None => saved.add(&mut Entry::new(&key), encode)?,
+                }
+            }
+            saved.close_section();
+        }
+        self.bytes = saved.total;
+        Ok(saved.sections)
+    }
+
+    pub(crate) fn holdings(&self) -> Holdings {
+        Holdings {
+            keys: self.shards.iter().map(|shard| shard.entries.len() as u64).sum(),
+            bytes: self.bytes as u64,
+            due: self.timers.first().map(|(time, _)| *time),
+        }
+    }
+}
+
+impl<S> Entry<S> {
+    fn new(key: &Arc<str>) -> Self {
+        Self {
+            key: key.clone(),
+            state: State::New,
+            timers: BTreeSet::new(),
+            last_event: 0,
+            bytes: 0,
+            is_changed: false,
+        }
+    }
+
+    fn has_expired(&self, keep: Option<Millis>, now: Millis) -> bool {
+        keep.is_some_and(|keep| self.timers.is_empty() && now - self.last_event >= keep)
+    }
+}
+
+/// Appends a state to a buffer.
+pub(crate) type Encode<S> = fn(&S, &mut Vec<u8>) -> Result<(), String>;
+
+/// The sections of a checkpoint while they are written.
+#[derive(Default)]
+struct Saved {
+    sections: Vec<(u8, Bytes)>,
+    shard: u8,
+    open: Vec<u8>,
+    buffer: Vec<u8>,
+    /// The size of the whole table.
+    total: usize,
+}
+
+impl Saved {
+    fn add<S>(&mut self, entry: &mut Entry<S>, encode: Encode<S>) -> Result<(), String> {
+        let key = &*entry.key;
+        let state: &[u8] = match &entry.state {
+            State::New => &[],
+            State::Stored(bytes) => bytes,
+            State::Live(state) => {
+                self.buffer.clear();
+                let encoded = encode(state, &mut self.buffer);
+                encoded.map_err(|why| format!("the state of {key:?} cannot be stored: {why}"))?;
+                &self.buffer
+            }
+        };
+        if state.len() > STATE_BYTES_MAX {
+            return Err(format!(
+                "the state of {key:?} has {} bytes, and the limit is {STATE_BYTES_MAX}: deploy a handler that keeps less",
+                state.len()
+            ));
+        }
+        let timers = entry.timers.iter().copied().collect();
+        let stored = StoredKey { key, last_event: entry.last_event, timers, state };
+        let open = postcard::to_extend(&stored, std::mem::take(&mut self.open));
+        self.open = open.map_err(|error| error.to_string())?;
+        self.total = self.total - entry.bytes + footprint(&stored);
+        (entry.bytes, entry.is_changed) = (footprint(&stored), false);
+        if self.open.len() >= Section::BYTES {
+            self.close_section();
+        }
+        Ok(())
+    }
+
+    fn close_section(&mut self) {
+        if !self.open.is_empty() {
+            self.sections.push((self.shard, Bytes::copy_from_slice(&self.open)));
+            self.open.clear();
+        }
+    }
+}
+
+fn footprint(StoredKey { key, timers, state, .. }: &StoredKey<'_>) -> usize {
+    if state.is_empty() { 0 } else { key.len() + state.len() + OVERHEAD_BYTES * (1 + timers.len()) }
+}

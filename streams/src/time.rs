@@ -1,0 +1,38 @@
+//! Event time, and pauses between attempts.
+
+use std::time::{Duration, SystemTime};
+
+use crate::limits::{BACKOFF_MAX, BACKOFF_MIN};
+
+/// A time in milliseconds since 1970, or a length of event time in milliseconds.
+pub type Millis = i64;
+
+/// A second of event time.
+pub const SECOND: Millis = 1_000;
+/// A minute of event time.
+pub const MINUTE: Millis = 60 * SECOND;
+/// An hour of event time.
+pub const HOUR: Millis = 60 * MINUTE;
+/// A day of event time.
+pub const DAY: Millis = 24 * HOUR;
+
+/// The watermark before the first event. It is far enough from the end of the type for any arithmetic.
+pub(crate) const NEVER: Millis = -(1 << 60);
+
+pub(crate) fn now() -> Millis {
+    millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
+}
+
+pub(crate) fn millis(duration: Duration) -> Millis {
+    duration.as_millis().min(NEVER.unsigned_abs().into()) as Millis
+}
+
+/// Returns how long ago a time was.
+pub(crate) fn age(time: Millis) -> Duration {
+    Duration::from_millis(now().saturating_sub(time).max(0) as u64)
+}
+
+/// Returns the pause after a number of earlier failures in a row.
+pub(crate) fn backoff(failures: u32) -> Duration {
+    BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(failures)).min(BACKOFF_MAX)
+}
