@@ -18,30 +18,48 @@ pub use self::crash_test::crash_test;
 use self::map::Map;
 pub use self::requests::answer_driver;
 use crate::service::Durable;
-use crate::workflow::foreign::{self, App, Pool, Source};
+pub use crate::workflow::foreign::App;
+use crate::workflow::foreign::{self, Declared, Pool, Source};
 
-/// Hosts the workflows and entities that these Python files or modules declare, with queues, schedules and
-/// maps. Imports look in `folders` first.
+/// Python code that has been imported once, and what it declares.
+#[derive(Debug)]
+pub struct LoadedApp {
+    /// What further processes need to import the same code.
+    pub app: App,
+    /// The definitions of its streams, each as JSON.
+    pub streams: Vec<String>,
+    declared: Vec<Declared>,
+    program: Program,
+}
+
+/// Imports these Python files or modules. Imports look in `folders` first.
 ///
 /// # Errors
 /// Fails if the code cannot be imported, or declares nothing.
-pub async fn host_workflows(
-    durable: Durable,
+pub async fn load_app(
     interpreter: &Path,
     sources: Vec<String>,
     folders: Vec<String>,
-) -> Result<Durable, Fault> {
+) -> Result<LoadedApp, Fault> {
+    let program = program(interpreter, "mobula._durable.worker");
+    let app = App { sources, folders, snapshot: None };
+    let found = app.describe(program.clone()).await;
+    let found = found.map_err(|why| Fault::new(format!("cannot load the app: {why}")))?;
+    let app = App { snapshot: found.snapshot, ..app };
+    Ok(LoadedApp { app, streams: found.streams, declared: found.declared, program })
+}
+
+/// Hosts the workflows and entities of an app, with queues, schedules and maps.
+pub fn host_workflows(durable: Durable, app: Option<LoadedApp>) -> Durable {
     let durable = durable.queues().schedules().entity::<Map>();
-    if sources.is_empty() {
-        return Ok(durable);
-    }
-    let program = Program::new(interpreter).args(["-u", "-c", &main_of("mobula._durable.worker")]);
+    let Some(LoadedApp { app, declared, program, .. }) = app else { return durable };
+    foreign::add_hosts(durable, &declared, Source::Pool(Box::new(Pool::new(program, app))))
+}
+
+/// Returns the program that runs a module whose work may be repeated after a crash.
+pub fn program(interpreter: &Path, module: &str) -> Program {
+    let program = Program::new(interpreter).args(["-u", "-c", &main_of(module)]);
     let program = Installed::inherited().fold(program, |it, (name, value)| it.env(name, value));
     // A replay must find the strings of a set in the same order.
-    let mut pool =
-        Pool::new(program.env("PYTHONHASHSEED", "0"), App { sources, folders, snapshot: None });
-    let declared = pool.describe().await;
-    let declared =
-        declared.map_err(|why| Fault::new(format!("cannot load the workflows: {why}")))?;
-    Ok(foreign::add_hosts(durable, &declared, Source::Pool(Box::new(pool))))
+    program.env("PYTHONHASHSEED", "0")
 }

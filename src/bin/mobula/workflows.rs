@@ -55,7 +55,11 @@ impl WorkflowArgs {
         let options = self.journal_key.iter().fold(Journal::options(), JournalOptions::key_file);
         let durable = Durable::new(options.open(location).await?);
         let (sources, folders) = (self.app.clone(), self.app_folder.clone());
-        let durable = python::host_workflows(durable, interpreter, sources, folders).await?;
+        let app = match sources.is_empty() {
+            true => None,
+            false => Some(python::load_app(interpreter, sources, folders).await?),
+        };
+        let durable = python::host_workflows(durable, app);
         Ok(PythonNode { builder: node.builder.durable(durable), has_log: true, ..node })
     }
 }

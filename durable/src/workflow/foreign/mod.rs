@@ -27,7 +27,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use self::entities::ForeignEntity;
-pub(crate) use self::pool::{App, Pool};
+pub use self::pool::App;
+pub(crate) use self::pool::Pool;
 pub(crate) use self::protocol::{Declared, Invocation};
 use self::turns::{Interruption, Turns};
 pub(crate) use self::workers::Source;

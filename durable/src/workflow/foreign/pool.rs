@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
 
-use super::protocol::{Declared, Description, WorkerMsg};
+use super::protocol::{Description, WorkerMsg};
 
 /// How long a process may take to import its code.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -26,7 +26,7 @@ const CROWD: usize = 8;
 
 /// The code that a process imports.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct App {
+pub struct App {
     /// Files or names of modules.
     pub(crate) sources: Vec<String>,
     /// The folders in which modules are looked for first.
@@ -67,25 +67,25 @@ pub(super) struct Seat {
     spare: Option<OwnedSemaphorePermit>,
 }
 
-impl Pool {
-    pub(crate) fn new(program: Program, app: App) -> Self {
-        Self { program, app, slots: OnceLock::new() }
-    }
-
+impl App {
     /// Starts a process to learn the kinds that its code declares. Each is a label of its node, so this
     /// runs before that node exists.
-    pub(crate) async fn describe(&mut self) -> Result<Vec<Declared>, Fault> {
+    pub(crate) async fn describe(&self, program: Program) -> Result<Description, Fault> {
         let node = Node::local();
         let description = async {
-            let process = spawn(&node, self.program.clone(), self.app.clone()).await;
+            let process = spawn(&node, program, self.clone()).await;
             let process = process.map_err(|error| Fault::new(cause_of(error)))?;
             Ok::<_, Fault>(process.actor.call(WorkerMsg::Describe).timeout(IMPORT_TIMEOUT).await?)
         };
         let description = description.await;
         node.stop().await;
-        let Description { declared, snapshot } = description?;
-        self.app.snapshot = snapshot;
-        Ok(declared)
+        description
+    }
+}
+
+impl Pool {
+    pub(crate) fn new(program: Program, app: App) -> Self {
+        Self { program, app, slots: OnceLock::new() }
     }
 
     /// Returns a seat in a running process, or why none starts. Returns `None` if the node is stopping.

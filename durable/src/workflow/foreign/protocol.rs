@@ -62,14 +62,16 @@ pub(super) enum WorkerMsg {
 protocol!(WorkerMsg = "mobula.workflow.worker/1");
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Description {
-    pub(super) declared: Vec<Declared>,
+pub(crate) struct Description {
+    pub(crate) declared: Vec<Declared>,
+    #[serde(default)]
+    pub(crate) streams: Vec<String>,
     /// The code as the process has imported it, in a form of its own.
-    pub(super) snapshot: Option<ByteBuf>,
+    pub(crate) snapshot: Option<ByteBuf>,
 }
 
 /// A kind that the process has code for.
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Declared {
     Workflow { kind: String, keep_ms: u64 },
     Entity { kind: String },
