@@ -58,8 +58,9 @@ async fn rust_and_python_are_each_others_children() {
     let Some(interpreter) = super::python() else { return };
     let journal = Journal::memory().await.unwrap();
     let durable = Durable::new(journal.clone()).workflow::<Ship>().workflow::<Weigh>();
-    let durable = python::host_workflows(durable, interpreter, vec![APP.into()], Vec::new()).await;
-    let node = Node::builder().durable(durable.unwrap()).start().await.unwrap();
+    let app = python::load_app(interpreter, vec![APP.into()], Vec::new()).await.unwrap();
+    let durable = python::host_workflows(durable, Some(app));
+    let node = Node::builder().durable(durable).start().await.unwrap();
     let parcel = |label: &str| Parcel { label: label.into(), grams: vec![200, 50] };
 
     let ship = node.workflow::<Ship>("7").budget("tokens", 100).start(parcel("tea")).await.unwrap();
