@@ -72,6 +72,9 @@ pub use schedule::Schedule;
 pub use service::{Durable, DurableBuilder, DurableNode, DurableStatus, DurableTrees};
 pub use sink::Effect;
 pub use status::Status;
+#[cfg(feature = "postgres")]
+#[doc(hidden)]
+pub use store::postgres::connect::Connector as PostgresConnector;
 pub use workflow::children::Child;
 pub use workflow::client::WorkflowRef;
 pub use workflow::first::First;

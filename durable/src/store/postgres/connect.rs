@@ -21,7 +21,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// An idle node sends no queries, so only TCP can notice that the server is gone.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
-pub(super) struct Connector {
+/// The servers that a URL names, and how to reach them.
+#[allow(missing_debug_implementations, reason = "it has passwords")]
+pub struct Connector {
     hosts: Vec<Config>,
     tls: MakeRustlsConnect,
 }
@@ -30,7 +32,8 @@ pub(super) struct Connector {
 pub(super) type Connection = (Client, JoinSet<()>);
 
 impl Connector {
-    pub(super) fn new(url: &str, root_certificates: Option<&Path>) -> Result<Self> {
+    /// Checks the URL and loads the certificates.
+    pub fn new(url: &str, root_certificates: Option<&Path>) -> Result<Self> {
         let mut options = Options::parse(url)?;
         let tls = Tls::take(&mut options, root_certificates)?;
         let mut hosts = options.configs()?;
@@ -48,7 +51,7 @@ impl Connector {
     }
 
     /// Connects to the first host that allows writes, and counts its notifications.
-    pub(super) async fn connect(&self, notifications: &watch::Sender<u64>) -> Result<Connection> {
+    pub async fn connect(&self, notifications: &watch::Sender<u64>) -> Result<Connection> {
         let mut errors = Vec::new();
         for config in &self.hosts {
             let limit = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);

@@ -1,6 +1,6 @@
 //! A journal in PostgreSQL, with one connection for writes and one for reads.
 
-mod connect;
+pub(crate) mod connect;
 mod options;
 mod session;
 mod tls;
