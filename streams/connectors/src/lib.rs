@@ -6,9 +6,11 @@
 //! Programs use the connectors through `mobula::streams::Source` and `Sink`. This crate is internal to
 //! Mobula and carries no promise of stability.
 
+mod files;
 mod input;
 mod output;
 
+pub use files::{FileOutput, LinesInput};
 pub use input::{Fetched, Input, Position, Reader, Record, Rest};
 pub use output::{Item, Output, Writer};
 
@@ -24,4 +26,17 @@ pub type Outcome<'a, T> = futures::future::BoxFuture<'a, Result<T, mobula_actors
 /// Returns the error for an option that a connector does not have.
 fn unknown_option(connector: &str, option: &str) -> String {
     format!("{connector} has no option {option:?}")
+}
+
+/// Parses the value of an option that is on or off.
+fn flag(option: &str, value: &str) -> Result<bool, String> {
+    let flag = value.to_ascii_lowercase().parse();
+    flag.map_err(|_| format!("the option `{option}` is `true` or `false`, not {value:?}"))
+}
+
+/// Returns the fault for a stored position that does not fit the files of a source.
+fn foreign_position() -> mobula_actors::Fault {
+    mobula_actors::Fault::permanent(
+        "it was another kind of source when the stream began: undo that, or give the stream a new name",
+    )
 }

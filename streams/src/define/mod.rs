@@ -1,6 +1,7 @@
 //! The typed methods with which programs define streams.
 
 mod call;
+mod files;
 mod sink;
 mod source;
 mod stream;

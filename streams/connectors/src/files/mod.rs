@@ -1,0 +1,46 @@
+//! Files of lines as a source, and a folder as a sink.
+
+mod folder;
+mod lines;
+mod sink;
+mod source;
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use mobula_actors::Fault;
+
+pub use self::sink::FileOutput;
+pub use self::source::LinesInput;
+
+/// Returns a function that names the path in an error, which is permanent if waiting will not help.
+pub(crate) fn failed(path: &Path) -> impl Fn(io::Error) -> Fault {
+    move |error| {
+        let remedy = match error.kind() {
+            ErrorKind::NotFound => "check the path, which every node of the stream must have",
+            ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
+                "give this process access to it"
+            }
+            ErrorKind::AlreadyExists | ErrorKind::NotADirectory => "name a folder, not a file",
+            ErrorKind::InvalidInput | ErrorKind::InvalidFilename => "correct the path",
+            _ => return Fault::new(format!("{}: {error}", path.display())),
+        };
+        Fault::permanent(format!("{}: {error}; {remedy}", path.display()))
+    }
+}
+
+/// Returns `None` for a file that does not exist.
+fn existing<T>(result: io::Result<T>, path: &Path) -> Result<Option<T>, Fault> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some).map_err(failed(path)),
+    }
+}
+
+/// A URL would be taken for a folder such as `s3:`.
+fn require_local(path: &Path) -> Result<(), Fault> {
+    if path.as_os_str().is_empty() || path.to_string_lossy().contains("://") {
+        return Err(Fault::permanent("this is no path: name one on a local or mounted disk"));
+    }
+    Ok(())
+}

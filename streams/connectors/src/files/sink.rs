@@ -1,0 +1,196 @@
+//! A folder with one file for each checkpoint that has output.
+//!
+//! A file is called `ROUND-STREAM.EXTENSION`, so the listing alone says what a stream has delivered.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Write};
+use std::path::{Component, Path, PathBuf};
+
+use memchr::memchr2;
+use mobula_actors::Fault;
+use tempfile::NamedTempFile;
+
+use super::{existing, failed, require_local};
+use crate::{Item, Outcome, Output, Writer};
+
+const ROUND_DIGITS: usize = 20;
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// A folder of JSON lines or of Parquet files.
+#[derive(Clone, Debug)]
+pub struct FileOutput {
+    folder: PathBuf,
+    format: Format,
+}
+
+#[derive(Clone, Debug)]
+enum Format {
+    JsonLines,
+}
+
+struct FileWriter {
+    output: FileOutput,
+    stream: String,
+    delivered: Option<u64>,
+    /// The round of the latest file.
+    latest: Option<u64>,
+    /// The items since the checkpoint, as JSON lines.
+    pending: Option<BufWriter<NamedTempFile>>,
+}
+
+impl FileOutput {
+    /// Describes a folder of JSON lines.
+    pub fn json_lines(folder: &Path) -> Self {
+        Self { folder: folder.to_owned(), format: Format::JsonLines }
+    }
+}
+
+impl Output for FileOutput {
+    /// `out` and `./out/` have the same name, so that a stream cannot write to both.
+    fn name(&self) -> String {
+        let parts = self.folder.components().filter(|it| *it != Component::CurDir);
+        format!("file:{}", parts.collect::<PathBuf>().display())
+    }
+
+    fn waits_for_checkpoints(&self) -> bool {
+        true
+    }
+
+    fn open<'a>(&'a self, stream: &'a str) -> Outcome<'a, Box<dyn Writer>> {
+        Box::pin(async move {
+            require_local(&self.folder)?;
+            fs::create_dir_all(&self.folder).map_err(failed(&self.folder))?;
+            let (output, stream) = (self.clone(), stream.to_owned());
+            let mut writer =
+                FileWriter { output, stream, delivered: None, latest: None, pending: None };
+            // A stream that is refused must leave the files of the other one alone.
+            writer.last_round()?;
+            writer.remove_temporaries()?;
+            writer.delivered = writer.last_round()?;
+            writer.latest = writer.delivered;
+            Ok(Box::new(writer) as _)
+        })
+    }
+}
+
+impl Writer for FileWriter {
+    fn delivered(&self) -> Option<u64> {
+        self.delivered
+    }
+
+    fn write<'a>(&'a mut self, _: u64, items: &'a [Item]) -> Outcome<'a, ()> {
+        Box::pin(async move {
+            let mut file = match self.pending.take() {
+                Some(file) => file,
+                None => BufWriter::with_capacity(BUFFER_BYTES, self.temporary()?),
+            };
+            let written = items.iter().try_for_each(|item| write_line(&mut file, &item.value));
+            self.pending = Some(file);
+            written.map_err(failed(&self.output.folder))
+        })
+    }
+
+    fn publish(&mut self, round: u64) -> Outcome<'_, ()> {
+        Box::pin(async move {
+            let Some(pending) = self.pending.take() else { return Ok(()) };
+            let lines = pending.into_inner().map_err(|it| it.into_error())?;
+            let file = match &self.output.format {
+                Format::JsonLines => lines,
+            };
+            if self.latest.is_none() {
+                // Another stream may have found the folder empty too.
+                self.last_round()?;
+            }
+            self.reveal(file, round)?;
+            self.latest = Some(round);
+            Ok(())
+        })
+    }
+}
+
+impl FileWriter {
+    fn path(&self, round: u64) -> PathBuf {
+        let extension = match self.output.format {
+            Format::JsonLines => "jsonl",
+        };
+        self.output.folder.join(format!("{round:0ROUND_DIGITS$}-{}.{extension}", self.stream))
+    }
+
+    fn names(&self) -> Result<Vec<String>, Fault> {
+        let entries = fs::read_dir(&self.output.folder).map_err(failed(&self.output.folder))?;
+        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    }
+
+    /// Fails if the folder has the output of another stream.
+    fn last_round(&self) -> Result<Option<u64>, Fault> {
+        let mut last = None;
+        for name in self.names()? {
+            let number = name.split_once('-').filter(|(number, _)| number.len() == ROUND_DIGITS);
+            let Some(round) = number.and_then(|(number, _)| number.parse().ok()) else { continue };
+            // A file that was compressed afterwards still counts.
+            let own = self.path(round);
+            if !name.starts_with(&*own.file_name().unwrap_or_default().to_string_lossy()) {
+                return Err(Fault::permanent(format!(
+                    "it has output of an earlier run or of another stream, such as {name}: remove that, or write elsewhere"
+                )));
+            }
+            last = last.max(Some(round));
+        }
+        Ok(last)
+    }
+
+    /// An earlier writer that still runs cannot publish its file afterwards.
+    fn remove_temporaries(&self) -> Result<(), Fault> {
+        let is_temporary = |name: &String| name.starts_with(".mobula-") && name.ends_with(".tmp");
+        for name in self.names()?.into_iter().filter(is_temporary) {
+            let path = self.output.folder.join(name);
+            existing(fs::remove_file(&path), &path)?;
+        }
+        Ok(())
+    }
+
+    /// Unlike most temporary files, it has the usual permissions.
+    fn temporary(&self) -> Result<NamedTempFile, Fault> {
+        let (mut names, folder) = (tempfile::Builder::new(), &self.output.folder);
+        names.prefix(".mobula-").rand_bytes(16).suffix(".tmp");
+        names.make_in(folder, |path| File::create_new(path)).map_err(failed(folder))
+    }
+
+    fn reveal(&self, file: NamedTempFile, round: u64) -> Result<(), Fault> {
+        let path = self.path(round);
+        file.as_file().sync_all().map_err(failed(&path))?;
+        if let Err(refused) = file.persist_noclobber(&path) {
+            match refused.error.kind() {
+                // An earlier writer of this stream was faster.
+                ErrorKind::AlreadyExists if are_equal(refused.file.path(), &path)? => {}
+                ErrorKind::AlreadyExists => {
+                    return Err(Fault::permanent(format!(
+                        "another writer has published {} with other content: give each sink its own folder",
+                        path.display()
+                    )));
+                }
+                ErrorKind::NotFound => return Err(Fault::new("another writer has taken it over")),
+                _ => return Err(failed(&path)(refused.error)),
+            }
+        }
+        if cfg!(unix) {
+            File::open(&self.output.folder).and_then(|it| it.sync_all()).map_err(failed(&path))?;
+        }
+        Ok(())
+    }
+}
+
+/// JSON that is passed on as it came may have line ends between its tokens.
+fn write_line(file: &mut impl Write, mut json: &[u8]) -> io::Result<()> {
+    while let Some(end) = memchr2(b'\n', b'\r', json) {
+        file.write_all(&json[..end])?;
+        json = &json[end + 1..];
+    }
+    file.write_all(json)?;
+    file.write_all(b"\n")
+}
+
+fn are_equal(a: &Path, b: &Path) -> io::Result<bool> {
+    let bytes = |file| BufReader::new(file).bytes().map_while(Result::ok);
+    Ok(bytes(File::open(a)?).eq(bytes(File::open(b)?)))
+}

@@ -1,0 +1,243 @@
+//! The lines of a file, or of all files in a folder, as one partition.
+
+use std::collections::VecDeque;
+use std::fs::{self, Metadata};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use mobula_actors::Fault;
+use serde::{Deserialize, Serialize};
+
+use super::folder::{Earlier, Folder};
+use super::lines::{Lines, Mark};
+use super::{failed, require_local};
+use crate::{Fetched, Input, Outcome, Position, Reader, Record, Rest, unknown_option};
+
+/// A reader that never ends can locate the records of so many files.
+const LOCATED_FILES_MAX: usize = 100_000;
+
+/// A file or a folder with a record on each line.
+#[derive(Clone, Debug)]
+pub struct LinesInput {
+    path: PathBuf,
+    follows: bool,
+    /// The file whose unread lines an operator has given up.
+    lost: Option<String>,
+}
+
+/// A position. Journals store it as JSON.
+#[derive(Default, Serialize, Deserialize)]
+struct Place {
+    /// The name within the folder, if the source is one.
+    file: String,
+    mark: Mark,
+    /// The lines that have been read of all files, and of those before this one.
+    lines: u64,
+    lines_before: u64,
+    /// Whether the file was known to have further lines.
+    has_more: bool,
+    earlier: Earlier,
+}
+
+struct LinesReader {
+    input: LinesInput,
+    folder: Option<Folder>,
+    lines: Option<Lines>,
+    place: Place,
+    /// The files that were begun, each after the number of lines before it.
+    begun: VecDeque<(u64, PathBuf)>,
+}
+
+impl LinesInput {
+    /// Describes the source, which ends unless its option `follow` is `true`.
+    pub fn new(path: &Path) -> Self {
+        Self { path: path.to_owned(), follows: false, lost: None }
+    }
+
+    fn reader(&self, position: Option<&str>) -> Result<LinesReader, Fault> {
+        require_local(&self.path)?;
+        let is_folder = fs::metadata(&self.path).map_err(failed(&self.path))?.is_dir();
+        let place = position.map_or_else(
+            || Some(Place::default()),
+            |position| {
+                serde_json::from_str(position)
+                    .ok()
+                    .filter(|it: &Place| it.file.is_empty() != is_folder)
+            },
+        );
+        let place = place.ok_or_else(crate::foreign_position)?;
+        let open_folder = || Folder::open(self.path.clone(), &place.file, place.earlier);
+        let folder = is_folder.then(open_folder).transpose()?;
+        let path = if is_folder { self.path.join(&place.file) } else { self.path.clone() };
+        let has_file = !is_folder || position.is_some();
+        let lines = if has_file { Lines::open(path.clone(), place.mark)? } else { None };
+        if lines.is_none() && place.has_more && self.lost.as_ref() != Some(&place.file) {
+            return Err(Fault::permanent(format!(
+                "{} is gone, but was not read to its end: restore it, or name it in the option `lost`",
+                place.file
+            )));
+        }
+        let begun = [(place.lines_before, path)].into();
+        Ok(LinesReader { input: self.clone(), folder, lines, place, begun })
+    }
+}
+
+impl Input for LinesInput {
+    fn name(&self) -> String {
+        format!("file:{}", self.path.display())
+    }
+
+    fn set(&mut self, option: &str, value: &str) -> Result<(), String> {
+        match option {
+            "follow" => self.follows = crate::flag(option, value)?,
+            "lost" => self.lost = Some(value.to_owned()),
+            _ => return Err(unknown_option(&self.name(), option)),
+        }
+        Ok(())
+    }
+
+    fn ends(&self) -> bool {
+        !self.follows
+    }
+
+    fn open<'a>(
+        &'a self,
+        _: &'a str,
+        partitions: &'a [(u32, Option<Position>)],
+    ) -> Outcome<'a, Box<dyn Reader>> {
+        Box::pin(async {
+            if self.follows && self.path.try_exists().is_ok_and(|exists| !exists) {
+                require_local(&self.path)?;
+                return Err(Fault::new("it does not exist yet"));
+            }
+            let position = partitions.first().and_then(|(_, position)| position.as_deref());
+            Ok(Box::new(self.reader(position)?) as _)
+        })
+    }
+}
+
+impl Reader for LinesReader {
+    fn fetch(&mut self, _: u32, limit: usize) -> Outcome<'_, Fetched> {
+        Box::pin(async move {
+            self.folder.as_mut().map(Folder::audit_some).transpose()?;
+            let mut records = Vec::new();
+            let rest = self.read(&mut records, limit)?;
+            let position = if records.is_empty() { Position::new() } else { self.position()? };
+            let lag = if rest == Rest::More { self.lag() } else { 0 };
+            Ok(Fetched { records, position, rest, lag })
+        })
+    }
+
+    fn locate(&self, _: u32, offset: u64) -> String {
+        let later = self.begun.partition_point(|(before, _)| *before < offset);
+        match later.checked_sub(1).map(|index| &self.begun[index]) {
+            Some((before, path)) => format!("{}, line {}", path.display(), offset - before),
+            None => format!("line {offset} of all files together"),
+        }
+    }
+}
+
+impl LinesReader {
+    /// Does no I/O once it has records, so that a fault loses none.
+    fn read(&mut self, records: &mut Vec<Record>, limit: usize) -> Result<Rest, Fault> {
+        loop {
+            let has_next = self.folder.as_ref().is_some_and(|it| it.files_waiting() > 0);
+            if let Some(lines) = &mut self.lines {
+                while records.len() < limit
+                    && let Some(line) = lines.next_line()
+                {
+                    self.place.count(line, records);
+                }
+                if !records.is_empty() || limit == 0 {
+                    return Ok(Rest::More);
+                }
+                if lines.refill()? {
+                    continue;
+                }
+                if (has_next || !self.input.follows)
+                    && let Some(line) = lines.last_line()?
+                {
+                    self.place.count(line, records);
+                    continue;
+                }
+            }
+            if has_next {
+                self.begin_next_file()?;
+            } else if let Some(rest) = self.look_for_files()? {
+                return Ok(rest);
+            }
+        }
+    }
+
+    /// Returns `None` if there are new ones.
+    fn look_for_files(&mut self) -> Result<Option<Rest>, Fault> {
+        let mut rest = if self.input.follows { Rest::CaughtUp } else { Rest::Finished };
+        let Some(folder) = &mut self.folder else { return Ok(Some(rest)) };
+        if rest == Rest::Finished {
+            folder.audit_all(&self.place.file)?;
+        } else if !folder.watch(&self.place.file)? {
+            rest = Rest::More;
+        }
+        Ok((folder.files_waiting() == 0).then_some(rest))
+    }
+
+    fn begin_next_file(&mut self) -> Result<(), Fault> {
+        let Some(folder) = &mut self.folder else { return Ok(()) };
+        let name = folder.next_file().unwrap_or_default().to_owned();
+        let path = folder.path.join(&name);
+        let next = Lines::open(path.clone(), Mark::default())?.ok_or_else(|| {
+            Fault::permanent(format!("{name} was removed before it was read: restore it"))
+        })?;
+        let finished = self.lines.as_ref().map(|it| &it.metadata);
+        if finished.is_some_and(|it| is_same_file(it, &next.metadata)) {
+            return Err(Fault::permanent(format!(
+                "{} was renamed or linked to {name}, and would be read twice: undo that",
+                self.place.file
+            )));
+        }
+        folder.advance(std::mem::replace(&mut self.place.file, name), finished);
+        (self.lines, self.place.lines_before) = (Some(next), self.place.lines);
+        if self.input.follows && self.begun.len() == LOCATED_FILES_MAX {
+            self.begun.pop_front();
+        }
+        self.begun.push_back((self.place.lines, path));
+        Ok(())
+    }
+
+    fn position(&mut self) -> Result<Position, Fault> {
+        if let Some(lines) = &self.lines {
+            (self.place.mark, self.place.has_more) = (lines.mark(), lines.unread_bytes() > 0);
+        }
+        self.place.earlier = self.folder.as_ref().map(|it| it.earlier).unwrap_or_default();
+        Ok(serde_json::to_string(&self.place)?)
+    }
+
+    /// Assumes that the lines and files to come are like the current ones.
+    fn lag(&self) -> u64 {
+        let Some(lines) = &self.lines else { return 0 };
+        let files = self.folder.as_ref().map_or(0, Folder::files_waiting) as u64;
+        let line_bytes = self.place.mark.byte / (self.place.lines - self.place.lines_before).max(1);
+        (lines.unread_bytes() + files * lines.metadata.len()).div_ceil(line_bytes.max(1))
+    }
+}
+
+impl Place {
+    #[inline]
+    fn count(&mut self, line: Result<Bytes, String>, records: &mut Vec<Record>) {
+        self.lines += 1;
+        if !line.as_ref().is_ok_and(Bytes::is_empty) {
+            records.push(Record { offset: self.lines, time: None, value: line });
+        }
+    }
+}
+
+#[cfg(unix)]
+fn is_same_file(a: &Metadata, b: &Metadata) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    (a.dev(), a.ino()) == (b.dev(), b.ino())
+}
+
+#[cfg(not(unix))]
+fn is_same_file(_: &Metadata, _: &Metadata) -> bool {
+    false
+}

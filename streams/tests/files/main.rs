@@ -1,0 +1,1 @@
+//! Files, tables and PostgreSQL as sources and sinks.
