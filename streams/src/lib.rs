@@ -32,6 +32,7 @@ mod site;
 mod status;
 mod steps;
 mod time;
+mod windows;
 
 pub use actor::{StreamActor, StreamContext};
 pub use define::{Effect, Sink, Source, Stream};
@@ -39,3 +40,4 @@ pub use error::StreamError;
 pub use service::{Reading, StreamRef, Streams, StreamsBuilder, StreamsNode};
 pub use status::{PartitionStatus, SetAside, StageStatus, StreamState, StreamStatus};
 pub use time::{DAY, HOUR, MINUTE, Millis, SECOND};
+pub use windows::{Decayed, Merge, Session, Sliding, Stats, Tumbling, Window};

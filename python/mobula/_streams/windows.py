@@ -1,0 +1,325 @@
+"""Windows over event time, which are plain values in the state of a key.
+
+Times are milliseconds since 1970. None, NaN and infinity are taken as missing values, and are left out like
+NULL in SQL. What `dump` returns is a stored format.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from functools import partial
+from math import floor, inf, isfinite
+from typing import Any, TypeVar
+
+_W = TypeVar("_W", bound="_Spanned")
+# A count, sum, minimum and maximum.
+_Summary = tuple[int, float, float, float]
+# A start and one number, or a start and the four of a summary. The short form makes checkpoints faster.
+_Bucket = tuple[Any, ...]
+_EMPTY = (0, 0.0, inf, -inf)
+
+
+@dataclass(init=False)
+class Stats:
+    """The count, sum and extremes of some numbers. Without any, all four are 0."""
+
+    __slots__ = ("count", "max", "min", "sum")
+    count: int
+    sum: float
+    min: float
+    max: float
+
+    def __init__(self, count: int = 0, sum: float = 0.0, min: float = 0.0, max: float = 0.0) -> None:
+        self.count = count
+        self.sum = sum
+        self.min = min
+        self.max = max
+
+    def mean(self) -> float:
+        """Returns the mean, or 0 if there are no numbers."""
+        return self.sum / (self.count or 1)
+
+    def dump(self) -> list[Any]:
+        """Returns it as plain JSON values."""
+        return [self.count, self.sum, self.min, self.max]
+
+    @classmethod
+    def load(cls, data: list[Any]) -> Stats:
+        """Reverses `dump`."""
+        return cls(*data)
+
+    def _add(self, value: float) -> None:
+        if value < self.min or not self.count:
+            self.min = value
+        if value > self.max or not self.count:
+            self.max = value
+        self.count += 1
+        self.sum += value
+
+
+@dataclass
+class Window:
+    """What `close` returns: the values from `start` up to, but not including, `end`."""
+
+    __slots__ = ("end", "start", "value")
+    start: int
+    end: int
+    value: Stats
+
+
+class _Spanned:
+    __slots__ = ("_span",)
+
+    def __init__(
+        self,
+        *,
+        days: float = 0,
+        hours: float = 0,
+        minutes: float = 0,
+        seconds: float = 0,
+        milliseconds: float = 0,
+    ) -> None:
+        """Creates an empty one. Raises ValueError if the length is less than a millisecond."""
+        span = (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000 + milliseconds
+        if not 1 <= span < inf:
+            raise ValueError(f"{type(self).__name__} needs a length of at least 1 ms, such as `hours=1`")
+        self._span = round(span)
+        self._restore()
+
+    def dump(self) -> list[Any]:
+        """Returns it as plain JSON values."""
+        raise NotImplementedError
+
+    @classmethod
+    def load(cls: type[_W], data: list[Any], like: _W | None = None) -> _W:
+        """Reverses `dump`. The length of `like` replaces the stored one, so that a deploy can change it."""
+        window = cls.__new__(cls)
+        window._span = data[0] if like is None else like._span
+        window._restore(*data[1:])
+        return window
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, type(self)) and self.dump() == other.dump()
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}.load({self.dump()})"
+
+    def _restore(self) -> None:
+        """Takes what follows the length in a dump, or nothing for an empty window."""
+        raise NotImplementedError
+
+
+class Sliding(_Spanned):
+    """The numbers of the latest span, as in `Sliding(hours=1)`.
+
+    The span is divided into 60 buckets. A number counts at once, and until the start of its bucket is a span
+    old: in a window of an hour, for 59 to 60 minutes.
+    """
+
+    __slots__ = ("_buckets", "_older")
+
+    def add(self, time: int, value: float | None) -> None:
+        """Adds a number, and drops the buckets that have expired by its time. Times may step back."""
+        if value is None or not isfinite(value):
+            return
+        span, buckets, value = self._span, self._buckets, float(value)
+        start = time - time * 60 % span // 60
+        if buckets:
+            newest = buckets[-1]
+            if start == newest[0]:
+                buckets[-1] = _added(newest, value)
+                return
+            if start < newest[0]:
+                self._add_earlier(start, value)
+                return
+            if start - buckets[0][0] < span:
+                self._older = _merged((newest,), self._older)
+            else:
+                del buckets[: bisect_left(buckets, (start - span + 1,))]
+                self._older = _merged(buckets)
+        buckets.append((start, value))
+
+    def at(self, time: int) -> Stats:
+        """Returns the summary of the span that ends at `time`.
+
+        For a time before the newest number, it has the whole bucket of that time, and lacks what has been
+        dropped since.
+        """
+        buckets = self._buckets
+        if buckets and buckets[-1][0] <= time < buckets[0][0] + self._span:
+            return Stats(*_merged((buckets[-1],), self._older))
+        buckets = buckets[bisect_left(buckets, (time - self._span + 1,)) : bisect_left(buckets, (time + 1,))]
+        return Stats(*_merged(buckets)) if buckets else Stats()
+
+    def dump(self) -> list[Any]:
+        return [self._span, *map(list, self._buckets)]
+
+    def _restore(self, *buckets: list[Any]) -> None:
+        self._buckets: list[_Bucket] = list(map(tuple, buckets))
+        self._older = _merged(self._buckets[:-1]) if len(buckets) > 1 else _EMPTY
+
+    def _add_earlier(self, start: int, value: float) -> None:
+        buckets = self._buckets
+        index = bisect_left(buckets, (start,))
+        if buckets[index][0] == start:
+            buckets[index] = _added(buckets[index], value)
+        elif buckets[-1][0] - start < self._span:
+            buckets.insert(index, (start, value))
+        self._older = _merged(buckets[:-1])
+
+
+class _Closing(_Spanned):
+    __slots__ = ("_closed", "_open")
+
+    def add(self, time: int, value: float | None) -> int:
+        """Adds a number to the window of its time, and returns the end of that window for `ctx.wake_at`.
+
+        A window stays until it is closed, even if later ones open meanwhile. Windows never reopen, merge or
+        overlap: a time before the end of a closed one stands for that end.
+        """
+        number = float(value) if value is not None and isfinite(value) else None
+        if self._closed is not None and time < self._closed:
+            time = self._closed
+        index = len(self._open)
+        while index and self._open[index - 1].end > time:
+            index -= 1
+        window = self._window_for(time, index)
+        if index + 1 < len(self._open):
+            window.end = min(window.end, self._open[index + 1].start)
+        if number is not None:
+            window.value._add(number)
+        return window.end
+
+    def end(self) -> int | None:
+        """Returns the end of the oldest open window, if there is one."""
+        return self._open[0].end if self._open else None
+
+    def close(self, now: int) -> Window | None:
+        """Removes and returns the oldest open window, if it is over at `now`."""
+        if not self._open or self._open[0].end > now:
+            return None
+        self._closed: int | None = self._open[0].end
+        return self._open.pop(0)
+
+    def dump(self) -> list[Any]:
+        return [self._span, self._closed, *([it.start, it.end, *it.value.dump()] for it in self._open)]
+
+    def _restore(self, closed: int | None = None, *windows: list[Any]) -> None:
+        self._closed = closed
+        self._open: list[Window] = [Window(start, end, Stats(*value)) for start, end, *value in windows]
+
+    def _window_for(self, time: int, index: int) -> Window:
+        """Finds or opens the window at `index`, before which all windows are over at `time`."""
+        raise NotImplementedError
+
+
+class Tumbling(_Closing):
+    """Consecutive windows of one length, counted from 1970 in UTC, as in `Tumbling(minutes=5)`."""
+
+    __slots__ = ()
+
+    def _window_for(self, time: int, index: int) -> Window:
+        if index == len(self._open) or time < self._open[index].start:
+            start = time - time % self._span
+            window = Window(start, start + self._span, Stats())
+            previous_end = self._open[index - 1].end if index else self._closed
+            if previous_end is not None:
+                window.start = max(start, previous_end)
+            self._open.insert(index, window)
+        return self._open[index]
+
+
+class Session(_Closing):
+    """Windows that start with a number and end a gap after their last one, as in `Session(minutes=30)`."""
+
+    __slots__ = ()
+
+    def _window_for(self, time: int, index: int) -> Window:
+        end = time + self._span
+        if index == len(self._open) or end <= self._open[index].start:
+            self._open.insert(index, Window(time, end, Stats()))
+        window = self._open[index]
+        window.start, window.end = min(window.start, time), max(window.end, end)
+        return window
+
+
+class Decayed(_Spanned):
+    """A sum in which each number loses half of its weight in every half-life, as in `Decayed(days=1)`."""
+
+    __slots__ = ("_newest", "_sum")
+
+    def add(self, time: int, value: float | None) -> None:
+        """Adds a number. Times may step back."""
+        if value is None or not isfinite(value):
+            return
+        if self._newest is not None and time < self._newest:
+            self._sum += float(value) * 2.0 ** ((time - self._newest) / self._span)
+        else:
+            self._restore(floor(time), self.at(time) + float(value))
+
+    def at(self, time: int) -> float:
+        """Returns the sum at a time, or at that of the newest number if this is later."""
+        if self._newest is None or time <= self._newest:
+            return self._sum
+        weight: float = 2.0 ** ((self._newest - time) / self._span)
+        return self._sum * weight
+
+    def dump(self) -> list[Any]:
+        return [self._span, self._newest, self._sum]
+
+    def _restore(self, newest: int | None = None, total: float = 0.0) -> None:
+        self._newest: int | None = newest
+        self._sum: float = total
+
+
+def sliding(**span: float) -> Sliding:
+    """Declares a field of a dataclass, as in `spent: Sliding = sliding(hours=1)`."""
+    return _field(Sliding(**span))
+
+
+def tumbling(**span: float) -> Tumbling:
+    """Declares a field of a dataclass, as in `sales: Tumbling = tumbling(minutes=5)`."""
+    return _field(Tumbling(**span))
+
+
+def session(**gap: float) -> Session:
+    """Declares a field of a dataclass, as in `visit: Session = session(minutes=30)`."""
+    return _field(Session(**gap))
+
+
+def decayed(**half_life: float) -> Decayed:
+    """Declares a field of a dataclass, as in `views: Decayed = decayed(days=1)`."""
+    return _field(Decayed(**half_life))
+
+
+def _field(empty: _W) -> _W:
+    return field(default_factory=partial(type(empty).load, empty.dump()))
+
+
+def _added(bucket: _Bucket, value: float) -> _Bucket:
+    if len(bucket) == 2:
+        start, total = bucket
+        count, low, high = 1, total, total
+    else:
+        start, count, total, low, high = bucket
+    return start, count + 1, total + value, value if value < low else low, value if value > high else high
+
+
+def _merged(buckets: Iterable[_Bucket], older: _Summary = _EMPTY) -> _Summary:
+    """Adds from the oldest on, so that a sum is rounded in the same way after a restart, and as in Rust."""
+    count, total, lowest, highest = older
+    for bucket in buckets:
+        if len(bucket) == 2:
+            number = 1
+            part = low = high = bucket[1]
+        else:
+            _, number, part, low, high = bucket
+        count += number
+        total += part
+        if low < lowest:
+            lowest = low
+        if high > highest:
+            highest = high
+    return count, total, lowest, highest

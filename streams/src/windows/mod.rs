@@ -1,0 +1,13 @@
+//! Windows over event time, which are plain values in the state of an actor.
+//!
+//! Their encoding is a stored format. It has times and never a span, so a deploy may change the span.
+
+mod closing;
+mod decayed;
+mod sliding;
+mod stats;
+
+pub use self::closing::{Session, Tumbling, Window};
+pub use self::decayed::Decayed;
+pub use self::sliding::Sliding;
+pub use self::stats::{Merge, Stats};
