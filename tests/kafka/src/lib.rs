@@ -1,1 +1,132 @@
-//! A broker.
+//! A small Kafka broker in memory, for tests and benchmarks.
+//!
+//! It has transactions with fencing, and keeps all records. It is a single node on loopback without TLS,
+//! SASL or compaction, and a consumer group has one member: the last that has joined.
+//!
+//! # Examples
+//! ```
+//! let broker = test_broker::Broker::start()?;
+//! broker.create_topic("payments", 4);
+//! println!("bootstrap.servers={}", broker.address());
+//! # Ok::<(), std::io::Error>(())
+//! ```
+
+mod connection;
+mod groups;
+mod log;
+mod records;
+mod topics;
+mod transactions;
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::{fmt, io, thread};
+
+use kafka_protocol::ResponseError;
+use parking_lot::{Condvar, Mutex};
+
+/// A running broker, which ends when it is dropped.
+pub struct Broker(Arc<Shared>);
+
+struct Shared {
+    address: SocketAddr,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    topics: BTreeMap<String, Vec<log::Log>>,
+    groups: HashMap<String, groups::Group>,
+    /// The producers that have a transactional id.
+    producers: HashMap<String, transactions::Producer>,
+    last_producer_id: i64,
+    loses_commit_answer: bool,
+    is_hung: bool,
+    has_ended: bool,
+}
+
+/// A topic and the number of a partition.
+type Partition = (String, i32);
+type Refusable<T> = Result<T, ResponseError>;
+
+impl Broker {
+    /// Starts a broker on a free port.
+    ///
+    /// # Errors
+    /// Fails if it cannot listen on loopback.
+    pub fn start() -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let address = listener.local_addr()?;
+        let shared = Arc::new(Shared { address, state: Mutex::default(), changed: Condvar::new() });
+        let broker = Self(shared.clone());
+        thread::spawn(move || {
+            for socket in listener.incoming().take_while(|_| !shared.state.lock().has_ended) {
+                let shared = shared.clone();
+                thread::spawn(move || connection::serve(socket?, &shared));
+            }
+        });
+        Ok(broker)
+    }
+
+    /// Returns its address as `host:port`.
+    #[must_use]
+    pub fn address(&self) -> String {
+        self.0.address.to_string()
+    }
+
+    /// Creates a topic, or changes its number of partitions.
+    pub fn create_topic(&self, name: &str, partitions: usize) {
+        self.0.change(|state| state.create_topic(name, partitions));
+    }
+
+    /// Makes the records of a partition before an offset unavailable, as retention does.
+    ///
+    /// # Panics
+    /// Panics if there is no such partition.
+    pub fn expire(&self, topic: &str, partition: i32, offset: i64) {
+        self.0
+            .change(|state| state.log(topic, partition).expect("no such partition").start = offset);
+    }
+
+    /// Carries out the next request that ends a transaction, but closes its connection without an answer.
+    pub fn lose_next_commit_answer(&self) {
+        self.0.change(|state| state.loses_commit_answer = true);
+    }
+
+    /// Keeps its connections open, but handles no further request until [`resume`](Self::resume).
+    pub fn hang(&self) {
+        self.0.change(|state| state.is_hung = true);
+    }
+
+    /// Handles requests again.
+    pub fn resume(&self) {
+        self.0.change(|state| state.is_hung = false);
+    }
+}
+
+impl Drop for Broker {
+    fn drop(&mut self) {
+        self.0.change(|state| *state = State { has_ended: true, ..State::default() });
+        // This wakes the listener, unless it has ended already.
+        _ = TcpStream::connect(self.0.address);
+    }
+}
+
+impl fmt::Debug for Broker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Broker({})", self.0.address)
+    }
+}
+
+impl Shared {
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        change(&mut self.state.lock());
+        self.changed.notify_all();
+    }
+}
+
+fn error_code<T>(result: &Refusable<T>) -> i16 {
+    result.as_ref().err().map_or(0, ResponseError::code)
+}

@@ -1,0 +1,108 @@
+//! The requests that write and read records.
+
+use std::time::{Duration, Instant};
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use kafka_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use kafka_protocol::messages::{
+    FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, ProduceRequest,
+    ProduceResponse,
+};
+use parking_lot::{Condvar, MutexGuard};
+
+use crate::log::Batch;
+use crate::{Refusable, State, error_code};
+
+/// Waits for a record or an error, as long as the request allows.
+pub(crate) fn fetch(
+    request: &FetchRequest,
+    mut state: MutexGuard<'_, State>,
+    changed: &Condvar,
+) -> FetchResponse {
+    let deadline = Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64);
+    loop {
+        let response = state.read(request);
+        let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let has_news = partitions.any(|it| it.error_code != 0 || size(it) > 0);
+        if has_news || changed.wait_until(&mut state, deadline).timed_out() {
+            return response;
+        }
+    }
+}
+
+impl State {
+    pub(crate) fn produce(&mut self, request: &ProduceRequest) -> ProduceResponse {
+        let topics = request.topic_data.iter().map(|topic| {
+            let partitions = topic.partition_data.iter().map(|it| {
+                let offset =
+                    self.append(&topic.name, it.index, it.records.as_deref().unwrap_or(&[]));
+                PartitionProduceResponse::default()
+                    .with_index(it.index)
+                    .with_error_code(error_code(&offset))
+                    .with_base_offset(offset.unwrap_or(-1))
+            });
+            TopicProduceResponse::default()
+                .with_name(topic.name.clone())
+                .with_partition_responses(partitions.collect())
+        });
+        ProduceResponse::default().with_responses(topics.collect())
+    }
+
+    pub(crate) fn list_offsets(&mut self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+        let topics = request.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| {
+                let log = self.log(&topic.name, it.partition_index);
+                let offset = log.and_then(|log| match it.timestamp {
+                    -2 => Ok(log.start),
+                    -1 => Ok(log.end(request.isolation_level)),
+                    _ => Err(ResponseError::UnsupportedForMessageFormat),
+                });
+                ListOffsetsPartitionResponse::default()
+                    .with_partition_index(it.partition_index)
+                    .with_error_code(error_code(&offset))
+                    .with_offset(offset.unwrap_or(-1))
+            });
+            ListOffsetsTopicResponse::default()
+                .with_name(topic.name.clone())
+                .with_partitions(partitions.collect())
+        });
+        ListOffsetsResponse::default().with_topics(topics.collect())
+    }
+
+    fn append(&mut self, topic: &str, partition: i32, bytes: &[u8]) -> Refusable<i64> {
+        let batch = Batch::parse(bytes)?;
+        if batch.is_transactional {
+            self.check_write(batch.producer, &(topic.into(), partition))?;
+        }
+        self.log(topic, partition)?.append(&batch)
+    }
+
+    fn read(&mut self, request: &FetchRequest) -> FetchResponse {
+        let mut room = request.max_bytes.max(1) as usize;
+        let topics = request.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| {
+                let bytes = room.min(it.partition_max_bytes.max(1) as usize);
+                let data = match self.log(&topic.topic, it.partition) {
+                    Ok(log) => log.read(it.fetch_offset, bytes, request.isolation_level),
+                    Err(error) => PartitionData::default()
+                        .with_error_code(error.code())
+                        .with_high_watermark(-1),
+                };
+                room = room.saturating_sub(size(&data));
+                data.with_partition_index(it.partition)
+            });
+            FetchableTopicResponse::default()
+                .with_topic(topic.topic.clone())
+                .with_partitions(partitions.collect())
+        });
+        FetchResponse::default().with_responses(topics.collect())
+    }
+}
+
+fn size(data: &PartitionData) -> usize {
+    data.records.as_ref().map_or(0, |records| records.len())
+}
