@@ -6,12 +6,22 @@
 //! Programs use the connectors through `mobula::streams::Source` and `Sink`. This crate is internal to
 //! Mobula and carries no promise of stability.
 
+#[cfg(any(feature = "kafka", feature = "nats"))]
+mod broker;
 mod files;
 mod input;
+#[cfg(feature = "nats")]
+mod jetstream;
+#[cfg(feature = "kafka")]
+mod kafka;
 mod output;
 
 pub use files::{FileOutput, LinesInput};
 pub use input::{Fetched, Input, Position, Reader, Record, Rest};
+#[cfg(feature = "nats")]
+pub use jetstream::JetStreamInput;
+#[cfg(feature = "kafka")]
+pub use kafka::{KafkaInput, KafkaOutput};
 pub use output::{Item, Output, Writer};
 
 /// The maximum size of a record.

@@ -1,5 +1,7 @@
 //! The typed methods with which programs define streams.
 
+#[cfg(any(feature = "kafka", feature = "nats"))]
+mod brokers;
 mod call;
 mod files;
 mod sink;

@@ -1,0 +1,168 @@
+//! The task that pulls messages through a temporary consumer, and notices those that have expired.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, PullConsumer, pull};
+use async_nats::jetstream::stream::State;
+use futures::TryStreamExt;
+use mobula_actors::Fault;
+use tokio::sync::mpsc::Sender;
+use tokio::time::{sleep, timeout};
+
+use super::settings::Settings;
+use crate::Record;
+use crate::broker::{SILENCE_MAX, check_size, records_lost};
+
+/// The size that a batch aims at, and the least and the greatest number of messages that it asks for.
+const BATCH_BYTES: usize = 4 << 20;
+const BATCH_RECORDS: (usize, usize) = (8, 1_024);
+const IDLE_PAUSE: Duration = Duration::from_millis(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// How often the bounds of the stream are checked while its sequence numbers have no gaps.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The server deletes a consumer that has not been used for this long.
+const CONSUMER_LIFETIME: Duration = Duration::from_secs(60);
+
+pub(super) struct Batch {
+    pub(super) records: VecDeque<Record>,
+    /// The number of messages that follow.
+    pub(super) pending: u64,
+    /// When the server was asked, if it had nothing.
+    pub(super) ended_at: Option<Instant>,
+}
+
+pub(super) struct Puller {
+    settings: Settings,
+    batches: Sender<Result<Batch, Fault>>,
+    /// The sequence number after the last record.
+    next: Option<u64>,
+    /// The first sequence number whose expiry would be a loss. It also passes those of other subjects.
+    needed: Option<u64>,
+}
+
+struct Cursor {
+    consumer: PullConsumer,
+    deliveries: u64,
+    batch_records: usize,
+}
+
+impl Puller {
+    pub(super) fn new(
+        settings: Settings,
+        next: Option<u64>,
+        batches: Sender<Result<Batch, Fault>>,
+    ) -> Self {
+        Self { settings, batches, next, needed: next }
+    }
+
+    pub(super) async fn run(mut self) {
+        loop {
+            let Err(fault) = Box::pin(self.pull()).await;
+            let is_permanent = fault.is_permanent();
+            if self.batches.send(Err(fault)).await.is_err() || is_permanent {
+                return;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn pull(&mut self) -> Result<Infallible, Fault> {
+        let mut stream = self.settings.connect().await?;
+        self.check(&stream.cached_info().state, self.needed)?;
+        let consumer = answer(stream.create_consumer(self.consumer())).await?;
+        let mut cursor = Cursor { consumer, deliveries: 0, batch_records: BATCH_RECORDS.0 };
+        let mut checked_at = Instant::now();
+        loop {
+            let known_end = stream.cached_info().state.last_sequence + 1;
+            let batch = cursor.batch().await?;
+            let after = batch.records.back().map(|last| last.offset + 1);
+            let missing = self.first_missing(&batch);
+            if missing < after || checked_at.elapsed() > CHECK_INTERVAL {
+                self.check(&answer(stream.info()).await?.state, missing)?;
+                checked_at = Instant::now();
+                if after.is_none() {
+                    self.needed = self.needed.map(|needed| needed.max(known_end));
+                }
+            }
+            self.next = after.or(self.next);
+            self.needed = self.needed.max(after);
+            self.batches.send(Ok(batch)).await?;
+            if after.is_none() {
+                sleep(IDLE_PAUSE).await;
+            }
+        }
+    }
+
+    fn consumer(&self) -> pull::Config {
+        let from = |start_sequence| DeliverPolicy::ByStartSequence { start_sequence };
+        pull::Config {
+            deliver_policy: self.next.map_or(DeliverPolicy::All, from),
+            filter_subject: self.settings.get("subject").unwrap_or_default().into(),
+            ack_policy: AckPolicy::None,
+            inactive_threshold: CONSUMER_LIFETIME,
+            memory_storage: true,
+            ..pull::Config::default()
+        }
+    }
+
+    /// Returns the first sequence number that is needed and that a batch lacks.
+    fn first_missing(&self, batch: &Batch) -> Option<u64> {
+        let first = self.needed.or_else(|| batch.records.front().map(|it| it.offset))?;
+        Some(batch.records.iter().fold(first, |next, it| next + u64::from(it.offset == next)))
+    }
+
+    /// Fails if a sequence number lies outside of the stream, unless the program accepts that.
+    fn check(&mut self, state: &State, needed: Option<u64>) -> Result<(), Fault> {
+        let (first, end) = (state.first_sequence, state.last_sequence + 1);
+        let Some(needed) = needed.filter(|it| !(first..=end).contains(it)) else { return Ok(()) };
+        let cause = if needed < first {
+            format!("the messages {needed} to {} have expired or were purged", first - 1)
+        } else {
+            format!("the stream was replaced by one that ends before message {}", needed - 1)
+        };
+        if self.settings.get("auto.offset.reset") != Some("earliest") {
+            return Err(records_lost(&cause));
+        }
+        tracing::warn!(target: "mobula::streams", source = self.settings.connector(), "{cause}");
+        self.needed = None;
+        if needed > end {
+            self.next = None;
+        }
+        Ok(())
+    }
+}
+
+impl Cursor {
+    async fn batch(&mut self) -> Result<Batch, Fault> {
+        let (asked_at, request) = (Instant::now(), self.consumer.fetch());
+        let mut messages = answer(request.max_messages(self.batch_records).messages()).await?;
+        let (mut records, mut pending, mut largest) = (VecDeque::new(), 0, 1);
+        while let Some(message) = answer(messages.try_next()).await? {
+            let info = message.info().map_err(|error| Fault::new(error.to_string()))?;
+            self.deliveries += 1;
+            if info.consumer_sequence != self.deliveries {
+                return Err(Fault::new(
+                    "the connection has dropped messages, which are read again",
+                ));
+            }
+            (pending, largest) = (info.pending, largest.max(message.length));
+            self.batch_records = (BATCH_BYTES / largest).clamp(BATCH_RECORDS.0, BATCH_RECORDS.1);
+            records.push_back(Record {
+                offset: info.stream_sequence,
+                time: Some((info.published.unix_timestamp_nanos() / 1_000_000) as i64),
+                value: check_size(&message.payload).map(|()| message.payload.clone()),
+            });
+        }
+        Ok(Batch { ended_at: records.is_empty().then_some(asked_at), records, pending })
+    }
+}
+
+async fn answer<T, E: Display>(request: impl Future<Output = Result<T, E>>) -> Result<T, Fault> {
+    match timeout(SILENCE_MAX, request).await {
+        Ok(result) => result.map_err(|error| Fault::new(error.to_string())),
+        Err(_) => Err(Fault::new("the server does not answer")),
+    }
+}

@@ -1,0 +1,1 @@
+//! The connectors for Kafka and JetStream.
