@@ -46,6 +46,13 @@ impl Stamp {
         Self { time, cause: Cause::Timer(-(stage as i8)), offset: 0, path }
     }
 
+    /// Reverses [`of_timer`](Self::of_timer), if this is a timer of that stage.
+    #[cfg(all(feature = "python", target_os = "linux"))]
+    pub(crate) fn as_timer(&self, stage: usize) -> Option<(Millis, String)> {
+        let key = str::from_utf8(self.path.split(|byte| *byte == 0).next()?).ok()?;
+        (*self == Self::of_timer(self.time, stage, key)).then(|| (self.time, key.to_owned()))
+    }
+
     /// Returns the stamp of an output of the handler of this event.
     #[inline]
     pub(crate) fn output(&self, index: usize) -> Self {

@@ -55,7 +55,8 @@ pub(crate) trait Stage: Send {
         now: Millis,
         scope: &'a mut Scope,
     ) -> Work<'a, Vec<(u8, Bytes)>>;
-    /// Returns `None` if the key has no state. An error is passed to the caller, and the stream continues.
+    /// Returns `None` if the key has no state. [`Halt::Passing`] restarts the stream. Any other error is
+    /// passed to the caller, and the stream continues.
     fn read<'a>(
         &'a mut self,
         key: &'a str,
