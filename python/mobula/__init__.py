@@ -143,6 +143,7 @@ if TYPE_CHECKING:
     from . import llm as llm
     from . import process as process
     from . import serving as serving
+    from . import streams as streams
     from . import train as train
     from ._serving.calls import service
     from ._tasks.actors import actor

@@ -27,6 +27,9 @@ mod format;
 mod graph;
 pub mod limits;
 mod protocol;
+#[cfg(all(feature = "python", target_os = "linux"))]
+#[doc(hidden)]
+pub mod python;
 mod service;
 mod site;
 mod status;

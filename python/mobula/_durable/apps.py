@@ -1,16 +1,25 @@
-"""The workflows and entities that this process has declared, and how a node finds their code again."""
+"""The workflows, entities and streams that this process has declared, and how a node finds their code."""
 
 from __future__ import annotations
 
 import inspect
 import os
 import sys
-from typing import TYPE_CHECKING, Any, Callable
+from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
 if TYPE_CHECKING:
     from .entities import Entity
     from .workflows import Workflow
 
+
+class DeclaredStream(NamedTuple):
+    module: str
+    #: What the node gets, and the code to which that refers by number.
+    description: dict[str, Any]
+    parts: list[Any]
+
+
+streams: dict[str, DeclaredStream] = {}
 workflows: dict[str, Workflow[Any, Any]] = {}
 entities: dict[str, Entity[Any]] = {}
 #: Whether a worker is importing the code, which must not start or use a node meanwhile.
@@ -30,9 +39,21 @@ def check_kind(kind: str, code: Callable[..., Any]) -> None:
         raise ValueError(f"`{earlier.__name__}` and `{code.__name__}` both have the kind {kind!r}")
 
 
+def declare_stream(name: str, stream: DeclaredStream) -> None:
+    """Raises `ValueError` if another stream has this name."""
+    if name in streams:
+        modules = {streams[name].module, stream.module}
+        files = {os.path.realpath(getattr(sys.modules[it], "__file__", "")) for it in modules}
+        # A script may be imported under its own name too.
+        if len(modules) == len(files):
+            raise ValueError(f"two streams have the name {name!r}")
+    streams[name] = stream
+
+
 def flags() -> list[str]:
     """The flags with which a node imports the modules that have declared something."""
-    sources = {_source_of(code): None for code in _code().values()}
+    sources = {_source_of(code.__module__, code.__qualname__): None for code in _code().values()}
+    sources.update({_source_of(stream.module, name): None for name, stream in streams.items()})
     folders = [os.path.abspath(folder) for folder in sys.path if isinstance(folder, str)]
     return [*(f"--app={source}" for source in sources), *(f"--app-folder={it}" for it in folders)]
 
@@ -40,8 +61,8 @@ def flags() -> list[str]:
 def check_not_importing() -> None:
     if is_importing:
         raise RuntimeError(
-            "the node imports this file for its workflows, so put what starts or uses a node under "
-            '`if __name__ == "__main__":`'
+            "the node imports this file for its workflows and streams, so put what starts or uses a node "
+            'under `if __name__ == "__main__":`'
         )
 
 
@@ -56,12 +77,12 @@ def _identity(code: Callable[..., Any]) -> tuple[str, str]:
     return os.path.realpath(file or ""), code.__qualname__
 
 
-def _source_of(function: Callable[..., Any]) -> str:
-    module = sys.modules.get(function.__module__)
+def _source_of(module_name: str, name: str) -> str:
+    module = sys.modules.get(module_name)
     file, spec = getattr(module, "__file__", None) or "", getattr(module, "__spec__", None)
-    if "<locals>" in function.__qualname__ or not os.path.isfile(file):
+    if "<locals>" in name or not os.path.isfile(file):
         raise ValueError(
-            f"the node cannot import `{function.__name__}`: declare it at the top of a file, "
+            f"the node cannot import `{name.rpartition('<locals>.')[2]}`: declare it at the top of a file, "
             "and import it from there"
         )
     return str(spec.name) if spec and spec.name != "__main__" else os.path.abspath(file)

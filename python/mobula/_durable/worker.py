@@ -3,26 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-import importlib
-import os
+import json
 import resource
 import signal
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
-from types import ModuleType
 from typing import Any, Callable
 
 from .._process.actor import Actor
 from .._process.rights import Reply
 from .._process.run import serve
-from .._tasks.sources import Source, import_file, importing_from
 from .._tasks.sources import snapshot as current_snapshot
 from . import apps, limits, locations, values
 from .execution import Execution, Stopped
 from .host import Host
+from .loading import load_app
 from .loop import log, make_asyncio_repeatable
 
 # Attempts may take long, and no turn must wait behind them.
@@ -35,9 +32,7 @@ class Worker(Host, Actor):
         super().__init__()
         self.running: Execution | None = None
         make_asyncio_repeatable()
-        kept = {} if snapshot is None else values.unpacked(bytes(snapshot))
-        with importing_from({name: Source(*source) for name, source in kept.items()}):
-            _import(sources, folders)
+        load_app(sources, folders, snapshot)
         self.declared()
         apps.is_worker, self.context = True, copy_context()
         signal.signal(signal.SIGALRM, self._interrupt)
@@ -56,7 +51,11 @@ class Worker(Host, Actor):
             log.warning(
                 "the app is too large to be kept, so edits of its files reach the processes of this node"
             )
-        return {"declared": self.declared(), "snapshot": kept if len(kept) <= SNAPSHOT_BYTES_MAX else None}
+        return {
+            "declared": self.declared(),
+            "streams": [json.dumps(it.description) for it in apps.streams.values()],
+            "snapshot": kept if len(kept) <= SNAPSHOT_BYTES_MAX else None,
+        }
 
     # As coroutines, these two would cost another task, and a pass of the loop between any two messages.
     def attempt(self, execution: int, step: int, key: str, attempt: int, reply: Reply) -> None:
@@ -88,25 +87,6 @@ class Worker(Host, Actor):
             reason = f"its code has run for {seconds:g} s without awaiting a step ({place})"
             self.running.get_stuck(reason, "move what computes or waits into a step, and deploy")
             raise Stopped(reason)
-
-
-def _import(sources: list[str], folders: list[str]) -> None:
-    sys.path[:] = dict.fromkeys([*(folders or [os.getcwd()]), *sys.path])
-    apps.is_importing = True
-    for source in sources:
-        if not source.endswith(".py") and not os.path.isfile(source):
-            importlib.import_module(source)
-        # An earlier source may have imported it.
-        elif os.path.realpath(source) not in _imported_files():
-            import_file(source)
-    apps.is_importing = False
-    if not apps.workflows and not apps.entities:
-        raise LookupError(f"{', '.join(sources)} has nothing with `@mobula.workflow` or `@mobula.entity`")
-
-
-def _imported_files() -> set[str]:
-    files = (vars(it).get("__file__") for it in list(sys.modules.values()) if type(it) is ModuleType)
-    return {os.path.realpath(file) for file in files if file}
 
 
 if __name__ == "__main__":

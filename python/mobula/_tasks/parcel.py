@@ -17,7 +17,11 @@ def pack(value: Any, name: str, setup: Setup) -> bytes:
 
 def load(path: str) -> Any:
     with open(path, "rb") as file:
-        setup, snapshot, pickled = pickle.load(file)
+        return unpack(file.read())
+
+
+def unpack(parcel: bytes) -> Any:
+    setup, snapshot, pickled = pickle.loads(parcel)
     setup.apply()
     setup.check_python()
     sources.adopt(snapshot, may_unload=True)

@@ -42,8 +42,10 @@ pub(crate) struct PythonNodeArgs {
 #[cfg(feature = "operate")]
 pub(crate) fn node(args: &NodeArgs) -> Result<String, Box<dyn Error>> {
     args.python.run(async |node| {
-        let node = args.workflows.apply(with_pipelines_and_services(node)).await?;
-        start(PythonNode { builder: args.operate.apply(node.builder)?, ..node }).await
+        let start = async |node: PythonNode| {
+            start(PythonNode { builder: args.operate.apply(node.builder)?, ..node }).await
+        };
+        Box::pin(args.workflows.start(with_pipelines_and_services(node), start)).await
     })
 }
 
@@ -51,7 +53,7 @@ pub(crate) fn node(args: &NodeArgs) -> Result<String, Box<dyn Error>> {
 pub(crate) fn python(args: &PythonNodeArgs) -> Result<String, Box<dyn Error>> {
     args.python.run(async |node| {
         let node = if node.is_driver { with_pipelines_and_services(node) } else { node };
-        start(args.workflows.apply(node).await?).await
+        Box::pin(args.workflows.start(node, start)).await
     })
 }
 

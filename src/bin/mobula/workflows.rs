@@ -1,19 +1,23 @@
-//! The flags with which a node runs workflows in Python.
+//! The flags with which a node runs workflows and streams in Python.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use mobula::Node;
 use mobula::actors::Fault;
+#[cfg(feature = "durable")]
+use mobula::durable::{Durable, DurableBuilder, Journal, JournalOptions, python};
 use mobula::tasks::command::PythonNode;
 
 #[derive(Debug, clap::Args)]
-#[command(next_help_heading = "Workflows")]
+#[command(next_help_heading = "Workflows and streams")]
 pub(crate) struct WorkflowArgs {
-    /// A Python file or module whose workflows and entities this node runs. May be given more than once.
+    /// A Python file or module whose workflows, entities and streams this node runs. May be given more
+    /// than once.
     #[arg(long, value_name = "FILE")]
     app: Vec<String>,
     /// Where they are stored: an SQLite file, which only one node can have, or a PostgreSQL URL. The
-    /// default with --app is the variable MOBULA_JOURNAL.
+    /// default with --app is the variable MOBULA_JOURNAL. A node without one only takes part in streams.
     #[arg(long, value_name = "LOCATION")]
     journal: Option<OsString>,
     /// The key of an encrypted journal.
@@ -33,42 +37,77 @@ impl WorkflowArgs {
 
 #[cfg(feature = "durable")]
 impl WorkflowArgs {
-    /// Lets the programs of a node reach workflows, and makes it a host of those of its apps.
-    pub(crate) async fn apply(&self, mut node: PythonNode) -> Result<PythonNode, Fault> {
-        use mobula::durable::{Durable, DurableBuilder, Journal, JournalOptions, python};
-
+    /// Starts a node whose programs reach workflows and streams, and which hosts those of its apps.
+    pub(crate) async fn start(
+        &self,
+        mut node: PythonNode,
+        start: impl AsyncFnOnce(PythonNode) -> Result<Node, Fault>,
+    ) -> Result<Node, Fault> {
         node.tasks = node.tasks.on_request("workflows", python::answer_driver);
-        if self.is_unused() {
-            return Ok(node);
+        #[cfg(feature = "streams")]
+        {
+            node.tasks = node.tasks.on_request("streams", mobula::streams::python::answer_driver);
         }
-        let Some(interpreter) = &node.interpreter else {
-            return Err(Fault::new(
-                "a node with `--cpus 0` runs no Python, so it cannot have a journal",
-            ));
-        };
-        let Some(location) = self.journal.clone().or_else(|| std::env::var_os("MOBULA_JOURNAL"))
-        else {
-            return Err(Fault::new(
-                "workflows need a journal: name it with --journal or MOBULA_JOURNAL",
-            ));
-        };
-        let options = self.journal_key.iter().fold(Journal::options(), JournalOptions::key_file);
-        let durable = Durable::new(options.open(location).await?);
-        let (sources, folders) = (self.app.clone(), self.app_folder.clone());
-        let app = match sources.is_empty() {
+        if self.is_unused() {
+            return start(node).await;
+        }
+        let interpreter = node.interpreter.clone().ok_or_else(|| {
+            Fault::new("a node with `--cpus 0` runs no Python, so it cannot have a journal")
+        })?;
+        let app = match self.app.is_empty() {
             true => None,
-            false => Some(python::load_app(interpreter, sources, folders).await?),
+            false => Some(
+                python::load_app(&interpreter, self.app.clone(), self.app_folder.clone()).await?,
+            ),
         };
-        let durable = python::host_workflows(durable, app);
+        match app {
+            #[cfg(feature = "streams")]
+            Some(app) if !app.streams.is_empty() => {
+                let streams = mobula::streams::python::PythonStreams::of(&app, &interpreter)?;
+                // Without a journal, a node still takes its share of the streams.
+                if self.location().is_some() || self.journal_key.is_some() {
+                    node = self.with_journal(node, Some(app)).await?;
+                }
+                let node =
+                    start(PythonNode { builder: streams.add_to(node.builder), ..node }).await?;
+                streams.serve(&node).await?;
+                Ok(node)
+            }
+            #[cfg(not(feature = "streams"))]
+            Some(app) if !app.streams.is_empty() => {
+                Err(Fault::new("streams need a build with the feature `streams`"))
+            }
+            app => start(self.with_journal(node, app).await?).await,
+        }
+    }
+
+    async fn with_journal(
+        &self,
+        node: PythonNode,
+        app: Option<python::LoadedApp>,
+    ) -> Result<PythonNode, Fault> {
+        let location = self.location().ok_or_else(|| {
+            Fault::new("workflows need a journal: name it with --journal or MOBULA_JOURNAL")
+        })?;
+        let options = self.journal_key.iter().fold(Journal::options(), JournalOptions::key_file);
+        let durable = python::host_workflows(Durable::new(options.open(location).await?), app);
         Ok(PythonNode { builder: node.builder.durable(durable), has_log: true, ..node })
+    }
+
+    fn location(&self) -> Option<OsString> {
+        self.journal.clone().or_else(|| std::env::var_os("MOBULA_JOURNAL"))
     }
 }
 
 #[cfg(not(feature = "durable"))]
 impl WorkflowArgs {
-    pub(crate) async fn apply(&self, node: PythonNode) -> Result<PythonNode, Fault> {
+    pub(crate) async fn start(
+        &self,
+        node: PythonNode,
+        start: impl AsyncFnOnce(PythonNode) -> Result<Node, Fault>,
+    ) -> Result<Node, Fault> {
         match self.is_unused() {
-            true => Ok(node),
+            true => start(node).await,
             false => Err(Fault::new("workflows need a build with the feature `durable`")),
         }
     }

@@ -1,0 +1,108 @@
+"""What the class of a keyed stage looks like, and what its handlers get."""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+from math import ceil
+from typing import Any
+
+from .._durable.readers import Mismatch
+from .._durable.steps import FOREVER_MS, milliseconds
+from .events import encode_event
+from .states import codec_of
+
+WAKE_AT, CANCEL_WAKE, FORGET = range(3)
+
+
+class Context:
+    """What a handler knows of its event, and what it can do besides changing its state.
+
+    If the handler raises an exception, all that it has done through the context is undone.
+    """
+
+    __slots__ = ("_cause", "_causes", "_orders", "_outputs", "key", "time")
+
+    def __init__(self) -> None:
+        #: The key of this actor, as text.
+        self.key = ""
+        #: The time of the event or timer in milliseconds since 1970. A late event has the watermark.
+        self.time = 0
+        self._cause = 0
+        self._outputs: list[str] = []
+        self._causes: list[int] = []
+        self._orders: list[tuple[int, int]] = []
+
+    def emit(self, event: Any) -> None:
+        """Passes a copy of an event on, with the current time. Raises an error if JSON cannot hold it."""
+        # It may be part of the state, which the next event changes.
+        self._outputs.append(encode_event(event))
+        self._causes.append(self._cause)
+
+    def wake_at(self, time: float) -> None:
+        """Runs the actor's `wake` at an event time, before any event of that time.
+
+        A key has one timer for each time. A time that is not in the future stands for the next millisecond.
+        """
+        self._orders.append((WAKE_AT, min(max(ceil(time), self.time + 1), FOREVER_MS)))
+
+    def cancel_wake(self, time: float) -> None:
+        """Removes the timer for a time, if there is one."""
+        self._orders.append((CANCEL_WAKE, ceil(time)))
+
+    def forget(self) -> None:
+        """Deletes the state and all timers of this key when the handler has returned."""
+        self._orders.append((FORGET, 0))
+
+    def __repr__(self) -> str:
+        return f"Context({self.key!r} at {self.time})"
+
+
+def check_class(cls: Any) -> None:
+    """Raises `TypeError` unless a stage can have this class."""
+    if not isinstance(cls, type) or not dataclasses.is_dataclass(cls) or not hasattr(cls, "handle"):
+        raise TypeError(
+            f"a stage needs a `@dataclass` with the method `handle(self, event, ctx)`, not {cls!r}"
+        )
+    for name, parameters in ("handle", ["event", "ctx"]), ("wake", ["ctx"]), ("view", ["now"]):
+        if callable(method := getattr(cls, name, None)):
+            check_function(method, f"`{cls.__name__}.{name}`", "self", *parameters)
+    check_function(cls, f"each field of {cls.__name__} needs a default, since its constructor")
+    try:
+        codec_of(cls).dump(cls())
+    except Mismatch as error:
+        raise TypeError(f"a new {cls.__name__} cannot be stored: {error}: declare its type") from None
+
+
+def check_function(function: Any, what: str, *parameters: str) -> None:
+    """Raises `TypeError` unless a call with such arguments does the work of this function."""
+    tests = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
+    if not callable(function) or any(test(function) for test in tests):
+        raise TypeError(f"{what} must be a function without `async` and `yield`, not {function!r}")
+    try:
+        inspect.signature(function).bind(*parameters)
+    except TypeError:
+        raise TypeError(f"{what} is called with ({', '.join(parameters)})") from None
+    except ValueError:
+        pass  # Some built-in functions have no signature.
+
+
+def kind_of(cls: type) -> str:
+    """The name under which the state is stored."""
+    default = cls.__name__.lower()
+    return default if "kind" in _field_names(cls) else str(getattr(cls, "kind", default))
+
+
+def keep_of(cls: type) -> int | None:
+    """The event time without an event after which a key is deleted."""
+    if "keep" in _field_names(cls):
+        raise TypeError(f"`{cls.__name__}.keep` is a setting of the class: leave out its annotation")
+    if (keep := getattr(cls, "keep", None)) is None:
+        return None
+    if not (keep_ms := milliseconds(keep, "keep")):
+        raise ValueError(f"`{cls.__name__}.keep` must be positive")
+    return keep_ms
+
+
+def _field_names(cls: type) -> set[str]:
+    return {field.name for field in dataclasses.fields(cls)}

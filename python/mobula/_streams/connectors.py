@@ -1,0 +1,73 @@
+"""Sources and sinks. `streams/src/python/connectors.rs` is the other side."""
+
+from __future__ import annotations
+
+from collections.abc import MutableSequence
+from typing import Any, Callable
+
+from .._tasks.env import Path
+from .actors import check_function
+from .define import Place, Sink, Source
+from .parts import Effect, Part, Receiver
+from .running import Location
+
+
+def json_lines(path: Path) -> Place:
+    """Reads the lines of a file or a folder, or publishes a file in a folder at each checkpoint."""
+    return _place(json_lines=Location(path))
+
+
+def parquet(path: Path) -> Place:
+    """Reads Parquet files sorted by `time`, or publishes one in a folder at each checkpoint."""
+    return _place(parquet=Location(path))
+
+
+def csv(path: Path) -> Source:
+    """Reads tables of text sorted by `time`. What no `option` states, such as `names`, is detected."""
+    return _source(csv=Location(path))
+
+
+def archived(folder: Path) -> Source:
+    """Reads what `Source.archive` has written, with the archived times."""
+    return _source(archived=Location(folder))
+
+
+def kafka(servers: str, topic: str) -> Place:
+    """Reads all partitions of a topic from their beginning, or writes each result to it once."""
+    return _place(kafka=_texts(servers=servers, topic=topic))
+
+
+def jetstream(url: str, stream: str) -> Source:
+    """Reads a stream of NATS JetStream from its beginning."""
+    return _source(jetstream=_texts(url=url, stream=stream))
+
+
+def postgres(url: str, table: str) -> Sink:
+    """Inserts each result into a table once, with a column for each field."""
+    return Sink({"postgres": _texts(url=url, table=table)})
+
+
+def call(function: Callable[[list[Effect]], object]) -> Sink:
+    """Passes lists of results to a function at least once and in order, in a process of its own.
+
+    A list is retried until the function returns within 60 s. `mobula.Fatal` makes the stream stuck.
+    """
+    check_function(function, "the argument of `call`", "effects")
+    if isinstance(getattr(function, "__self__", None), MutableSequence):
+        raise TypeError("a sink runs in another process, so it would fill a copy of this list: use a file")
+    return Sink({"call": Part(Receiver, function)})
+
+
+def _source(**connector: Any) -> Source:
+    return Source({"input": connector, "calls": ()})
+
+
+def _place(**connector: Any) -> Place:
+    return Place({"input": connector, "calls": ()}, Sink(connector))
+
+
+def _texts(**arguments: str) -> list[str]:
+    for name, value in arguments.items():
+        if not isinstance(value, str):
+            raise TypeError(f"`{name}` must be a string, not a {type(value).__name__}")
+    return list(arguments.values())

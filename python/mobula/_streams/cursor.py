@@ -1,0 +1,29 @@
+"""Notes what a process is handling, in a file that its node reads if the process ends.
+
+The file has the index of an event or one of the two constants, and then the time and the key of a timer.
+"""
+
+from __future__ import annotations
+
+import mmap
+
+NOTHING, TIMER = -1, -2
+BYTES = 16 + 256
+
+
+class Cursor:
+    def __init__(self, path: str) -> None:
+        with open(path, "r+b", buffering=0) as file:
+            file.write(bytes(BYTES))
+            self._bytes = mmap.mmap(file.fileno(), BYTES)
+        #: Loops assign to its first item, which costs much less than a call.
+        self.numbers = memoryview(self._bytes).cast("q")
+        self.clear()
+
+    def set_timer(self, time: int, key: str) -> None:
+        text = key.encode() + b"\0"
+        self._bytes[16 : 16 + len(text)] = text
+        self.numbers[1], self.numbers[0] = time, TIMER
+
+    def clear(self) -> None:
+        self.numbers[0] = NOTHING

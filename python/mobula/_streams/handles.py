@@ -1,0 +1,162 @@
+"""Requests to a running stream, from any Python process of its cluster."""
+
+from __future__ import annotations
+
+import json
+import operator
+from contextlib import ExitStack
+from dataclasses import dataclass, fields
+from time import monotonic, sleep
+from typing import Any, Generic, Literal, TypeVar
+
+from .._durable.readers import Mismatch
+from .._errors import MobulaError
+from .._tasks import features
+from .._tasks.driver import current
+from .._tasks.errors import GetTimeoutError
+from .._tasks.notes import note
+from .actors import kind_of
+from .errors import StreamError, StreamStuck
+from .states import codec_of
+
+State = TypeVar("State")
+
+POLL_INTERVAL_S = 0.05
+
+
+@dataclass(frozen=True)
+class StreamStatus:
+    """The state and the figures of a stream. Its counts begin with its first record, and survive restarts."""
+
+    name: str
+    state: Literal["starting", "running", "waiting", "stuck", "finished"]
+    #: Why it waits or is stuck, with the remedy.
+    reason: str | None
+    nodes: int
+    #: The records that it has read, and about how many it has yet to read.
+    records: int
+    lag: int
+    late: int
+    bad: int
+    #: The `source`, `position`, `reason` and `record` of up to 100.
+    latest_bad: list[dict[str, str]]
+    #: The event time up to which all results have been delivered, and the partition for which that waits.
+    watermark: int | None
+    held_back_by: str | None
+    checkpoint_at: int | None
+    #: Each has `name`, `lag`, `newest` and `is_idle`.
+    partitions: list[dict[str, Any]]
+    #: Each has `name`, `busy`, `keys` and `bytes`. The slowest comes first.
+    stages: list[dict[str, Any]]
+
+
+@dataclass(frozen=True)
+class Reading(Generic[State]):
+    """A copy of the state of a key, and the event time at which its windows should be read."""
+
+    state: State
+    time: int
+
+
+class StreamHandle:
+    """A handle of a stream. Requests wait while it restarts, and raise `StreamError` after 30 s."""
+
+    def __init__(self, name: str, url: str | None = None, running: ExitStack | None = None) -> None:
+        self.name = name
+        #: Where it answers over HTTP, if `start` has been given `listen`.
+        self.url = url
+        self._running = running
+
+    def read(self, cls: type[State], key: str | int) -> Reading[State] | None:
+        """Returns the state of a key, or None. It includes all events whose results have been delivered."""
+        text = key if isinstance(key, str) else str(operator.index(key))
+        found = ask({"read": {"stream": self.name, "kind": kind_of(cls), "key": text, "form": "State"}})
+        try:
+            return None if found is None else Reading(codec_of(cls).load(json.loads(found[1])), found[0])
+        except (Mismatch, TypeError, ValueError) as error:
+            raise StreamError(f"the state of {key!r} does not fit {cls.__name__}: {error}") from None
+
+    def status(self) -> StreamStatus:
+        """Returns the state and the figures of the stream."""
+        return status_of(ask({"status": self.name}))
+
+    def finished(self, timeout: float | None = None) -> StreamStatus:
+        """Waits until the input has ended and all results are delivered, and says what holds that up.
+
+        Raises `StreamStuck` if the stream gets stuck, and `GetTimeoutError` after `timeout` seconds.
+        """
+        began, reason = monotonic(), None
+        while (status := self.status()).state != "finished":
+            if status.state == "stuck":
+                raise StreamStuck(self._advised(status.reason or ""))
+            if status.reason not in (None, reason):
+                note(f"the stream {self.name} waits: {(reason := status.reason)}")
+            if timeout is not None and monotonic() - began >= timeout:
+                raise GetTimeoutError(f"the stream {self.name} has not finished within {timeout:g} s")
+            sleep(POLL_INTERVAL_S)
+        note_losses(status)
+        return status
+
+    def retry(self) -> None:
+        """Starts a stuck stream again from its checkpoint, after the cause was corrected."""
+        ask({"repair": [self.name, "Retry"]})
+
+    def skip(self) -> None:
+        """Sets aside the event that crashes a handler, or the bad records of which there are too many."""
+        ask({"repair": [self.name, "Skip"]})
+
+    def accept(self) -> None:
+        """Accepts the consequence that the status of a stuck stream names, such as repeated output."""
+        ask({"repair": [self.name, "Accept"]})
+
+    def stop(self) -> None:
+        """Takes a checkpoint, and ends a stream that `start` has returned. So does its `with` block."""
+        if self._running is None:
+            raise StreamError(f"this handle has not started {self.name}: a declared one ends with its nodes")
+        self._running.close()
+
+    def __enter__(self) -> StreamHandle:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def __repr__(self) -> str:
+        return f"StreamHandle({self.name!r})"
+
+    def _advised(self, reason: str) -> str:
+        """No command can reach the stream of a script."""
+        for action in ("retry", "skip", "accept") if self._running else ():
+            reason = reason.replace(
+                f"`mobula streams {action} {self.name}`", f"`{action}()` on the handle from `start`"
+            )
+        return reason
+
+
+def find(name: str) -> StreamHandle:
+    """Returns a handle of a stream that the nodes of this program's cluster run."""
+    return StreamHandle(name)
+
+
+def ask(request: Any, *code: bytes) -> Any:
+    try:
+        answer = features.ask(current(), "streams", request, code)
+    except MobulaError as error:
+        raise (StreamError(str(error)) if type(error) is MobulaError else error) from None
+    if "Ok" in answer:
+        return answer["Ok"]
+    ((kind, reason),) = answer["Err"].items()
+    raise (StreamStuck if kind == "Stuck" else StreamError)(reason)
+
+
+def status_of(answer: dict[str, Any]) -> StreamStatus:
+    return StreamStatus(**{field.name: answer[field.name] for field in fields(StreamStatus)})
+
+
+def note_losses(status: StreamStatus) -> None:
+    """The node of a script has no log in which its user would see this."""
+    if status.latest_bad:
+        latest = "{source}, {position}: {reason}".format(**status.latest_bad[-1]).lstrip(", ")
+        note(f"{status.bad} of {status.records} records were set aside; the latest is {latest}")
+    if status.late:
+        note(f"{status.late} of {status.records} events were late; a longer `disorder` would wait for them")

@@ -1,0 +1,105 @@
+"""The code in a definition, as a worker runs it on whole batches. A failure is a line with `!` first."""
+
+from __future__ import annotations
+
+import json
+import os
+from typing import Any, Callable, NamedTuple
+
+from .._durable.errors import Fatal
+from .cursor import Cursor
+from .errors import StreamStuck, explained
+from .events import encode_event, encode_plain
+
+
+class Effect(NamedTuple):
+    """A result that is passed to the function of a `call` sink."""
+
+    #: An idempotency key: unique among the results of this sink, and the same each time it is delivered.
+    key: str
+    #: The event time.
+    time: int
+    #: The event.
+    value: Any
+
+
+class Part:
+    """Stands for `runner(*args, cursor)`. The node knows it by its number."""
+
+    def __init__(self, runner: type, *args: Any) -> None:
+        self.runner, self.args = runner, args
+
+
+def numbered(definition: Any) -> tuple[Any, list[Part]]:
+    """Returns a definition as the node gets it, and its parts."""
+    parts: list[Part] = []
+
+    def plain(value: Any) -> Any:
+        if not isinstance(value, Part):
+            return os.fspath(value)
+        parts.append(value)
+        return len(parts) - 1
+
+    return json.loads(json.dumps(definition, default=plain)), parts
+
+
+class Function:
+    def __init__(self, function: Callable[[Any], Any], purpose: str, cursor: Cursor) -> None:
+        # Bytes travel as a text with one character for each.
+        adapted: dict[str, Callable[[Any], Any]] = {
+            "decode": lambda record: function(record.encode("latin-1")),
+            "encode": lambda event: str(_as_bytes(function(event)), "latin-1"),
+            "filter": lambda event: bool(function(event)),
+        }
+        self.function, self.purpose, self.cursor = adapted.get(purpose, function), purpose, cursor
+
+    def each(self, events: list[Any]) -> list[str]:
+        function, position, lines = self.function, self.cursor.numbers, []
+        for index, event in enumerate(events):
+            position[0] = index
+            try:
+                lines.append(encode_event(function(event)))
+            except Exception as error:
+                lines.append(failure(f"the function of `{self.purpose}` has failed: {explained(error)}"))
+        return lines
+
+
+class Receiver:
+    def __init__(self, function: Callable[[list[Effect]], object], _: Cursor) -> None:
+        self.function = function
+
+    def deliver(self, events: list[Any], keys: list[str], times: list[int]) -> list[str]:
+        try:
+            self.function(list(map(Effect, keys, times, events)))
+        except Fatal as error:
+            raise StreamStuck(explained(error)) from None
+        except Exception as error:
+            return [failure(explained(error))]
+        return []
+
+
+class Model:
+    """A class that is served for one stream."""
+
+    def __init__(self, cls: type, options: dict[str, Any], _: Cursor) -> None:
+        self.cls, self.options = cls, options
+
+    def start_if_missing(self, _: object, reason: str) -> list[str]:
+        from .._serving.deployment import NO_SERVICE, start
+
+        if NO_SERVICE not in reason:
+            return [failure(reason)]
+        try:
+            start(self.cls, **self.options)
+        except Exception as error:
+            # Another worker may have been faster.
+            return [failure("it is starting" if "runs already" in str(error) else str(error))]
+        return []
+
+
+def failure(reason: str) -> str:
+    return f"!{encode_plain(reason)}"
+
+
+def _as_bytes(value: Any) -> Any:
+    return value.encode() if isinstance(value, str) else memoryview(value)

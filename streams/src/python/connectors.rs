@@ -1,0 +1,134 @@
+//! The sources and sinks that `python/mobula/_streams/connectors.py` names.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use mobula_actors::Fault;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::Json;
+use super::process::{Code, Process, list};
+use super::steps::{Getter, Purpose, Steps, outcome};
+use crate::define::{Effect, Sink, Source};
+use crate::error::Halt;
+use crate::graph::Graph;
+use crate::steps::Step;
+use crate::steps::plain::each;
+use crate::time::Millis;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum InputSpec {
+    JsonLines(PathBuf),
+    Archived(PathBuf),
+}
+
+#[derive(Deserialize)]
+pub(super) struct SinkSpec {
+    output: OutputSpec,
+    options: Vec<(String, String)>,
+    encode: Option<Getter>,
+    key: Option<Getter>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum OutputSpec {
+    JsonLines(PathBuf),
+    Call(usize),
+}
+
+/// The function of a sink, which has a process of its own.
+struct Receiver {
+    code: Arc<Code>,
+    number: usize,
+    idle: Mutex<Option<Process>>,
+}
+
+impl InputSpec {
+    pub(super) fn source(&self) -> Source<Json> {
+        match self {
+            Self::JsonLines(path) => Source::json_lines(path),
+            Self::Archived(folder) => Source::archived(folder),
+        }
+    }
+}
+
+impl SinkSpec {
+    /// Like [`Sink::attach`].
+    pub(super) fn attach(
+        &self,
+        from: Millis,
+        graph: &mut Graph,
+        code: &Arc<Code>,
+    ) -> Box<dyn Step> {
+        let mut sink = self
+            .options
+            .iter()
+            .fold(self.output.sink(code), |sink, (name, value)| sink.option(name, value));
+        let mut steps = Vec::new();
+        if let Some(function) = &self.encode {
+            steps.push(function.step(Purpose::Encode, code));
+            sink = sink.encode(|event| content(event).map(Vec::from));
+        }
+        if let Some(key) = &self.key {
+            steps.push(key.step(Purpose::SinkKey, code));
+            sink = sink.key(|event| event.key.clone());
+        }
+        let write = sink.attach(from, graph);
+        if steps.is_empty() {
+            return write;
+        }
+        steps.extend([write, each("`write`", |_, event: Json, _| Ok(Some(Json::of(event.text))))]);
+        Box::new(Steps(steps))
+    }
+}
+
+impl OutputSpec {
+    fn sink(&self, code: &Arc<Code>) -> Sink<Json> {
+        let mut sink = match self {
+            Self::JsonLines(folder) => Sink::json_lines(folder),
+            Self::Call(number) => {
+                let receiver =
+                    Receiver { code: code.clone(), number: *number, idle: Mutex::default() };
+                let receiver = Arc::new(receiver);
+                return Sink::call(move |effects| receiver.clone().deliver(effects));
+            }
+        };
+        sink.encode = Box::new(|event, bytes| content(event).map(|it| bytes.extend_from_slice(it)));
+        sink
+    }
+}
+
+impl Receiver {
+    async fn deliver(self: Arc<Self>, effects: Vec<Effect<Json>>) -> Result<(), Fault> {
+        self.call(&effects).await.map_err(|halt| match halt {
+            Halt::Stuck { reason, .. } => Fault::permanent(reason),
+            halt => Fault::new(halt.reason().to_owned()),
+        })
+    }
+
+    /// A call that is given up takes its process with it.
+    async fn call(&self, effects: &[Effect<Json>]) -> Result<(), Halt> {
+        let idle = self.idle.lock().take();
+        let process = match idle {
+            Some(process) => process,
+            None => self.code.start().await?,
+        };
+        let (keys, times): (Vec<_>, Vec<_>) = effects.iter().map(|it| (&it.key, it.time)).unzip();
+        let values = list(effects.iter().map(|effect| &effect.value.text));
+        let details = json!({"keys": keys, "times": times});
+        let mut lines = process.call(self.number, "deliver", values, &details).await?;
+        *self.idle.lock() = Some(process);
+        outcome(lines.pop().unwrap_or_default())?.map(drop).map_err(Halt::Passing)
+    }
+}
+
+fn content(event: &Json) -> Result<&[u8], Fault> {
+    match &event.encoded {
+        None => Ok(&event.text),
+        Some(encoded) => encoded.as_deref().map_err(|why| Fault::new(why.clone())),
+    }
+}

@@ -1,0 +1,187 @@
+//! Makes a stream of the calls that `python/mobula/_streams/define.py` has recorded.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Deserialize;
+
+use super::connectors::{InputSpec, SinkSpec};
+use super::process::{Code, encode};
+use super::stage::Class;
+use super::steps::{Getter, Purpose, Steps, characters_of};
+use super::{Json, fields};
+use crate::define::{Source, Stream};
+use crate::graph::{Graph, Layout};
+use crate::status::SetAside;
+use crate::steps::Step;
+use crate::steps::plain::each;
+use crate::time::Millis;
+
+#[derive(Deserialize)]
+pub(super) struct Definition {
+    source: SourceSpec,
+    calls: Vec<StreamCall>,
+}
+
+#[derive(Deserialize)]
+struct SourceSpec {
+    input: InputSpec,
+    calls: Vec<SourceCall>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum SourceCall {
+    Decode(Getter),
+    Time(Getter, u32),
+    Disorder(u64),
+    IdleAfter(u64),
+    Option(String, String),
+    Merge(SourceSpec),
+    /// The time is JSON.
+    Then(String, SourceSpec),
+    Archive(PathBuf),
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum StreamCall {
+    By {
+        key: Getter,
+        class: usize,
+        kind: String,
+        keep: Option<Millis>,
+    },
+    Map(Getter),
+    Filter(Getter),
+    #[cfg(all(feature = "serve", feature = "cli"))]
+    Ask(super::ask::Target),
+    Write(SinkSpec),
+    Bad(SinkSpec),
+    Late(SinkSpec),
+    BadRowsMax(f64),
+    Memory(u64),
+    Workers(usize),
+    CheckpointInterval(u64),
+}
+
+/// How the records of one of the merged sources become events.
+#[derive(Default)]
+struct Decoder {
+    decode: Option<Getter>,
+    time: Option<(Getter, u32)>,
+}
+
+impl Definition {
+    pub(super) fn build(&self, code: &Arc<Code>) -> Stream<Json> {
+        let (source, decoders) = self.source.build();
+        let mut graph = Stream::from(source).graph;
+        for (source, decoder) in graph.sources.iter_mut().zip(decoders) {
+            source.decode = decoder.step(source.layout, code);
+        }
+        self.calls.iter().for_each(|call| call.apply(&mut graph, code));
+        Stream::of(graph)
+    }
+}
+
+impl SourceSpec {
+    fn build(&self) -> (Source<Json>, Vec<Decoder>) {
+        let mut decoders = vec![Decoder::default()];
+        let source = self
+            .calls
+            .iter()
+            .fold(self.input.source(), |source, call| call.apply(source, &mut decoders));
+        (source, decoders)
+    }
+}
+
+impl SourceCall {
+    /// The source gets stand-ins for the functions, so that it can check whether it needs them.
+    fn apply(&self, mut source: Source<Json>, decoders: &mut Vec<Decoder>) -> Source<Json> {
+        let mut added = |other: &SourceSpec| {
+            let (other, more) = other.build();
+            decoders.extend(more);
+            other
+        };
+        match self {
+            Self::Decode(function) => {
+                set(decoders, |it| &mut it.decode, function);
+                source.decode(|_| Ok(Json::default()))
+            }
+            Self::Time(time, unit_ns) => {
+                set(decoders, |it| &mut it.time, &(time.clone(), *unit_ns));
+                source.time(|_| 0)
+            }
+            Self::Disorder(ms) => source.disorder(Duration::from_millis(*ms)),
+            Self::IdleAfter(ms) => source.idle_after(Duration::from_millis(*ms)),
+            Self::Option(name, value) => source.option(name, value),
+            Self::Merge(other) => source.merge(added(other)),
+            Self::Then(time, live) => match fields::time(time, 1_000_000) {
+                Ok(time) => source.then(time, added(live)),
+                Err(why) => {
+                    source.mistakes.push(format!("in `then`, {why}"));
+                    source
+                }
+            },
+            Self::Archive(folder) => source.archive(folder),
+        }
+    }
+}
+
+impl StreamCall {
+    fn apply(&self, graph: &mut Graph, code: &Arc<Code>) {
+        match self {
+            Self::By { key, class, kind, keep } => {
+                graph.add_step(key.step(Purpose::Key { kind: kind.clone() }, code));
+                let (code, kind) = (code.clone(), kind.clone());
+                graph.add_stage(Box::new(Class { code, number: *class, kind, keep: *keep }));
+            }
+            Self::Map(function) => graph.add_step(function.step(Purpose::Map, code)),
+            Self::Filter(function) => graph.add_step(function.step(Purpose::Filter, code)),
+            #[cfg(all(feature = "serve", feature = "cli"))]
+            Self::Ask(target) => graph.add_step(target.step(code)),
+            Self::Write(sink) => {
+                let step = sink.attach(graph.output_from, graph, code);
+                graph.add_step(step);
+            }
+            Self::Bad(sink) => graph.bad = Some(divert(sink, graph, code)),
+            Self::Late(sink) => graph.late = Some(divert(sink, graph, code)),
+            Self::BadRowsMax(share) => graph.bad_share = *share,
+            Self::Memory(bytes) => graph.memory_bytes = *bytes,
+            Self::Workers(count) => graph.workers_per_node = Some(*count),
+            Self::CheckpointInterval(ms) => {
+                graph.checkpoint_interval = Some(Duration::from_millis(*ms))
+            }
+        }
+    }
+}
+
+impl Decoder {
+    fn step(self, layout: Layout, code: &Arc<Code>) -> Box<dyn Step> {
+        let is_json = self.decode.is_none();
+        let mut steps = vec![each("decoding", move |_, record: Bytes, _| {
+            let text =
+                if is_json { fields::checked(&record)? } else { encode(&characters_of(&record)) };
+            Ok(Some(Json::of(text)))
+        })];
+        steps.extend(self.decode.map(|function| function.step(Purpose::Decode, code)));
+        let time = self.time.filter(|_| layout != Layout::Archive);
+        steps.extend(time.map(|(time, unit_ns)| time.step(Purpose::Time { unit_ns }, code)));
+        Box::new(Steps(steps))
+    }
+}
+
+/// After a merge, a setting goes to each source that lacks it.
+fn set<V: Clone>(decoders: &mut [Decoder], field: fn(&mut Decoder) -> &mut Option<V>, value: &V) {
+    let is_single = decoders.len() == 1;
+    for setting in decoders.iter_mut().map(field).filter(|it| is_single || it.is_none()) {
+        *setting = Some(value.clone());
+    }
+}
+
+fn divert(sink: &SinkSpec, graph: &mut Graph, code: &Arc<Code>) -> Box<dyn Step> {
+    let as_json = each("encoding", |_, record: SetAside, _| Ok(Some(Json::of(encode(&record)))));
+    Box::new(Steps(vec![as_json, sink.attach(Millis::MIN, graph, code)]))
+}
