@@ -23,6 +23,9 @@ pub(crate) async fn run_once(graph: Graph, node: &Node) -> Result<StreamStatus, 
     if let Some(latest) = status.latest_bad.last() {
         tracing::warn!(target: "mobula::streams", count = status.bad, %latest, "records were set aside");
     }
+    if status.late > 0 {
+        tracing::warn!(target: "mobula::streams", count = status.late, "events were late: sort the source, or raise `disorder`");
+    }
     Ok(status)
 }
 

@@ -95,8 +95,8 @@ pub(super) async fn decode(
     Ok(Run { partition, events, records })
 }
 
-/// Decides which events of a chunk are late. In a single partition that is never idle, the result does
-/// not depend on how the records were cut into rounds.
+/// Decides which events of a chunk are late. Unless a partition has been idle, the result does not depend
+/// on how the records were cut into rounds.
 pub(super) struct Lateness<'a> {
     pub(super) timing: &'a Timing,
     /// The watermark of the stream before this round.
@@ -106,11 +106,12 @@ pub(super) struct Lateness<'a> {
 }
 
 impl Lateness<'_> {
-    /// Returns the watermark that the next event has missed, if it is late.
+    /// Returns the time at which the next event is handled, if it is late.
     pub(super) fn missed_by(&mut self, time: Millis) -> Option<Millis> {
-        let watermark = self.timing.watermark(*self.reached).max(self.watermark);
+        // No round has handled this time yet, so the event finds its place among those of other partitions.
+        let earliest = self.timing.watermark(*self.reached) + 1;
         *self.reached = time.min(self.clock).max(*self.reached);
-        (time <= watermark).then_some(watermark)
+        (time < earliest || time <= self.watermark).then_some(earliest.max(self.watermark))
     }
 }
 

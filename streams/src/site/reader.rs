@@ -179,10 +179,8 @@ impl StreamReader {
             let Some(watermark) = lateness.missed_by(*time) else { return true };
             *late += 1;
             if post.graph.late.is_some() {
-                diverted.push((
-                    record.clone(),
-                    format!("it came {} ms too late", watermark + 1 - *time),
-                ));
+                diverted
+                    .push((record.clone(), format!("it came {} ms too late", watermark - *time)));
             }
             *time = watermark;
             post.graph.late.is_none()

@@ -1,1 +1,16 @@
-//! Streams.
+//! Streams from end to end, with a source and a sink that the tests control.
+
+mod bank;
+mod cluster;
+mod deploys;
+mod kills;
+mod memory;
+mod order;
+#[cfg(feature = "postgres")]
+#[expect(dead_code, reason = "the journal's own tests use the rest")]
+#[path = "../../../durable/tests/durable/server.rs"]
+mod server;
+#[cfg(feature = "serve")]
+mod services;
+mod stuck;
+mod support;

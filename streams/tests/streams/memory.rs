@@ -1,0 +1,188 @@
+//! A source and a sink in memory, which outlive the nodes of a test.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use mobula_actors::{Fault, Wire};
+use mobula_connectors::{
+    Fetched, Input, Item, Outcome, Output, Position, Reader, Record, Rest, Writer,
+};
+use mobula_node::testing::eventually;
+use mobula_streams::{Sink, Source};
+use parking_lot::Mutex;
+use serde::Serialize;
+
+#[derive(Clone)]
+pub(crate) struct Topic(pub(crate) Arc<Mutex<Log>>);
+
+#[derive(Default)]
+pub(crate) struct Log {
+    pub(crate) name: &'static str,
+    pub(crate) partitions: Vec<Vec<String>>,
+    pub(crate) is_closed: bool,
+    pub(crate) is_down: bool,
+}
+
+impl Topic {
+    pub(crate) fn new(partitions: usize) -> Self {
+        Self(Arc::new(Mutex::new(Log {
+            name: "topic",
+            partitions: vec![Vec::new(); partitions],
+            ..Log::default()
+        })))
+    }
+
+    /// Returns a topic of one partition that ends after these events.
+    pub(crate) fn of(events: impl IntoIterator<Item: Serialize>) -> Self {
+        let topic = Self::new(1);
+        topic.push(0, events);
+        topic.close();
+        topic
+    }
+
+    pub(crate) fn push(&self, partition: usize, events: impl IntoIterator<Item: Serialize>) {
+        self.0.lock().partitions[partition]
+            .extend(events.into_iter().map(|it| serde_json::to_string(&it).unwrap()));
+    }
+
+    pub(crate) fn close(&self) {
+        self.0.lock().is_closed = true;
+    }
+
+    pub(crate) fn source<T: Wire>(&self) -> Source<T> {
+        Source::new(self.clone())
+    }
+}
+
+impl Input for Topic {
+    fn name(&self) -> String {
+        self.0.lock().name.into()
+    }
+
+    fn ends(&self) -> bool {
+        self.0.lock().is_closed
+    }
+
+    fn partitions(&self) -> Outcome<'_, u32> {
+        Box::pin(async { Ok(self.0.lock().partitions.len() as u32) })
+    }
+
+    fn open<'a>(
+        &'a self,
+        _: &'a str,
+        from: &'a [(u32, Option<Position>)],
+    ) -> Outcome<'a, Box<dyn Reader>> {
+        let next = from
+            .iter()
+            .map(|(number, at)| (*number, at.as_ref().map_or(0, |at| at.parse().unwrap())));
+        let reader = Cursor {
+            topic: self.clone(),
+            next: next.collect(),
+            random: fastrand::Rng::with_seed(7),
+        };
+        Box::pin(async { Ok(Box::new(reader) as _) })
+    }
+}
+
+struct Cursor {
+    topic: Topic,
+    next: HashMap<u32, usize>,
+    random: fastrand::Rng,
+}
+
+impl Reader for Cursor {
+    fn fetch(&mut self, partition: u32, limit: usize) -> Outcome<'_, Fetched> {
+        Box::pin(async move {
+            let (log, next) = (self.topic.0.lock(), self.next.get_mut(&partition).unwrap());
+            if log.is_down {
+                return Err(Fault::new("it is down"));
+            }
+            let all = &log.partitions[partition as usize];
+            let taken = *next..all.len().min(*next + self.random.usize(1..=limit.min(200)));
+            let record = |at: usize| Record {
+                offset: at as u64,
+                time: None,
+                value: Ok(all[at].clone().into()),
+            };
+            *next = taken.end;
+            let lag = (all.len() - *next) as u64;
+            let rest = match (lag, log.is_closed) {
+                (0, true) => Rest::Finished,
+                (0, false) => Rest::CaughtUp,
+                _ => Rest::More,
+            };
+            Ok(Fetched {
+                records: taken.map(record).collect(),
+                position: next.to_string(),
+                rest,
+                lag,
+            })
+        })
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Table(&'static str, pub(crate) Arc<Mutex<Rows>>);
+
+#[derive(Default)]
+pub(crate) struct Rows {
+    items: Vec<Item>,
+    round: Option<u64>,
+    /// Each write takes effect, but is reported as failed.
+    pub(crate) loses_answers: bool,
+    pub(crate) refuses_writes: bool,
+}
+
+impl Table {
+    pub(crate) fn new(name: &'static str) -> Self {
+        Self(name, Arc::default())
+    }
+
+    pub(crate) fn sink<T: Wire>(&self) -> Sink<T> {
+        Sink::new(self.clone())
+    }
+
+    pub(crate) fn rows<T: Wire>(&self) -> Vec<T> {
+        self.1
+            .lock()
+            .items
+            .iter()
+            .map(|item| serde_json::from_slice(&item.value).unwrap())
+            .collect()
+    }
+
+    pub(crate) async fn at_least<T: Wire>(&self, count: usize) -> Vec<T> {
+        eventually(async || self.1.lock().items.len() >= count).await;
+        self.rows()
+    }
+}
+
+impl Output for Table {
+    fn name(&self) -> String {
+        self.0.into()
+    }
+
+    fn open<'a>(&'a self, _: &'a str) -> Outcome<'a, Box<dyn Writer>> {
+        Box::pin(async { Ok(Box::new(Session(self.clone(), self.1.lock().round)) as _) })
+    }
+}
+
+struct Session(Table, Option<u64>);
+
+impl Writer for Session {
+    fn delivered(&self) -> Option<u64> {
+        self.1
+    }
+
+    fn write<'a>(&'a mut self, round: u64, items: &'a [Item]) -> Outcome<'a, ()> {
+        Box::pin(async move {
+            let mut rows = self.0.1.lock();
+            if rows.refuses_writes || rows.round != self.1 {
+                return Err(Fault::new("it refuses this writer"));
+            }
+            rows.items.extend_from_slice(items);
+            (rows.round, self.1) = (Some(round), Some(round));
+            if rows.loses_answers { Err(Fault::new("no answer")) } else { Ok(()) }
+        })
+    }
+}
