@@ -283,6 +283,9 @@ mod manual {
     #[cfg(all(feature = "images", feature = "sql"))]
     #[doc = include_str!("../docs/data.md")]
     struct Data;
+    #[cfg(all(feature = "streams", feature = "pipelines", feature = "postgres"))]
+    #[doc = include_str!("../docs/streams-files.md")]
+    struct StreamsFiles;
     #[cfg(feature = "serve")]
     #[doc = include_str!("../docs/serving-rust.md")]
     struct Serving;

@@ -34,6 +34,8 @@ pub const ROUND_INTERVAL: Duration = Duration::from_millis(5);
 pub const ROUNDS_OPEN_MAX: usize = 8;
 /// The size of the records from which a reader reads no further ahead.
 pub const AHEAD_BYTES_MAX: usize = 32 << 20;
+/// How much history is sorted in memory at a time.
+pub const SORT_RUN_BYTES: usize = 64 << 20;
 /// The default time between checkpoints.
 pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// The same for a stream that writes files, each of which is published with a checkpoint.

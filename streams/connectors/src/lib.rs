@@ -8,6 +8,8 @@
 
 #[cfg(any(feature = "kafka", feature = "nats"))]
 mod broker;
+#[cfg(any(feature = "postgres", feature = "tables"))]
+mod fields;
 mod files;
 mod input;
 #[cfg(feature = "nats")]
@@ -15,6 +17,11 @@ mod jetstream;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod output;
+#[cfg(feature = "postgres")]
+mod postgres;
+mod sort;
+#[cfg(feature = "tables")]
+mod tables;
 
 pub use files::{FileOutput, LinesInput};
 pub use input::{Fetched, Input, Position, Reader, Record, Rest};
@@ -23,6 +30,11 @@ pub use jetstream::JetStreamInput;
 #[cfg(feature = "kafka")]
 pub use kafka::{KafkaInput, KafkaOutput};
 pub use output::{Item, Output, Writer};
+#[cfg(feature = "postgres")]
+pub use postgres::PostgresOutput;
+pub use sort::Sorter;
+#[cfg(feature = "tables")]
+pub use tables::TableInput;
 
 /// The maximum size of a record.
 pub const RECORD_BYTES_MAX: usize = 512 << 10;

@@ -33,6 +33,31 @@ impl<T: Wire> Source<T> {
         self.option("follow", "true")
     }
 
+    /// Sorts JSON lines by the [`time`](Self::time) of their events first, so that none is late. This needs
+    /// room for all of them in the temporary folder. It is a mistake for a source that never ends.
+    pub fn sorted(mut self) -> Self {
+        for origin in self.origins.iter_mut().filter(|it| it.layout == Layout::Log) {
+            origin.layout = Layout::Unsorted;
+        }
+        self
+    }
+
+    /// Reads the rows of a Parquet file, a folder or a pattern, [`sorted`](Self::sorted) by their
+    /// [`time`](Self::time). Timestamps and dates are Unix milliseconds. The [`option`](Self::option)
+    /// `columns` selects some, as in `card,time`.
+    #[cfg(feature = "tables")]
+    pub fn parquet(path: impl AsRef<Path>) -> Self {
+        Self::new(mobula_connectors::TableInput::parquet(path.as_ref())).sorted()
+    }
+
+    /// Like [`parquet`](Self::parquet), for tables of text. What is not stated is detected: the options are
+    /// `header`, `names`, `separator`, `quote`, `decimal`, `missing`, `encoding`, `skip_lines`, `keep_text`
+    /// and `types`, as in `card:text,amount:float`. A row that cannot be read is a bad record.
+    #[cfg(feature = "tables")]
+    pub fn csv(path: impl AsRef<Path>) -> Self {
+        Self::new(mobula_connectors::TableInput::csv(path.as_ref())).sorted()
+    }
+
     /// Copies the records to a folder, in the order and with the times in which they are handled. Call it
     /// once, after `merge` and `then`.
     pub fn archive(mut self, folder: impl AsRef<Path>) -> Self {
@@ -54,5 +79,37 @@ impl<T: Wire> Sink<T> {
     /// if the folder has the files of another stream or of an earlier [`run`](crate::Stream::run).
     pub fn json_lines(folder: impl AsRef<Path>) -> Self {
         Self::new(FileOutput::json_lines(folder.as_ref()))
+    }
+
+    /// Like [`json_lines`](Self::json_lines), with a Parquet column for each field. A file has the columns of
+    /// the one before it, widened if its values need that. The [`option`](Self::option) `types` fixes them, as
+    /// in `score:float,time:timestamp`. The stream is stuck if no type holds all values of a column.
+    #[cfg(feature = "tables")]
+    pub fn parquet(folder: impl AsRef<Path>) -> Self {
+        Self::new(FileOutput::parquet(folder.as_ref()))
+    }
+
+    /// Inserts each event once into an existing table, with each field in the column of its name. A number
+    /// in a column of timestamps means Unix milliseconds. The stream is stuck if the table refuses a row.
+    ///
+    /// The URL has the same form as for a journal. The sink creates the table `mobula_output` for its progress.
+    #[cfg(feature = "postgres")]
+    pub fn postgres(url: &str, table: &str) -> Self {
+        Self::new(mobula_connectors::PostgresOutput::new(url, table))
+    }
+
+    /// Updates the row that has the same values in these columns, if there is one. They need a unique index.
+    /// It is a mistake for other sinks than PostgreSQL.
+    ///
+    /// # Examples
+    /// ```
+    /// # use mobula_streams::Sink;
+    /// # type Score = std::collections::HashMap<String, f64>;
+    /// let latest = Sink::<Score>::postgres("postgresql://localhost/shop", "scores").upsert(["card"]);
+    /// ```
+    #[cfg(feature = "postgres")]
+    pub fn upsert(self, columns: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        let columns: Vec<_> = columns.into_iter().map(|it| it.as_ref().to_owned()).collect();
+        self.option("upsert", &columns.join(","))
     }
 }

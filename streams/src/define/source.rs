@@ -180,6 +180,9 @@ impl<T: Wire> Origin<T> {
         if self.span.end < Millis::MAX && !self.input.ends() {
             return Some(format!("{name} never ends, so it cannot be the history before `then`"));
         }
+        if self.layout == Layout::Unsorted && !self.input.ends() {
+            return Some(format!("{name} never ends, so it cannot be `sorted`"));
+        }
         let lacks_time = self.layout == Layout::Unsorted && self.time.is_none();
         lacks_time
             .then(|| format!("{name} is sorted by the time of its events: state that with `time`"))

@@ -7,12 +7,13 @@ use std::time::Duration;
 use mobula_connectors::{Fetched, Position, Reader, Rest};
 use tokio::time::sleep;
 
+use super::history::open_sorted;
 use super::intake::{Decoded, chunk_of, decode_chunk};
 use super::letters::Offer;
 use crate::batch::PartitionId;
 use crate::error::{Halt, Repair};
 use crate::format::{Chunk, Progress};
-use crate::graph::Graph;
+use crate::graph::{Graph, Layout};
 use crate::limits::{AHEAD_BYTES_MAX, ROUND_RECORDS};
 use crate::steps::Scope;
 use crate::time::now;
@@ -55,12 +56,20 @@ impl Feed {
         source: usize,
         stream: &str,
         partitions: &Partitions,
+        scope: &mut Scope,
     ) -> Result<Self, Halt> {
-        let input = &graph.sources[source].input;
+        let spec = &graph.sources[source];
         let from: Vec<_> =
             partitions.iter().map(|(id, it)| (id.number.into(), it.position.clone())).collect();
-        let connection =
-            input.open(stream, &from).await.map_err(|fault| Halt::of(&input.name(), &fault))?;
+        let connection = match partitions.first_key_value() {
+            Some((id, progress)) if spec.layout == Layout::Unsorted => {
+                open_sorted(spec, stream, *id, progress.position.as_deref(), scope).await?
+            }
+            _ => {
+                let opened = spec.input.open(stream, &from).await;
+                opened.map_err(|fault| Halt::of(&spec.input.name(), &fault))?
+            }
+        };
         let lanes = partitions.keys().map(|id| (*id, Lane::default())).collect();
         Ok(Self { graph, source, connection, lanes, bytes: 0, problems: BTreeMap::new() })
     }

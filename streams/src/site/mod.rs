@@ -7,6 +7,7 @@
 mod chain;
 mod feed;
 mod held;
+mod history;
 mod intake;
 pub(crate) mod letters;
 mod post;

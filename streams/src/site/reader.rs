@@ -107,9 +107,9 @@ impl StreamReader {
     }
 
     async fn open(&mut self) -> Result<(), Halt> {
-        let Chain { post, me, .. } = &mut self.chain;
+        let Chain { post, me, scope, .. } = &mut self.chain;
         self.feed = Some(
-            Feed::open(post.graph.clone(), self.source, &post.plan.stream, &self.partitions)
+            Feed::open(post.graph.clone(), self.source, &post.plan.stream, &self.partitions, scope)
                 .await?,
         );
         post.notify(Notice::Opened(*me, vec![(self.name.clone(), self.held.holdings())]));

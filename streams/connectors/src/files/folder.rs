@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use mobula_actors::Fault;
 use serde::{Deserialize, Serialize};
 
-use super::{existing, failed};
+use super::{existing, failed, modified_ns};
 
 /// The pause between listings for each file in the folder, if the folder's timestamp has changed.
 const PAUSE_IF_CHANGED: Duration = Duration::from_micros(4);
@@ -217,9 +217,4 @@ fn ranked(name: String) -> Ranked {
 /// An empty file counts like a missing one.
 fn checksum(name: &str, bytes: u64) -> u32 {
     if bytes == 0 { 0 } else { crc32fast::hash(format!("{name}/{bytes}").as_bytes()) }
-}
-
-fn modified_ns(metadata: &Metadata) -> u64 {
-    let time = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
-    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos() as u64
 }

@@ -9,7 +9,7 @@ use memchr::{memchr, memmem};
 use mobula_actors::Fault;
 use serde::{Deserialize, Serialize};
 
-use super::{existing, failed};
+use super::{existing, failed, version};
 use crate::{FETCH_BYTES, RECORD_BYTES_MAX};
 
 /// An archive needs two digits for each byte of a binary record.
@@ -69,7 +69,8 @@ impl Lines {
 
     /// Returns what follows the last line end of a complete file.
     pub(super) fn last_line(&mut self) -> Result<Option<Result<Bytes, String>>, Fault> {
-        if self.start == 0 && self.cursor == 0 && self.buffer.starts_with(b"[{") {
+        let text = self.buffer.strip_prefix(BOM).unwrap_or(&self.buffer);
+        if self.start == 0 && self.cursor == 0 && text.starts_with(b"[{") {
             return Err(self.refusal(ARRAY));
         }
         let has_rest = self.cursor < self.buffer.len() || self.dropped > 0;
@@ -84,8 +85,7 @@ impl Lines {
             self.cursor = self.buffer.len();
         }
         let end = self.end();
-        let is_known =
-            |it: &Metadata| it.len() == end && it.modified().ok() == self.metadata.modified().ok();
+        let is_known = |it: &Metadata| it.len() == end && version(it) == version(&self.metadata);
         if is_known(&self.file.metadata().map_err(failed(&self.path))?) {
             if existing(fs::metadata(&self.path), &self.path)?.as_ref().is_none_or(is_known) {
                 return Ok(false);

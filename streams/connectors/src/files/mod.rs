@@ -5,8 +5,10 @@ mod lines;
 mod sink;
 mod source;
 
+use std::fs::Metadata;
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::time::SystemTime;
 
 use mobula_actors::Fault;
 
@@ -43,4 +45,18 @@ fn require_local(path: &Path) -> Result<(), Fault> {
         return Err(Fault::permanent("this is no path: name one on a local or mounted disk"));
     }
     Ok(())
+}
+
+/// Returns the inode of a file and the time of its last change, both of which survive renaming.
+fn version(metadata: &Metadata) -> (u64, u64) {
+    #[cfg(unix)]
+    let inode = std::os::unix::fs::MetadataExt::ino(metadata);
+    #[cfg(not(unix))]
+    let inode = 0;
+    (inode, modified_ns(metadata))
+}
+
+fn modified_ns(metadata: &Metadata) -> u64 {
+    let time = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos() as u64
 }

@@ -11,6 +11,8 @@ use mobula_actors::Fault;
 use tempfile::NamedTempFile;
 
 use super::{existing, failed, require_local};
+#[cfg(feature = "tables")]
+use crate::tables::{parquet::Converter, parse_types};
 use crate::{Item, Outcome, Output, Writer};
 
 const ROUND_DIGITS: usize = 20;
@@ -26,14 +28,15 @@ pub struct FileOutput {
 #[derive(Clone, Debug)]
 enum Format {
     JsonLines,
+    #[cfg(feature = "tables")]
+    Parquet(Converter),
 }
 
 struct FileWriter {
     output: FileOutput,
     stream: String,
     delivered: Option<u64>,
-    /// The round of the latest file.
-    latest: Option<u64>,
+    has_published: bool,
     /// The items since the checkpoint, as JSON lines.
     pending: Option<BufWriter<NamedTempFile>>,
 }
@@ -43,6 +46,12 @@ impl FileOutput {
     pub fn json_lines(folder: &Path) -> Self {
         Self { folder: folder.to_owned(), format: Format::JsonLines }
     }
+
+    /// Describes a folder of Parquet files.
+    #[cfg(feature = "tables")]
+    pub fn parquet(folder: &Path) -> Self {
+        Self { folder: folder.to_owned(), format: Format::Parquet(Converter::default()) }
+    }
 }
 
 impl Output for FileOutput {
@@ -50,6 +59,15 @@ impl Output for FileOutput {
     fn name(&self) -> String {
         let parts = self.folder.components().filter(|it| *it != Component::CurDir);
         format!("file:{}", parts.collect::<PathBuf>().display())
+    }
+
+    #[cfg(feature = "tables")]
+    fn set(&mut self, option: &str, value: &str) -> Result<(), String> {
+        match (&mut self.format, option) {
+            (Format::Parquet(converter), "types") => converter.stated.extend(parse_types(value)?),
+            _ => return Err(crate::unknown_option(&self.name(), option)),
+        }
+        Ok(())
     }
 
     fn waits_for_checkpoints(&self) -> bool {
@@ -62,12 +80,18 @@ impl Output for FileOutput {
             fs::create_dir_all(&self.folder).map_err(failed(&self.folder))?;
             let (output, stream) = (self.clone(), stream.to_owned());
             let mut writer =
-                FileWriter { output, stream, delivered: None, latest: None, pending: None };
+                FileWriter { output, stream, delivered: None, has_published: false, pending: None };
             // A stream that is refused must leave the files of the other one alone.
             writer.last_round()?;
             writer.remove_temporaries()?;
             writer.delivered = writer.last_round()?;
-            writer.latest = writer.delivered;
+            #[cfg(feature = "tables")]
+            if let Some(path) = writer.delivered.map(|round| writer.path(round))
+                && let Format::Parquet(converter) = &mut writer.output.format
+                && let Some(file) = existing(File::open(&path), &path)?
+            {
+                converter.resume(file, &path)?;
+            }
             Ok(Box::new(writer) as _)
         })
     }
@@ -82,7 +106,7 @@ impl Writer for FileWriter {
         Box::pin(async move {
             let mut file = match self.pending.take() {
                 Some(file) => file,
-                None => BufWriter::with_capacity(BUFFER_BYTES, self.temporary()?),
+                None => BufWriter::with_capacity(BUFFER_BYTES, temporary(&self.output.folder)?),
             };
             let written = items.iter().try_for_each(|item| write_line(&mut file, &item.value));
             self.pending = Some(file);
@@ -94,15 +118,22 @@ impl Writer for FileWriter {
         Box::pin(async move {
             let Some(pending) = self.pending.take() else { return Ok(()) };
             let lines = pending.into_inner().map_err(|it| it.into_error())?;
-            let file = match &self.output.format {
+            let path = self.path(round);
+            let file = match &mut self.output.format {
                 Format::JsonLines => lines,
+                #[cfg(feature = "tables")]
+                Format::Parquet(converter) => {
+                    let table = temporary(&self.output.folder)?;
+                    converter.convert(lines.as_file(), table.as_file(), &path)?;
+                    table
+                }
             };
-            if self.latest.is_none() {
+            if !self.has_published {
                 // Another stream may have found the folder empty too.
                 self.last_round()?;
             }
-            self.reveal(file, round)?;
-            self.latest = Some(round);
+            self.reveal(file, &path)?;
+            self.has_published = true;
             Ok(())
         })
     }
@@ -112,6 +143,8 @@ impl FileWriter {
     fn path(&self, round: u64) -> PathBuf {
         let extension = match self.output.format {
             Format::JsonLines => "jsonl",
+            #[cfg(feature = "tables")]
+            Format::Parquet(_) => "parquet",
         };
         self.output.folder.join(format!("{round:0ROUND_DIGITS$}-{}.{extension}", self.stream))
     }
@@ -149,20 +182,12 @@ impl FileWriter {
         Ok(())
     }
 
-    /// Unlike most temporary files, it has the usual permissions.
-    fn temporary(&self) -> Result<NamedTempFile, Fault> {
-        let (mut names, folder) = (tempfile::Builder::new(), &self.output.folder);
-        names.prefix(".mobula-").rand_bytes(16).suffix(".tmp");
-        names.make_in(folder, |path| File::create_new(path)).map_err(failed(folder))
-    }
-
-    fn reveal(&self, file: NamedTempFile, round: u64) -> Result<(), Fault> {
-        let path = self.path(round);
-        file.as_file().sync_all().map_err(failed(&path))?;
-        if let Err(refused) = file.persist_noclobber(&path) {
+    fn reveal(&self, file: NamedTempFile, path: &Path) -> Result<(), Fault> {
+        file.as_file().sync_all().map_err(failed(path))?;
+        if let Err(refused) = file.persist_noclobber(path) {
             match refused.error.kind() {
                 // An earlier writer of this stream was faster.
-                ErrorKind::AlreadyExists if are_equal(refused.file.path(), &path)? => {}
+                ErrorKind::AlreadyExists if are_equal(refused.file.path(), path)? => {}
                 ErrorKind::AlreadyExists => {
                     return Err(Fault::permanent(format!(
                         "another writer has published {} with other content: give each sink its own folder",
@@ -170,14 +195,21 @@ impl FileWriter {
                     )));
                 }
                 ErrorKind::NotFound => return Err(Fault::new("another writer has taken it over")),
-                _ => return Err(failed(&path)(refused.error)),
+                _ => return Err(failed(path)(refused.error)),
             }
         }
         if cfg!(unix) {
-            File::open(&self.output.folder).and_then(|it| it.sync_all()).map_err(failed(&path))?;
+            File::open(&self.output.folder).and_then(|it| it.sync_all()).map_err(failed(path))?;
         }
         Ok(())
     }
+}
+
+/// Unlike most temporary files, it has the usual permissions.
+fn temporary(folder: &Path) -> Result<NamedTempFile, Fault> {
+    let mut names = tempfile::Builder::new();
+    names.prefix(".mobula-").rand_bytes(16).suffix(".tmp");
+    names.make_in(folder, |path| File::create_new(path)).map_err(failed(folder))
 }
 
 /// JSON that is passed on as it came may have line ends between its tokens.

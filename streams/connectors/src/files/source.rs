@@ -1,7 +1,7 @@
 //! The lines of a file, or of all files in a folder, as one partition.
 
 use std::collections::VecDeque;
-use std::fs::{self, Metadata};
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::folder::{Earlier, Folder};
 use super::lines::{Lines, Mark};
-use super::{failed, require_local};
+use super::{failed, require_local, version};
 use crate::{Fetched, Input, Outcome, Position, Reader, Record, Rest, unknown_option};
 
 /// A reader that never ends can locate the records of so many files.
@@ -31,6 +31,8 @@ struct Place {
     /// The name within the folder, if the source is one.
     file: String,
     mark: Mark,
+    /// Shows whether the next file is the same one under another name.
+    version: (u64, u64),
     /// The lines that have been read of all files, and of those before this one.
     lines: u64,
     lines_before: u64,
@@ -189,7 +191,11 @@ impl LinesReader {
             Fault::permanent(format!("{name} was removed before it was read: restore it"))
         })?;
         let finished = self.lines.as_ref().map(|it| &it.metadata);
-        if finished.is_some_and(|it| is_same_file(it, &next.metadata)) {
+        // A new file may get the inode of a deleted one within one tick of the clock, so its content counts too.
+        if finished.map_or(self.place.version, version) == version(&next.metadata)
+            && Lines::open(path.clone(), self.lines.as_ref().map_or(self.place.mark, Lines::mark))
+                .is_ok()
+        {
             return Err(Fault::permanent(format!(
                 "{} was renamed or linked to {name}, and would be read twice: undo that",
                 self.place.file
@@ -207,6 +213,7 @@ impl LinesReader {
     fn position(&mut self) -> Result<Position, Fault> {
         if let Some(lines) = &self.lines {
             (self.place.mark, self.place.has_more) = (lines.mark(), lines.unread_bytes() > 0);
+            self.place.version = version(&lines.metadata);
         }
         self.place.earlier = self.folder.as_ref().map(|it| it.earlier).unwrap_or_default();
         Ok(serde_json::to_string(&self.place)?)
@@ -229,15 +236,4 @@ impl Place {
             records.push(Record { offset: self.lines, time: None, value: line });
         }
     }
-}
-
-#[cfg(unix)]
-fn is_same_file(a: &Metadata, b: &Metadata) -> bool {
-    use std::os::unix::fs::MetadataExt;
-    (a.dev(), a.ino()) == (b.dev(), b.ino())
-}
-
-#[cfg(not(unix))]
-fn is_same_file(_: &Metadata, _: &Metadata) -> bool {
-    false
 }

@@ -1,0 +1,36 @@
+//! The fields of a JSON object in their order, with values that are not parsed and so not rounded.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::Deserialize;
+use serde::de::{Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
+
+pub(crate) type Fields<'a> = Vec<(Cow<'a, str>, &'a str)>;
+
+/// A string that is copied only if it has escapes.
+#[derive(Deserialize)]
+pub(crate) struct Text<'a>(#[serde(borrow)] pub(crate) Cow<'a, str>);
+
+pub(crate) fn fields(object: &str) -> serde_json::Result<Fields<'_>> {
+    serde_json::Deserializer::from_str(object).deserialize_map(Collector)
+}
+
+struct Collector;
+
+impl<'a> Visitor<'a> for Collector {
+    type Value = Fields<'a>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("named fields")
+    }
+
+    fn visit_map<M: MapAccess<'a>>(self, mut map: M) -> Result<Fields<'a>, M::Error> {
+        let mut fields = Vec::with_capacity(16);
+        while let Some((Text(name), value)) = map.next_entry::<_, &RawValue>()? {
+            fields.push((name, value.get()));
+        }
+        Ok(fields)
+    }
+}

@@ -1,0 +1,155 @@
+//! The statements that put JSON objects into the columns of a table.
+
+use mobula_actors::Fault;
+use tokio_postgres::Row;
+
+use crate::Item;
+use crate::fields::{Fields, fields};
+
+/// The size of the rows from which a further statement is begun.
+const INSERT_BYTES: usize = 256 << 10;
+
+/// The server quotes all names, so that none of the user's text becomes SQL.
+pub(super) const COLUMNS: &str =
+    "SELECT attrelid::regclass::text, attname::text, quote_ident(attname),
+        format_type(atttypid, atttypmod), coalesce(base.typname, own.typname)::text
+    FROM pg_attribute JOIN pg_type own ON own.oid = atttypid
+        LEFT JOIN pg_type base ON base.oid = own.typbasetype
+    WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+
+#[derive(Default)]
+pub(super) struct Table {
+    quoted: String,
+    columns: Vec<Column>,
+}
+
+struct Column {
+    name: String,
+    quoted: String,
+    /// Its type as SQL spells it, and the short name of the type beneath a domain.
+    kind: String,
+    base: String,
+    is_key: bool,
+}
+
+/// A statement with its parameter, which is a JSON array.
+pub(super) struct Insert {
+    pub(super) sql: String,
+    pub(super) rows: String,
+}
+
+impl Table {
+    /// Takes the result of [`COLUMNS`].
+    pub(super) fn new(rows: &[Row], key: &[String]) -> Result<Self, Fault> {
+        let mut table = Self::default();
+        for row in rows {
+            table.quoted = row.try_get(0)?;
+            let (name, quoted, kind, base) =
+                (row.try_get(1)?, row.try_get(2)?, row.try_get(3)?, row.try_get(4)?);
+            table.columns.push(Column { is_key: key.contains(&name), name, quoted, kind, base });
+        }
+        key.iter().try_for_each(|name| table.require(name, "correct `upsert`"))?;
+        Ok(table)
+    }
+
+    /// Consecutive items with the same fields share a statement, which leaves the other columns alone.
+    pub(super) fn inserts(&self, items: &[Item]) -> Result<Vec<Insert>, Fault> {
+        let (mut inserts, mut previous) = (Vec::<Insert>::new(), Fields::new());
+        for item in items {
+            let json = str::from_utf8(&item.value)?;
+            let fields = self.fields_of(json)?;
+            let is_alike = fields.iter().map(|it| &it.0).eq(previous.iter().map(|it| &it.0));
+            match inserts.last_mut().filter(|it| is_alike && it.rows.len() < INSERT_BYTES) {
+                Some(insert) => insert.rows.extend([",", json]),
+                None => inserts.push(Insert { sql: self.sql(&fields)?, rows: format!("[{json}") }),
+            }
+            previous = fields;
+        }
+        inserts.iter_mut().for_each(|insert| insert.rows.push(']'));
+        Ok(inserts)
+    }
+
+    fn fields_of<'a>(&self, json: &'a str) -> Result<Fields<'a>, Fault> {
+        let refused = |problem: &str| {
+            Fault::permanent(format!("the event {json:.200} {problem}: change it with `map`"))
+        };
+        let mut fields = fields(json).map_err(|_| refused("has no named fields"))?;
+        fields.sort_unstable();
+        let has = |column: &Column| fields.iter().any(|it| it.0 == column.name && it.1 != "null");
+        match self.columns.iter().find(|column| column.is_key && !has(column)) {
+            Some(key) => Err(refused(&format!("has no `{}`, which `upsert` needs", key.name))),
+            None => Ok(fields),
+        }
+    }
+
+    fn require(&self, name: &str, remedy: &str) -> Result<(), Fault> {
+        let names = || self.columns.iter().map(|column| column.name.as_str());
+        if names().any(|it| it == name) {
+            return Ok(());
+        }
+        let names = names().collect::<Vec<_>>().join(", ");
+        Err(Fault::permanent(format!(
+            "it has no column `{name}`, only {names}: add it, or {remedy}"
+        )))
+    }
+
+    fn sql(&self, fields: &Fields<'_>) -> Result<String, Fault> {
+        fields.iter().try_for_each(|it| self.require(&it.0, "remove that field with `map`"))?;
+        let table = &self.quoted;
+        if fields.is_empty() {
+            return Ok(format!("INSERT INTO {table} SELECT FROM json_array_elements($1::json)"));
+        }
+        let used =
+            || self.columns.iter().filter(|column| fields.iter().any(|it| it.0 == column.name));
+        let list = |part: fn(&Column) -> Option<String>| {
+            used().filter_map(part).collect::<Vec<_>>().join(", ")
+        };
+        let names = list(|it| Some(it.quoted.clone()));
+        let types = list(|it| Some(format!("{} {}", it.quoted, it.reading().0)));
+        let values = list(|it| Some(format!("{} AS {}", it.reading().1, it.quoted)));
+        let rows = format!(
+            "(SELECT {values}, mobula_order FROM ROWS FROM (json_to_recordset($1::json) AS ({types}))
+            WITH ORDINALITY AS item ({names}, mobula_order)) AS item"
+        );
+        let key = list(|it| it.is_key.then(|| it.quoted.clone()));
+        if key.is_empty() {
+            return Ok(format!("INSERT INTO {table} ({names}) SELECT {names} FROM {rows}"));
+        }
+        let changes = list(|it| (!it.is_key).then(|| format!("{0} = excluded.{0}", it.quoted)));
+        let action = if changes.is_empty() { "NOTHING" } else { "UPDATE SET" };
+        // Only the server knows which keys are equal, and one statement may change a row only once.
+        Ok(format!(
+            "INSERT INTO {table} ({names}) SELECT DISTINCT ON ({key}) {names} FROM {rows}
+            ORDER BY {key}, mobula_order DESC ON CONFLICT ({key}) DO {action} {changes}"
+        ))
+    }
+}
+
+impl Column {
+    /// Returns the type as which its field is read, and the expression that makes its value of that.
+    fn reading(&self) -> (&str, String) {
+        let (field, kind) = (format!("item.{}", self.quoted), &self.kind);
+        let text = format!("({field} #>> '{{}}')");
+        let span = format!("{text}::float8 * interval '1 millisecond'");
+        let (form, value) = match self.base.as_str() {
+            "timestamp" | "timestamptz" | "date" => {
+                ("number", format!("timestamptz 'epoch' + {span}"))
+            }
+            "interval" => ("number", span),
+            // Serde writes bytes as an array. A number that is no byte gives invalid digits.
+            "bytea" => (
+                "array",
+                format!(
+                    "SELECT decode(coalesce(string_agg(CASE WHEN byte::int BETWEEN 0 AND 255
+                    THEN lpad(to_hex(byte::int), 2, '0') ELSE '?' END, ''), ''), 'hex')
+                    FROM json_array_elements_text({field}) AS bytes (byte)"
+                ),
+            ),
+            _ => return (kind, field),
+        };
+        let choice = format!(
+            "CASE json_typeof({field}) WHEN '{form}' THEN ({value})::{kind} ELSE {text}::{kind} END"
+        );
+        ("json", choice)
+    }
+}

@@ -1,0 +1,165 @@
+//! A table in PostgreSQL as a sink.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use futures::FutureExt;
+use mobula_connectors::{Output, PostgresOutput};
+use mobula_node::testing::{eventually, in_time};
+use mobula_streams::{Sink, Source, StreamState, StreamsNode};
+
+use crate::server::Server;
+use crate::support::*;
+
+static SERVER: LazyLock<Option<Server>> = LazyLock::new(Server::new);
+
+struct Database {
+    server: &'static Server,
+    url: String,
+}
+
+impl Database {
+    fn with(tables: &str) -> Option<Self> {
+        let Some(server) = &*SERVER else {
+            eprintln!("SKIPPED: PostgreSQL is not installed");
+            return None;
+        };
+        let database = Self { server, url: server.database() };
+        database.sql(tables);
+        Some(database)
+    }
+
+    fn sql(&self, sql: &str) -> String {
+        self.server.run(r#"PGTZ=UTC psql -XAt -c "$2" "$1""#, &[&self.url, sql]).trim().into()
+    }
+
+    fn output(&self, options: &[(&str, &str)]) -> PostgresOutput {
+        let mut output = PostgresOutput::new(&self.url, "t");
+        options.iter().for_each(|(option, value)| output.set(option, value).unwrap());
+        output
+    }
+}
+
+#[tokio::test]
+async fn fields_go_into_their_columns_and_the_others_keep_their_defaults() {
+    let Some(db) = Database::with(
+        r#"CREATE SCHEMA s; CREATE TABLE s."T x" (id serial, "Order" text DEFAULT 'none', at timestamptz,
+        day date, span interval, item int8[], j jsonb, byte bytea)"#,
+    ) else {
+        return;
+    };
+    let values = [
+        r#"{"Order":"it's","at":1700000000123,"day":86400000,"span":1500,"item":[9007199254740993],"j":{"a":1},"byte":[0,255]}"#,
+        r#"{"at":"2024-01-01T01:00:00+01:00","j":"x"}"#,
+        r#"{"Order":null,"at":null}"#,
+        "{}",
+    ];
+    deliver(&PostgresOutput::new(&db.url, r#"s."T x""#), &values).await.unwrap();
+    let expected = [
+        r#"1|it's|2023-11-14 22:13:20.123+00|1970-01-02|00:00:01.5|{9007199254740993}|{"a": 1}|\x00ff"#,
+        r#"2|none|2024-01-01 00:00:00+00||||"x"|"#,
+        "3|||||||",
+        "4|none||||||",
+    ];
+    assert_eq!(db.sql(r#"TABLE s."T x" ORDER BY id"#), expected.join("\n"));
+}
+
+#[tokio::test]
+async fn the_last_upsert_of_each_field_wins() {
+    let Some(db) = Database::with("CREATE TABLE t (k int PRIMARY KEY, a int, b int)") else {
+        return;
+    };
+    let mut values = [r#"{"k":1,"a":0}"#, r#"{"k":1,"b":0}"#].repeat(20);
+    values.extend([
+        r#"{"k":1,"a":1}"#,
+        r#"{"k":2,"a":2}"#,
+        r#"{"a":3,"k":"1"}"#,
+        r#"{"k":1,"b":4}"#,
+        r#"{"k":2}"#,
+    ]);
+    deliver(&db.output(&[("upsert", "k")]), &values).await.unwrap();
+    assert_eq!(db.sql("TABLE t ORDER BY k"), "1|3|4\n2|2|");
+}
+
+#[tokio::test]
+async fn a_refusal_names_its_remedy_and_delivers_nothing() {
+    let Some(db) = Database::with("CREATE TABLE t (k int PRIMARY KEY, a varchar(2))") else {
+        return;
+    };
+    let good = r#"{"k":1,"a":"x"}"#;
+    for (bad, remedy) in [
+        (r#"{"z":1}"#, "no column `z`, only k, a"),
+        (r#"{"k":1}"#, "use `upsert`"),
+        (r#"{"k":2.5}"#, "2.5"),
+        (r#"{"k":2,"a":"long"}"#, "too long"),
+        ("[1]", "no named fields"),
+    ] {
+        assert_refused(deliver(&db.output(&[]), &[good, bad, "{}"]).await, remedy);
+    }
+    for (key, bad, remedy) in
+        [("a", good, "unique index"), ("z", good, "correct `upsert`"), ("k", "{}", "has no `k`")]
+    {
+        assert_refused(deliver(&db.output(&[("upsert", key)]), &[bad]).await, remedy);
+    }
+    assert_refused(PostgresOutput::new(&db.url, "typo").open(NAME).await, "create the table");
+    assert_eq!(db.sql("TABLE t"), "");
+    assert_eq!(db.output(&[]).open(NAME).await.unwrap().delivered(), None);
+}
+
+#[tokio::test]
+async fn only_one_of_two_writers_delivers_a_round() {
+    let Some(db) = Database::with("CREATE TABLE t (k int)") else { return };
+    let (output, rows) = (db.output(&[]), items(&[r#"{"k":1}"#]));
+    let (mut a, mut b) = tokio::try_join!(output.open(NAME), output.open(NAME)).unwrap();
+    let (first, second) = tokio::join!(a.write(7, &rows), b.write(7, &rows));
+    assert!(!first.and(second).unwrap_err().is_permanent());
+    drop((a, b));
+    assert_eq!(db.sql("TABLE t"), "1");
+    assert_eq!(output.open(NAME).await.unwrap().delivered(), Some(7));
+    assert_eq!(output.open("other").await.unwrap().delivered(), None);
+}
+
+#[tokio::test]
+async fn a_writer_that_hangs_in_its_transaction_does_not_block_the_next() {
+    let Some(db) = Database::with("CREATE TABLE t (id serial, k int)") else { return };
+    let (output, rows) = (db.output(&[("timeout", "8")]), items(&[r#"{"k":1}"#]));
+    let mut old = output.open(NAME).await.unwrap();
+    let mut writing = old.write(1, &rows);
+    // It is polled until its row is inserted, and so never commits.
+    let has_inserted = || db.sql("SELECT is_called FROM t_id_seq") == "t";
+    eventually(async || has_inserted() || (&mut writing).now_or_never().is_some()).await;
+    in_time(deliver(&db.output(&[]), &[r#"{"k":2}"#])).await.unwrap();
+    assert_eq!(db.sql("SELECT k FROM t"), "2");
+}
+
+#[tokio::test]
+async fn a_statement_without_an_answer_is_given_up() {
+    let Some(db) = Database::with("CREATE TABLE t (k int, slow text DEFAULT pg_sleep(600)::text)")
+    else {
+        return;
+    };
+    let impatient = db.output(&[("timeout", "1")]);
+    let mut old = eventually(async || impatient.open(NAME).await.ok()).await;
+    assert!(!in_time(old.write(1, &items(&[r#"{"k":1}"#]))).await.unwrap_err().is_permanent());
+    in_time(deliver(&db.output(&[]), &[r#"{"k":2,"slow":""}"#])).await.unwrap();
+    assert_eq!(db.sql("SELECT k FROM t"), "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_row_arrives_once_through_a_lost_connection_and_a_missing_column() {
+    let Some(db) = Database::with("CREATE TABLE t (k int)") else { return };
+    let folder = Folder::new();
+    let source = Source::<BTreeMap<String, u8>>::json_lines(folder.append("a", "{\"k\":1}\n"));
+    let node = folder.start(source.follow().write(Sink::postgres(&db.url, "t"))).await;
+    eventually(async || db.sql("TABLE t") == "1").await;
+    db.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()");
+    folder.append("a", "{\"k\":2}\n");
+    eventually(async || db.sql("TABLE t") == "1\n2").await;
+    folder.append("a", "{\"k\":3,\"z\":4}\n");
+    let stream = node.stream(NAME);
+    eventually(async || stream.status().await.is_ok_and(|it| it.state == StreamState::Stuck)).await;
+    db.sql("ALTER TABLE t ADD z int");
+    stream.retry().await.unwrap();
+    eventually(async || db.sql("TABLE t") == "1|\n2|\n3|4").await;
+    node.stop().await;
+}
