@@ -45,6 +45,8 @@ enum Command {
     Serve(Suite),
     /// Entities and workflows, beside their databases and other workflow engines.
     Durable(Suite),
+    /// Streams, beside Flink, Bytewax and Quix Streams.
+    Streams(Suite),
     /// Runs every bench of `actors`, `wire` and `heavy` once with tiny counts; fails if one of them does.
     Check,
     /// Runs one bench on one side in this process and prints its samples.
@@ -115,6 +117,7 @@ fn run(command: Command) -> Outcome<()> {
         Command::Tasks(suite) => suite.run("rivals-tasks"),
         Command::Serve(suite) => suite.run("rivals-serve"),
         Command::Durable(suite) => suite.run("rivals-durable"),
+        Command::Streams(suite) => suite.run("rivals-streams"),
         Command::Check => {
             actors(Wanted { only: Vec::new(), who: Vec::new(), rounds: 1 }, true)?;
             between(Wanted { only: Vec::new(), who: Vec::new(), rounds: 1 }, true)?;
