@@ -6,19 +6,14 @@ NULL in SQL. What `dump` returns is a stored format.
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Iterable
+from bisect import bisect_left, bisect_right
 from dataclasses import dataclass, field
-from functools import partial
+from functools import partial, reduce
 from math import floor, inf, isfinite
+from operator import add
 from typing import Any, TypeVar
 
 _W = TypeVar("_W", bound="_Spanned")
-# A count, sum, minimum and maximum.
-_Summary = tuple[int, float, float, float]
-# A start and one number, or a start and the four of a summary. The short form makes checkpoints faster.
-_Bucket = tuple[Any, ...]
-_EMPTY = (0, 0.0, inf, -inf)
 
 
 @dataclass(init=False)
@@ -118,28 +113,44 @@ class Sliding(_Spanned):
     old: in a window of an hour, for 59 to 60 minutes.
     """
 
-    __slots__ = ("_buckets", "_older")
+    __slots__ = ("_buckets", "_count", "_max", "_min", "_older_sum")
+    # The start, count, sum, minimum and maximum of one bucket after the other. An object for each bucket
+    # would be much slower.
+    _buckets: list[Any]
+    _count: int
+    _min: float
+    _max: float
+    # It lacks the newest bucket. Adding from the oldest on, and not with `sum`, rounds in the same way after
+    # a restart, in every version of Python, and in Rust.
+    _older_sum: float
 
     def add(self, time: int, value: float | None) -> None:
         """Adds a number, and drops the buckets that have expired by its time. Times may step back."""
         if value is None or not isfinite(value):
             return
         span, buckets, value = self._span, self._buckets, float(value)
-        start = time - time * 60 % span // 60
-        if buckets:
-            newest = buckets[-1]
-            if start == newest[0]:
-                buckets[-1] = _added(newest, value)
-                return
-            if start < newest[0]:
-                self._add_earlier(start, value)
-                return
-            if start - buckets[0][0] < span:
-                self._older = _merged((newest,), self._older)
-            else:
-                del buckets[: bisect_left(buckets, (start - span + 1,))]
-                self._older = _merged(buckets)
-        buckets.append((start, value))
+        start = time - time % span * 60 % span // 60
+        if not buckets:
+            buckets += start, 1, value, value, value
+        elif start == buckets[-5]:
+            buckets[-4] += 1
+            buckets[-3] += value
+            if value < buckets[-2]:
+                buckets[-2] = value
+            elif value > buckets[-1]:
+                buckets[-1] = value
+        elif start > buckets[-5]:
+            self._older_sum += buckets[-3]
+            buckets += start, 1, value, value, value
+            if start - buckets[0] >= span:
+                self._drop_until(start - span)
+        else:
+            return self._add_earlier(start, value)
+        self._count += 1
+        if value < self._min:
+            self._min = value
+        if value > self._max:
+            self._max = value
 
     def at(self, time: int) -> Stats:
         """Returns the summary of the span that ends at `time`.
@@ -148,26 +159,51 @@ class Sliding(_Spanned):
         dropped since.
         """
         buckets = self._buckets
-        if buckets and buckets[-1][0] <= time < buckets[0][0] + self._span:
-            return Stats(*_merged((buckets[-1],), self._older))
-        buckets = buckets[bisect_left(buckets, (time - self._span + 1,)) : bisect_left(buckets, (time + 1,))]
-        return Stats(*_merged(buckets)) if buckets else Stats()
+        if buckets and buckets[-5] <= time < buckets[0] + self._span:
+            return Stats(self._count, self._older_sum + buckets[-3], self._min, self._max)
+        starts = buckets[::5]
+        part = buckets[5 * bisect_right(starts, time - self._span) : 5 * bisect_right(starts, time)]
+        if not part:
+            return Stats()
+        return Stats(sum(part[1::5]), reduce(add, part[2::5]), min(part[3::5]), max(part[4::5]))
 
     def dump(self) -> list[Any]:
-        return [self._span, *map(list, self._buckets)]
+        # Most buckets of most keys have a single number, and floats are slow to encode.
+        buckets = zip(*[iter(self._buckets)] * 5)
+        return [self._span, *[[it[0], it[2]] if it[1] == 1 else [*it] for it in buckets]]
 
     def _restore(self, *buckets: list[Any]) -> None:
-        self._buckets: list[_Bucket] = list(map(tuple, buckets))
-        self._older = _merged(self._buckets[:-1]) if len(buckets) > 1 else _EMPTY
+        self._buckets, self._count, self._older_sum, self._min, self._max = [], 0, 0.0, inf, -inf
+        for it in buckets:
+            self._buckets += (it[0], 1, it[1], it[1], it[1]) if len(it) == 2 else it
+        if buckets:
+            self._summarize()
+
+    def _summarize(self) -> None:
+        buckets = self._buckets
+        self._count, self._min, self._max = sum(buckets[1::5]), min(buckets[3::5]), max(buckets[4::5])
+        self._older_sum = reduce(add, buckets[2:-5:5], 0.0)
+
+    def _drop_until(self, time: int) -> None:
+        buckets = self._buckets
+        while buckets[0] <= time:
+            self._count -= buckets[1]
+            if buckets[3] == self._min:
+                self._min = min(buckets[8::5])
+            if buckets[4] == self._max:
+                self._max = max(buckets[9::5])
+            del buckets[:5]
+        self._older_sum = reduce(add, buckets[2:-5:5], 0.0)
 
     def _add_earlier(self, start: int, value: float) -> None:
         buckets = self._buckets
-        index = bisect_left(buckets, (start,))
-        if buckets[index][0] == start:
-            buckets[index] = _added(buckets[index], value)
-        elif buckets[-1][0] - start < self._span:
-            buckets.insert(index, (start, value))
-        self._older = _merged(buckets[:-1])
+        index = 5 * bisect_left(buckets[::5], start)
+        found, count, total, low, high = buckets[index : index + 5]
+        if found == start:
+            buckets[index : index + 5] = start, count + 1, total + value, min(low, value), max(high, value)
+        elif buckets[-5] - start < self._span:
+            buckets[index:index] = start, 1, value, value, value
+        self._summarize()
 
 
 class _Closing(_Spanned):
@@ -296,30 +332,3 @@ def decayed(**half_life: float) -> Decayed:
 
 def _field(empty: _W) -> _W:
     return field(default_factory=partial(type(empty).load, empty.dump()))
-
-
-def _added(bucket: _Bucket, value: float) -> _Bucket:
-    if len(bucket) == 2:
-        start, total = bucket
-        count, low, high = 1, total, total
-    else:
-        start, count, total, low, high = bucket
-    return start, count + 1, total + value, value if value < low else low, value if value > high else high
-
-
-def _merged(buckets: Iterable[_Bucket], older: _Summary = _EMPTY) -> _Summary:
-    """Adds from the oldest on, so that a sum is rounded in the same way after a restart, and as in Rust."""
-    count, total, lowest, highest = older
-    for bucket in buckets:
-        if len(bucket) == 2:
-            number = 1
-            part = low = high = bucket[1]
-        else:
-            _, number, part, low, high = bucket
-        count += number
-        total += part
-        if low < lowest:
-            lowest = low
-        if high > highest:
-            highest = high
-    return count, total, lowest, highest
