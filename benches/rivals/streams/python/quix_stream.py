@@ -9,7 +9,8 @@ from quixstreams import Application, State
 from stream_job import Event, Output, record
 
 servers, events, folder = sys.argv[1], int(sys.argv[2]), sys.argv[3]
-output, times = Output(), []
+output = Output()
+times: list[float] = []
 
 
 def hour(field: str, payment: Event, state: State) -> None:

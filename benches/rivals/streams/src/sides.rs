@@ -32,7 +32,7 @@ pub(crate) fn flink(load: &Load, warm_up: &Load, folder: &Path) -> Outcome<Run> 
 }
 
 pub(crate) fn mobula_in_python(load: &Load, folder: &Path) -> Outcome<Run> {
-    let mut python = script("mobula", &["cloudpickle==3.1.3", ORJSON])?;
+    let mut python = script("mobula", &["cloudpickle==3.1.3"])?;
     python.env("PYTHONPATH", Path::new(PACKAGE).join("../../../python"));
     run(python.env("MOBULA_BINARY", program()?).args(input(load)?).arg(folder))
 }
