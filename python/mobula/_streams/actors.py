@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
+from collections import deque
 from math import ceil
 from typing import Any
 
 from .._durable.readers import Mismatch
 from .._durable.steps import FOREVER_MS, milliseconds
 from .events import encode_event
-from .states import codec_of
+from .states import WINDOWS, codec_of
 
 WAKE_AT, CANCEL_WAKE, FORGET = range(3)
 
@@ -67,6 +68,11 @@ def check_class(cls: Any) -> None:
     for name, parameters in ("handle", ["event", "ctx"]), ("wake", ["ctx"]), ("view", ["now"]):
         if callable(method := getattr(cls, name, None)):
             check_function(method, f"`{cls.__name__}.{name}`", "self", *parameters)
+    for name, value in inspect.getmembers(cls):
+        is_empty = isinstance(value, (list, dict, set, deque)) and not value
+        if (is_empty or isinstance(value, (*WINDOWS, dataclasses.Field))) and not name.startswith("__"):
+            remedy = "make it a field of a `@dataclass`, with an annotation and a `default_factory`"
+            raise TypeError(f"all keys would share `{cls.__name__}.{name}`: {remedy}")
     check_function(cls, f"each field of {cls.__name__} needs a default, since its constructor")
     try:
         codec_of(cls).dump(cls())

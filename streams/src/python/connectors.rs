@@ -23,6 +23,14 @@ use crate::time::Millis;
 pub(super) enum InputSpec {
     JsonLines(PathBuf),
     Archived(PathBuf),
+    #[cfg(feature = "tables")]
+    Parquet(PathBuf),
+    #[cfg(feature = "tables")]
+    Csv(PathBuf),
+    #[cfg(feature = "kafka")]
+    Kafka(String, String),
+    #[cfg(feature = "nats")]
+    Jetstream(String, String),
 }
 
 #[derive(Deserialize)]
@@ -37,6 +45,12 @@ pub(super) struct SinkSpec {
 #[serde(rename_all = "snake_case")]
 enum OutputSpec {
     JsonLines(PathBuf),
+    #[cfg(feature = "tables")]
+    Parquet(PathBuf),
+    #[cfg(feature = "kafka")]
+    Kafka(String, String),
+    #[cfg(feature = "postgres")]
+    Postgres(String, String),
     Call(usize),
 }
 
@@ -52,6 +66,14 @@ impl InputSpec {
         match self {
             Self::JsonLines(path) => Source::json_lines(path),
             Self::Archived(folder) => Source::archived(folder),
+            #[cfg(feature = "tables")]
+            Self::Parquet(path) => Source::parquet(path),
+            #[cfg(feature = "tables")]
+            Self::Csv(path) => Source::csv(path),
+            #[cfg(feature = "kafka")]
+            Self::Kafka(servers, topic) => Source::kafka(servers, topic),
+            #[cfg(feature = "nats")]
+            Self::Jetstream(url, stream) => Source::jetstream(url, stream),
         }
     }
 }
@@ -90,6 +112,12 @@ impl OutputSpec {
     fn sink(&self, code: &Arc<Code>) -> Sink<Json> {
         let mut sink = match self {
             Self::JsonLines(folder) => Sink::json_lines(folder),
+            #[cfg(feature = "tables")]
+            Self::Parquet(folder) => Sink::parquet(folder),
+            #[cfg(feature = "kafka")]
+            Self::Kafka(servers, topic) => Sink::kafka(servers, topic),
+            #[cfg(feature = "postgres")]
+            Self::Postgres(url, table) => Sink::postgres(url, table),
             Self::Call(number) => {
                 let receiver =
                     Receiver { code: code.clone(), number: *number, idle: Mutex::default() };

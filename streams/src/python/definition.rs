@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::connectors::{InputSpec, SinkSpec};
 use super::process::{Code, encode};
 use super::stage::Class;
-use super::steps::{Getter, Purpose, Steps, characters_of};
+use super::steps::{Getter, Purpose, Steps, Unskipped, characters_of};
 use super::{Json, fields};
 use crate::define::{Source, Stream};
 use crate::graph::{Graph, Layout};
@@ -43,6 +43,7 @@ enum SourceCall {
     /// The time is JSON.
     Then(String, SourceSpec),
     Archive(PathBuf),
+    Sorted,
 }
 
 #[derive(Deserialize)]
@@ -125,6 +126,7 @@ impl SourceCall {
                     source
                 }
             },
+            Self::Sorted => source.sorted(),
             Self::Archive(folder) => source.archive(folder),
         }
     }
@@ -183,5 +185,5 @@ fn set<V: Clone>(decoders: &mut [Decoder], field: fn(&mut Decoder) -> &mut Optio
 
 fn divert(sink: &SinkSpec, graph: &mut Graph, code: &Arc<Code>) -> Box<dyn Step> {
     let as_json = each("encoding", |_, record: SetAside, _| Ok(Some(Json::of(encode(&record)))));
-    Box::new(Steps(vec![as_json, sink.attach(Millis::MIN, graph, code)]))
+    Box::new(Unskipped(Steps(vec![as_json, sink.attach(Millis::MIN, graph, code)])))
 }

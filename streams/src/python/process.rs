@@ -150,10 +150,7 @@ impl Process {
         let Answer { lines, printed } = match self.actor.call(work).timeout(DEADLINE_MAX).await {
             Ok(answer) => answer,
             Err(error) => {
-                let reason = format!(
-                    "its Python process has ended: {}",
-                    self.cause(error.to_string()).await
-                );
+                let reason = format!("Python has crashed: {}", self.cause(error.to_string()).await);
                 return Err(Halt::Crashed { reason, event: None });
             }
         };

@@ -37,6 +37,9 @@ pub(super) enum Purpose {
 /// Several steps that count as one.
 pub(super) struct Steps(pub(super) Vec<Box<dyn Step>>);
 
+/// Steps for the records that were set aside, which include the skipped ones.
+pub(super) struct Unskipped(pub(super) Steps);
+
 struct Function {
     code: Arc<Code>,
     number: usize,
@@ -139,6 +142,17 @@ impl Step for Steps {
                 batch = step.run(batch, scope).await?;
             }
             Ok(batch)
+        })
+    }
+}
+
+impl Step for Unskipped {
+    fn run<'a>(&'a self, batch: Batch, scope: &'a mut Scope) -> Work<'a, Batch> {
+        Box::pin(async {
+            let skipped = std::mem::take(&mut scope.skipped);
+            let result = self.0.run(batch, scope).await;
+            scope.skipped = skipped;
+            result
         })
     }
 }
