@@ -34,6 +34,9 @@ fn unittest(folder: &str) {
     let tests = Path::new(PACKAGE).join(folder);
     let mut command = Command::new(python);
     command.env_remove("MOBULA_BINARY").env_remove("PYTHONPATH");
+    let broker = test_broker::Broker::start().unwrap();
+    broker.create_topic("records", 2);
+    command.env("MOBULA_TEST_BROKER", broker.address());
     run(command.args(["-m", "unittest", "discover", "-s"]).arg(tests));
 }
 

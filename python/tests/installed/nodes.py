@@ -25,12 +25,12 @@ class Nodes(TestCase):
         self.command("admit", peer, "--key=cluster.key", "--days=1", f"--out={name}.cert", *rights)
         return {"key": self.folder / f"{name}.key", "certificate": self.folder / f"{name}.cert"}
 
-    def start(self, name, interpreter=sys.executable):
+    def start(self, name, interpreter=sys.executable, arguments=("python",), cwd="/"):
         flags = {**self.admit(name), "listen": "127.0.0.1:0", "cpus": 2, "label": name}
-        command = [find_binary(), "python", f"--interpreter={interpreter}"]
+        command = [find_binary(), *arguments, f"--interpreter={interpreter}"]
         command += [f"--{flag}={value}" for flag, value in flags.items()]
         command += [f"--join={address}" for address in self.addresses]
-        node = subprocess.Popen(command, cwd="/", stdout=subprocess.PIPE, text=True)
+        node = subprocess.Popen(command, cwd=cwd, stdout=subprocess.PIPE, text=True)
         self.addCleanup(node.communicate)
         self.addCleanup(node.kill)
         node.address = node.stdout.readline().strip()
