@@ -50,7 +50,7 @@ class Digest(DynamicSink, StatelessSinkPartition):  # type: ignore[misc]
 
 file, folder = map(Path, sys.argv[1:])
 flow, sink = Dataflow("features"), Digest()
-events = op.input("payments", flow, FileSource(file, batch_size=10_000))
+events = op.input("payments", flow, FileSource(file, batch_size=50_000))
 events = op.flat_map_batch(
     "by_card", events, lambda lines: [(it["card"], it) for it in map(orjson.loads, lines)]
 )
