@@ -136,6 +136,8 @@ impl KafkaReader {
             let queue = queue.ok_or_else(|| not_assigned(*partition))?;
             lanes.insert(*partition, Lane { queue, next, latest: Latest::Record });
         }
+        // librdkafka pauses for 500 ms if it does not know the leaders yet. A failure shows when reading.
+        _ = consumer.fetch_metadata(Some(topic), RETRY_PAUSE);
         consumer.assign(&assignment)?;
         let ends = Ends::watch(consumer.clone(), topic.into(), lanes.keys().copied().collect())?;
         let (topic, processed) = (topic.into(), HashMap::new());
@@ -162,7 +164,8 @@ impl KafkaReader {
             _ => false,
         };
         if records.is_empty() && silence > SILENCE_MAX {
-            return Err(self.consumer.context().explain("a broker does not answer for the topic"));
+            let failure = "the leader of a partition is missing or does not answer";
+            return Err(self.consumer.context().explain(failure));
         }
         let behind = end.zip(lane.next).map_or(0, |(end, next)| (end.offset - next).max(0));
         Ok(Fetched {
