@@ -1,0 +1,188 @@
+use std::fs;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use async_nats::ConnectOptions;
+use async_nats::jetstream::stream::{Config, RetentionPolicy};
+use async_nats::jetstream::{self, Context};
+use mobula_connectors::{Input, JetStreamInput};
+use mobula_node::testing::eventually;
+use tempfile::TempDir;
+
+use crate::{fault_with, open, read, texts};
+
+/// A `nats-server` with the stream `SHOP`.
+struct Server {
+    process: Process,
+    url: String,
+    context: Context,
+    folder: TempDir,
+}
+
+struct Process(Child);
+
+impl Process {
+    fn start(folder: &Path, port: &str) -> Option<Self> {
+        // Debian installs it outside of most users' path.
+        ["nats-server", "/usr/sbin/nats-server"].into_iter().find_map(|program| {
+            let mut command = Command::new(program);
+            command.args([
+                "-js",
+                "-a",
+                "127.0.0.1",
+                "-p",
+                port,
+                "--user",
+                "me",
+                "--pass",
+                "secret",
+            ]);
+            command.arg("-sd").arg(folder).arg("--ports_file_dir").arg(folder);
+            command.stderr(Stdio::null()).spawn().ok().map(Self)
+        })
+    }
+
+    fn kill(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+impl Server {
+    async fn start() -> Option<Self> {
+        let folder = tempfile::tempdir().unwrap();
+        let Some(process) = Process::start(folder.path(), "-1") else {
+            eprintln!("SKIPPED: nats-server is not installed");
+            return None;
+        };
+        let file = folder.path().join(format!("nats-server_{}.ports", process.0.id()));
+        let ports: serde_json::Value =
+            eventually(async || serde_json::from_slice(&fs::read(&file).ok()?).ok()).await;
+        let url = ports["nats"][0].as_str().unwrap().to_owned();
+        let options = ConnectOptions::with_user_and_password("me".into(), "secret".into());
+        let context = jetstream::new(Box::pin(options.connect(&url)).await.unwrap());
+        let config =
+            Config { name: "SHOP".into(), subjects: vec!["shop.>".into()], ..Config::default() };
+        context.create_stream(config).await.unwrap();
+        Some(Self { process, url, context, folder })
+    }
+
+    fn input(&self, stream: &str, options: &[(&str, &str)]) -> JetStreamInput {
+        let mut input = JetStreamInput::new(&self.url, stream);
+        for (option, value) in [("user", "me"), ("password", "secret")].iter().chain(options) {
+            input.set(option, value).unwrap();
+        }
+        input
+    }
+
+    async fn send(&self, subject: &'static str, values: impl IntoIterator<Item = impl ToString>) {
+        let mut acks = Vec::new();
+        for value in values {
+            acks.push(self.context.publish(subject, value.to_string().into()).await.unwrap());
+        }
+        for ack in acks {
+            ack.await.unwrap();
+        }
+    }
+
+    async fn purge_before(&self, sequence: u64) {
+        self.context.get_stream("SHOP").await.unwrap().purge().sequence(sequence).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn messages_are_read_in_order_from_a_position() {
+    let Some(server) = Server::start().await else { return };
+    let values: Vec<_> = (0..1_500).map(|n| n.to_string()).collect();
+    server.send("shop.paid", &values).await;
+    let input = server.input("SHOP", &[]);
+    let mut reader = open(&input, None).await;
+    let first =
+        eventually(async || reader.fetch(0, 1).await.ok().filter(|it| it.records.len() == 1)).await;
+    assert_eq!((texts(&first.records), first.lag), (vec!["0"], 1_499));
+    assert!(first.records[0].time > Some(1_700_000_000_000));
+    let mut reader = open(&input, Some(&first.position)).await;
+    assert_eq!(texts(&read(&mut *reader, 0, 0).await), values[1..]);
+}
+
+#[tokio::test]
+async fn a_subject_selects_messages() {
+    let Some(server) = Server::start().await else { return };
+    let mut reader = open(&server.input("SHOP", &[("subject", "shop.*.eu")]), None).await;
+    assert_eq!(read(&mut *reader, 0, 0).await, []);
+    for subject in ["shop.paid.eu", "shop.paid.us", "shop.sent.eu", "shop.sent.us"] {
+        server.send(subject, [subject]).await;
+    }
+    assert_eq!(texts(&read(&mut *reader, 0, 2).await), ["shop.paid.eu", "shop.sent.eu"]);
+}
+
+#[tokio::test]
+async fn expired_messages_and_a_replaced_stream_are_passed_only_on_request() {
+    let Some(server) = Server::start().await else { return };
+    server.send("shop.paid", ["a", "b", "c", "d"]).await;
+    server.purge_before(4).await;
+    for (position, cause) in [("2", "messages 2 to 3 have expired"), ("9", "replaced")] {
+        let mut reader = open(&server.input("SHOP", &[]), Some(position)).await;
+        assert!(fault_with(&mut *reader, cause).await.is_permanent());
+        let input = server.input("SHOP", &[("auto.offset.reset", "earliest")]);
+        assert_eq!(texts(&read(&mut *open(&input, Some(position)).await, 0, 0).await), ["d"]);
+    }
+}
+
+#[tokio::test]
+async fn messages_that_expire_ahead_of_a_slow_reader_are_noticed() {
+    let Some(server) = Server::start().await else { return };
+    server.send("shop.paid", 1..=4_000).await;
+    let mut reader = open(&server.input("SHOP", &[]), None).await;
+    eventually(async || reader.fetch(0, 1).await.is_ok_and(|it| it.records.len() == 1)).await;
+    server.purge_before(4_000).await;
+    let fault =
+        eventually(async || reader.fetch(0, 1_000).await.err().filter(|it| it.is_permanent()))
+            .await;
+    assert!(fault.to_string().contains("to 3999 have expired"), "{fault}");
+}
+
+#[tokio::test]
+async fn a_server_that_is_down_is_reported_until_it_is_back() {
+    let Some(mut server) = Server::start().await else { return };
+    server.send("shop.paid", ["before"]).await;
+    let mut reader = open(&server.input("SHOP", &[]), None).await;
+    read(&mut *reader, 0, 1).await;
+    server.process.kill();
+    assert!(!fault_with(&mut *reader, "cannot connect").await.is_permanent());
+    let port = server.url.rsplit(':').next().unwrap();
+    server.process = Process::start(server.folder.path(), port).unwrap();
+    eventually(async || server.context.get_stream("SHOP").await).await;
+    server.send("shop.paid", ["after"]).await;
+    assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["after"]);
+}
+
+#[tokio::test]
+async fn mistakes_are_named_without_the_password() {
+    let Some(server) = Server::start().await else { return };
+    let queue =
+        Config { name: "JOBS".into(), retention: RetentionPolicy::WorkQueue, ..Config::default() };
+    server.context.create_stream(queue).await.unwrap();
+    for (input, cause, is_permanent) in [
+        (server.input("NONE", &[]), "does not exist", false),
+        (server.input("shop.paid", &[]), "the name of a stream", true),
+        (server.input("JOBS", &[]), "retention `limits`", true),
+        (server.input("SHOP", &[("password", "secret2")]), "authorization", false),
+        (
+            JetStreamInput::new(&server.url.replace("//", "//me:secret@"), "SHOP"),
+            "as options",
+            true,
+        ),
+    ] {
+        let fault = fault_with(&mut *open(&input, None).await, cause).await;
+        assert_eq!(fault.is_permanent(), is_permanent, "{fault}");
+        assert!(!format!("{fault} {input:?}").contains("secret"));
+    }
+    assert!(server.input("SHOP", &[]).set("filter", "shop.>").is_err());
+}
