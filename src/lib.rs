@@ -247,6 +247,9 @@ mod manual {
     struct Objects;
     #[doc = include_str!("../docs/observing.md")]
     struct Observing;
+    #[cfg(feature = "kafka")]
+    #[doc = include_str!("../docs/streams-brokers.md")]
+    struct StreamsBrokers;
     #[doc = include_str!("../docs/processes.md")]
     struct Processes;
     #[doc = include_str!("../docs/extensions.md")]
