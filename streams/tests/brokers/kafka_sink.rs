@@ -1,5 +1,3 @@
-use std::iter::repeat_with;
-
 use bytes::Bytes;
 use mobula_connectors::{Input, Item, Output, RECORD_BYTES_MAX};
 
@@ -74,14 +72,11 @@ async fn records_carry_their_event_time_only_on_request() {
 #[tokio::test]
 async fn the_largest_bad_record_fits_and_one_that_the_broker_refuses_has_a_remedy() {
     let topic = Topic::on_any_broker(1).await;
-    let mut random = fastrand::Rng::with_seed(1);
-    let noise: Vec<_> = repeat_with(|| random.u8(..)).take(3 * RECORD_BYTES_MAX).collect();
-    let escaped =
-        serde_json::to_vec(&noise[..RECORD_BYTES_MAX].escape_ascii().to_string()).unwrap();
-    assert!(escaped.len() > noise.len());
-    let mut writer = topic.output().open("test").await.unwrap();
-    writer.write(1, &[item("small"), item(escaped)]).await.unwrap();
-    let fault = writer.write(2, &[item("small"), item(noise)]).await.unwrap_err();
+    let items = [item("small"), item(r"\u0001".repeat(RECORD_BYTES_MAX))];
+    let mut output = topic.output();
+    output.open("test").await.unwrap().write(1, &items).await.unwrap();
+    output.set("compression.type", "none").unwrap();
+    let fault = output.open("test").await.unwrap().write(2, &items).await.unwrap_err();
     assert!(fault.is_permanent() && fault.to_string().contains("max.message.bytes"), "{fault}");
     assert_eq!(topic.read(2).await.len(), 2);
 }
