@@ -40,6 +40,7 @@ impl Topic {
     }
 
     pub(crate) fn config(&self) -> ClientConfig {
+        prepare_openssl();
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", &self.servers).set("enable.metrics.push", "false");
         config
@@ -85,4 +86,9 @@ impl Topic {
     pub(crate) async fn read(&self, count: usize) -> Vec<Record> {
         crate::read(&mut *crate::open(&self.input(), None).await, 0, count).await
     }
+}
+
+/// A connector turns off OpenSSL's cleanup at exit, but only if no client of the test has come first.
+pub(crate) fn prepare_openssl() {
+    drop(KafkaInput::new("", ""));
 }

@@ -6,10 +6,11 @@ use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::kafka::Topic;
+use crate::kafka::{Topic, prepare_openssl};
 use crate::{fault_with, open, read, texts};
 
 fn mock(brokers: i32, partitions: i32) -> (MockCluster<'static, DefaultProducerContext>, Topic) {
+    prepare_openssl();
     let cluster = MockCluster::new(brokers).unwrap();
     cluster.create_topic("events", partitions, brokers).unwrap();
     let topic = Topic { servers: cluster.bootstrap_servers(), name: "events".into(), broker: None };

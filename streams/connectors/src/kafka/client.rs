@@ -41,6 +41,8 @@ pub(super) struct Causes {
 
 impl Topic {
     pub(super) fn new(servers: &str, name: &str) -> Self {
+        // Left to librdkafka, OpenSSL frees its state at exit, which crashes clients that still run.
+        openssl_sys::init();
         Self { name: name.into(), servers: servers.into(), options: BTreeMap::new() }
     }
 
