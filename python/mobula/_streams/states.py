@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterable
 from functools import partial
@@ -68,8 +69,10 @@ def annotations_in(kinds: Iterable[Any], found: dict[type, dict[str, Any]]) -> d
 
 
 def _hints(kind: type) -> dict[str, Any]:
+    # Python 3.9 insists on the module of a class, which a pickle may not have imported.
+    has_modules = all(base.__module__ in sys.modules for base in kind.__mro__)
     try:
-        return get_type_hints(kind)
+        return get_type_hints(kind, None if has_modules else {})
     except NameError as error:
         remedy = "define or import it at the top of the module"
         raise TypeError(f"{kind.__name__} has a field of an unknown type ({error}): {remedy}") from None

@@ -116,7 +116,13 @@ impl Code {
         let load = process.actor.call(|reply| ProcessMsg::Load { origin, cursor, reply });
         match load.timeout(IMPORT_TIMEOUT).await {
             Ok(()) => Ok(process),
-            Err(error) => Err(not_started(process.cause(error.to_string()).await)),
+            Err(error) => {
+                let why = process.cause(error.to_string()).await;
+                Err(Halt::Crashed {
+                    reason: format!("Python cannot load its code: {why}"),
+                    event: None,
+                })
+            }
         }
     }
 

@@ -12,7 +12,7 @@ from stream_job import Event, Output
 
 @dataclass
 class Card:
-    spent: streams.Sliding = streams.sliding(hours=1)  # noqa: RUF009
+    spent: streams.Sliding = streams.sliding(hours=1)
 
     def handle(self, payment: Event, ctx: streams.Context) -> None:
         self.spent.add(ctx.time, payment["cents"])
@@ -24,7 +24,7 @@ class Card:
 
 @dataclass
 class Merchant:
-    earned: streams.Sliding = streams.sliding(hours=1)  # noqa: RUF009
+    earned: streams.Sliding = streams.sliding(hours=1)
 
     def handle(self, payment: Event, ctx: streams.Context) -> None:
         self.earned.add(ctx.time, payment["cents"])
