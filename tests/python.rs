@@ -7,14 +7,18 @@ mod interop;
 #[path = "python/languages.rs"]
 mod languages;
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::LazyLock;
-use std::{fs, io};
+use std::sync::{LazyLock, Mutex};
+use std::time::Instant;
+use std::{fs, io, iter, thread};
 
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python");
+/// A module keeps less than one core busy.
+const MODULES_AT_ONCE: usize = 2;
 
 /// The interpreter that has the package; `None` if no Python can create a virtual environment.
 static PYTHON: LazyLock<Option<PathBuf>> = LazyLock::new(install);
@@ -32,12 +36,42 @@ fn the_installed_package_passes_its_tests() {
 fn unittest(folder: &str) {
     let Some(python) = python() else { return };
     let tests = Path::new(PACKAGE).join(folder);
+    let names = fs::read_dir(&tests)
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let modules: BTreeSet<_> =
+        names.filter(|it| it.starts_with("test") && it.ends_with(".py")).collect();
+    assert!(!modules.is_empty(), "{folder} has no tests");
+    let waiting = Mutex::new(modules);
+    let work = || {
+        let taken = iter::from_fn(|| waiting.lock().unwrap().pop_first());
+        taken.filter(|module| !passes(python, &tests, module)).collect::<Vec<_>>()
+    };
+    let failed: Vec<_> = thread::scope(|scope| {
+        let threads = [(); MODULES_AT_ONCE].map(|()| scope.spawn(work));
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
+    assert!(failed.is_empty(), "these modules of {folder} failed: {failed:?}");
+}
+
+/// Runs a module in a process of its own, and prints its time, or all its output if it fails.
+fn passes(python: &Path, folder: &Path, module: &str) -> bool {
+    // A pipe would stay open as long as any process that a test has left behind.
+    let (log, began) = (tempfile::NamedTempFile::new().unwrap(), Instant::now());
+    let output = || log.as_file().try_clone().unwrap();
     let mut command = Command::new(python);
-    command.env_remove("MOBULA_BINARY").env_remove("PYTHONPATH");
     let broker = test_broker::Broker::start().unwrap();
     broker.create_topic("records", 2);
     command.env("MOBULA_TEST_BROKER", broker.address());
-    run(command.args(["-m", "unittest", "discover", "-s"]).arg(tests));
+    command.env_remove("MOBULA_BINARY").env_remove("PYTHONPATH").stdout(output()).stderr(output());
+    command.args(["-m", "unittest", "discover", "-p", module, "-s"]).arg(folder);
+    let status = command.status().unwrap();
+    let log = String::from_utf8_lossy(&fs::read(&log).unwrap()).into_owned();
+    // Python 3.12.1 has the status 5 if all tests were skipped.
+    let has_passed = status.success() || (status.code() == Some(5) && log.contains("skipped="));
+    let verdict = log.lines().rfind(|line| has_passed && line.starts_with("OK")).unwrap_or(&log);
+    writeln!(io::stderr(), "{module} ({} s): {verdict}", began.elapsed().as_secs()).unwrap();
+    has_passed
 }
 
 fn python() -> Option<&'static Path> {
