@@ -117,7 +117,8 @@ impl Graph {
     /// Returns a number that is the same on all nodes whose definitions can work together.
     pub(crate) fn shape(&self) -> u32 {
         let steps: Vec<_> = self.steps.iter().map(Vec::len).collect();
-        let shape = (self.source_names(), self.kinds(), steps, self.sink_names());
+        let fields: Vec<_> = self.stages.iter().map(|stage| stage.fields()).collect();
+        let shape = (self.source_names(), self.kinds(), fields, steps, self.sink_names());
         crc32fast::hash(format!("{shape:?}").as_bytes())
     }
 

@@ -25,6 +25,11 @@ impl<A: StreamActor> Keyed for ByKey<A> {
         A::KIND
     }
 
+    fn fields(&self) -> Vec<String> {
+        let state = serde_json::to_value(A::default()).unwrap_or_default();
+        state.as_object().into_iter().flat_map(|fields| fields.keys().cloned()).collect()
+    }
+
     fn split(&self, batch: Batch, workers: usize, scope: &mut Scope) -> Vec<Batch> {
         split(A::KIND, &*self.0, batch, workers, scope)
     }

@@ -29,6 +29,10 @@ pub(crate) trait Step: Send + Sync {
 /// The definition of a keyed stage.
 pub(crate) trait Keyed: Send + Sync {
     fn kind(&self) -> &str;
+    /// Returns the names of the fields of its state. Old code would drop a new field of a key that it gets.
+    fn fields(&self) -> Vec<String> {
+        Vec::new()
+    }
     /// Divides its input among the workers, and sets events with an invalid key aside.
     fn split(&self, batch: Batch, workers: usize, scope: &mut Scope) -> Vec<Batch>;
     /// Decodes input from another node.
