@@ -37,7 +37,11 @@ pub(crate) async fn start(builder: NodeBuilder, config: NodeConfig) -> Result<No
     Ok(node)
 }
 
-pub(crate) fn is_first() -> bool {
+/// Whether this process is the first node of its launcher, or was started without one. Unlike
+/// [`OperateNode::is_first`](crate::OperateNode::is_first), it can be asked before the node is built, for
+/// example to give only one node an SQLite journal.
+#[must_use]
+pub fn is_first() -> bool {
     var("MOBULA_FIRST").is_none_or(|first| var("MOBULA_NAME") == Some(first))
 }
 

@@ -40,6 +40,7 @@ mod source;
 mod text;
 
 pub use dashboard::Dashboard;
+pub use env::is_first;
 pub use error::OperateError;
 pub use extensions::{OperateBuilder, OperateNode};
 #[cfg(feature = "otlp")]
