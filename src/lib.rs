@@ -303,6 +303,9 @@ mod manual {
     #[cfg(feature = "operate")]
     #[doc = include_str!("../docs/autoscaling.md")]
     struct Autoscaling;
+    #[cfg(feature = "full")]
+    #[doc = include_str!("../docs/streams.md")]
+    struct Streams;
 }
 
 /// Everything most programs need: `use mobula::prelude::*;`
