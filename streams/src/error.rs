@@ -52,6 +52,8 @@ pub(crate) enum Repair {
     ContinueAfter(u64),
     /// Forgets the rounds since the checkpoint, whose input has changed.
     ForgetRounds,
+    /// Takes further input, although timers have fired early at its former end.
+    Reopen,
     /// Drops the state of a kind that is no stage any more.
     ForgetKind(String),
 }

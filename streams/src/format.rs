@@ -35,6 +35,8 @@ pub(crate) enum Record {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct History {
     pub(crate) sources: Vec<String>,
+    /// The number of sources up to the last one that has had records. The others may still be replaced.
+    pub(crate) sources_read: usize,
     pub(crate) kinds: Vec<String>,
     /// For each kind whose state was dropped, the part from which its sections count again.
     pub(crate) kinds_since: BTreeMap<String, i64>,
@@ -64,8 +66,18 @@ pub(crate) struct Tick {
     pub(crate) watermark: Millis,
     /// The input has ended, so later events and timers are handled too.
     pub(crate) is_last: bool,
+    /// There were such timers, so further input would find its windows closed.
+    pub(crate) ends_early: bool,
+    pub(crate) newest: Newest,
     /// A checkpoint follows, which stores these shards whole, and the changed keys of the others.
     pub(crate) checkpoint: Option<Shards>,
+}
+
+/// The newest event time of the stream, and the clock when it was reached. Idle partitions go on from there.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Newest {
+    pub(crate) time: Millis,
+    pub(crate) at: Millis,
 }
 
 /// Consecutive shards, which may wrap around.
@@ -158,7 +170,14 @@ impl Checkpoint {
 impl Default for Checkpoint {
     fn default() -> Self {
         Self {
-            tick: Tick { number: 0, watermark: NEVER, is_last: false, checkpoint: None },
+            tick: Tick {
+                number: 0,
+                watermark: NEVER,
+                is_last: false,
+                ends_early: false,
+                newest: Newest { time: NEVER, at: 0 },
+                checkpoint: None,
+            },
             taken_at: None,
             parts: 0..0,
             shards_since: vec![0; SHARDS],

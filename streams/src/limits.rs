@@ -32,6 +32,8 @@ pub const ROUND_RECORDS: u64 = 16_384;
 pub const ROUND_INTERVAL: Duration = Duration::from_millis(5);
 /// The number of rounds that may have begun without being delivered.
 pub const ROUNDS_OPEN_MAX: usize = 8;
+/// How many events the timers of a worker may emit in one round, beyond one for each key.
+pub const TIMER_OUTPUTS_MAX: usize = 4 << 20;
 /// The size of the records from which a reader reads no further ahead.
 pub const AHEAD_BYTES_MAX: usize = 32 << 20;
 /// How much history is sorted in memory at a time.

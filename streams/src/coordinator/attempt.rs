@@ -11,7 +11,7 @@ use super::frontier::Frontier;
 use super::rounds::Rounds;
 use super::sites::Sites;
 use super::store::Store;
-use crate::error::{Halt, StreamError};
+use crate::error::{Halt, Repair, StreamError};
 use crate::format::{Checkpoint, Round, Tick, shard_of};
 use crate::limits::{ROUND_INTERVAL, ROUNDS_OPEN_MAX};
 use crate::protocol::{Answer, Found};
@@ -61,7 +61,7 @@ impl<'a> Attempt<'a> {
         let reports = plan.readers.len() + plan.workers.len() * graph.stages.len();
         Self {
             is_closing: false,
-            frontier: Frontier::new(partitions, last.watermark, now()),
+            frontier: Frontier::new(partitions, last.newest),
             rounds: Rounds::after(history.checkpoint.tick, graph.sinks.len(), reports),
             checkpoints: Checkpoints::new(graph.checkpoint_interval(), Instant::now()),
             figures: Figures::new(history.checkpoint.totals.clone(), Instant::now()),
@@ -87,6 +87,7 @@ impl<'a> Attempt<'a> {
             self.sites.tell_readers(|| ReaderMsg::Stored);
         }
         self.repeat_recorded();
+        self.check_end()?;
         let (round, part) = (self.next_round(), self.checkpoints.next_part(Instant::now()));
         if round.is_none() && part.is_none() {
             return Ok(ROUND_INTERVAL
@@ -185,17 +186,30 @@ impl<'a> Attempt<'a> {
         }
     }
 
+    /// Refuses further input for windows that were closed because there seemed to be none.
+    fn check_end(&self) -> Result<(), Halt> {
+        if self.rounds.begun.ends_early && self.is_saved() && self.frontier.has_offers() {
+            let reason = "its input has grown after its end, at which the remaining timers were fired: use `follow` for such input".into();
+            return Err(Halt::Stuck { reason, repair: Some(Repair::Reopen) });
+        }
+        Ok(())
+    }
+
     fn next_round(&mut self) -> Option<Round> {
         let may_be_small = self.rounds.computing() < SMALL_ROUNDS_MAX
             && self.last_begin.elapsed() >= ROUND_INTERVAL;
         let has_room = self.recorded.is_none() && self.rounds.open() < ROUNDS_OPEN_MAX;
-        if !has_room || !(may_be_small || self.frontier.fills_a_round()) {
+        if !has_room
+            || self.rounds.begun.ends_early
+            || !(may_be_small || self.frontier.fills_a_round())
+        {
             return None;
         }
         let chunks = if self.is_closing { Vec::new() } else { self.frontier.admit(now()) };
         let has_ended = chunks.is_empty() && self.frontier.lowest(now()).is_none();
         let may_save = !self.checkpoints.is_under_way();
-        let is_last = has_ended && may_save && !self.rounds.begun.is_last;
+        let is_quiet = self.rounds.computing() == 0 && !self.has_due_work();
+        let is_last = has_ended && is_quiet && may_save && !self.rounds.begun.is_last;
         let is_time_to_save = self.is_closing || self.checkpoints.is_due(Instant::now());
         let saves = is_last || (may_save && is_time_to_save && !self.is_saved());
         if chunks.is_empty() && !saves && (self.is_closing || !self.has_due_work()) {
@@ -204,8 +218,10 @@ impl<'a> Attempt<'a> {
         let history = &self.store.history;
         let tick = Tick {
             number: history.last_round + 1,
-            watermark: self.watermark().max(if is_last { self.frontier.newest() } else { NEVER }),
+            watermark: self.watermark(),
             is_last,
+            ends_early: is_last && self.figures.due().is_some(),
+            newest: self.frontier.newest(),
             checkpoint: saves
                 .then(|| self.checkpoints.next_shards(&history.checkpoint, self.figures.bytes())),
         };
@@ -223,7 +239,11 @@ impl<'a> Attempt<'a> {
 
     /// Returns the watermark that a round would have now.
     fn watermark(&self) -> Millis {
-        self.frontier.lowest(now()).map_or(NEVER, |(time, _)| time).max(self.rounds.begun.watermark)
+        let at_end = self.frontier.newest().time;
+        self.frontier
+            .lowest(now())
+            .map_or(at_end, |(time, _)| time)
+            .max(self.rounds.begun.watermark)
     }
 
     /// Whether a timer or an event is due that no round has covered.

@@ -1,6 +1,6 @@
 //! Adds up what the children report, and checks it against the limits of the stream.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
 use super::rounds::Computed;
@@ -19,7 +19,7 @@ pub(super) struct Figures {
     pub(super) totals: Totals,
     pub(super) holdings: BTreeMap<(String, Child), Holdings>,
     /// For each recent round with bad records, the total of records before it and the number of its bad ones.
-    recent_bad: VecDeque<(u64, u64)>,
+    recent_bad: Vec<(u64, u64)>,
     /// The time of each stage on each thread, since the previous period began and since this one did.
     busy: HashMap<(String, Child), [Duration; 2]>,
     periods: [Instant; 2],
@@ -64,10 +64,11 @@ impl Figures {
         }
         let Totals { records, bad: all_bad, latest_bad, .. } = &self.totals;
         let new = round.reports.iter().map(|report| report.bad).sum();
-        self.recent_bad.extend((new > 0).then_some((*records - round.records, new)));
+        let size = round.records.max(round.reports.iter().map(|report| report.released).sum());
+        self.recent_bad.extend((new > 0).then_some((records.saturating_sub(size), new)));
         // A round counts only if it lies within the window as a whole.
-        let window = round.records.max(BAD_WINDOW_RECORDS);
-        while self.recent_bad.pop_front_if(|(before, _)| *before + window < *records).is_some() {}
+        let window = size.max(BAD_WINDOW_RECORDS);
+        self.recent_bad.retain(|(before, _)| *before + window >= *records);
         let bad: u64 = self.recent_bad.iter().map(|(_, bad)| bad).sum();
         let is_all =
             all_bad >= records && (round.tick.is_last || *records >= BAD_RECORDS_KEPT as u64);

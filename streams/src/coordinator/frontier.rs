@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use mobula_connectors::Rest;
 
 use crate::batch::PartitionId;
-use crate::format::Chunk;
+use crate::format::{Chunk, Newest};
 use crate::graph::Timing;
 use crate::limits::{IDLE_AFTER_DEFAULT, LIVE_AGE_MAX, ROUND_RECORDS};
 use crate::site::letters::Offer;
@@ -18,13 +18,6 @@ pub(super) struct Frontier {
     newest: Newest,
     /// The number of records in all offers.
     offered: u64,
-}
-
-/// The newest event time of the stream, and the clock when it was reached. Idle partitions go on from there.
-#[derive(Clone, Copy)]
-struct Newest {
-    time: Millis,
-    at: Millis,
 }
 
 struct Track {
@@ -39,11 +32,10 @@ struct Track {
 }
 
 impl Frontier {
-    /// Continues after a watermark, with the id, the name and the timing of each partition.
+    /// Takes the id, the name and the timing of each partition.
     pub(super) fn new(
         partitions: impl Iterator<Item = (PartitionId, String, Timing)>,
-        watermark: Millis,
-        now: Millis,
+        newest: Newest,
     ) -> Self {
         let tracks = partitions.map(|(id, name, timing)| {
             (
@@ -59,17 +51,23 @@ impl Frontier {
                 },
             )
         });
-        Self { tracks: tracks.collect(), newest: Newest { time: watermark, at: now }, offered: 0 }
+        Self { tracks: tracks.collect(), newest, offered: 0 }
     }
 
     pub(super) fn offer(&mut self, offer: &Offer, now: Millis) {
         let Some(track) = self.tracks.get_mut(&offer.partition) else { return };
         track.reach(offer.reached, &mut self.newest, now);
-        let since = track.empty.filter(|_| offer.chunk.is_none()).map_or(now, |(since, _)| since);
-        track.empty = (offer.rest == Rest::CaughtUp).then_some((since, now));
+        // The offer may have been under way for long, and its reader's clock may be ahead.
+        let seen = offer.seen_at.min(now);
+        let since = track.empty.filter(|_| offer.chunk.is_none()).map_or(seen, |(since, _)| since);
+        track.empty = (offer.rest == Rest::CaughtUp).then_some((since, seen));
         (track.is_finished, track.lag) = (offer.rest == Rest::Finished, offer.lag);
         track.offers.extend(offer.chunk);
         self.offered += offer.chunk.map_or(0, |(chunk, _)| chunk.records.into());
+    }
+
+    pub(super) fn has_offers(&self) -> bool {
+        self.offered > 0
     }
 
     pub(super) fn fills_a_round(&self) -> bool {
@@ -108,8 +106,8 @@ impl Frontier {
         open.map(|track| (track.watermark(self.newest, now), &*track.name)).min()
     }
 
-    pub(super) fn newest(&self) -> Millis {
-        self.newest.time
+    pub(super) fn newest(&self) -> Newest {
+        self.newest
     }
 
     pub(super) fn status(&self, now: Millis) -> Vec<PartitionStatus> {
@@ -166,14 +164,14 @@ mod tests {
         let timing = Timing { disorder: 99, idle_after: None, span: NEVER..Millis::MAX };
         let partition =
             |number| (PartitionId { source: 0, number }, format!("p{number}"), timing.clone());
-        Frontier::new((0..2).map(partition), NEVER, NOW)
+        Frontier::new((0..2).map(partition), Newest { time: NEVER, at: 0 })
     }
 
     fn offer(number: u16, newest: Option<Millis>, rest: Rest) -> Offer {
         let partition = PartitionId { source: 0, number };
         let chunk =
             newest.map(|time| (Chunk { partition, records: 1, clock: NOW, checksum: 0 }, time));
-        Offer { partition, reached: NEVER, chunk, rest, lag: 0 }
+        Offer { partition, reached: NEVER, chunk, rest, lag: 0, seen_at: Millis::MAX }
     }
 
     #[test]
@@ -206,7 +204,8 @@ mod tests {
         let mut frontier = two_partitions();
         frontier.offer(&offer(0, Some(NOW - 3_000), Rest::CaughtUp), NOW);
         frontier.admit(NOW);
-        frontier.offer(&offer(0, None, Rest::CaughtUp), NOW + 500);
+        let delayed = Offer { seen_at: NOW + 500, ..offer(0, None, Rest::CaughtUp) };
+        frontier.offer(&delayed, NOW + 9_000);
         frontier.offer(&offer(1, None, Rest::CaughtUp), NOW + 9_000);
         assert_eq!(frontier.lowest(NOW + 9_000), Some((NOW - 2_600, "p0")));
         frontier.offer(&offer(0, None, Rest::More), NOW + 9_000);

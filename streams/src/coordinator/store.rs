@@ -89,6 +89,7 @@ impl Store {
             Repair::SkipEvent(event) => history.skipped.push(event.clone()),
             Repair::SkipBadRecords(round) => history.tolerated_until = *round,
             Repair::ContinueAfter(round) => history.last_round = history.last_round.max(*round),
+            Repair::Reopen => history.checkpoint.tick.ends_early = false,
             Repair::ForgetRounds => history.rounds.clear(),
             Repair::ForgetKind(kind) => {
                 history.kinds.retain(|other| other != kind);
@@ -106,15 +107,18 @@ impl Store {
 
 fn add_round(history: &mut History, round: Round) {
     history.last_round = round.tick.number;
+    let sources = round.chunks.iter().map(|chunk| usize::from(chunk.partition.source) + 1);
+    history.sources_read = sources.fold(history.sources_read, usize::max);
     history.rounds.push(round);
 }
 
 /// Refuses a definition that would misread the stored positions, or lose state.
 fn check_fit(history: &History, graph: &Graph) -> Result<(), Halt> {
-    if !graph.source_names().starts_with(&history.sources) {
+    let read = history.sources.get(..history.sources_read).unwrap_or(&history.sources);
+    if !graph.source_names().starts_with(read) {
         return Err(Halt::stuck(format!(
             "it has read {}, but now has the sources {}: merge new sources after the old ones, or give the stream a new name",
-            history.sources.join(", "),
+            read.join(", "),
             graph.source_names().join(", ")
         )));
     }

@@ -275,6 +275,7 @@ fn advice(repair: Option<&Repair>, stream: &str) -> (Action, String) {
         Some(Repair::ContinueAfter(_) | Repair::ForgetRounds) => {
             (Action::Accept, "continues, and may repeat output")
         }
+        Some(Repair::Reopen) => (Action::Accept, "continues without them"),
         Some(Repair::ForgetKind(_)) => (Action::Accept, "deletes that state"),
     };
     (action, format!("`mobula streams {} {stream}` {effect}", format!("{action:?}").to_lowercase()))

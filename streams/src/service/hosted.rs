@@ -22,6 +22,7 @@ use crate::status::{StreamState, StreamStatus};
 
 /// How often a node checks whether the stream is free, although nothing suggests so.
 const CLAIM_INTERVAL: Duration = Duration::from_secs(10);
+const CLAIM_INTERVAL_MAX: Duration = Duration::from_secs(120);
 
 type Reach = fn(&Node, NodeId) -> Option<ActorRef<StreamsMsg>>;
 
@@ -62,12 +63,14 @@ impl Hosted {
         async move {
             let serve = async {
                 started.await;
+                let mut pause = CLAIM_INTERVAL;
                 while !self.office.leaving.initialized() {
                     let view = all.view();
                     if let Some(log) = Log::claim(&node, KIND, &self.office.name).await {
                         let mut term = Term::new(self.office.clone(), alike.clone(), reach);
                         term.run(log).await;
-                        // After a fence, two nodes that cannot see each other must not take turns at once.
+                        // Two nodes that cannot see each other take the stream over ever more rarely.
+                        pause = (4 * pause).min(CLAIM_INTERVAL_MAX);
                         if self.office.leaving.initialized() {
                             self.announce_release(&all, reach);
                         }
@@ -75,7 +78,7 @@ impl Hosted {
                     tokio::select! {
                         () = self.released.notified() => {}
                         () = until(|| !Arc::ptr_eq(&view, &all.view())) => {}
-                        () = sleep(CLAIM_INTERVAL) => {}
+                        () = sleep(pause) => {}
                     }
                 }
             };
@@ -136,6 +139,9 @@ impl Hosted {
         plan: Plan,
         site: usize,
     ) -> Result<ActorRef<SiteMsg>, Fault> {
+        if self.office.leaving.initialized() {
+            return Err(Fault::new("it is leaving"));
+        }
         let post = Post::new(node.clone(), self.office.graph.clone(), plan, site, None);
         let site = node.upgrade().ok_or(NoNode)?.spawn(StreamSite::spec(post)).await?;
         if let Some(earlier) = self.site.lock().replace(site.clone()) {
@@ -157,10 +163,13 @@ impl Hosted {
         let view = Directory::of(node, &label(&self.office.name)).view();
         let has_one =
             node.members().iter().any(|it| view.staying.contains(&it.node) && Log::is_on(it));
-        (!has_one && view.hosts.first().copied() == node.id()).then(|| StreamStatus {
+        let lack = (!has_one).then(|| "none of its nodes has a journal: start one that has".into());
+        // Nor can a node take the stream over while its journal is down.
+        let reason = lack.or_else(|| Log::problem(&node.downgrade()))?;
+        (view.hosts.first().copied() == node.id()).then(|| StreamStatus {
             name: self.office.name.clone(),
             state: StreamState::Waiting,
-            reason: Some("none of its nodes has a journal: start one that has".into()),
+            reason: Some(reason),
             ..StreamStatus::default()
         })
     }

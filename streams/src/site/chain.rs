@@ -19,9 +19,10 @@ pub(super) struct Chain {
     pub(super) post: Arc<Post>,
     pub(super) me: Child,
     pub(super) scope: Scope,
-    /// The bad records and the number of late events in this round.
+    /// The bad records and the numbers of late and of released events in this round.
     pub(super) bad: Events<SetAside>,
     pub(super) late: u64,
+    pub(super) released: u64,
     /// The time of the steps that have a name of their own.
     pub(super) busy: Vec<(String, Duration)>,
 }
@@ -46,7 +47,7 @@ impl Chain {
             outputs: post.graph.sinks.iter().map(|_| Vec::new()).collect(),
             bad: Vec::new(),
         };
-        Self { post, me, scope, bad: Events::new(), late: 0, busy: Vec::new() }
+        Self { post, me, scope, bad: Events::new(), late: 0, released: 0, busy: Vec::new() }
     }
 
     /// Takes events through the steps that precede the stage `next`, and sends them to its workers.
@@ -88,6 +89,7 @@ impl Chain {
             name,
             holdings,
             busy: take(&mut self.busy),
+            released: take(&mut self.released),
             late: take(&mut self.late),
             bad,
             latest_bad,

@@ -122,8 +122,10 @@ impl Feed {
         limit: usize,
         scope: &mut Scope,
     ) -> Result<Offer, Halt> {
+        let seen_at = now();
         let Fetched { records, position, rest, lag } = self.fetch(partition, limit, scope).await?;
-        let mut offer = Offer { partition, reached: progress.reached, chunk: None, rest, lag };
+        let mut offer =
+            Offer { partition, reached: progress.reached, chunk: None, rest, lag, seen_at };
         let lane = self.lanes.entry(partition).or_default();
         lane.is_finished = rest == Rest::Finished;
         if !records.is_empty() {

@@ -143,6 +143,7 @@ pub(crate) struct Offer {
     pub(crate) chunk: Option<(Chunk, Millis)>,
     pub(crate) rest: mobula_connectors::Rest,
     pub(crate) lag: u64,
+    pub(crate) seen_at: Millis,
 }
 
 /// What a reader, or one stage of a worker, has made of a round.
@@ -154,6 +155,8 @@ pub(crate) struct Report {
     pub(crate) name: String,
     pub(crate) holdings: Holdings,
     pub(crate) busy: Vec<(String, Duration)>,
+    /// The number of events that a reader has passed on, some of which earlier rounds have read.
+    pub(crate) released: u64,
     pub(crate) late: u64,
     pub(crate) bad: u64,
     pub(crate) latest_bad: Vec<SetAside>,

@@ -19,7 +19,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mobula_actors::{Actor, ActorRef, Context, Fault};
+use mobula_actors::{Actor, ActorRef, Context, Fault, Timer};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 
@@ -30,12 +30,15 @@ use self::reader::StreamReader;
 use self::worker::StreamWorker;
 use self::writer::StreamWriter;
 use crate::error::Halt;
+use crate::limits::REQUEST_TIMEOUT;
 
 pub(crate) struct StreamSite {
     post: Arc<Post>,
     /// The frames of each other site that await their last one.
     frames: HashMap<usize, Vec<Bytes>>,
     links: JoinSet<()>,
+    /// Ends a site whose coordinator has given up before connecting it.
+    orphaned: Timer,
 }
 
 impl Actor for StreamSite {
@@ -52,12 +55,14 @@ impl Actor for StreamSite {
                 .await?,
         };
         post.children.get_or_init(|| children);
-        Ok(Self { post, frames: HashMap::new(), links: JoinSet::new() })
+        let orphaned = ctx.after(REQUEST_TIMEOUT, SiteMsg::End);
+        Ok(Self { orphaned, post, frames: HashMap::new(), links: JoinSet::new() })
     }
 
     async fn handle(&mut self, message: SiteMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
         match message {
             SiteMsg::Connect(sites, reply) => {
+                self.orphaned.cancel();
                 self.connect(sites, &ctx.me());
                 reply.send(());
             }

@@ -4,11 +4,13 @@
 //! bounds all queues.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::{Actor, ActorRef, Context, Fault, Reply, protocol};
+use mobula_connectors::Rest;
 use mobula_node::WeakNode;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
@@ -23,6 +25,8 @@ use crate::limits::REQUEST_TIMEOUT;
 const FRAME_BYTES: usize = 512 << 10;
 /// How often an idle site checks that the others are there.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// From so many offers that the coordinator has not taken, those without news are dropped.
+const UNHEARD_OFFERS_MAX: usize = 65_536;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum SiteMsg {
@@ -46,6 +50,8 @@ pub(crate) struct Post {
     pub(crate) plan: Plan,
     pub(super) site: usize,
     coordinator: Option<UnboundedSender<Notice>>,
+    /// Idle readers go on reporting while the coordinator waits for the journal.
+    pub(crate) unheard_offers: AtomicUsize,
     pub(super) children: OnceLock<Children>,
     pub(super) links: OnceLock<HashMap<usize, UnboundedSender<Letter>>>,
 }
@@ -65,8 +71,8 @@ impl Post {
         site: usize,
         coordinator: Option<UnboundedSender<Notice>>,
     ) -> Arc<Self> {
-        let (children, links) = Default::default();
-        Arc::new(Self { node, graph, plan, site, coordinator, children, links })
+        let (children, links, unheard_offers) = Default::default();
+        Arc::new(Self { node, graph, plan, site, coordinator, unheard_offers, children, links })
     }
 
     pub(crate) fn send(&self, letter: Letter) {
@@ -89,6 +95,12 @@ impl Post {
     /// Returns `None` if the receiver has ended, which ends the attempt.
     pub(super) fn deliver(&self, letter: Letter) -> Option<()> {
         let children = self.children.get()?;
+        if let Letter::Coordinator(Notice::Offers(offers)) = &letter
+            && self.unheard_offers.fetch_add(offers.len(), Ordering::Relaxed) > UNHEARD_OFFERS_MAX
+            && offers.iter().all(|offer| offer.chunk.is_none() && offer.rest != Rest::Finished)
+        {
+            return Some(());
+        }
         match letter {
             Letter::Coordinator(notice) => self.coordinator.as_ref()?.send(notice).ok(),
             Letter::Reader(number, message) => children.readers.get(&number)?.cast(message).ok(),

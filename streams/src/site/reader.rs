@@ -140,11 +140,12 @@ impl StreamReader {
             late.extend(self.admit(chunk).await?);
         }
         self.watermark = tick.watermark;
-        let Chain { post, scope, .. } = &mut self.chain;
+        let Chain { post, scope, released, .. } = &mut self.chain;
         if let Some(sink) = post.graph.late.as_ref().filter(|_| !late.is_empty()) {
             sink.run(Box::new(late), scope).await?;
         }
         let events = self.held.release(tick.until(), |Event { stamp, value }| {
+            *released += 1;
             if let Some(sink) = post.graph.archive {
                 scope.outputs[sink].push(Encoded {
                     value: archive::line(stamp.time, &value),
@@ -193,6 +194,7 @@ impl StreamReader {
 
     fn save(&mut self) -> Vec<Section> {
         self.saved.clone_from(&self.partitions);
+        self.saved.retain(|_, progress| progress.position.is_some());
         let partitions = self.saved.iter().map(|(id, it)| Section::Partition(*id, it.clone()));
         partitions.chain(self.held.save()).collect()
     }

@@ -91,7 +91,7 @@ impl StreamWorker {
             Parcel::Empty => None,
             Parcel::Local(batch) => Some(batch),
             Parcel::Encoded(bytes) => Some(graph.stages[stage].decode(&bytes).map_err(|why| {
-                Halt::stuck(format!("an event for {kind} from another node cannot be decoded: {why}: run the same version on all nodes"))
+                Halt::stuck(format!("an event for {kind} from another node cannot be decoded: {why}: its `Deserialize` must read what its `Serialize` writes, and a new field needs a default"))
             })?),
         });
         let senders = if stage == 0 { plan.readers.len() } else { plan.workers.len() };

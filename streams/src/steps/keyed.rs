@@ -11,8 +11,9 @@ use super::table::{Occasion, State, Table};
 use super::{Form, Holdings, Keyed, Scope, Stage, owner};
 use crate::actor::{Order, StreamActor, StreamContext};
 use crate::batch::{self, Batch, Event, Events, Stamp, typed};
-use crate::error::{Halt, Work, catch_panic};
+use crate::error::{Halt, Repair, Work, catch_panic};
 use crate::format::{Shards, Tick, shard_of};
+use crate::limits::TIMER_OUTPUTS_MAX;
 use crate::time::Millis;
 
 /// It runs in the sender and again in the receiver, which is cheaper than carrying the key along.
@@ -50,6 +51,7 @@ impl<A: StreamActor> Keyed for ByKey<A> {
                 orders: Vec::new(),
             },
             outputs: Events::new(),
+            timer_room: 0,
         })
     }
 }
@@ -81,6 +83,8 @@ struct Actors<A: StreamActor> {
     table: Table<A>,
     ctx: StreamContext<A>,
     outputs: Events<A::Out>,
+    /// How many more events timers may emit in this round.
+    timer_room: usize,
 }
 
 impl<A: StreamActor> Actors<A> {
@@ -90,6 +94,7 @@ impl<A: StreamActor> Actors<A> {
         tick: Tick,
         scope: &mut Scope,
     ) -> Result<Batch, Halt> {
+        self.timer_room = TIMER_OUTPUTS_MAX + self.table.holdings().keys as usize + events.len();
         self.outputs.reserve(events.len());
         for Event { stamp, value } in events {
             self.fire_timers(stamp.time, tick, scope)?;
@@ -104,20 +109,18 @@ impl<A: StreamActor> Actors<A> {
 
     fn fire_timers(&mut self, until: Millis, tick: Tick, scope: &mut Scope) -> Result<(), Halt> {
         while let Some((time, key)) = self.table.take_timer(until) {
+            let (stamp, before) = (Stamp::of_timer(time, self.number, &key), self.outputs.len());
             (*key).clone_into(&mut self.ctx.key);
-            self.call(
-                &Stamp::of_timer(time, self.number, &key),
-                Occasion::Timer,
-                scope,
-                |actor, ctx| {
-                    actor.wake(ctx)?;
-                    // After the end of the input, a periodic timer would fire for ever.
-                    if time > tick.watermark {
-                        ctx.orders.retain(|order| !matches!(order, Order::WakeAt(_)));
-                    }
-                    Ok(())
-                },
-            )?;
+            self.call(&stamp, Occasion::Timer, scope, |actor, ctx| {
+                actor.wake(ctx)?;
+                // After the end of the input, a periodic timer would fire for ever.
+                if time > tick.watermark {
+                    ctx.orders.retain(|order| !matches!(order, Order::WakeAt(_)));
+                }
+                Ok(())
+            })?;
+            let room = self.timer_room.checked_sub(self.outputs.len() - before);
+            self.timer_room = room.ok_or_else(|| flood(A::KIND, stamp))?;
         }
         Ok(())
     }
@@ -221,6 +224,16 @@ fn crashed(kind: &str, key: &str, stamp: &Stamp, panic: &str) -> Halt {
     Halt::Crashed {
         reason: format!("at {stamp}, {kind} {key:?} {panic}"),
         event: Some(stamp.clone()),
+    }
+}
+
+/// Running out of memory instead would end each node that repeats the round.
+pub(crate) fn flood(kind: &str, timer: Stamp) -> Halt {
+    Halt::Stuck {
+        reason: format!(
+            "timers of {kind} emit millions of events across a gap in event time, such as {timer}: let a periodic timer end when its key is quiet"
+        ),
+        repair: Some(Repair::SkipEvent(timer)),
     }
 }
 

@@ -61,6 +61,10 @@ async fn neither_a_stage_nor_a_source_is_replaced_silently() {
     finish(folder.path(), totals(sales(&topic)).write(out.sink())).await;
     assert_eq!(out.rows::<i64>(), [2]);
 
+    let misspelled = Topic::of([0; 0]);
+    finish(folder.path(), totals(sales(&topic).merge(sales(&misspelled)))).await;
+    assert_eq!(finish(folder.path(), totals(sales(&topic))).await.records, 2);
+
     topic.0.lock().name = "other";
     let node = start(folder.path(), totals(sales(&topic))).await;
     assert_reason(&node, Stuck, &["it has read topic", "a new name"]).await;

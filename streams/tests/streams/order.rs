@@ -5,12 +5,13 @@ use std::time::Duration;
 use mobula_actors::Fault;
 use mobula_streams::{
     DAY, Effect, Millis, SetAside, Sink, Source, StreamActor, StreamContext, StreamState,
+    StreamsNode,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::bank::{Expected, bank, records};
 use crate::memory::{Table, Topic};
-use crate::support::{Sale, assert_reason, finish, run, sales, start, totals};
+use crate::support::{NAME, Sale, assert_reason, finish, run, sales, start, status_when, totals};
 
 /// Reports each event, and wakes every 10 ms after its first one.
 #[derive(Default, Serialize, Deserialize)]
@@ -147,4 +148,32 @@ async fn a_function_that_fails_gets_the_same_effects_again() {
     };
     assert_eq!(first.iter().map(|it| (it.time, it.value)).collect::<Vec<_>>(), [(5, 10), (5, 30)]);
     assert!(first == second && first[0].key != first[1].key);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_time_of_an_idle_stream_goes_on_while_it_is_down() {
+    let (topic, out, folder) = (Topic::new(1), Table::new("out"), tempfile::tempdir().unwrap());
+    topic.push(0, [(0, "a", 1)]);
+    let stream = || totals(sales(&topic).idle_after(Duration::ZERO)).write(out.sink());
+    let node = start(folder.path(), stream().checkpoint_interval(Duration::ZERO)).await;
+    let before = status_when(&node, |status| status.watermark > Some(1_000)).await.watermark;
+    node.stop().await;
+    let node = start(folder.path(), stream()).await;
+    let after = status_when(&node, |status| status.partitions.iter().any(|it| it.is_idle)).await;
+    assert!(after.watermark >= before, "{after:?}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn input_that_grows_after_its_timers_have_fired_early_needs_consent() {
+    let (topic, out, folder) =
+        (Topic::of([(0, "a", 0)]), Table::new("out"), tempfile::tempdir().unwrap());
+    let stream = || sales(&topic).by::<Clock>(|it| it.1.clone()).write(out.sink());
+    finish(folder.path(), stream()).await;
+    topic.push(0, [(5, "a", 0)]);
+    let node = start(folder.path(), stream()).await;
+    assert_reason(&node, StreamState::Stuck, &["has grown after its end", "follow"]).await;
+    node.stream(NAME).accept().await.unwrap();
+    assert_eq!(out.at_least::<String>(3).await, ["event 0", "wake 10", "event 5"]);
+    node.stop().await;
 }

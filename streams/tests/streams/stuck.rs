@@ -31,7 +31,8 @@ async fn an_event_that_crashes_its_handler_is_named_and_can_be_skipped() {
 #[tokio::test(flavor = "multi_thread")]
 async fn too_many_bad_records_wait_for_corrected_code_or_an_operator() {
     let (topic, out, folder) = (Topic::of(0..150), Table::new("out"), tempdir().unwrap());
-    let node = start(folder.path(), totals(sales(&topic)).write(out.sink())).await;
+    let wrong = || totals(sales(&topic)).write(out.sink()).checkpoint_interval(Duration::MAX);
+    let node = start(folder.path(), wrong()).await;
     assert_reason(&node, Stuck, &["records are bad", "invalid type", "bad_rows_max"]).await;
     node.stop().await;
     let corrected =
@@ -40,7 +41,7 @@ async fn too_many_bad_records_wait_for_corrected_code_or_an_operator() {
     assert_eq!(out.rows::<i64>(), Vec::from_iter(1..=150));
 
     topic.push(0, 0..101);
-    let node = start(folder.path(), totals(sales(&topic)).write(out.sink())).await;
+    let node = start(folder.path(), wrong()).await;
     assert_reason(&node, Stuck, &["101 of the last 251"]).await;
     node.stream(NAME).skip().await.unwrap();
     assert_eq!(in_time(node.stream(NAME).finished()).await.unwrap().bad, 101);

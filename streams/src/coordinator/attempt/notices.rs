@@ -1,5 +1,6 @@
 //! What an attempt does with the notices of its children.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
@@ -20,6 +21,7 @@ impl Attempt<'_> {
             // After the pause there is simply nothing to handle.
             let _ = timeout(pause, queue.recv_many(&mut notices, usize::MAX)).await;
         }
+        self.sites.post.unheard_offers.store(0, Ordering::Relaxed);
         notices.into_iter().try_for_each(|notice| self.take(notice))?;
         for (sink, rounds) in self.rounds.loads() {
             self.sites.post.send(Letter::Writer(sink, WriterMsg::Deliver(rounds)));
