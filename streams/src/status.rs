@@ -124,7 +124,9 @@ impl SetAside {
 
 impl fmt::Display for SetAside {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if !self.source.is_empty() {
+        // The position in a file begins with its path.
+        let place = self.source.strip_prefix("file:").unwrap_or(&self.source);
+        if !self.position.starts_with(place) {
             write!(f, "{}, ", self.source)?;
         }
         write!(f, "{}: {}", self.position, self.reason)

@@ -96,12 +96,12 @@ def check_function(function: Any, what: str, *parameters: str) -> None:
 def kind_of(cls: type) -> str:
     """The name under which the state is stored."""
     default = cls.__name__.lower()
-    return default if "kind" in _field_names(cls) else str(getattr(cls, "kind", default))
+    return default if "kind" in field_names(cls) else str(getattr(cls, "kind", default))
 
 
 def keep_of(cls: type) -> int | None:
     """The event time without an event after which a key is deleted."""
-    if "keep" in _field_names(cls):
+    if "keep" in field_names(cls):
         raise TypeError(f"`{cls.__name__}.keep` is a setting of the class: leave out its annotation")
     if (keep := getattr(cls, "keep", None)) is None:
         return None
@@ -110,5 +110,5 @@ def keep_of(cls: type) -> int | None:
     return keep_ms
 
 
-def _field_names(cls: type) -> set[str]:
+def field_names(cls: type) -> set[str]:
     return {field.name for field in dataclasses.fields(cls)}

@@ -12,7 +12,7 @@ from .._serving.replica import public_methods
 from .._tasks.env import Path
 from .._tasks.options import parse_bytes
 from . import running
-from .actors import check_class, check_function, keep_of, kind_of
+from .actors import check_class, check_function, field_names, keep_of, kind_of
 from .events import encode_event
 from .handles import StreamHandle, StreamStatus
 from .parts import Function, Part
@@ -70,7 +70,7 @@ class Stream:
         """
         check_class(cls)
         stage = {"class": Part(Stage, cls), "kind": kind_of(cls), "keep": keep_of(cls)}
-        return self._add(by={"key": _getter(key, "by"), **stage})
+        return self._add(by={"key": _getter(key, "by"), "fields": sorted(field_names(cls)), **stage})
 
     def map(self, function: Callable[[Any], Any]) -> Stream:
         """Replaces each event, and keeps its time."""

@@ -16,6 +16,9 @@ from .errors import StreamStuck, explained
 from .events import encode_plain
 from .states import codec_of
 
+# How many timers may fire in one round, beyond one for each key. Each takes memory until the round ends.
+TIMERS_MAX = 4 << 20
+
 
 class Entry:
     __slots__ = ("last_event", "state", "timers")
@@ -125,6 +128,9 @@ class Stage:
             ctx.key, ctx.time, ctx._cause = key, time, events + len(self.fired)
             self.fired.append((time, key))
             self.changed.add(key)
+            if len(self.fired) > TIMERS_MAX + len(self.changed):
+                problem = f"timers of {self.kind} fire millions of times across a gap in event time"
+                raise StreamStuck(f"{problem}: let a periodic timer end when its key is quiet")
             actor = self._live(key, entry)
             if [time, key] in skipped:
                 self.bad.append((ctx._cause, None))

@@ -17,6 +17,8 @@ use crate::status::{SetAside, StreamStatus};
 use crate::steps::Step;
 use crate::steps::keyed::ByKey;
 use crate::steps::plain::each;
+#[cfg(feature = "serve")]
+use crate::steps::{ask::Ask, served::Served};
 use crate::time::Millis;
 
 /// The definition of a stream whose latest step gives events of the type `T`. It begins as a
@@ -58,6 +60,7 @@ impl<T: Wire> Stream<T> {
     /// each, in their order. `request` is usually a variant of its protocol.
     ///
     /// The stream waits while the service is missing, slow or failing. A batch may be asked more than once.
+    /// If the service answers other events but keeps failing for one, the stream is stuck and names it.
     #[cfg(feature = "serve")]
     pub fn ask<U: Wire, M: mobula_actors::Protocol>(
         self,
@@ -67,10 +70,7 @@ impl<T: Wire> Stream<T> {
     where
         T: Clone + Sync,
     {
-        self.step(Box::new(crate::steps::ask::Ask {
-            service: service.to_owned(),
-            request: Box::new(request),
-        }))
+        self.step(Box::new(Ask::new(Served::new(service, Box::new(request)))))
     }
 
     /// Writes the events to a sink in the order of their time, and passes them on.

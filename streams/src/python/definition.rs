@@ -53,6 +53,7 @@ enum StreamCall {
         key: Getter,
         class: usize,
         kind: String,
+        fields: Vec<String>,
         keep: Option<Millis>,
     },
     Map(Getter),
@@ -135,10 +136,16 @@ impl SourceCall {
 impl StreamCall {
     fn apply(&self, graph: &mut Graph, code: &Arc<Code>) {
         match self {
-            Self::By { key, class, kind, keep } => {
+            Self::By { key, class, kind, fields, keep } => {
                 graph.add_step(key.step(Purpose::Key { kind: kind.clone() }, code));
-                let (code, kind) = (code.clone(), kind.clone());
-                graph.add_stage(Box::new(Class { code, number: *class, kind, keep: *keep }));
+                let (code, kind, fields) = (code.clone(), kind.clone(), fields.clone());
+                graph.add_stage(Box::new(Class {
+                    code,
+                    number: *class,
+                    kind,
+                    fields,
+                    keep: *keep,
+                }));
             }
             Self::Map(function) => graph.add_step(function.step(Purpose::Map, code)),
             Self::Filter(function) => graph.add_step(function.step(Purpose::Filter, code)),

@@ -27,6 +27,7 @@ pub(super) struct Class {
     pub(super) code: Arc<Code>,
     pub(super) number: usize,
     pub(super) kind: String,
+    pub(super) fields: Vec<String>,
     pub(super) keep: Option<Millis>,
 }
 
@@ -65,6 +66,10 @@ struct Handled {
 impl Keyed for Class {
     fn kind(&self) -> &str {
         &self.kind
+    }
+
+    fn fields(&self) -> Vec<String> {
+        self.fields.clone()
     }
 
     fn split(&self, batch: Batch, workers: usize, scope: &mut Scope) -> Vec<Batch> {

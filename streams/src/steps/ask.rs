@@ -1,30 +1,46 @@
-//! The step that passes events through a service.
+//! The step that passes events through a model, waits while that fails, and finds an event that it cannot take.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use mobula_actors::{Protocol, Reply, Why, Wire};
-use mobula_serve::{RequestError, RequestOptions, Service};
+use mobula_actors::Wire;
+use mobula_node::WeakNode;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::{Scope, Step};
-use crate::batch::{Batch, Event, Events, typed};
-use crate::error::{Halt, Work};
-use crate::limits::{ASK_EVENTS_MAX, ASKS_AT_ONCE, CALL_TIMEOUT};
+use crate::batch::{Batch, Event, Events, Stamp, typed};
+use crate::error::{Halt, Repair, Work};
+use crate::limits::{ASK_EVENTS_MAX, ASKS_AT_ONCE, CRASHES_MAX};
 use crate::time::backoff;
 
-pub(crate) struct Ask<T, U, M> {
-    pub(crate) service: String,
-    pub(crate) request: Box<dyn Fn(Vec<T>, Reply<Vec<U>>) -> M + Send + Sync>,
+/// After so many failures, the events of the failing batch are asked one at a time.
+const SEARCH_AFTER: u32 = 3;
+
+/// A service in Rust or in Python. Its failures are [`Halt::Passing`].
+pub(crate) trait Model: Send + Sync {
+    type In: Wire + Clone + Sync;
+    type Out: Wire;
+
+    fn service(&self) -> &str;
+    fn call<'a>(&'a self, node: &'a WeakNode, values: &'a [Self::In]) -> Work<'a, Vec<Self::Out>>;
+    /// Prepares another attempt, and returns why the stream has to wait for it.
+    fn recover<'a>(&'a self, reason: String, scope: &'a mut Scope) -> Work<'a, Option<String>>;
 }
 
-impl<T: Wire + Clone + Sync, U: Wire, M: Protocol> Step for Ask<T, U, M> {
+pub(crate) struct Ask<M: Model> {
+    model: M,
+    /// An event that the model has answered, with which it can be checked.
+    known_good: Mutex<Option<M::In>>,
+}
+
+impl<M: Model> Step for Ask<M> {
     fn run<'a>(&'a self, batch: Batch, scope: &'a mut Scope) -> Work<'a, Batch> {
-        let events = typed::<T>(batch).into_iter().map(|event| (event.stamp, event.value));
-        let (stamps, values): (Vec<_>, Vec<_>) = events.unzip();
+        let events = typed::<M::In>(batch).into_iter().filter(|event| !scope.skips(&event.stamp));
+        let (stamps, values): (Vec<_>, Vec<_>) = events.map(|it| (it.stamp, it.value)).unzip();
         Box::pin(async move {
-            let answers = self.answer_all(&values, scope).await?;
+            let answers = self.answer_all(&stamps, &values, scope).await?;
             let events =
                 stamps.into_iter().zip(answers).map(|(stamp, value)| Event { stamp, value });
-            Ok(Box::new(events.collect::<Events<U>>()) as Batch)
+            Ok(Box::new(events.collect::<Events<_>>()) as Batch)
         })
     }
 
@@ -33,20 +49,34 @@ impl<T: Wire + Clone + Sync, U: Wire, M: Protocol> Step for Ask<T, U, M> {
     }
 }
 
-impl<T: Wire + Clone + Sync, U: Wire, M: Protocol> Ask<T, U, M> {
+impl<M: Model> Ask<M> {
+    pub(crate) fn new(model: M) -> Self {
+        Self { model, known_good: Mutex::default() }
+    }
+
     /// Returns one answer for each value. After a failure, it continues with the first that has none.
-    async fn answer_all(&self, values: &[T], scope: &mut Scope) -> Result<Vec<U>, Halt> {
-        let (mut answers, mut failures) = (Vec::with_capacity(values.len()), 0);
-        while answers.len() < values.len() {
-            match self.answer_rest(values, &mut answers, scope).await {
-                Err(Halt::Passing(reason)) => {
-                    // The service may have been stopped and started again.
-                    scope.kept.remove(&self.label());
-                    (scope.waits_for)(Some(format!("{}: {reason}", self.label())));
-                    sleep(backoff(failures)).await;
-                    failures += 1;
-                }
-                other => other?,
+    async fn answer_all(
+        &self,
+        stamps: &[Stamp],
+        values: &[M::In],
+        scope: &mut Scope,
+    ) -> Result<Vec<M::Out>, Halt> {
+        let (mut answers, mut failures, node) =
+            (Vec::with_capacity(values.len()), 0, scope.node.clone());
+        while let Err(halt) = self.answer_rest(&node, values, &mut answers).await {
+            let Halt::Passing(reason) = halt else { return Err(halt) };
+            if let Some(reason) = self.model.recover(reason, scope).await? {
+                (scope.waits_for)(Some(format!("{}: {reason}", self.label())));
+            }
+            sleep(backoff(failures)).await;
+            failures += 1;
+            if failures >= SEARCH_AFTER
+                && let Some(why) = self.search(&node, values, &mut answers).await
+            {
+                let event = stamps[answers.len()].clone();
+                let reason =
+                    format!("{} answers other events, but fails for {event}: {why}", self.label());
+                return Err(Halt::Stuck { reason, repair: Some(Repair::SkipEvent(event)) });
             }
         }
         if failures > 0 {
@@ -57,13 +87,12 @@ impl<T: Wire + Clone + Sync, U: Wire, M: Protocol> Ask<T, U, M> {
 
     async fn answer_rest(
         &self,
-        values: &[T],
-        answers: &mut Vec<U>,
-        scope: &mut Scope,
+        node: &WeakNode,
+        values: &[M::In],
+        answers: &mut Vec<M::Out>,
     ) -> Result<(), Halt> {
-        let service = self.find(scope).await?;
         let batches = values[answers.len()..].chunks(ASK_EVENTS_MAX);
-        let calls: Vec<_> = batches.map(|values| self.call(&service, values)).collect();
+        let calls: Vec<_> = batches.map(|values| self.call(node, values)).collect();
         let mut calls = stream::iter(calls).buffered(ASKS_AT_ONCE);
         while let Some(more) = calls.try_next().await? {
             answers.extend(more);
@@ -71,41 +100,45 @@ impl<T: Wire + Clone + Sync, U: Wire, M: Protocol> Ask<T, U, M> {
         Ok(())
     }
 
-    async fn find(&self, scope: &mut Scope) -> Result<Service<M>, Halt> {
-        if let Some(service) = scope.kept.get(&self.label()).and_then(|kept| kept.downcast_ref()) {
-            return Ok(Service::clone(service));
+    /// Takes the next batch one event at a time, until one fails. Returns its error if that event is to blame.
+    async fn search(
+        &self,
+        node: &WeakNode,
+        values: &[M::In],
+        answers: &mut Vec<M::Out>,
+    ) -> Option<String> {
+        for value in values[answers.len()..].chunks(1).take(ASK_EVENTS_MAX) {
+            match self.call(node, value).await {
+                Ok(answer) => answers.extend(answer),
+                Err(halt) => {
+                    let other =
+                        [self.known_good.lock().as_ref().or_else(|| values.last())?.clone()];
+                    for _ in 0..CRASHES_MAX {
+                        self.call(node, &other).await.ok()?;
+                        self.call(node, value).await.err()?;
+                    }
+                    return Some(halt.reason().to_owned());
+                }
+            }
         }
-        let node =
-            scope.node.upgrade().ok_or_else(|| Halt::Passing("the node has ended".into()))?;
-        let service = Service::find(&node, &self.service).await;
-        let service = service.map_err(|error| Halt::Passing(error.to_string()))?;
-        scope.kept.insert(self.label(), Box::new(service.clone()));
-        Ok(service)
+        None
     }
 
-    fn call<'a>(&'a self, service: &'a Service<M>, values: &'a [T]) -> Work<'a, Vec<U>> {
-        Box::pin(async move {
-            let options = RequestOptions::default().idempotent().timeout(CALL_TIMEOUT);
-            match service.call_with(options, |reply| (self.request)(values.to_vec(), reply)).await {
-                Ok(answers) if answers.len() == values.len() => Ok(answers),
-                Ok(answers) => Err(Halt::stuck(format!(
-                    "{} gave {} answers for {} events: it must give one for each, in their order",
-                    self.label(),
-                    answers.len(),
-                    values.len()
-                ))),
-                Err(RequestError::Rejected(Why::TooLarge { .. })) if values.len() > 1 => {
-                    let (first, second) = values.split_at(values.len() / 2);
-                    let mut answers = self.call(service, first).await?;
-                    answers.extend(self.call(service, second).await?);
-                    Ok(answers)
-                }
-                Err(error) => Err(Halt::Passing(error.to_string())),
-            }
-        })
+    async fn call(&self, node: &WeakNode, values: &[M::In]) -> Result<Vec<M::Out>, Halt> {
+        let answers = self.model.call(node, values).await?;
+        if answers.len() != values.len() {
+            return Err(Halt::stuck(format!(
+                "{} gave {} answers for {} events: it must return a list with one for each, in their order",
+                self.label(),
+                answers.len(),
+                values.len()
+            )));
+        }
+        *self.known_good.lock() = values.first().cloned();
+        Ok(answers)
     }
 
     fn label(&self) -> String {
-        format!("service:{}", self.service)
+        format!("service:{}", self.model.service())
     }
 }

@@ -228,7 +228,7 @@ fn crashed(kind: &str, key: &str, stamp: &Stamp, panic: &str) -> Halt {
 }
 
 /// Running out of memory instead would end each node that repeats the round.
-pub(crate) fn flood(kind: &str, timer: Stamp) -> Halt {
+fn flood(kind: &str, timer: Stamp) -> Halt {
     Halt::Stuck {
         reason: format!(
             "timers of {kind} emit millions of events across a gap in event time, such as {timer}: let a periodic timer end when its key is quiet"

@@ -5,6 +5,8 @@ pub(crate) mod ask;
 pub(crate) mod keyed;
 pub(crate) mod plain;
 mod scope;
+#[cfg(feature = "serve")]
+pub(crate) mod served;
 pub(crate) mod table;
 
 use bytes::Bytes;
@@ -30,9 +32,7 @@ pub(crate) trait Step: Send + Sync {
 pub(crate) trait Keyed: Send + Sync {
     fn kind(&self) -> &str;
     /// Returns the names of the fields of its state. Old code would drop a new field of a key that it gets.
-    fn fields(&self) -> Vec<String> {
-        Vec::new()
-    }
+    fn fields(&self) -> Vec<String>;
     /// Divides its input among the workers, and sets events with an invalid key aside.
     fn split(&self, batch: Batch, workers: usize, scope: &mut Scope) -> Vec<Batch>;
     /// Decodes input from another node.

@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::batch::Stamp;
 
-#[cfg_attr(not(feature = "serve"), allow(dead_code, reason = "only `ask` leaves its thread"))]
 pub(crate) struct Scope {
+    #[cfg_attr(not(feature = "serve"), expect(dead_code, reason = "only `ask` needs it"))]
     pub(crate) node: WeakNode,
-    /// What steps keep until the stream restarts, such as the handle of a service.
+    /// What steps keep until the stream restarts, such as a process of Python.
+    #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "steps in Rust keep nothing"))]
     pub(crate) kept: HashMap<String, Box<dyn Any + Send>>,
     /// Tells the status what this thread is waiting for, or that it continues.
     pub(crate) waits_for: Box<dyn Fn(Option<String>) + Send + Sync>,
@@ -43,7 +44,7 @@ impl Scope {
     pub(crate) fn skips(&mut self, stamp: &Stamp) -> bool {
         let is_skipped = self.skipped.contains(stamp);
         if is_skipped {
-            self.set_aside(stamp, "it crashed its handler, and an operator has skipped it".into());
+            self.set_aside(stamp, "it kept failing, and an operator has skipped it".into());
         }
         is_skipped
     }

@@ -15,7 +15,7 @@ use crate::support::{NAME, assert_reason, sales, start, totals};
 struct Double(Vec<i64>, Reply<Vec<i64>>);
 protocol!(Double = "test.double/1");
 
-/// Drops its second request, and has no answer for 0.
+/// Drops its second request and those with a negative number, and has no answer for 0.
 struct Model(u32);
 
 impl Actor for Model {
@@ -33,7 +33,7 @@ impl Actor for Model {
     ) -> Result<(), Fault> {
         assert!(numbers.len() <= 256);
         self.0 += 1;
-        if self.0 != 2 {
+        if self.0 != 2 && numbers.iter().all(|it| *it >= 0) {
             reply.send(numbers.iter().filter(|it| **it != 0).map(|it| 2 * it).collect());
         }
         Ok(())
@@ -79,5 +79,17 @@ async fn the_state_of_a_key_is_read_over_http_and_the_stream_is_in_the_dashboard
     let table =
         node.extension_tables().await.into_iter().find(|table| table.title == "Streams").unwrap();
     assert_eq!(table.rows[0][..4], ["test".into(), "finished".into(), 2_u64.into(), 0_u64.into()]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_that_the_model_cannot_take_is_named_and_can_be_skipped() {
+    let (out, folder) = (Table::new("out"), tempfile::tempdir().unwrap());
+    let numbers = Topic::of([1, 2, -3, 4]).source().time(|_| 0);
+    let node = start(folder.path(), numbers.ask("model", Double).write(out.sink())).await;
+    let _model = Service::new("model", Model::spec(())).start(&node).await.unwrap();
+    assert_reason(&node, StreamState::Stuck, &["fails for partition 0, offset 2", "skip"]).await;
+    node.stream(NAME).skip().await.unwrap();
+    assert_eq!(out.at_least::<i64>(3).await, [2, 4, 8]);
     node.stop().await;
 }
