@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::collections::VecDeque;
-use std::fmt::{self, Write};
+use std::fmt;
 
 use bytes::Bytes;
 use mobula_actors::Wire;
@@ -27,7 +27,7 @@ pub(crate) enum Cause {
 }
 
 /// The place of an event in an order that depends neither on workers nor on timing (SR-1).
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Stamp {
     pub(crate) time: Millis,
     pub(crate) cause: Cause,
@@ -64,15 +64,27 @@ impl Stamp {
         Self { path, ..*self }
     }
 
-    /// Returns a text that no other event at the same place of the stream has.
-    pub(crate) fn id(&self) -> String {
-        let mut id = match self.cause {
-            Cause::Timer(stage) => format!("t{}.{}.", -stage, self.time),
-            Cause::Record(from) => format!("{}.{}.{}.", from.source, from.number, self.offset),
+    /// Appends a text that no other event at the same place of the stream has. `format!` would be slower
+    /// than most handlers.
+    pub(crate) fn write_id(&self, id: &mut Vec<u8>) {
+        let (first, second, third) = match self.cause {
+            Cause::Timer(stage) => (-1, i32::from(-stage), self.time as u64),
+            Cause::Record(from) => (from.source.into(), from.number.into(), self.offset),
         };
-        // Writing to a `String` cannot fail.
-        let _ = self.path.iter().try_for_each(|byte| write!(id, "{byte:02x}"));
-        id
+        let mut digits = itoa::Buffer::new();
+        for number in [first, second].into_iter().chain(self.path.iter().map(|it| i32::from(*it))) {
+            id.extend_from_slice(digits.format(number).as_bytes());
+            id.push(b'.');
+        }
+        id.extend_from_slice(digits.format(third).as_bytes());
+    }
+}
+
+/// The derived one would copy the path byte by byte.
+impl Clone for Stamp {
+    #[inline]
+    fn clone(&self) -> Self {
+        Self { path: SmallVec::from_slice(&self.path), ..*self }
     }
 }
 
@@ -178,6 +190,11 @@ mod tests {
         let mut stamps = vec![Stamp::of_timer(5, 1, "z"), Stamp::of_timer(5, 0, "a").output(300)];
         stamps.push(Stamp::of_timer(5, 0, "ab"));
         stamps.extend((0..600).flat_map(|n| [0, 400].map(|next| record.output(n).output(next))));
-        assert!(stamps.is_sorted_by(|a, b| a < b && a.id() != b.id()));
+        let id = |stamp: &Stamp| {
+            let mut id = Vec::new();
+            stamp.write_id(&mut id);
+            id
+        };
+        assert!(stamps.is_sorted_by(|a, b| a < b && id(a) != id(b)));
     }
 }

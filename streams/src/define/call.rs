@@ -49,7 +49,7 @@ impl<T: Wire> Sink<T> {
         };
         Self {
             encode: Box::new(|event, bytes| Ok(rmp_serde::encode::write_named(bytes, event)?)),
-            key: Some(Box::new(|event| event.stamp.id())),
+            key: Some(Box::new(|event, id| event.stamp.write_id(id))),
             ..Self::new(Call { stream: String::new(), function: Arc::new(function) })
         }
     }
@@ -95,11 +95,11 @@ impl Writer for Call {
 }
 
 fn effect<T: Wire>(stream: &str, item: &Item) -> Result<Effect<T>, Fault> {
-    let id = String::from_utf8_lossy(item.key.as_deref().unwrap_or_default());
+    let id = str::from_utf8(item.key.as_deref().unwrap_or_default())?;
     let unreadable =
         |why| Fault::permanent(format!("its type cannot decode what it has encoded: {why}"));
     Ok(Effect {
-        key: [stream, &id].join("/"),
+        key: [stream, id].join("/"),
         time: item.time,
         value: rmp_serde::from_slice(&item.value).map_err(unreadable)?,
     })

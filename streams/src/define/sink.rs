@@ -15,7 +15,7 @@ use crate::steps::{Encoded, Scope, Step};
 use crate::time::Millis;
 
 type Encode<T> = Box<dyn Fn(&T, &mut Vec<u8>) -> Result<(), Fault> + Send + Sync>;
-type Key<T> = Box<dyn Fn(&Event<T>) -> String + Send + Sync>;
+type Key<T> = Box<dyn Fn(&Event<T>, &mut Vec<u8>) + Send + Sync>;
 
 /// The destination of events of the type `T`, which are written as JSON unless [`encode`](Self::encode) says
 /// otherwise. Pass it to [`Stream::write`](crate::Stream::write).
@@ -59,7 +59,7 @@ impl<T: Wire> Sink<T> {
         if !self.output.has_keys() {
             self.mistakes.push(format!("{} stores no `key`", self.output.name()));
         }
-        self.key = Some(Box::new(move |event| key(&event.value)));
+        self.key = Some(Box::new(move |event, bytes| bytes.extend(key(&event.value).as_bytes())));
         self
     }
 
@@ -98,7 +98,7 @@ impl<T: Wire> Step for Write<T> {
         for event in events.iter().filter(|event| event.stamp.time >= self.from) {
             let start = buffer.len();
             match catch_panic(|| self.append(event, &mut buffer)).flatten() {
-                Ok(key) => written.push((&event.stamp, key, start..buffer.len())),
+                Ok(end) => written.push((&event.stamp, end..buffer.len(), start..end)),
                 Err(why) => scope.set_aside(
                     &event.stamp,
                     format!("it cannot be written to {}: {why}", self.name),
@@ -108,7 +108,7 @@ impl<T: Wire> Step for Write<T> {
         let buffer = Bytes::from(buffer);
         let results = written.into_iter().map(|(stamp, key, place)| Encoded {
             stamp: stamp.clone(),
-            key,
+            key: self.key.is_some().then(|| buffer.slice(key)),
             value: buffer.slice(place),
         });
         scope.outputs[self.sink].extend(results);
@@ -117,8 +117,8 @@ impl<T: Wire> Step for Write<T> {
 }
 
 impl<T> Write<T> {
-    /// Encodes an event, and returns its key.
-    fn append(&self, event: &Event<T>, buffer: &mut Vec<u8>) -> Result<Option<Bytes>, String> {
+    /// Encodes an event and then its key, and returns where that begins.
+    fn append(&self, event: &Event<T>, buffer: &mut Vec<u8>) -> Result<usize, String> {
         let start = buffer.len();
         (self.encode)(&event.value, buffer).map_err(|fault| fault.to_string())?;
         // A record that was set aside is larger as text, and must not be set aside again.
@@ -128,6 +128,8 @@ impl<T> Write<T> {
                 buffer.len() - start
             ));
         }
-        Ok(self.key.as_ref().map(|key| key(event).into()))
+        let end = buffer.len();
+        self.key.iter().for_each(|key| key(event, buffer));
+        Ok(end)
     }
 }

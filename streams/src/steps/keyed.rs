@@ -16,6 +16,9 @@ use crate::format::{Shards, Tick, shard_of};
 use crate::limits::TIMER_OUTPUTS_MAX;
 use crate::time::Millis;
 
+/// The number of events whose keys are looked up together.
+const PREFETCHED_KEYS: usize = 32;
+
 /// It runs in the sender and again in the receiver, which is cheaper than carrying the key along.
 pub(crate) type KeyOf<T> = Arc<dyn Fn(&T) -> String + Send + Sync>;
 
@@ -90,18 +93,23 @@ struct Actors<A: StreamActor> {
 impl<A: StreamActor> Actors<A> {
     fn run_round(
         &mut self,
-        events: Events<A::In>,
+        mut events: Events<A::In>,
         tick: Tick,
         scope: &mut Scope,
     ) -> Result<Batch, Halt> {
         self.timer_room = TIMER_OUTPUTS_MAX + self.table.holdings().keys as usize + events.len();
         self.outputs.reserve(events.len());
-        for Event { stamp, value } in events {
-            self.fire_timers(stamp.time, tick, scope)?;
-            self.ctx.key = (self.key_of)(&value);
-            self.call(&stamp, Occasion::Event(stamp.time), scope, |actor, ctx| {
-                actor.handle(value, ctx)
-            })?;
+        let mut keys = Vec::with_capacity(PREFETCHED_KEYS);
+        while !events.is_empty() {
+            keys.extend(events.iter().take(PREFETCHED_KEYS).map(|it| (self.key_of)(&it.value)));
+            self.table.prefetch(&keys);
+            for (Event { stamp, value }, key) in events.drain(..keys.len()).zip(keys.drain(..)) {
+                self.fire_timers(stamp.time, tick, scope)?;
+                self.ctx.key = key;
+                self.call(&stamp, Occasion::Event(stamp.time), scope, |actor, ctx| {
+                    actor.handle(value, ctx)
+                })?;
+            }
         }
         self.fire_timers(tick.until(), tick, scope)?;
         Ok(Box::new(std::mem::take(&mut self.outputs)))
@@ -110,7 +118,7 @@ impl<A: StreamActor> Actors<A> {
     fn fire_timers(&mut self, until: Millis, tick: Tick, scope: &mut Scope) -> Result<(), Halt> {
         while let Some((time, key)) = self.table.take_timer(until) {
             let (stamp, before) = (Stamp::of_timer(time, self.number, &key), self.outputs.len());
-            (*key).clone_into(&mut self.ctx.key);
+            self.ctx.key = key;
             self.call(&stamp, Occasion::Timer, scope, |actor, ctx| {
                 actor.wake(ctx)?;
                 // After the end of the input, a periodic timer would fire for ever.

@@ -1,11 +1,12 @@
 //! The keys of a stage in one worker: their states and timers, and what has changed since the checkpoint.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::hint::black_box;
 
 use bytes::Bytes;
 use hashbrown::HashMap;
 use hashbrown::hash_map::EntryRef;
+use smallvec::SmallVec;
 
 use super::Holdings;
 use crate::actor::Order;
@@ -17,22 +18,24 @@ use crate::time::Millis;
 /// About what the table needs for a key or a timer, beside the text of the key and the state.
 const OVERHEAD_BYTES: usize = 100;
 
+/// Short keys lie within the table, which saves a cache miss for each event.
+type Key = SmallVec<[u8; 22]>;
+
 pub(crate) struct Table<S> {
     shards: Vec<Shard<S>>,
-    timers: BTreeSet<(Millis, Arc<str>)>,
+    timers: BTreeSet<(Millis, String)>,
     keep: Option<Millis>,
     /// The sum of [`Entry::bytes`].
     bytes: usize,
 }
 
 struct Shard<S> {
-    entries: HashMap<Arc<str>, Entry<S>>,
+    entries: HashMap<Key, Entry<S>>,
     /// The keys that were changed or deleted since the last checkpoint.
-    changed: Vec<Arc<str>>,
+    changed: Vec<Key>,
 }
 
 struct Entry<S> {
-    key: Arc<str>,
     state: State<S>,
     timers: BTreeSet<Millis>,
     last_event: Millis,
@@ -61,15 +64,22 @@ impl<S> Table<S> {
         Self { shards: shards.collect(), timers: BTreeSet::new(), keep, bytes: 0 }
     }
 
+    /// Brings the entries of some keys into the cache. In a tight loop, their misses overlap.
+    pub(crate) fn prefetch(&self, keys: &[String]) {
+        for key in keys {
+            let entry = self.shards[usize::from(shard_of(key))].entries.get(key.as_bytes());
+            black_box(
+                entry.map(|it| (it.is_changed, it.last_event, std::mem::discriminant(&it.state))),
+            );
+        }
+    }
+
     /// Returns the state of a key for a handler, and notes the key for the next checkpoint.
     pub(crate) fn touch(&mut self, key: &str, occasion: Occasion) -> &mut State<S> {
         let Shard { entries, changed } = &mut self.shards[usize::from(shard_of(key))];
-        let entry = match entries.entry_ref(key) {
+        let entry = match entries.entry_ref(key.as_bytes()) {
             EntryRef::Occupied(entry) => entry.into_mut(),
-            EntryRef::Vacant(place) => {
-                let entry = Entry::new(&key.into());
-                place.insert_with_key(entry.key.clone(), entry)
-            }
+            EntryRef::Vacant(place) => place.insert_with_key(key.as_bytes().into(), Entry::new()),
         };
         if let Occasion::Event(time) = occasion {
             // The result must not depend on whether a checkpoint has removed the key already.
@@ -79,7 +89,7 @@ impl<S> Table<S> {
             entry.last_event = time;
         }
         if !std::mem::replace(&mut entry.is_changed, true) {
-            changed.push(entry.key.clone());
+            changed.push(Key::from_slice(key.as_bytes()));
         }
         &mut entry.state
     }
@@ -87,29 +97,29 @@ impl<S> Table<S> {
     /// Carries out an order of the handler of a [touched](Self::touch) key.
     pub(crate) fn apply(&mut self, key: &str, order: Order) {
         let entries = &mut self.shards[usize::from(shard_of(key))].entries;
-        let Some(entry) = entries.get_mut(key) else { return };
+        let Some(entry) = entries.get_mut(key.as_bytes()) else { return };
         match order {
             Order::WakeAt(time) => {
                 if entry.timers.insert(time) {
-                    self.timers.insert((time, entry.key.clone()));
+                    self.timers.insert((time, key.to_owned()));
                 }
             }
             Order::CancelWake(time) => {
                 entry.timers.remove(&time);
-                self.timers.remove(&(time, entry.key.clone()));
+                self.timers.remove(&(time, key.to_owned()));
             }
             Order::Forget => {
                 for time in &entry.timers {
-                    self.timers.remove(&(*time, entry.key.clone()));
+                    self.timers.remove(&(*time, key.to_owned()));
                 }
                 self.bytes -= entry.bytes;
-                entries.remove(key);
+                entries.remove(key.as_bytes());
             }
         }
     }
 
     /// Removes the earliest timer, if it is due.
-    pub(crate) fn take_timer(&mut self, until: Millis) -> Option<(Millis, Arc<str>)> {
+    pub(crate) fn take_timer(&mut self, until: Millis) -> Option<(Millis, String)> {
         let (time, key) = self.timers.first().filter(|(time, _)| *time <= until)?.clone();
         self.apply(&key, Order::CancelWake(time));
         Some((time, key))
@@ -117,7 +127,7 @@ impl<S> Table<S> {
 
     /// Returns the state of a key, for reading or decoding only.
     pub(crate) fn get(&mut self, key: &str, now: Millis) -> Option<&mut State<S>> {
-        let entry = self.shards[usize::from(shard_of(key))].entries.get_mut(key)?;
+        let entry = self.shards[usize::from(shard_of(key))].entries.get_mut(key.as_bytes())?;
         (!entry.has_expired(self.keep, now)).then_some(&mut entry.state)
     }
 
@@ -129,9 +139,9 @@ impl<S> Table<S> {
             if stored.state.is_empty() {
                 continue;
             }
-            let key = Arc::from(stored.key);
+            let key = Key::from_slice(stored.key.as_bytes());
             let (state, bytes) = (State::Stored(stored.state.into()), footprint(&stored));
-            let entry = Entry { state, bytes, last_event: stored.last_event, ..Entry::new(&key) };
+            let entry = Entry { state, bytes, last_event: stored.last_event, ..Entry::new() };
             self.shards[usize::from(shard_of(stored.key))].entries.insert(key, entry);
             self.bytes += bytes;
             stored.timers.iter().for_each(|time| self.apply(stored.key, Order::WakeAt(*time)));
@@ -153,13 +163,13 @@ impl<S> Table<S> {
                 changed.clear();
                 let expired = entries.extract_if(|_, entry| entry.has_expired(self.keep, now));
                 saved.total -= expired.map(|(_, entry)| entry.bytes).sum::<usize>();
-                entries.values_mut().try_for_each(|entry| saved.add(entry, encode))?;
+                entries.iter_mut().try_for_each(|(key, entry)| saved.add(key, entry, encode))?;
             }
             for key in changed.drain(..) {
                 match entries.get_mut(&key) {
-                    Some(entry) if entry.is_changed => saved.add(entry, encode)?,
+                    Some(entry) if entry.is_changed => saved.add(&key, entry, encode)?,
                     Some(_) => {}
-                    None => saved.add(&mut Entry::new(&key), encode)?,
+                    None => saved.add(&key, &mut Entry::new(), encode)?,
                 }
             }
             saved.close_section();
@@ -178,9 +188,8 @@ impl<S> Table<S> {
 }
 
 impl<S> Entry<S> {
-    fn new(key: &Arc<str>) -> Self {
+    fn new() -> Self {
         Self {
-            key: key.clone(),
             state: State::New,
             timers: BTreeSet::new(),
             last_event: 0,
@@ -209,8 +218,13 @@ struct Saved {
 }
 
 impl Saved {
-    fn add<S>(&mut self, entry: &mut Entry<S>, encode: Encode<S>) -> Result<(), String> {
-        let key = &*entry.key;
+    fn add<S>(
+        &mut self,
+        key: &[u8],
+        entry: &mut Entry<S>,
+        encode: Encode<S>,
+    ) -> Result<(), String> {
+        let key = str::from_utf8(key).map_err(|error| error.to_string())?;
         let state: &[u8] = match &entry.state {
             State::New => &[],
             State::Stored(bytes) => bytes,

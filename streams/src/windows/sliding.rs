@@ -1,5 +1,7 @@
 //! The window that ends now.
 
+use std::collections::VecDeque;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Merge, Stats};
@@ -26,7 +28,7 @@ const BUCKETS: Millis = 60;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sliding<const SPAN: Millis, V = Stats> {
     /// They are sorted by their start.
-    buckets: Vec<(Millis, V)>,
+    buckets: VecDeque<(Millis, V)>,
     /// All buckets but the newest. They are always merged from the oldest on, so that a sum is rounded in
     /// the same way after a restart.
     older: V,
@@ -36,7 +38,7 @@ impl<const SPAN: Millis, V: Merge> Sliding<SPAN, V> {
     /// Adds a value, and drops the buckets that have expired by its time. Times may step back.
     pub fn add(&mut self, time: Millis, value: impl Into<V>) {
         let (start, value) = (Self::bucket_start(time), value.into());
-        match self.buckets.last_mut() {
+        match self.buckets.back_mut() {
             Some((newest, bucket)) if start == *newest => return bucket.merge(&value),
             Some((newest, _)) if start < *newest => return self.add_earlier(start, value),
             Some((_, bucket)) => self.older.merge(bucket),
@@ -47,7 +49,7 @@ impl<const SPAN: Millis, V: Merge> Sliding<SPAN, V> {
             self.buckets.drain(..expired);
             self.older = merged(&self.buckets);
         }
-        self.buckets.push((start, value));
+        self.buckets.push_back((start, value));
     }
 
     /// Returns the summary of the span that ends at `time`. For a time before the newest value, it has the
@@ -55,14 +57,14 @@ impl<const SPAN: Millis, V: Merge> Sliding<SPAN, V> {
     #[must_use]
     pub fn at(&self, time: Millis) -> V {
         let expired = self.expired_at(time);
-        match self.buckets.last() {
+        match self.buckets.back() {
             Some((start, newest)) if expired == 0 && *start <= time => {
                 let mut all = V::default();
                 all.merge(&self.older);
                 all.merge(newest);
                 all
             }
-            _ => merged(self.buckets[expired..].iter().take_while(|(start, _)| *start <= time)),
+            _ => merged(self.buckets.range(expired..).take_while(|(start, _)| *start <= time)),
         }
     }
 
@@ -78,14 +80,14 @@ impl<const SPAN: Millis, V: Merge> Sliding<SPAN, V> {
 
     #[cold]
     fn add_earlier(&mut self, start: Millis, value: V) {
-        if self.buckets.last().is_some_and(|(newest, _)| newest.saturating_sub(start) >= SPAN) {
+        if self.buckets.back().is_some_and(|(newest, _)| newest.saturating_sub(start) >= SPAN) {
             return;
         }
         match self.buckets.binary_search_by_key(&start, |(start, _)| *start) {
             Ok(index) => self.buckets[index].1.merge(&value),
             Err(index) => self.buckets.insert(index, (start, value)),
         }
-        self.older = merged(&self.buckets[..self.buckets.len() - 1]);
+        self.older = merged(self.buckets.range(..self.buckets.len() - 1));
     }
 }
 
@@ -101,13 +103,13 @@ impl<const SPAN: Millis, V: Serialize> Serialize for Sliding<SPAN, V> {
 
 impl<'de, const SPAN: Millis, V: Merge + Deserialize<'de>> Deserialize<'de> for Sliding<SPAN, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut buckets = Vec::<(Millis, V)>::deserialize(deserializer)?;
+        let mut buckets = VecDeque::<(Millis, V)>::deserialize(deserializer)?;
         let mut previous = 0;
         for (start, _) in &mut buckets {
             *start = start.wrapping_add(previous);
             previous = *start;
         }
-        Ok(Self { older: merged(&buckets[..buckets.len().saturating_sub(1)]), buckets })
+        Ok(Self { older: merged(buckets.range(..buckets.len().saturating_sub(1))), buckets })
     }
 }
 

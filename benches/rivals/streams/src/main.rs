@@ -15,6 +15,10 @@ use tokio::runtime::Runtime;
 use crate::job::Run;
 use crate::load::Load;
 
+/// The manual recommends it for streams. The plain loop has it too.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Measures streams. Set TMPDIR to a folder on the disk to be measured.
 ///
 /// Flink needs a JDK of version 17 or later. `stream_python` builds the program `mobula`, unless
