@@ -70,7 +70,8 @@ fn passes(python: &Path, folder: &Path, module: &str) -> bool {
     // Python 3.12.1 has the status 5 if all tests were skipped.
     let has_passed = status.success() || (status.code() == Some(5) && log.contains("skipped="));
     let verdict = log.lines().rfind(|line| has_passed && line.starts_with("OK")).unwrap_or(&log);
-    writeln!(io::stderr(), "{module} ({} s): {verdict}", began.elapsed().as_secs()).unwrap();
+    let line = format!("{module} ({} s): {verdict}\n", began.elapsed().as_secs());
+    io::stderr().write_all(line.as_bytes()).unwrap();
     has_passed
 }
 

@@ -34,6 +34,9 @@ pub(crate) enum Record {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct History {
+    /// Tells the stream from an earlier one of the same name.
+    #[serde(default)]
+    pub(crate) created_at: Millis,
     pub(crate) sources: Vec<String>,
     /// The number of sources up to the last one that has had records. The others may still be replaced.
     pub(crate) sources_read: usize,

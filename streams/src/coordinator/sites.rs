@@ -182,6 +182,7 @@ fn plan(name: &str, graph: &Graph, cores: &[usize], partitions: &[u32], history:
     }
     Plan {
         stream: name.to_owned(),
+        created_at: history.created_at,
         readers,
         workers: if graph.stages.is_empty() { Vec::new() } else { places },
         watermark: history.checkpoint.tick.watermark,

@@ -5,6 +5,7 @@ use mobula_durable::log::Log;
 use crate::error::{Halt, Repair};
 use crate::format::{Checkpoint, History, Record, Round, Section};
 use crate::graph::Graph;
+use crate::time::now;
 
 /// None of its commits may be cancelled.
 pub(super) struct Store {
@@ -15,7 +16,7 @@ pub(super) struct Store {
 
 impl Store {
     pub(super) fn new(log: Option<Log>) -> Self {
-        Self { log, history: History::default() }
+        Self { log, history: History { created_at: now(), ..History::default() } }
     }
 
     /// Reads the history for an attempt. Its commit also shows that no other node has taken over.

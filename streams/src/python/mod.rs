@@ -81,7 +81,6 @@ impl PythonStreams {
     }
 
     /// Adds the streams to a node. They run no Python before [`serve`](Self::serve).
-    #[must_use]
     pub fn add_to(&self, builder: NodeBuilder) -> NodeBuilder {
         if self.0.is_empty() {
             return builder;

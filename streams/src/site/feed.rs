@@ -8,7 +8,7 @@ use mobula_connectors::{Fetched, Position, Reader, Rest};
 use tokio::time::sleep;
 
 use super::history::open_sorted;
-use super::intake::{Decoded, chunk_of, decode_chunk};
+use super::intake::{Decoded, check_unit, chunk_of, decode_chunk};
 use super::letters::Offer;
 use crate::batch::PartitionId;
 use crate::error::{Halt, Repair};
@@ -134,6 +134,9 @@ impl Feed {
                 records.iter().flat_map(|record| &record.value).map(|value| value.len()).sum();
             let decoded =
                 decode_chunk(&self.graph.sources[self.source], chunk, records, scope).await?;
+            if progress.position.is_none() && lane.chunks.is_empty() {
+                check_unit(&self.graph.sources[self.source], &decoded, chunk.clock)?;
+            }
             offer.chunk = Some((chunk, decoded.reached));
             lane.chunks.push_back(Ahead { decoded, position, bytes });
             lane.records += chunk.records as usize;

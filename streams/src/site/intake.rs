@@ -1,7 +1,6 @@
 //! Turns records into events, and decides which of them are bad or late.
 
 use std::collections::HashMap;
-use std::sync::Once;
 
 use bytes::Bytes;
 use mobula_connectors::Record;
@@ -70,7 +69,6 @@ pub(super) async fn decode_chunk(
         }
         is_wanted
     });
-    warn_of_seconds(newest, chunk.clock);
     Ok(Decoded { run, bad, reached: newest.min(chunk.clock) })
 }
 
@@ -115,6 +113,17 @@ impl Lateness<'_> {
     }
 }
 
+/// Refuses a partition whose first time is evidently in seconds, with which no window would ever expire.
+pub(super) fn check_unit(source: &SourceSpec, first: &Decoded, clock: Millis) -> Result<(), Halt> {
+    match first.run.records.front().map(|record| record.stamp.time) {
+        Some(time) if (1_000_000_000..clock / 999).contains(&time) => Err(Halt::stuck(format!(
+            "{} begins at the time {time}, which looks like seconds: give milliseconds, or in Python `unit=\"s\"`",
+            source.input.name()
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Returns a record as text that loses none of its bytes.
 pub(super) fn text_of(record: &[u8]) -> String {
     record
@@ -133,13 +142,4 @@ fn check_size(value: Bytes) -> Result<Bytes, String> {
 fn impossible_time(time: Millis) -> String {
     let what = if time < 0 { "millions of years ago" } else { "more than a minute in the future" };
     format!("its time {time} is {what}; times are milliseconds since 1970")
-}
-
-fn warn_of_seconds(time: Millis, clock: Millis) {
-    static WARNING: Once = Once::new();
-    if (1_000_000_000..clock / 999).contains(&time) {
-        WARNING.call_once(|| {
-            tracing::warn!(target: "mobula::streams", time, "event times are in January 1970: if they are seconds, multiply them by 1,000");
-        });
-    }
 }

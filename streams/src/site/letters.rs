@@ -19,6 +19,7 @@ pub(crate) const SAVING: &str = "(checkpoints)";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Plan {
     pub(crate) stream: String,
+    pub(crate) created_at: Millis,
     pub(crate) readers: Vec<ReaderPlan>,
     /// The site of each worker.
     pub(crate) workers: Vec<usize>,

@@ -76,9 +76,12 @@ impl StreamWriter {
     }
 
     async fn try_to_deliver(&mut self, load: &Load) -> Result<Option<u64>, Fault> {
+        let (sink, plan) = (&self.post.graph.sinks[self.sink], &self.post.plan);
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => self.post.graph.sinks[self.sink].open(&self.post.plan.stream).await?,
+            None if sink.keeps_progress() => sink.open(&plan.stream).await?,
+            // Its receiver must not take the results of a stream that was created again for repeats.
+            None => sink.open(&format!("{}/{:x}", plan.stream, plan.created_at)).await?,
         };
         let delivered = connection.delivered();
         let first_new = load.rounds.iter().find(|(tick, _)| Some(tick.number) > delivered);

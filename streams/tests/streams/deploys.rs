@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mobula_actors::Fault;
 use mobula_streams::StreamState::Stuck;
-use mobula_streams::{StreamActor, StreamContext, StreamsNode};
+use mobula_streams::{Effect, Sink, StreamActor, StreamContext, StreamsNode};
 use serde::{Deserialize, Serialize};
 use tempfile::tempdir;
 
@@ -133,4 +133,17 @@ async fn write_fixture(file: &Path, records: &[String]) {
         }
         node.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_that_is_created_again_has_other_keys_for_its_effects() {
+    let (topic, (sender, keys)) = (Topic::of([(1, "a", 1)]), std::sync::mpsc::channel());
+    for sender in [sender.clone(), sender] {
+        let sink = Sink::call(move |effects: Vec<Effect<i64>>| {
+            sender.send(effects[0].key.clone()).unwrap();
+            async { Ok(()) }
+        });
+        finish(tempdir().unwrap().path(), totals(sales(&topic)).write(sink)).await;
+    }
+    assert_ne!(keys.recv().unwrap(), keys.recv().unwrap());
 }

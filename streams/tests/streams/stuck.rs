@@ -108,6 +108,7 @@ async fn mistakes_and_limits_are_reported_with_their_remedy() {
         (totals(sales(&topic).option("speed", "9")), "no option \"speed\""),
         (totals(sales(&Topic::new(1)).then(5, sales(&topic))), "never ends"),
         (totals(sales(&Topic::new(1_025))), "1 to 1024"),
+        (totals(sales(&Topic::of([(1_600_000_000, "a", 1)]))), "looks like seconds"),
         (totals(sales(&Topic::of([1, 2]))), "2 of the last 2 records are bad"),
     ];
     for (stream, part) in cases {

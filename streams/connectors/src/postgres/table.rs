@@ -135,6 +135,8 @@ impl Column {
             "timestamp" | "timestamptz" | "date" => {
                 ("number", format!("timestamptz 'epoch' + {span}"))
             }
+            // The sums of windows are floats. A cast from a number would round a real fraction.
+            "int2" | "int4" | "int8" => ("number", format!("regexp_replace({text}, '[.]0$', '')")),
             "interval" => ("number", span),
             // Serde writes bytes as an array. A number that is no byte gives invalid digits.
             "bytea" => (
