@@ -1,4 +1,4 @@
-"""Runs the Rust example `fraud_stream` on three nodes and kills one: python fraud_stream.py MOBULA EXAMPLE."""
+"""Runs the example `fraud_stream` on three nodes and kills one: python fraud_stream.py MOBULA EXAMPLE."""
 
 import json
 import os

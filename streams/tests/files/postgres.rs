@@ -74,7 +74,7 @@ async fn the_last_upsert_of_each_field_wins() {
         r#"{"k":1,"a":1}"#,
         r#"{"k":2,"a":2}"#,
         r#"{"a":3,"k":"1"}"#,
-        r#"{"k":1,"b":4}"#,
+        r#"{"k":1,"b":4.0}"#,
         r#"{"k":2}"#,
     ]);
     deliver(&db.output(&[("upsert", "k")]), &values).await.unwrap();
