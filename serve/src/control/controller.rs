@@ -232,7 +232,7 @@ impl<M: Protocol> Controller<M> {
     }
 
     fn measure(&mut self) {
-        self.followers.expire();
+        self.followers.expire(&self.home.node);
         let concurrency = self.balancer.policy().concurrency;
         for (index, deployment) in self.deployments.iter_mut().enumerate() {
             deployment.measure(self.followers.demand(index), concurrency);

@@ -115,7 +115,8 @@ impl<M: Protocol> Follower<M> {
             None => self.look_up().await?,
         };
         let stored = self.spec.as_ref().filter(|_| !is_leaving(&self.node)).map(|spec| spec.id);
-        let report = Report { follower: self.id, demand, in_use: balancer.in_use(), stored };
+        let report =
+            Report { follower: self.id, node: None, demand, in_use: balancer.in_use(), stored };
         let call = controller.call(|reply| ReportMsg::Report(report, reply)).timeout(timeout);
         let roster = call.await.map_err(|_| ServiceError::Stopped)?;
         (self.controller, self.missing_since) = (Some(controller), None);

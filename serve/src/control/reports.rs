@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use mobula_actors::id::ActorId;
+use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{Actor, Context, Fault, Reply, protocol};
+use mobula_node::WeakNode;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
@@ -13,6 +14,8 @@ use crate::control::version::StoredSpec;
 
 /// The silence after which a follower no longer counts.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this silence, a follower is given up if its node is no member any more.
+const FOLLOWER_SILENCE: Duration = Duration::from_millis(500);
 const FOLLOWERS_MAX: usize = 4_096;
 
 /// Returns the name of the group of replicas and of the [`Receiver`] of a service.
@@ -30,6 +33,9 @@ protocol!(ReportMsg = "mobula.serve.reports/2");
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) follower: u64,
+    /// The node that has sent it.
+    #[serde(skip, default = "mobula_actors::wire::sender")]
+    pub(crate) node: Option<NodeId>,
     /// For the regular replicas and the canary, in requests at a time.
     pub(crate) demand: [f64; 2],
     /// The replicas that the follower may use, each with its open requests.
@@ -102,8 +108,15 @@ impl Followers {
         self.0.remove(&follower);
     }
 
-    pub(crate) fn expire(&mut self) {
-        self.0.retain(|_, (heard, _)| heard.elapsed() < FOLLOWER_TIMEOUT);
+    /// Forgets the followers that are gone, for which a stop or an update would otherwise wait.
+    pub(crate) fn expire(&mut self, node: &WeakNode) {
+        let is_member =
+            |id| node.upgrade().is_some_and(|node| node.members().iter().any(|it| it.node == id));
+        self.0.retain(|_, (heard, report)| {
+            let silence = heard.elapsed();
+            silence < FOLLOWER_SILENCE
+                || (silence < FOLLOWER_TIMEOUT && report.node.is_none_or(is_member))
+        });
     }
 
     pub(crate) fn demand(&self, version: usize) -> f64 {
