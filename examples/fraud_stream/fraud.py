@@ -62,7 +62,8 @@ if __name__ == "__main__":
     args = parser.parse_args()
     if not args.input:
         Path("generated.csv").write_text("".join(ratings.generate()))
-    live = history = streams.csv(args.input or "generated.csv").option("names", "source,target,rating,time")
+    table = streams.csv(args.input or "generated.csv").option("names", "source,target,rating,time")
+    live = history = table.option("header", "false")
     if not Path("model.json").exists():
         with TemporaryDirectory(dir=".") as folder:
             train(history, Path(folder))

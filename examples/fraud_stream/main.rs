@@ -95,7 +95,9 @@ protocol!(ScorerMsg = "fraud.scorer/1");
 async fn main() -> Result<(), Fault> {
     let flags = Flags::parse();
     let input = flags.input.as_deref().unwrap_or_else(|| Path::new("generated.csv"));
-    let history = || Source::csv(input).option("names", "source,target,rating,time");
+    let history = || {
+        Source::csv(input).option("names", "source,target,rating,time").option("header", "false")
+    };
     let (feed, live) = match &flags.kafka {
         Some(servers) => (Sink::kafka(servers, "ratings"), Source::kafka(servers, "ratings")),
         None => (Sink::json_lines("live"), Source::json_lines("live").follow()),

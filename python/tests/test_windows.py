@@ -3,11 +3,13 @@
 import json
 import random
 import unittest
+from base64 import b64encode
 from dataclasses import dataclass
 from decimal import Decimal
 from itertools import groupby
 from math import inf, nan
 from pathlib import Path
+from struct import pack
 
 from mobula._streams import windows
 from mobula._streams.windows import Decayed, Session, Sliding, Stats, Tumbling, Window
@@ -81,7 +83,7 @@ class Windows(unittest.TestCase):
 
     def test_the_stored_values_stay_the_same(self):
         stored = {
-            Sliding: "[1000, [0, 2.0], [500, 2, 6.0, 2.0, 4.0]]",
+            Sliding: json.dumps([1000, b64encode(pack("<10d", 0, 1, 2, 2, 2, 500, 2, 6, 2, 4)).decode()]),
             Tumbling: "[1000, null, [0, 1000, 3, 8.0, 2.0, 4.0]]",
             Session: "[1000, null, [0, 1500, 3, 8.0, 2.0, 4.0]]",
             Decayed: "[1000, 500, 7.414213562373095]",
@@ -92,6 +94,10 @@ class Windows(unittest.TestCase):
                 window.add(time, value)
             self.assertEqual(json.dumps(window.dump()), text)
             self.assertEqual(kind.load(json.loads(text)), window)
+
+    def test_a_sliding_window_of_format_1_is_read(self):
+        window = Sliding.load([1000, [0, 2.0], [500, 2, 6.0, 2.0, 4.0]])
+        self.assertEqual((window.at(999), window.at(1000)), (Stats(3, 8, 2, 4), Stats(2, 6, 2, 4)))
 
     def test_text_is_refused_and_changes_nothing(self):
         for kind in KINDS.values():

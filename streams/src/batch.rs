@@ -1,7 +1,9 @@
 //! Events, the order among them, and batches whose type is erased.
 
 use std::any::Any;
-use std::collections::VecDeque;
+use std::cmp::Ordering;
+use std::collections::binary_heap::PeekMut;
+use std::collections::{BinaryHeap, VecDeque};
 use std::fmt;
 
 use bytes::Bytes;
@@ -64,19 +66,19 @@ impl Stamp {
         Self { path, ..*self }
     }
 
-    /// Appends a text that no other event at the same place of the stream has. `format!` would be slower
+    /// Returns a text that no other event at the same place of the stream has. `format!` would be slower
     /// than most handlers.
-    pub(crate) fn write_id(&self, id: &mut Vec<u8>) {
+    pub(crate) fn id(&self, stream: &str) -> String {
         let (first, second, third) = match self.cause {
             Cause::Timer(stage) => (-1, i32::from(-stage), self.time as u64),
             Cause::Record(from) => (from.source.into(), from.number.into(), self.offset),
         };
-        let mut digits = itoa::Buffer::new();
+        let (mut id, mut digits) = (String::with_capacity(stream.len() + 32), itoa::Buffer::new());
+        id.extend([stream, "/"]);
         for number in [first, second].into_iter().chain(self.path.iter().map(|it| i32::from(*it))) {
-            id.extend_from_slice(digits.format(number).as_bytes());
-            id.push(b'.');
+            id.extend([digits.format(number), "."]);
         }
-        id.extend_from_slice(digits.format(third).as_bytes());
+        id + digits.format(third)
     }
 }
 
@@ -111,7 +113,10 @@ pub(crate) type Batch = Box<dyn AnyEvents>;
 
 /// What readers and workers do with events of any type.
 pub(crate) trait AnyEvents: Any + Send {
+    fn count(&self) -> usize;
     fn extend_with(&mut self, other: Batch);
+    /// Implements [`merged`].
+    fn merge(self: Box<Self>, others: Vec<Batch>) -> Batch;
     /// Puts the events in the order of their stamps. This is fast if they consist of sorted runs.
     fn sort(&mut self);
     /// Removes the first events and returns them.
@@ -122,8 +127,25 @@ pub(crate) trait AnyEvents: Any + Send {
 }
 
 impl<T: Wire> AnyEvents for Events<T> {
+    fn count(&self) -> usize {
+        self.len()
+    }
+
     fn extend_with(&mut self, other: Batch) {
         self.append(&mut typed(other));
+    }
+
+    fn merge(self: Box<Self>, others: Vec<Batch>) -> Batch {
+        let runs = others.into_iter().map(typed).chain([*self]);
+        let mut runs: BinaryHeap<_> = runs.map(SortedRun).collect();
+        let mut all = Self::with_capacity(runs.iter().map(|run| run.0.len()).sum());
+        while let Some(mut earliest) = runs.peek_mut() {
+            match earliest.0.pop_front() {
+                Some(event) => all.push_back(event),
+                None => _ = PeekMut::pop(earliest),
+            }
+        }
+        Box::new(all)
     }
 
     fn sort(&mut self) {
@@ -171,14 +193,40 @@ pub(crate) fn typed<T: Wire>(batch: Batch) -> Events<T> {
     *batch.downcast().expect("`Stream<T>` connects only steps whose types fit")
 }
 
-/// Joins batches into a sorted one.
-pub(crate) fn merged(batches: Vec<Batch>) -> Option<Batch> {
-    let mut batches = batches.into_iter();
-    let mut all = batches.next()?;
-    batches.for_each(|batch| all.extend_with(batch));
-    all.sort();
-    Some(all)
+pub(crate) fn typed_mut<T: Wire>(batch: &mut Batch) -> &mut Events<T> {
+    let events: &mut dyn Any = &mut **batch;
+    events.downcast_mut().expect("`Stream<T>` connects only steps whose types fit")
 }
+
+/// Joins batches into a sorted one. If each is sorted already, every event is moved only once.
+pub(crate) fn merged(mut batches: Vec<Batch>) -> Option<Batch> {
+    batches.iter_mut().for_each(|batch| batch.sort());
+    let last = batches.pop()?;
+    Some(if batches.is_empty() { last } else { last.merge(batches) })
+}
+
+/// In a heap, empty runs come first, and then the one with the earliest event.
+struct SortedRun<T>(Events<T>);
+
+impl<T> Ord for SortedRun<T> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        other.0.front().map(|it| &it.stamp).cmp(&self.0.front().map(|it| &it.stamp))
+    }
+}
+
+impl<T> PartialOrd for SortedRun<T> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl<T> PartialEq for SortedRun<T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl<T> Eq for SortedRun<T> {}
 
 #[cfg(test)]
 mod tests {
@@ -190,11 +238,6 @@ mod tests {
         let mut stamps = vec![Stamp::of_timer(5, 1, "z"), Stamp::of_timer(5, 0, "a").output(300)];
         stamps.push(Stamp::of_timer(5, 0, "ab"));
         stamps.extend((0..600).flat_map(|n| [0, 400].map(|next| record.output(n).output(next))));
-        let id = |stamp: &Stamp| {
-            let mut id = Vec::new();
-            stamp.write_id(&mut id);
-            id
-        };
-        assert!(stamps.is_sorted_by(|a, b| a < b && id(a) != id(b)));
+        assert!(stamps.is_sorted_by(|a, b| a < b && a.id("s") != b.id("s")));
     }
 }

@@ -4,8 +4,9 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use mobula_connectors::{Input, Output};
+use mobula_connectors::Input;
 
+use crate::destination::Destination;
 use crate::limits::{
     BAD_SHARE_DEFAULT, CHECKPOINT_INTERVAL, CHECKPOINT_INTERVAL_WITH_FILES, MEMORY_BYTES_DEFAULT,
     NAME_BYTES_MAX, STAGES_MAX, WORKERS_MAX,
@@ -18,7 +19,7 @@ pub(crate) struct Graph {
     pub(crate) stages: Vec<Box<dyn Keyed>>,
     /// The steps before the first keyed stage, which readers run, and then those after each stage.
     pub(crate) steps: Vec<Vec<Box<dyn Step>>>,
-    pub(crate) sinks: Vec<Box<dyn Output>>,
+    pub(crate) sinks: Vec<Destination>,
     /// These two steps take batches of `SetAside`.
     pub(crate) bad: Option<Box<dyn Step>>,
     pub(crate) late: Option<Box<dyn Step>>,
@@ -97,7 +98,7 @@ impl Graph {
     }
 
     /// Returns the number of the new sink.
-    pub(crate) fn add_sink(&mut self, sink: Box<dyn Output>) -> usize {
+    pub(crate) fn add_sink(&mut self, sink: Destination) -> usize {
         self.sinks.push(sink);
         self.sinks.len() - 1
     }
@@ -137,7 +138,7 @@ impl Graph {
         if let Some(kind) = repeated(self.kinds()) {
             return Err(format!("two stages have the kind {kind:?}: give each its own"));
         }
-        let exact = self.sinks.iter().filter(|sink| sink.keeps_progress());
+        let exact = self.sinks.iter().filter_map(Destination::connector);
         if let Some(sink) = repeated(exact.map(|sink| sink.name()).collect()) {
             return Err(format!("{sink} is written twice: give each sink its own destination"));
         }

@@ -22,6 +22,7 @@ mod batch;
 pub mod command;
 mod coordinator;
 mod define;
+mod destination;
 mod error;
 mod format;
 mod graph;

@@ -1,17 +1,39 @@
-"""Writes values as one line of JSON."""
+"""Reads and writes JSON. msgspec does most of it, and the standard library takes what msgspec refuses."""
 
 from __future__ import annotations
 
 import json
-from typing import Any, Callable
+import re
+from functools import partial
+from typing import Any
+
+import msgspec
 
 from .._serving.answers import to_json
+
+# How NaN and the infinities begin in MessagePack. Other data rarely looks the same, which only costs time.
+NOT_FINITE = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
+
+
+def decode(text: bytes) -> Any:
+    try:
+        return _read(text)
+    except msgspec.DecodeError:
+        # It has half of a surrogate pair, or a number beyond the range of floats.
+        return json.loads(str(text, "utf-8"))
 
 
 def encode_event(event: Any) -> str:
     """Converts dataclasses, dates, arrays and the like. Raises `TypeError` or `ValueError` for the rest."""
     try:
-        return "".join(_strictly(event, 0))
+        text = _write(event).decode()
+        # msgspec writes NaN and infinity as null.
+        if "null" not in text or not NOT_FINITE.search(_pack(event)):
+            return text
+    except (TypeError, ValueError, OverflowError):
+        pass  # The standard library takes more, and explains the rest.
+    try:
+        return _strictly(event)
     except ValueError as error:
         if "Out of range float" not in str(error):
             raise
@@ -19,29 +41,16 @@ def encode_event(event: Any) -> str:
 
 
 def encode_plain(value: Any) -> str:
-    """Keeps NaN and infinity, in the spelling that only Python reads."""
-    return "".join(_leniently(value, 0))
-
-
-def _plainer(value: Any) -> Any:
-    if isinstance(value, (bytes, bytearray, memoryview)):
-        raise TypeError("an event is JSON, which has no bytes: use text, such as Base64")
-    return to_json(value)
-
-
-def _encoder(allow_nan: bool) -> Callable[[Any, int], Any]:
-    """`json.dumps` makes such an encoder for each value, which takes longer than a small event."""
-    make, quote = getattr(json.encoder, "c_make_encoder", None), json.encoder.encode_basestring
+    """Writes plain values. It keeps NaN and infinity, in the spelling that only Python reads."""
     try:
-        encoder: Callable[[Any, int], Any] = make(
-            None, _plainer, quote, None, ":", ",", False, False, allow_nan
-        )  # type: ignore[misc]
-    except TypeError:
-        options = json.JSONEncoder(
-            ensure_ascii=False, allow_nan=allow_nan, separators=(",", ":"), default=_plainer
-        )
-        return lambda value, _: options.iterencode(value)
-    return encoder
+        return encode_event(value)
+    except ValueError:
+        return _leniently(value)
 
 
-_strictly, _leniently = _encoder(allow_nan=False), _encoder(allow_nan=True)
+_read = msgspec.json.Decoder().decode
+_write = msgspec.json.Encoder(enc_hook=to_json).encode
+_pack = msgspec.msgpack.Encoder(enc_hook=to_json).encode
+_encoder = partial(json.JSONEncoder, ensure_ascii=False, separators=(",", ":"))
+_strictly = _encoder(allow_nan=False, default=partial(msgspec.to_builtins, enc_hook=to_json)).encode
+_leniently = _encoder().encode

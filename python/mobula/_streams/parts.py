@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import json
 import os
-from typing import Any, Callable, NamedTuple
+from collections.abc import Iterable
+from typing import Any, Callable
+
+from msgspec import Struct
 
 from .._durable.errors import Fatal
 from .cursor import Cursor
@@ -12,7 +15,7 @@ from .errors import StreamStuck, explained
 from .events import encode_event, encode_plain
 
 
-class Effect(NamedTuple):
+class Effect(Struct, frozen=True):
     """A result that is passed to the function of a `call` sink."""
 
     #: An idempotency key: unique among the results of this sink, and the same each time it is delivered.
@@ -53,7 +56,7 @@ class Function:
         }
         self.function, self.purpose, self.cursor = adapted.get(purpose, function), purpose, cursor
 
-    def each(self, events: list[Any]) -> list[str]:
+    def each(self, events: Iterable[Any]) -> list[str]:
         function, position, lines = self.function, self.cursor.numbers, []
         for index, event in enumerate(events):
             position[0] = index
@@ -68,7 +71,7 @@ class Receiver:
     def __init__(self, function: Callable[[list[Effect]], object], _: Cursor) -> None:
         self.function = function
 
-    def deliver(self, events: list[Any], keys: list[str], times: list[int]) -> list[str]:
+    def deliver(self, events: Iterable[Any], keys: list[str], times: list[int]) -> list[str]:
         try:
             self.function(list(map(Effect, keys, times, events)))
         except Fatal as error:

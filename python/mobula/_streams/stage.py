@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable
 from heapq import heappop, heappush
 from typing import Any
 
@@ -14,7 +15,7 @@ from .actors import CANCEL_WAKE, WAKE_AT, Context, keep_of, kind_of
 from .cursor import Cursor
 from .errors import StreamStuck, explained
 from .events import encode_plain
-from .states import codec_of
+from .states import WINDOWS, codec_of
 
 # How many timers may fire in one round, beyond one for each key. Each takes memory until the round ends.
 TIMERS_MAX = 4 << 20
@@ -43,7 +44,7 @@ class Stage:
         self.fired: list[tuple[int, str]] = []
         self.bad: list[tuple[int, str | None]] = []
 
-    def restore(self, sections: list[list[Any]]) -> list[str]:
+    def restore(self, sections: Iterable[list[Any]]) -> list[str]:
         for section in sections:
             self.unswept += len(section)
             for key, last_event, timers, state in section:
@@ -56,7 +57,7 @@ class Stage:
 
     def run(
         self,
-        events: list[Any],
+        events: Iterable[Any],
         keys: list[str],
         times: list[int],
         watermark: int,
@@ -67,9 +68,9 @@ class Stage:
         """Returns the outputs, and then a line about the round."""
         ctx, entries, heap, position = self.ctx, self.entries, self.heap, self.cursor.numbers
         cls, handle, keep = self.cls, self.cls.handle, self.keep
-        for index, key, time, event in zip(range(len(events)), keys, times, events):
+        for index, key, time, event in zip(range(len(keys)), keys, times, events):
             if heap and heap[0][0] <= time:
-                self._fire(time, watermark, len(events), skipped_timers)
+                self._fire(time, watermark, len(keys), skipped_timers)
             position[0] = ctx._cause = index
             ctx.key, ctx.time, entry = key, time, entries.get(key)
             if entry is None or (keep and self._has_expired(entry, time)):
@@ -86,7 +87,7 @@ class Stage:
                 self._set_aside(error)
             if ctx._orders:
                 self._obey(key, entry)
-        self._fire(until, watermark, len(events), skipped_timers)
+        self._fire(until, watermark, len(keys), skipped_timers)
         self.changed.update(keys)
         self.unswept += len(keys) + len(self.fired)
         return self._report()
@@ -103,17 +104,17 @@ class Stage:
         self.changed.clear()
         return [*states, encode_plain(keys)]
 
-    def read(self, keys: list[str], now: int, is_view: bool) -> list[str]:
-        entry = self.entries.get(key := keys[0])
+    def read(self, _: object, key: str, now: int, is_view: bool) -> list[str]:
+        entry = self.entries.get(key)
         if entry is None or self._has_expired(entry, now):
             return []
         stored = self._encoded(key, self._live(key, entry))
         if not is_view:
             return [stored]
         try:
-            plain, view = json.loads(stored), getattr(self.cls, "view", None)
             # It gets a copy, because results must not depend on who has read what.
-            return [encode(view(self.codec.load(plain), now) if callable(view) else plain)]
+            actor, view = self.codec.load(plain := json.loads(stored)), getattr(self.cls, "view", None)
+            return [encode(view(actor, now) if callable(view) else _default_view(actor, plain, now))]
         except Exception as error:
             raise StreamStuck(f"its `view` has failed: {explained(error)}") from None
 
@@ -213,6 +214,12 @@ class Stage:
 
     def _name(self, key: str) -> str:
         return f"{self.kind} {encode_plain(key)}"
+
+
+def _default_view(actor: Any, stored: dict[str, Any], now: int) -> dict[str, Any]:
+    """Returns the stored fields, but for each window what it holds at this time."""
+    fields = {name: getattr(actor, name) for name in stored}
+    return {name: it._view(now) if isinstance(it, WINDOWS) else stored[name] for name, it in fields.items()}
 
 
 def _why(error: Exception) -> str:

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, Callable, NamedTuple, get_args, get_origin, get_type_hints
 
 from .._durable.readers import UNIONS, Mismatch, is_model, name_of, reader_of
-from .events import encode_plain
+from .._serving.answers import to_json
 from .windows import Decayed, Session, Sliding, Tumbling
 
 WINDOWS = (Sliding, Tumbling, Session, Decayed)
@@ -61,7 +61,8 @@ def annotations_in(kinds: Iterable[Any], found: dict[type, dict[str, Any]]) -> d
     for kind in kinds:
         annotations_in(get_args(kind), found)
         for base in getattr(get_origin(kind) or kind, "__mro__", ()):
-            if base not in found and not is_model(base) and getattr(base, "__annotations__", None):
+            is_own = base not in WINDOWS and not is_model(base)
+            if is_own and base not in found and getattr(base, "__annotations__", None):
                 hints = _hints(base)
                 found[base] = {name: hints[name] for name in base.__annotations__}
                 annotations_in(hints.values(), found)
@@ -210,7 +211,7 @@ def _other(kind: Any) -> Codec:
     load = reader_of(kind)
 
     def dump(value: Any) -> Any:
-        stored = list(value) if type(value) is bytes else json.loads(encode_plain(value))
+        stored = list(value) if type(value) is bytes else json.loads(json.dumps(value, default=to_json))
         if _exactly(type(rebuilt := load(stored)), value) != rebuilt and value == value:
             raise Mismatch("has a value that would come back changed")
         return stored

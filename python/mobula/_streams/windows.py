@@ -6,14 +6,18 @@ NULL in SQL. What `dump` returns is a stored format.
 
 from __future__ import annotations
 
+from array import array
+from binascii import a2b_base64, b2a_base64
 from bisect import bisect_left, bisect_right
 from dataclasses import dataclass, field
 from functools import partial, reduce
 from math import floor, inf, isfinite
 from operator import add
+from struct import Struct
 from typing import Any, TypeVar
 
 _W = TypeVar("_W", bound="_Spanned")
+_pack_bucket = Struct("5d").pack
 
 
 @dataclass(init=False)
@@ -113,37 +117,41 @@ class Sliding(_Spanned):
     old: in a window of an hour, for 59 to 60 minutes.
     """
 
-    __slots__ = ("_buckets", "_count", "_max", "_min", "_older_sum")
-    # The start, count, sum, minimum and maximum of one bucket after the other. An object for each bucket
-    # would be much slower.
-    _buckets: list[Any]
+    __slots__ = ("_count", "_expiry", "_max", "_min", "_newest", "_older", "_older_sum")
+    # A bucket has a start, a count, a sum, a minimum and a maximum. All but the newest lie one after the other
+    # in an array, because an object for each number would miss the cache and be slow to store.
+    _newest: list[Any]
+    _older: array[float]
     _count: int
     _min: float
     _max: float
-    # It lacks the newest bucket. Adding from the oldest on, and not with `sum`, rounds in the same way after
-    # a restart, in every version of Python, and in Rust.
+    # When the oldest bucket expires.
+    _expiry: int
+    # Adding from the oldest bucket on, and not with `sum`, rounds in the same way after a restart, in every
+    # version of Python, and in Rust.
     _older_sum: float
 
     def add(self, time: int, value: float | None) -> None:
         """Adds a number, and drops the buckets that have expired by its time. Times may step back."""
         if value is None or not isfinite(value):
             return
-        span, buckets, value = self._span, self._buckets, float(value)
+        span, newest, value = self._span, self._newest, float(value)
         start = time - time % span * 60 % span // 60
-        if not buckets:
-            buckets += start, 1, value, value, value
-        elif start == buckets[-5]:
-            buckets[-4] += 1
-            buckets[-3] += value
-            if value < buckets[-2]:
-                buckets[-2] = value
-            elif value > buckets[-1]:
-                buckets[-1] = value
-        elif start > buckets[-5]:
-            self._older_sum += buckets[-3]
-            buckets += start, 1, value, value, value
-            if start - buckets[0] >= span:
-                self._drop_until(start - span)
+        if not newest:
+            self._newest, self._expiry = [start, 1, value, value, value], start + span
+        elif start == newest[0]:
+            newest[1] += 1
+            newest[2] += value
+            if value < newest[3]:
+                newest[3] = value
+            elif value > newest[4]:
+                newest[4] = value
+        elif start > newest[0]:
+            self._older.frombytes(_pack_bucket(*newest))
+            self._older_sum += newest[2]
+            self._newest = [start, 1, value, value, value]
+            if start >= self._expiry:
+                self._drop_expired(start)
         else:
             return self._add_earlier(start, value)
         self._count += 1
@@ -158,52 +166,67 @@ class Sliding(_Spanned):
         For a time before the newest number, it has the whole bucket of that time, and lacks what has been
         dropped since.
         """
-        buckets = self._buckets
-        if buckets and buckets[-5] <= time < buckets[0] + self._span:
-            return Stats(self._count, self._older_sum + buckets[-3], self._min, self._max)
+        newest = self._newest
+        if newest and newest[0] <= time < self._expiry:
+            return Stats(self._count, self._older_sum + newest[2], self._min, self._max)
+        buckets = self._buckets()
         starts = buckets[::5]
-        part = buckets[5 * bisect_right(starts, time - self._span) : 5 * bisect_right(starts, time)]
-        if not part:
-            return Stats()
-        return Stats(sum(part[1::5]), reduce(add, part[2::5]), min(part[3::5]), max(part[4::5]))
+        return _summary(buckets[5 * bisect_right(starts, time - self._span) : 5 * bisect_right(starts, time)])
 
     def dump(self) -> list[Any]:
-        # Most buckets of most keys have a single number, and floats are slow to encode.
-        buckets = zip(*[iter(self._buckets)] * 5)
-        return [self._span, *[[it[0], it[2]] if it[1] == 1 else [*it] for it in buckets]]
+        return [self._span, b2a_base64(self._buckets(), newline=False).decode()]
 
-    def _restore(self, *buckets: list[Any]) -> None:
-        self._buckets, self._count, self._older_sum, self._min, self._max = [], 0, 0.0, inf, -inf
-        for it in buckets:
-            self._buckets += (it[0], 1, it[1], it[1], it[1]) if len(it) == 2 else it
+    _view = at
+
+    def _restore(self, *parts: Any) -> None:
+        buckets = array("d")
+        for it in parts:
+            if type(it) is str:
+                buckets.frombytes(a2b_base64(it))
+            else:
+                # Format 1 has a list for each bucket, with only the start and the sum for a single number.
+                buckets.extend((it[0], 1, it[1], it[1], it[1]) if len(it) == 2 else it)
+        self._set_buckets(buckets)
+
+    def _buckets(self) -> array[float]:
+        return self._older + array("d", self._newest)
+
+    def _set_buckets(self, buckets: array[float]) -> None:
+        self._older, self._newest = buckets[:-5], buckets[-5:].tolist()
+        self._older_sum = reduce(add, self._older[2::5], 0.0)
+        self._count, self._min, self._max, self._expiry = 0, inf, -inf, 0
         if buckets:
-            self._summarize()
+            whole, self._expiry = _summary(buckets), int(buckets[0]) + self._span
+            self._count, self._min, self._max = whole.count, whole.min, whole.max
 
-    def _summarize(self) -> None:
-        buckets = self._buckets
-        self._count, self._min, self._max = sum(buckets[1::5]), min(buckets[3::5]), max(buckets[4::5])
-        self._older_sum = reduce(add, buckets[2:-5:5], 0.0)
-
-    def _drop_until(self, time: int) -> None:
-        buckets = self._buckets
-        while buckets[0] <= time:
-            self._count -= buckets[1]
-            if buckets[3] == self._min:
-                self._min = min(buckets[8::5])
-            if buckets[4] == self._max:
-                self._max = max(buckets[9::5])
-            del buckets[:5]
-        self._older_sum = reduce(add, buckets[2:-5:5], 0.0)
+    def _drop_expired(self, start: int) -> None:
+        older = self._older
+        while start >= self._expiry:
+            self._count -= int(older[1])
+            if older[3] == self._min:
+                self._min = min(older[8::5], default=inf)
+            if older[4] == self._max:
+                self._max = max(older[9::5], default=-inf)
+            del older[:5]
+            self._expiry = (int(older[0]) if older else start) + self._span
+        self._older_sum = reduce(add, older[2::5], 0.0)
 
     def _add_earlier(self, start: int, value: float) -> None:
-        buckets = self._buckets
+        buckets = self._buckets()
         index = 5 * bisect_left(buckets[::5], start)
         found, count, total, low, high = buckets[index : index + 5]
         if found == start:
-            buckets[index : index + 5] = start, count + 1, total + value, min(low, value), max(high, value)
+            merged = start, count + 1, total + value, min(low, value), max(high, value)
+            buckets[index : index + 5] = array("d", merged)
         elif buckets[-5] - start < self._span:
-            buckets[index:index] = start, 1, value, value, value
-        self._summarize()
+            buckets[index:index] = array("d", (start, 1, value, value, value))
+        self._set_buckets(buckets)
+
+
+def _summary(buckets: array[float]) -> Stats:
+    if not buckets:
+        return Stats()
+    return Stats(int(sum(buckets[1::5])), reduce(add, buckets[2::5]), min(buckets[3::5]), max(buckets[4::5]))
 
 
 class _Closing(_Spanned):
@@ -241,6 +264,9 @@ class _Closing(_Spanned):
 
     def dump(self) -> list[Any]:
         return [self._span, self._closed, *([it.start, it.end, *it.value.dump()] for it in self._open)]
+
+    def _view(self, _: int) -> list[Window]:
+        return self._open
 
     def _restore(self, closed: int | None = None, *windows: list[Any]) -> None:
         self._closed = closed
@@ -304,6 +330,8 @@ class Decayed(_Spanned):
 
     def dump(self) -> list[Any]:
         return [self._span, self._newest, self._sum]
+
+    _view = at
 
     def _restore(self, newest: int | None = None, total: float = 0.0) -> None:
         self._newest: int | None = newest

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import json
 import sys
 from io import StringIO
 from typing import Any
@@ -15,6 +14,7 @@ from .._process.run import serve
 from .._tasks import parcel
 from .cursor import Cursor
 from .errors import StreamStuck
+from .events import decode
 
 # With the default of 700, each batch would make the collector look at its events and the states many times.
 OBJECTS_PER_COLLECTION = 200_000
@@ -39,7 +39,8 @@ class Worker(Actor):
     def work(self, number: int, method: str, values: bytes, details: bytes) -> dict[str, Any]:
         run = getattr(self.runners[number], method)
         try:
-            lines = run(json.loads(str(values, "utf-8")), **json.loads(str(details, "utf-8")))
+            # A value that is decoded just before its use is still in the cache.
+            lines = run(map(decode, bytes(values).split(b"\n")[:-1]), **decode(details))
             answer: dict[str, Any] = {"Ok": _payload("\n".join(lines))}
         except StreamStuck as error:
             answer = {"Err": str(error)}

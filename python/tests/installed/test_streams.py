@@ -80,10 +80,11 @@ class History(StreamCase):
         self.assertEqual(self.results(table.time("t")), [{"t": 12, "k": "a", "number": 3, "at": 12}])
 
     def test_values_become_json_or_are_set_aside(self):
-        values = [numpy.float32(0.5), numpy.arange(2), "é\ud800\u2028", Shop(2), nan, b"x", object()]
-        found = self.results(self.source(range(len(values))).map(lambda index: values[index]))
-        self.assertEqual(found, [0.5, [0, 1], values[2], {"events": 2}])
-        self.assertRegex(self.reasons, "NaN.*\n.*no bytes.*\n.*object cannot")
+        values = [numpy.float32(0.5), numpy.arange(2), "é\ud800\u2028", Shop(2), b"x", [None, 3**50]]
+        values += [[None, nan], object()]
+        found = self.results(self.source(range(len(values))).map(values.__getitem__).map(lambda it: it))
+        self.assertEqual(found, [0.5, [0, 1], values[2], {"events": 2}, "eA==", values[5]])
+        self.assertRegex(self.reasons, "NaN.*\n.*object cannot")
 
     def test_a_round_may_be_larger_than_a_message(self):
         found = self.results(self.source(range(50)).map(lambda _: "x" * 400_000).map(len))
@@ -126,13 +127,17 @@ class History(StreamCase):
             def wrong(self, numbers):
                 return numbers[1:]
 
-        sink = streams.call(lambda effects: fail_once("sink") or append(folder / "got.jsonl", effects))
+        def receive(effects):
+            fail_once("sink")
+            append(folder / "got.jsonl", [(it.key, it.value) for it in effects])
+
+        sink = streams.call(receive)
         source = self.source(range(600), "in")
         with mobula.serving.start(Scale, name="scale", listen=0):
             source.ask("scale").ask(Scale).write(sink).run()
             with self.assertRaisesRegex(streams.StreamStuck, "255 answers for 256 events"):
                 source.ask("scale", "wrong").write(sink).run()
-        keys, _, values = zip(*written(folder))
+        keys, values = zip(*written(folder))
         self.assertEqual((len(set(keys)), values), (600, tuple(range(0, 2_400, 4))))
 
     def test_rows_are_upserted_into_postgres(self):

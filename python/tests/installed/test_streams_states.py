@@ -46,7 +46,7 @@ FORMS = [
         '["red",[1],"0.10",[97]]',
     ),
     (Union[datetime, int], datetime(2025, 1, 2), '"2025-01-02T00:00:00"'),
-    (list[streams.Sliding], [streams.Sliding(seconds=1)], '[{"Sliding":[1000]}]'),
+    (list[streams.Sliding], [streams.Sliding(seconds=1)], '[{"Sliding":[1000,""]}]'),
 ]
 
 

@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use mobula_actors::Fault;
 
-use crate::RECORD_BYTES_MAX;
-
 /// How long an answer of a broker shows that it has no further records.
 pub(crate) const ANSWER_LIFETIME: Duration = Duration::from_secs(1);
 /// How long a broker may be silent before that is reported.
@@ -16,13 +14,6 @@ pub(crate) fn records_lost(cause: &str) -> Fault {
     Fault::permanent(format!(
         "{cause}: to continue with the oldest record that is left, set the option `auto.offset.reset` to `earliest`"
     ))
-}
-
-pub(crate) fn check_size(value: &[u8]) -> Result<(), String> {
-    match value.len() {
-        0..=RECORD_BYTES_MAX => Ok(()),
-        size => Err(format!("it has {size} bytes, and the limit is {RECORD_BYTES_MAX}")),
-    }
 }
 
 /// A position is the offset of the next record in decimal.

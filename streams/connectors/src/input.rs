@@ -44,6 +44,12 @@ pub trait Reader: Send {
     /// this every few milliseconds. After a fault that is not permanent, it is called again.
     fn fetch(&mut self, partition: u32, limit: usize) -> Outcome<'_, Fetched>;
 
+    /// Returns a position after the returned records that also skips entries which are no records, such as
+    /// Kafka's transaction markers. If only those expire, no input is lost.
+    fn past_gap(&self, _partition: u32) -> Option<Position> {
+        None
+    }
+
     /// Says where a person finds a record that this reader has returned, as in `day.jsonl, line 7`.
     fn locate(&self, partition: u32, offset: u64) -> String {
         format!("partition {partition}, offset {offset}")

@@ -45,6 +45,18 @@ pub const FETCH_BYTES: usize = 1 << 20;
 /// the cause and the remedy, the stream is stuck. After any other it tries again.
 pub type Outcome<'a, T> = futures::future::BoxFuture<'a, Result<T, mobula_actors::Fault>>;
 
+/// Checks a record against [`RECORD_BYTES_MAX`].
+///
+/// # Errors
+/// Returns the reason for which a larger one is set aside.
+#[inline]
+pub fn check_size(record: &[u8]) -> Result<(), String> {
+    match record.len() {
+        0..=RECORD_BYTES_MAX => Ok(()),
+        size => Err(format!("it has {size} bytes, and the limit is {RECORD_BYTES_MAX}")),
+    }
+}
+
 /// Returns the error for an option that a connector does not have.
 fn unknown_option(connector: &str, option: &str) -> String {
     format!("{connector} has no option {option:?}")

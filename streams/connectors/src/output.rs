@@ -25,11 +25,6 @@ pub trait Output: Send + Sync + 'static {
         false
     }
 
-    /// Whether the sink remembers the rounds that it has, so that a stream can write to it only once.
-    fn keeps_progress(&self) -> bool {
-        true
-    }
-
     /// Whether output becomes visible only with [`Writer::publish`].
     fn waits_for_checkpoints(&self) -> bool {
         false

@@ -23,6 +23,8 @@ use crate::time::{Millis, NEVER, now};
 
 /// A round that is not full waits while this many are being computed, and grows meanwhile.
 const SMALL_ROUNDS_MAX: usize = 2;
+/// Further rounds would only push each other out of the cache.
+const FULL_ROUNDS_MAX: usize = 3;
 /// How long the coordinator sleeps if nothing happens.
 const QUIET_PAUSE: Duration = Duration::from_millis(25);
 
@@ -198,7 +200,9 @@ impl<'a> Attempt<'a> {
     fn next_round(&mut self) -> Option<Round> {
         let may_be_small = self.rounds.computing() < SMALL_ROUNDS_MAX
             && self.last_begin.elapsed() >= ROUND_INTERVAL;
-        let has_room = self.recorded.is_none() && self.rounds.open() < ROUNDS_OPEN_MAX;
+        let has_room = self.recorded.is_none()
+            && self.rounds.open() < ROUNDS_OPEN_MAX
+            && self.rounds.computing() < FULL_ROUNDS_MAX;
         if !has_room
             || self.rounds.begun.ends_early
             || !(may_be_small || self.frontier.fills_a_round())

@@ -3,10 +3,9 @@
 use std::collections::VecDeque;
 
 use crate::format::{Round, Tick};
-use crate::site::letters::Report;
-use crate::steps::Encoded;
+use crate::site::letters::{Parcel, Report};
 
-type Loads = Vec<(Tick, Vec<Encoded>)>;
+type Loads = Vec<(Tick, Vec<Parcel>)>;
 
 pub(super) struct Rounds {
     /// The latest round that has begun, been computed, and been delivered.
@@ -72,11 +71,9 @@ impl Rounds {
     /// Queues the results of a round for their sinks.
     pub(super) fn approve(&mut self, Computed { tick, reports, .. }: &mut Computed) {
         for (sink, outbox) in self.sinks.iter_mut().enumerate() {
-            let mut results = Vec::new();
-            reports
-                .iter_mut()
-                .filter_map(|it| it.outputs.get_mut(sink))
-                .for_each(|it| results.append(it));
+            let parcels =
+                reports.iter_mut().filter_map(|it| it.outputs.get_mut(sink)).map(std::mem::take);
+            let results: Vec<_> = parcels.filter(|it| !matches!(it, Parcel::Empty)).collect();
             if !results.is_empty() || tick.checkpoint.is_some() {
                 outbox.waiting.push((*tick, results));
             }

@@ -26,7 +26,11 @@ use crate::time::backoff;
 
 /// The number of reads that may wait for the coordinator, and for the workers.
 const READS_MAX: usize = 4_096;
+const BAD_RECORDS_LOG_INTERVAL: Duration = Duration::from_secs(60);
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Returns the extension of another node.
+pub(crate) type Reach = fn(&Node, NodeId) -> Option<ActorRef<StreamsMsg>>;
 
 /// A stream on a node, as its coordinator and the rest of the node share it.
 pub(crate) struct Office {
@@ -43,23 +47,28 @@ pub(crate) struct Office {
 pub(crate) struct Term {
     office: Arc<Office>,
     directory: Arc<Directory>,
-    reach: fn(&Node, NodeId) -> Option<ActorRef<StreamsMsg>>,
+    reach: Reach,
     questions: mpsc::Receiver<Question>,
     /// The hosts of the current attempt.
     view: Arc<View>,
+    /// The number of bad records that the log has mentioned, and when it may mention more.
+    logged_bad: (u64, Instant),
 }
 
 impl Term {
-    pub(crate) fn new(
-        office: Arc<Office>,
-        directory: Arc<Directory>,
-        reach: fn(&Node, NodeId) -> Option<ActorRef<StreamsMsg>>,
-    ) -> Self {
+    pub(crate) fn new(office: Arc<Office>, directory: Arc<Directory>, reach: Reach) -> Self {
         let (sender, questions) = mpsc::channel(READS_MAX);
         *office.questions.lock() = Some(sender);
         *office.status.lock() =
             Some(StreamStatus { name: office.name.clone(), ..StreamStatus::default() });
-        Self { view: directory.view(), office, directory, reach, questions }
+        Self {
+            view: directory.view(),
+            office,
+            directory,
+            reach,
+            questions,
+            logged_bad: (0, Instant::now()),
+        }
     }
 
     /// Returns when the node leaves, or another one has taken the stream over.
@@ -137,7 +146,9 @@ impl Term {
             }
             if published.elapsed() >= STATUS_INTERVAL {
                 published = Instant::now();
-                self.publish(attempt.status());
+                let status = attempt.status();
+                self.log_bad_records(&status);
+                self.publish(status);
             }
             let (is_open, answers) = (
                 !attempt.is_closing,
@@ -220,6 +231,16 @@ impl Term {
         });
         let others = others.map(|host| (self.reach)(&node, host)).collect::<Option<_>>()?;
         Some(Hosts { node: node.downgrade(), others, cores: cores.collect() })
+    }
+
+    fn log_bad_records(&mut self, status: &StreamStatus) {
+        let ((logged, next_time), now) = (self.logged_bad, Instant::now());
+        if let Some(latest) =
+            status.latest_bad.last().filter(|_| status.bad > logged && now >= next_time)
+        {
+            tracing::warn!(target: "mobula::streams", stream = status.name, total = status.bad, %latest, "records were set aside");
+            self.logged_bad = (status.bad, now + BAD_RECORDS_LOG_INTERVAL);
+        }
     }
 
     fn announce(&self, state: StreamState, reason: Option<String>) {

@@ -1,28 +1,43 @@
 //! The sink that passes results to a function.
 
+use std::fmt;
 use std::sync::Arc;
 
 use mobula_actors::{Fault, Wire};
-use mobula_connectors::{Item, Outcome, Output, Writer};
+use mobula_connectors::Outcome;
 use tokio::time::timeout;
 
 use super::Sink;
+use crate::batch::{self, Batch, Event, Events, Stamp, typed_mut};
+use crate::destination::{Destination, Receiver};
 use crate::limits::{CALL_TIMEOUT, ROUND_RECORDS};
 use crate::time::Millis;
 
 /// A result that is passed to the function of [`Sink::call`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Effect<T> {
-    /// An idempotency key: unique among the results of this sink, and the same each time it is delivered.
-    pub key: String,
-    /// The event time.
-    pub time: Millis,
     /// The event.
     pub value: T,
+    stamp: Stamp,
+    stream: Arc<str>,
 }
 
-impl<T: Wire> Sink<T> {
+impl<T> Effect<T> {
+    /// Returns an idempotency key: unique among the results of this sink, and the same each time that the
+    /// result is delivered.
+    #[must_use]
+    pub fn key(&self) -> String {
+        self.stamp.id(&self.stream)
+    }
+
+    /// Returns the event time.
+    #[must_use]
+    pub fn time(&self) -> Millis {
+        self.stamp.time
+    }
+}
+
+impl<T: Wire + Clone> Sink<T> {
     /// Passes results to a function **at least once**, in batches of up to 16,384 and in order. After a crash,
     /// it gets those since the last checkpoint again, and can recognise them by [`Effect::key`].
     ///
@@ -34,7 +49,7 @@ impl<T: Wire> Sink<T> {
     /// use mobula_streams::{Effect, Sink};
     ///
     /// let alerts = Sink::call(|alerts: Vec<Effect<String>>| async move {
-    ///     alerts.iter().for_each(|alert| println!("{}: {}", alert.key, alert.value));
+    ///     alerts.iter().for_each(|alert| println!("{}: {}", alert.key(), alert.value));
     ///     Ok(())
     /// });
     /// ```
@@ -42,65 +57,44 @@ impl<T: Wire> Sink<T> {
     where
         F: Future<Output = Result<(), Fault>> + Send + 'static,
     {
-        let function = move |stream: &str, items: &[Item]| -> Outcome<'static, ()> {
-            let effects: Result<_, _> = items.iter().map(|item| effect(stream, item)).collect();
-            let delivery = effects.map(&deliver);
-            Box::pin(async { delivery?.await })
-        };
-        Self {
-            encode: Box::new(|event, bytes| Ok(rmp_serde::encode::write_named(bytes, event)?)),
-            key: Some(Box::new(|event, id| event.stamp.write_id(id))),
-            ..Self::new(Call { stream: String::new(), function: Arc::new(function) })
-        }
+        let function = Function::<T>(Box::new(move |effects| Box::pin(deliver(effects))));
+        Self::to(Destination::Function(Arc::new(function)))
     }
 }
 
-struct Call {
-    stream: String,
-    function: Arc<dyn Fn(&str, &[Item]) -> Outcome<'static, ()> + Send + Sync>,
-}
-
-impl Output for Call {
-    fn name(&self) -> String {
-        "sink:call".into()
-    }
-
-    fn keeps_progress(&self) -> bool {
-        false
-    }
-
-    fn open<'a>(&'a self, stream: &'a str) -> Outcome<'a, Box<dyn Writer>> {
-        Box::pin(async {
-            Ok(Box::new(Self { stream: stream.into(), function: self.function.clone() }) as _)
-        })
+impl<T: fmt::Debug> fmt::Debug for Effect<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Effect").field(&self.key()).field(&self.time()).field(&self.value).finish()
     }
 }
 
-impl Writer for Call {
-    fn delivered(&self) -> Option<u64> {
-        None
+struct Function<T>(Box<dyn Fn(Vec<Effect<T>>) -> Outcome<'static, ()> + Send + Sync>);
+
+impl<T: Wire + Clone> Receiver for Function<T> {
+    fn copy(&self, events: &mut Batch, from: Millis) -> Batch {
+        let events = typed_mut::<T>(events);
+        let mut copies = Vec::with_capacity(events.len());
+        copies.extend(events.iter().filter(|event| event.stamp.time >= from).cloned());
+        Box::new(Events::from(copies))
     }
 
-    fn write<'a>(&'a mut self, _: u64, items: &'a [Item]) -> Outcome<'a, ()> {
-        Box::pin(async {
-            for batch in items.chunks(ROUND_RECORDS as usize) {
-                let delivery = timeout(CALL_TIMEOUT, (self.function)(&self.stream, batch)).await;
-                delivery.map_err(|_| {
-                    Fault::new(format!("it has not returned within {CALL_TIMEOUT:?}"))
-                })??;
+    fn decode(&self, bytes: &[u8]) -> Result<Batch, String> {
+        batch::decode::<T>(bytes)
+    }
+
+    fn receive<'a>(&'a self, stream: Arc<str>, results: &'a mut Batch) -> Outcome<'a, ()> {
+        let results = typed_mut::<T>(results);
+        Box::pin(async move {
+            while let count @ 1.. = results.len().min(ROUND_RECORDS as usize) {
+                let effect =
+                    |Event { stamp, value }| Effect { value, stamp, stream: stream.clone() };
+                let effects = results.range(..count).cloned().map(effect).collect();
+                let too_slow =
+                    |_| Fault::new(format!("it has not returned within {CALL_TIMEOUT:?}"));
+                timeout(CALL_TIMEOUT, (self.0)(effects)).await.map_err(too_slow)??;
+                results.drain(..count);
             }
             Ok(())
         })
     }
-}
-
-fn effect<T: Wire>(stream: &str, item: &Item) -> Result<Effect<T>, Fault> {
-    let id = str::from_utf8(item.key.as_deref().unwrap_or_default())?;
-    let unreadable =
-        |why| Fault::permanent(format!("its type cannot decode what it has encoded: {why}"));
-    Ok(Effect {
-        key: [stream, id].join("/"),
-        time: item.time,
-        value: rmp_serde::from_slice(&item.value).map_err(unreadable)?,
-    })
 }

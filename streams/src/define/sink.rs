@@ -2,20 +2,21 @@
 
 use std::fmt;
 use std::future::ready;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use mobula_actors::{Fault, Wire};
-use mobula_connectors::Output;
+use mobula_connectors::{Output, check_size};
 
-use crate::batch::{Batch, Event, typed};
+use crate::batch::{Batch, Event, Events, typed};
+use crate::destination::{Destination, Encoded, Receiver};
 use crate::error::{Work, catch_panic};
 use crate::graph::Graph;
-use crate::limits::RECORD_BYTES_MAX;
-use crate::steps::{Encoded, Scope, Step};
+use crate::steps::{Scope, Step};
 use crate::time::Millis;
 
 type Encode<T> = Box<dyn Fn(&T, &mut Vec<u8>) -> Result<(), Fault> + Send + Sync>;
-type Key<T> = Box<dyn Fn(&Event<T>, &mut Vec<u8>) + Send + Sync>;
+type Key<T> = Box<dyn Fn(&T) -> String + Send + Sync>;
 
 /// The destination of events of the type `T`, which are written as JSON unless [`encode`](Self::encode) says
 /// otherwise. Pass it to [`Stream::write`](crate::Stream::write).
@@ -23,9 +24,9 @@ type Key<T> = Box<dyn Fn(&Event<T>, &mut Vec<u8>) + Send + Sync>;
 /// No method does I/O or fails. A mistake is reported when the stream is run, or when its node starts.
 #[must_use]
 pub struct Sink<T> {
-    pub(crate) output: Box<dyn Output>,
+    destination: Destination,
     pub(crate) encode: Encode<T>,
-    pub(crate) key: Option<Key<T>>,
+    key: Option<Key<T>>,
     pub(crate) mistakes: Vec<String>,
 }
 
@@ -33,8 +34,7 @@ impl<T: Wire> Sink<T> {
     /// Creates a sink from a connector.
     #[doc(hidden)]
     pub fn new(output: impl Output) -> Self {
-        let encode = |event: &T, bytes: &mut Vec<u8>| Ok(serde_json::to_writer(bytes, event)?);
-        Self { output: Box::new(output), encode: Box::new(encode), key: None, mistakes: Vec::new() }
+        Self::to(Destination::Connector(Box::new(output)))
     }
 
     /// Encodes events with this function. An error, or more than 512 KiB, sets the event aside. It is a
@@ -43,10 +43,10 @@ impl<T: Wire> Sink<T> {
         mut self,
         encode: impl Fn(&T) -> Result<Vec<u8>, Fault> + Send + Sync + 'static,
     ) -> Self {
-        if !self.output.takes_any_bytes() {
+        if !self.destination.connector().is_some_and(Output::takes_any_bytes) {
             self.mistakes.push(format!(
                 "{} has no use for `encode`: change its events with `map`",
-                self.output.name()
+                self.destination.name()
             ));
         }
         self.encode =
@@ -56,33 +56,64 @@ impl<T: Wire> Sink<T> {
 
     /// Gives each record in Kafka a key, which also decides its partition. It is a mistake for other sinks.
     pub fn key(mut self, key: impl Fn(&T) -> String + Send + Sync + 'static) -> Self {
-        if !self.output.has_keys() {
-            self.mistakes.push(format!("{} stores no `key`", self.output.name()));
+        if !self.destination.connector().is_some_and(Output::has_keys) {
+            self.mistakes.push(format!("{} stores no `key`", self.destination.name()));
         }
-        self.key = Some(Box::new(move |event, bytes| bytes.extend(key(&event.value).as_bytes())));
+        self.key = Some(Box::new(key));
         self
     }
 
     /// Sets an option of the connector, such as `security.protocol` for Kafka. An unknown one is a mistake.
     pub fn option(mut self, name: &str, value: &str) -> Self {
-        self.mistakes.extend(self.output.set(name, value).err());
+        self.mistakes.extend(match &mut self.destination {
+            Destination::Connector(output) => output.set(name, value).err(),
+            function => Some(format!("{} has no option {name:?}", function.name())),
+        });
         self
+    }
+
+    pub(super) fn to(destination: Destination) -> Self {
+        let encode = |event: &T, bytes: &mut Vec<u8>| Ok(serde_json::to_writer(bytes, event)?);
+        Self { destination, encode: Box::new(encode), key: None, mistakes: Vec::new() }
     }
 
     /// Adds the sink to a graph, and returns the step that gives it the events from a time on.
     pub(crate) fn attach(self, from: Millis, graph: &mut Graph) -> Box<dyn Step> {
-        let Self { output, encode, key, mistakes } = self;
+        let Self { destination, encode, key, mistakes } = self;
         graph.mistakes.extend(mistakes);
-        Box::new(Write { name: output.name(), sink: graph.add_sink(output), from, encode, key })
+        let sink = graph.add_sink(destination);
+        match &graph.sinks[sink] {
+            Destination::Connector(output) => {
+                Box::new(Write { name: output.name(), sink, from, encode, key })
+            }
+            Destination::Function(function) => {
+                Box::new(Tee { sink, from, function: function.clone() })
+            }
+        }
     }
 }
 
 impl<T> fmt::Debug for Sink<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Sink").field(&self.output.name()).finish()
+        f.debug_tuple("Sink").field(&self.destination.name()).finish()
     }
 }
 
+/// Copies the events for a function.
+struct Tee {
+    sink: usize,
+    from: Millis,
+    function: Arc<dyn Receiver>,
+}
+
+impl Step for Tee {
+    fn run<'a>(&'a self, mut batch: Batch, scope: &'a mut Scope) -> Work<'a, Batch> {
+        scope.outputs[self.sink] = Some(self.function.copy(&mut batch, self.from));
+        Box::pin(ready(Ok(batch)))
+    }
+}
+
+/// Encodes the events for a connector.
 struct Write<T> {
     name: String,
     sink: usize,
@@ -106,12 +137,11 @@ impl<T: Wire> Step for Write<T> {
             }
         }
         let buffer = Bytes::from(buffer);
-        let results = written.into_iter().map(|(stamp, key, place)| Encoded {
+        let results = written.into_iter().map(|(stamp, key, place)| Event {
             stamp: stamp.clone(),
-            key: self.key.is_some().then(|| buffer.slice(key)),
-            value: buffer.slice(place),
+            value: Encoded(self.key.is_some().then(|| buffer.slice(key)), buffer.slice(place)),
         });
-        scope.outputs[self.sink].extend(results);
+        scope.outputs[self.sink] = Some(Box::new(results.collect::<Events<_>>()));
         Box::pin(ready(Ok(Box::new(events) as Batch)))
     }
 }
@@ -122,14 +152,11 @@ impl<T> Write<T> {
         let start = buffer.len();
         (self.encode)(&event.value, buffer).map_err(|fault| fault.to_string())?;
         // A record that was set aside is larger as text, and must not be set aside again.
-        if buffer.len() - start > RECORD_BYTES_MAX && self.from != Millis::MIN {
-            return Err(format!(
-                "it has {} bytes, and the limit is {RECORD_BYTES_MAX}",
-                buffer.len() - start
-            ));
+        if self.from != Millis::MIN {
+            check_size(&buffer[start..])?;
         }
         let end = buffer.len();
-        self.key.iter().for_each(|key| key(event, buffer));
+        self.key.iter().for_each(|key| buffer.extend(key(&event.value).as_bytes()));
         Ok(end)
     }
 }

@@ -11,6 +11,7 @@ use mobula_connectors::{Input, Output};
 
 use super::{Sink, Stream};
 use crate::actor::StreamActor;
+use crate::destination::Destination;
 use crate::graph::{Graph, Layout, SourceSpec, Timing};
 use crate::limits::DISORDER_DEFAULT;
 use crate::steps::Step;
@@ -158,7 +159,7 @@ impl<T: Wire> Source<T> {
 impl<T: Wire> From<Source<T>> for Stream<T> {
     fn from(Source { origins, archive, mistakes }: Source<T>) -> Self {
         let mut graph = Graph { mistakes, ..Graph::new() };
-        graph.archive = archive.map(|sink| graph.add_sink(sink));
+        graph.archive = archive.map(|sink| graph.add_sink(Destination::Connector(sink)));
         for origin in origins {
             graph.mistakes.extend(origin.mistake());
             graph.output_from = graph.output_from.max(origin.span.start);

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use super::Json;
-use super::process::{Code, decode, encode, list};
+use super::process::{Code, decode, encode};
 use super::steps::outcome;
 use crate::error::{Halt, Work};
 use crate::limits::CALL_TIMEOUT;
@@ -61,8 +61,8 @@ impl Model for Served {
     fn call<'a>(&'a self, _: &'a WeakNode, values: &'a [Json]) -> Work<'a, Vec<Json>> {
         Box::pin(async move {
             let Target { service, method, .. } = &self.target;
-            let values = list(values.iter().map(|value| &value.text));
-            let arguments = format!("[[{}],{{}}]", String::from_utf8_lossy(&values));
+            let values = Vec::from_iter(values.iter().map(|value| &*value.text)).join(&b',');
+            let arguments = format!("[[[{}]],{{}}]", String::from_utf8_lossy(&values));
             let call = json!({"method": method, "arguments": arguments, "timeout_s": CALL_TIMEOUT.as_secs()});
             let json = encode(&json!({"name": service, "action": {"Call": {"Method": call}}}));
             let (node, state) = (self.code.node().await?, self.state.clone());
@@ -80,7 +80,7 @@ impl Model for Served {
             self.state.lock().clear();
             let Some(model) = self.target.model else { return Ok(Some(reason)) };
             let (process, details) = (self.code.process(scope).await?, json!({"reason": reason}));
-            let mut lines = process.call(model, "start_if_missing", list([]), &details).await?;
+            let mut lines = process.call(model, "start_if_missing", Vec::new(), &details).await?;
             Ok(outcome(lines.pop().unwrap_or_default())?.err())
         })
     }

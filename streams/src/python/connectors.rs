@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use mobula_actors::Fault;
 use parking_lot::Mutex;
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 
 use super::Json;
-use super::process::{Code, Process, list};
+use super::process::{Code, Process, as_lines};
 use super::steps::{Getter, Purpose, Steps, outcome};
 use crate::define::{Effect, Sink, Source};
 use crate::error::Halt;
@@ -59,6 +58,12 @@ struct Receiver {
     code: Arc<Code>,
     number: usize,
     idle: Mutex<Option<Process>>,
+}
+
+#[derive(Serialize)]
+struct Delivery {
+    keys: Vec<String>,
+    times: Vec<Millis>,
 }
 
 impl InputSpec {
@@ -145,9 +150,9 @@ impl Receiver {
             Some(process) => process,
             None => self.code.start().await?,
         };
-        let (keys, times): (Vec<_>, Vec<_>) = effects.iter().map(|it| (&it.key, it.time)).unzip();
-        let values = list(effects.iter().map(|effect| &effect.value.text));
-        let details = json!({"keys": keys, "times": times});
+        let (keys, times) = effects.iter().map(|it| (it.key(), it.time())).unzip();
+        let values = as_lines(effects.iter().map(|effect| &effect.value.text));
+        let details = Delivery { keys, times };
         let mut lines = process.call(self.number, "deliver", values, &details).await?;
         *self.idle.lock() = Some(process);
         outcome(lines.pop().unwrap_or_default())?.map(drop).map_err(Halt::Passing)

@@ -62,7 +62,7 @@ enum ProcessMsg {
         cursor: PathBuf,
         reply: Reply<()>,
     },
-    /// Calls a method of a function or a stage. `values` is a JSON list, and `details` a JSON object.
+    /// Calls a method of a function or a stage. `values` are lines of JSON, and `details` is a JSON object.
     Work {
         number: usize,
         method: String,
@@ -97,11 +97,11 @@ impl Code {
 
     /// Returns the process of a reader or a worker. It is never replaced, since it has their state.
     pub(super) async fn process(&self, scope: &mut Scope) -> Result<Arc<Process>, Halt> {
-        if let Some(process) = scope.kept.get("python").and_then(|kept| kept.downcast_ref()) {
+        if let Some(process) = scope.process.as_ref().and_then(|kept| kept.downcast_ref()) {
             return Ok(Arc::clone(process));
         }
         let process = Arc::new(self.start().await?);
-        scope.kept.insert("python".into(), Box::new(process.clone()));
+        scope.process = Some(Box::new(process.clone()));
         Ok(process)
     }
 
@@ -192,16 +192,14 @@ impl Drop for Process {
     }
 }
 
-/// Joins JSON values into a list.
-pub(super) fn list<'a>(values: impl IntoIterator<Item = &'a Bytes>) -> Vec<u8> {
-    let mut list = vec![b'['];
+/// Puts each JSON value on a line of its own.
+pub(super) fn as_lines<'a>(values: impl IntoIterator<Item = &'a Bytes>) -> Vec<u8> {
+    let mut lines = Vec::new();
     for value in values {
-        list.extend_from_slice(value);
-        list.push(b',');
+        lines.extend_from_slice(value);
+        lines.push(b'\n');
     }
-    list.pop_if(|last| *last == b',');
-    list.push(b']');
-    list
+    lines
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Bytes {

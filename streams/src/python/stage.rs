@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::Json;
-use super::process::{Code, Place, Process, decode, encode, list, malformed};
+use super::process::{Code, Place, Process, as_lines, decode, encode, malformed};
 use super::steps::blame;
 use crate::actor::Order;
 use crate::batch::{self, Batch, Event, Events, Stamp, typed};
@@ -98,6 +98,11 @@ impl Stage for Actors {
         self.table.restore(keys)
     }
 
+    /// Otherwise the first event would wait for Python's imports.
+    fn open<'a>(&'a mut self, scope: &'a mut Scope) -> Work<'a, ()> {
+        Box::pin(async { self.process(scope).await.map(drop) })
+    }
+
     fn run<'a>(
         &'a mut self,
         events: Option<Batch>,
@@ -137,9 +142,9 @@ impl Stage for Actors {
         scope: &'a mut Scope,
     ) -> Work<'a, Option<Bytes>> {
         Box::pin(async move {
-            let details = json!({"now": now, "is_view": matches!(form, Form::View)});
+            let details = json!({"key": key, "now": now, "is_view": matches!(form, Form::View)});
             let process = self.process(scope).await?;
-            match process.call(self.class.number, "read", encode(&[key]).into(), &details).await {
+            match process.call(self.class.number, "read", Vec::new(), &details).await {
                 // The state is lost, but readers must not be able to make a stream stuck.
                 Err(Halt::Crashed { reason, .. }) => Err(Halt::Passing(reason)),
                 lines => Ok(lines?.pop()),
@@ -157,7 +162,7 @@ impl Actors {
     async fn process(&mut self, scope: &mut Scope) -> Result<Arc<Process>, Halt> {
         let process = self.class.code.process(scope).await?;
         for sections in take(&mut self.unsent).chunks(64) {
-            process.call(self.class.number, "restore", list(sections), &json!({})).await?;
+            process.call(self.class.number, "restore", as_lines(sections), &json!({})).await?;
         }
         Ok(process)
     }
@@ -181,7 +186,7 @@ impl Actors {
             skipped_timers: scope.skipped.iter().filter_map(|it| it.as_timer(self.stage)).collect(),
         };
         let process = self.process(scope).await?;
-        let values = list(events.iter().map(|event| &event.value.text));
+        let values = as_lines(events.iter().map(|event| &event.value.text));
         process.call(self.class.number, "run", values, &round).await.map_err(|halt| {
             let culprit = process.place().and_then(|place| match place {
                 Place::Event(index) => {
@@ -225,7 +230,7 @@ impl Actors {
     async fn catch_up(&mut self, now: Millis, scope: &mut Scope) -> Result<(), Halt> {
         let process = self.process(scope).await?;
         let mut states =
-            process.call(self.class.number, "save", list([]), &json!({"now": now})).await?;
+            process.call(self.class.number, "save", Vec::new(), &json!({"now": now})).await?;
         let keys: Vec<(String, Millis, Vec<Millis>)> = decode(&states.pop().unwrap_or_default())?;
         for ((key, last_event, timers), state) in keys.into_iter().zip(states) {
             self.table.apply(&key, Order::Forget);

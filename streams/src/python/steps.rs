@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::process::{Code, Place, decode, list, malformed};
+use super::process::{Code, Place, as_lines, decode, malformed};
 use super::{Json, fields};
 use crate::batch::{Batch, Event, Events, Stamp, typed};
 use crate::define::text;
@@ -120,7 +120,7 @@ impl Function {
 
     async fn call(&self, events: &Events<Json>, scope: &mut Scope) -> Result<Vec<Bytes>, Halt> {
         let process = self.code.process(scope).await?;
-        let values = list(events.iter().map(|event| &event.value.text));
+        let values = as_lines(events.iter().map(|event| &event.value.text));
         process.call(self.number, "each", values, &json!({})).await.map_err(|halt| {
             let Some(Place::Event(index)) = process.place() else { return halt };
             let Some(Event { stamp, .. }) = events.get(index) else { return halt };

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::id::NodeId;
 use mobula_actors::{Actor, ActorRef, Fault};
 use mobula_durable::log::Log;
 use mobula_node::keys::{Directory, VIEW_INTERVAL};
@@ -12,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, SetOnce, oneshot};
 use tokio::time::sleep;
 
-use crate::coordinator::{Office, Term};
+use crate::coordinator::{Office, Reach, Term};
 use crate::format::KIND;
 use crate::graph::Graph;
 use crate::protocol::{Request, StreamsMsg, label, shape_label};
@@ -23,8 +22,6 @@ use crate::status::{StreamState, StreamStatus};
 /// How often a node checks whether the stream is free, although nothing suggests so.
 const CLAIM_INTERVAL: Duration = Duration::from_secs(10);
 const CLAIM_INTERVAL_MAX: Duration = Duration::from_secs(120);
-
-type Reach = fn(&Node, NodeId) -> Option<ActorRef<StreamsMsg>>;
 
 pub(super) struct Hosted {
     pub(super) office: Arc<Office>,
@@ -161,12 +158,15 @@ impl Hosted {
 
     fn lack_of_journal(&self, node: &Node) -> Option<StreamStatus> {
         let view = Directory::of(node, &label(&self.office.name)).view();
+        if view.hosts.first().copied() != node.id() {
+            return None;
+        }
         let has_one =
             node.members().iter().any(|it| view.staying.contains(&it.node) && Log::is_on(it));
         let lack = (!has_one).then(|| "none of its nodes has a journal: start one that has".into());
         // Nor can a node take the stream over while its journal is down.
         let reason = lack.or_else(|| Log::problem(&node.downgrade()))?;
-        (view.hosts.first().copied() == node.id()).then(|| StreamStatus {
+        Some(StreamStatus {
             name: self.office.name.clone(),
             state: StreamState::Waiting,
             reason: Some(reason),

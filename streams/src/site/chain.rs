@@ -1,6 +1,5 @@
 //! What readers and workers both do in a round: run steps, pass the events on, and report.
 
-use std::collections::HashMap;
 use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,10 +40,10 @@ impl Chain {
         let status = post.clone();
         let scope = Scope {
             node: post.node.clone(),
-            kept: HashMap::new(),
+            process: None,
             waits_for: Box::new(move |reason| status.notify(Notice::Waits(me, reason))),
             skipped: post.plan.skipped.clone(),
-            outputs: post.graph.sinks.iter().map(|_| Vec::new()).collect(),
+            outputs: post.graph.sinks.iter().map(|_| None).collect(),
             bad: Vec::new(),
         };
         Self { post, me, scope, bad: Events::new(), late: 0, released: 0, busy: Vec::new() }
@@ -66,13 +65,7 @@ impl Chain {
         let shares = events.map(|events| stage.split(events, plan.workers.len(), &mut self.scope));
         let mut shares = shares.into_iter().flatten();
         for (worker, its_site) in plan.workers.iter().enumerate() {
-            let events = match shares.next() {
-                None => Parcel::Empty,
-                Some(share) if its_site == site => Parcel::Local(share),
-                Some(share) => Parcel::Encoded(share.encode().map_err(|why| {
-                    Halt::stuck(format!("an event for {} cannot be encoded: {why}", stage.kind()))
-                })?),
-            };
+            let events = Parcel::pack(shares.next(), its_site == site, stage.kind())?;
             self.post.send(Letter::Worker(worker, WorkerMsg::Events { stage: next, tick, events }));
         }
         Ok(())
@@ -83,6 +76,10 @@ impl Chain {
         let (bad, latest_bad) = self.divert_bad().await?;
         let own = busy.saturating_sub(self.busy.iter().map(|(_, time)| *time).sum());
         self.busy.push((name.clone(), own));
+        let pack = |results: &mut Option<Batch>| {
+            Parcel::pack(results.take(), self.post.site == 0, "a sink")
+        };
+        let outputs = self.scope.outputs.iter_mut().map(pack).collect::<Result<_, _>>()?;
         self.post.notify(Notice::Done(Box::new(Report {
             from: self.me,
             round: tick.number,
@@ -93,7 +90,7 @@ impl Chain {
             late: take(&mut self.late),
             bad,
             latest_bad,
-            outputs: self.scope.outputs.iter_mut().map(take).collect(),
+            outputs,
             sections,
         })));
         Ok(())

@@ -16,7 +16,7 @@ use crate::format::{Chunk, Progress};
 use crate::graph::{Graph, Layout};
 use crate::limits::{AHEAD_BYTES_MAX, ROUND_RECORDS};
 use crate::steps::Scope;
-use crate::time::now;
+use crate::time::{NEVER, now};
 
 /// The pause before a source that had nothing is asked again.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -111,6 +111,18 @@ impl Feed {
         Ok((decoded, position))
     }
 
+    /// Moves the position of each partition that has nothing in store past whatever is no record.
+    pub(super) fn skip_gaps(&self, partitions: &mut Partitions) {
+        for (id, progress) in partitions {
+            if let Some(position) = &mut progress.position
+                && self.lanes[id].chunks.is_empty()
+                && let Some(later) = self.connection.past_gap(id.number.into())
+            {
+                *position = later;
+            }
+        }
+    }
+
     pub(super) fn is_finished(&self) -> bool {
         self.lanes.values().all(|lane| lane.is_finished)
     }
@@ -134,7 +146,8 @@ impl Feed {
                 records.iter().flat_map(|record| &record.value).map(|value| value.len()).sum();
             let decoded =
                 decode_chunk(&self.graph.sources[self.source], chunk, records, scope).await?;
-            if progress.position.is_none() && lane.chunks.is_empty() {
+            if progress.reached == NEVER && lane.chunks.iter().all(|it| it.decoded.reached == NEVER)
+            {
                 check_unit(&self.graph.sources[self.source], &decoded, chunk.clock)?;
             }
             offer.chunk = Some((chunk, decoded.reached));

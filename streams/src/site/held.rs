@@ -35,22 +35,26 @@ impl Run {
         });
         records.truncate(kept);
     }
+
+    fn times(&self) -> impl Iterator<Item = Millis> {
+        self.records.iter().map(|record| record.stamp.time)
+    }
 }
 
 #[derive(Default)]
 pub(super) struct Held {
     /// Sorted runs, by their earliest time and a number of their own.
     runs: BTreeMap<(Millis, u64), Run>,
+    /// The runs that were added since the last release, and are not sorted yet.
+    fresh: Vec<Run>,
     added: u64,
     bytes: usize,
 }
 
 impl Held {
-    pub(super) fn add(&mut self, mut run: Run) {
-        run.events.sort();
-        run.records.sort();
+    pub(super) fn add(&mut self, run: Run) {
         self.bytes += run.records.iter().map(footprint).sum::<usize>();
-        self.insert(run);
+        self.fresh.push(run);
     }
 
     /// Returns the events up to a time in order, and passes their records to `released`.
@@ -59,11 +63,17 @@ impl Held {
         until: Millis,
         mut released: impl FnMut(Event<Bytes>),
     ) -> Option<Batch> {
+        let mut runs = std::mem::take(&mut self.fresh);
+        // Most runs leave as a whole in their first round, and then the order of their records does not matter.
+        for run in runs.iter_mut().filter(|run| run.times().any(|time| time > until)) {
+            run.events.sort();
+            run.records.sort();
+        }
+        runs.extend(self.runs.extract_if(..=(until, u64::MAX), |_, _| true).map(|(_, run)| run));
         let mut due = Vec::new();
-        while let Some(first) = self.runs.first_entry().filter(|first| first.key().0 <= until) {
-            let mut run = first.remove();
+        for mut run in runs {
             let count = run.records.partition_point(|record| record.stamp.time <= until);
-            due.push(run.events.take_first(count));
+            due.extend((count > 0).then(|| run.events.take_first(count)));
             for record in run.records.drain(..count) {
                 self.bytes -= footprint(&record);
                 released(record);
@@ -78,14 +88,16 @@ impl Held {
             |Event { stamp, value }: &Event<Bytes>| (stamp.time, stamp.offset, value.clone());
         self.runs
             .values()
+            .chain(&self.fresh)
             .map(move |run| Section::Held(run.partition, run.records.iter().map(stored).collect()))
     }
 
     pub(super) fn holdings(&self) -> Holdings {
+        let earliest = self.runs.keys().next().map(|key| key.0);
         Holdings {
             keys: 0,
             bytes: self.bytes as u64,
-            due: self.runs.keys().next().map(|key| key.0),
+            due: self.fresh.iter().flat_map(Run::times).chain(earliest).min(),
         }
     }
 

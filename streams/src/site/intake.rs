@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use mobula_connectors::Record;
+use mobula_connectors::{Record, check_size};
 
 use super::held::Run;
 use crate::archive;
@@ -11,7 +11,7 @@ use crate::batch::{Event, Events, PartitionId, Stamp};
 use crate::error::Halt;
 use crate::format::Chunk;
 use crate::graph::{Layout, SourceSpec, Timing};
-use crate::limits::{FUTURE_MAX, RECORD_BYTES_MAX};
+use crate::limits::FUTURE_MAX;
 use crate::steps::Scope;
 use crate::time::{Millis, NEVER, millis};
 
@@ -51,7 +51,7 @@ pub(super) async fn decode_chunk(
         }
         let stamp =
             Stamp::of_record(record.time.unwrap_or(chunk.clock), chunk.partition, record.offset);
-        match record.value.and_then(check_size) {
+        match record.value.and_then(|value| check_size(&value).map(|()| value)) {
             Ok(value) => readable.push_back(Event { stamp, value }),
             Err(reason) => bad.push((Event { stamp, value: Bytes::new() }, reason)),
         }
@@ -130,13 +130,6 @@ pub(super) fn text_of(record: &[u8]) -> String {
         .utf8_chunks()
         .map(|it| format!("{}{}", it.valid(), it.invalid().escape_ascii()))
         .collect()
-}
-
-fn check_size(value: Bytes) -> Result<Bytes, String> {
-    match value.len() {
-        ..=RECORD_BYTES_MAX => Ok(value),
-        bytes => Err(format!("it has {bytes} bytes, and the limit is {RECORD_BYTES_MAX}")),
-    }
 }
 
 fn impossible_time(time: Millis) -> String {

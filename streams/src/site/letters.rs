@@ -9,7 +9,7 @@ use crate::batch::{Batch, PartitionId, Stamp};
 use crate::error::{Halt, StreamError};
 use crate::format::{Chunk, Round, Section, Tick};
 use crate::status::SetAside;
-use crate::steps::{Encoded, Form, Holdings};
+use crate::steps::{Form, Holdings};
 use crate::time::Millis;
 
 /// The name under which the time for encoding checkpoints is reported. No kind can have it.
@@ -97,19 +97,51 @@ pub(crate) enum WorkerMsg {
     },
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) enum Parcel {
+    #[default]
     Empty,
     Encoded(Bytes),
     #[serde(skip)]
     Local(Batch),
 }
 
+impl Parcel {
+    /// Wraps events for a receiver on this site or on another one.
+    pub(super) fn pack(
+        events: Option<Batch>,
+        is_local: bool,
+        receiver: &str,
+    ) -> Result<Self, Halt> {
+        match events.filter(|events| events.count() > 0) {
+            None => Ok(Self::Empty),
+            Some(events) if is_local => Ok(Self::Local(events)),
+            Some(events) => events.encode().map(Self::Encoded).map_err(|why| {
+                Halt::stuck(format!("an event for {receiver} cannot be encoded: {why}"))
+            }),
+        }
+    }
+
+    pub(super) fn unpack(
+        self,
+        receiver: &str,
+        decode: impl Fn(&[u8]) -> Result<Batch, String>,
+    ) -> Result<Option<Batch>, Halt> {
+        match self {
+            Self::Empty => Ok(None),
+            Self::Local(batch) => Ok(Some(batch)),
+            Self::Encoded(bytes) => decode(&bytes).map(Some).map_err(|why| {
+                Halt::stuck(format!("an event for {receiver} from another node cannot be decoded: {why}: its `Deserialize` must read what its `Serialize` writes, and a new field needs a default"))
+            }),
+        }
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 pub(crate) enum WriterMsg {
     Open,
     /// Only the last of these rounds can be a checkpoint.
-    Deliver(Vec<(Tick, Vec<Encoded>)>),
+    Deliver(Vec<(Tick, Vec<Parcel>)>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -161,6 +193,6 @@ pub(crate) struct Report {
     pub(crate) late: u64,
     pub(crate) bad: u64,
     pub(crate) latest_bad: Vec<SetAside>,
-    pub(crate) outputs: Vec<Vec<Encoded>>,
+    pub(crate) outputs: Vec<Parcel>,
     pub(crate) sections: Vec<Section>,
 }

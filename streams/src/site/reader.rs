@@ -16,10 +16,10 @@ use super::letters::{Child, Notice, ReaderMsg};
 use super::post::{Post, conclude};
 use crate::archive;
 use crate::batch::{Event, Events, PartitionId, Stamp};
+use crate::destination::Encoded;
 use crate::error::Halt;
 use crate::format::{Chunk, Progress, Round, Section};
 use crate::status::SetAside;
-use crate::steps::Encoded;
 use crate::time::{Millis, NEVER};
 
 /// After this long without a round, a reader looks for records ten times less often.
@@ -144,16 +144,19 @@ impl StreamReader {
         if let Some(sink) = post.graph.late.as_ref().filter(|_| !late.is_empty()) {
             sink.run(Box::new(late), scope).await?;
         }
+        let mut archived = Events::new();
         let events = self.held.release(tick.until(), |Event { stamp, value }| {
             *released += 1;
-            if let Some(sink) = post.graph.archive {
-                scope.outputs[sink].push(Encoded {
-                    value: archive::line(stamp.time, &value),
-                    key: None,
+            if post.graph.archive.is_some() {
+                archived.push_back(Event {
+                    value: Encoded(None, archive::line(stamp.time, &value)),
                     stamp,
                 });
             }
         });
+        if let Some(sink) = post.graph.archive {
+            scope.outputs[sink] = Some(Box::new(archived));
+        }
         self.chain.pass_on(0, tick, events).await?;
         let sections = tick.checkpoint.map(|_| self.save()).unwrap_or_default();
         let busy = take(&mut self.busy) + self.last_round.elapsed();
@@ -180,8 +183,8 @@ impl StreamReader {
             let Some(watermark) = lateness.missed_by(*time) else { return true };
             *late += 1;
             if post.graph.late.is_some() {
-                diverted
-                    .push((record.clone(), format!("it came {} ms too late", watermark - *time)));
+                let delay = (watermark - *time).max(1);
+                diverted.push((record.clone(), format!("it came {delay} ms too late")));
             }
             *time = watermark;
             post.graph.late.is_none()
@@ -193,6 +196,9 @@ impl StreamReader {
     }
 
     fn save(&mut self) -> Vec<Section> {
+        if let Some(feed) = &self.feed {
+            feed.skip_gaps(&mut self.partitions);
+        }
         self.saved.clone_from(&self.partitions);
         self.saved.retain(|_, progress| progress.position.is_some());
         let partitions = self.saved.iter().map(|(id, it)| Section::Partition(*id, it.clone()));

@@ -52,6 +52,9 @@ impl StreamWorker {
         match message {
             WorkerMsg::Restore { stage, keys } => self.shares[stage].stage.restore(&keys)?,
             WorkerMsg::Open => {
+                for share in &mut self.shares {
+                    share.stage.open(&mut self.chain.scope).await?;
+                }
                 let holdings = self.shares.iter().map(|it| (it.kind.clone(), it.stage.holdings()));
                 self.chain.post.notify(Notice::Opened(self.chain.me, holdings.collect()));
             }
@@ -87,13 +90,7 @@ impl StreamWorker {
         let (Post { graph, plan, .. }, Share { kind, inbox, .. }) =
             (&*self.chain.post, &mut self.shares[stage]);
         let received = inbox.entry(tick.number).or_default();
-        received.push(match events {
-            Parcel::Empty => None,
-            Parcel::Local(batch) => Some(batch),
-            Parcel::Encoded(bytes) => Some(graph.stages[stage].decode(&bytes).map_err(|why| {
-                Halt::stuck(format!("an event for {kind} from another node cannot be decoded: {why}: its `Deserialize` must read what its `Serialize` writes, and a new field needs a default"))
-            })?),
-        });
+        received.push(events.unpack(kind, |bytes| graph.stages[stage].decode(bytes))?);
         let senders = if stage == 0 { plan.readers.len() } else { plan.workers.len() };
         if received.len() < senders {
             return Ok(None);

@@ -12,7 +12,7 @@ pub(crate) mod table;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::scope::{Encoded, Scope};
+pub(crate) use self::scope::Scope;
 use crate::batch::Batch;
 use crate::error::{Halt, Work};
 use crate::format::{Shards, Tick};
@@ -45,6 +45,10 @@ pub(crate) trait Keyed: Send + Sync {
 pub(crate) trait Stage: Send {
     /// Loads a section of a checkpoint.
     fn restore(&mut self, keys: &[u8]) -> Result<(), Halt>;
+    /// Prepares for the first round, after the checkpoint has been loaded.
+    fn open<'a>(&'a mut self, _scope: &'a mut Scope) -> Work<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
     /// Handles sorted events together with the timers that are due.
     fn run<'a>(
         &'a mut self,

@@ -1,36 +1,25 @@
 //! What the steps on one thread share, and what they produce beside their batches.
 
 use std::any::Any;
-use std::collections::HashMap;
 
-use bytes::Bytes;
 use mobula_node::WeakNode;
-use serde::{Deserialize, Serialize};
 
-use crate::batch::Stamp;
+use crate::batch::{Batch, Stamp};
 
 pub(crate) struct Scope {
     #[cfg_attr(not(feature = "serve"), expect(dead_code, reason = "only `ask` needs it"))]
     pub(crate) node: WeakNode,
-    /// What steps keep until the stream restarts, such as a process of Python.
-    #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "steps in Rust keep nothing"))]
-    pub(crate) kept: HashMap<String, Box<dyn Any + Send>>,
+    /// The Python process of this thread, once a step has needed it.
+    #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "steps in Rust need none"))]
+    pub(crate) process: Option<Box<dyn Any + Send>>,
     /// Tells the status what this thread is waiting for, or that it continues.
     pub(crate) waits_for: Box<dyn Fn(Option<String>) + Send + Sync>,
     /// The events that an operator has set aside.
     pub(crate) skipped: Vec<Stamp>,
     /// The results of the current round, for each sink.
-    pub(crate) outputs: Vec<Vec<Encoded>>,
+    pub(crate) outputs: Vec<Option<Batch>>,
     /// The bad events of the current round, each with the reason.
     pub(crate) bad: Vec<(Stamp, String)>,
-}
-
-/// A result on its way to a sink.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Encoded {
-    pub(crate) stamp: Stamp,
-    pub(crate) key: Option<Bytes>,
-    pub(crate) value: Bytes,
 }
 
 impl Scope {

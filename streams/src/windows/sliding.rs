@@ -27,44 +27,56 @@ const BUCKETS: Millis = 60;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sliding<const SPAN: Millis, V = Stats> {
-    /// They are sorted by their start.
-    buckets: VecDeque<(Millis, V)>,
-    /// All buckets but the newest. They are always merged from the oldest on, so that a sum is rounded in
-    /// the same way after a restart.
-    older: V,
+    /// All buckets but the newest, sorted by their start. Reading them misses the cache, so the other fields
+    /// have all that most events need.
+    older: VecDeque<(Millis, V)>,
+    /// It is always merged from the oldest bucket on, so that a sum is rounded in the same way after a restart.
+    older_total: V,
+    newest: Option<(Millis, V)>,
+    oldest_start: Millis,
 }
 
 impl<const SPAN: Millis, V: Merge> Sliding<SPAN, V> {
     /// Adds a value, and drops the buckets that have expired by its time. Times may step back.
     pub fn add(&mut self, time: Millis, value: impl Into<V>) {
         let (start, value) = (Self::bucket_start(time), value.into());
-        match self.buckets.back_mut() {
+        match &mut self.newest {
             Some((newest, bucket)) if start == *newest => return bucket.merge(&value),
+            Some((newest, _)) if Self::has_expired(start, *newest) => return,
             Some((newest, _)) if start < *newest => return self.add_earlier(start, value),
-            Some((_, bucket)) => self.older.merge(bucket),
-            None => {}
+            Some((_, bucket)) => self.older_total.merge(bucket),
+            None => self.oldest_start = start,
         }
-        let expired = self.expired_at(start);
-        if expired > 0 {
-            self.buckets.drain(..expired);
-            self.older = merged(&self.buckets);
+        if let Some(previous) = self.newest.replace((start, value)) {
+            self.older.push_back(previous);
         }
-        self.buckets.push_back((start, value));
+        if Self::has_expired(self.oldest_start, start) {
+            while self.older.pop_front_if(|(oldest, _)| Self::has_expired(*oldest, start)).is_some()
+            {
+            }
+            self.summarize();
+        }
     }
 
     /// Returns the summary of the span that ends at `time`. For a time before the newest value, it has the
     /// whole bucket of that time, and lacks what has been dropped since.
     #[must_use]
     pub fn at(&self, time: Millis) -> V {
-        let expired = self.expired_at(time);
-        match self.buckets.back() {
-            Some((start, newest)) if expired == 0 && *start <= time => {
+        match &self.newest {
+            Some((start, newest))
+                if *start <= time && !Self::has_expired(self.oldest_start, time) =>
+            {
                 let mut all = V::default();
-                all.merge(&self.older);
+                all.merge(&self.older_total);
                 all.merge(newest);
                 all
             }
-            _ => merged(self.buckets.range(expired..).take_while(|(start, _)| *start <= time)),
+            newest => {
+                let buckets = self.older.iter().chain(newest);
+                merged(
+                    buckets.filter(|(start, _)| *start <= time && !Self::has_expired(*start, time)),
+                )
+            }
         }
     }
 
@@ -74,20 +86,23 @@ impl<const SPAN: Millis, V: Merge> Sliding<SPAN, V> {
         time.saturating_sub(time.rem_euclid(SPAN) * BUCKETS % SPAN / BUCKETS)
     }
 
-    fn expired_at(&self, time: Millis) -> usize {
-        self.buckets.iter().take_while(|(start, _)| time.saturating_sub(*start) >= SPAN).count()
+    fn has_expired(start: Millis, time: Millis) -> bool {
+        time.saturating_sub(start) >= SPAN
     }
 
     #[cold]
     fn add_earlier(&mut self, start: Millis, value: V) {
-        if self.buckets.back().is_some_and(|(newest, _)| newest.saturating_sub(start) >= SPAN) {
-            return;
+        match self.older.binary_search_by_key(&start, |(start, _)| *start) {
+            Ok(index) => self.older[index].1.merge(&value),
+            Err(index) => self.older.insert(index, (start, value)),
         }
-        match self.buckets.binary_search_by_key(&start, |(start, _)| *start) {
-            Ok(index) => self.buckets[index].1.merge(&value),
-            Err(index) => self.buckets.insert(index, (start, value)),
-        }
-        self.older = merged(self.buckets.range(..self.buckets.len() - 1));
+        self.summarize();
+    }
+
+    fn summarize(&mut self) {
+        self.older_total = merged(&self.older);
+        self.oldest_start =
+            self.older.iter().chain(&self.newest).next().map_or(0, |(start, _)| *start);
     }
 }
 
@@ -95,7 +110,7 @@ impl<const SPAN: Millis, V: Merge> Sliding<SPAN, V> {
 impl<const SPAN: Millis, V: Serialize> Serialize for Sliding<SPAN, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut previous = 0;
-        serializer.collect_seq(self.buckets.iter().map(|(start, value)| {
+        serializer.collect_seq(self.older.iter().chain(&self.newest).map(|(start, value)| {
             (start.wrapping_sub(std::mem::replace(&mut previous, *start)), value)
         }))
     }
@@ -109,7 +124,9 @@ impl<'de, const SPAN: Millis, V: Merge + Deserialize<'de>> Deserialize<'de> for 
             *start = start.wrapping_add(previous);
             previous = *start;
         }
-        Ok(Self { older: merged(buckets.range(..buckets.len().saturating_sub(1))), buckets })
+        let mut window = Self { newest: buckets.pop_back(), older: buckets, ..Self::default() };
+        window.summarize();
+        Ok(window)
     }
 }
 

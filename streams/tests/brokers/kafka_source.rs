@@ -51,6 +51,22 @@ async fn only_committed_records_are_read() {
 }
 
 #[tokio::test]
+async fn the_expiry_of_transaction_markers_is_no_loss() {
+    let topic = Topic::on_test_broker(1);
+    let producer = topic.begin_transaction(&topic.name);
+    topic.send_with(&producer, [(0, "committed")]);
+    producer.commit_transaction(PATIENCE).unwrap();
+    let mut reader = open(&topic.input(), None).await;
+    read(&mut *reader, 0, 1).await;
+    let position = reader.past_gap(0);
+    assert_eq!(position.as_deref(), Some("2"));
+    topic.send([(0, "much later")]);
+    topic.broker().expire("events", 0, 2);
+    let mut reader = open(&topic.input(), position.as_deref()).await;
+    assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["much later"]);
+}
+
+#[tokio::test]
 async fn tombstones_are_skipped_but_empty_and_oversized_records_are_not() {
     let topic = Topic::on_any_broker(1).await;
     let producer = topic.producer();

@@ -140,7 +140,7 @@ async fn a_stream_that_is_created_again_has_other_keys_for_its_effects() {
     let (topic, (sender, keys)) = (Topic::of([(1, "a", 1)]), std::sync::mpsc::channel());
     for sender in [sender.clone(), sender] {
         let sink = Sink::call(move |effects: Vec<Effect<i64>>| {
-            sender.send(effects[0].key.clone()).unwrap();
+            sender.send(effects[0].key()).unwrap();
             async { Ok(()) }
         });
         finish(tempdir().unwrap().path(), totals(sales(&topic)).write(sink)).await;

@@ -146,8 +146,11 @@ async fn a_function_that_fails_gets_the_same_effects_again() {
     let [first, second] = &calls.try_iter().collect::<Vec<_>>()[..] else {
         panic!("it is called twice")
     };
-    assert_eq!(first.iter().map(|it| (it.time, it.value)).collect::<Vec<_>>(), [(5, 10), (5, 30)]);
-    assert!(first == second && first[0].key != first[1].key);
+    assert_eq!(
+        first.iter().map(|it| (it.time(), it.value)).collect::<Vec<_>>(),
+        [(5, 10), (5, 30)]
+    );
+    assert!(first == second && first[0].key() != first[1].key());
 }
 
 #[tokio::test(flavor = "multi_thread")]

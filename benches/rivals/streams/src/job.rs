@@ -30,7 +30,7 @@ struct AfterCard {
     of_card: LastHour,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Features {
     pub(crate) id: u64,
     of_card: LastHour,

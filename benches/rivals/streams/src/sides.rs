@@ -32,8 +32,10 @@ pub(crate) fn flink(load: &Load, warm_up: &Load, folder: &Path) -> Outcome<Run> 
 }
 
 pub(crate) fn mobula_in_python(load: &Load, folder: &Path) -> Outcome<Run> {
-    let mut python = script("mobula", &["cloudpickle==3.1.3"])?;
+    let mut python = script("mobula", &["cloudpickle==3.1.3", "msgspec==0.23.0"])?;
     python.env("PYTHONPATH", Path::new(PACKAGE).join("../../../python"));
+    // The installed packages have their bytecode too.
+    python.env_remove("PYTHONDONTWRITEBYTECODE");
     run(python.env("MOBULA_BINARY", program()?).args(input(load)?).arg(folder))
 }
 

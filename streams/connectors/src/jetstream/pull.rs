@@ -13,8 +13,8 @@ use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
 use super::settings::Settings;
-use crate::Record;
-use crate::broker::{SILENCE_MAX, check_size, records_lost};
+use crate::broker::{SILENCE_MAX, records_lost};
+use crate::{Record, check_size};
 
 /// The size that a batch aims at, and the least and the greatest number of messages that it asks for.
 const BATCH_BYTES: usize = 4 << 20;

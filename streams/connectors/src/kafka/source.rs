@@ -16,8 +16,8 @@ use tokio::sync::oneshot;
 use super::client::{CAUSE_WAIT, Causes, KafkaConsumer, Topic};
 use super::ends::Ends;
 use super::options;
-use crate::broker::{ANSWER_LIFETIME, SILENCE_MAX, check_size, offset_of, records_lost};
-use crate::{FETCH_BYTES, Fetched, Input, Outcome, Position, Reader, Record, Rest};
+use crate::broker::{ANSWER_LIFETIME, SILENCE_MAX, offset_of, records_lost};
+use crate::{FETCH_BYTES, Fetched, Input, Outcome, Position, Reader, Record, Rest, check_size};
 
 /// How much the queues of one reader hold together before librdkafka stops fetching.
 const QUEUED_BYTES: usize = 16 << 20;
@@ -193,6 +193,15 @@ impl KafkaReader {
 impl Reader for KafkaReader {
     fn fetch(&mut self, partition: u32, limit: usize) -> Outcome<'_, Fetched> {
         Box::pin(async move { self.read(partition, limit) })
+    }
+
+    fn past_gap(&self, partition: u32) -> Option<Position> {
+        let lane =
+            self.lanes.get(&partition).filter(|lane| matches!(lane.latest, Latest::End(_)))?;
+        // Only librdkafka sees the markers.
+        let positions = self.consumer.position().ok()?;
+        let passed = positions.find_partition(&self.topic, partition as i32)?.offset().to_raw()?;
+        Some(passed.max(lane.next?).to_string())
     }
 
     fn processed(&mut self, partition: u32, position: &Position) {

@@ -1,0 +1,54 @@
+//! The two kinds of sink: connectors take bytes, and functions take the events as they are.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mobula_connectors::{Outcome, Output};
+use serde::{Deserialize, Serialize};
+
+use crate::batch::{self, Batch};
+use crate::time::Millis;
+
+pub(crate) enum Destination {
+    /// Its results are [`Encoded`].
+    Connector(Box<dyn Output>),
+    Function(Arc<dyn Receiver>),
+}
+
+/// The key and the content of a result. It has no field names, which would travel with each result.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Encoded(pub(crate) Option<Bytes>, pub(crate) Bytes);
+
+/// The function of a sink, with the type of its events erased.
+pub(crate) trait Receiver: Send + Sync {
+    /// Returns a copy of the events from a time on.
+    fn copy(&self, events: &mut Batch, from: Millis) -> Batch;
+    fn decode(&self, bytes: &[u8]) -> Result<Batch, String>;
+    /// Calls the function, and removes the results that it has accepted.
+    fn receive<'a>(&'a self, stream: Arc<str>, results: &'a mut Batch) -> Outcome<'a, ()>;
+}
+
+impl Destination {
+    pub(crate) fn name(&self) -> String {
+        self.connector().map_or_else(|| "sink:call".into(), Output::name)
+    }
+
+    pub(crate) fn connector(&self) -> Option<&dyn Output> {
+        match self {
+            Self::Connector(output) => Some(&**output),
+            Self::Function(_) => None,
+        }
+    }
+
+    pub(crate) fn waits_for_checkpoints(&self) -> bool {
+        self.connector().is_some_and(Output::waits_for_checkpoints)
+    }
+
+    /// Decodes results from another node.
+    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Batch, String> {
+        match self {
+            Self::Connector(_) => batch::decode::<Encoded>(bytes),
+            Self::Function(function) => function.decode(bytes),
+        }
+    }
+}
