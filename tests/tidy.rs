@@ -349,8 +349,10 @@ fn public_limits() -> Vec<String> {
     ] {
         let text = read(file);
         let exported = text.split(';').filter(|item| item.contains("pub use "));
-        // The name of a kind is no limit.
-        let limits = exported.flat_map(constants).filter(|name| !name.ends_with("_KIND"));
+        // The name of a kind or a label is no limit.
+        let limits = exported
+            .flat_map(constants)
+            .filter(|name| !name.ends_with("_KIND") && !name.ends_with("_LABEL"));
         names.extend(limits.map(|name| format!("{room}::{name}")));
     }
     names

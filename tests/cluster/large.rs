@@ -141,3 +141,24 @@ async fn a_node_that_stops_sends_what_it_holds() {
     here.stop().await;
     eventually("the message has arrived", || there.inspect(local.id()).is_none()).await;
 }
+
+/// GM-1.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn groups_are_complete_when_nodes_were_given_different_sizes_of_the_full_mesh() {
+    let nodes = cluster(6, |number, builder| match number {
+        0 | 1 => builder.full_mesh_up_to(3),
+        2 => builder.full_mesh_up_to(200),
+        _ => builder,
+    })
+    .await;
+    let (mut groups, mut actors) = (Vec::new(), Vec::new());
+    for node in &nodes {
+        assert!(node.members().iter().all(|member| member.labels.is_empty()));
+        let group = node.group::<Msg>("pool").unwrap();
+        let actor = node.spawn(Puppet::spec(Make::Plain)).await.unwrap();
+        group.join(&actor).unwrap();
+        groups.push(group);
+        actors.push(actor);
+    }
+    eventually("all groups are complete", || groups.iter().all(|it| it.members().len() == 6)).await;
+}

@@ -10,6 +10,7 @@ mod dials;
 mod hostile;
 mod invariants;
 mod life;
+mod partitions;
 mod placement;
 mod records;
 mod sections;

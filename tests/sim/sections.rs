@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mobula::gossip::{Config, Event, Record};
+use mobula::gossip::{Config, Event, FULL_MESH_LABEL, Record};
 use mobula::sim::World;
 
 use crate::support::{all_agree, death_known, declared_dead, first_seed, seconds, with_seed};
@@ -189,4 +189,25 @@ fn on_overloaded_hosts_only_the_silent_member_is_declared_dead() {
             }
         },
     );
+}
+
+// GM-1
+#[test]
+fn all_members_use_the_smallest_full_mesh_that_a_living_one_asks_for() {
+    let name = "all_members_use_the_smallest_full_mesh_that_a_living_one_asks_for";
+    with_seed(name, first_seed(), |seed| {
+        let mut world = World::new(seed, 24, Config::default());
+        for (node, size) in [(7, 8), (9, 200)] {
+            let labels = vec![format!("{FULL_MESH_LABEL}{size}")];
+            world.offer(node, Record { labels, ..Record::default() });
+        }
+        let large = |world: &World| {
+            world.running().filter(|node| world.gossip(*node).unwrap().is_large()).count()
+        };
+        world.start_all();
+        assert!(world.run_until(seconds(20), |world| large(world) == 24 && all_agree(world)));
+        world.leave(7);
+        assert!(world.run_until(seconds(20), |world| large(world) == 0 && all_agree(world)));
+        assert_eq!(declared_dead(&world), []);
+    });
 }

@@ -25,7 +25,7 @@ use crate::routing::inbound::NetworkHandler;
 use crate::routing::shapes::SHAPES;
 use crate::running::assemble;
 use crate::{Node, System};
-use mobula_decisions::gossip::{Config, SPEAKERS};
+use mobula_decisions::gossip::{Config, FULL_MESH_LABEL, SPEAKERS};
 use mobula_decisions::placement::{Capacity, Device, host};
 use mobula_net::{self, Allowlist, Identity, Limits, Net, NetConfig, split_address};
 use mobula_resources::store::{Store, StoreConfig};
@@ -199,11 +199,12 @@ impl NodeBuilder {
     }
 
     /// Sets the size up to which all nodes are connected with each other (default 128; less than 3 counts
-    /// as 3). In a larger cluster, connections are opened on demand. All nodes must use the same number;
-    /// otherwise groups can miss members.
+    /// as 3). In a larger cluster, connections are opened on demand. All members use the smallest
+    /// number that a living member was given. It takes the place of one of this node's 32 labels.
     pub fn full_mesh_up_to(mut self, nodes: usize) -> Self {
         self.gossip.section_members_max = nodes.max(SPEAKERS);
-        self
+        self.labels.retain(|label| !label.starts_with(FULL_MESH_LABEL));
+        self.label(format!("{FULL_MESH_LABEL}{nodes}"))
     }
 
     /// Runs the connections on this runtime instead of a separate one.

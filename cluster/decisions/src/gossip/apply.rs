@@ -114,6 +114,7 @@ impl<P: Peer> Swim<P> {
         let Some(old) = self.table.get(key).filter(|old| old.boot() < boot) else { return };
         let (old_boot, lived) = (old.boot(), !old.state.is_gone());
         self.drop_questions(key);
+        self.side.verdicts.remove(&key);
         if lived {
             out.push(Output::Event(Event::Dead { key, boot: old_boot }));
         }
@@ -178,6 +179,7 @@ impl<P: Peer> Swim<P> {
         }
         let lived = known.is_some_and(|member| !member.state.is_gone());
         if known.is_some() {
+            self.note_verdict(key);
             self.table.change(key, |member| member.state = state);
         } else {
             self.table.put(key, boot, 0, state, "");

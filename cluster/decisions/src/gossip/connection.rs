@@ -13,6 +13,8 @@ use crate::machine::Time;
 const NOTICE_PERIOD: Duration = Duration::from_millis(200);
 /// A dial without an answer is forgotten after this long.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(15);
+/// A peer that was silent for this many probe periods may have been beyond a partition.
+const SILENT_PERIODS: u32 = 3;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Connection {
@@ -20,6 +22,12 @@ pub(super) struct Connection {
     pub(super) opened: Time,
     /// When a frame last came, or when it opened.
     pub(super) heard: Time,
+    /// When it opened, or when its last long silence ended (see `hearsay`).
+    pub(super) steady_since: Time,
+    /// By when the peer has to answer a ping to count for this side (see `side`).
+    pub(super) answer_due: Option<Time>,
+    /// The last such time that it has missed.
+    pub(super) missed: Option<Time>,
     /// When one of the two sides probes the other (see `probe_schedule`).
     pub(super) probe_due: Time,
     /// The version of the table in which this boot was last found to be alive. Until the next
@@ -111,6 +119,9 @@ impl<P: Peer> Swim<P> {
                 boot,
                 opened: now,
                 heard: now,
+                steady_since: now,
+                answer_due: None,
+                missed: None,
                 probe_due: now,
                 lives_at: None,
                 fenced: None,
@@ -142,7 +153,7 @@ impl<P: Peer> Swim<P> {
 
     /// Notifies a connected peer that it is considered dead, unless that was done recently.
     pub(super) fn fence(&mut self, now: Time, peer: P, out: &mut Vec<Output<P>>) {
-        let alive = self.side_size();
+        let alive = self.side_against(now, peer);
         let known = self.table.get(peer).map_or(0, |member| member.boot());
         let Some(connection) = self.connections.get_mut(&peer) else { return };
         if connection.fenced.is_none_or(|at| now.since(at) >= NOTICE_PERIOD) {
@@ -168,6 +179,11 @@ impl<P: Peer> Swim<P> {
             let present = connection.boot == member.boot();
             connection.lives_at = present.then_some(version);
         }
+        if now.since(connection.heard) >= self.config.probe_period * SILENT_PERIODS {
+            connection.steady_since = now;
+        }
+        connection.missed =
+            connection.answer_due.take().filter(|due| *due <= now).or(connection.missed);
         connection.heard = now;
         self.reached(now, from);
         if !self.suspicions.is_empty() {

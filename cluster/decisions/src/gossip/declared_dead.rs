@@ -2,31 +2,32 @@
 //!
 //! A single member may be in error, for example because it joined on the smaller side of a
 //! partition. So a node accepts that it was declared dead only if a majority of its connected peers
-//! say so, or three of them. If only one peer says so, and repeats it after the others had time to
-//! confirm, that peer is declared dead instead, because its decision cannot be withdrawn.
+//! say so, or if two peers of a larger side keep saying so; in a large cluster, three reports are
+//! enough. If a peer repeats it after the others had time to confirm, that peer is declared dead
+//! instead, because its decision cannot be withdrawn.
 //!
-//! Until this is settled, errors of the smaller side of a partition must not spread. So a node that
-//! a larger side has declared dead does not send its table, and a new node ignores the deaths in a
-//! table that contradicts its own connections. Both apply for a limited time, so that a lying peer
-//! cannot suppress real deaths for long.
+//! Until this is settled, errors of the smaller side of a partition must not spread (see `hearsay`).
+//! So a node that a larger side has declared dead does not send its table. This applies for a limited
+//! time, so that a lying peer cannot suppress real deaths for long.
 
 use std::time::Duration;
 
+use super::hearsay::IN_DOUBT_FOR;
 use super::member::State;
 use super::message::{Body, Frame, Status, Update};
 use super::swim::Swim;
 use super::{Event, Output, Peer};
 use crate::machine::Time;
 
-/// This many reports are sufficient, whatever the other peers report.
+/// In a large cluster this many reports are sufficient, whatever the other peers report.
 const ACCUSERS_MAX: usize = 3;
 /// How long a report counts.
 const REPORT_TTL: Duration = Duration::from_millis(10_000);
 /// Time for other peers to confirm a report. If the node is really dead to them, they do so within
 /// a second or two.
 const CONFIRMED_WITHIN: Duration = Duration::from_millis(3_000);
-/// How long a node counts as new, and how long a reported node does not send its table.
-const IN_DOUBT_FOR: Duration = Duration::from_millis(10_000);
+/// Which side is larger counts after this time, in which both have counted their members.
+const SETTLED_AFTER: Duration = Duration::from_millis(1_500);
 
 /// The report of a peer that has declared this node dead.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +36,15 @@ pub(super) struct DeathReport {
     /// The times of its first and its last report.
     since: Time,
     said: Time,
+    /// Whether its side is larger than that of this node, and since when that has not changed.
+    is_larger: bool,
+    compared: Time,
+}
+
+impl DeathReport {
+    fn is_settled(&self) -> bool {
+        self.said.since(self.compared) >= SETTLED_AFTER
+    }
 }
 
 impl<P: Peer> Swim<P> {
@@ -58,6 +68,9 @@ impl<P: Peer> Swim<P> {
         if self.is_end_of_mine(&update) {
             return self.declared_dead(now, from, (update.boot, 0), out);
         }
+        if self.doubts(now, from, &update) {
+            return self.verify(now, update.key, out);
+        }
         let doubts_me = update.key == self.me && matches!(update.status, Status::Suspect { .. });
         self.apply(now, update, out);
         if doubts_me {
@@ -68,13 +81,6 @@ impl<P: Peer> Swim<P> {
                 bytes: Frame { updates, body: Body::Updates }.encode(),
             });
         }
-    }
-
-    /// Whether a death in a peer's table contradicts an open connection of this node: then the
-    /// table is in error, or the death will be reported directly.
-    pub(super) fn contradicts_contact(&self, update: &Update<P>) -> bool {
-        let connected = |boot| self.connections.get(&update.key).is_some_and(|c| c.boot == boot);
-        update.status == Status::Dead && self.is_responsive(update.key) && connected(update.boot)
     }
 
     /// Handles the report of a peer that has declared this node dead (G-5). If both nodes have
@@ -90,33 +96,57 @@ impl<P: Peer> Swim<P> {
         if boot < self.boot {
             return;
         }
-        let Some(report) = self.connections.get(&from).map(|connection| connection.boot) else {
-            return;
-        };
-        let ours = self.side_size();
-        let mutual = self.considers_dead(from);
-        if mutual && (ours > alive || (ours == alive && self.me < from)) {
-            // Reports of the smaller side do not count.
-            self.death_reports.remove(&from);
-            return;
+        let Some(report) = self.note_report(now, from, alive) else { return };
+        self.ping_side(now, out);
+        if report.since == now && !self.is_large() {
+            self.dial_dead_members(now, out);
         }
-        let known = self.death_reports.get(&from);
-        let known =
-            known.filter(|known| known.boot == report && now.since(known.said) < REPORT_TTL);
-        let since = known.map_or(now, |known| known.since);
-        self.death_reports.insert(from, DeathReport { boot: report, since, said: now });
         if self.is_over(now) {
-            return out.push(Output::Event(Event::SelfDeclaredDead { boot }));
-        }
-        if mutual {
-            return;
-        }
-        if now.since(since) >= CONFIRMED_WITHIN {
+            out.push(Output::Event(Event::SelfDeclaredDead { boot }));
+        } else if self.considers_dead(from) {
+            if !report.is_larger && report.is_settled() && !self.is_large() {
+                // The peer has not given in, so members must have missed or doubted its death.
+                self.unsent.extend(self.updates_about(from));
+            }
+        } else if now.since(report.since) >= CONFIRMED_WITHIN {
             self.death_reports.remove(&from);
-            self.end_life(from, report, State::Dead, out);
+            self.end_life(from, report.boot, State::Dead, out);
         } else {
             self.fence(now, from, out);
         }
+    }
+
+    /// Looks for the rest of the other side, which the regular dials would find only one by one.
+    fn dial_dead_members(&mut self, now: Time, out: &mut Vec<Output<P>>) {
+        let dead = self.table.iter().filter(|(_, member)| member.state == State::Dead);
+        let apart = dead.map(|(key, _)| key).filter(|key| !self.is_connected(*key)).collect();
+        for key in self.sample(apart, self.config.fanout) {
+            self.dial(now, key, out);
+        }
+    }
+
+    /// Stores the report of a connected peer whose side has `theirs` members.
+    fn note_report(&mut self, now: Time, from: P, theirs: u32) -> Option<DeathReport> {
+        let boot = self.connections.get(&from)?.boot;
+        let first = DeathReport { boot, since: now, said: now, is_larger: false, compared: now };
+        if !self.is_accused_by(now, from) {
+            self.death_reports.insert(from, first);
+        }
+        let is_larger = (theirs, self.me) > (self.side_against(now, from), from);
+        let report = self.death_reports.get_mut(&from)?;
+        if report.is_larger != is_larger {
+            (report.is_larger, report.compared) = (is_larger, now);
+        }
+        report.said = now;
+        Some(*report)
+    }
+
+    /// Whether this connected peer has recently reported the death of this node.
+    pub(super) fn is_accused_by(&self, now: Time, peer: P) -> bool {
+        self.death_reports.get(&peer).is_some_and(|report| {
+            let is_connected = self.connections.get(&peer).is_some_and(|c| c.boot == report.boot);
+            is_connected && now.since(report.said) < REPORT_TTL
+        })
     }
 
     /// Repeats the notification to all connected peers that are considered dead: the first one may
@@ -131,10 +161,17 @@ impl<P: Peer> Swim<P> {
     fn is_over(&mut self, now: Time) -> bool {
         let connections = &self.connections;
         self.death_reports.retain(|peer, _| connections.contains_key(peer));
-        let death_reports = self.death_reports.values();
-        let death_reports =
-            death_reports.filter(|report| now.since(report.said) < REPORT_TTL).count();
-        death_reports >= ACCUSERS_MAX.min(connections.len() / 2 + 1)
+        // Reports of a smaller side that is dead to this node do not count.
+        let reports = self.death_reports.iter().filter(|(peer, report)| {
+            self.is_accused_by(now, **peer) && (report.is_larger || !self.considers_dead(**peer))
+        });
+        let majority = connections.len() / 2 + 1;
+        if self.is_large() {
+            return reports.count() >= ACCUSERS_MAX.min(majority);
+        }
+        // Restarted nodes connect to both sides, so the reports may never become a majority.
+        let larger = reports.clone().filter(|(_, report)| report.is_larger && report.is_settled());
+        reports.count() >= majority || larger.count() > 1
     }
 
     /// Handles the notice of a member that a later node with the same key has taken the place of this
@@ -154,17 +191,11 @@ impl<P: Peer> Swim<P> {
     /// Whether a peer of a larger side has recently declared this node dead, and is itself
     /// considered dead here.
     pub(super) fn is_smaller_side(&self, now: Time) -> bool {
-        let is_new = |report: &DeathReport| now.since(report.since) < IN_DOUBT_FOR;
+        let is_new = |it: &DeathReport| it.is_larger && now.since(it.compared) < IN_DOUBT_FOR;
         self.death_reports.iter().any(|(peer, report)| is_new(report) && self.considers_dead(*peer))
     }
 
-    /// Whether this node is new and a table contradicts one of its connections.
-    pub(super) fn distrusts(&self, now: Time, updates: &[Update<P>]) -> bool {
-        let is_newcomer = now.since(self.born) < IN_DOUBT_FOR;
-        is_newcomer && updates.iter().any(|update| self.contradicts_contact(update))
-    }
-
-    fn considers_dead(&self, peer: P) -> bool {
+    pub(super) fn considers_dead(&self, peer: P) -> bool {
         let (Some(connection), Some(member)) = (self.connections.get(&peer), self.table.get(peer))
         else {
             return false;

@@ -49,10 +49,12 @@ mod flapping;
 #[doc(hidden)]
 pub mod fuzz;
 mod health;
+mod hearsay;
 #[cfg(test)]
 mod hostile;
 mod interface;
 mod member;
+mod mesh;
 mod message;
 mod probe;
 mod probe_schedule;
@@ -61,6 +63,7 @@ mod profile_exchange;
 mod reach;
 mod record;
 mod section;
+mod side;
 mod suspicion;
 mod swim;
 mod table;
@@ -73,6 +76,7 @@ pub use config::Config;
 pub use flapping::{FLAPS_MAX, FLAPS_WITHIN, QUARANTINE_MAX, QUARANTINE_MIN, Trust};
 pub use interface::{Event, Input, Output, Peer};
 pub use member::{MemberView, State};
+pub use mesh::FULL_MESH_LABEL;
 pub use message::FRAME_BYTES_MAX;
 pub use record::{
     ADDRESS_BYTES_MAX, COUNTERS_MAX, CounterRecord, DEVICES_MAX, DeviceRecord, KINDS_MAX,
@@ -362,7 +366,7 @@ impl<P: Peer> Machine for Gossip<P> {
             self.due = now;
         }
         self.swim.compensate_pause(now, now.since(self.due));
-        if self.is_large() {
+        if self.swim.slows_down() {
             self.swim.count_halt(self.clock.slow_down(now, now.since(self.due)));
         }
         self.dispatch(now, input, out);

@@ -8,6 +8,7 @@ use crate::machine::Time;
 
 impl<P: Peer> Swim<P> {
     pub(super) fn publish_profile(&mut self, record: &Record) {
+        self.mesh.note(record);
         let hash = self.profiles.insert_own(record);
         let Some(own) = self.table.get(self.me).map(|member| member.profile) else { return };
         if self.set_profile(self.me, own.next(hash, record.draining)) {
@@ -62,6 +63,7 @@ impl<P: Peer> Swim<P> {
     }
 
     pub(super) fn receive_profiles(&mut self, profiles: Vec<Record>, out: &mut Vec<Output<P>>) {
+        profiles.iter().for_each(|profile| self.mesh.note(profile));
         let new: Vec<u64> =
             profiles.into_iter().filter_map(|each| self.profiles.insert(each)).collect();
         if self.is_large() {

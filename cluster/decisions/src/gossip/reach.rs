@@ -92,7 +92,7 @@ impl<P: Peer> Swim<P> {
 
     /// The number of members on this side of a partition. The table alone would overstate a minority,
     /// since only neighbours are declared dead.
-    pub(super) fn side_size(&self) -> u32 {
+    pub(super) fn estimated_side(&self) -> u32 {
         let minority = self.reach.as_ref().filter(|reach| reach.is_minority());
         let estimate =
             minority.map_or(u32::MAX, |reach| (reach.living as f64 * reach.share()) as u32);

@@ -38,8 +38,9 @@ pub(super) struct Neighbours<P> {
     adjacent: Vec<Vec<P>>,
     /// The speakers of this section, possibly including this node.
     speakers: Vec<P>,
-    /// The version of the table that all this follows from.
+    /// The version of the table and the size of a full mesh that all this follows from.
     version: u64,
+    members_max: usize,
     near_version: u64,
 }
 
@@ -52,6 +53,7 @@ impl<P: Peer> Neighbours<P> {
             adjacent: Vec::new(),
             speakers: Vec::new(),
             version: 0,
+            members_max: 0,
             near_version: 0,
         }
     }
@@ -104,10 +106,10 @@ impl<P: Peer> Neighbours<P> {
 
     /// Follows the table; the neighbours that are new, when there are any.
     pub(super) fn follow(&mut self, me: P, table: &Table<P>, members_max: usize) -> Vec<P> {
-        if self.version == table.version() {
+        if (self.version, self.members_max) == (table.version(), members_max) {
             return Vec::new();
         }
-        self.version = table.version();
+        (self.version, self.members_max) = (table.version(), members_max);
         let is_large = table.living() > members_max;
         let members_max = if is_large { members_max.min(LARGE_SECTION_MAX) } else { members_max };
         let section = section_of(table, me, members_max);

@@ -11,11 +11,13 @@ use super::declared_dead::DeathReport;
 use super::dial_check::DialCheck;
 use super::health::Health;
 use super::member::{Member, MemberView, State};
+use super::mesh::Mesh;
 use super::message::{Status, Update};
 use super::probe::Probes;
 use super::profile::Profiles;
 use super::reach::Reach;
-use super::section::Neighbours;
+use super::section::{LARGE_SECTION_MAX, Neighbours};
+use super::side::SideCount;
 use super::suspicion::Suspicion;
 use super::table::Table;
 use super::wave::Wave;
@@ -61,6 +63,8 @@ pub(super) struct Swim<P> {
     pub(super) profiles: Profiles,
     pub(super) profiles_at: Time,
     pub(super) reach: Option<Reach<P>>,
+    pub(super) side: SideCount<P>,
+    pub(super) mesh: Mesh,
     pub(super) pace: ComparisonPace,
     pub(super) wave: Wave,
     compare_at: Time,
@@ -74,6 +78,7 @@ impl<P: Peer> Swim<P> {
         Self {
             me,
             boot,
+            mesh: Mesh::new(config.section_members_max),
             config,
             rng: Rng::new(seed),
             table,
@@ -95,6 +100,7 @@ impl<P: Peer> Swim<P> {
             profiles: Profiles::default(),
             profiles_at: Time(0),
             reach: None,
+            side: SideCount::new(),
             pace: ComparisonPace::default(),
             wave: Wave::new(),
             compare_at: Time(0),
@@ -173,7 +179,13 @@ impl<P: Peer> Swim<P> {
 
     /// Whether the cluster has several sections.
     pub(super) fn is_large(&self) -> bool {
-        self.living_count() > self.config.section_members_max
+        self.living_count() > self.mesh.members_max
+    }
+
+    /// Whether late timers halt the clock (see `clock`). In a full mesh they do so only while a member
+    /// is suspected. A few nodes cannot overload their hosts by gossip.
+    pub(super) fn slows_down(&self) -> bool {
+        self.is_large() || (!self.suspicions.is_empty() && self.living_count() > LARGE_SECTION_MAX)
     }
 
     /// Whether `key` is a neighbour, or the neighbours are not known yet.
@@ -211,6 +223,7 @@ impl<P: Peer> Swim<P> {
         self.run_dial_checks(now, out);
         self.run_probes(now, out);
         self.check_reach(now, out);
+        self.watch_side(now, out);
         self.run_suspicions(now, out);
         if now >= self.gossip_at {
             self.gossip(now, out);
@@ -222,6 +235,7 @@ impl<P: Peer> Swim<P> {
         }
         if now >= self.compare_at {
             self.compare_at = now.after(self.config.compare_period);
+            self.agree_on_mesh();
             self.start_comparison(now, out);
             self.repeat_fences(now, out);
         }
@@ -243,7 +257,7 @@ impl<P: Peer> Swim<P> {
     /// Finds the neighbours anew when the table says so, and dials those that are new. Of two
     /// nodes the one with the smaller key dials.
     pub(super) fn follow_table(&mut self, now: Time, out: &mut Vec<Output<P>>) {
-        let mut new = self.neighbours.follow(self.me, &self.table, self.config.section_members_max);
+        let mut new = self.neighbours.follow(self.me, &self.table, self.mesh.members_max);
         if self.complete {
             new.retain(|key| self.me < *key);
             self.dial_all(now, new, out);
@@ -332,6 +346,7 @@ impl<P: Peer> Swim<P> {
         let oldest = end_life.map(|(key, member)| (member.boot(), key)).min();
         oldest.is_some_and(|(_, key)| {
             self.table.remove(key);
+            self.side.verdicts.remove(&key);
             true
         })
     }

@@ -139,7 +139,7 @@ fn a_member_is_told_at_once_that_it_is_suspected() {
 #[test]
 fn dead_life_stays_dead_whatever_is_claimed_and_a_larger_boot_lives() {
     let mut gossip = node();
-    frame(&mut gossip, 1, 2, vec![update(3, Status::Dead)], Body::Updates);
+    gossip.swim.end_life(3, BOOT, State::Dead, &mut Vec::new());
     let alive = Status::alive(9, String::new());
     frame(&mut gossip, 2, 2, vec![update(3, alive.clone())], Body::Updates);
     frame(&mut gossip, 2, 3, Vec::new(), Body::Updates);
@@ -190,7 +190,7 @@ fn one_member_alone_ends_nobody() {
         let bytes = accusation.encode();
         let now = Time((at * 300 + 250) * 1_000);
         gossip.handle(now, Input::Frame { from: 2, bytes }, &mut out);
-        let answer = message::plain(2, Body::Fenced { boot: BOOT, alive: 3 });
+        let answer = message::plain(2, Body::Fenced { boot: BOOT, alive: 2 });
         assert!(out.contains(&answer), "{out:?}");
     }
     let updates = vec![update(1, Status::Dead)];
@@ -202,7 +202,7 @@ fn one_member_alone_ends_nobody() {
 #[test]
 fn the_weaker_side_of_a_partition_is_no_accuser() {
     let mut gossip = node();
-    frame(&mut gossip, 1, 2, vec![update(3, Status::Dead)], Body::Updates);
+    gossip.swim.end_life(3, BOOT, State::Dead, &mut Vec::new());
     let fenced = || Body::Fenced { boot: BOOT, alive: 1 };
     assert_eq!(frame(&mut gossip, 2, 3, Vec::new(), fenced()), []);
     assert_eq!(frame(&mut gossip, 3, 2, Vec::new(), fenced()), [], "one of two");
@@ -218,6 +218,19 @@ fn verdict_that_comes_with_a_table_gives_way_to_what_is_heard() {
     step(&mut gossip, 2, Input::ConnectionClosed { key: 3, bye: false });
     let died = frame(&mut gossip, 3, 2, vec![update(3, Status::Dead)], table());
     assert_eq!(died, [Event::Dead { key: 3, boot: BOOT }]);
+}
+
+// GY-1
+#[test]
+fn a_death_is_believed_only_from_a_peer_that_has_been_heard_for_a_while() {
+    for (heard_until, at, is_believed) in
+        [(0, 1, false), (11_000, 11_000, true), (11_000, 15_000, false)]
+    {
+        let mut gossip = node();
+        wait(&mut gossip, 0, heard_until);
+        let events = frame(&mut gossip, at, 2, vec![update(3, Status::Dead)], Body::Updates);
+        assert_eq!(events.contains(&Event::Dead { key: 3, boot: BOOT }), is_believed, "{at}");
+    }
 }
 
 // G-6

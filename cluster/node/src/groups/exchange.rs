@@ -104,6 +104,11 @@ impl PeerEvents for Groups {
         self.connected(peer);
     }
 
+    fn mesh_changed(&self) {
+        self.uses_changed.notify_one();
+        self.exchange.changed.notify_one();
+    }
+
     fn connected(&self, peer: NodeId) {
         if !self.peers.membership.is_large() || self.partners.lock().contains(&peer) {
             self.hear_groups(peer);

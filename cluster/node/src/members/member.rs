@@ -1,7 +1,7 @@
 //! What a node tells its program about the members of its cluster.
 
 use mobula_actors::id::NodeId;
-use mobula_decisions::gossip::{Record, State};
+use mobula_decisions::gossip::{FULL_MESH_LABEL, Record, State};
 use serde::{Deserialize, Serialize};
 
 /// The label of a node that was built with `NodeBuilder::visitor`.
@@ -70,7 +70,8 @@ pub(super) fn member(
     address: &str,
     record: Option<&Record>,
 ) -> Member {
-    let figures = record.cloned().unwrap_or_default();
+    let mut figures = record.cloned().unwrap_or_default();
+    figures.labels.retain(|label| !label.starts_with(FULL_MESH_LABEL));
     Member {
         node,
         standing,

@@ -286,11 +286,15 @@ impl Peers {
                 }
             }
         }
+        let has_mesh_changed = self.membership.is_large() != driven.gossip.is_large();
         self.set_large(driven.gossip.is_large());
         let rescheduled = driven.gossip.poll_timeout() != before;
         drop(driven);
         if rescheduled {
             self.membership.rescheduled.notify_one();
+        }
+        if has_mesh_changed {
+            self.listeners().for_each(|listener| listener.mesh_changed());
         }
         if has_new_visitor {
             self.listeners().for_each(|listener| listener.residents_changed());

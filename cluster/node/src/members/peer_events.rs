@@ -22,6 +22,9 @@ pub(crate) trait PeerEvents: Send + Sync {
     /// A member has turned out to be a visitor.
     fn residents_changed(&self) {}
 
+    /// The cluster has become a full mesh, or has ceased to be one.
+    fn mesh_changed(&self) {}
+
     /// A connection to `peer` is established. It may replace an earlier one.
     fn connected(&self, _peer: NodeId) {}
 

@@ -1,0 +1,88 @@
+//! Counts the members on this node's side of a partition, in a full mesh. `reach` estimates the same
+//! for a large cluster.
+//!
+//! The table overstates a side: a node that is cut off probes slowly, and takes long to find all that
+//! are missing. So it pings every member when a verdict is near, and counts those that answer. A
+//! verdict of a minority keeps that count, because the sides mix when the partition heals.
+
+use std::collections::BTreeMap;
+
+use super::connection::Connection;
+use super::hearsay::IN_DOUBT_FOR;
+use super::message::{Body, plain};
+use super::swim::Swim;
+use super::{Output, Peer};
+use crate::machine::Time;
+
+#[derive(Debug)]
+pub(super) struct SideCount<P> {
+    /// The earliest time of the next pings.
+    ping_at: Time,
+    /// The smallest count during the latest suspicions, or `u32::MAX` if none was a minority.
+    smallest: Option<u32>,
+    kept_until: Time,
+    /// That count for each dead member, at the time of its death.
+    pub(super) verdicts: BTreeMap<P, u32>,
+}
+
+impl<P> SideCount<P> {
+    pub(super) fn new() -> Self {
+        Self { ping_at: Time(0), smallest: None, kept_until: Time(0), verdicts: BTreeMap::new() }
+    }
+}
+
+impl<P: Peer> Swim<P> {
+    /// The size of this node's side in a dispute with `peer`.
+    pub(super) fn side_against(&self, now: Time, peer: P) -> u32 {
+        if self.is_large() || self.reach.is_some() {
+            return self.estimated_side();
+        }
+        // A new node may have taken the verdict from either side, and loses little by a restart.
+        let is_hearsay = self.is_newcomer(now) && self.considers_dead(peer);
+        let at_verdict = self.side.verdicts.get(&peer).copied().or(is_hearsay.then_some(1));
+        self.count_side(now).min(at_verdict.unwrap_or(u32::MAX))
+    }
+
+    pub(super) fn watch_side(&mut self, now: Time, out: &mut Vec<Output<P>>) {
+        if !self.is_large() && self.suspicions.values().any(|each| each.is_old(now)) {
+            self.ping_side(now, out);
+            let count = self.count_side(now);
+            let limit = if 2 * (count as usize) < self.living_count() { count } else { u32::MAX };
+            self.side.smallest = Some(self.side.smallest.map_or(limit, |it| it.min(limit)));
+            self.side.kept_until = now.after(IN_DOUBT_FOR);
+        } else if now >= self.side.kept_until {
+            self.side.smallest = None;
+        }
+    }
+
+    pub(super) fn note_verdict(&mut self, key: P) {
+        if let Some(size) = self.side.smallest {
+            self.side.verdicts.insert(key, size);
+        }
+    }
+
+    /// Pings the peers that have not just been heard, at most once in the time of a suspicion.
+    pub(super) fn ping_side(&mut self, now: Time, out: &mut Vec<Output<P>>) {
+        if self.is_large() || now < self.side.ping_at {
+            return;
+        }
+        self.side.ping_at = now.after(self.config.probe_period * self.config.suspicion_multiplier);
+        for (key, connection) in &mut self.connections {
+            if now.since(connection.heard) >= self.config.probe_timeout {
+                connection.answer_due.get_or_insert(now.after(self.config.probe_timeout));
+                // No probe has this nonce; any frame counts as an answer.
+                out.push(plain(*key, Body::Ping { nonce: 0 }));
+            }
+        }
+    }
+
+    /// This node and the living members that answer it and have not declared it dead.
+    fn count_side(&self, now: Time) -> u32 {
+        let is_on_side = |(key, connection): &(&P, &Connection)| {
+            connection.answer_due.is_none_or(|due| now < due)
+                && self.table.get(**key).is_some_and(|member| member.lives(connection.boot))
+                && !self.is_accused_by(now, **key)
+        };
+        1 + self.connections.iter().filter(is_on_side).count() as u32
+    }
+}
