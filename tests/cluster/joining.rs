@@ -78,3 +78,19 @@ async fn two_pairs_that_have_started_apart_meet_through_an_address_that_one_of_t
     let fourth = member(keys[3].clone(), &list, Some(&third)).start().await.unwrap();
     all_see(&[&early[..], &[third, fourth]].concat(), 4).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_pairs_merge_when_their_seed_name_has_passed_to_a_node_with_another_key() {
+    let (keys, list) = members(5);
+    let seed = member(keys[0].clone(), &list, None).start().await.unwrap();
+    let port = seed.addresses()[0].split('/').nth(4).unwrap().to_owned();
+    let node =
+        |at: usize| member(keys[at].clone(), &list, None).join([format!("localhost:{port}")]);
+    let mut nodes = vec![node(1).start().await.unwrap(), node(2).start().await.unwrap()];
+    all_see(&nodes, 3).await;
+    seed.stop().await;
+    all_see(&nodes, 2).await;
+    nodes.push(node(3).listen(format!("127.0.0.1:{port}")).start().await.unwrap());
+    nodes.push(node(4).start().await.unwrap());
+    all_see(&nodes, 4).await;
+}

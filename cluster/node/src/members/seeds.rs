@@ -1,7 +1,7 @@
 //! Addresses as people write them: `shop-1:7000`, `10.0.0.7:7000`, or `/ip4/10.0.0.7/tcp/7000`.
 //!
 //! A node to join can be given without its key. Such an address is dialled often while this node knows
-//! no other one, and later now and then if it belongs to no known member, so that groups of nodes that
+//! no other one, and later now and then if it belongs to no living member, so that groups of nodes that
 //! have started apart still meet. Whether the node that answers is a member is checked as always.
 
 use std::net::{IpAddr, SocketAddr};
@@ -104,7 +104,7 @@ pub(crate) async fn with_ip(address: String) -> String {
 }
 
 impl Peers {
-    /// Dials the seeds without a key that belong to no known member.
+    /// Dials the seeds without a key that belong to no living member.
     pub(crate) async fn find_seeds(self: Arc<Self>) {
         let (seeds, mut warned) = (self.membership.unnamed_seeds(), false);
         while !seeds.is_empty() {
@@ -143,11 +143,11 @@ impl Peers {
         }
     }
 
-    /// The addresses of the other members without their keys, unless all of them are gone. Those of
-    /// dead members are included: a group beyond a partition would declare this node dead.
+    /// The addresses of the members that are living or connected, without their keys. That of any other
+    /// may have passed to a node with another key, which gossip would never find.
     fn known_addresses(&self) -> Vec<String> {
         let driven = self.membership.driven();
-        let members = driven.gossip.members().filter(|_| driven.gossip.living_count() > 1);
+        let members = driven.gossip.members().filter(|it| it.connected || !it.state.is_gone());
         members
             .filter_map(|member| member.address.split("/p2p/").next().map(str::to_owned))
             .collect()
