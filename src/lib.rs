@@ -185,8 +185,9 @@ pub mod cluster {
         Allowlist, Caps, Certificate, ClusterKey, Identity, Membership, Revocations, Rights, Verb,
     };
     pub use mobula_node::{
-        ActorGroup, ActorGroupSpec, Drained, Gang, GangMsg, Member, NodeBuilder, NodeError,
-        Observer, Reservation, ReservationSpec, ReservationStatus, Standing,
+        ActorGroup, ActorGroupSpec, ClaimError, Drained, Gang, GangMsg, Member, MemberChange,
+        MemberChanges, NodeBuilder, NodeError, Observer, OnFenced, Reservation, ReservationSpec,
+        ReservationStatus, Singleton, Standing,
     };
     #[doc(hidden)]
     pub use mobula_node::{Service, ServiceStatus};
@@ -241,6 +242,8 @@ mod manual {
     struct Actors;
     #[doc = include_str!("../docs/cluster.md")]
     struct Cluster;
+    #[doc = include_str!("../docs/failures.md")]
+    struct Failures;
     #[doc = include_str!("../docs/devices.md")]
     struct Devices;
     #[doc = include_str!("../docs/objects.md")]

@@ -4,10 +4,12 @@
 
 use std::time::{Duration, Instant};
 
+use mobula::cluster::MemberChange;
 use mobula::net::{Allowlist, Identity, Limits};
 use mobula::node::limits::CREDIT_WINDOW_MAX;
 use mobula::node::{Member, Standing};
 use mobula::prelude::*;
+use mobula::testing::in_time;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -276,6 +278,21 @@ async fn after_a_mutual_death_the_weaker_node_learns_of_it_and_a_new_life_of_it_
     all_see(&net.nodes, 2).await;
     let there = puppet(&net.nodes[1 - weaker], &net.nodes[weaker]).await;
     assert!(notes(&there).await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_program_is_told_when_a_member_is_unreachable_answers_again_and_is_gone() {
+    let mut net = Net::of(2, 67).await;
+    let (mut changes, other) = (net.nodes[0].member_changes(), net.nodes[1].id().unwrap());
+    assert_eq!(in_time(changes.next()).await, Some(MemberChange::Joined(other)));
+    net.turn(Weather::silence());
+    assert_eq!(in_time(changes.next()).await, Some(MemberChange::Unreachable(other)));
+    net.turn(Weather::default());
+    assert_eq!(in_time(changes.next()).await, Some(MemberChange::Reachable(other)));
+    net.nodes[1].stop().await;
+    assert_eq!(in_time(changes.next()).await, Some(MemberChange::Gone(other)));
+    let (end, ()) = tokio::join!(in_time(changes.next()), async { net.nodes.clear() });
+    assert_eq!(end, None);
 }
 
 /// N-7: whoever changes a byte on the way ends a connection, and nothing else.

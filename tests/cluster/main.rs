@@ -46,8 +46,10 @@ mod relay;
 mod remote;
 mod reservations;
 mod rogues;
+mod runtimes;
 #[cfg(all(feature = "process", target_os = "linux"))]
 mod sharers;
+mod singletons;
 mod strangers;
 mod support;
 mod trees;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Source, crate_paths};
 
 /// The modules of `cluster/node/src`, each built on those before it.
-const ORDER: [&str; 24] = [
+const ORDER: [&str; 25] = [
     "error",
     "programs",
     "access",
@@ -25,6 +25,7 @@ const ORDER: [&str; 24] = [
     "running",
     "builder",
     "config",
+    "rejoin",
     "member",
     "lifecycle",
     "observer",

@@ -55,6 +55,7 @@ pub struct NodeBuilder {
     gossip: Config,
     network: Option<Handle>,
     pub(crate) extensions: Extensions,
+    pub(crate) on_fenced: Option<crate::OnFenced>,
     pub(crate) preparations: Vec<Box<dyn Prepare>>,
 }
 
@@ -238,11 +239,13 @@ impl NodeBuilder {
     }
 
     async fn start_node(mut self) -> Result<Node, NodeError> {
+        self.seeds.extend(self.inherited_seeds());
         let seeds = Seeds::parse(&std::mem::take(&mut self.seeds))?;
         for address in [&mut self.listen, &mut self.announce].into_iter().flatten() {
             *address = with_ip(std::mem::take(address)).await;
         }
-        let boot = next_boot(self.identity_file.as_deref(), unix_ms());
+        self.listen = self.listen.take().map(|it| self.with_inherited_port(&it).unwrap_or(it));
+        let boot = next_boot(self.identity_file.as_deref(), unix_ms().max(self.boot_min()));
         let mut config = self.take_config(boot)?;
         config.listen = self.listen.clone();
         config.announce = self.announce.clone();
@@ -267,6 +270,7 @@ impl NodeBuilder {
             Err(failed) => return Err(NodeError::System(std::io::Error::other(failed))),
         };
         let node = assemble(cluster, net, engine, system, runtime, &self.limits);
+        node.await_verdict(self.on_fenced);
         if let Err((service, why)) = self.extensions.start(&node).await {
             node.stop().await;
             return Err(NodeError::Start { service, why });

@@ -68,6 +68,8 @@ mod programs;
 #[cfg(feature = "net")]
 mod protocol;
 #[cfg(feature = "net")]
+mod rejoin;
+#[cfg(feature = "net")]
 mod routing;
 #[cfg(feature = "net")]
 mod running;
@@ -104,7 +106,11 @@ pub use hosting::drain::Drained;
 #[cfg(feature = "net")]
 pub use lifecycle::{Entrance, NotReady, ShutdownError};
 #[cfg(feature = "net")]
+pub use members::changes::{MemberChange, MemberChanges};
+#[cfg(feature = "net")]
 pub use members::member::{Member, Standing};
+#[cfg(feature = "net")]
+pub use names::singleton::{ClaimError, Singleton};
 pub use names::{NameEnd, Registration};
 #[cfg(feature = "net")]
 pub use observe::status::{NodeStatus, StoreStatus};
@@ -120,6 +126,8 @@ pub use placing::queue::Unplaced;
 pub use placing::reservation::{Reservation, ReservationSpec, ReservationStatus};
 #[cfg(feature = "net")]
 pub use placing::supervised_gang::{Gang, GangArgs, GangMsg};
+#[cfg(feature = "net")]
+pub use rejoin::OnFenced;
 #[cfg(feature = "net")]
 pub use trees::handle::{ClusterTree, ClusterTreeError};
 #[cfg(feature = "net")]
@@ -150,12 +158,14 @@ pub mod limits {
     pub use crate::members::dials::REDIAL_INTERVAL;
     pub use crate::monitors::outgoing::WATCHES_MAX;
     pub use crate::names::directory::{NAME_COPIES, NAMES_MAX};
+    pub use crate::names::singleton::SINGLETON_INTERVAL;
     pub use crate::objects::broadcast::BROADCAST_BYTES_MIN;
     pub use crate::objects::broadcast::sources::BROADCAST_FAN_OUT;
     pub use crate::objects::pulls::{PULL_STALL_TIMEOUT, PULLS_PER_NODE_MAX};
     pub use crate::observe::status::{OBJECTS_TOLD_MAX, TREE_LOOK_TIMEOUT};
     pub use crate::placing::RESERVE_TIMEOUT;
     pub use crate::placing::claims::CLAIM_AFTER;
+    pub use crate::rejoin::{REJOIN_DELAY, REJOIN_SEEDS_MAX};
     pub use crate::routing::backlog::BACKLOG_MAX;
     pub use crate::routing::calls::CALLS_MAX;
     pub use crate::routing::children::{CHILDREN_MAX, WAITING_MAX};
@@ -172,8 +182,8 @@ pub mod limits {
 
 /// A running node. Cloning is cheap; all clones refer to the same node.
 ///
-/// A node must be created inside a tokio runtime, on which its actors run. Dropping the last clone
-/// ends the node without notice to the other nodes; [`Node::stop`] shuts it down gracefully.
+/// A node must be created inside a tokio runtime, on which its actors run. Dropping the last clone,
+/// or that runtime, ends the node without notice; [`Node::stop`] shuts it down gracefully.
 #[derive(Clone)]
 pub struct Node(Arc<Inner>);
 

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::{OnceCell, watch};
 
+use crate::rejoin::Rejoin;
 use crate::{Node, WeakNode};
 
 /// How long actors and tasks get to leave a node that shuts down, unless it is told otherwise.
@@ -60,6 +61,7 @@ pub(crate) struct Lifecycle {
     /// Whether such a caller has begun the shutdown.
     is_handled: AtomicBool,
     stopped: OnceCell<()>,
+    pub(crate) rejoin: Rejoin,
 }
 
 impl Node {
@@ -78,8 +80,8 @@ impl Node {
     /// [shuts down](Self::shut_down). A second signal skips to the stop.
     ///
     /// # Errors
-    /// Returns [`ShutdownError`] if the cluster declares the node dead, or if signals cannot be
-    /// received. The node has not been stopped then.
+    /// Returns [`ShutdownError`] if the cluster declares the node dead and it does not rejoin, or if
+    /// signals cannot be received. The node has not been stopped then.
     ///
     /// # Cancel safety
     /// Dropping the future before the signal loses nothing, but signals no longer end the process.
@@ -101,7 +103,7 @@ impl Node {
             biased;
             () = signals.next() => {}
             _ = requested.wait_for(|is_requested| *is_requested) => {}
-            () = self.fenced() => return Err(ShutdownError::Fenced),
+            _ = lifecycle.rejoin.stays_out.wait() => return Err(ShutdownError::Fenced),
         }
         lifecycle.is_handled.store(true, Ordering::SeqCst);
         // The request that a signal has caused can arrive before the signal itself, which must not
@@ -134,8 +136,7 @@ impl Node {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let lifecycle = &self.0.lifecycle;
-        let is_draining = self.cluster().is_some_and(|cluster| cluster.hosting.is_draining());
-        if lifecycle.is_stopping.load(Ordering::SeqCst) || is_draining || self.is_fenced() {
+        if self.is_leaving() || self.is_fenced() {
             return false;
         }
         let mut entrances = lifecycle.entrances.lock().clone();
@@ -157,6 +158,16 @@ impl Node {
     #[must_use]
     pub fn is_fenced(&self) -> bool {
         self.cluster().is_some_and(|cluster| cluster.peers.membership.is_fenced())
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.0.lifecycle.is_stopping.load(Ordering::SeqCst)
+            || self.0.engine.is_stopping()
+            || self.cluster().is_some_and(|cluster| cluster.hosting.is_draining())
+    }
+
+    pub(crate) fn is_asked_to_shut_down(&self) -> bool {
+        *self.0.lifecycle.requested.borrow()
     }
 
     /// Boxed, so that it is not compiled again in each crate that awaits it.

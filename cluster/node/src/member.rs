@@ -1,6 +1,7 @@
 //! The node as a member of its cluster: its identity and addresses, and its view of the other nodes.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mobula_actors::CallError;
@@ -116,17 +117,14 @@ impl Node {
     /// hosted have ended and it no longer takes part in the cluster. To rejoin as a new incarnation, build
     /// the node again with the same key. For a node without a cluster, the future never completes.
     ///
+    /// A program that has once waited here handles the verdict itself: its node does not
+    /// [rejoin](crate::OnFenced::Rejoin). [`is_fenced`](Self::is_fenced) has no such effect.
+    ///
     /// # Cancel safety
     /// Dropping the future loses nothing.
     pub async fn fenced(&self) {
-        let Some(cluster) = self.cluster() else { return std::future::pending().await };
-        loop {
-            let changed = cluster.peers.changed.notified();
-            if cluster.peers.membership.is_fenced() {
-                return;
-            }
-            changed.await;
-        }
+        self.0.lifecycle.rejoin.is_left_to_program.store(true, Ordering::SeqCst);
+        crate::extension::fenced(self).await;
     }
 
     pub(crate) fn cluster(&self) -> Option<&Arc<Cluster>> {

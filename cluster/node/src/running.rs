@@ -6,6 +6,7 @@ use mobula_actors::{Actor, ActorRef, Engine, SpawnBoxed, SpawnError, Spec};
 use mobula_decisions::gossip::Input;
 use mobula_net::{Limits, Net};
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use crate::cluster::Cluster;
@@ -62,7 +63,29 @@ pub(crate) fn assemble(
     .attach();
     // From now on other nodes start actors here, which may ask for their node.
     hosting.publish();
+    end_with_runtime(&node);
     node
+}
+
+/// Ends the node with the runtime of its actors. Its network would otherwise keep it a member.
+fn end_with_runtime(node: &Node) {
+    let (mut watcher, sentinel) = oneshot::channel::<()>();
+    // Nothing is sent: each task only notices that the other one was dropped.
+    node.0.engine.runtime().spawn_boxed(async move { _ = sentinel.await });
+    let weak = node.downgrade();
+    node.0.system.runtime().spawn_boxed(async move {
+        watcher.closed().await;
+        let Some(Node(node)) = weak.upgrade() else { return };
+        let Some(clustered) = &node.cluster else { return };
+        if !node.engine.is_stopping() {
+            tracing::info!(target: "mobula::node", "the node ends with the runtime of its actors");
+        }
+        clustered.fall_silent();
+        node.engine.stop();
+        drop(clustered.cluster.peers.set_net(None));
+        clustered.end();
+        node.end();
+    });
 }
 
 /// The cluster side of a node.
@@ -112,6 +135,7 @@ impl Clustered {
 
     fn end(&self) {
         self.tasks.iter().for_each(AbortHandle::abort);
+        self.cluster.peers.changed.notify_waiters();
     }
 }
 

@@ -57,6 +57,12 @@ pub async fn joined(node: &Node) {
     node.until(RECORDS_WITHIN, has_all_records).await;
 }
 
+/// Waits like [`Node::fenced`], but does not keep the node from [rejoining](crate::OnFenced::Rejoin).
+pub async fn fenced(node: &Node) {
+    let Some(cluster) = node.cluster() else { return std::future::pending().await };
+    cluster.peers.fenced().await;
+}
+
 /// Lets the node run exclusive actors in a cluster.
 pub fn set_authority(node: &Node, authority: Arc<dyn OwnershipAuthority>) {
     if let Some(cluster) = node.cluster() {

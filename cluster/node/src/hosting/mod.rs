@@ -18,6 +18,7 @@ pub(crate) mod preemption;
 pub(crate) mod protocol;
 mod reports;
 pub(crate) mod reservation;
+mod runtime_end;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};

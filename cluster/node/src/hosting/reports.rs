@@ -35,6 +35,9 @@ impl Watch for HostWatch {
                 if !self.supervised {
                     hosting.retire_hosted(actor, epoch);
                 }
+                if exit == Exit::Killed {
+                    hosting.leave_if_runtime_ends();
+                }
                 let dismissed = matches!(exit, Exit::Shutdown | Exit::Killed)
                     && hosting.leaving.load(Ordering::SeqCst);
                 if dismissed && home != hosting.peers.id {

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::FutureExt;
 use mobula_actors::carrier::Address;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use parking_lot::Mutex;
@@ -71,8 +70,7 @@ impl Directory {
     /// Returns the node, unless it has stopped or was declared dead.
     pub fn node(&self) -> Option<Node> {
         let node = self.node.upgrade()?;
-        let ended =
-            extension::engine(&node).is_stopping() || node.fenced().now_or_never().is_some();
+        let ended = extension::engine(&node).is_stopping() || node.is_fenced();
         (!ended).then_some(node)
     }
 

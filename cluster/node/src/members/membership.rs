@@ -50,6 +50,8 @@ pub(super) struct Driven {
     pub(super) seeds: Seeds,
     /// The other nodes have declared this incarnation dead.
     fenced: bool,
+    /// They know a later incarnation with the same key.
+    replaced: bool,
 }
 
 /// Ended incarnations that are remembered. The boot number of a key keeps growing.
@@ -72,6 +74,7 @@ impl Membership {
                 visitors: has_visitor_label(labels).then_some(me).into_iter().collect(),
                 seeds,
                 fenced: false,
+                replaced: false,
             }),
             rescheduled: Notify::new(),
             is_large: false.into(),
@@ -154,6 +157,10 @@ impl Membership {
 
     pub(crate) fn is_fenced(&self) -> bool {
         self.driven().fenced
+    }
+
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.driven().replaced
     }
 
     /// The incarnations that have not ended, including that of this node.
@@ -364,10 +371,15 @@ impl Peers {
             Event::SelfDeclaredDead { boot } => {
                 tracing::error!(
                     target: "mobula::node", me = %self.id, boot,
-                    "other nodes declared this node dead and its actors have ended: start the node again"
+                    "other nodes declared this node dead: the actors that it hosts end, and only a new incarnation can join"
                 );
                 self.fence();
+                self.membership.driven().replaced |= boot > self.id.boot;
                 self.membership.driven().fenced = true;
+            }
+            Event::Unreachable { key, boot } => {
+                let node = NodeId { key, boot };
+                tracing::info!(target: "mobula::node", %node, "a member is unreachable");
             }
             Event::Violation { from } => {
                 tracing::warn!(target: "mobula::node", %from, "closing connection: peer sent a malformed gossip frame");

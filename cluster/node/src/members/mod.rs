@@ -4,10 +4,11 @@
 //! notifies the other modules when one begins or ends. [`records`] describes what a node offers, [`samples`] keeps
 //! records from other sections, and [`candidates`] prepares both for placement. [`quorum`] checks whether a majority
 //! answers, [`boot`] numbers the incarnations of this node, [`seeds`] finds the nodes to join, and [`revocations`]
-//! distributes the list of revoked keys.
+//! distributes the list of revoked keys. [`changes`] reports to programs.
 
 pub(crate) mod boot;
 pub(crate) mod candidates;
+pub(crate) mod changes;
 pub(crate) mod connections;
 pub(crate) mod dials;
 pub(crate) mod member;

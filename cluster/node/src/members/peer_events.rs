@@ -59,6 +59,17 @@ impl Peers {
         self.listeners().for_each(|listener| listener.died(peer));
     }
 
+    /// Waits until this node has been declared dead, and the modules have been notified.
+    pub(crate) async fn fenced(&self) {
+        loop {
+            let changed = self.changed.notified();
+            if self.membership.is_fenced() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     /// Notifies the modules in reverse order, so that the one that was built last ends first.
     pub(crate) fn fence(&self) {
         self.listeners().rev().for_each(|listener| listener.fenced());

@@ -21,6 +21,8 @@ pub(crate) mod protocol;
 #[cfg(feature = "net")]
 pub(crate) mod registrar;
 #[cfg(feature = "net")]
+pub(crate) mod singleton;
+#[cfg(feature = "net")]
 pub(crate) mod state;
 
 use std::fmt;
