@@ -32,6 +32,9 @@ pub enum ServiceError {
     /// The service or its node has stopped.
     #[error("the service has stopped")]
     Stopped,
+    /// The service [waits for a majority](crate::ServiceBuilder::on_partition), and has none.
+    #[error("this node reaches no majority of the cluster; try again when more nodes answer")]
+    Minority,
 }
 
 /// Why a request to a service failed.

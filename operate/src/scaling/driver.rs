@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use mobula_actors::{Actor, ActorRef, Context, Fault, protocol};
 use mobula_decisions::placement::Capacity;
-use mobula_node::{Member, Node, Registration, Standing};
+use mobula_node::{Member, Node, Registration, Singleton, Standing};
 use serde::{Deserialize, Serialize};
 
 use super::planner::{Action, Decision, Planner, Policy};
@@ -19,7 +19,7 @@ use crate::error::{Context as _, OperateError, Result};
 use crate::report::NAME_LABEL;
 use crate::text::plural;
 
-const NAME: &str = "mobula.autoscaler";
+pub(super) const NAME: &str = "mobula.autoscaler";
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the provider's list is reused if nothing was added or removed.
 const LIST_INTERVAL: Duration = Duration::from_secs(5);
@@ -30,6 +30,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Config {
     pub(super) provider: Arc<dyn DynProvider>,
     pub(super) policy: Policy,
+    pub(super) singleton: Singleton,
     pub(super) offer: Option<(Capacity, Vec<String>)>,
 }
 
@@ -95,13 +96,8 @@ impl Actor for Driver {
 impl Driver {
     /// The oldest node applies for the name, since it is the least likely to be scaled away.
     fn is_candidate(&mut self, node: &Node) -> bool {
-        let is_able =
-            |member: &Member| !member.draining && member.standing != Standing::Unreachable;
-        let able = participants(node).into_iter().filter(is_able);
-        match able.min_by_key(|member| (member.node.boot, member.node.key)) {
-            Some(oldest) if Some(oldest.node) == node.id() => {
-                node.fenced().now_or_never().is_none()
-            }
+        match self.config.singleton.candidate(node) {
+            Some(oldest) if Some(oldest.node) == node.id() => true,
             other => {
                 self.predecessor = other.as_ref().map(name);
                 false
@@ -116,7 +112,7 @@ impl Term {
         own.labels.retain(|label| !label.starts_with(NAME_LABEL));
         let (capacity, labels) = config.offer.clone().unwrap_or((own.total, own.labels));
         Some(Self {
-            registration: node.register(NAME, &driver).await.ok()?,
+            registration: config.singleton.try_claim(node, &driver).await.ok()?,
             provider: config.provider.clone(),
             planner: Planner::new(config.policy, Offer { capacity, kinds: own.kinds, labels }),
             began: Instant::now(),

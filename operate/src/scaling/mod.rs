@@ -14,8 +14,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mobula_actors::OnPartition;
 use mobula_decisions::placement::Capacity;
-use mobula_node::{NodeBuilder, NodeConfig};
+use mobula_node::{NodeBuilder, NodeConfig, Singleton};
 
 use crate::launch::subprocess::strings;
 use driver::Config;
@@ -42,7 +43,8 @@ impl Autoscaler {
         let bound = |name| Some(NodeConfig::count(name).ok()?? as usize);
         policy.nodes_min = bound("MOBULA_NODES_MIN").unwrap_or(policy.nodes_min);
         policy.nodes_max = bound("MOBULA_NODES_MAX").unwrap_or(policy.nodes_max);
-        Self(Config { provider: Arc::new(provider), policy, offer: None })
+        let singleton = Singleton::new(driver::NAME).on_oldest(service::LABEL);
+        Self(Config { provider: Arc::new(provider), policy, singleton, offer: None })
     }
 
     /// Keeps at least this many nodes of the provider. The default is 0, or under
@@ -76,6 +78,13 @@ impl Autoscaler {
     /// on which the autoscaler is active.
     pub fn new_node(mut self, capacity: Capacity, labels: &[&str]) -> Self {
         self.0.offer = Some((capacity, strings(labels.iter().copied())));
+        self
+    }
+
+    /// Sets whether a node in the minority may become the active one; see [`Singleton::on_partition`].
+    /// By default it may, so that a cluster which has lost most of its nodes can replace them.
+    pub fn on_partition(mut self, on_partition: OnPartition) -> Self {
+        self.0.singleton = self.0.singleton.on_partition(on_partition);
         self
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mobula_actors::Protocol;
+use mobula_actors::{OnPartition, Protocol};
 use mobula_node::{Node, STOP_TIMEOUT};
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior};
@@ -26,7 +26,7 @@ pub(crate) async fn start<M: Protocol>(
     scaling: Scaling,
     version: Version,
 ) -> Result<Control, ServiceError> {
-    let controller = Controller::new(node, balancer, scaling, None).await?;
+    let controller = Controller::new(node, balancer, scaling, OnPartition::Restart, None).await?;
     let (control, mut orders) = Control::new();
     tokio::spawn(async move { controller.run(&mut orders).await });
     control.launch(version).await
@@ -59,10 +59,11 @@ impl<M: Protocol> Controller<M> {
         node: &Node,
         balancer: Arc<Balancer<M>>,
         scaling: Scaling,
+        on_partition: OnPartition,
         spec: Option<StoredSpec>,
     ) -> Result<Self, ServiceError> {
         let (sender, reports) = mpsc::channel(1);
-        let home = Arc::new(Home::claim(node, &balancer.name, sender).await?);
+        let home = Arc::new(Home::claim(node, &balancer.name, on_partition, sender).await?);
         let [stable, canary] = balancer.pools.clone();
         let deployments = [
             Deployment::new("replica", scaling, home.clone(), stable),

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{Actor, ActorRef, Group, Protocol, SpawnBoxed};
-use mobula_node::{Node, Registration, STOP_TIMEOUT, WeakNode};
+use mobula_actors::{Actor, ActorRef, Group, OnPartition, Protocol, SpawnBoxed};
+use mobula_node::{ClaimError, Node, Registration, STOP_TIMEOUT, Singleton, WeakNode};
 use mobula_supervision::{Strategy, Supervisor, Tree};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -27,6 +27,7 @@ impl<M: Protocol> Home<M> {
     pub(crate) async fn claim(
         node: &Node,
         service: &str,
+        on_partition: OnPartition,
         reports: mpsc::Sender<ReportMsg>,
     ) -> Result<Self, ServiceError> {
         let group = node.group(&qualified(service))?;
@@ -34,7 +35,12 @@ impl<M: Protocol> Home<M> {
         // With this spec, only a node that is stopping refuses.
         let tree = node.supervise(spec).await.map_err(|_| ServiceError::Stopped)?;
         let receiver = tree.child::<ReportMsg>("reports").ok_or(ServiceError::Stopped)?;
-        let name = node.register(group.name(), &receiver).await;
+        let singleton = Singleton::new(group.name()).on_partition(on_partition);
+        let name = singleton.try_claim(node, &receiver).await.map_err(|error| match error {
+            ClaimError::Name(error) => ServiceError::Name(error),
+            ClaimError::Minority { .. } => ServiceError::Minority,
+            _ => ServiceError::Stopped,
+        });
         if name.is_err() {
             tree.stop(STOP_TIMEOUT).await;
         }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::{NameError, Protocol, SpawnBoxed};
+use mobula_actors::{NameError, OnPartition, Protocol, SpawnBoxed};
 use mobula_node::{Node, WeakNode};
 use tokio::runtime::Handle;
 
@@ -29,10 +29,11 @@ pub(crate) async fn start_or_join<M: Protocol>(
     node: &Node,
     balancer: Arc<Balancer<M>>,
     scaling: Scaling,
+    on_partition: OnPartition,
     version: Version,
 ) -> Result<Control, ServiceError> {
     let follower = Follower::new(node, &balancer, Some(version.store(node)?))?;
-    let mut standby = Standby { node: node.downgrade(), balancer, scaling, follower };
+    let mut standby = Standby { node: node.downgrade(), balancer, scaling, on_partition, follower };
     let (control, orders) = Control::new();
     match standby.claim().await {
         Ok(controller) => {
@@ -56,6 +57,7 @@ struct Standby<M> {
     node: WeakNode,
     balancer: Arc<Balancer<M>>,
     scaling: Scaling,
+    on_partition: OnPartition,
     follower: Follower<M>,
 }
 
@@ -115,7 +117,8 @@ impl<M: Protocol> Standby<M> {
     async fn claim(&self) -> Result<Controller<M>, ServiceError> {
         let node = self.node.upgrade().ok_or(ServiceError::Stopped)?;
         let spec = self.follower.spec.clone().ok_or(ServiceError::NotOwner)?;
-        Controller::new(&node, self.balancer.clone(), self.scaling, Some(spec)).await
+        Controller::new(&node, self.balancer.clone(), self.scaling, self.on_partition, Some(spec))
+            .await
     }
 }
 

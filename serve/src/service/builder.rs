@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::{Bound, RangeBounds};
 use std::time::Duration;
 
-use mobula_actors::{Protocol, Reply};
+use mobula_actors::{OnPartition, Protocol, Reply};
 use mobula_node::Node;
 
 use super::Service;
@@ -23,6 +23,7 @@ pub struct ServiceBuilder<M> {
     version: Version,
     scaling: Scaling,
     policy: Policy,
+    on_partition: OnPartition,
     health_check: Option<HealthCheck<M>>,
     health_timeout: Option<Duration>,
 }
@@ -121,6 +122,13 @@ impl<M: Protocol> ServiceBuilder<M> {
         self
     }
 
+    /// Sets whether this node may take control of a service [on the cluster](Self::on_cluster) while it
+    /// is in the minority; see [`Singleton`](mobula_node::Singleton::on_partition). By default it may.
+    pub fn on_partition(mut self, on_partition: OnPartition) -> Self {
+        self.on_partition = on_partition;
+        self
+    }
+
     /// Starts the service, and waits for the minimum number of replicas, or at least one.
     ///
     /// # Errors
@@ -138,7 +146,8 @@ impl<M: Protocol> ServiceBuilder<M> {
             balancer.set_health_check(&check);
         }
         let control = if self.policy.is_on_cluster && node.id().is_some() {
-            Box::pin(standby::start_or_join(node, balancer.clone(), self.scaling, self.version))
+            let Self { scaling, on_partition, version, .. } = self;
+            Box::pin(standby::start_or_join(node, balancer.clone(), scaling, on_partition, version))
                 .await?
         } else {
             controller::start(node, balancer.clone(), self.scaling, self.version).await?
@@ -154,6 +163,7 @@ impl<M: Protocol> ServiceBuilder<M> {
             version,
             scaling,
             policy: Policy::default(),
+            on_partition: OnPartition::Restart,
             health_check: None,
             health_timeout: None,
         }
@@ -169,6 +179,9 @@ impl<M: Protocol> ServiceBuilder<M> {
         }
         if !(1..=CONCURRENCY_MAX).contains(&self.policy.concurrency) {
             return Err(format!("the concurrency must be from 1 to {CONCURRENCY_MAX}"));
+        }
+        if self.on_partition == OnPartition::Wait && !self.policy.is_on_cluster {
+            return Err("`on_partition` needs `on_cluster`".into());
         }
         if self.health_timeout.is_some() && self.health_check.is_none() {
             return Err("`health_timeout` needs a `health_check`".into());

@@ -1,7 +1,7 @@
 //! Services that outlive the node that started them.
 
-use mobula_actors::Spec;
 use mobula_actors::demand::Demand;
+use mobula_actors::{OnPartition, Spec};
 use mobula_node::Node;
 use mobula_serve::{Service, ServiceError};
 
@@ -83,4 +83,17 @@ async fn a_service_that_could_not_be_taken_over_does_not_start() {
         let error = Service::new(name, spec).on_cluster().start(&scene.node).await.unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_minority_does_not_take_control_of_a_service_that_waits() {
+    let (node, other) = pair().await;
+    let scene = Scene::on(node, |service| service).await;
+    let service = || Service::new("shared", near(&scene, 1)).on_partition(OnPartition::Wait);
+    let refused = service().start(&scene.node).await.unwrap_err();
+    assert_eq!(refused.to_string(), "`on_partition` needs `on_cluster`");
+    drop(other);
+    mobula_node::testing::all_see(std::slice::from_ref(&scene.node), 1).await;
+    let refused = service().on_cluster().start(&scene.node).await.unwrap_err();
+    assert_eq!(refused, ServiceError::Minority);
 }
