@@ -1,6 +1,7 @@
 //! The text behind `/metrics`.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -29,6 +30,21 @@ impl Metrics {
     /// # Panics
     /// Panics outside of a tokio runtime.
     pub fn install() -> Result<Self, ListenError> {
+        static WAS_CALLED: AtomicBool = AtomicBool::new(false);
+        if WAS_CALLED.swap(true, Ordering::SeqCst) {
+            return Err(ListenError::Recorder);
+        }
+        Self::shared()
+    }
+
+    /// Installs the recorder unless that has been done. The program can still call `install` once.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    pub fn shared() -> Result<Self, ListenError> {
+        if let Some(installed) = Self::installed() {
+            return Ok(installed);
+        }
         let handle = PrometheusBuilder::new()
             .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &SECONDS)
             .and_then(PrometheusBuilder::install_recorder)

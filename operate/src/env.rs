@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use mobula_http::Metrics;
+use mobula_http::{ListenError, Metrics};
 use mobula_node::{Member, Node, NodeBuilder, NodeConfig, Standing};
 use tracing::Metadata;
 use tracing_subscriber::filter::Targets;
@@ -25,9 +25,12 @@ type TraceLayer = Box<dyn Layer<Registry> + Send + Sync>;
 /// Starts a node with these settings, and with those that only variables have.
 pub(crate) async fn start(builder: NodeBuilder, config: NodeConfig) -> Result<Node> {
     let nodes = NodeConfig::count("MOBULA_NODES").map_err(OperateError::new)?.unwrap_or(1) as usize;
-    let (mut builder, metrics) = observed(builder.config(config), LOG_DEFAULT)?;
+    let mut builder = observed(builder.config(config), LOG_DEFAULT)?;
     if let Some(address) = var("MOBULA_PROBES") {
-        builder = builder.with(Probes::new(address, nodes, metrics));
+        builder = builder.with(Probes::new(address, nodes, served(Metrics::shared())));
+    }
+    if var("MOBULA_NAME").is_some() {
+        builder = builder.rejoin_by_default();
     }
     let node = builder.start().await.map_err(OperateError::new)?;
     if var("MOBULA_NAME").is_some() {
@@ -46,27 +49,24 @@ pub fn is_first() -> bool {
 }
 
 /// Adds the recorder, the log, the traces and the dashboard. `printed` is the default filter for
-/// standard error. Also returns the metrics that the dashboard serves.
-pub(crate) fn observed(
-    builder: NodeBuilder,
-    printed: &str,
-) -> Result<(NodeBuilder, Option<Metrics>)> {
+/// standard error.
+pub(crate) fn observed(builder: NodeBuilder, printed: &str) -> Result<NodeBuilder> {
     let recorder = Recorder::new();
     let (builder, traces) = export_traces(builder)?;
     install_subscriber(&recorder, traces, printed)?;
     let dashboard = var("MOBULA_DASHBOARD").map(dashboard).transpose()?;
-    let metrics = dashboard.as_ref().and_then(|dashboard| dashboard.metrics.clone());
-    Ok((dashboard.into_iter().fold(builder.with(recorder), NodeBuilder::with), metrics))
+    Ok(dashboard.into_iter().fold(builder.with(recorder), NodeBuilder::with))
+}
+
+fn served(metrics: Result<Metrics, ListenError>) -> Option<Metrics> {
+    metrics.inspect_err(|error| tracing::warn!(%error, "this node does not serve /metrics")).ok()
 }
 
 fn dashboard(address: String) -> Result<Dashboard> {
     let hosts = var("MOBULA_DASHBOARD_HOSTS").unwrap_or_default();
     let hosts = hosts.split(',').map(str::trim).filter(|name| !name.is_empty());
     let mut dashboard = hosts.fold(Dashboard::new(address), Dashboard::allow_host);
-    match Metrics::install() {
-        Ok(metrics) => dashboard.metrics = Some(metrics),
-        Err(error) => tracing::warn!(%error, "the dashboard does not serve /metrics"),
-    }
+    dashboard.metrics = served(Metrics::install().or_else(|_| Metrics::shared()));
     match ["MOBULA_TLS_CERTIFICATE", "MOBULA_TLS_KEY", "MOBULA_TOKENS"].map(var) {
         [None, None, None] => Ok(dashboard),
         [Some(chain), Some(key), Some(tokens)] => Ok(dashboard.tls(chain, key).tokens(tokens)),

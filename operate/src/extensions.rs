@@ -13,8 +13,9 @@ pub trait OperateBuilder {
     /// variables, which launchers such as `mobula run` set. Without them the node is on its own.
     ///
     /// This adds a [`Recorder`](crate::Recorder), and installs a `tracing` subscriber unless the
-    /// program has one. Under a launcher it waits up to 10 s for the other nodes, and SIGTERM
-    /// drains the node and ends the process.
+    /// program has one. Under a launcher it waits up to 10 s for the other nodes, SIGTERM
+    /// drains the node and ends the process, and a node that is declared dead
+    /// [restarts the program](mobula_node::OnFenced::Rejoin).
     ///
     /// # Errors
     /// Fails if a variable is invalid or the node cannot start.
@@ -62,7 +63,7 @@ pub trait OperateNode {
     /// While a program waits here, a signal does not end the process, so it can clean up afterwards.
     ///
     /// # Errors
-    /// Fails if the other nodes have declared this one dead, or if signals cannot be received.
+    /// Fails if the node was declared dead and does not rejoin, or if signals cannot be received.
     ///
     /// # Cancel safety
     /// Dropping the future before the signal loses nothing.

@@ -102,6 +102,6 @@ pub async fn start_member(builder: NodeBuilder, config: NodeConfig) -> Result<No
 /// # Errors
 /// Fails if a variable is invalid or the node cannot start.
 pub async fn start_driver(builder: NodeBuilder) -> Result<Node> {
-    let (builder, _) = env::observed(scaling::report_demand(builder), DRIVER_LOG)?;
+    let builder = env::observed(scaling::report_demand(builder), DRIVER_LOG)?;
     builder.start().await.map_err(OperateError::new)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mobula_actors::demand::Demand;
 use mobula_actors::{Actor, ActorRef, Context, Fault, kind};
-use mobula_node::Node;
+use mobula_node::{Node, extension};
 use tokio::sync::{mpsc, oneshot};
 
 use super::process::{self, Failure, Output, Prepared};
@@ -121,7 +121,7 @@ async fn keep_reserved(node: &Node, demand: &Demand, holder: &mut ActorRef<NoMes
     loop {
         tokio::select! {
             biased;
-            () = node.fenced() => return,
+            () = extension::fenced(node) => return,
             () = until_down(holder) => {}
         }
         match node.spawn(Reservation::spec(()).needs(demand.clone())).await {

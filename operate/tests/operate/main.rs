@@ -8,6 +8,7 @@ mod jobs;
 mod manifest;
 #[cfg(feature = "profiling")]
 mod profile;
+mod rejoin;
 mod run;
 mod scaling;
 mod shutdown;

@@ -30,6 +30,9 @@ fn a_request_that_is_open_at_sigterm_still_reaches_its_actor() {
         let probes = node.expect("serving the probes at ");
         let url = node.expect("listening url=").trim_matches('"').to_owned();
         eventually("200 OK", || get(&probes, "/readyz"));
+        for url in [&probes, &url] {
+            assert!(get(url, "/metrics").contains("200 OK"));
+        }
         let request = std::thread::spawn(move || get(&url, "/"));
         node.expect("the request is open");
         node.signal(Signal::TERM);
@@ -68,11 +71,7 @@ async fn serve(way: &str) {
 
 #[test]
 fn a_node_stays_ready_when_the_other_is_lost_and_serves_metrics_beside_its_probes() {
-    let cluster = Cluster::run_with(
-        "2",
-        &["crowd", "0"],
-        &[("MOBULA_PROBES", "0"), ("MOBULA_DASHBOARD", "0")],
-    );
+    let cluster = Cluster::run_with("2", &["crowd", "0"], &[("MOBULA_PROBES", "0")]);
     let probes = cluster.launcher.expect("serving the probes at ");
     eventually("200 OK", || get(&probes, "/readyz"));
     cluster.launcher.expect("node-2 | ready");

@@ -117,8 +117,11 @@ impl Cluster {
     }
 
     pub(crate) fn kill(&self, node: &str) {
-        kill_process(Pid::from_raw(self.pid(node).parse().unwrap()).unwrap(), Signal::KILL)
-            .unwrap();
+        self.signal(node, Signal::KILL);
+    }
+
+    pub(crate) fn signal(&self, node: &str, signal: Signal) {
+        kill_process(Pid::from_raw(self.pid(node).parse().unwrap()).unwrap(), signal).unwrap();
     }
 }
 

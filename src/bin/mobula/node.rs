@@ -22,6 +22,9 @@ Launchers set the key and the addresses, and MOBULA_INVITATION replaces them on 
 #[cfg(feature = "operate")]
 #[derive(Debug, clap::Args)]
 pub(crate) struct NodeArgs {
+    /// Exit with an error if the cluster declares this node dead, instead of joining again.
+    #[arg(long)]
+    no_rejoin: bool,
     #[command(flatten)]
     python: PythonArgs,
     #[command(flatten)]
@@ -41,9 +44,14 @@ pub(crate) struct PythonNodeArgs {
 
 #[cfg(feature = "operate")]
 pub(crate) fn node(args: &NodeArgs) -> Result<String, Box<dyn Error>> {
+    use mobula::cluster::OnFenced;
+
     args.python.run(async |node| {
         let start = async |node: PythonNode| {
-            start(PythonNode { builder: args.operate.apply(node.builder)?, ..node }).await
+            let stays_out = args.no_rejoin || node.is_driver;
+            let on_fenced = if stays_out { OnFenced::StayOut } else { OnFenced::Rejoin };
+            let builder = args.operate.apply(node.builder.on_fenced(on_fenced))?;
+            start(PythonNode { builder, ..node }).await
         };
         Box::pin(args.workflows.start(with_pipelines_and_services(node), start)).await
     })
