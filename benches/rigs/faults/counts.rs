@@ -28,6 +28,8 @@ pub struct Counts {
     pub rss_max_kib: u64,
     /// Living nodes in the eyes of this one, itself included.
     pub alive: usize,
+    /// The same, with those that are suspected or unreachable.
+    pub members: usize,
     /// Others that have answered a call since the last `mark`.
     pub answering: usize,
 }

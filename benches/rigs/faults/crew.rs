@@ -10,13 +10,13 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use crate::counts::Counts;
-use crate::life::Papers;
+use crate::life::{PAPERS, Papers, REJOINED};
 use crate::site::{self, Site};
 
 /// How long a process may take to say something.
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 /// How often all are asked whether they have settled.
-const LOOK: Duration = Duration::from_millis(100);
+pub const LOOK: Duration = Duration::from_millis(100);
 
 pub struct Crew {
     /// What the processes are: the word that starts them as such.
@@ -33,6 +33,11 @@ struct Member {
     child: Child,
     orders: ChildStdin,
     answers: Lines<BufReader<ChildStdout>>,
+    /// The number of the last request for counts.
+    asked: u64,
+    /// The last counts, and their sum over the times before the process restarted itself.
+    last: Counts,
+    earlier: Counts,
 }
 
 impl Crew {
@@ -108,10 +113,15 @@ impl Crew {
         Ok(all)
     }
 
+    pub async fn counts_of(&mut self, host: usize) -> io::Result<Counts> {
+        self.members[host].counts().await
+    }
+
     /// All counts of all processes, the killed ones included.
     pub async fn counts(&mut self) -> io::Result<Counts> {
         let mut sum = self.past.clone();
         self.ask().await?.iter().for_each(|counts| sum.add(counts));
+        self.members.iter().for_each(|member| sum.add(&member.earlier));
         Ok(sum)
     }
 
@@ -149,6 +159,7 @@ impl Member {
         let mut child = site::command(&site.host(host))
             .arg(std::env::current_exe()?)
             .arg(role)
+            .env(PAPERS, serde_json::to_string(papers)?)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
@@ -156,8 +167,9 @@ impl Member {
         let (Some(orders), Some(answers)) = (child.stdin.take(), child.stdout.take()) else {
             return Err(io::Error::other("no pipes to the process"));
         };
-        let mut member = Self { child, orders, answers: BufReader::new(answers).lines() };
-        member.say(&serde_json::to_string(papers)?).await?;
+        let answers = BufReader::new(answers).lines();
+        let (last, earlier) = Default::default();
+        let mut member = Self { child, orders, answers, asked: 0, last, earlier };
         let address = member.line().await?;
         Ok((member, address))
     }
@@ -167,8 +179,26 @@ impl Member {
     }
 
     async fn counts(&mut self) -> io::Result<Counts> {
-        self.say("counts").await?;
-        Ok(serde_json::from_str(&self.line().await?)?)
+        self.ask().await?;
+        loop {
+            let line = self.line().await?;
+            if let Some(counts) = line.strip_prefix(&format!("{} ", self.asked)) {
+                self.last = serde_json::from_str(counts)?;
+                return Ok(self.last.clone());
+            }
+            if line == REJOINED {
+                let last = std::mem::take(&mut self.last);
+                let abandoned = last.abandoned + last.watching();
+                self.earlier.add(&Counts { lives: 0, abandoned, ..last });
+                // The request may have been lost with the restart.
+                self.ask().await?;
+            }
+        }
+    }
+
+    async fn ask(&mut self) -> io::Result<()> {
+        self.asked += 1;
+        self.say(&self.asked.to_string()).await
     }
 
     async fn line(&mut self) -> io::Result<String> {

@@ -53,3 +53,30 @@ impl Actor for Echo {
         Ok(())
     }
 }
+
+/// Starts echoes on its own node.
+pub struct Nursery;
+
+#[derive(Serialize, Deserialize)]
+pub struct NewEcho(pub Reply<ActorRef<EchoMsg>>);
+protocol!(NewEcho = "faults.nursery/1");
+
+impl Nursery {
+    pub fn name(node: NodeId) -> String {
+        format!("nursery-{}-{}", node.key, node.boot)
+    }
+}
+
+impl Actor for Nursery {
+    type Args = ();
+    type Msg = NewEcho;
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, Fault> {
+        Ok(Self)
+    }
+
+    async fn handle(&mut self, msg: NewEcho, ctx: &mut Context<Self>) -> Result<(), Fault> {
+        msg.0.send(Node::of(ctx)?.spawn(Echo::spec(())).await?);
+        Ok(())
+    }
+}

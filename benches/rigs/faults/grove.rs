@@ -59,7 +59,7 @@ fn spec(tree: &str) -> SupervisorSpec {
 
 pub async fn serve() -> Result<(), Box<dyn Error>> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
-    let mut papers = life::papers(lines.next_line().await?)?;
+    let mut papers = life::papers()?;
     let mut grove = Grove::begin(&papers, Arc::default()).await?;
     say(&grove.node.addresses().first().cloned().unwrap_or_default())?;
     loop {

@@ -11,7 +11,7 @@ use mobula::node::{Node, Standing};
 use mobula::prelude::*;
 
 use crate::counts::Counts;
-use crate::echo::{Echo, EchoMsg, SEEN};
+use crate::echo::{Echo, EchoMsg, NewEcho, Nursery, SEEN};
 use crate::memory;
 use crate::pulse::Pulse;
 
@@ -23,6 +23,25 @@ const LATE: Duration = Duration::from_millis(250);
 const REST: Duration = Duration::from_millis(5);
 /// How long an echo may take to be placed.
 const PLACED_WITHIN: Duration = Duration::from_secs(2);
+
+/// How an echo gets onto another node.
+#[derive(Clone, Copy)]
+pub enum Start {
+    ByPlacement,
+    /// Placement avoids a node that has died four times in ten minutes.
+    ByNursery,
+}
+
+impl Start {
+    async fn echo(self, node: &Node, there: NodeId) -> Option<ActorRef<EchoMsg>> {
+        match self {
+            Self::ByPlacement => node.spawn(Echo::spec(()).on(there)).await.ok(),
+            Self::ByNursery => {
+                node.lookup(&Nursery::name(there)).await.ok()?.call(NewEcho).await.ok()
+            }
+        }
+    }
+}
 
 /// The loads of a process, over all its lives.
 #[derive(Clone)]
@@ -93,15 +112,16 @@ impl Loads {
             fired: read(&own.fired),
             fired_twice: read(&own.fired_twice),
             abandoned: read(&own.abandoned),
-            lives: read(&own.lives),
+            lives: read(&own.lives) + node.rejoins(),
             rss_max_kib: memory::kibibytes("VmHWM").unwrap_or(0),
             alive,
+            members: node.members().iter().filter(|m| m.standing != Standing::Gone).count(),
             answering,
         }
     }
 
     /// Keeps a load on one other node until this life of `node` is over.
-    pub async fn keep(self, node: Node, other: PeerKey) {
+    pub async fn keep(self, node: Node, other: PeerKey, start: Start) {
         loop {
             let is_ready = |m: &mobula::node::Member| {
                 m.node.key == other && m.standing == Standing::Alive && !m.kinds.is_empty()
@@ -111,10 +131,9 @@ impl Loads {
                 tokio::time::sleep(REST).await;
                 continue;
             };
-            let spec = Echo::spec(()).on(member.node);
-            let placed = tokio::time::timeout(PLACED_WITHIN, node.spawn(spec)).await;
+            let placed = tokio::time::timeout(PLACED_WITHIN, start.echo(&node, member.node)).await;
             match placed {
-                Ok(Ok(echo)) => self.exchange(&echo, other).await,
+                Ok(Some(echo)) => self.exchange(&echo, other).await,
                 _ => tokio::time::sleep(REST).await,
             }
         }

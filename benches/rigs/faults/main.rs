@@ -16,6 +16,7 @@ mod load;
 #[path = "../../../examples/common/memory.rs"]
 mod memory;
 mod pulse;
+mod rejoin;
 mod row;
 mod site;
 mod split;
@@ -68,6 +69,13 @@ enum What {
         #[arg(long, default_value_t = 1)]
         repeats: usize,
     },
+    /// 5 nodes, paused and cut off until they are declared dead, which must rejoin by themselves
+    Rejoin {
+        #[arg(long, default_value_t = 100)]
+        rounds: usize,
+    },
+    #[command(hide = true)]
+    Rejoiner,
     #[command(hide = true)]
     Node,
     #[command(hide = true)]
@@ -111,6 +119,7 @@ fn matrix() -> Vec<Row> {
 enum Trial {
     Row(Row),
     Split,
+    Rejoin(usize),
 }
 
 impl Trial {
@@ -121,6 +130,7 @@ impl Trial {
                 let outcome = row.run().await?;
                 (outcome.to_string(), outcome.broken())
             }
+            Self::Rejoin(rounds) => rejoin::run(rounds).await?,
             Self::Split => {
                 let outcome = split::run().await?;
                 (outcome.to_string(), outcome.broken())
@@ -134,6 +144,7 @@ impl Trial {
 async fn main() -> ExitCode {
     let trials = match Flags::parse().what {
         What::Node => return served(life::serve().await),
+        What::Rejoiner => return served(life::serve_rejoining().await),
         What::Grove => return served(grove::serve().await),
         What::Matrix => matrix().into_iter().map(Trial::Row).collect(),
         What::Brief => {
@@ -142,6 +153,7 @@ async fn main() -> ExitCode {
         What::Row { nodes, fault, seconds, rounds } => {
             vec![Trial::Row(Row::of(nodes.into(), fault.into(), seconds, rounds))]
         }
+        What::Rejoin { rounds } => vec![Trial::Rejoin(rounds)],
         What::Split { repeats } => vec![Trial::Split; repeats],
     };
     if let Err(why) = rehearse().await {

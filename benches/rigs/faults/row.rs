@@ -11,7 +11,7 @@ use crate::site::Site;
 /// A promise: after the end of a fault all is well within this time.
 const CONVERGED: Duration = Duration::from_secs(10);
 /// How long is waited for what breaks it, to say by how much.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 /// Between two faults.
 const REST: Duration = Duration::from_secs(1);
 
