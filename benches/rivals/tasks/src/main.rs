@@ -44,6 +44,13 @@ enum Bench {
     #[value(name = "python_task_128MiB")]
     PythonTask128MiB,
     PythonFirstResult,
+    PythonCallRoundTrip,
+    PythonTaskRoundTrip,
+    PythonGeneratorItems,
+    PythonPutGet,
+    PythonNestedTasks,
+    PythonActorStart,
+    PythonWaitLoop,
 }
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
@@ -53,6 +60,8 @@ enum Who {
     Ray,
     /// The copy and the sum alone, in one process.
     Numpy,
+    /// Two processes and a `multiprocessing.Pipe`.
+    Pipe,
 }
 
 task!(NOOP = noop(u64) -> u64, "rivals.noop/1");
@@ -73,12 +82,11 @@ fn main() -> Outcome<()> {
             let runtime = tokio::runtime::Runtime::new()?;
             Ok(vec![runtime.block_on(runtime.spawn(in_rust(who, bench)))??])
         }
-        (Bench::TaskNoop | Bench::TaskPlaced, _) | (_, Who::Tokio) => Ok(Vec::new()),
-        (
-            Bench::PythonTaskNoop | Bench::PythonActorCalls | Bench::PythonFirstResult,
-            Who::Numpy,
-        ) => Ok(Vec::new()),
-        _ => in_python(interpreter.clone(), who, bench),
+        (Bench::TaskNoop | Bench::TaskPlaced, _) => Ok(Vec::new()),
+        (_, Who::Mobula | Who::Ray)
+        | (Bench::PythonTask128MiB, Who::Numpy)
+        | (Bench::PythonCallRoundTrip, Who::Pipe) => in_python(interpreter.clone(), who, bench),
+        _ => Ok(Vec::new()),
     })
 }
 
