@@ -23,6 +23,8 @@ pub(super) struct Pool {
     assigned: BTreeMap<Ticket, LeaseId>,
     leases: BTreeMap<LeaseId, Lease>,
     requests: usize,
+    /// Leases that ended while no task waited. Open requests find their room only after a back-off.
+    unclaimed: usize,
     /// Grants since the last refusal. Each permits one more open request.
     streak: usize,
     paused_until: Time,
@@ -52,6 +54,7 @@ impl Pool {
                 self.leases.remove(&lease);
                 self.probed.clear();
                 self.last_ended = Some(now);
+                self.unclaimed += usize::from(!self.has_waiting());
             }
         }
         self.advance(now, out);
@@ -153,6 +156,10 @@ impl Pool {
         while !self.is_probing && self.assign_first(now, out) {}
         if !self.is_probing && now >= self.paused_until {
             let wanted = self.waiting.len().min(self.streak + 1).min(REQUESTS_MAX / 2);
+            self.unclaimed = self.unclaimed.min(self.requests);
+            let claims = self.unclaimed.min(self.waiting.len());
+            self.unclaimed -= claims;
+            let wanted = wanted.max(self.requests + claims).min(REQUESTS_MAX);
             (self.requests..wanted).for_each(|_| self.request(None, out));
         }
     }

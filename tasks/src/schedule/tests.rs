@@ -208,3 +208,18 @@ fn if_the_node_with_most_input_is_busy_the_one_with_the_next_most_is_used() {
     let request = |on| Output::Request { task, on };
     assert_eq!(out, [request(most), request(next), Output::Assign(task, 3)]);
 }
+
+#[test]
+fn room_that_became_free_before_a_task_came_is_claimed_despite_an_open_request() {
+    let (mut schedule, mut out) = (Schedule::new(), Vec::new());
+    for input in [
+        Input::Queue { task: ticket(0), holders: Vec::new() },
+        Input::Leave { task: ticket(0), took: None },
+        Input::Ended(1),
+        Input::Queue { task: ticket(1), holders: Vec::new() },
+        Input::Queue { task: ticket(2), holders: Vec::new() },
+    ] {
+        schedule.handle(Time(0), &(), input, &mut out);
+    }
+    assert_eq!(out, [0, 1].map(|number| Output::Request { task: ticket(number), on: None }));
+}
