@@ -165,13 +165,14 @@ impl Python {
         let mut checks = interval(RECALL_AFTER / 2);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (group, limit) = (self.worker.group.clone(), self.grant.memory_bytes);
-        let mut exceeded = pin!(group.exceeds(|| limit));
+        let mut exceeded =
+            pin!(OptionFuture::from(group.measured().map(|it| it.exceeds(|| limit))));
         while !self.is_done() {
             let is_storing = self.is_storing();
             tokio::select! {
                 biased;
                 _ = checks.tick(), if self.runs_tasks() => self.check()?,
-                () = &mut exceeded, if limit > 0 => {
+                Some(()) = &mut exceeded, if limit > 0 => {
                     group.kill();
                     let why = format!("exceeded its {} MiB of memory", limit >> 20);
                     self.record_failure(&why);

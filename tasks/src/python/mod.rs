@@ -17,9 +17,12 @@ mod outbox;
 mod output;
 mod pickle;
 mod pool;
+mod process;
 mod requests;
 mod reservations;
 mod reserver;
+mod socket;
+mod template;
 mod worker;
 
 pub(crate) use actor::child::PythonActor;

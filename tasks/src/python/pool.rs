@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::fmt::Display;
+use std::io;
 use std::process::Command;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -18,14 +19,17 @@ use tokio::time::{Instant, sleep};
 use super::frames::Notice;
 use super::job::environment_of;
 use super::outbox::Loaded;
-use super::worker::Worker;
+use super::process::Process;
+use super::template::{Template, Templates};
+use super::worker::{Streams, Worker};
 use crate::error::TaskError;
 use crate::host::Grant;
 use crate::limits::{READ_TIMEOUT, WORKER_IDLE};
 use crate::owner::Owner;
 use crate::protocol::JobMsg;
 
-const PROGRAM: &str = "from mobula._tasks.worker import main; main()";
+const TEMPLATE: &str = "from mobula._tasks.template import main; main()";
+const WORKER: &str = "from mobula._tasks.worker import main; main()";
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Pool {
@@ -33,6 +37,7 @@ pub(crate) struct Pool {
     idle: Mutex<Vec<Idle>>,
     /// The environment of each job, for as long as it has workers.
     installed: Mutex<HashMap<ActorId, Weak<OnceCell<Installed>>>>,
+    templates: Templates,
 }
 
 struct Idle {
@@ -46,7 +51,12 @@ type Key = (ActorId, u32);
 
 impl Pool {
     pub(crate) fn new(owner: Arc<SetOnce<Arc<Owner>>>) -> Self {
-        Self { owner, idle: Mutex::default(), installed: Mutex::default() }
+        Self {
+            owner,
+            idle: Mutex::default(),
+            installed: Mutex::default(),
+            templates: Templates::default(),
+        }
     }
 
     pub(super) async fn take(&self, grant: &Grant) -> Result<Worker, TaskError> {
@@ -62,8 +72,10 @@ impl Pool {
             let environment = environment_of(job).await.map_err(|why| rejected(&why))?;
             environment.install(&node, None).await.map_err(|why| TaskError::Environment(here(&why)))
         };
-        let command = command(installed.get_or_try_init(install).await?);
-        self.start(&node, grant, job, (command, installed)).await.map_err(|why| rejected(&why))
+        let environment = installed.get_or_try_init(install).await?;
+        self.start(&node, grant, job, environment, installed.clone())
+            .await
+            .map_err(|why| rejected(&why))
     }
 
     pub(super) fn give_back(self: &Arc<Self>, grant: &Grant, worker: Worker) {
@@ -75,8 +87,10 @@ impl Pool {
 
     fn take_idle(&self, key: Key, limit_bytes: u64) -> Option<Worker> {
         // A task must not be killed for the memory that earlier ones have left in use.
-        let is_lean =
-            |worker: &Worker| limit_bytes == 0 || worker.group.memory_bytes() < limit_bytes / 2;
+        let is_lean = |worker: &Worker| {
+            limit_bytes == 0
+                || worker.group.measured().is_some_and(|it| it.memory_bytes() < limit_bytes / 2)
+        };
         let mut idle = self.idle.lock();
         let newest = idle
             .iter()
@@ -97,13 +111,19 @@ impl Pool {
         node: &Node,
         grant: &Grant,
         job: &ActorRef<JobMsg>,
-        process: (Command, Arc<OnceCell<Installed>>),
+        installed: &Installed,
+        needs: Arc<OnceCell<Installed>>,
     ) -> Result<Worker, Fault> {
         let owner = self.owner.wait().await.clone();
-        let interpreter = process.0.get_program().display().to_string();
-        let worker = Worker::start(node, owner, grant, job.clone(), process).await;
-        let worker =
-            worker.map_err(|why| Fault::new(format!("cannot start {interpreter}: {why}")))?;
+        // A template has one thread for its libraries and no device, and its forks share their memory.
+        let is_plain =
+            grant.cpu_milli <= 1_000 && grant.devices.is_empty() && grant.memory_bytes == 0;
+        let template = is_plain.then(|| self.templates.for_start(&owner, job, needs.clone()));
+        let process = launch(node, grant, installed, template.flatten()).await.map_err(|why| {
+            let interpreter = installed.interpreter.clone().unwrap_or_default();
+            Fault::new(format!("cannot start {}: {why}", interpreter.display()))
+        })?;
+        let worker = Worker::new(owner, grant, job.clone(), process, needs);
         let setup = job.call(JobMsg::Setup).timeout(READ_TIMEOUT).await?;
         worker.outbox.send(Notice::Setup, 0, [Loaded::load(&grant.store, setup).await?]);
         Ok(worker)
@@ -114,6 +134,23 @@ impl Idle {
     fn is_usable(&self) -> bool {
         !self.worker.events.is_closed() && self.since.elapsed() < WORKER_IDLE
     }
+}
+
+async fn launch(
+    node: &Node,
+    grant: &Grant,
+    installed: &Installed,
+    template: Option<Arc<Template>>,
+) -> io::Result<(Process, Streams)> {
+    if let Some(template) = template {
+        let (ours, theirs) = Streams::new()?;
+        match template.fork(node, command(installed, TEMPLATE), theirs).await {
+            Ok(forked) => return Ok((Process::Forked(forked), ours)),
+            Err(error) => tracing::debug!(target: "mobula::tasks", %error, "cannot fork a worker"),
+        }
+    }
+    let (ours, theirs) = Streams::new()?;
+    Ok((Process::start(node, grant, command(installed, WORKER), theirs).await?, ours))
 }
 
 /// Removes unusable workers for as long as the one that came back at `since` is idle.
@@ -135,11 +172,11 @@ fn key(grant: &Grant) -> Option<Key> {
     Some((job, grant.cpu_milli.max(1).div_ceil(1_000)))
 }
 
-fn command(installed: &Installed) -> Command {
+fn command(installed: &Installed, program: &str) -> Command {
     let mut command = Command::new(installed.interpreter.clone().unwrap_or_default());
     // `-u` also keeps C code from buffering its output.
     command
-        .args(["-u", "-c", &[SAFE_PATH, PROGRAM].concat()])
+        .args(["-u", "-c", &[SAFE_PATH, program].concat()])
         .env_clear()
         .envs(Installed::inherited());
     installed.apply(&mut command);

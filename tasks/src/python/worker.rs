@@ -2,17 +2,12 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream as StdStream;
+use std::os::unix::net::UnixStream;
 use std::pin::pin;
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::demand::Share;
 use mobula_actors::{ActorRef, SpawnBoxed};
-use mobula_node::{Node, extension};
-use mobula_resources::process::{ChildProcess, ProcessGroup};
-use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
@@ -22,6 +17,8 @@ use super::client::Client;
 use super::frames::{Frame, Kind, Reader};
 use super::outbox::Outbox;
 use super::output::Terminal;
+use super::process::{Group, Process};
+use super::socket::ReadHalf;
 use crate::background::Background;
 use crate::error::TaskError;
 use crate::failures::{Failure, Failures};
@@ -37,7 +34,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Dropping it closes the socket of the process, which then has [`EXIT_GRACE`] to exit.
 pub(super) struct Worker {
     pub(super) pid: u32,
-    pub(super) group: ProcessGroup,
+    pub(super) group: Group,
     pub(super) outbox: Arc<Outbox>,
     pub(super) terminal: Terminal,
     /// The name of the task that it has begun last.
@@ -72,25 +69,27 @@ struct Connection {
     has_greeted: bool,
 }
 
+/// The node's ends of the socket of a worker, and of the pipe for its output.
+pub(super) struct Streams(ReadHalf, pipe::Receiver);
+
+impl Streams {
+    /// Also returns the ends for the process.
+    pub(super) fn new() -> io::Result<(Self, [OwnedFd; 2])> {
+        let ((ours, theirs), (output, written)) = (UnixStream::pair()?, io::pipe()?);
+        let ours = Self(ReadHalf::new(ours)?, pipe::Receiver::from_owned_fd(output.into())?);
+        Ok((ours, [theirs.into(), written.into()]))
+    }
+}
+
 impl Worker {
-    /// Starts a process whose standard output is the socket. `needs` is kept until it has ended.
-    pub(super) async fn start(
-        node: &Node,
+    /// Serves a new process. `needs` is kept until it has ended.
+    pub(super) fn new(
         owner: Arc<Owner>,
         grant: &Grant,
         job: ActorRef<JobMsg>,
-        (mut command, needs): (Command, impl Send + 'static),
-    ) -> io::Result<Self> {
-        let ((ours, theirs), (output, written)) = (StdStream::pair()?, io::pipe()?);
-        ours.set_nonblocking(true)?;
-        let (read, write) = UnixStream::from_std(ours)?.into_split();
-        let output = pipe::Receiver::from_owned_fd(output.into())?;
-        command.stdin(Stdio::null()).stdout(OwnedFd::from(theirs)).stderr(written);
-        // Even without a core of its own, its libraries must not start a thread for each core.
-        let share = Share { cpu_milli: grant.cpu_milli.max(1), memory_bytes: grant.memory_bytes };
-        let child =
-            ChildProcess::start(extension::engine(node), command, share, grant.devices.clone())
-                .await?;
+        (child, Streams(read, output)): (Process, Streams),
+        needs: impl Send + 'static,
+    ) -> Self {
         let (pid, group, mut all) = (child.id(), child.group(), owner.workers.subscribe());
         let (reader, outbox) = (Reader::new(read, owner.store.clone()), Outbox::new(owner));
         let (client, terminal) =
@@ -104,7 +103,7 @@ impl Worker {
             events: sender.clone(),
             has_greeted: false,
         };
-        let writer = Background::spawn(outbox.clone().write_to(write));
+        let writer = Background::spawn(outbox.clone().write_to(connection.reader.write_half()));
         let output = Background::spawn(terminal.clone().forward(output, pid));
         let (is_running, runs) = watch::channel(());
         Handle::current().spawn_boxed(async move {
@@ -118,7 +117,7 @@ impl Worker {
             connection.run(child, [writer, output], unwanted).await;
             drop((needs, is_running));
         });
-        Ok(Self { pid, group, outbox, terminal, task: None, events, runs })
+        Self { pid, group, outbox, terminal, task: None, events, runs }
     }
 
     pub(super) fn exited(&self) -> impl Future<Output = ()> + use<> {
@@ -136,7 +135,7 @@ pub(crate) async fn end_workers(owner: &Owner) {
 impl Connection {
     async fn run(
         mut self,
-        mut child: ChildProcess,
+        mut child: Process,
         [writer, mut output]: [Background; 2],
         unwanted: impl Future<Output = &'static str>,
     ) {
@@ -159,7 +158,7 @@ impl Connection {
         self.report(Event::Ended(why));
     }
 
-    async fn until_exit(&mut self, child: &mut ChildProcess) -> String {
+    async fn until_exit(&mut self, child: &mut Process) -> String {
         let mut reading = pin!(self.read());
         let status = tokio::select! {
             Err(why) = &mut reading => {
