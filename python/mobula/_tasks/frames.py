@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import socket
+import sys
 import threading
 from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from functools import partial
+from operator import methodcaller
 from queue import SimpleQueue
 from struct import Struct, pack, unpack_from
 from typing import Callable, Union
@@ -15,6 +18,12 @@ VERSION = 4
 # Larger data becomes an object in shared memory.
 INLINE_BYTES_MAX = 64 << 10
 SPLICE_BYTES_MIN = 4 << 20
+# The kernel takes a frame of this size whole or not at all, even if a signal arrives.
+ATOMIC_BYTES_MAX = 2 << 10
+# So many small values are released together.
+RELEASE_BATCH = 128
+# Whether `call_locked` keeps its promise. Earlier versions run signal handlers before a `finally`.
+LOCKS_EXCLUDE_SIGNALS = sys.version_info >= (3, 11)
 # Ids from here on are chosen by the node.
 FIRST_NODE_ID = 1 << 63
 
@@ -24,6 +33,8 @@ NOTICE_HEADER = Struct("<BQQ")
 VALUE_HEADER = Struct("<QII")
 
 Buffer = Union[bytes, memoryview]
+
+_call = methodcaller("__call__")
 
 
 class Request:
@@ -67,22 +78,6 @@ def frame(
     return head + b"".join(parts) if size <= INLINE_BYTES_MAX else [head, *parts]
 
 
-def notices(connection: socket.socket) -> Iterator[tuple[int, int, bytes]]:
-    """Yields the kind, id and body of each frame until the socket ends."""
-    data = bytearray()
-    with suppress(OSError):
-        while chunk := connection.recv(INLINE_BYTES_MAX):
-            data += chunk
-            at = 0
-            while (start := at + NOTICE_HEADER.size) <= len(data):
-                kind, number, size = NOTICE_HEADER.unpack_from(data, at)
-                if start + size > len(data):
-                    break
-                at = start + size
-                yield kind, number, bytes(data[start:at])
-            del data[:at]
-
-
 def values_in(body: bytes) -> Iterator[tuple[int, tuple[int, ...], bytes]]:
     """Yields the loan, the references and the data of each value."""
     at = 0
@@ -94,6 +89,18 @@ def values_in(body: bytes) -> Iterator[tuple[int, tuple[int, ...], bytes]]:
         yield loan, references, body[at - size : at]
 
 
+def call_locked(lock: threading.Lock, builtin: Callable[[], object]) -> None:
+    """Holds the lock without running Python code, and so without a signal handler that could wait for it."""
+    steps = map(_call, (lock.acquire, builtin, lock.release))
+    results: list[object] = []
+    try:
+        results.extend(steps)
+    finally:
+        # `builtin` has raised, so the release is still to come.
+        if results == [True]:
+            lock.release()
+
+
 class Writer:
     """Writes frames in batches on a thread of its own, where no signal can cut one in half."""
 
@@ -102,7 +109,7 @@ class Writer:
         # Frames, ids to release, and functions to call once all that precedes them is written.
         self.queue: deque[bytes | list[Buffer] | int | Callable[[], object]] = deque()
         self.wakeups: SimpleQueue[bool] = SimpleQueue()
-        self.is_awake = False
+        self.unreleased: list[int] = []
         self.is_closed = False
         self.lock = threading.Lock()
         threading.Thread(target=self._run, name="mobula-writer", daemon=True).start()
@@ -110,19 +117,39 @@ class Writer:
     def send(self, item: bytes | list[Buffer] | int | Callable[[], object]) -> None:
         """Queues an item. This takes no lock, so finalizers can call it, except with a large frame."""
         self.queue.append(item)
-        if not self.is_awake:
-            try:
-                self.is_awake = True
-            finally:
-                self.wakeups.put(True)
+        if self.wakeups.empty():
+            self.wakeups.put(True)
         if type(item) is list:
             # The caller may change the data as soon as this returns.
             self.wait()
 
     def send_now(self, item: bytes | list[Buffer]) -> None:
         """Writes a frame on the calling thread, which must not be interrupted."""
-        self.queue.append(item)
-        self._flush()
+        if self.queue or not isinstance(item, bytes):
+            self.queue.append(item)
+            return self._flush()
+        with self.lock, suppress(OSError):
+            self.connection.sendall(item, socket.MSG_NOSIGNAL)
+
+    def send_awaited(self, item: bytes | list[Buffer]) -> None:
+        """Like `send`, for a frame that no other is about to follow. A small one is written at once."""
+        is_busy = self.queue or self.lock.locked() or self.is_closed
+        if is_busy or not isinstance(item, bytes) or len(item) > ATOMIC_BYTES_MAX:
+            return self.send(item)
+        try:
+            call_locked(self.lock, partial(self.connection.send, item, socket.MSG_NOSIGNAL))
+        except OSError as error:
+            # One without a number comes from a signal handler. The reading thread reports the others.
+            if error.errno is None:
+                raise
+
+    def release_later(self, number: int) -> None:
+        """Releases a value that is too small to wake a thread for. This takes no lock either."""
+        self.unreleased.append(number)
+        if len(self.unreleased) >= RELEASE_BATCH:
+            with suppress(IndexError):
+                while True:
+                    self.send(self.unreleased.pop())
 
     def wait(self) -> None:
         """Returns when everything that is queued has been written."""
@@ -137,7 +164,6 @@ class Writer:
 
     def _run(self) -> None:
         while self.wakeups.get():
-            self.is_awake = False
             self._flush()
 
     def _flush(self) -> None:

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from . import pickling
 from .driver import current
-from .frames import Request, frame
+from .frames import Notice, Request, frame
 from .objects import ObjectRef
 from .options import Options
 from .session import Handle, Session
@@ -52,7 +52,7 @@ class ActorMethod:
         if not self._actor.methods[self._name]:
             return self._call(Mode.METHOD, args, kwargs)
         opened = self._call(Mode.OPEN_STREAM, args, kwargs)
-        request, close = (partial(self._call, m, [opened], {}) for m in (Mode.NEXT_ITEM, Mode.CLOSE_STREAM))
+        request, close = (partial(self._call_stream, m, opened) for m in (Mode.NEXT_ITEM, Mode.CLOSE_STREAM))
         return Stream(request, close, 1 if self._actor.is_concurrent else PREFETCH)
 
     def options(self, *, retries: int) -> ActorMethod:
@@ -65,6 +65,12 @@ class ActorMethod:
 
     def __reduce__(self) -> tuple[Any, ...]:
         return getattr, (ActorHandle(self._handle, self._actor), self._name)
+
+    def _call_stream(self, mode: int, opened: ObjectRef[bytes]) -> ObjectRef[Any]:
+        """Once the key of the stream is known, it is quicker to send than its reference."""
+        outcome = opened._handle.outcome
+        key = pickling.loads(outcome[1][0]) if outcome and outcome[0] == Notice.VALUE else opened
+        return self._call(mode, [key], {})
 
     def _call(self, mode: int, args: Any, kwargs: dict[str, Any]) -> ObjectRef[Any]:
         handle = self._submitter.submit(self._handle, mode, self._name, args, kwargs)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing, suppress
-from functools import partial
 from itertools import islice
 from queue import Empty, SimpleQueue
 from typing import Any, Generic, TypeVar, overload
@@ -17,6 +16,11 @@ from .frames import Notice, Request, frame
 from .hints import T
 from .session import Handle, Session
 from .waiting import Deadline, ProgressLine, settled
+
+# A process keeps a copy of what it puts up to this size, and reads that without asking the node.
+KEPT_BYTES_MAX = 8 << 10
+# `wait` checks a list of this length each time.
+ALWAYS_CHECKED_MAX = 64
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -78,6 +82,11 @@ class ObjectRef(Generic[T_co]):
             session.writer.send(frame(Request.WATCH, session.expect(handle).number))
         return handle
 
+    def _make_room(self) -> None:
+        """Called before a wait. A task of this process may need the cores that this process has."""
+        if self._is_task and self._handle.is_call:
+            self._handle.session.blocked()
+
     def _fetch(self) -> Handle:
         """Returns the handle that gets the value. Small values came with the end of their task."""
         handle = self._handle
@@ -87,12 +96,16 @@ class ObjectRef(Generic[T_co]):
         return handle.session.ask(Request.FETCH, inputs=[handle])
 
     def _get(self, deadline: Deadline, copy: bool) -> Any:
-        outcome = self._handle.outcome
-        if outcome is not None and outcome[0] == Notice.VALUE:
-            self._handle.mark_read()
-            return pickling.loads(outcome[1][0], copy)
-        if outcome is None:
+        handle = self._handle
+        if handle.number == handle.session.latest:
+            handle.session.is_sequential = True
+        if handle.outcome is None:
+            self._make_room()
             (deadline.wait if self._is_task else deadline.wait_for_actor)(self._watched(), self._name)
+        outcome = handle.outcome
+        if outcome is not None and outcome[0] == Notice.VALUE:
+            handle.mark_read()
+            return pickling.loads(outcome[1][0], copy)
         answer = self._fetch()
         if answer.outcome is None:
             deadline.wait_for_transfer(answer, self._name)
@@ -102,6 +115,29 @@ class ObjectRef(Generic[T_co]):
         if not self.done():
             await settled(self._handle)
         return _value(await settled(self._fetch()), copy=False)
+
+
+class LatestRest:
+    """Recognises the long list that `wait` has returned last, which a loop need not have checked again."""
+
+    def __init__(self) -> None:
+        # The list itself would keep its values alive.
+        self.marks: tuple[object, ...] | None = None
+
+    def remember(self, rest: list[Any]) -> None:
+        self.marks = self._marks_of(rest)
+
+    def matches(self, refs: object) -> bool:
+        return (marks := self._marks_of(refs)) is not None and marks == self.marks
+
+    @staticmethod
+    def _marks_of(refs: object) -> tuple[object, ...] | None:
+        if type(refs) is not list or len(refs) <= ALWAYS_CHECKED_MAX:
+            return None
+        return id(refs), len(refs), id(refs[0]), id(refs[-1])
+
+
+_latest_rest = LatestRest()
 
 
 def put(value: T) -> ObjectRef[T]:
@@ -138,13 +174,12 @@ def wait(
     refs: Iterable[ObjectRef[T]], *, count: int = 1, timeout: float | None = None
 ) -> tuple[list[ObjectRef[T]], list[ObjectRef[T]]]:
     """Waits for `count` tasks or for `timeout` seconds. Returns up to `count` finished ones, and the rest."""
-    rest = _listed(refs)
+    rest = list(refs) if _latest_rest.matches(refs) else _listed(refs)
     if count < 0 or count > max(len(rest), 1):
         raise ValueError(f"cannot wait for {count} of {len(rest)} references")
-    indices: list[int] = []
-    with suppress(GetTimeoutError), closing(_finished(rest, Deadline(timeout))) as finished:
-        indices.extend(islice(finished, count))
-    return [rest.pop(index) for index in sorted(indices, reverse=True)][::-1], rest
+    ready = take_finished(rest, count, timeout)
+    _latest_rest.remember(rest)
+    return ready, rest
 
 
 def as_completed(
@@ -160,9 +195,11 @@ def as_completed(
 
 def store(session: Session, value: pickling.Pickled) -> Handle:
     handle = Handle(session)
-    request = frame(Request.PUT, handle.number, value[0], references=session.numbers_of(value[1]))
+    parts, handles = value
+    request = frame(Request.PUT, handle.number, parts, 0, (), session.numbers_of(handles) if handles else ())
     if isinstance(request, bytes):
-        handle.outcome = Notice.READY, ()
+        is_kept = len(request) <= KEPT_BYTES_MAX and len(parts) == 1 and not handles
+        handle.outcome = (Notice.VALUE, [(parts[0], ())]) if is_kept else (Notice.READY, ())
         session.writer.send(request)
     else:
         # The store may have no room.
@@ -172,28 +209,46 @@ def store(session: Session, value: pickling.Pickled) -> Handle:
     return handle
 
 
+def take_finished(refs: list[ObjectRef[T]], count: int, timeout: float | None) -> list[ObjectRef[T]]:
+    """Removes up to `count` references from the list as they finish, and returns them in its order."""
+    indices: list[int] = []
+    with suppress(GetTimeoutError), closing(_finished(refs, Deadline(timeout))) as finished:
+        indices.extend(islice(finished, count))
+    return [refs.pop(index) for index in sorted(indices, reverse=True)][::-1]
+
+
 def _finished(refs: list[ObjectRef[T]], deadline: Deadline) -> Generator[int, None, None]:
     """Yields the indices of the references as they finish."""
-    finished: SimpleQueue[int] = SimpleQueue()
-    callbacks = {}
-    try:
-        for index, ref in enumerate(refs):
-            if ref._handle.outcome is not None:
-                yield index
-            else:
-                callbacks[index] = partial(finished.put, index)
-                ref._watched().when_settled(callbacks[index])
-        while callbacks:
-            index = _next(finished, deadline, refs[next(reversed(callbacks))])
-            del callbacks[index]
+    unfinished: dict[Handle, tuple[int, ...]] = {}
+    for index, ref in enumerate(refs):
+        if (handle := ref._watched()).outcome is not None:
             yield index
+        else:
+            unfinished[handle] = (*unfinished[handle], index) if handle in unfinished else (index,)
+    if not unfinished:
+        return
+    finished: SimpleQueue[Handle] = SimpleQueue()
+
+    # A callback on each handle would take ten times as long to add and to remove.
+    def listener(handle: Handle) -> None:
+        if handle in unfinished:
+            finished.put(handle)
+
+    listeners = next(reversed(unfinished)).session.listeners
+    try:
+        listeners.add(listener)
+        for handle in unfinished:
+            if handle.outcome is not None:
+                finished.put(handle)
+        while unfinished:
+            example = refs[next(reversed(unfinished.values()))[0]]
+            yield from unfinished.pop(_next(finished, deadline, example), ())
     finally:
-        for index, callback in callbacks.items():
-            refs[index]._handle.forget(callback)
+        listeners.discard(listener)
 
 
-def _next(finished: SimpleQueue[int], deadline: Deadline, example: ObjectRef[T]) -> int:
-    intervals = deadline.intervals(example._handle.session, example._name)
+def _next(finished: SimpleQueue[Handle], deadline: Deadline, example: ObjectRef[T]) -> Handle:
+    intervals = deadline.intervals(example._watched().session, example._name)
     while True:
         with suppress(Empty):
             return finished.get(timeout=next(intervals))

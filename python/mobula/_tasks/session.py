@@ -9,11 +9,14 @@ import socket
 import threading
 from collections.abc import Sequence
 from contextlib import suppress
+from math import inf
+from time import monotonic
 from typing import Any, Callable
 
 from .environment import Setup
 from .errors import MobulaError, from_node
-from .frames import Buffer, Notice, Request, Writer, frame, notices, values_in
+from .frames import LOCKS_EXCLUDE_SIGNALS, Buffer, Notice, Request, Writer, frame, values_in
+from .inbox import Inbox
 from .memory import SharedMemory
 from .unread import Unread
 
@@ -28,17 +31,19 @@ Outcome = tuple[int, Sequence[Value]]
 class Handle:
     """Something that the node keeps for this process, and the node's answer about it."""
 
-    __slots__ = ("callbacks", "callee", "name", "number", "outcome", "session")
+    __slots__ = ("callbacks", "callee", "is_call", "name", "number", "outcome", "session")
 
     def __init__(self, session: Session, number: int | None = None) -> None:
         self.session = session
         self.number = next(session.numbers) if number is None else number
         self.outcome: Outcome | None = None
-        self.callbacks: list[Callable[[], object]] | None = None
+        #: Whoever removes one calls it. A lock would keep a signal handler from waiting for a task.
+        self.callbacks: list[Callable[[], object]] = []
         #: The name of a task whose failure is reported, because nobody has asked for its result yet.
         self.name: str | None = None
         #: The number of its code or its actor.
         self.callee = 0
+        self.is_call = False
 
     def mark_read(self) -> None:
         """Somebody has the outcome, or will get it through a task that depends on it."""
@@ -48,29 +53,38 @@ class Handle:
 
     def when_settled(self, callback: Callable[[], object]) -> None:
         """Calls `callback` once there is an outcome. It runs on any thread and must not block."""
-        with self.session.lock:
-            if self.outcome is None:
-                self.callbacks = [*(self.callbacks or ()), callback]
-                return
-        callback()
+        self.callbacks.append(callback)
+        if self.outcome is not None and self.forget(callback):
+            callback()
 
-    def forget(self, callback: Callable[[], object]) -> None:
-        with self.session.lock:
-            self.callbacks = [other for other in self.callbacks or () if other != callback]
+    def forget(self, callback: Callable[[], object]) -> bool:
+        """Returns whether it was still to be called."""
+        try:
+            self.callbacks.remove(callback)
+        except ValueError:
+            return False
+        return True
 
     def settle(self, outcome: Outcome) -> None:
-        with self.session.lock:
-            self.outcome, callbacks, self.callbacks = outcome, self.callbacks, None
-        for callback in callbacks or ():
-            callback()
+        self.outcome = outcome
+        for callback in self.callbacks.copy():
+            if self.forget(callback):
+                callback()
+        if self.session.listeners:
+            for listener in self.session.listeners.copy():
+                listener(self)
 
     def wait(self, seconds: float | None = None) -> bool:
         """Returns whether there is an outcome within the time."""
+        session, end = self.session, inf if seconds is None else monotonic() + seconds
+        is_alone = self.number == session.latest and not self.callbacks and not session.listeners
+        if is_alone and threading.get_ident() == session.inbox.main_thread:
+            session.inbox.await_value(self.number, self._is_open, self._accept, max(end - monotonic(), 0))
         if self.outcome is None:
             settled = threading.Lock()
             settled.acquire()
             self.when_settled(settled.release)
-            if not settled.acquire(timeout=-1 if seconds is None else max(seconds, 0)):
+            if not settled.acquire(timeout=-1 if seconds is None else max(end - monotonic(), 0)):
                 self.forget(settled.release)
         return self.outcome is not None
 
@@ -84,9 +98,19 @@ class Handle:
         return values[0] if values else (b"", ())
 
     def __del__(self) -> None:
+        # The result of a call arrives as a value only if it is small and refers to nothing.
+        if self.is_call and self.outcome is not None and self.outcome[0] == Notice.VALUE:
+            return self.session.writer.release_later(self.number)
         self.session.writer.send(self.number)
         if self.name is not None:
             self.session.unread.report(self.number)
+
+    def _is_open(self) -> bool:
+        return self.outcome is None
+
+    def _accept(self, data: bytes) -> None:
+        self.settle((Notice.VALUE, [(data, ())]))
+        self.session.pending.pop(self.number, None)
 
 
 class Session:
@@ -107,9 +131,17 @@ class Session:
         self.numbers = itertools.count(1)
         self.lock = threading.RLock()
         self.pending: dict[int, Handle] = {}
+        #: They are called like the callbacks of a handle, but with each handle that is settled.
+        self.listeners: set[Callable[[Handle], object]] = set()
         self.unread = Unread()
         self.writer = Writer(connection)
         self.memory = SharedMemory(self.writer.send)
+        # A relay replaces `_receive` for a time.
+        self.inbox = Inbox(connection, lambda kind, number, body: self._receive(kind, number, body))
+        #: The number of the latest call, if the main thread may use the socket for it.
+        self.latest = -1
+        #: Whether the program has asked for its result, and so seems to make one call after the other.
+        self.is_sequential = False
         self.reader = threading.Thread(target=self._read, name="mobula-reader", daemon=True)
         #: How many tasks are above those that this process starts.
         self.depth = 0
@@ -127,6 +159,18 @@ class Session:
         request = self.expect(Handle(self))
         self.writer.send(frame(kind, request.number, [data], argument, self.numbers_of(inputs)))
         return request
+
+    def send_call(self, result: Handle, request: bytes | list[Buffer]) -> None:
+        """Calls that follow each other without a wait are sent in batches."""
+        result.is_call = True
+        self.expect(result)
+        if LOCKS_EXCLUDE_SIGNALS:
+            self.latest = result.number
+        if self.is_sequential:
+            self.is_sequential = False
+            self.writer.send_awaited(request)
+        else:
+            self.writer.send(request)
 
     def ask_driver(self, topic: str, question: Any) -> Any:
         """Returns the answer of `Driver.answer`."""
@@ -154,8 +198,7 @@ class Session:
     def _read(self) -> None:
         why = "the node of this program has ended: call `mobula.shutdown()` to start over"
         try:
-            for notice in notices(self.connection):
-                self._receive(*notice)
+            self.inbox.serve()
         except Exception as error:
             why = f"the connection to the node has failed: {error}"
         self.close(why)
@@ -188,9 +231,10 @@ def _leave_after_fork() -> None:
     if session is not None:
         session.lock = threading.RLock()
         session.connection.close()
-        session.unread = Unread()
+        session.inbox.main_thread = None
+        session.unread, session.listeners = Unread(), set()
         for handle in session.pending.values():
-            handle.callbacks = None
+            handle.callbacks.clear()
         # The `close` of a worker would interrupt the task, which continues in this process.
         Session.close(session, "references cannot be used in a forked process")
 

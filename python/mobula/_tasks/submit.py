@@ -79,8 +79,7 @@ class Submitter:
         numbers = session.numbers_of(inputs) if len(inputs) > 1 else [first.number]
         request = frame(self.kind, handle.number, value[0], plan.number, numbers, references)
         handle.name, handle.callee = self.name, first.number
-        session.expect(handle)
-        session.writer.send(request)
+        session.send_call(handle, request)
         # The calls of an actor raise the exception of its constructor.
         first.mark_read()
         return handle

@@ -70,6 +70,8 @@ class Worker(Session):
         self.writer.send_now(frame(Request.HELLO, 0, (), VERSION))
         self.reader.start()
         while not self.ended:
+            if self.arrivals.empty():
+                self.inbox.serve_briefly(self.arrivals.empty)
             self.arrivals.get()
             self._run_next()
         # As at the end of a program, finalizers run and files are flushed.
@@ -102,6 +104,7 @@ class Worker(Session):
                 append = self.queue.appendleft if is_urgent else self.queue.append
                 append((next(self.own_numbers), (name, function)))
                 self.arrivals.put(None)
+                self.inbox.wake_main()
 
     def blocked(self) -> None:
         running = self.running

@@ -1,7 +1,7 @@
 """Generators as Ray has them.
 
 Mobula's streams advance only as they are read. One of Ray's is a single task or call that runs to its end
-unread, and can be retried. So it runs as an ordinary task, and leaves references to its items with a
+unread, and can be retried. So it runs as an ordinary task, and leaves its items with a
 *mailbox*: an actor that each process starts for the generators that it reads.
 """
 
@@ -9,29 +9,20 @@ from __future__ import annotations
 
 import os
 import threading
+from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
-from typing import Any, Callable, NamedTuple
+from typing import Any, Callable
 
 from .. import api
 from .._tasks.actors import actor
 from .._tasks.options import CONCURRENCY_MAX, COUNT_MAX
-from .._tasks.session import Session
+from .._tasks.session import Handle, Session
 from .._tasks.waiting import settled
 from ._nodes import own_node
+from ._outlet import BATCH_BYTES, Outlet, size_of, unpacked
 from ._refs import ObjectRef, adopted, has_failed
-
-
-class Outlet(NamedTuple):
-    """Where a running generator leaves its items."""
-
-    mailbox: api.ActorHandle
-    key: bytes
-
-    def send(self, index: int, item: Any) -> api.ObjectRef[None]:
-        sent: api.ObjectRef[None] = self.mailbox.add.remote(self.key, index, [adopted(api.put(item))])
-        return sent
 
 
 class ObjectRefGenerator:
@@ -42,15 +33,19 @@ class ObjectRefGenerator:
 
     def __init__(self, start: Callable[[Outlet, Any], Any], ahead: int | None) -> None:
         assert Session.current is not None
+        ahead = ahead if ahead and ahead > 0 else None
         with _starting:
-            self._outlet = mailbox, key = Outlet(_mailbox(Session.current.identity), os.urandom(8))
+            mailbox, key = _mailbox(Session.current.identity), os.urandom(8)
+        self._outlet = Outlet(mailbox, key, may_batch=ahead is None)
         # The generator must not send its first item before the mailbox knows it.
-        opened = mailbox.open.remote(key, ahead if ahead and ahead > 0 else None)
+        opened = mailbox.open.remote(key, ahead)
         self._task = adopted(start(self._outlet, opened))
         mailbox.end_with.remote(key, [self._task])
         # The mailbox does not read a failure, so it is still reported if nobody else does.
-        self._task._handle.name = self._task._name
+        self._name = self._task._handle.name = self._task._name
         self._index, self._has_ended = 0, False
+        #: The unread items of `_next`, once the first of them has been read.
+        self._batch: deque[Any] = deque()
         self._next: ObjectRef[Any] = self._request()
 
     def completed(self) -> ObjectRef[None]:
@@ -63,13 +58,15 @@ class ObjectRefGenerator:
 
     def is_finished(self) -> bool:
         """Whether `next` would raise `StopIteration` without waiting."""
+        if self._batch:
+            return False
         return self._has_ended or (self._next.done() and not api.get(self._next) and not self._has_failed())
 
     def __iter__(self) -> ObjectRefGenerator:
         return self
 
     def __next__(self) -> ObjectRef[Any]:
-        if self._has_ended or (ref := self._advance(api.get(self._next))) is None:
+        if self._has_ended or (ref := self._advance(self._batch or deque(api.get(self._next)))) is None:
             raise StopIteration
         return ref
 
@@ -77,7 +74,7 @@ class ObjectRefGenerator:
         return self
 
     async def __anext__(self) -> ObjectRef[Any]:
-        if self._has_ended or (ref := self._advance(await self._next)) is None:
+        if self._has_ended or (ref := self._advance(self._batch or deque(await self._next))) is None:
             raise StopAsyncIteration
         return ref
 
@@ -90,16 +87,23 @@ class ObjectRefGenerator:
             self._next._handle.mark_read()
             self._outlet.mailbox.close.remote(self._outlet.key)._handle.mark_read()
 
+    def _watched(self) -> Handle:
+        """With this and `_name`, `wait` treats it like a reference to its next item."""
+        return self._next._watched()
+
     def _request(self) -> ObjectRef[Any]:
         return adopted(self._outlet.mailbox.take.remote(self._outlet.key, self._index))
 
-    def _advance(self, items: list[ObjectRef[Any]]) -> ObjectRef[Any] | None:
+    def _advance(self, items: deque[Any]) -> ObjectRef[Any] | None:
         if not items:
             self._has_ended = True
             return self._task if self._has_failed() else None
-        self._index += 1
-        self._next = self._request()
-        return items[0]
+        ref = unpacked(items[0], self._task._handle.session)
+        self._batch, self._index = items, self._index + 1
+        if len(items) == 1:
+            self._next = self._request()
+        items.popleft()
+        return ref
 
     def _has_failed(self) -> bool:
         """The mailbox has seen the end of the task, so this process is about to."""
@@ -127,12 +131,21 @@ class _Items:
         import asyncio
 
         self.ahead, self.changed = ahead, asyncio.Condition()
-        self.unread: dict[int, list[Any]] = {}
+        self.unread: dict[int, Any] = {}
         self.read, self.has_ended = 0, False
+
+    def pop_batch(self, first: int) -> list[Any]:
+        """Backpressure counts each item that is read, so then a batch has only one."""
+        batch: list[Any] = []
+        room = 1 if self.ahead else BATCH_BYTES
+        while room > 0 and (item := self.unread.pop(first + len(batch), None)) is not None:
+            batch.append(item)
+            room -= size_of(item)
+        return batch
 
 
 class Mailbox:
-    """Keeps the items of generators until they are read. Each is a reference in a list."""
+    """Keeps the items of generators until they are read. Each is a reference or a small pickle."""
 
     def __init__(self) -> None:
         self.generators: dict[bytes, _Items] = {}
@@ -140,25 +153,26 @@ class Mailbox:
     async def open(self, key: bytes, ahead: int | None) -> None:
         self.generators[key] = _Items(ahead)
 
-    async def add(self, key: bytes, index: int, item: list[Any]) -> None:
+    async def add(self, key: bytes, first: int, batch: list[Any]) -> None:
         """Returns when the generator may continue. After a retry, it sends its items again."""
         if items := self.generators.get(key):
             async with items.changed:
-                if index >= items.read:
-                    items.unread.setdefault(index, item)
+                for index, item in enumerate(batch, first):
+                    if index >= items.read:
+                        items.unread.setdefault(index, item)
                 items.changed.notify_all()
                 if ahead := items.ahead:
-                    await items.changed.wait_for(lambda: items.has_ended or index + 1 - items.read < ahead)
+                    await items.changed.wait_for(lambda: items.has_ended or first + 1 - items.read < ahead)
 
     async def take(self, key: bytes, index: int) -> list[Any]:
-        """Returns an empty list after the last item."""
+        """Returns some items from `index` on, and an empty list after the last one."""
         if (items := self.generators.get(key)) is None:
             raise api.ObjectLostError("the items of this generator were lost with their process")
         async with items.changed:
             items.read = index
             items.changed.notify_all()
             await items.changed.wait_for(lambda: items.has_ended or index in items.unread)
-            return items.unread.pop(index, [])
+            return items.pop_batch(index)
 
     async def end_with(self, key: bytes, task: list[Any]) -> None:
         await settled(task[0]._watched())

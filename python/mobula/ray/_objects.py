@@ -19,6 +19,8 @@ from .exceptions import _translated
 # After waiting this long for one result of a list, `get` watches the later ones for failures.
 IN_ORDER_S = 0.1
 
+_latest_rest = objects.LatestRest()
+
 
 class NoReference(ValueError, TypeError):
     """`get` was given something else than references."""
@@ -95,14 +97,15 @@ def wait(
         raise ValueError(f"`timeout` cannot be negative, as {timeout} is")
     if not (given := list(refs)):
         return [], []
-    watched = [it._next if type(it) is ObjectRefGenerator else it for it in given]
-    if len({ref._key for ref in objects._listed(watched)}) < len(watched):
-        raise ValueError("`wait` needs unique references")
+    if not _latest_rest.matches(refs):
+        watched = objects._listed([it._next if type(it) is ObjectRefGenerator else it for it in given])
+        if len({ref._key for ref in watched}) < len(watched):
+            raise ValueError("`wait` needs unique references")
     if not 0 < num_returns <= len(given):
         raise ValueError(f"`num_returns` must be from 1 to {len(given)}, not {num_returns}")
-    ready = set(map(id, api.wait(watched, count=num_returns, timeout=timeout)[0]))
-    pairs = list(zip(given, map(id, watched)))
-    return [it for it, key in pairs if key in ready], [it for it, key in pairs if key not in ready]
+    ready = objects.take_finished(given, num_returns, timeout)
+    _latest_rest.remember(given)
+    return ready, given
 
 
 def cancel(ref: Any, *, force: bool = False, recursive: bool = True) -> None:
@@ -117,6 +120,7 @@ def cancel(ref: Any, *, force: bool = False, recursive: bool = True) -> None:
 
 def _ends_soon(ref: api.ObjectRef[Any], deadline: Deadline) -> bool:
     """A worker frees its cores after a moment, for which the slower way of waiting cares."""
+    ref._make_room()
     handle = ref._watched()
     return handle.wait(min(deadline.left(), IN_ORDER_S if handle.session.depth == 0 else 0.001))
 

@@ -16,7 +16,8 @@ from typing import Any, Callable, NamedTuple, NoReturn
 
 from .. import api
 from .._tasks.parts import Parts
-from ._generators import DynamicObjectRefGenerator, Outlet
+from ._generators import DynamicObjectRefGenerator
+from ._outlet import Outlet
 from ._program import Context, enter
 from ._refs import adopted
 from .exceptions import _ConstructorFailed
@@ -170,9 +171,7 @@ async def _shaped_async(result: Any, call: Call, outlet: Outlet | None) -> Any:
     if type(result) is CoroutineType:
         result = await result
     if inspect.isasyncgen(result) and outlet is not None:
-        indices = count()
-        async for item in result:
-            await outlet.send(next(indices), item)
+        await outlet.send_all_async(result)
         return None
     if inspect.isasyncgen(result):
         result = [item async for item in result]
@@ -185,8 +184,7 @@ def _shaped(result: Any, call: Call, outlet: Outlet | None) -> Any:
     if not isinstance(result, Iterable):
         raise ValueError(f"with `num_returns={call.returns!r}`, a task cannot return {type(result).__name__}")
     if outlet is not None:
-        for index, item in enumerate(result):
-            api.get(outlet.send(index, item))
+        outlet.send_all(result)
         return None
     if not isinstance(call.returns, int):
         return DynamicObjectRefGenerator([adopted(api.put(item)) for item in result])

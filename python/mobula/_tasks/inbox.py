@@ -1,0 +1,176 @@
+"""Reads the frames of the node.
+
+A reading thread handles them, whatever the program does. Waking one thread in order to wake another
+takes longer than a short call, so the main thread reads by itself while it waits. Each of the two has an
+exclusive epoll, and the kernel wakes only the first of them in which a thread is waiting.
+"""
+
+from __future__ import annotations
+
+import select
+import socket
+import threading
+from collections import deque
+from contextlib import suppress
+from functools import partial
+from struct import Struct
+from typing import Callable
+
+from .frames import INLINE_BYTES_MAX, NOTICE_HEADER, VALUE_HEADER, Notice, call_locked
+
+# After this time, the main thread leaves the socket to the reading thread.
+OWN_WAIT_S = 0.02
+# The reading thread looks this often for data that woke the main thread just before a signal did.
+RECHECK_S = 5.0
+# A Python that was built for old kernels lacks the name.
+EPOLLEXCLUSIVE = 1 << 28
+
+ANSWER_HEADER = Struct(NOTICE_HEADER.format + VALUE_HEADER.format[1:])
+
+
+class Inbox:
+    """Calls `receive` with the kind, id and body of each frame, in their order."""
+
+    def __init__(self, connection: socket.socket, receive: Callable[[int, int, bytes], None]) -> None:
+        self.connection, self.receive = connection, receive
+        #: What has been read and not yet handled. An empty chunk is the end of the socket.
+        self.chunks: deque[bytes] = deque()
+        #: The beginning of a frame.
+        self.rest = bytearray()
+        self.reading, self.handling = threading.Lock(), threading.Lock()
+        self.has_ended = self.is_main_waiting = False
+        self.failure: Exception | None = None
+        #: None if only the reading thread reads, because gevent has removed epoll.
+        self.main_thread: int | None = None
+        if hasattr(select, "epoll"):
+            self.main_thread = threading.main_thread().ident
+            # It is always writable, so asking an epoll about it wakes the thread that waits there.
+            self.bell = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+            self.main_poll, self.reader_poll = select.epoll(), select.epoll()
+            for poll in self.main_poll, self.reader_poll:
+                poll.register(connection, select.EPOLLIN | EPOLLEXCLUSIVE)
+                poll.register(self.bell, select.EPOLLONESHOT)
+
+    def serve(self) -> None:
+        """Handles frames until the socket ends. Raises what `receive` has raised on either thread."""
+        while not self.has_ended:
+            if self.main_thread is not None:
+                self.reader_poll.poll(RECHECK_S, 2)
+            self._handle_all()
+            self.wake_main()
+        if self.main_thread is not None:
+            for opened in self.main_poll, self.reader_poll, self.bell:
+                opened.close()
+        if self.failure is not None:
+            raise self.failure
+
+    def serve_briefly(self, is_idle: Callable[[], bool]) -> None:
+        """Handles the next frames on the main thread, which must not be interrupted."""
+        if self.main_thread is not None and self._wait(is_idle, OWN_WAIT_S):
+            self._handle_all()
+            if self.has_ended:
+                self._wake(self.reader_poll)
+
+    def await_value(
+        self, number: int, is_open: Callable[[], bool], accept: Callable[[bytes], None], seconds: float
+    ) -> None:
+        """Calls `accept` on the main thread if the next thing to arrive is a plain value with this id.
+
+        An interrupt loses nothing: the frame stays for the reading thread until it has been accepted.
+        """
+        is_all_handled = False
+        try:
+            if self._wait(is_open, min(seconds, OWN_WAIT_S)):
+                self._read()
+                if chunk := self._first_if_value(number):
+                    accept(chunk[ANSWER_HEADER.size :])
+                    self._discard(chunk)
+            is_all_handled = not self.chunks
+        except OSError:
+            # Another thread may have closed the socket. Otherwise this comes from a signal handler.
+            if not self.has_ended:
+                raise
+        finally:
+            if not is_all_handled:
+                self._wake(self.reader_poll)
+
+    def wake_main(self) -> None:
+        """Makes the main thread look again whether it still has to wait."""
+        if self.is_main_waiting:
+            self._wake(self.main_poll)
+
+    def _wait(self, has_to: Callable[[], bool], seconds: float) -> bool:
+        try:
+            self.is_main_waiting = True
+            return has_to() and bool(self.main_poll.poll(seconds, 2))
+        except (OSError, ValueError):
+            if not self.has_ended:
+                raise
+            return False
+        finally:
+            self.is_main_waiting = False
+
+    def _wake(self, poll: select.epoll) -> None:
+        try:
+            poll.modify(self.bell, select.EPOLLOUT | select.EPOLLONESHOT)
+        except (OSError, ValueError):
+            if not self.has_ended:
+                raise
+
+    def _read(self) -> None:
+        # No Python code runs between receiving a chunk and storing it, and so no interrupt comes there.
+        flags = 0 if self.main_thread is None else socket.MSG_DONTWAIT
+        chunk = map(self.connection.recv, (INLINE_BYTES_MAX,), (flags,))
+        try:
+            call_locked(self.reading, partial(self.chunks.extend, chunk))
+        except BlockingIOError:
+            pass
+        except ConnectionError:
+            self.chunks.append(b"")
+
+    def _first_if_value(self, number: int) -> bytes | None:
+        try:
+            chunk = self.chunks[0]
+            # Earlier frames come first, such as the output of the task.
+            if self.handling.locked() or self.rest or self.chunks[0] is not chunk:
+                return None
+        except IndexError:
+            return None
+        if not ANSWER_HEADER.size <= len(chunk) < INLINE_BYTES_MAX:
+            return None
+        size = len(chunk) - ANSWER_HEADER.size
+        expected = Notice.VALUE, number, VALUE_HEADER.size + size, 0, 0, size
+        return chunk if ANSWER_HEADER.unpack_from(chunk) == expected else None
+
+    def _discard(self, chunk: bytes) -> None:
+        # If the reading thread has taken it too, that finds the request answered.
+        with suppress(ValueError):
+            self.chunks.remove(chunk)
+
+    def _handle_all(self) -> None:
+        with self.handling:
+            try:
+                self._read()
+                while self.chunks and not self.has_ended:
+                    self._handle_chunk()
+            except Exception as error:
+                self.failure, self.has_ended = error, True
+
+    def _handle_chunk(self) -> None:
+        try:
+            chunk = self.chunks.popleft()
+        except IndexError:
+            return
+        self.has_ended = not chunk
+        data, at = self.rest, 0
+        data += chunk
+        while (start := at + NOTICE_HEADER.size) <= len(data):
+            kind, number, size = NOTICE_HEADER.unpack_from(data, at)
+            if start + size > len(data):
+                break
+            at = start + size
+            self.receive(kind, number, bytes(data[start:at]))
+        del data[:at]
+        if len(chunk) == INLINE_BYTES_MAX:
+            # The socket may have more, for which no thread is woken again.
+            self._read()
