@@ -78,6 +78,22 @@ def frame(
     return head + b"".join(parts) if size <= INLINE_BYTES_MAX else [head, *parts]
 
 
+def notices(connection: socket.socket) -> Iterator[tuple[int, int, bytes]]:
+    """Yields the kind, id and body of each frame until the socket ends."""
+    data = bytearray()
+    with suppress(OSError):
+        while chunk := connection.recv(INLINE_BYTES_MAX):
+            data += chunk
+            at = 0
+            while (start := at + NOTICE_HEADER.size) <= len(data):
+                kind, number, size = NOTICE_HEADER.unpack_from(data, at)
+                if start + size > len(data):
+                    break
+                at = start + size
+                yield kind, number, bytes(data[start:at])
+            del data[:at]
+
+
 def values_in(body: bytes) -> Iterator[tuple[int, tuple[int, ...], bytes]]:
     """Yields the loan, the references and the data of each value."""
     at = 0

@@ -16,7 +16,7 @@ from functools import partial
 from struct import Struct
 from typing import Callable
 
-from .frames import INLINE_BYTES_MAX, NOTICE_HEADER, VALUE_HEADER, Notice, call_locked
+from .frames import INLINE_BYTES_MAX, NOTICE_HEADER, VALUE_HEADER, Notice, call_locked, notices
 
 # After this time, the main thread leaves the socket to the reading thread.
 OWN_WAIT_S = 0.02
@@ -53,14 +53,16 @@ class Inbox:
 
     def serve(self) -> None:
         """Handles frames until the socket ends. Raises what `receive` has raised on either thread."""
+        if self.main_thread is None:
+            for notice in notices(self.connection):
+                self.receive(*notice)
+            return
         while not self.has_ended:
-            if self.main_thread is not None:
-                self.reader_poll.poll(RECHECK_S, 2)
+            self.reader_poll.poll(RECHECK_S, 2)
             self._handle_all()
             self.wake_main()
-        if self.main_thread is not None:
-            for opened in self.main_poll, self.reader_poll, self.bell:
-                opened.close()
+        for opened in self.main_poll, self.reader_poll, self.bell:
+            opened.close()
         if self.failure is not None:
             raise self.failure
 
@@ -119,8 +121,7 @@ class Inbox:
 
     def _read(self) -> None:
         # No Python code runs between receiving a chunk and storing it, and so no interrupt comes there.
-        flags = 0 if self.main_thread is None else socket.MSG_DONTWAIT
-        chunk = map(self.connection.recv, (INLINE_BYTES_MAX,), (flags,))
+        chunk = map(self.connection.recv, (INLINE_BYTES_MAX,), (socket.MSG_DONTWAIT,))
         try:
             call_locked(self.reading, partial(self.chunks.extend, chunk))
         except BlockingIOError:
