@@ -10,7 +10,8 @@
 //! ```
 //!
 //! An event has two halves: the giver's and the receiver's. Halves are numbered `2 × index` and
-//! `2 × index + 1`; every partition gets its halves in that order.
+//! `2 × index + 1`; every partition gets its halves in that order. Each actor sends what it has ready in
+//! one message, and never waits for more.
 
 use mobula::prelude::*;
 
@@ -50,17 +51,9 @@ protocol!(SourceMsg = "fraud.source/1");
 /// To a partition, which keeps the histories of its traders.
 #[derive(Serialize, Deserialize)]
 pub enum PartitionMsg {
-    /// One half of an event.
-    Half {
-        half: u64,
-        /// The number below which the partition has been sent everything before; `None` if the
-        /// source does not know what this partition has.
-        after: Option<u64>,
-        event: Event,
-        /// When the source sent the event first, in microseconds since it began.
-        sent_us: u64,
-    },
-    /// The scorer's checkpoint holds all events below `index`.
+    /// The next halves. The scorer's checkpoint holds all events below `covered`.
+    Halves { halves: Vec<Half>, covered: u64 },
+    /// The source waits for `Resume`, and the scorer's checkpoint holds all events below `index`.
     Covered { index: u64 },
     /// How many halves have been applied?
     Applied(Reply<u64>),
@@ -68,6 +61,18 @@ pub enum PartitionMsg {
     History(u64, Reply<History>),
 }
 protocol!(PartitionMsg = "fraud.partition/1");
+
+/// One half of an event.
+#[derive(Serialize, Deserialize)]
+pub struct Half {
+    pub number: u64,
+    /// The number below which the partition has been sent everything before; `None` if the source
+    /// does not know what this partition has.
+    pub after: Option<u64>,
+    pub event: Event,
+    /// When the source sent the event first, in microseconds since it began.
+    pub sent_us: u64,
+}
 
 /// The features of one half.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -88,7 +93,7 @@ pub struct Vector {
 /// To the scorer, which has the model.
 #[derive(Serialize, Deserialize)]
 pub enum ScorerMsg {
-    Vector(Vector),
+    Vectors(Vec<Vector>),
     /// The sink has all verdicts below `index`; with `again` it missed those from there on.
     Reached {
         index: u64,
@@ -115,13 +120,16 @@ pub struct Window {
 /// To the sink, which counts.
 #[derive(Serialize, Deserialize)]
 pub enum SinkMsg {
-    Window(Window),
+    Windows(Vec<Window>),
     /// Whose windows they are.
     #[serde(skip)]
     Begin(ActorRef<ScorerMsg>),
     /// Answers when all events are counted.
     #[serde(skip)]
     Finish(Reply<Counted>),
+    /// Time to repeat a confirmation that was refused.
+    #[serde(skip)]
+    Retry,
 }
 protocol!(SinkMsg = "fraud.sink/1");
 

@@ -4,7 +4,7 @@
 //! that a half that comes again is answered from there, as it was the first time. The checkpoint
 //! holds histories, log and the next half: a new run continues as if nothing had happened.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use mobula::prelude::*;
 use crate::event::Event;
 use crate::features::{giver_features, receiver_features};
 use crate::history::{History, apply_given, apply_received};
-use crate::messages::{PartitionMsg, ScorerMsg, Side, SourceMsg, Vector, trader};
+use crate::messages::{Half, PartitionMsg, ScorerMsg, Side, SourceMsg, Vector, trader};
 
 /// Halves that the log holds; a partition whose log is full takes no more of them.
 pub const LOG_MAX: usize = 16_384;
@@ -35,7 +35,7 @@ struct State {
     /// Everything below has been applied.
     next: u64,
     applied: u64,
-    histories: BTreeMap<u64, History>,
+    histories: HashMap<u64, History>,
     log: VecDeque<Vector>,
 }
 
@@ -65,10 +65,15 @@ impl Actor for Partition {
 
     async fn handle(&mut self, msg: PartitionMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
         match msg {
-            PartitionMsg::Half { half, after, event, sent_us } => {
-                self.half(half, after, &event, sent_us, ctx).await;
+            PartitionMsg::Halves { halves, covered } => {
+                self.covered(covered);
+                let vectors = halves.iter().filter_map(|half| self.half(half, ctx)).collect();
+                self.send(vectors).await;
             }
-            PartitionMsg::Covered { index } => self.covered(index),
+            PartitionMsg::Covered { index } => {
+                self.covered(index);
+                self.ask();
+            }
             PartitionMsg::Applied(reply) => reply.send(self.state.applied),
             PartitionMsg::History(trader, reply) => {
                 reply.send(self.state.histories.get(&trader).cloned().unwrap_or_default());
@@ -89,32 +94,26 @@ impl Actor for Partition {
 }
 
 impl Partition {
-    async fn half(
-        &mut self,
-        half: u64,
-        after: Option<u64>,
-        event: &Event,
-        sent_us: u64,
-        ctx: &Context<Self>,
-    ) {
-        if half < self.state.next {
-            self.answer_again(half).await;
-        } else if after != Some(self.state.next) {
+    /// Returns the features of a half, unless it has to come again or the scorer no longer needs them.
+    fn half(&mut self, half: &Half, ctx: &Context<Self>) -> Option<Vector> {
+        let vector = if half.number < self.state.next {
+            self.logged(half.number)
+        } else if half.after != Some(self.state.next) {
             // Something before it is missing, or may be.
             self.ask();
-            return;
+            return None;
         } else if self.state.log.len() >= LOG_MAX {
             self.refuse();
-            return;
+            return None;
         } else {
             self.asked = None;
-            let vector = self.apply(half, event, sent_us);
-            self.send(vector).await;
-        }
+            Some(self.apply(half.number, &half.event, half.sent_us))
+        };
         if !std::mem::replace(&mut self.worked, true) {
             let actor = format!("p{}", self.args.number);
             self.tell(SourceMsg::Working { actor, epoch: ctx.epoch() });
         }
+        vector
     }
 
     fn apply(&mut self, half: u64, event: &Event, sent_us: u64) -> Vector {
@@ -129,23 +128,24 @@ impl Partition {
 
     /// A half that was applied before: the same features once more. What is not in the log any more
     /// is in the scorer's checkpoint.
-    async fn answer_again(&self, half: u64) {
-        if let Ok(at) = self.state.log.binary_search_by_key(&half, |vector| vector.half) {
-            self.send(self.state.log[at]).await;
-        }
+    fn logged(&self, half: u64) -> Option<Vector> {
+        let at = self.state.log.binary_search_by_key(&half, |vector| vector.half).ok()?;
+        Some(self.state.log[at])
     }
 
-    async fn send(&self, vector: Vector) {
-        // A scorer that cannot be reached asks for what it missed when it is back.
-        let _ = self.args.scorer.send(ScorerMsg::Vector(vector)).await;
+    async fn send(&self, vectors: Vec<Vector>) {
+        if !vectors.is_empty() {
+            // A scorer that cannot be reached asks for what it missed when it is back.
+            let _ = self.args.scorer.send(ScorerMsg::Vectors(vectors)).await;
+        }
     }
 
     fn covered(&mut self, index: u64) {
         let covered = self.state.log.partition_point(|vector| vector.half / 2 < index);
         self.state.log.drain(..covered);
         if self.full && self.state.log.len() < LOG_MAX / 2 {
-            self.full = false;
-            self.ask_from_source();
+            (self.full, self.asked) = (false, None);
+            self.ask();
         }
     }
 
@@ -157,15 +157,11 @@ impl Partition {
 
     /// Asks the source for everything from the next half on, and again if nothing comes.
     fn ask(&mut self) {
-        if self.asked.is_none_or(|asked| asked.elapsed() > ASK_AGAIN) {
+        // With a full log it would refuse what comes, and the source would not know.
+        if !self.full && self.asked.is_none_or(|asked| asked.elapsed() > ASK_AGAIN) {
             self.asked = Some(Instant::now());
-            self.ask_from_source();
+            self.tell(SourceMsg::Resume { partition: self.args.number, next: self.state.next });
         }
-    }
-
-    fn ask_from_source(&self) {
-        let (partition, next) = (self.args.number, self.state.next);
-        self.tell(SourceMsg::Resume { partition, next });
     }
 
     fn tell(&self, message: SourceMsg) {

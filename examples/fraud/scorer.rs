@@ -1,10 +1,10 @@
 //! Joins the two halves of each event, and predicts and learns window by window.
 //!
 //! Windows are cut by event index, so that no timing and no batch changes a bit. The checkpoint
-//! holds the model, the next index, what waits to be joined, and the verdicts that the sink has not
-//! confirmed.
+//! holds the model, the next index, and the verdicts that the sink has not confirmed. What waits to be
+//! joined is still in the logs of the partitions.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,7 +30,7 @@ pub struct Args {
 }
 
 /// An event of which at least one half has come.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Joining {
     giver: Option<Giver>,
     receiver: Option<Receiver>,
@@ -44,13 +44,14 @@ struct State {
     model: Model,
     /// All events below have been scored.
     next: u64,
-    joining: BTreeMap<u64, Joining>,
     unconfirmed: VecDeque<Window>,
 }
 
 pub struct Scorer {
     args: Args,
     state: State,
+    /// The events from `state.next` on.
+    joining: VecDeque<Joining>,
     /// Its share of a device, on which it predicts.
     device: Queue,
     /// Where the last checkpoint was taken.
@@ -75,17 +76,18 @@ impl Actor for Scorer {
         ctx.after(PATIENCE, ScorerMsg::Look);
         let (kept, looked) = (state.next, state.next);
         let (device, underway) = (Queue::of(ctx)?, VecDeque::new());
-        let scorer = Self { args, state, device, kept, underway, looked, worked: false };
+        let joining = VecDeque::new();
+        let scorer = Self { args, state, joining, device, kept, underway, looked, worked: false };
         if again {
             scorer.tell(SourceMsg::Replay { index: scorer.state.next });
-            scorer.send_again(0).await;
+            scorer.send_from(0).await;
         }
         Ok(scorer)
     }
 
     async fn handle(&mut self, msg: ScorerMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
         match msg {
-            ScorerMsg::Vector(vector) => self.join(&vector),
+            ScorerMsg::Vectors(vectors) => vectors.iter().for_each(|vector| self.join(vector)),
             ScorerMsg::Reached { index, again } => self.reached(index, again).await,
             ScorerMsg::Predict(features, reply) => {
                 // Scoring also trains, so it is done on a copy.
@@ -95,10 +97,12 @@ impl Actor for Scorer {
             ScorerMsg::Stored(sequence) => self.stored(sequence),
             ScorerMsg::Look => self.look(ctx).await,
         }
+        let first = self.state.next;
         while self.state.unconfirmed.len() < UNCONFIRMED_MAX {
             let Some(rows) = self.next_rows() else { break };
-            self.score(&rows, ctx).await?;
+            self.score(&rows, ctx)?;
         }
+        self.send_from(first).await;
         if self.state.next - self.kept >= EVENTS_PER_CHECKPOINT {
             self.kept = self.state.next;
             self.underway.push_back((ctx.checkpoint_now(), self.kept));
@@ -115,11 +119,12 @@ impl Actor for Scorer {
 
 impl Scorer {
     fn join(&mut self, vector: &Vector) {
-        let index = vector.half / 2;
-        if index < self.state.next {
-            return;
+        let Some(ahead) = (vector.half / 2).checked_sub(self.state.next) else { return };
+        let ahead = ahead as usize;
+        if ahead >= self.joining.len() {
+            self.joining.resize(ahead + 1, Joining::default());
         }
-        let joining = self.state.joining.entry(index).or_default();
+        let joining = &mut self.joining[ahead];
         match vector.side {
             Side::Giver(features) => joining.giver = Some(features),
             Side::Receiver(features) => joining.receiver = Some(features),
@@ -135,14 +140,14 @@ impl Scorer {
         }
         (self.state.next..end)
             .map(|index| {
-                let joining = self.state.joining.get(&index)?;
+                let joining = self.joining.get((index - self.state.next) as usize)?;
                 let features = Features { giver: joining.giver?, receiver: joining.receiver? };
                 Some((features, *joining))
             })
             .collect()
     }
 
-    async fn score(
+    fn score(
         &mut self,
         rows: &[(Features, Joining)],
         ctx: &Context<Self>,
@@ -155,24 +160,21 @@ impl Scorer {
         };
         let verdicts = predictions.into_iter().zip(rows).map(verdict).collect();
         self.state.next += rows.len() as u64;
-        self.state.joining = self.state.joining.split_off(&self.state.next);
-        let window = Window { first, verdicts };
-        self.state.unconfirmed.push_back(window.clone());
-        self.send(window).await;
+        self.joining.drain(..rows.len());
+        self.state.unconfirmed.push_back(Window { first, verdicts });
         if !std::mem::replace(&mut self.worked, true) {
             self.tell(SourceMsg::Working { actor: "scorer".into(), epoch: ctx.epoch() });
         }
         Ok(())
     }
 
-    async fn send(&self, window: Window) {
-        // A sink that missed a window says so, and an unconfirmed one is sent again.
-        let _ = self.args.sink.send(SinkMsg::Window(window)).await;
-    }
-
-    async fn send_again(&self, from: u64) {
-        for window in self.state.unconfirmed.iter().filter(|window| window.first >= from) {
-            self.send(window.clone()).await;
+    /// Sends the unconfirmed windows from the event `first` on.
+    async fn send_from(&self, first: u64) {
+        let earlier = self.state.unconfirmed.partition_point(|window| window.first < first);
+        let windows: Vec<_> = self.state.unconfirmed.range(earlier..).cloned().collect();
+        if !windows.is_empty() {
+            // A sink that missed a window says so, and an unconfirmed one is sent again.
+            let _ = self.args.sink.send(SinkMsg::Windows(windows)).await;
         }
     }
 
@@ -180,7 +182,7 @@ impl Scorer {
         let confirmed = self.state.unconfirmed.partition_point(|window| window.first < index);
         self.state.unconfirmed.drain(..confirmed);
         if again {
-            self.send_again(index).await;
+            self.send_from(index).await;
         }
     }
 
@@ -197,7 +199,7 @@ impl Scorer {
             if self.state.next < self.args.events {
                 self.tell(SourceMsg::Replay { index: self.state.next });
             }
-            self.send_again(0).await;
+            self.send_from(0).await;
         }
     }
 

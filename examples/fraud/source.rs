@@ -12,10 +12,14 @@ use mobula::prelude::*;
 use tokio::sync::mpsc;
 
 use crate::input::Input;
-use crate::messages::{PartitionMsg, SourceMsg, halves, owner, trader};
+use crate::messages::{Half, PartitionMsg, SourceMsg, halves, owner, trader};
 
 /// Events between the last one that was counted and the last one that was sent.
 pub const EVENTS_IN_FLIGHT_MAX: u64 = 4_096;
+/// Room for more events in flight is used in steps of this size, so that batches stay large.
+const EVENTS_PER_STEP: u64 = 1_024;
+/// Halves in one message.
+const BATCH_MAX: usize = 256;
 /// How often a source that could not send tries again.
 const TICK: Duration = Duration::from_millis(1);
 
@@ -70,6 +74,19 @@ struct Line {
     waiting: bool,
 }
 
+impl Line {
+    /// Returns the first halves that are due.
+    fn batch(&self, input: &Input, sent_us: &[u64]) -> Vec<Half> {
+        let mut after = self.after;
+        let half = |&number: &u64| {
+            let event = input.event(number / 2)?;
+            let sent_us = sent_us[(number / 2 % EVENTS_IN_FLIGHT_MAX) as usize];
+            Some(Half { number, after: after.replace(number + 1), event, sent_us })
+        };
+        self.due.iter().take(BATCH_MAX).map_while(half).collect()
+    }
+}
+
 impl Actor for Source {
     type Args = Args;
     type Msg = SourceMsg;
@@ -98,7 +115,7 @@ impl Actor for Source {
                     line.waiting = true;
                 }
             }
-            SourceMsg::Covered { index } => self.cover(index),
+            SourceMsg::Covered { index } => self.covered = self.covered.max(index),
             SourceMsg::Replay { index } => self.replay(index),
             SourceMsg::Reached { index, p99_us } => {
                 self.reached = self.reached.max(index);
@@ -151,7 +168,7 @@ impl Source {
     }
 
     fn limit(&self) -> u64 {
-        let in_flight = self.reached.saturating_add(EVENTS_IN_FLIGHT_MAX);
+        let in_flight = self.reached - self.reached % EVENTS_PER_STEP + EVENTS_IN_FLIGHT_MAX;
         let mut end = in_flight.min(self.args.hold_at).min(self.args.input.len());
         if let (Some(rate), Some(begun)) = (self.args.rate, self.begun) {
             end = end.min((begun.elapsed().as_secs_f64() * rate) as u64);
@@ -176,23 +193,22 @@ impl Source {
         for line in &mut self.lines {
             if line.waiting {
                 blocked = true;
-                // What its log may let go: it may have missed it.
+                // It gets no batch from which to learn what its log may let go.
                 let _ = line.to.cast(PartitionMsg::Covered { index: self.covered });
             }
-            while let (Some(&half), false) = (line.due.front(), line.waiting) {
-                let index = half / 2;
-                let Some(event) = self.args.input.event(index) else { break };
-                let sent_us = self.sent_us[(index % EVENTS_IN_FLIGHT_MAX) as usize];
-                let message = PartitionMsg::Half { half, after: line.after, event, sent_us };
+            while !line.waiting {
+                let halves = line.batch(&self.args.input, &self.sent_us);
+                let Some(end) = halves.last().map(|half| half.number + 1) else { break };
+                let count = halves.len();
+                let message = PartitionMsg::Halves { halves, covered: self.covered };
                 if line.to.cast(message).is_err() {
                     // Its mailbox is full or it is on the move: the others go on.
                     blocked = true;
                     break;
                 }
-                self.replayed += u64::from(half < line.sent);
-                line.after = Some(half + 1);
-                line.sent = line.sent.max(half + 1);
-                line.due.pop_front();
+                let again = line.due.drain(..count).filter(|half| *half < line.sent);
+                self.replayed += again.count() as u64;
+                (line.after, line.sent) = (Some(end), line.sent.max(end));
             }
         }
         blocked
@@ -206,14 +222,6 @@ impl Source {
         self.due_from(next, |owner| owner == partition);
         if let Some(line) = self.lines.get_mut(usize::from(partition)) {
             (line.after, line.waiting) = (Some(next), false);
-        }
-    }
-
-    /// Passes on what the scorer's checkpoint holds. A partition that misses it hears the next.
-    fn cover(&mut self, index: u64) {
-        self.covered = self.covered.max(index);
-        for line in &self.lines {
-            let _ = line.to.cast(PartitionMsg::Covered { index });
         }
     }
 
