@@ -15,8 +15,8 @@ use crate::row::{Row, quantile};
 
 const NODES: usize = 4;
 const CHILDREN: usize = 10_000;
-const BAR: &str = "all running again <= 60 s, other actors' p99 <= 2 x, tree intact";
-const AGAIN_S: f64 = 60.0;
+const BAR: &str = "all running again <= 2 s, other actors' p99 <= 2 x, tree intact";
+const AGAIN_S: f64 = 2.0;
 const P99_FACTOR: f64 = 2.0;
 /// How long the others are called before the storm.
 const CALM: Duration = Duration::from_secs(5);

@@ -7,7 +7,7 @@ use crate::machine::Time;
 
 /// Actors that a node starts anew in a second after they lost theirs: as their home, and as the node
 /// that takes them.
-pub const RECOVERIES_PER_SECOND: u32 = 500;
+pub const RECOVERIES_PER_SECOND: u32 = 6_250;
 
 /// How many of them it starts at once, before that counts.
 pub const RECOVERIES_BURST: u32 = 256;

@@ -12,7 +12,7 @@
 //!   forwarded (FW-1).
 //! - **L-3** A child that is to [wait](OnPartition::Wait) is not started on another node before a
 //!   majority of the nodes that this node knows have answered.
-//! - **L-4** Children that lost their node are started again at the pace of [`Pace`], on this node
+//! - **L-4** Children that lost their node are started again at a limited pace, on this node
 //!   and on the nodes that receive them, so that other requests are served in the meantime.
 //! - **L-5** A child that was asked to move, or whose bundle is being placed again, waits for room
 //!   without a time limit, so it uses none of the restarts of its supervisor.
@@ -25,12 +25,14 @@ pub(crate) mod ownership;
 pub(crate) mod pending_start;
 pub(crate) mod placed_child;
 pub(crate) mod queue;
+mod recovery;
 pub(crate) mod request;
 pub(crate) mod reservation;
 pub(crate) mod search;
 mod start;
 pub(crate) mod supervised_gang;
 
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -50,10 +52,11 @@ use crate::placing::claims::Claims;
 use crate::placing::pending_start::PendingStart;
 use crate::placing::placed_child::PlacedChild;
 use crate::placing::queue::WaitingDemand;
+use crate::placing::recovery::Recoveries;
 use crate::routing::Routing;
 use crate::trees::Trees;
 use mobula_decisions::machine::Rng;
-use mobula_decisions::placement::{Debits, Pace, Verdict};
+use mobula_decisions::placement::{Debits, Verdict};
 
 /// How long a node may take to answer a reservation request.
 pub const RESERVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -74,6 +77,7 @@ pub(crate) struct Placer {
     pub(crate) trees: Arc<Trees>,
     pub(crate) pending: Arc<WaitingDemand>,
     claims: Claims,
+    recoveries: Recoveries,
     choice: Mutex<Choice>,
 }
 
@@ -81,7 +85,6 @@ pub(crate) struct Placer {
 pub(crate) struct Choice {
     pub(crate) debits: Debits<NodeId>,
     pub(crate) rng: Rng,
-    pace: Pace,
     reservations: u64,
 }
 
@@ -95,12 +98,7 @@ impl Placer {
         let peers = routing.peers.clone();
         let seed = origin_of(peers.id) ^ 0x9E37;
         let reservations = peers.id.boot << RESERVATION_BITS;
-        let choice = Choice {
-            debits: Debits::default(),
-            rng: Rng::new(seed),
-            pace: Pace::default(),
-            reservations,
-        };
+        let choice = Choice { debits: Debits::default(), rng: Rng::new(seed), reservations };
         Arc::new_cyclic(|me| Self {
             me: me.clone(),
             peers,
@@ -109,6 +107,7 @@ impl Placer {
             trees,
             pending,
             claims: Claims::default(),
+            recoveries: Recoveries::new(),
             choice: Mutex::new(choice),
         })
     }
@@ -135,12 +134,11 @@ impl Placer {
                 if self.waits(&request) {
                     self.majority(&request).await;
                 }
-                self.turn(&request).await;
-                match request.settings.demand.reservation() {
-                    Some(within) => {
-                        Box::pin(self.find_bundle(within, &request, &mut pending_start)).await?
-                    }
-                    None => self.find_node(&request, &mut pending_start).await?,
+                let start = pin!(self.start_anew(&request, &mut pending_start));
+                if epoch == Epoch(1) {
+                    start.await?
+                } else {
+                    self.recoveries.in_turn(self.peers.membership.now(), start).await?
                 }
             }
         };
@@ -192,14 +190,15 @@ impl Placer {
         }
     }
 
-    /// Delays a child that lost its node (L-4).
-    async fn turn(&self, request: &Request) {
-        if request.order.epoch == Epoch(1) {
-            return;
-        }
-        let turn = self.choice().pace.turn(self.peers.membership.now());
-        if !turn.is_zero() {
-            tokio::time::sleep(turn).await;
+    /// Finds a node for a run, and starts it there.
+    async fn start_anew(
+        &self,
+        request: &Request,
+        pending_start: &mut PendingStart,
+    ) -> Result<NodeId, SpawnError> {
+        match request.settings.demand.reservation() {
+            Some(within) => Box::pin(self.find_bundle(within, request, pending_start)).await,
+            None => self.find_node(request, pending_start).await,
         }
     }
 
