@@ -158,7 +158,7 @@ fn actors(wanted: Wanted<Bench, Who>, tiny: bool) -> Outcome<()> {
 fn between(wanted: Wanted<wire::Bench, wire::Who>, tiny: bool) -> Outcome<()> {
     let (sides, erlang) = sides(wanted.who, wire::Who::Erlang)?;
     let (benches, rounds) = (all_unless_named(wanted.only), wanted.rounds.into());
-    let ours = &[wire::Who::Mobula, wire::Who::Lanes];
+    let ours = &[wire::Who::Mobula, wire::Who::MobulaNetworkOn, wire::Who::Lanes];
     Rounds { benches, sides, ours, rounds }
         .run(|who, bench| wire::Turn { who, bench, tiny }.take(erlang.as_ref()))
 }

@@ -62,20 +62,17 @@ impl Actor for Echo {
 }
 
 /// The node of one of the two processes.
-async fn node(of: usize, seeds: Vec<String>) -> Outcome<Node> {
+async fn node<const NETWORK_ON: bool>(of: usize, seeds: Vec<String>) -> Outcome<Node> {
     let key = identities()?[of].clone();
     // Objects travel as they do between hosts.
     let store = StoreConfig::default().private();
-    let builder = Node::builder()
-        .store(store)
-        .key(key)
-        .members(members()?)
-        .listen("/ip4/127.0.0.1/tcp/0")
-        .network_on(Handle::current());
+    let builder =
+        Node::builder().store(store).key(key).members(members()?).listen("/ip4/127.0.0.1/tcp/0");
+    let builder = if NETWORK_ON { builder.network_on(Handle::current()) } else { builder };
     Ok(builder.join(seeds).start().await?)
 }
 
-pub(super) struct Mobula {
+pub(super) struct Mobula<const NETWORK_ON: bool> {
     node: Node,
     echo: ActorRef<Msg>,
 }
@@ -89,7 +86,7 @@ pub(super) struct User {
     node: Node,
 }
 
-impl Mobula {
+impl<const NETWORK_ON: bool> Mobula<NETWORK_ON> {
     fn user(&self, echo: ActorRef<Msg>, bytes: usize) -> User {
         User { echo, payload: vec![7; bytes].into(), road: Road::Call, node: self.node.clone() }
     }
@@ -99,12 +96,12 @@ impl Mobula {
     }
 }
 
-impl Peer for Mobula {
+impl<const NETWORK_ON: bool> Peer for Mobula<NETWORK_ON> {
     type Caller = User;
     type Sender = User;
 
     async fn serve(ready: impl FnOnce(&str) + Send) -> Outcome<()> {
-        let node = node(0, Vec::new()).await?;
+        let node = node::<NETWORK_ON>(0, Vec::new()).await?;
         let echo = node.spawn(Echo::spec(node.clone())).await?;
         let _registration = node.register(NAME, &echo).await?;
         ready(node.addresses().first().ok_or("no address")?);
@@ -112,7 +109,7 @@ impl Peer for Mobula {
     }
 
     async fn connect(address: &str) -> Outcome<Self> {
-        let node = node(1, vec![address.to_owned()]).await?;
+        let node = node::<NETWORK_ON>(1, vec![address.to_owned()]).await?;
         if !node.until(PATIENCE, |members| members.len() == 2).await {
             return Err("the nodes did not meet".into());
         }

@@ -47,7 +47,8 @@ impl Turn {
     /// Plays one of the two parts in this process.
     pub(crate) fn play(self, role: Role) -> Outcome<()> {
         match self.who {
-            Who::Mobula => self.play_with::<mobula::Mobula>(role),
+            Who::Mobula => self.play_with::<mobula::Mobula<false>>(role),
+            Who::MobulaNetworkOn => self.play_with::<mobula::Mobula<true>>(role),
             Who::Lanes => self.play_with::<lanes::Lanes>(role),
             Who::Tcp => self.play_with::<layers::Tcp>(role),
             Who::Noise => self.play_with::<layers::Noise>(role),
@@ -65,7 +66,8 @@ impl Turn {
             std::thread::spawn(end_with_parent);
             return runtime.block_on(runtime.spawn(P::serve(|address| println!("{address}"))))?;
         }
-        let measured = if (self.who, self.bench) == (Who::Mobula, Bench::BulkLane) {
+        let has_actors = matches!(self.who, Who::Mobula | Who::MobulaNetworkOn);
+        let measured = if has_actors && self.bench == Bench::BulkLane {
             // Its actors' messages keep to the lane of their pair.
             Vec::new()
         } else if self.bench == Bench::NodesInProcess {
