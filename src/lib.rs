@@ -75,6 +75,8 @@
 //! | `net` | yes | other nodes: `cluster`, `Node::builder` |
 //! | `process` | yes | actors in child processes, on Linux |
 //! | `device` | yes | actors that own memory of devices; main memory is one |
+//! | `relay` | no | members behind NAT, reached through other members |
+//! | `mdns` | no | members that find each other on the local network |
 //! | `cuda` | no | GPUs of NVIDIA; needs nothing to build |
 //! | `ractor` | no | runs actors written for the crate ractor |
 //! | `test-util` | no | deadlines follow tokio's clock, which tests can pause |

@@ -19,6 +19,15 @@ pub struct MemberArgs {
     /// The address of a node of the cluster. May be given more than once.
     #[arg(long, value_name = "ADDRESS")]
     join: Vec<String>,
+    /// Forward the encrypted connections of members that have --relayed.
+    #[arg(long)]
+    relay: bool,
+    /// Do not listen, as behind NAT, and be reached through members that have --relay.
+    #[arg(long, conflicts_with_all = ["listen", "announce", "relay"])]
+    relayed: bool,
+    /// Find the members on the local network that have this flag too.
+    #[arg(long)]
+    mdns: bool,
     /// The secret key of this node.
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
@@ -54,6 +63,7 @@ impl MemberArgs {
         let (flags, mut config) = (self.clone(), NodeConfig::default());
         (config.name, config.labels) = (flags.name, flags.label);
         (config.listen, config.announce, config.join) = (flags.listen, flags.announce, flags.join);
+        (config.relay, config.relayed, config.mdns) = (flags.relay, flags.relayed, flags.mdns);
         (config.key_file, config.certificate_file) = (flags.key, flags.certificate);
         (config.allowlist_file, config.revocations_file) = (flags.allowlist, flags.revocations);
         Ok(config)

@@ -35,6 +35,8 @@ mod names;
 mod objects;
 mod observers;
 mod partitions;
+#[cfg(all(feature = "mdns", feature = "relay"))]
+mod peer_to_peer;
 mod places;
 mod process;
 #[cfg(all(feature = "process", target_os = "linux"))]

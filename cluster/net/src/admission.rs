@@ -9,6 +9,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     error::Error,
+    hash::{BuildHasher, RandomState},
     io,
     net::{IpAddr, Ipv4Addr},
     sync::{Arc, Weak},
@@ -35,6 +36,7 @@ use super::{
     handler::{DialInProgress, HandlerEvent, LaneHandler, Origin},
     hello::Class,
     hub::{Command, Hub, count},
+    limits::CIRCUIT_DIALS_MAX,
     slots::{InboundSlots, SlotDenied},
 };
 
@@ -48,6 +50,10 @@ pub(super) struct Admission {
     dials: BTreeMap<ConnectionId, Dial>,
     /// Dials whose connection is established, and whose handler has yet to report the outcome.
     joining: BTreeMap<PeerKey, Weak<DialInProgress>>,
+    /// The addresses of circuits through the connected relays.
+    pub(super) relays: Vec<Multiaddr>,
+    /// The members that wait for their turn to be dialled through a relay, each at most once.
+    circuits: VecDeque<PeerKey>,
     out: VecDeque<ToSwarm<std::convert::Infallible, std::convert::Infallible>>,
 }
 
@@ -80,6 +86,8 @@ impl Admission {
             held: BTreeMap::new(),
             dials: BTreeMap::new(),
             joining: BTreeMap::new(),
+            relays: Vec::new(),
+            circuits: VecDeque::new(),
             out: VecDeque::new(),
         }
     }
@@ -107,20 +115,40 @@ impl Admission {
     }
 
     fn command(&mut self, command: Command) {
-        let (key, class, address) = match command {
-            Command::Dial(key, address) => (key, Class::Control, address),
-            Command::DialBulk(key, address) => (key, Class::Bulk, address),
-            Command::DialAddress(address) => return self.dial_address(address),
-        };
+        match command {
+            Command::Dial(key, address) if address.is_empty() => self.queue_circuit(key),
+            Command::Dial(key, address) => self.dial(key, Class::Control, address),
+            Command::DialBulk(key, address) => self.dial(key, Class::Bulk, address),
+            Command::DialAddress(address) => self.dial_address(address),
+        }
+    }
+
+    fn queue_circuit(&mut self, key: PeerKey) {
+        if !self.circuits.contains(&key) {
+            self.circuits.push_back(key);
+        }
+    }
+
+    fn dial_circuits(&mut self) {
+        while let Some(&key) = self.circuits.front()
+            && self.dials.values().filter(|it| it.address.is_empty()).count() < CIRCUIT_DIALS_MAX
+        {
+            self.circuits.pop_front();
+            self.dial(key, Class::Control, String::new());
+        }
+    }
+
+    fn dial(&mut self, key: PeerKey, class: Class, address: String) {
         if self.is_redundant(key, class) {
             return;
         }
-        let (Some(peer), Ok(to)) = (peer_id(&key), parse_address(&address, &key)) else {
-            return self.dial_ended(
-                key,
-                class,
-                DialOutcome::Other("the address is malformed".into()),
-            );
+        let (to, problem) = if address.is_empty() {
+            (self.any_relay(), "it does not listen, and no relay is connected")
+        } else {
+            (parse_address(&address, &key).ok(), "the address is malformed")
+        };
+        let (Some(peer), Some(to)) = (peer_id(&key), to) else {
+            return self.dial_ended(key, class, DialOutcome::Other(problem.into()));
         };
         let opts = DialOpts::peer_id(peer)
             .condition(PeerCondition::Always)
@@ -129,6 +157,12 @@ impl Admission {
             .build();
         self.dials.insert(opts.connection_id(), Dial { key: Some(key), class, address });
         self.out.push_back(ToSwarm::Dial { opts });
+    }
+
+    /// A random choice spreads the load, and lets a later dial avoid a relay that has failed.
+    fn any_relay(&self) -> Option<Multiaddr> {
+        let order = RandomState::new();
+        self.relays.iter().min_by_key(|relay| order.hash_one(relay)).cloned()
     }
 
     /// Whether the outcome of an earlier dial, or a link that has just opened, answers this dial too.
@@ -276,6 +310,7 @@ impl NetworkBehaviour for Admission {
         cx: &mut Context<'_>,
     ) -> Poll<ToSwarm<Self::ToSwarm, std::convert::Infallible>> {
         loop {
+            self.dial_circuits();
             if let Some(action) = self.out.pop_front() {
                 return Poll::Ready(action);
             }

@@ -58,6 +58,14 @@ impl Class {
     }
 }
 
+/// The features of this layer. The lower 32 bits belong to the layers above.
+pub(super) mod feature {
+    /// A node that does not listen accepts bulk messages on the call lane.
+    pub(crate) const BULK_AS_CALLS: u64 = 1 << 32;
+    /// The sender is a relay if it listens, and otherwise uses relays.
+    pub(crate) const RELAY: u64 = 1 << 33;
+}
+
 /// The numbers of the link's own frames.
 pub(super) mod kind {
     pub(crate) const HELLO: u8 = 1;

@@ -97,6 +97,13 @@ impl Hub {
         }
     }
 
+    /// The largest message that may arrive on a lane; see `feature::BULK_AS_CALLS`.
+    pub(super) fn received_bytes_max(&self, lane: Lane) -> usize {
+        let takes_bulk = lane == Lane::Call && self.address.get().is_none();
+        let bulk = if takes_bulk { self.limits.bulk_message_bytes_max } else { 0 };
+        self.message_bytes_max(lane).max(bulk)
+    }
+
     /// Of two nodes, the one with the smaller key chooses the control connection to use.
     pub(super) fn chooses(&self, peer: &PeerKey) -> bool {
         self.me.key < *peer

@@ -51,6 +51,8 @@ mod key_exchange;
 mod lane;
 mod limits;
 mod link;
+#[cfg(feature = "mdns")]
+mod mdns;
 mod message;
 mod muxer;
 mod noise;
@@ -59,6 +61,8 @@ mod queue;
 mod rate;
 mod received;
 mod record;
+#[cfg(feature = "relay")]
+mod relay;
 mod slots;
 mod start;
 mod strikes;
@@ -118,15 +122,21 @@ pub struct NetConfig {
     /// Decides which nodes may connect.
     pub membership: Membership,
     /// The address to listen on, such as `/ip4/127.0.0.1/tcp/0`. With `None` (the default) the node
-    /// only dials, and cannot receive bulk messages.
+    /// only dials, and receives bulk messages on the call lane.
     pub listen: Option<String>,
     /// The address under which other nodes reach this one, such as `/ip4/10.0.0.7/tcp/7000`, if it
     /// differs from `listen`, for example behind a forwarded port. `None` (the default) means the
     /// same address.
     pub announce: Option<String>,
+    /// Forwards the connections of relayed members.
+    pub relay: bool,
+    /// Does not listen, and is reached through relays.
+    pub relayed: bool,
+    /// Announces the node and finds others on the local network.
+    pub mdns: bool,
     /// Limits and timeouts.
     pub limits: Limits,
-    /// The protocol features of the layers above, one bit each. [`Link::terms`] reports which of
+    /// The protocol features of the layers above, in the lower 32 bits. [`Link::terms`] reports which of
     /// them the peer supports too. None by default.
     pub features: u64,
     /// Connects as an observer, not as a node: its links say so, and it receives only replies. Use
@@ -148,6 +158,9 @@ impl NetConfig {
             membership,
             listen: None,
             announce: None,
+            relay: false,
+            relayed: false,
+            mdns: false,
             limits: Limits::default(),
             features: 0,
             observer: false,
@@ -258,6 +271,14 @@ pub enum NetError {
         /// Its largest allowed value.
         max: usize,
     },
+    /// An option cannot act in this build, or with the other settings.
+    #[error("cannot use the option `{name}`: {why}")]
+    Setting {
+        /// The name of the option.
+        name: &'static str,
+        /// What is missing.
+        why: String,
+    },
     /// The certificate of this node is not valid.
     #[error("cannot start the node: {0}")]
     Certificate(#[from] CertificateError),
@@ -304,6 +325,9 @@ pub struct Net {
     addresses: Vec<String>,
     stop: oneshot::Sender<()>,
     swarm: JoinHandle<()>,
+    uses_relays: bool,
+    #[cfg(feature = "mdns")]
+    mdns: Option<mdns::Mdns>,
 }
 
 impl Net {
@@ -330,7 +354,8 @@ impl Net {
     }
 
     /// Dials a member in the background; [`Inbound`] reports the outcome. Does nothing if a link is
-    /// open or a dial is in progress.
+    /// open or a dial is in progress. A member without an address is dialled through a relay, if this node
+    /// [uses them](Self::uses_relays).
     ///
     /// # Errors
     /// The dial was not attempted.
@@ -344,7 +369,9 @@ impl Net {
         if self.hub.is_out(&peer) {
             return Err(NetError::Quarantined(peer));
         }
-        admission::parse_address(address, &peer)?;
+        if !(self.uses_relays && address.is_empty()) {
+            admission::parse_address(address, &peer)?;
+        }
         if self.link(&peer).is_some() {
             return Ok(());
         }
@@ -359,6 +386,31 @@ impl Net {
     pub fn dial_address(&self, address: &str) -> Result<(), NetError> {
         let dial = Command::DialAddress(address.to_owned());
         self.hub.commands.try_send(dial).map_err(|_| NetError::Busy)
+    }
+
+    /// Whether this node can dial members that have no address.
+    #[must_use]
+    pub fn uses_relays(&self) -> bool {
+        self.uses_relays
+    }
+
+    /// Whether this node looks for peers on the local network.
+    #[must_use]
+    pub fn has_mdns(&self) -> bool {
+        #[cfg(feature = "mdns")]
+        if self.mdns.is_some() {
+            return true;
+        }
+        false
+    }
+
+    /// Dials a few of the wanted peers that mDNS has found, each at growing intervals.
+    #[cfg_attr(not(feature = "mdns"), expect(unused_variables))]
+    pub fn dial_found(&self, is_wanted: &dyn Fn(PeerKey) -> bool) {
+        #[cfg(feature = "mdns")]
+        if let Some(mdns) = &self.mdns {
+            mdns.dial(&self.hub, is_wanted);
+        }
     }
 
     /// The open link with a node. Observers are not nodes.

@@ -110,6 +110,18 @@ pub(super) const MUXER_FRAME_BYTES: usize = 16 << 10;
 pub(super) const OWN_BYTES_MAX: usize = 1 << 10;
 /// Substreams of one connection: at most two lanes, the rest is room for refusals.
 pub(super) const STREAMS_PER_CONNECTION_MAX: usize = 16;
+/// Members that have a reservation at one relay.
+pub(super) const RELAYED_MAX: usize = 64;
+/// Circuits of one peer at a relay, with room for observers and for those that are closing.
+pub(super) const CIRCUITS_MAX: usize = 3 * RELAYED_MAX;
+/// Circuits that a node dials at a time. libp2p drops the requests beyond ten on one connection.
+pub(super) const CIRCUIT_DIALS_MAX: usize = 8;
+/// How often a reservation that has failed is requested again.
+#[cfg(feature = "relay")]
+pub(super) const RESERVE_AGAIN: Duration = Duration::from_secs(1);
+/// How long a relayed node may be without a relay before it logs a warning.
+#[cfg(feature = "relay")]
+pub(super) const NO_RELAY_WARNING_AFTER: Duration = Duration::from_secs(10);
 /// Inbound substreams of one connection that are being negotiated.
 pub(super) const NEGOTIATING_STREAMS_MAX: usize = 8;
 /// The address in a hello.

@@ -15,7 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     access::rights::{Denied, Rights, Verb},
-    hello::Terms,
+    hello::{Terms, feature},
     hub::{Command, Hub},
     limits::HEAD_BYTES_MAX,
     message::{Lane, Message, Pieces, Refused, Why},
@@ -122,6 +122,7 @@ impl Link {
         if let Err(why) = self.allows(lane, message.head.len(), message.payload.len()) {
             return Err(Refused { message, why });
         }
+        let lane = self.carrier_of(lane);
         self.queue(lane).push(message).map_err(|(message, why)| Refused { message, why })?;
         if lane == Lane::Bulk {
             self.dial_bulk();
@@ -136,6 +137,7 @@ impl Link {
     #[doc(hidden)]
     pub fn push_pieces(&self, lane: Lane, message: &Pieces<'_>) -> Result<(), Why> {
         self.allows(lane, message.head_bytes(), message.payload_bytes())?;
+        let lane = self.carrier_of(lane);
         self.queue(lane).push_pieces(message)?;
         if lane == Lane::Bulk {
             self.dial_bulk();
@@ -146,7 +148,7 @@ impl Link {
     /// Waits until the lane could accept a message of this many [bytes](Message::bytes), or the
     /// link is closed. Another sender may be faster, so push in a loop. Cancel safe.
     pub async fn room(&self, lane: Lane, bytes: usize) {
-        self.queue(lane).room(bytes).await;
+        self.queue(self.carrier_of(lane)).room(bytes).await;
     }
 
     /// Whether the link still accepts messages.
@@ -327,6 +329,14 @@ impl Link {
         state.task_wakers.iter().for_each(|task| task.wake());
     }
 
+    /// The lane that carries the messages for `lane`. A peer without an address gets no bulk connection.
+    fn carrier_of(&self, lane: Lane) -> Lane {
+        let is_diverted = lane == Lane::Bulk
+            && self.0.address.is_none()
+            && self.0.terms.features & feature::BULK_AS_CALLS != 0;
+        if is_diverted { Lane::Call } else { lane }
+    }
+
     fn allows(&self, lane: Lane, head_bytes: usize, payload_bytes: usize) -> Result<(), Why> {
         let max = self.0.hub.message_bytes_max(lane);
         for (bytes, max) in [(payload_bytes, max), (head_bytes, HEAD_BYTES_MAX)] {
@@ -334,7 +344,7 @@ impl Link {
                 return Err(Why::TooLarge { bytes, max });
             }
         }
-        if lane == Lane::Bulk && self.0.address.is_none() {
+        if self.carrier_of(lane) == Lane::Bulk && self.0.address.is_none() {
             return Err(Why::NoAddress);
         }
         Ok(())

@@ -109,7 +109,7 @@ pub enum Why {
     /// The link is closed or closing.
     #[error("the link is closed: dial the peer again")]
     Closed,
-    /// The peer does not listen, and the bulk lane needs a connection dialed to it.
+    /// The peer does not listen, and is of a release that takes bulk only on a connection dialed to it.
     #[error("the peer does not listen, so no bulk connection can be dialed: let it connect first")]
     NoAddress,
 }

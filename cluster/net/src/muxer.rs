@@ -30,14 +30,18 @@ use super::limits::{MUXER_FRAME_BYTES, RECEIVE_WINDOW_BYTES_MAX, STREAMS_PER_CON
 #[derive(Clone, Debug)]
 pub(super) struct Yamux {
     pub(super) slow_heartbeats: Arc<AtomicBool>,
+    /// Further substreams, for the circuits of a relay.
+    pub(super) circuits_max: usize,
 }
 
 impl Yamux {
     fn over<S: AsyncRead + AsyncWrite + Unpin>(self, socket: S, mode: Mode) -> Muxer<S> {
         let mut config = Config::default();
         // In this order: the window must hold a default one for each stream.
-        config.set_max_num_streams(STREAMS_PER_CONNECTION_MAX);
-        config.set_max_connection_receive_window(Some(RECEIVE_WINDOW_BYTES_MAX));
+        config.set_max_num_streams(STREAMS_PER_CONNECTION_MAX.saturating_add(self.circuits_max));
+        let circuit_bytes = self.circuits_max.saturating_mul(yamux::DEFAULT_CREDIT as usize);
+        let window_bytes = RECEIVE_WINDOW_BYTES_MAX.saturating_add(circuit_bytes);
+        config.set_max_connection_receive_window(Some(window_bytes));
         config.set_split_send_size(MUXER_FRAME_BYTES);
         let (socket, cork) = cork(socket);
         Muxer {

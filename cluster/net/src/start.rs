@@ -1,6 +1,7 @@
 //! Assembles libp2p: TCP, Noise, yamux, and a swarm with admission control.
 
 use std::{
+    convert::Infallible,
     error::Error,
     io,
     net::SocketAddr,
@@ -8,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, StreamExt, future::BoxFuture};
+use futures::{AsyncRead, AsyncWrite, FutureExt, StreamExt, future::BoxFuture};
 use libp2p::{
     Multiaddr, PeerId, Swarm, Transport,
     core::{
@@ -18,7 +19,7 @@ use libp2p::{
     },
     multiaddr::Protocol,
     swarm,
-    swarm::SwarmEvent,
+    swarm::{NetworkBehaviour, SwarmEvent},
 };
 use mobula_actors::id::NodeId;
 use socket2::{Domain, Socket, Type};
@@ -29,8 +30,9 @@ use super::{
     admission::{Admission, host, is_loopback, parse_address},
     buffers::keep_freed_frames,
     hedge::HedgedTcp,
+    hello::feature,
     hub::{Counters, Hub},
-    limits::{COMMANDS_MAX, Limits, NEGOTIATING_STREAMS_MAX, REREAD_INTERVAL},
+    limits::{CIRCUITS_MAX, COMMANDS_MAX, NEGOTIATING_STREAMS_MAX, REREAD_INTERVAL},
     muxer::Yamux,
     noise::Noise,
     pace::Paced,
@@ -39,6 +41,8 @@ use super::{
 /// Largest `message_bytes_max` and `bulk_message_bytes_max`.
 const MESSAGE_BYTES_LIMIT: usize = 16 << 20;
 const BULK_MESSAGE_BYTES_LIMIT: usize = (16 << 20) + (64 << 10);
+
+pub(super) type Secured = Boxed<(PeerId, StreamMuxerBox)>;
 
 /// Boxed, so that libp2p is compiled in this crate and not in each one that awaits the start.
 #[inline(never)]
@@ -50,24 +54,24 @@ pub(super) fn start(
 }
 
 async fn start_swarm(config: NetConfig, inbound: Arc<dyn Inbound>) -> Result<Net, NetError> {
+    check_options(&config)?;
     check(&config)?;
     config.membership.check_own(&config.identity.peer_key())?;
-    let announced = config.announce.as_deref();
-    let announced = announced.map(|address| announce(address, &config.identity)).transpose()?;
-    let me = config.identity.keypair().public().to_peer_id();
+    let has_circuits = config.relay || uses_relays(&config);
+    let (relay_feature, circuits_max) =
+        if has_circuits { (feature::RELAY, CIRCUITS_MAX) } else { (0, 0) };
     let slow_heartbeats = Arc::default();
-    let muxer = Yamux { slow_heartbeats: Arc::clone(&slow_heartbeats) };
-    let transport = transport(muxer, config.identity.clone(), &config.limits);
+    let muxer = Yamux { slow_heartbeats: Arc::clone(&slow_heartbeats), circuits_max };
     keep_freed_frames();
     let (commands, queue) = mpsc::channel(COMMANDS_MAX);
     let hub = Arc::new(Hub {
         me: NodeId { key: config.identity.peer_key(), boot: config.boot },
         observer: config.observer,
-        versions: config.versions,
-        features: config.features,
+        versions: config.versions.clone(),
+        features: config.features | feature::BULK_AS_CALLS | relay_feature,
         address: OnceLock::new(),
-        limits: config.limits,
-        membership: config.membership,
+        limits: config.limits.clone(),
+        membership: config.membership.clone(),
         inbound,
         commands,
         slow_heartbeats,
@@ -77,15 +81,40 @@ async fn start_swarm(config: NetConfig, inbound: Arc<dyn Inbound>) -> Result<Net
         strikes: parking_lot::Mutex::default(),
         released: Notify::new(),
     });
+    let admission = Admission::new(Arc::clone(&hub), queue);
+    #[cfg(feature = "relay")]
+    if has_circuits {
+        let tcp = transport(muxer.clone(), &config);
+        let (transport, relaying) = crate::relay::add(&config, muxer, tcp, admission);
+        return run(&config, hub, transport, relaying).await;
+    }
+    run(&config, hub, transport(muxer, &config), admission).await
+}
+
+async fn run(
+    config: &NetConfig,
+    hub: Arc<Hub>,
+    transport: Secured,
+    behaviour: impl NetworkBehaviour<ToSwarm = Infallible> + Send,
+) -> Result<Net, NetError> {
+    let announced = config.announce.as_deref();
+    let announced = announced.map(|address| announce(address, &config.identity)).transpose()?;
+    let me = config.identity.keypair().public().to_peer_id();
     // Zero: a connection whose handler is done closes in the same poll.
     let settings = swarm::Config::with_tokio_executor()
         .with_max_negotiating_inbound_streams(NEGOTIATING_STREAMS_MAX)
         .with_idle_connection_timeout(Duration::ZERO);
-    let admission = Admission::new(Arc::clone(&hub), queue);
-    let mut swarm = Swarm::new(transport, admission, me, settings);
+    let mut swarm = Swarm::new(transport, behaviour, me, settings);
     let mut addresses = match &config.listen {
         Some(address) => listen(&mut swarm, address).await?,
         None => Vec::new(),
+    };
+    #[cfg(feature = "mdns")]
+    let mdns = if config.mdns {
+        let failed = |why: io::Error| NetError::Setting { name: "mdns", why: why.to_string() };
+        Some(crate::mdns::Mdns::start(me, &addresses).await.map_err(failed)?)
+    } else {
+        None
     };
     addresses.splice(..0, announced);
     if let Some(first) = addresses.first() {
@@ -99,10 +128,21 @@ async fn start_swarm(config: NetConfig, inbound: Arc<dyn Inbound>) -> Result<Net
             () = reread(membership) => {}
         }
     });
-    Ok(Net { hub, addresses, stop, swarm })
+    Ok(Net {
+        hub,
+        addresses,
+        stop,
+        swarm,
+        uses_relays: uses_relays(config),
+        #[cfg(feature = "mdns")]
+        mdns,
+    })
 }
 
-async fn drive(mut swarm: Swarm<Admission>, mut stopped: oneshot::Receiver<()>) {
+async fn drive(
+    mut swarm: Swarm<impl NetworkBehaviour<ToSwarm = Infallible>>,
+    mut stopped: oneshot::Receiver<()>,
+) {
     loop {
         tokio::select! {
             _ = &mut stopped => return,
@@ -159,14 +199,46 @@ fn check(config: &NetConfig) -> Result<(), NetError> {
     }
 }
 
+/// Refuses the options for relays and mDNS where they would have no effect.
+fn check_options(config: &NetConfig) -> Result<(), NetError> {
+    let NetConfig { relay, relayed, mdns, .. } = *config;
+    let has_address = config.listen.is_some() || config.announce.is_some();
+    let is_off_lan =
+        config.listen.as_ref().is_some_and(|it| is_loopback(it) || it.starts_with("/ip6"));
+    let (has_relay, has_mdns) = (cfg!(feature = "relay"), cfg!(feature = "mdns"));
+    let problems = [
+        ("relay", relay && !has_relay, "build with the feature `relay`"),
+        ("relayed", relayed && !has_relay, "build with the feature `relay`"),
+        ("mdns", mdns && !has_mdns, "build with the feature `mdns`"),
+        ("relay", relay && config.listen.is_none(), "give the node an address to listen on"),
+        ("relayed", relayed && has_address, "remove the address to listen on or to announce"),
+        ("mdns", mdns && is_off_lan, "listen on an IPv4 address of the local network"),
+    ];
+    let problem = problems.into_iter().find(|(_, applies, _)| *applies);
+    problem.map_or(Ok(()), |(name, _, why)| Err(NetError::Setting { name, why: why.into() }))
+}
+
+fn uses_relays(config: &NetConfig) -> bool {
+    config.relayed || config.observer && cfg!(feature = "relay")
+}
+
 /// TCP without Nagle, sealed, yamux. All errors are I/O errors, timeouts of kind `TimedOut`.
-fn transport(muxer: Yamux, identity: Identity, limits: &Limits) -> Boxed<(PeerId, StreamMuxerBox)> {
-    let tcp = TransportTimeout::with_outgoing_timeout(HedgedTcp::new(), limits.dial_timeout)
+fn transport(muxer: Yamux, config: &NetConfig) -> Secured {
+    let tcp = TransportTimeout::with_outgoing_timeout(HedgedTcp::new(), config.limits.dial_timeout)
         .map_err(|error| SocketError(timed_out(error)))
         .map(|socket, _| Paced::new(socket));
-    let secure =
-        tcp.upgrade(upgrade::Version::V1).authenticate(Noise(identity)).multiplex(muxer).boxed();
-    TransportTimeout::new(secure, limits.handshake_timeout).map_err(timed_out).boxed()
+    secure(tcp, muxer, config)
+}
+
+/// Adds the handshake, encryption and substreams to sockets or circuits.
+pub(super) fn secure<T>(plain: T, muxer: Yamux, config: &NetConfig) -> Secured
+where
+    T: Transport<Dial: Send, ListenerUpgrade: Send, Error: Send + Sync> + Send + Unpin + 'static,
+    T::Output: AsyncRead + AsyncWrite + Send + Unpin,
+{
+    let noise = Noise(config.identity.clone());
+    let secure = plain.upgrade(upgrade::Version::V1).authenticate(noise).multiplex(muxer).boxed();
+    TransportTimeout::new(secure, config.limits.handshake_timeout).map_err(timed_out).boxed()
 }
 
 /// Keeps the system's error findable: the layers above forward `source` and hide the error itself.
@@ -182,7 +254,10 @@ fn timed_out(error: TransportTimeoutError<io::Error>) -> io::Error {
 }
 
 /// Listens and waits for the first address, takes those that are known with it.
-async fn listen(swarm: &mut Swarm<Admission>, address: &str) -> Result<Vec<String>, NetError> {
+async fn listen(
+    swarm: &mut Swarm<impl NetworkBehaviour>,
+    address: &str,
+) -> Result<Vec<String>, NetError> {
     let failed = |why: String| NetError::Listen { address: address.to_owned(), why };
     let to: Multiaddr = address
         .parse()

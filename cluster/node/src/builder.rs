@@ -1,5 +1,7 @@
 //! Builds a node that joins a cluster.
 
+mod peer_to_peer;
+
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,6 +38,9 @@ use mobula_resources::store::{Store, StoreConfig};
 pub struct NodeBuilder {
     listen: Option<String>,
     announce: Option<String>,
+    relay: bool,
+    relayed: bool,
+    mdns: bool,
     seeds: Vec<String>,
     identity: Option<Identity>,
     identity_file: Option<PathBuf>,
@@ -249,6 +254,7 @@ impl NodeBuilder {
         let mut config = self.take_config(boot)?;
         config.listen = self.listen.clone();
         config.announce = self.announce.clone();
+        (config.relay, config.relayed, config.mdns) = (self.relay, self.relayed, self.mdns);
         config.features = SHAPES;
         let id = NodeId { key: config.identity.peer_key(), boot: config.boot };
         let runtime = System::start()?;

@@ -30,6 +30,12 @@ pub struct NodeConfig {
     pub announce: Option<String>,
     /// See [`NodeBuilder::join`].
     pub join: Vec<String>,
+    /// See [`NodeBuilder::relay`].
+    pub relay: bool,
+    /// See [`NodeBuilder::relayed`].
+    pub relayed: bool,
+    /// See [`NodeBuilder::mdns`].
+    pub mdns: bool,
     /// See [`NodeBuilder::key_file`].
     pub key_file: Option<PathBuf>,
     /// See [`NodeBuilder::certificate`].
@@ -50,7 +56,7 @@ impl NodeConfig {
 
     /// The variables that describe one node. A process that the node starts must not inherit them,
     /// or a node in that process would take its place.
-    pub const VARIABLES: [&str; 15] = [
+    pub const VARIABLES: [&str; 18] = [
         "MOBULA_ANNOUNCE",
         "MOBULA_CERTIFICATE",
         "MOBULA_DASHBOARD",
@@ -60,24 +66,31 @@ impl NodeConfig {
         "MOBULA_KEY",
         "MOBULA_LABELS",
         "MOBULA_LISTEN",
+        "MOBULA_MDNS",
         "MOBULA_NAME",
         "MOBULA_NODES",
         "MOBULA_NODES_ON_HOST",
         "MOBULA_NUMBER_ON_HOST",
         "MOBULA_PROBES",
+        "MOBULA_RELAY",
+        "MOBULA_RELAYED",
         "MOBULA_REVOCATIONS",
     ];
 
     /// Reads the variables that `docs/running.md` lists. Those that are empty count as not set.
     ///
     /// # Errors
-    /// Returns [`NodeError::Variable`] if `MOBULA_NODES_ON_HOST` is not a number.
+    /// Returns [`NodeError::Variable`] if `MOBULA_NODES_ON_HOST` is not a number, and the errors
+    /// of [`switch`](Self::switch).
     pub fn from_env() -> Result<Self, NodeError> {
         Ok(Self {
             name: Self::variable("MOBULA_NAME"),
             listen: Self::variable("MOBULA_LISTEN"),
             announce: Self::variable("MOBULA_ANNOUNCE"),
             join: list("MOBULA_JOIN"),
+            relay: Self::switch("MOBULA_RELAY")?,
+            relayed: Self::switch("MOBULA_RELAYED")?,
+            mdns: Self::switch("MOBULA_MDNS")?,
             key_file: Self::variable("MOBULA_KEY").map(PathBuf::from),
             certificate_file: Self::variable("MOBULA_CERTIFICATE").map(PathBuf::from),
             allowlist_file: None,
@@ -95,6 +108,9 @@ impl NodeConfig {
             listen: self.listen.or(other.listen),
             announce: self.announce.or(other.announce),
             join: [self.join, other.join].concat(),
+            relay: self.relay || other.relay,
+            relayed: self.relayed || other.relayed,
+            mdns: self.mdns || other.mdns,
             key_file: self.key_file.or(other.key_file),
             certificate_file: self.certificate_file.or(other.certificate_file),
             allowlist_file: self.allowlist_file.or(other.allowlist_file),
@@ -109,6 +125,19 @@ impl NodeConfig {
     pub fn variable(name: &str) -> Option<String> {
         let value = std::env::var(name).ok()?;
         Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+    }
+
+    /// Reads an environment variable that turns an option on, with `1` or `true`.
+    ///
+    /// # Errors
+    /// Returns [`NodeError::Switch`] if it holds neither these nor `0` or `false`.
+    pub fn switch(name: &'static str) -> Result<bool, NodeError> {
+        let Some(value) = Self::variable(name) else { return Ok(false) };
+        match value.to_ascii_lowercase().as_str() {
+            "1" | "true" => Ok(true),
+            "0" | "false" => Ok(false),
+            _ => Err(NodeError::Switch { name, value }),
+        }
     }
 
     /// Reads an environment variable that holds a number.
@@ -128,6 +157,9 @@ impl NodeBuilder {
         self = name.into_iter().chain(config.labels).fold(self, Self::label);
         self = config.listen.into_iter().fold(self, Self::listen);
         self = config.announce.into_iter().fold(self, Self::announce);
+        self = if config.relay { self.relay() } else { self };
+        self = if config.relayed { self.relayed() } else { self };
+        self = if config.mdns { self.mdns() } else { self };
         self = config.key_file.into_iter().fold(self, Self::key_file);
         self = config.certificate_file.into_iter().fold(self, Self::certificate);
         self = config.allowlist_file.into_iter().fold(self, Self::allowlist_file);

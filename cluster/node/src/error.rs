@@ -52,6 +52,14 @@ pub enum NodeError {
         /// Its value.
         value: String,
     },
+    /// An environment variable that turns an option on or off has another value.
+    #[error("{name}={value} is neither on nor off: write 1 or 0")]
+    Switch {
+        /// The name of the variable.
+        name: &'static str,
+        /// Its value.
+        value: String,
+    },
     /// Two hosted kinds have the same name.
     #[error("two hosted kinds have the name {0:?}: give each its own name in `kind!`")]
     Kind(&'static str),

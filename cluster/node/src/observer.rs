@@ -302,14 +302,14 @@ impl Observer {
     }
 
     /// Queries all nodes that are not gone, with `None` for each one that does not reply in time.
-    async fn each<T: Wire>(
+    async fn each<'a, T: Wire>(
         &self,
-        nodes: &[NodeStatus],
+        nodes: &'a [NodeStatus],
         deadline: Instant,
         question: impl Fn(Reply<T>) -> StatusQuery + Copy + Send,
     ) -> Vec<(NodeId, Option<T>)> {
         let living = nodes.iter().filter(|status| status.standing != Standing::Gone);
-        let answers = living.map(|status| async move {
+        let ask = |status: &'a NodeStatus| async move {
             let key = status.node.key;
             let met = meet(&self.cluster, &self.refused, key, &status.address, deadline).await;
             let answer = match met {
@@ -319,8 +319,14 @@ impl Observer {
                 _ => None,
             };
             (status.node, answer)
+        };
+        // Relayed nodes come last, when the relays are connected.
+        let (relayed, direct): (Vec<_>, Vec<_>) = living.partition(|it| it.address.is_empty());
+        let [direct, relayed] = [direct, relayed].map(|nodes| {
+            let answers: Vec<_> = nodes.into_iter().map(ask).collect();
+            stream::iter(answers).buffer_unordered(ASKED_AT_A_TIME)
         });
-        stream::iter(answers).buffer_unordered(ASKED_AT_A_TIME).collect().await
+        direct.chain(relayed).collect().await
     }
 }
 

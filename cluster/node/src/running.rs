@@ -38,6 +38,7 @@ pub(crate) fn assemble(
         handle.spawn_boxed(cluster.peers.clone().keep_connected()),
         handle.spawn_boxed(cluster.peers.clone().close_idle_links(limits.idle_timeout)),
         handle.spawn_boxed(cluster.peers.clone().find_seeds()),
+        handle.spawn_boxed(cluster.peers.clone().find_on_lan()),
         handle.spawn_boxed(cluster.peers.clone().warn_unless_joined()),
         handle.spawn_boxed(cluster.hosting.clone().keep_books()),
         handle.spawn_boxed(cluster.names.clone().keep_names()),

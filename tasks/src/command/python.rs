@@ -32,7 +32,7 @@ const CORES_PER_THREAD: usize = 8;
 /// The flags of `mobula python`.
 #[derive(Debug, Args)]
 #[command(
-    group = needed("address", &["listen"], "MOBULA_LISTEN"),
+    group = address_needed(),
     group = needed("identity", &["key"], "MOBULA_KEY"),
     group = needed("admission", &["certificate", "allowlist"], "MOBULA_CERTIFICATE"),
 )]
@@ -136,10 +136,13 @@ impl PythonArgs {
         let is_visitor = self.driver && !seeds.is_empty();
         if is_visitor {
             builder = builder.visitor();
+            config.relayed |= NodeConfig::switch("MOBULA_RELAYED")?;
         }
         // Other drivers must be able to reach the actors of this one.
         let here = || Some(SocketAddr::new(local_address_towards(&seeds)?, 0).to_string());
-        config.listen = config.listen.or_else(here);
+        if !config.relayed {
+            config.listen = config.listen.or_else(here);
+        }
         let nodes = config.nodes_on_host.take().unwrap_or(1).max(1);
         let runs_python = self.capacity.cpus != Some(0);
         let interpreter =
@@ -149,7 +152,7 @@ impl PythonArgs {
             tasks: interpreter.iter().fold(Tasks::new().on_visitor(is_visitor), Tasks::python),
             interpreter,
             is_driver: self.driver,
-            has_cluster: config.listen.is_some() || !seeds.is_empty(),
+            has_cluster: config.listen.is_some() || config.relayed || !seeds.is_empty(),
             has_log: false,
             config,
         };
@@ -175,6 +178,12 @@ fn needed(name: &'static str, flags: &[&'static str], variable: &str) -> ArgGrou
     let is_set =
         [variable, INVITATION_VARIABLE].into_iter().any(|it| NodeConfig::variable(it).is_some());
     ArgGroup::new(name).args(flags).arg("driver").multiple(true).required(!is_set)
+}
+
+/// A relayed node needs no address. A malformed variable is reported when the node starts.
+fn address_needed() -> ArgGroup {
+    let group = needed("address", &["listen", "relayed"], "MOBULA_LISTEN");
+    if NodeConfig::switch("MOBULA_RELAYED").unwrap_or(true) { group.required(false) } else { group }
 }
 
 async fn await_cluster(node: &Node, seeds: &[String]) -> Result<(), Fault> {

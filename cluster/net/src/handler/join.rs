@@ -165,6 +165,7 @@ impl LaneHandler {
         if self.class == Some(Class::Bulk) {
             return;
         }
+        self.carried.get_or_init(|| link.clone());
         self.apply_rights(&link);
         self.clock.beat(self.hub.limits.heartbeat, self.hub.limits.heartbeat_timeout);
         if self.hub.chooses(&self.peer)
@@ -178,9 +179,10 @@ impl LaneHandler {
 
     /// Where the peer can be dialed: the address that just worked, or else the one it names.
     pub(super) fn address(&self, hello: &Hello) -> Option<String> {
-        match &self.origin {
-            Origin::Dialed { address, .. } => Some(address.clone()),
-            Origin::Accepted => Some(hello.address.clone()).filter(|address| !address.is_empty()),
-        }
+        let address = match &self.origin {
+            Origin::Dialed { address, .. } => address,
+            Origin::Accepted => &hello.address,
+        };
+        (!address.is_empty()).then(|| address.clone())
     }
 }

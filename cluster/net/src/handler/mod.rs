@@ -19,7 +19,7 @@ mod traffic;
 use std::{
     collections::VecDeque,
     convert::Infallible,
-    sync::{Arc, Weak, atomic::Ordering},
+    sync::{Arc, OnceLock, Weak, atomic::Ordering},
     task::{Context, Poll},
 };
 
@@ -74,6 +74,8 @@ pub(super) struct LaneHandler {
     to_open: Vec<Lane>,
     lanes: Lanes,
     phase: Phase,
+    /// Set when this becomes the control connection of a link, which admits the peer to a relay.
+    pub(super) carried: Arc<OnceLock<Link>>,
     clock: Clock,
     task_waker: Arc<AtomicWaker>,
     /// Bytes read and written since this gave way.
@@ -163,6 +165,7 @@ impl LaneHandler {
             to_open,
             lanes: Lanes::default(),
             phase,
+            carried: Arc::default(),
             clock,
             task_waker: Arc::default(),
             moved: 0,
@@ -189,7 +192,7 @@ impl LaneHandler {
         if *self.class.get_or_insert(class) != class || self.lanes.slot(lane).is_some() {
             return Err(Violation::Unexpected.into());
         }
-        let reader = Reader::new(lane, self.hub.message_bytes_max(lane), self.hub.buffers.clone());
+        let reader = Reader::new(lane, self.hub.received_bytes_max(lane), self.hub.buffers.clone());
         *self.lanes.slot(lane) = Some(Io { stream, reader, writer: Writer::new(lane) });
         // A peer that is not admitted learns nothing about this node that it did not know before.
         let waits = matches!(self.origin, Origin::Accepted)

@@ -81,7 +81,7 @@ async fn what_is_too_large_comes_back_with_the_bound() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_does_not_listen_takes_calls_but_no_bulk() {
+async fn a_node_that_does_not_listen_takes_calls_and_bulk() {
     let (first, second) = (Identity::generate(), Identity::generate());
     let mut deaf = config(&first, &[&second]);
     deaf.listen = None;
@@ -91,7 +91,8 @@ async fn a_node_that_does_not_listen_takes_calls_but_no_bulk() {
     assert_eq!((at, nowhere), (b.address(), String::new()));
     to_a.push(Lane::Call, message(1, 10)).unwrap();
     assert_eq!(a.got().await, message(1, 10));
-    assert_eq!(to_a.push(Lane::Bulk, message(2, 10)).unwrap_err().why, Why::NoAddress);
+    to_a.push(Lane::Bulk, message(2, 2 << 20)).unwrap();
+    assert_eq!(a.got().await, message(2, 2 << 20));
     to_b.push(Lane::Bulk, message(3, 10)).unwrap();
     assert_eq!(b.got().await, message(3, 10));
 }

@@ -6,7 +6,11 @@ mod flow;
 mod frames;
 mod grants;
 mod hostile;
+#[cfg(feature = "relay")]
+mod namespace;
 mod noise;
+#[cfg(feature = "relay")]
+mod relay;
 mod retire;
 
 use std::{sync::Arc, time::Duration};

@@ -67,6 +67,7 @@ impl Peers {
             let mut missing = self.requested_links();
             if needs_all {
                 missing.extend(self.missing_links());
+                missing.extend(self.missing_circuits());
             }
             for (key, address) in &missing {
                 // A dial that cannot start now is repeated in a later round.
@@ -133,6 +134,22 @@ impl Peers {
             !gossip.is_large() && gossip.member(key).is_none_or(|member| member.state.is_gone())
         };
         members.chain(driven.seeds.keyed.iter().filter(|(key, _)| absent(*key)).cloned()).collect()
+    }
+
+    /// On a relayed node, the older members with neither a connection nor an address.
+    ///
+    /// A relay opens only ten circuits to one member at a time. So a new node is not dialled by all
+    /// others, and each node begins with a different member: the one that started just before it.
+    fn missing_circuits(&self) -> Vec<(PeerKey, String)> {
+        if self.net(|net| net.uses_relays()) != Some(true) {
+            return Vec::new();
+        }
+        let gossip = &self.membership.driven().gossip;
+        let missing = gossip.members().filter(|it| !it.connected && !it.state.is_gone());
+        let missing = missing.filter(|it| it.address.is_empty()).map(|it| (it.boot, it.key));
+        let mut older: Vec<_> = missing.filter(|it| *it < (self.id.boot, self.id.key)).collect();
+        older.sort_unstable();
+        older.into_iter().rev().map(|(_, key)| (key, String::new())).collect()
     }
 
     /// The requested connections that are due for another dial.

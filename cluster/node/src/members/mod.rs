@@ -11,6 +11,7 @@ pub(crate) mod candidates;
 pub(crate) mod changes;
 pub(crate) mod connections;
 pub(crate) mod dials;
+mod discovery;
 pub(crate) mod member;
 pub(crate) mod membership;
 pub(crate) mod peer_events;
