@@ -19,7 +19,6 @@ use tokio::task::JoinSet;
 use super::client::Client;
 use super::frames::{Kind, Notice, Reader};
 use super::outbox::{Loaded, Outbox, put_frame, put_value};
-use super::socket::ReadHalf;
 use crate::background::Background;
 use crate::error::TaskError;
 use crate::owner::Owner;
@@ -43,7 +42,8 @@ pub(crate) async fn serve_parent(
     owner: Arc<Owner>,
     socket: StdStream,
 ) -> Result<(), Fault> {
-    let outbox = serve(node, owner, socket).await?;
+    socket.set_nonblocking(true)?;
+    let outbox = serve(node, owner, UnixStream::from_std(socket)?).await?;
     // The driver may keep its arrays, so their memory must not be reused while the node stops.
     std::mem::forget(std::mem::take(&mut *outbox.loans.lock()));
     Ok(())
@@ -79,7 +79,7 @@ async fn serve_connected(node: Node, owner: Arc<Owner>, socket: UnixStream) -> i
             &Fault::new("the node behind MOBULA_SOCKET belongs to another user"),
         );
     }
-    let _loans = match serve(&node, owner, socket.try_clone()?).await {
+    let _loans = match serve(&node, owner, UnixStream::from_std(socket.try_clone()?)?).await {
         Ok(outbox) => std::mem::take(&mut *outbox.loans.lock()),
         Err(why) => return refuse(&socket, &why),
     };
@@ -92,15 +92,22 @@ async fn serve_connected(node: Node, owner: Arc<Owner>, socket: UnixStream) -> i
 }
 
 /// Returns when the driver has closed its socket. Its tasks, actors and workers end then.
-async fn serve(node: &Node, owner: Arc<Owner>, socket: StdStream) -> Result<Arc<Outbox>, Fault> {
-    let read = ReadHalf::new(socket)?;
+async fn serve(node: &Node, owner: Arc<Owner>, socket: UnixStream) -> Result<Arc<Outbox>, Fault> {
+    let (read, write) = socket.into_split();
     let (mut reader, outbox) = (Reader::new(read, owner.store.clone()), Outbox::new(owner));
-    let setup = reader.hello().await?.data?.into();
+    let setup = match async { Ok(reader.hello().await?.data?) }.await {
+        Ok(data) => data.into(),
+        Err(why) => {
+            // Dropping it would shut the socket down before the refusal is written.
+            write.forget();
+            return Err(why);
+        }
+    };
     let (questions, (_is_open, open)) = (Questions::default(), watch::channel(()));
     let job =
         Job { setup, outbox: outbox.clone(), open, questions: questions.clone(), last_question: 0 };
     let job = StopOnDrop(node.spawn(Job::spec(job)).await?);
-    let _writer = Background::spawn(outbox.clone().write_to(reader.write_half()));
+    let _writer = Background::spawn(outbox.clone().write_to(write));
     let mut client = Client::new(outbox.clone(), job.0.clone());
     outbox.send(Notice::Ready, HELLO_ID, []);
     while let Ok(frame) = reader.next().await {

@@ -5,8 +5,8 @@ use std::io;
 use bytes::Buf;
 use mobula_resources::store::{OBJECT_TIMEOUT_DEFAULT, SMALL_BYTES_MAX, Store};
 use tokio::io::{AsyncReadExt, BufReader};
+use tokio::net::unix::OwnedReadHalf;
 
-use super::socket::{ReadHalf, WriteHalf};
 use crate::error::TaskError;
 use crate::value::Data;
 
@@ -129,7 +129,7 @@ pub(super) struct Frame {
 }
 
 pub(super) struct Reader {
-    socket: BufReader<ReadHalf>,
+    socket: BufReader<OwnedReadHalf>,
     store: Store,
 }
 
@@ -182,12 +182,8 @@ impl Frame {
 }
 
 impl Reader {
-    pub(super) fn new(socket: ReadHalf, store: Store) -> Self {
+    pub(super) fn new(socket: OwnedReadHalf, store: Store) -> Self {
         Self { socket: BufReader::with_capacity(SMALL_BYTES_MAX, socket), store }
-    }
-
-    pub(super) fn write_half(&self) -> WriteHalf {
-        self.socket.get_ref().write_half()
     }
 
     /// Reads the first frame, and checks its version.

@@ -21,7 +21,6 @@ mod process;
 mod requests;
 mod reservations;
 mod reserver;
-mod socket;
 mod template;
 mod worker;
 

@@ -9,10 +9,11 @@ use bytes::{BufMut, Bytes};
 use foldhash::fast::RandomState;
 use mobula_resources::store::{ObjectError, SMALL_BYTES_MAX, SharedBlock, Store};
 use parking_lot::Mutex;
+use tokio::io::AsyncWriteExt;
+use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::Notify;
 
 use super::frames::Notice;
-use super::socket::WriteHalf;
 use crate::error::TaskError;
 use crate::owner::Owner;
 use crate::owner::handle::Handle;
@@ -72,7 +73,7 @@ impl Outbox {
     }
 
     /// Writes until the socket fails.
-    pub(super) async fn write_to(self: Arc<Self>, mut socket: WriteHalf) {
+    pub(super) async fn write_to(self: Arc<Self>, mut socket: OwnedWriteHalf) {
         loop {
             self.filled.notified().await;
             // Lets the other runnable tasks add their frames to this write.

@@ -2,12 +2,13 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
+use std::os::unix::net::UnixStream as StdStream;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::{ActorRef, SpawnBoxed};
+use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
@@ -18,7 +19,6 @@ use super::frames::{Frame, Kind, Reader};
 use super::outbox::Outbox;
 use super::output::Terminal;
 use super::process::{Group, Process};
-use super::socket::ReadHalf;
 use crate::background::Background;
 use crate::error::TaskError;
 use crate::failures::{Failure, Failures};
@@ -70,13 +70,14 @@ struct Connection {
 }
 
 /// The node's ends of the socket of a worker, and of the pipe for its output.
-pub(super) struct Streams(ReadHalf, pipe::Receiver);
+pub(super) struct Streams(UnixStream, pipe::Receiver);
 
 impl Streams {
     /// Also returns the ends for the process.
     pub(super) fn new() -> io::Result<(Self, [OwnedFd; 2])> {
-        let ((ours, theirs), (output, written)) = (UnixStream::pair()?, io::pipe()?);
-        let ours = Self(ReadHalf::new(ours)?, pipe::Receiver::from_owned_fd(output.into())?);
+        let ((ours, theirs), (output, written)) = (StdStream::pair()?, io::pipe()?);
+        ours.set_nonblocking(true)?;
+        let ours = Self(UnixStream::from_std(ours)?, pipe::Receiver::from_owned_fd(output.into())?);
         Ok((ours, [theirs.into(), written.into()]))
     }
 }
@@ -87,9 +88,10 @@ impl Worker {
         owner: Arc<Owner>,
         grant: &Grant,
         job: ActorRef<JobMsg>,
-        (child, Streams(read, output)): (Process, Streams),
+        (child, Streams(socket, output)): (Process, Streams),
         needs: impl Send + 'static,
     ) -> Self {
+        let (read, write) = socket.into_split();
         let (pid, group, mut all) = (child.id(), child.group(), owner.workers.subscribe());
         let (reader, outbox) = (Reader::new(read, owner.store.clone()), Outbox::new(owner));
         let (client, terminal) =
@@ -103,7 +105,7 @@ impl Worker {
             events: sender.clone(),
             has_greeted: false,
         };
-        let writer = Background::spawn(outbox.clone().write_to(connection.reader.write_half()));
+        let writer = Background::spawn(outbox.clone().write_to(write));
         let output = Background::spawn(terminal.clone().forward(output, pid));
         let (is_running, runs) = watch::channel(());
         Handle::current().spawn_boxed(async move {
