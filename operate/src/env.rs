@@ -27,7 +27,8 @@ pub(crate) async fn start(builder: NodeBuilder, config: NodeConfig) -> Result<No
     let nodes = NodeConfig::count("MOBULA_NODES").map_err(OperateError::new)?.unwrap_or(1) as usize;
     let mut builder = observed(builder.config(config), LOG_DEFAULT)?;
     if let Some(address) = var("MOBULA_PROBES") {
-        builder = builder.with(Probes::new(address, nodes, served(Metrics::shared())));
+        // A program may still install a recorder of its own.
+        builder = builder.with(Probes::new(address, nodes, Metrics::installed()));
     }
     if var("MOBULA_NAME").is_some() {
         builder = builder.rejoin_by_default();
@@ -58,7 +59,7 @@ pub(crate) fn observed(builder: NodeBuilder, printed: &str) -> Result<NodeBuilde
     Ok(dashboard.into_iter().fold(builder.with(recorder), NodeBuilder::with))
 }
 
-fn served(metrics: Result<Metrics, ListenError>) -> Option<Metrics> {
+pub(crate) fn served(metrics: Result<Metrics, ListenError>) -> Option<Metrics> {
     metrics.inspect_err(|error| tracing::warn!(%error, "this node does not serve /metrics")).ok()
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use mobula_command::PYTHON_MARK;
+use mobula_http::Metrics;
 use mobula_node::{Node, NodeBuilder, NodeConfig};
 
 use crate::error::{OperateError, Result};
@@ -89,11 +90,15 @@ impl OperateArgs {
     }
 }
 
-/// Starts a node as [`OperateBuilder::start_from_env`] does, but with these settings.
+/// Starts a node as [`OperateBuilder::start_from_env`] does, but with these settings, and
+/// with metrics beside its probes.
 ///
 /// # Errors
 /// Fails if a variable is invalid or the node cannot start.
 pub async fn start_member(builder: NodeBuilder, config: NodeConfig) -> Result<Node> {
+    if NodeConfig::variable("MOBULA_PROBES").is_some() {
+        env::served(Metrics::shared());
+    }
     env::start(builder, config).await
 }
 

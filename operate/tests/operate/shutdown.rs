@@ -47,6 +47,7 @@ fn a_request_that_is_open_at_sigterm_still_reaches_its_actor() {
 async fn serve(way: &str) {
     use tokio::signal::unix::{SignalKind, signal};
 
+    mobula_http::Metrics::install().unwrap();
     let (node, proceed) = (Node::from_env().await.unwrap(), Arc::new(Notify::new()));
     let (worker, waiting) = (node.spawn(Worker::spec(())).await.unwrap(), proceed.clone());
     let mut told = signal(SignalKind::user_defined1()).unwrap();
