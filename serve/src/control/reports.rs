@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{Actor, Context, Fault, Reply, protocol};
-use mobula_node::WeakNode;
+use mobula_node::{Standing, WeakNode};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
@@ -110,8 +110,11 @@ impl Followers {
 
     /// Forgets the followers that are gone, for which a stop or an update would otherwise wait.
     pub(crate) fn expire(&mut self, node: &WeakNode) {
-        let is_member =
-            |id| node.upgrade().is_some_and(|node| node.members().iter().any(|it| it.node == id));
+        let is_member = |id| {
+            node.upgrade().is_some_and(|node| {
+                node.members().iter().any(|it| it.node == id && it.standing != Standing::Gone)
+            })
+        };
         self.0.retain(|_, (heard, report)| {
             let silence = heard.elapsed();
             silence < FOLLOWER_SILENCE
