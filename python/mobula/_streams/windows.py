@@ -118,8 +118,8 @@ class Sliding(_Spanned):
     """
 
     __slots__ = ("_count", "_expiry", "_max", "_min", "_newest", "_older", "_older_sum")
-    # A bucket has a start, a count, a sum, a minimum and a maximum. All but the newest lie one after the other
-    # in an array, because an object for each number would miss the cache and be slow to store.
+    # A bucket has a start, a count, a sum, a minimum and a maximum. All but the newest lie in one array,
+    # because an object for each number would miss the cache and be slow to store.
     _newest: list[Any]
     _older: array[float]
     _count: int

@@ -39,7 +39,7 @@ impl<P: Peer> Swim<P> {
         }
         // A new node may have taken the verdict from either side, and loses little by a restart.
         let is_hearsay = self.is_newcomer(now) && self.considers_dead(peer);
-        let at_verdict = self.side.verdicts.get(&peer).copied().or(is_hearsay.then_some(1));
+        let at_verdict = self.side.verdicts.get(&peer).copied().or_else(|| is_hearsay.then_some(1));
         self.count_side(now).min(at_verdict.unwrap_or(u32::MAX))
     }
 
@@ -69,7 +69,7 @@ impl<P: Peer> Swim<P> {
         self.side.ping_at = now.after(self.config.probe_period * self.config.suspicion_multiplier);
         for (key, connection) in &mut self.connections {
             if now.since(connection.heard) >= self.config.probe_timeout {
-                connection.answer_due.get_or_insert(now.after(self.config.probe_timeout));
+                connection.answer_due.get_or_insert_with(|| now.after(self.config.probe_timeout));
                 // No probe has this nonce; any frame counts as an answer.
                 out.push(plain(*key, Body::Ping { nonce: 0 }));
             }

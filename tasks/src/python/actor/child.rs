@@ -79,7 +79,7 @@ impl Actor for PythonActor {
         let terms = Terms { owner: creator, secret, role, job: None, yields: false };
         let orders = host.start(ctx, terms, Box::new(|_| ()), |grant| {
             Box::pin(async move {
-                run.live(grant, keep).await;
+                Box::pin(run.live(grant, keep)).await;
                 drop(is_alive);
             })
         })?;
