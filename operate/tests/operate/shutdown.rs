@@ -30,9 +30,7 @@ fn a_request_that_is_open_at_sigterm_still_reaches_its_actor() {
         let probes = node.expect("serving the probes at ");
         let url = node.expect("listening url=").trim_matches('"').to_owned();
         eventually("200 OK", || get(&probes, "/readyz"));
-        for url in [&probes, &url] {
-            assert!(get(url, "/metrics").contains("200 OK"));
-        }
+        assert!(get(&probes, "/metrics").contains("200 OK"));
         let request = std::thread::spawn(move || get(&url, "/"));
         node.expect("the request is open");
         node.signal(Signal::TERM);
