@@ -70,7 +70,11 @@ async fn serve(way: &str) {
 
 #[test]
 fn a_node_stays_ready_when_the_other_is_lost_and_serves_metrics_beside_its_probes() {
-    let cluster = Cluster::run_with("2", &["crowd", "0"], &[("MOBULA_PROBES", "0")]);
+    let cluster = Cluster::run_with(
+        "2",
+        &["crowd", "0"],
+        &[("MOBULA_PROBES", "0"), ("MOBULA_DASHBOARD", "0")],
+    );
     let probes = cluster.launcher.expect("serving the probes at ");
     eventually("200 OK", || get(&probes, "/readyz"));
     cluster.launcher.expect("node-2 | ready");
