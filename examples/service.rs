@@ -1,6 +1,6 @@
 //! A long-running service that issues ticket numbers, and shuts down gracefully on SIGTERM or Ctrl-C.
 //!
-//! To run it on several hosts, build the node as `docs/cluster.md` describes and add `.on_cluster()` to
+//! To run it on several hosts, build the node as `docs/guides/operating/cluster.md` describes and add `.on_cluster()` to
 //! the tree: a node that is stopped then hands the dispenser and its state to the others.
 
 use std::error::Error;

@@ -198,7 +198,7 @@ pub mod cluster {
 /// All that a part of a node is built with, whether it is yours or one of Mobula's features.
 ///
 /// [`Extension`](extension::Extension), with its tables and its status, is as stable as the rest of this
-/// crate; `docs/extensions.md` has an example. All else here reaches into the node and is **unstable**: it
+/// crate; `docs/guides/actors/extensions.md` has an example. All else here reaches into the node and is **unstable**: it
 /// can change in any release.
 ///
 /// | to | use |
@@ -240,76 +240,76 @@ mod manual {
     struct Readme;
     #[doc = include_str!("../python/README.md")]
     struct Python;
-    #[doc = include_str!("../docs/actors.md")]
+    #[doc = include_str!("../docs/guides/actors/actors.md")]
     struct Actors;
-    #[doc = include_str!("../docs/cluster.md")]
+    #[doc = include_str!("../docs/guides/operating/cluster.md")]
     struct Cluster;
-    #[doc = include_str!("../docs/failures.md")]
+    #[doc = include_str!("../docs/reference/failures.md")]
     struct Failures;
-    #[doc = include_str!("../docs/devices.md")]
+    #[doc = include_str!("../docs/guides/actors/devices.md")]
     struct Devices;
-    #[doc = include_str!("../docs/objects.md")]
+    #[doc = include_str!("../docs/guides/actors/objects.md")]
     struct Objects;
-    #[doc = include_str!("../docs/observing.md")]
+    #[doc = include_str!("../docs/guides/operating/observing.md")]
     struct Observing;
     #[cfg(feature = "kafka")]
-    #[doc = include_str!("../docs/streams-brokers.md")]
+    #[doc = include_str!("../docs/guides/streams/brokers.md")]
     struct StreamsBrokers;
-    #[doc = include_str!("../docs/processes.md")]
+    #[doc = include_str!("../docs/guides/actors/processes.md")]
     struct Processes;
-    #[doc = include_str!("../docs/extensions.md")]
+    #[doc = include_str!("../docs/guides/actors/extensions.md")]
     struct Extensions;
-    #[doc = include_str!("../docs/testing.md")]
+    #[doc = include_str!("../docs/guides/actors/testing.md")]
     struct Testing;
-    #[doc = include_str!("../docs/supervision.md")]
+    #[doc = include_str!("../docs/guides/actors/supervision.md")]
     struct Supervision;
-    #[doc = include_str!("../docs/placement.md")]
+    #[doc = include_str!("../docs/guides/actors/placement.md")]
     struct Placement;
-    #[doc = include_str!("../docs/reservations.md")]
+    #[doc = include_str!("../docs/guides/actors/reservations.md")]
     struct Reservations;
     #[cfg(feature = "keyed")]
-    #[doc = include_str!("../docs/keyed.md")]
+    #[doc = include_str!("../docs/guides/actors/keyed.md")]
     struct Keyed;
     #[cfg(feature = "crash-test")]
-    #[doc = include_str!("../docs/durable.md")]
+    #[doc = include_str!("../docs/guides/durable/rust.md")]
     struct Durable;
     #[cfg(all(feature = "durable", feature = "serve"))]
-    #[doc = include_str!("../docs/durable-services.md")]
+    #[doc = include_str!("../docs/guides/durable/services.md")]
     struct DurableServices;
     #[cfg(feature = "durable")]
-    #[doc = include_str!("../docs/durable-trees.md")]
+    #[doc = include_str!("../docs/guides/durable/trees.md")]
     struct DurableTrees;
     #[cfg(feature = "durable")]
-    #[doc = include_str!("../docs/long-workflows.md")]
+    #[doc = include_str!("../docs/guides/durable/long-workflows.md")]
     struct LongWorkflows;
     #[cfg(feature = "tasks")]
-    #[doc = include_str!("../docs/tasks.md")]
+    #[doc = include_str!("../docs/guides/actors/tasks.md")]
     struct Tasks;
     #[cfg(feature = "tasks")]
-    #[doc = include_str!("../docs/python-and-rust.md")]
+    #[doc = include_str!("../docs/guides/python/with-rust.md")]
     struct PythonAndRust;
     #[cfg(all(feature = "images", feature = "sql"))]
-    #[doc = include_str!("../docs/data.md")]
+    #[doc = include_str!("../docs/guides/data/pipelines.md")]
     struct Data;
     #[cfg(all(feature = "streams", feature = "pipelines", feature = "postgres"))]
-    #[doc = include_str!("../docs/streams-files.md")]
+    #[doc = include_str!("../docs/guides/streams/files.md")]
     struct StreamsFiles;
     #[cfg(feature = "serve")]
-    #[doc = include_str!("../docs/serving-rust.md")]
+    #[doc = include_str!("../docs/guides/serving/rust.md")]
     struct Serving;
     #[cfg(feature = "operate")]
-    #[doc = include_str!("../docs/running.md")]
+    #[doc = include_str!("../docs/guides/operating/running.md")]
     struct Running;
     #[cfg(feature = "operate")]
-    #[doc = include_str!("../docs/dashboard.md")]
+    #[doc = include_str!("../docs/guides/operating/dashboard.md")]
     struct Dashboard;
-    #[doc = include_str!("../docs/traces.md")]
+    #[doc = include_str!("../docs/guides/operating/traces.md")]
     struct Traces;
     #[cfg(feature = "operate")]
-    #[doc = include_str!("../docs/autoscaling.md")]
+    #[doc = include_str!("../docs/guides/operating/autoscaling.md")]
     struct Autoscaling;
     #[cfg(feature = "full")]
-    #[doc = include_str!("../docs/streams.md")]
+    #[doc = include_str!("../docs/guides/streams/rust.md")]
     struct Streams;
 }
 

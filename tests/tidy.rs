@@ -151,10 +151,8 @@ fn modules_of_a_node_are_built_on_each_other_in_order() {
 #[test]
 fn every_page_with_rust_is_compiled() {
     let manual = fs::read_to_string("src/lib.rs").unwrap();
-    let pages = fs::read_dir("docs").unwrap().map(|entry| entry.unwrap().path());
-    for page in pages.filter(|page| page.extension().is_some_and(|kind| kind == "md")) {
-        let text = fs::read_to_string(&page).unwrap();
-        let included = manual.contains(&format!("include_str!(\"../{}\")", page.display()));
+    for Source { path: page, text } in manual_pages() {
+        let included = manual.contains(&format!("include_str!(\"../{page}\")"));
         assert!(included || !text.contains("```rust"), "{page:?} is missing from `mod manual`");
         assert!(!text.contains("rust,ignore"), "{page:?} has Rust that is not compiled");
     }
@@ -269,15 +267,18 @@ fn the_readme_and_the_architecture_are_short() {
     }
 }
 
+fn manual_pages() -> Vec<Source> {
+    files(Path::new("docs"), &|name| name.ends_with(".md"))
+}
+
 /// All pages for readers.
 fn pages() -> Vec<String> {
-    let docs = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs")).unwrap();
-    let docs = docs.map(|page| format!("docs/{}", page.unwrap().file_name().display()));
+    let docs = manual_pages().into_iter().map(|page| page.path);
     let top = ["ARCHITECTURE.md", "README.md", "SECURITY.md", "CONTRIBUTING.md"];
     docs.chain(top.map(str::to_owned)).collect()
 }
 
-/// A page that names a file names one that exists: `src/lib.rs`, `docs/wire.md`.
+/// A page that names a file names one that exists: `src/lib.rs`, `docs/internals/wire.md`.
 #[test]
 fn the_files_that_the_architecture_names_exist() {
     let page = read("ARCHITECTURE.md");
@@ -308,7 +309,7 @@ fn no_file_names_a_place_on_somebodys_machine() {
 
 #[test]
 fn the_table_of_limits_is_what_the_code_says() {
-    let page = read("docs/limits.md");
+    let page = read("docs/reference/defaults.md");
     let table = page.split("## Limits and defaults").nth(1).unwrap();
     let table = table.split("\n## ").next().unwrap();
     let rows: BTreeMap<&str, &str> = table.lines().filter_map(row).collect();

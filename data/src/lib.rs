@@ -18,7 +18,7 @@
 //! }
 //! ```
 //!
-//! `docs/data.md` is the manual.
+//! `docs/guides/data/pipelines.md` is the manual.
 
 mod annotations;
 mod bad;

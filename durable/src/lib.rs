@@ -8,7 +8,7 @@
 //! - [`DurableTrees`] are supervision trees that come back after a full stop.
 //! - A [`Journal`] is the database, and [`Durable`] runs all of this on a node.
 //!
-//! Programs use this crate as `mobula::durable`. The manual is `docs/durable.md`.
+//! Programs use this crate as `mobula::durable`. The manual is `docs/guides/durable/rust.md`.
 
 mod attempts;
 mod backlog;

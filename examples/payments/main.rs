@@ -1,4 +1,4 @@
-//! A payments service on PostgreSQL. `docs/examples.md` shows how to run and call it.
+//! A payments service on PostgreSQL. `docs/reference/examples.md` shows how to run and call it.
 
 mod bank;
 mod card;

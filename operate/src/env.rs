@@ -1,4 +1,4 @@
-//! Starts a node as its environment variables say. `docs/running.md` lists them.
+//! Starts a node as its environment variables say. `docs/guides/operating/running.md` lists them.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 """Distributed tasks, actors, workflows, pipelines and services for Python.
 
-`docs/python.md` of Mobula is the manual.
+`docs/guides/python/tasks.md` of Mobula is the manual.
 
 import mobula
 

@@ -1,4 +1,4 @@
-"""Data pipelines. `docs/data.md` of Mobula describes their use.
+"""Data pipelines. `docs/guides/data/pipelines.md` of Mobula describes their use.
 
 import mobula
 

@@ -1,4 +1,4 @@
-"""Model servers such as llama.cpp, vLLM and SGLang as supervised replicas. See `docs/llm.md` of Mobula.
+"""Model servers such as llama.cpp, vLLM and SGLang as supervised replicas. See `docs/guides/serving/llm.md` of Mobula.
 
 import mobula
 from openai import OpenAI

@@ -1,6 +1,6 @@
 """Offers entities, actors and workflows as MCP tools, and calls such tools as steps.
 
-`docs/mcp.md` of Mobula is the manual.
+`docs/guides/agents/mcp.md` of Mobula is the manual.
 """
 
 from __future__ import annotations

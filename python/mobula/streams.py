@@ -1,6 +1,6 @@
 """Streams pass events in the order of their time through an actor for each key, and deliver each result once.
 
-`docs/python-streams.md` of Mobula is the manual.
+`docs/guides/streams/python.md` of Mobula is the manual.
 
     @dataclass
     class Card:

@@ -1,4 +1,4 @@
-//! What a stream keeps in the journal. All of this is a stored format, which `docs/formats.md` describes.
+//! What a stream keeps in the journal. All of this is a stored format, which `docs/internals/formats.md` describes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

@@ -8,7 +8,7 @@
 //! The journal stores which input was processed, and now and then the state. After a failure, a stream
 //! returns to its checkpoint and repeats the same work.
 //!
-//! Programs use this crate as `mobula::streams`. The manual is `docs/streams.md`.
+//! Programs use this crate as `mobula::streams`. The manual is `docs/guides/streams/rust.md`.
 //!
 //! Invariants:
 //! - **SR-1** The results follow from the input and the recorded rounds, whatever the number of workers is.

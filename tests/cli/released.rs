@@ -1,5 +1,5 @@
 //! Files that the command of the first release (commit 5317737) wrote: this release must read them. See
-//! `docs/formats.md`.
+//! `docs/internals/formats.md`.
 
 use std::os::unix::fs::PermissionsExt as _;
 

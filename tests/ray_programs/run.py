@@ -1,4 +1,4 @@
-"""Runs another project's own tests, unchanged, on `mobula.ray`. docs/ray.md says what to install.
+"""Runs another project's own tests, unchanged, on `mobula.ray`. docs/reference/ray.md says what to install.
 
     python tests/ray_programs/run.py verl|xgboost_ray|modin FOLDER [arguments of pytest]
 

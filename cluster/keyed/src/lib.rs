@@ -5,7 +5,7 @@
 //! [host](KeyedBuilder::host_keyed) their kind, and the latest checkpoint of each is kept in the
 //! memory of two of them, so an actor continues elsewhere when its node dies or is drained.
 //!
-//! Programs use this crate as `mobula::keyed`. The manual, with an example, is `docs/keyed.md`.
+//! Programs use this crate as `mobula::keyed`. The manual, with an example, is `docs/guides/actors/keyed.md`.
 
 mod introduction;
 pub mod limits;

@@ -77,7 +77,7 @@ impl NodeConfig {
         "MOBULA_REVOCATIONS",
     ];
 
-    /// Reads the variables that `docs/running.md` lists. Those that are empty count as not set.
+    /// Reads the variables that `docs/guides/operating/running.md` lists. Those that are empty count as not set.
     ///
     /// # Errors
     /// Returns [`NodeError::Variable`] if `MOBULA_NODES_ON_HOST` is not a number, and the errors

@@ -1,4 +1,4 @@
-"""Frames between this process and its node. `docs/process-wire.md` of Mobula specifies them."""
+"""Frames between this process and its node. `docs/internals/process-wire.md` of Mobula specifies them."""
 
 from __future__ import annotations
 

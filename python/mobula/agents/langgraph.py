@@ -1,6 +1,6 @@
 """Keeps LangGraph's checkpoints in the journal, and runs graphs in workflows.
 
-`docs/langgraph.md` of Mobula is the manual, and `_checkpointer.py` describes the stored format.
+`docs/guides/agents/langgraph.md` of Mobula is the manual, and `_checkpointer.py` describes the stored format.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Ray Core's API on Mobula. `docs/ray.md` of Mobula is the manual.
+"""Ray Core's API on Mobula. `docs/reference/ray.md` of Mobula is the manual.
 
     python -m mobula.ray program.py      # for a program that says `import ray`
     import mobula.ray as ray             # or in the program itself

@@ -7,7 +7,7 @@ from support import REPOSITORY, TestCase, eventually, has_ended
 
 class Programs(TestCase):
     def test_the_first_example_of_the_manual_runs(self):
-        page = (REPOSITORY / "docs/python.md").read_text(encoding="utf-8")
+        page = (REPOSITORY / "docs/guides/python/tasks.md").read_text(encoding="utf-8")
         done = self.run_program(re.search("```python\n(.*?)```", page, re.S)[1], PATH="")
         self.assertEqual((done.returncode, done.stdout), (0, "[0, 1, 4, 9]\n9\n"), done.stderr)
 

@@ -1,4 +1,4 @@
-"""What Ray Core's pages on tasks, generators and objects describe. docs/ray.md lists the pages."""
+"""What Ray Core's pages on tasks, generators and objects describe. docs/reference/ray.md lists the pages."""
 
 import asyncio
 import errno

@@ -9,7 +9,7 @@ impl<T: Wire> Source<T> {
     /// `host:port,host:port`. Tombstones are skipped.
     ///
     /// The stream waits while the topic is missing or a broker is down, and is stuck if records expire
-    /// before it has read them. `docs/streams-brokers.md` lists the [options](Self::option).
+    /// before it has read them. `docs/guides/streams/brokers.md` lists the [options](Self::option).
     ///
     /// # Examples
     /// ```
@@ -25,7 +25,7 @@ impl<T: Wire> Source<T> {
     /// Reads a stream of NATS JetStream as one partition, beginning with its oldest message.
     ///
     /// The stream waits while its source is missing or the server is down, and is stuck if messages expire
-    /// before it has read them. `docs/streams-brokers.md` lists the [options](Self::option).
+    /// before it has read them. `docs/guides/streams/brokers.md` lists the [options](Self::option).
     ///
     /// # Examples
     /// ```
@@ -46,7 +46,7 @@ impl<T: Wire> super::Sink<T> {
     /// are compressed with zstd.
     ///
     /// The stream waits while the topic is missing or a broker is down, and is stuck if a record is
-    /// refused. `docs/streams-brokers.md` lists the [options](Self::option).
+    /// refused. `docs/guides/streams/brokers.md` lists the [options](Self::option).
     ///
     /// # Examples
     /// ```

@@ -1,4 +1,4 @@
-//! The sources and sinks for files and PostgreSQL. Their reference is `docs/streams-files.md`.
+//! The sources and sinks for files and PostgreSQL. Their reference is `docs/guides/streams/files.md`.
 
 use std::path::Path;
 

@@ -13,7 +13,7 @@
 //!                              └ Attendant: signs of life, the end ── Worker: the process, its output
 //! ```
 //!
-//! `docs/process-wire.md` specifies the protocol on the socket, for clients in other languages.
+//! `docs/internals/process-wire.md` specifies the protocol on the socket, for clients in other languages.
 //!
 //! Invariants:
 //! - **PX-1** A run ends with exactly one exit. It is reported when the process has ended, its

@@ -50,7 +50,7 @@ const KEPT_VARIABLES: [&str; 17] = [
 ];
 
 /// A program that runs actors in child processes. It implements the protocol in
-/// `docs/process-wire.md`.
+/// `docs/internals/process-wire.md`.
 ///
 /// A child inherits only those environment variables of its node that concern paths, languages and
 /// devices, and gets those set with [`env`](Self::env). It inherits no file descriptors.

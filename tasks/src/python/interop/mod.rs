@@ -24,7 +24,7 @@ use thiserror::Error;
 use crate::owner::Owner;
 use crate::service::owner_of;
 
-/// Adds calls to and from Python actors to [`Node`]. `docs/python-and-rust.md` has examples.
+/// Adds calls to and from Python actors to [`Node`]. `docs/guides/python/with-rust.md` has examples.
 ///
 /// The node must be built with [`tasks`](crate::TasksBuilder::tasks), and needs no Python itself. It
 /// and the nodes of the Python program need the right to send code.
