@@ -63,7 +63,7 @@
 )]
 //! | share bytes too large for a message | [`Node::put`], [`store`] |
 #![cfg_attr(
-    all(feature = "process", target_os = "linux"),
+    feature = "process",
     doc = "| run actors in child processes, in Rust or Python | [`process`] |"
 )]
 #![cfg_attr(feature = "device", doc = "| own the memory of a GPU | [`device`] |")]
@@ -136,7 +136,7 @@ pub use mobula_operate as operate;
 #[cfg(feature = "device")]
 #[doc(inline)]
 pub use mobula_resources::device;
-#[cfg(all(feature = "process", target_os = "linux"))]
+#[cfg(feature = "process")]
 #[doc(inline)]
 pub use mobula_resources::process;
 #[doc(inline)]

@@ -3,9 +3,6 @@
 //! It reads the sources as text. Where a rule has an exception, the exception stands here with its
 //! reason.
 
-// Not all rooms are built elsewhere.
-#![cfg(target_os = "linux")]
-
 #[path = "tidy/layers.rs"]
 mod layers;
 #[path = "tidy/limits.rs"]
@@ -53,7 +50,7 @@ const FORBIDDEN: [(&str, &[&str]); 13] = [
 
 /// Where code may be unsafe: a lock-free queue, memory that processes share, what runs between fork and
 /// exec, and libraries that take the sizes of matrices on trust. And of tests, the GPU that is emulated.
-const UNSAFE: [&str; 10] = [
+const UNSAFE: [&str; 12] = [
     "actors/src/mailbox/",
     "cluster/resources/src/store/segment.rs",
     "cluster/resources/src/process/launch.rs",
@@ -62,12 +59,14 @@ const UNSAFE: [&str; 10] = [
     "cluster/resources/src/device/cuda/kernels.rs",
     "cluster/resources/src/device/cuda/mod.rs",
     "cluster/resources/src/device/kernel.rs",
+    "platform/src/children.rs",
+    "platform/src/memory.rs",
     "tests/cluster/gpus.rs",
     "tests/gpu/src/",
 ];
 
 /// The folders of the crates.
-const CRATES: [&str; 13] = [
+const CRATES: [&str; 14] = [
     "src",
     "actors",
     "supervision",
@@ -77,6 +76,7 @@ const CRATES: [&str; 13] = [
     "durable",
     "http",
     "operate",
+    "platform",
     "serve",
     "streams",
     "tables",
@@ -177,6 +177,18 @@ fn libp2p_is_named_in_net_only() {
         if !source.path.starts_with("cluster/net/") {
             assert!(!source.uses("libp2p"), "{} names libp2p", source.path);
         }
+    }
+}
+
+#[test]
+fn only_the_platform_crate_asks_for_linux() {
+    // A faster clock, and the limits of a cgroup: both are simply absent elsewhere.
+    let homes =
+        ["platform/", "actors/src/runtime/clock.rs", "cluster/decisions/src/placement/host.rs"];
+    for source in rust_files(&CRATES).iter().filter(|source| !source.path.contains("/examples/")) {
+        let asks = source.uses("target_os") || source.code().any(|line| line.contains("\"/proc/"));
+        let is_home = homes.iter().any(|home| source.path.starts_with(home));
+        assert!(is_home || !asks, "{} needs a portable side in platform/", source.path);
     }
 }
 

@@ -78,19 +78,7 @@ impl Launched {
     }
 }
 
-/// An abstract socket is a lock that all users of a machine share, and that needs no file.
-#[cfg(target_os = "linux")]
+/// Returns false if another process of this host uses the key.
 fn claim(key: &Identity) -> bool {
-    use std::os::linux::net::SocketAddrExt;
-    use std::os::unix::net::{SocketAddr, UnixListener};
-
-    let name = SocketAddr::from_abstract_name(format!("mobula-key-{}", key.public()));
-    name.and_then(|name| UnixListener::bind_addr(&name)).map(std::mem::forget).is_ok()
-}
-
-#[cfg(not(target_os = "linux"))]
-fn claim(key: &Identity) -> bool {
-    let file = std::env::temp_dir().join(format!("mobula-key-{}", key.public()));
-    let lock = std::fs::File::create(file).ok().filter(|lock| lock.try_lock().is_ok());
-    lock.map(std::mem::forget).is_some()
+    mobula_platform::sockets::claim(&format!("mobula-key-{}", key.public()))
 }

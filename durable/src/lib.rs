@@ -32,7 +32,7 @@ pub mod limits;
 #[doc(hidden)]
 pub mod log;
 mod projection;
-#[cfg(all(feature = "python", target_os = "linux"))]
+#[cfg(feature = "python")]
 #[doc(hidden)]
 pub mod python;
 mod queue;

@@ -104,7 +104,7 @@ impl Listener {
 
     /// Lets other listeners of this user with the same setting use the same port. Linux spreads new
     /// connections over them, so that one can end without closing the port.
-    #[cfg(target_os = "linux")]
+    #[cfg(unix)]
     pub fn share_port(self) -> Self {
         Self { shares_port: true, ..self }
     }
@@ -247,7 +247,7 @@ impl fmt::Debug for Listener {
     }
 }
 
-#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+#[cfg_attr(not(unix), expect(unused_variables))]
 async fn bind(address: &str, shares_port: bool) -> io::Result<(TcpListener, SocketAddr)> {
     let address = match address.trim_start_matches(':').parse() {
         Ok(port) => SocketAddr::from(([127, 0, 0, 1], port)),
@@ -259,7 +259,7 @@ async fn bind(address: &str, shares_port: bool) -> io::Result<(TcpListener, Sock
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     #[cfg(unix)]
     socket.set_reuseaddr(true)?;
-    #[cfg(target_os = "linux")]
+    #[cfg(unix)]
     socket.set_reuseport(shares_port)?;
     socket.bind(address)?;
     let bound = socket.local_addr()?;

@@ -17,8 +17,6 @@
 //! }
 //! ```
 
-#![cfg(target_os = "linux")]
-
 #[cfg(feature = "cli")]
 pub mod command;
 mod dashboard;

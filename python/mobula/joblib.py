@@ -21,9 +21,9 @@ from weakref import WeakKeyDictionary
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase, register_parallel_backend
 
+from ._platform import host_id
 from ._tasks import pickling
 from ._tasks.driver import current, status
-from ._tasks.environment import host_id
 from ._tasks.errors import MobulaError, SerializationError
 from ._tasks.functions import task
 from ._tasks.objects import ObjectRef, get

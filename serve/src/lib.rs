@@ -28,7 +28,7 @@
 //! ```
 
 mod balance;
-#[cfg(all(feature = "cli", target_os = "linux"))]
+#[cfg(feature = "cli")]
 pub mod command;
 mod control;
 mod deadline;
@@ -37,7 +37,7 @@ mod http;
 pub mod limits;
 mod service;
 mod serving;
-#[cfg(all(feature = "proxy", target_os = "linux"))]
+#[cfg(feature = "proxy")]
 mod sidecar;
 mod tables;
 
@@ -58,5 +58,5 @@ pub use http::upload::{Part, Upload};
 pub use mobula_http::{Endless, HttpError, Limits, ListenError, Listener, Metrics, Server, axum};
 pub use service::{Service, ServiceBuilder};
 pub use serving::{ServiceTable, Serving};
-#[cfg(all(feature = "proxy", target_os = "linux"))]
+#[cfg(feature = "proxy")]
 pub use sidecar::{ProxyMsg, ServerCommand, Sidecar};

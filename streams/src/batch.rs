@@ -49,7 +49,7 @@ impl Stamp {
     }
 
     /// Reverses [`of_timer`](Self::of_timer), if this is a timer of that stage.
-    #[cfg(all(feature = "python", target_os = "linux"))]
+    #[cfg(feature = "python")]
     pub(crate) fn as_timer(&self, stage: usize) -> Option<(Millis, String)> {
         let key = str::from_utf8(self.path.split(|byte| *byte == 0).next()?).ok()?;
         (*self == Self::of_timer(self.time, stage, key)).then(|| (self.time, key.to_owned()))

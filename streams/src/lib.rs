@@ -28,7 +28,7 @@ mod format;
 mod graph;
 pub mod limits;
 mod protocol;
-#[cfg(all(feature = "python", target_os = "linux"))]
+#[cfg(feature = "python")]
 #[doc(hidden)]
 pub mod python;
 mod service;

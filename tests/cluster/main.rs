@@ -5,28 +5,28 @@
 mod added;
 mod calls;
 mod cases;
-#[cfg(all(feature = "process", target_os = "linux"))]
+#[cfg(feature = "process")]
 mod crashes;
 mod deaths;
-#[cfg(all(feature = "device", feature = "process", target_os = "linux"))]
+#[cfg(all(feature = "device", feature = "process"))]
 mod devices;
 mod drains;
 mod faults;
 mod flow;
 mod gangs;
-#[cfg(all(feature = "cuda", feature = "process", target_os = "linux"))]
+#[cfg(all(feature = "cuda", feature = "process"))]
 mod gpus;
 mod grants;
 mod groups;
 #[cfg(feature = "ractor")]
 mod guests;
-#[cfg(all(feature = "process", target_os = "linux"))]
+#[cfg(feature = "process")]
 mod holdings;
 mod inspections;
 mod joining;
 mod large;
 mod lives;
-#[cfg(all(feature = "device", feature = "process", target_os = "linux"))]
+#[cfg(all(feature = "device", feature = "process"))]
 mod loans;
 mod losses;
 mod monitors;
@@ -39,17 +39,17 @@ mod partitions;
 mod peer_to_peer;
 mod places;
 mod process;
-#[cfg(all(feature = "process", target_os = "linux"))]
+#[cfg(feature = "process")]
 mod processes;
 mod puppet;
-#[cfg(all(feature = "process", target_os = "linux"))]
+#[cfg(feature = "process")]
 mod python;
 mod relay;
 mod remote;
 mod reservations;
 mod rogues;
 mod runtimes;
-#[cfg(all(feature = "process", target_os = "linux"))]
+#[cfg(feature = "process")]
 mod sharers;
 mod singletons;
 mod strangers;

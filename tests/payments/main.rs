@@ -2,8 +2,6 @@
 //! goes wrong. `MOBULA_ROUNDS` sets the number of events, and `MOBULA_SEED` chooses them. By default, each
 //! kind happens once.
 
-#![cfg(target_os = "linux")]
-
 mod audit;
 mod customers;
 mod database;

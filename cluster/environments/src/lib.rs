@@ -6,8 +6,6 @@
 //!
 //! This crate is internal to Mobula and carries no promise of stability.
 
-#![cfg(target_os = "linux")]
-
 mod archive;
 mod cache;
 mod code;

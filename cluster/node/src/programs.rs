@@ -32,7 +32,7 @@ impl fmt::Debug for Programs {
     }
 }
 
-#[cfg(all(feature = "process", target_os = "linux"))]
+#[cfg(feature = "process")]
 mod hosting {
     use mobula_actors::{Fault, Kind, Protocol, Wire};
 

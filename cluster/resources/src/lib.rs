@@ -3,6 +3,6 @@
 
 #[cfg(feature = "device")]
 pub mod device;
-#[cfg(all(feature = "process", target_os = "linux"))]
+#[cfg(feature = "process")]
 pub mod process;
 pub mod store;

@@ -1,5 +1,6 @@
 //! Loads the library of ONNX Runtime, and models into it.
 
+use std::env::consts::DLL_EXTENSION;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -10,7 +11,8 @@ use ort::ep::{CUDA, ExecutionProvider};
 use ort::session::Session;
 use parking_lot::Mutex;
 
-const LIBRARY: &str = "libonnxruntime.so";
+/// The name of the library, before its version and extension.
+const LIBRARY: &str = "libonnxruntime.";
 
 /// `ort` allows one environment in the lifetime of a process, and has no way to get it back.
 static ENVIRONMENT: Mutex<Option<Environment>> = Mutex::new(None);
@@ -22,10 +24,12 @@ pub(super) fn environment() -> Result<Environment, Fault> {
     }
     check_telemetry()?;
     let named = std::env::var_os("ORT_DYLIB_PATH").map(PathBuf::from);
-    let library = named.or_else(library_of_python).unwrap_or_else(|| LIBRARY.into());
+    let library = named
+        .or_else(library_of_python)
+        .unwrap_or_else(|| format!("{LIBRARY}{DLL_EXTENSION}").into());
     let builder = ort::init_from(library).map_err(|cause| {
         Fault::new(format!(
-            "{cause}; run `pip install onnxruntime`, or set ORT_DYLIB_PATH to {LIBRARY}"
+            "{cause}; run `pip install onnxruntime`, or set ORT_DYLIB_PATH to {LIBRARY}{DLL_EXTENSION}"
         ))
     })?;
     Ok(shared.insert(builder.with_telemetry(false).build()?).clone())

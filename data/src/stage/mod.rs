@@ -198,6 +198,7 @@ impl Stage {
 
 /// A new build may have replaced the file of this process.
 fn program_digest() -> std::io::Result<blake3::Hash> {
-    let file = File::open("/proc/self/exe").or_else(|_| File::open(std::env::current_exe()?))?;
+    let file = File::open(mobula_platform::host::own_program())
+        .or_else(|_| File::open(std::env::current_exe()?))?;
     Ok(blake3::Hasher::new().update_reader(file)?.finalize())
 }

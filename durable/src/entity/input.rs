@@ -67,7 +67,7 @@ impl Request {
         Ok(Self { message, id })
     }
 
-    #[cfg(all(feature = "python", target_os = "linux"))]
+    #[cfg(feature = "python")]
     pub(crate) fn has_key(&self) -> bool {
         self.id.is_some()
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use mobula_platform::files::{self, Location};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ErrorCode, TransactionBehavior, params_from_iter};
 use tokio::sync::Mutex;
@@ -15,11 +16,6 @@ use crate::error::{JournalError, Result};
 
 /// How long a write waits for another process, such as the command `mobula`.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// NFS, SMB, SMB2, CIFS, Ceph and Lustre, as `statfs` reports them.
-const ON_NETWORK: [u32; 6] = [0x6969, 0x517b, 0xfe53_4d42, 0xff53_4d42, 0x00c3_6400, 0x0bd0_0bd0];
-/// FUSE and 9p, which containers and virtual machines also use for local disks.
-const MAYBE_ON_NETWORK: [u32; 2] = [0x6573_5546, 0x0102_1997];
 
 const SETTINGS: &str =
     "PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA secure_delete = ON;
@@ -43,8 +39,8 @@ impl Sqlite {
         let name = path.display().to_string();
         // An absolute path is never taken for a URI or for the name of a temporary database.
         let path = std::path::absolute(path).map_err(|error| failed(&name, error))?;
-        let file_system = file_system(&path).unwrap_or(0);
-        if ON_NETWORK.contains(&file_system) {
+        let location = files::location(&path);
+        if location == Location::Network {
             return Err(failed(
                 &name,
                 "SQLite is not safe on a network file system: use a local disk or PostgreSQL",
@@ -52,7 +48,7 @@ impl Sqlite {
         }
         let connect =
             || Connection::open(&path).and_then(configure).map_err(|error| refused(&name, &error));
-        let risk = MAYBE_ON_NETWORK.contains(&file_system).then_some(
+        let risk = (location == Location::MaybeNetwork).then_some(
             "the journal is on FUSE or 9p, where SQLite may lose or damage data: use a local disk",
         );
         risk.inspect(|risk| tracing::warn!(target: "mobula::durable", "{risk}"));
@@ -190,18 +186,6 @@ fn refused(name: &str, error: &rusqlite::Error) -> JournalError {
 
 fn failed(name: &str, error: impl Display) -> JournalError {
     JournalError::Store(format!("journal {name}: {error}"))
-}
-
-/// Returns the type of the file system of a file, or of its folder if it does not exist. Both follow links.
-#[cfg(target_os = "linux")]
-fn file_system(path: &Path) -> Option<u32> {
-    let found = [path, path.parent()?].into_iter().find_map(|path| rustix::fs::statfs(path).ok());
-    found.map(|system| system.f_type as u32)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn file_system(_: &Path) -> Option<u32> {
-    None
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ mod entities;
 mod execution;
 pub(crate) mod first;
 pub(crate) mod flow;
-#[cfg(all(feature = "python", target_os = "linux"))]
+#[cfg(feature = "python")]
 pub(crate) mod foreign;
 pub(crate) mod format;
 pub(crate) mod history;

@@ -74,9 +74,7 @@ fn cpu_time() -> Duration {
 }
 
 fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kib: u64 = status.split_once("VmRSS:")?.1.split_whitespace().next()?.parse().ok()?;
-    Some(kib << 10)
+    mobula_platform::usage::sample().resident_bytes(std::process::id().cast_signed())
 }
 
 #[cfg(test)]

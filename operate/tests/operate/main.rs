@@ -1,7 +1,5 @@
 //! Clusters of real processes, started and watched through the subcommands and over HTTP.
 
-#![cfg(target_os = "linux")]
-
 mod additions;
 mod dashboard;
 mod jobs;

@@ -11,7 +11,7 @@ from time import monotonic, sleep
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from .._tasks.environment import host_id
+from .._platform import host_id
 
 # The longest pause before a request that has not run is sent again.
 PAUSE_MAX_S = 5.0

@@ -6,12 +6,13 @@ nothing reads the payload in it any more.
 
 from __future__ import annotations
 
-import fcntl
 import mmap
 import os
 from collections import deque
 from struct import Struct
 
+from .._platform import create_memory as create_memory
+from .._platform import fix_size, free_pages, memory
 from .pack import Extension
 from .wire import FREE, HEADER, SEGMENT, Violation, Wire
 
@@ -25,9 +26,6 @@ SEGMENT_BYTES_MIN = 1 << 20
 WARM_BYTES_MAX = 64 << 20
 # A payload that arrives is read, so its pages are mapped at once. Python before 3.10 has no name for that.
 READ_AT_ONCE = mmap.MAP_SHARED | getattr(mmap, "MAP_POPULATE", 0)
-# Linux has these, and a Python that was built with an old C library has no names for them.
-MFD_CLOEXEC, MFD_ALLOW_SEALING, MFD_NOEXEC_SEAL = 1, 2, 8
-F_ADD_SEALS, F_SEAL_SHRINK, F_SEAL_GROW = 1033, 2, 4
 
 
 class Borrowed(mmap.mmap):
@@ -67,7 +65,7 @@ class Segments:
         if number >= len(self.ours):
             raise Violation("a segment that was never made")
         if len(self.ours[number]) > WARM_BYTES_MAX:
-            self.ours[number].madvise(mmap.MADV_REMOVE)
+            free_pages(self.ours[number])
         self.free.add(number)
 
     def take_back(self, place: Extension) -> None:
@@ -115,34 +113,10 @@ class Segments:
         size = max(SEGMENT_BYTES_MIN, 1 << (size - 1).bit_length())
         descriptor = memory()
         try:
-            os.ftruncate(descriptor, size)
-            fcntl.fcntl(descriptor, F_ADD_SEALS, F_SEAL_SHRINK | F_SEAL_GROW)
+            fix_size(descriptor, size)
             segment = mmap.mmap(descriptor, size)
             self.wire.send_descriptor(self.wire.frame(SEGMENT, number, size), descriptor)
             self.ours.append(segment)
         finally:
             os.close(descriptor)
         return number
-
-
-def memory() -> int:
-    """The descriptor of memory that has no name and can be sealed."""
-    flags = MFD_CLOEXEC | MFD_ALLOW_SEALING
-    try:
-        # Some hosts allow only memory that can never be executed.
-        return create_memory(flags | MFD_NOEXEC_SEAL)
-    except OSError:
-        # Linux before 6.3 does not know the flag.
-        return create_memory(flags)
-
-
-def create_memory(flags: int) -> int:
-    if hasattr(os, "memfd_create"):
-        return os.memfd_create("mobula", flags)
-    import ctypes
-
-    create = getattr(ctypes.CDLL(None, use_errno=True), "memfd_create", None)
-    descriptor = create(b"mobula", flags) if create else -1
-    if descriptor < 0:
-        raise OSError(ctypes.get_errno(), "this system has no `memfd_create`")
-    return int(descriptor)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import threading
 from array import array
@@ -9,6 +10,7 @@ from collections import deque
 from struct import Struct
 from typing import Any, Callable
 
+from .._platform import CLOSE_ON_EXEC
 from .pack import MALFORMED, Read, Write
 
 HELLO, START, READY, MESSAGE, REPLY, FAILED, FORGET, CREDIT, MONITOR, DOWN = range(1, 11)
@@ -20,7 +22,7 @@ HEADER = Struct("<IBQ")
 BODY_BYTES_MAX = (16 << 20) + (64 << 10)
 READ_BYTES = 64 << 10
 # Combining plain numbers is faster than combining the members of an enum.
-CLOSE_ON_EXEC, DO_NOT_WAIT = int(socket.MSG_CMSG_CLOEXEC), int(socket.MSG_DONTWAIT)
+DO_NOT_WAIT = int(socket.MSG_DONTWAIT)
 DESCRIPTORS = socket.CMSG_SPACE(16 * array("i").itemsize)
 
 # Deals with a frame: its kind, its number, and its value.
@@ -113,7 +115,9 @@ class Wire:
         if not data:
             raise EOFError("the node is gone")
         for _, _, rights in beside:
-            self.descriptors.extend(array("i", rights))
+            for descriptor in array("i", rights):
+                os.set_inheritable(descriptor, False)
+                self.descriptors.append(descriptor)
         if self.parts:
             self.parts.append(data)
             self.missing -= len(data)

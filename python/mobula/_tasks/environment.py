@@ -9,6 +9,7 @@ import sys
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from .._platform import host_id, path_with
 from .errors import VersionError
 
 CODE_BYTES_MAX = 64 << 20
@@ -51,13 +52,7 @@ class Setup(NamedTuple):
         if folder:
             sys.path.insert(0, folder)
         if self.code:
-            from .._process.segments import memory
-
-            # An archive without a name leaves nothing behind when the worker is killed.
-            descriptor = memory()
-            with open(descriptor, "wb", closefd=False) as file:
-                file.write(self.code)
-            sys.path.insert(0, f"/proc/{os.getpid()}/fd/{descriptor}")
+            sys.path.insert(0, path_with(self.code))
 
     def check_python(self) -> None:
         if self.python != python_version():
@@ -82,13 +77,6 @@ class Setup(NamedTuple):
         os.environ.update(
             {name: it for name, it in given if name not in kept and not name.startswith("MOBULA_")}
         )
-
-
-def host_id() -> str:
-    """Equal for the processes of one user that see the same files."""
-    with suppress(OSError), open("/proc/sys/kernel/random/boot_id") as boot:
-        return f"{boot.read().strip()} {os.stat('/proc/self/ns/mnt').st_ino} {os.geteuid()}"
-    return ""
 
 
 def python_version() -> str:

@@ -14,6 +14,8 @@ from queue import SimpleQueue
 from struct import Struct, pack, unpack_from
 from typing import Callable, Union
 
+from .._platform import IS_PORTABLE, NO_SIGNAL
+
 VERSION = 4
 # Larger data becomes an object in shared memory.
 INLINE_BYTES_MAX = 64 << 10
@@ -145,7 +147,7 @@ class Writer:
             self.queue.append(item)
             return self._flush()
         with self.lock, suppress(OSError):
-            self.connection.sendall(item, socket.MSG_NOSIGNAL)
+            self.connection.sendall(item, NO_SIGNAL)
 
     def send_awaited(self, item: bytes | list[Buffer]) -> None:
         """Like `send`, for a frame that no other is about to follow. A small one is written at once."""
@@ -153,7 +155,7 @@ class Writer:
         if is_busy or not isinstance(item, bytes) or len(item) > ATOMIC_BYTES_MAX:
             return self.send(item)
         try:
-            call_locked(self.lock, partial(self.connection.send, item, socket.MSG_NOSIGNAL))
+            call_locked(self.lock, partial(self.connection.send, item, NO_SIGNAL))
         except OSError as error:
             # One without a number comes from a signal handler. The reading thread reports the others.
             if error.errno is None:
@@ -206,16 +208,16 @@ class Writer:
             batch.append(REQUEST_HEADER.pack(Request.RELEASE, 0, 0, len(released), 0, 0))
             batch.append(pack(f"<{len(released)}Q", *released))
         if batch:
-            self.connection.sendall(b"".join(batch), socket.MSG_NOSIGNAL)
+            self.connection.sendall(b"".join(batch), NO_SIGNAL)
         batch.clear()
         released.clear()
 
     def _write_large(self, parts: list[Buffer]) -> None:
         for part in parts:
-            if isinstance(part, memoryview) and len(part) >= SPLICE_BYTES_MIN:
+            if isinstance(part, memoryview) and len(part) >= SPLICE_BYTES_MIN and not IS_PORTABLE:
                 # Some builds of Python lack ctypes.
                 with suppress(ImportError):
                     from .splice import send_pages
 
                     part = part[send_pages(self.connection, part) :]
-            self.connection.sendall(part, socket.MSG_NOSIGNAL)
+            self.connection.sendall(part, NO_SIGNAL)

@@ -16,6 +16,7 @@ from functools import partial
 from struct import Struct
 from typing import Callable
 
+from .._platform import IS_PORTABLE
 from .frames import INLINE_BYTES_MAX, NOTICE_HEADER, VALUE_HEADER, Notice, call_locked, notices
 
 # After this time, the main thread leaves the socket to the reading thread.
@@ -40,9 +41,9 @@ class Inbox:
         self.reading, self.handling = threading.Lock(), threading.Lock()
         self.has_ended = self.is_main_waiting = False
         self.failure: Exception | None = None
-        #: None if only the reading thread reads, because gevent has removed epoll.
+        #: None if only the reading thread reads, because there is no epoll, or gevent has removed it.
         self.main_thread: int | None = None
-        if hasattr(select, "epoll"):
+        if not IS_PORTABLE and hasattr(select, "epoll"):
             self.main_thread = threading.main_thread().ident
             # It is always writable, so asking an epoll about it wakes the thread that waits there.
             self.bell = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)

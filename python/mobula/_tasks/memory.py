@@ -1,4 +1,4 @@
-"""Reads objects in place, in the sealed shared memory of the node."""
+"""Reads objects in place, in the shared memory of the node."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from pickle import PickleBuffer
 from struct import Struct
 from typing import Callable
 
+from .._platform import open_memory
+
 # Process id, descriptor, offset and length.
 PLACE = Struct("<4Q")
 # The node reuses segments, and mapping their pages again costs more than reading them.
@@ -20,7 +22,8 @@ WARM_BYTES_MAX = 256 << 20
 class Segment(mmap.mmap):
     """A read-only mapping of a whole segment, which knows where it can be opened again."""
 
-    path: str
+    #: The process id of the node, and its descriptor.
+    origin: tuple[int, int]
     inode: int
 
 
@@ -35,20 +38,20 @@ class SharedMemory:
     def view(self, loan: int, place: bytes) -> memoryview:
         """Returns a read-only view. The loan is released with the last array that uses it."""
         pid, descriptor, offset, length = PLACE.unpack(place)
-        whole = memoryview(self._segment(f"/proc/{pid}/fd/{descriptor}"))[offset : offset + length]
+        whole = memoryview(self._segment(pid, descriptor))[offset : offset + length]
         weakref.finalize(whole, self.release, loan).atexit = False
         # Slices of `whole` would refer to the segment; slices of this view keep `whole` alive.
         return memoryview(PickleBuffer(whole))
 
-    def _segment(self, path: str) -> Segment:
-        inode = os.stat(path).st_ino
-        segment = self.segments.get(inode)
-        if segment is None:
-            with open(path, "rb", buffering=0) as file:
-                segment = self.segments[inode] = Segment(file.fileno(), 0, prot=mmap.PROT_READ)
-            segment.path, segment.inode = path, inode
-            if len(segment) <= WARM_BYTES_MAX:
-                self.warm.append(segment)
+    def _segment(self, pid: int, descriptor: int) -> Segment:
+        with open(open_memory(pid, descriptor), "rb", buffering=0) as file:
+            inode = os.fstat(file.fileno()).st_ino
+            if (segment := self.segments.get(inode)) is not None:
+                return segment
+            segment = self.segments[inode] = Segment(file.fileno(), 0, prot=mmap.PROT_READ)
+        segment.origin, segment.inode = (pid, descriptor), inode
+        if len(segment) <= WARM_BYTES_MAX:
+            self.warm.append(segment)
         return segment
 
 

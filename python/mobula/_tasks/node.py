@@ -5,12 +5,12 @@ from __future__ import annotations
 import fcntl
 import os
 import socket
-import struct
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
+from .. import _platform
 from .environment import DRIVER_VARIABLE, Setup
 from .errors import MobulaError
 from .finding import Place
@@ -83,10 +83,7 @@ def _unlock(descriptor: int, owner: int) -> None:
 def connect(name: str) -> socket.socket:
     connection = socket.socket(socket.AF_UNIX)
     try:
-        connection.connect(f"\0{name}")
-        _, user, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-        if user != os.geteuid():
-            raise PermissionError("it belongs to another user")
+        _platform.connect(connection, name)
     except OSError as error:
         connection.close()
         raise MobulaError(f"cannot use the node behind MOBULA_SOCKET={name}: {error}") from None

@@ -15,6 +15,7 @@ from importlib import import_module
 from queue import Empty, Queue
 from typing import Any, Callable
 
+from .._platform import IS_PORTABLE, process_group
 from .._tasks import sources
 from .._tasks.driver import current
 from .._tasks.frames import INLINE_BYTES_MAX
@@ -56,7 +57,8 @@ class Agent:
     def start(self, environment: dict[str, str], inputs: list[ObjectRef[Any]]) -> None:
         """`inputs` are the function with its arguments, and the checkpoint."""
         session, self.inputs = current(), inputs
-        self.attempt = _Attempt(_spawn if self.has_gpus else _fork, environment)
+        # Neither CUDA nor the libraries of macOS survive a fork.
+        self.attempt = _Attempt(_spawn if self.has_gpus or IS_PORTABLE else _fork, environment)
         # The path of the process already has the code, which may be large.
         setup, modules = session.setup._replace(code=b""), pickle.dumps(sources.digest(may_unload=False))
         device, numbers = "cuda:0" if self.has_gpus else "cpu", [ref._handle.number for ref in inputs]
@@ -89,7 +91,7 @@ class _Attempt:
     """
 
     def __init__(self, start: Callable[..., _Process], environment: dict[str, str]) -> None:
-        self.others = _process_group()
+        self.others = process_group()
         self.messages: Queue[bytes] = Queue(MESSAGES_MAX)
         self.has_exited = False
         (ours, theirs), (reading, writing) = socket.socketpair(), os.pipe()
@@ -122,7 +124,7 @@ class _Attempt:
 
     def _processes(self) -> set[int]:
         # The process may have left the group.
-        return _process_group() - self.others | (set() if self.has_exited else {self.pid})
+        return process_group() - self.others | (set() if self.has_exited else {self.pid})
 
     def _deliver(self, message: bytes) -> None:
         self.messages.put(message)
@@ -156,18 +158,6 @@ def _spawn(connection: socket.socket, output: int, environment: dict[str, str]) 
         pass_fds=[connection.fileno()],
     )
     return process.pid, process.wait
-
-
-def _process_group() -> set[int]:
-    """Returns the living processes of this one's group."""
-    group, members = os.getpgrp(), set()
-    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
-        with suppress(OSError):
-            if os.getpgid(pid) == group:
-                with open(f"/proc/{pid}/stat", "rb") as stat:
-                    if not stat.read().rpartition(b") ")[2].startswith(b"Z"):
-                        members.add(pid)
-    return members
 
 
 def _signal(processes: set[int], number: int) -> None:

@@ -81,7 +81,7 @@ impl<M: Send + 'static> Pool<M> {
         self.queue.lock().replicas.open().collect()
     }
 
-    #[cfg(all(feature = "proxy", target_os = "linux"))]
+    #[cfg(feature = "proxy")]
     pub(crate) fn is_retired(&self, replica: ActorId) -> bool {
         self.queue.lock().replicas.get(replica).is_none_or(|replica| replica.is_retired)
     }
@@ -173,7 +173,7 @@ impl<M: Send + 'static> Permit<M> {
     }
 
     /// Counts the request as answered and frees its place, but keeps the replica in use.
-    #[cfg(all(feature = "proxy", target_os = "linux"))]
+    #[cfg(feature = "proxy")]
     pub(crate) fn hold(&mut self) {
         let mut queue = self.pool.queue.lock();
         queue.replicas.get(self.grant.actor.id()).into_iter().for_each(|it| it.held += 1);

@@ -21,13 +21,13 @@ pub struct ServiceStream<M: Send + 'static, T> {
 
 impl<M: Send + 'static, T: Send + 'static> ServiceStream<M, T> {
     /// Notes the status of an answer among the items.
-    #[cfg(all(feature = "proxy", target_os = "linux"))]
+    #[cfg(feature = "proxy")]
     pub(crate) fn note_answer(&self, status: axum::http::StatusCode) {
         self.permit.iter().for_each(|permit| permit.pool().note_answer(status));
     }
 
     /// Makes it a long connection, which has no timeout and takes no place in its replica.
-    #[cfg(all(feature = "proxy", target_os = "linux"))]
+    #[cfg(feature = "proxy")]
     pub(crate) fn held(mut self) -> Self {
         self.permit.iter_mut().for_each(Permit::hold);
         Self { rest: self.rest.item_timeout(mobula_actors::DEADLINE_MAX), ..self }

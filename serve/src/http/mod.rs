@@ -8,7 +8,7 @@ pub(crate) mod keys;
 pub(crate) mod meter;
 pub(crate) mod openai;
 pub(crate) mod openapi;
-#[cfg(all(feature = "proxy", target_os = "linux"))]
+#[cfg(feature = "proxy")]
 mod proxy;
 pub(crate) mod relay;
 pub(crate) mod route;

@@ -76,7 +76,7 @@ impl Operation {
     }
 
     /// Adds a text for readers, and the named schemas that the others refer to.
-    #[cfg(all(feature = "cli", target_os = "linux"))]
+    #[cfg(feature = "cli")]
     pub(crate) fn explained(mut self, text: &str, schemas: Map<String, Value>) -> Self {
         if !text.is_empty() {
             self.fields["description"] = text.into();

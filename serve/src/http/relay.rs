@@ -44,7 +44,7 @@ pub(crate) enum Framing {
     /// Server-sent events, between which comments and errors can be sent.
     Events,
     /// Anything. An error breaks the connection off, so that the client notices.
-    #[cfg(all(feature = "proxy", target_os = "linux"))]
+    #[cfg(feature = "proxy")]
     Raw,
 }
 
@@ -85,7 +85,7 @@ impl Relay {
     }
 
     /// Returns the same chunks for a reader that is no HTTP client.
-    #[cfg(all(feature = "cli", target_os = "linux"))]
+    #[cfg(feature = "cli")]
     pub(crate) fn decouple(self, chunks: Chunks) -> Chunks {
         self.spawn(StatusCode::OK, Framing::Raw, chunks)
     }

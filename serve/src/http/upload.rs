@@ -42,7 +42,7 @@ impl Upload {
     }
 
     /// Adds the wanted parameters of a query as further fields.
-    #[cfg(all(feature = "cli", target_os = "linux"))]
+    #[cfg(feature = "cli")]
     pub(crate) fn add_query(
         &mut self,
         uri: &axum::http::Uri,

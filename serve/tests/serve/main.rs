@@ -6,7 +6,7 @@ mod hops;
 #[cfg(feature = "durable")]
 mod keys;
 mod openai;
-#[cfg(all(feature = "cli", target_os = "linux"))]
+#[cfg(feature = "cli")]
 mod python;
 mod replicas;
 mod routes;

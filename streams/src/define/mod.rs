@@ -11,6 +11,6 @@ mod stream;
 pub use self::call::Effect;
 pub use self::sink::Sink;
 pub use self::source::Source;
-#[cfg(all(feature = "python", target_os = "linux"))]
+#[cfg(feature = "python")]
 pub(crate) use self::source::{json_error, text};
 pub use self::stream::Stream;

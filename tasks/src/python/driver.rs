@@ -2,8 +2,7 @@
 
 use std::collections::HashMap;
 use std::io::{self, Write};
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixListener as StdListener, UnixStream as StdStream};
+use std::os::unix::net::UnixStream as StdStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,9 +48,9 @@ pub(crate) async fn serve_parent(
     Ok(())
 }
 
-/// Opens an abstract socket for drivers.
+/// Opens the socket for drivers.
 pub(crate) fn listen(name: &str) -> io::Result<UnixListener> {
-    let listener = StdListener::bind_addr(&SocketAddr::from_abstract_name(name)?)?;
+    let listener = mobula_platform::sockets::listen(name)?;
     listener.set_nonblocking(true)?;
     UnixListener::from_std(listener)
 }

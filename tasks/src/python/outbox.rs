@@ -121,7 +121,7 @@ impl Loaded {
 }
 
 impl Loan {
-    /// Process id, descriptor, offset and length, with which the memory is opened through `/proc`.
+    /// Process id, descriptor, offset and length, with which Python opens the memory.
     fn place(&self) -> Vec<u8> {
         let place = self.0.as_ref().and_then(SharedBlock::place);
         let numbers = place.map(|(descriptor, offset, length)| {

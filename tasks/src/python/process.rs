@@ -1,7 +1,7 @@
 //! The process of a worker, which the node has either started or adopted from a template.
 
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus, Stdio};
@@ -12,8 +12,7 @@ use mobula_node::{Node, extension};
 use mobula_resources::process::{ChildProcess, ProcessGroup};
 use parking_lot::Mutex;
 use rustix::process::{
-    Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process_group, pidfd_open,
-    waitid, waitpgid, waitpid,
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process_group, waitid, waitpgid, waitpid,
 };
 use tokio::net::unix::pipe;
 use tokio::runtime::Handle;
@@ -39,7 +38,7 @@ type Leader = Arc<Mutex<Option<Pid>>>;
 pub(super) struct Forked {
     pid: Pid,
     leader: Leader,
-    /// A pidfd, which is readable once the process has ended.
+    /// It is readable once the process has ended.
     end: pipe::Receiver,
     /// The kernel kills the group when these are closed, and so also when the node is killed.
     _lifeline: (UnixStream, UnixStream),
@@ -105,9 +104,9 @@ impl Group {
 impl Forked {
     /// Fails unless `pid` is a child of this process.
     pub(super) fn new(pid: Pid, _lifeline: (UnixStream, UnixStream)) -> io::Result<Self> {
-        let end = pidfd_open(pid, PidfdFlags::empty())?;
+        let end = mobula_platform::children::watch_exit(pid)?;
         let only_look = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        waitid(WaitId::PidFd(end.as_fd()), only_look)?;
+        waitid(WaitId::Pid(pid), only_look)?;
         let end = pipe::Receiver::from_owned_fd_unchecked(end)?;
         Ok(Self { pid, leader: Arc::new(Mutex::new(Some(pid))), end, _lifeline })
     }

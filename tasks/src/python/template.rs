@@ -6,8 +6,7 @@
 //! `python/mobula/_tasks/template.py` is the other end.
 
 use std::collections::HashMap;
-use std::io::{self, IoSlice, Read, Write};
-use std::mem::MaybeUninit;
+use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
@@ -19,10 +18,10 @@ use mobula_actors::demand::Share;
 use mobula_actors::id::ActorId;
 use mobula_actors::{ActorRef, SpawnBoxed};
 use mobula_node::{Node, extension};
+use mobula_platform::{children, sockets};
 use mobula_resources::process::ChildProcess;
 use parking_lot::Mutex;
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
-use rustix::process::{Pid, child_subreaper, getpid, set_child_subreaper};
+use rustix::process::Pid;
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
@@ -61,6 +60,10 @@ impl Templates {
         job: &ActorRef<JobMsg>,
         needs: impl Send + 'static,
     ) -> Option<Arc<Template>> {
+        // macOS cannot adopt processes, and its libraries do not survive a fork.
+        if mobula_platform::is_portable() {
+            return None;
+        }
         let mut all = self.0.lock();
         let template = all.get(&job.id()).and_then(Weak::upgrade).unwrap_or_else(|| {
             let template = Arc::<Template>::default();
@@ -110,10 +113,7 @@ impl Running {
     fn fork(&mut self, [socket, output]: &[OwnedFd; 2]) -> io::Result<Forked> {
         let lifeline = UnixStream::pair()?;
         let descriptors = [socket.as_fd(), output.as_fd(), lifeline.0.as_fd(), lifeline.1.as_fd()];
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(4))];
-        let mut rights = SendAncillaryBuffer::new(&mut space);
-        rights.push(SendAncillaryMessage::ScmRights(&descriptors));
-        sendmsg(&self.socket, &[IoSlice::new(&[0])], &mut rights, SendFlags::NOSIGNAL)?;
+        sockets::send(self.socket.as_fd(), &[0], &descriptors)?;
         let mut pid = [0; 4];
         self.socket.read_exact(&mut pid)?;
         let pid =
@@ -124,13 +124,10 @@ impl Running {
 
     /// Lets the parent of the worker exit. As a subreaper for longer, the node would get all orphans.
     fn adopt(&mut self) -> io::Result<()> {
-        static SUBREAPER: Mutex<()> = Mutex::new(());
-        let _only_one = SUBREAPER.lock();
-        let before = child_subreaper()?;
-        set_child_subreaper(Some(getpid()))?;
-        let exited = self.socket.write_all(&[0]).and_then(|()| self.socket.read_exact(&mut [0]));
-        set_child_subreaper(before)?;
-        exited
+        children::adopt_during(|| {
+            self.socket.write_all(&[0])?;
+            self.socket.read_exact(&mut [0])
+        })
     }
 }
 

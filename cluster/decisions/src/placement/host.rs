@@ -58,10 +58,11 @@ pub fn detect() -> Capacity {
     let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let root = Path::new(CGROUP_ROOT);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let installed = mobula_platform::usage::sample().installed_bytes();
     Host {
         cpu_max: read_all(&cgroups(root, &own), "cpu.max"),
         memory_max: memory_limits(root, &own),
-        meminfo: fs::read_to_string("/proc/meminfo").ok(),
+        meminfo: installed.map(|bytes| format!("MemTotal: {} kB", bytes >> 10)),
         threads: u32::try_from(threads).unwrap_or(u32::MAX),
     }
     .capacity()

@@ -1,7 +1,11 @@
 //! Restarts the program in its process, and passes on what the next incarnation must know.
 
+use std::os::unix::process::CommandExt;
 use std::sync::LazyLock;
 use std::{env, io, process};
+
+use mobula_platform::{host, usage};
+use rustix::process::{Pid, WaitOptions, waitpid};
 
 /// Holds `PID REJOINS BOOT PORT CHILD,… SEED…`. Other processes that inherit it have another PID.
 const VARIABLE: &str = "MOBULA_PREDECESSOR";
@@ -20,14 +24,11 @@ impl Predecessor {
         FOUND.as_ref()
     }
 
-    /// Returns only if it fails. The kernel kills the node's child processes, as after a crash (PX-5).
-    #[cfg(unix)]
+    /// Returns only if it fails. The node's child processes are killed, as after a crash (PX-5).
     pub(super) fn restart(&self) -> io::Error {
-        use std::os::unix::process::CommandExt;
-
         // On Linux, the path of a program that was replaced or deleted does not exist, but the link works.
         let program = env::current_exe().ok().filter(|path| path.exists());
-        let mut command = process::Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
+        let mut command = process::Command::new(program.unwrap_or_else(host::own_program));
         let mut args = env::args_os();
         command.arg0(args.next().unwrap_or_default()).args(args);
         let Self { rejoins, boot, port, seeds } = self;
@@ -35,17 +36,11 @@ impl Predecessor {
         command.env(VARIABLE, format!("{pid} {rejoins} {boot} {port} {children} {seeds}")).exec()
     }
 
-    #[cfg(not(unix))]
-    pub(super) fn restart(&self) -> io::Error {
-        io::ErrorKind::Unsupported.into()
-    }
-
     fn inherit() -> Option<Self> {
         let text = env::var(VARIABLE).ok()?;
         let mut words = text.strip_prefix(&format!("{} ", process::id()))?.split(' ');
         let (rejoins, boot) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
         let (port, children) = (words.next()?.parse().ok()?, words.next()?);
-        #[cfg(unix)]
         children.split(',').flat_map(str::parse).for_each(reap);
         // The addresses come from other members, and must not prevent the start.
         let seeds = words.filter(|it| mobula_net::split_address(it).is_ok()).map(str::to_owned);
@@ -54,18 +49,13 @@ impl Predecessor {
 }
 
 /// Returns the ids of the child processes, separated by commas.
-#[cfg(unix)]
 fn children() -> String {
-    let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
-    let lists = threads.flat_map(|thread| std::fs::read_to_string(thread.path().join("children")));
-    lists.collect::<String>().replace(' ', ",")
+    let children = usage::sample().children(process::id().cast_signed());
+    children.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }
 
 /// Collects the exit status of an inherited child process, which would otherwise stay a zombie.
-#[cfg(unix)]
 fn reap(child: i32) {
-    use rustix::process::{Pid, WaitOptions, waitpid};
-
     let Some(child) = Pid::from_raw(child.max(0)) else { return };
     if matches!(waitpid(Some(child), WaitOptions::NOHANG), Ok(None)) {
         let wait = move || rustix::io::retry_on_intr(|| waitpid(Some(child), WaitOptions::empty()));

@@ -51,16 +51,7 @@ impl Activity {
 
 /// The processor time that a process has used, in hundredths of a second; 0 if it is unknown.
 pub(super) fn ticks(process: Pid) -> u64 {
-    let stat = std::fs::read_to_string(format!("/proc/{}/stat", process.as_raw_nonzero()));
-    stat.ok().and_then(|stat| used_ticks(&stat)).unwrap_or_default()
-}
-
-/// The user and system time in the text of `/proc/PID/stat`.
-fn used_ticks(stat: &str) -> Option<u64> {
-    // The program's name precedes them, and can contain spaces and parentheses.
-    let (_, values) = stat.rsplit_once(')')?;
-    let mut times = values.split_whitespace().skip(11).map(|time| time.parse::<u64>().ok());
-    Some(times.next()?? + times.next()??)
+    mobula_platform::usage::sample().ticks(process.as_raw_nonzero().get()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -89,19 +80,5 @@ mod tests {
         // The default silence applies if a message may take less.
         assert_eq!(beats(&within(1), 100), Some(10));
         assert_eq!(beats(&within(1).hung_after(Duration::from_secs(2)), 100), Some(2));
-    }
-
-    #[test]
-    fn the_used_time_is_found_behind_any_name() {
-        let stat = "7 (a) R 1 (b)) S 1 7 7 0 -1 4194304 10 0 0 0 30 12 0 0 20 0 1 0 5 0 0";
-        assert_eq!(used_ticks(stat), Some(42));
-        assert_eq!(used_ticks("7 (a) S 1"), None);
-        let (own, began) = (rustix::process::getpid(), std::time::Instant::now());
-        while ticks(own) == 0 {
-            assert!(
-                began.elapsed() < Duration::from_secs(30),
-                "no processor time after 30 s of work"
-            );
-        }
     }
 }

@@ -6,9 +6,10 @@ use std::process::{Child, ExitStatus};
 use std::time::Duration;
 
 use mobula_actors::SpawnBoxed;
+use mobula_platform::children;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{
-    Pid, Resource, Rlimit, Signal, WaitOptions, getrlimit, kill_process_group, prlimit, waitpgid,
+    Pid, Resource, Rlimit, Signal, WaitOptions, getrlimit, kill_process_group, waitpgid,
 };
 use tokio::runtime::Handle;
 use tokio::time::interval;
@@ -33,13 +34,12 @@ impl Group {
         }
     }
 
-    /// Lets the leader have so much, or what the node itself may have if that is less.
-    pub(super) fn allow(&self, (resource, amount): (Resource, u64)) -> io::Result<()> {
+    /// Lets the leader open so many files, or what the node itself may if that is less.
+    pub(super) fn allow_files(&self, amount: u64) -> io::Result<()> {
         let Some(leader) = *self.leader() else { return Ok(()) };
-        let maximum = getrlimit(resource).maximum;
+        let maximum = getrlimit(Resource::Nofile).maximum;
         let current = maximum.map_or(amount, |maximum| maximum.min(amount));
-        prlimit(Some(leader), resource, Rlimit { current: Some(current), maximum })?;
-        Ok(())
+        children::limit_files(leader, Rlimit { current: Some(current), maximum })
     }
 
     /// Kills the remaining processes of the group, and collects the exit status of the leader,

@@ -1,8 +1,8 @@
 //! Starts child processes with restricted resources.
 //!
-//! Every child process has its own process group. The kernel kills it when the thread that started
-//! it ends (PX-5), so a dedicated thread does that, and lives as long as the engine of the node. The
-//! kernel also kills its process group when the node ends.
+//! Every child process has its own process group. Linux kills it when the thread that started it
+//! ends (PX-5), so a dedicated thread does that, and lives as long as the engine of the node. A
+//! lifeline kills its whole process group when the node ends.
 //!
 //! The process of an actor also has one end of a socket as descriptor 3. It inherits no other
 //! descriptor, cannot gain privileges, and has resource limits.
@@ -16,12 +16,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
 use mobula_actors::demand::{DeviceShare, Share};
+use mobula_platform::children::{self, Lifeline, PORTABLE_FILES_MAX};
 use parking_lot::Mutex;
-use rustix::fs::OFlags;
-use rustix::process::{
-    Pid, PidfdFlags, Resource, Rlimit, Signal, getpid, getppid, getrlimit, pidfd_open,
-    set_parent_process_death_signal, setrlimit,
-};
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::UnixStream;
@@ -44,7 +41,7 @@ pub(super) struct Launched {
     pub(super) pid: Pid,
     /// Readable once the process has ended.
     pub(super) end: AsyncFd<OwnedFd>,
-    _killed_with_node: KilledWithNode,
+    _lifeline: Option<Lifeline>,
 }
 
 /// The thread that starts processes. It begins with the first of them.
@@ -96,16 +93,18 @@ impl Launcher {
         share: Share,
     ) -> io::Result<Launched> {
         size_thread_pools(&mut command, share);
-        end_with_launcher(command.process_group(0));
+        children::prepare(&mut command);
         let (started, starting) = oneshot::channel();
         let gone = |_| io::Error::other("the thread that starts processes has ended");
         self.requests()?.send(LaunchRequest { command, devices, started }).map_err(|_| gone(()))?;
         let started = starting.await.map_err(|_| gone(()))??;
         let pid = started.pid;
-        let end = readable(pidfd_open(pid, PidfdFlags::empty())?)?;
-        let killed_with_node = KilledWithNode::new(pid)?;
+        let end = readable(children::watch_exit(pid)?)?;
+        let lifeline = Lifeline::new(pid).inspect_err(|error| {
+            tracing::debug!(target: "mobula::process", %error, "what this process starts can outlive a killed node");
+        });
         let child = started.take().ok_or(io::ErrorKind::NotFound)?;
-        Ok(Launched { child, pid, end, _killed_with_node: killed_with_node })
+        Ok(Launched { child, pid, end, _lifeline: lifeline.ok() })
     }
 
     fn requests(&self) -> io::Result<Sender<LaunchRequest>> {
@@ -155,41 +154,6 @@ fn keep_statuses() {
     }
 }
 
-/// Has the kernel kill a process group when this is dropped, which it also is when this process is killed.
-///
-/// It is a pair of connected sockets that carry no data. Each sends a signal to the group when the other is
-/// closed, so the order in which the kernel closes the descriptors of a killed process does not matter. The
-/// group is not known by its number, so no other one can take its place.
-struct KilledWithNode {
-    _sockets: [OwnedFd; 2],
-}
-
-impl KilledWithNode {
-    fn new(group: Pid) -> io::Result<Self> {
-        let (one, other) = std::os::unix::net::UnixStream::pair()?;
-        let sockets = [one.into(), other.into()];
-        if let Err(error) = sockets.iter().try_for_each(|socket| signal_on_close(socket, group)) {
-            tracing::debug!(target: "mobula::process", %error, "what this process starts can outlive a killed node");
-        }
-        Ok(Self { _sockets: sockets })
-    }
-}
-
-/// Has the kernel kill `group` when the other end of `socket` is closed.
-#[allow(unsafe_code)]
-fn signal_on_close(socket: &OwnedFd, group: Pid) -> io::Result<()> {
-    const F_SETSIG: libc::c_int = 10;
-    let kill = Signal::KILL.as_raw();
-    for (command, value) in [(F_SETSIG, kill), (libc::F_SETOWN, -group.as_raw_nonzero().get())] {
-        // SAFETY: both commands take a number, and the descriptor is open.
-        if unsafe { libc::fcntl(socket.as_raw_fd(), command, value) } == -1 {
-            return Err(io::Error::last_os_error());
-        }
-    }
-    let flags = rustix::fs::fcntl_getfl(socket)?;
-    Ok(rustix::fs::fcntl_setfl(socket, flags | OFlags::from_bits_retain(libc::O_ASYNC as _))?)
-}
-
 /// Sizes the thread pools of OpenMP and BLAS by the demand; by default they have a thread for each core of the host.
 fn size_thread_pools(command: &mut Command, share: Share) {
     const THREADS: &str = "OMP_NUM_THREADS";
@@ -205,34 +169,25 @@ fn limits(program: &Program) -> Vec<(Resource, Rlimit)> {
         getrlimit(resource).maximum.map_or(limit, |maximum| maximum.min(limit))
     };
     let no_core_dumps = (Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
-    if program.group.is_some() {
-        return vec![no_core_dumps];
-    }
+    let files = match program.group {
+        None => program.files,
+        // There, the limit of a running process cannot be raised.
+        Some(_) if mobula_platform::is_portable() => PORTABLE_FILES_MAX.max(program.files),
+        Some(_) => return vec![no_core_dumps],
+    };
     // Libraries that need more descriptors raise the limit themselves.
     let files = Rlimit {
-        current: Some(allowed(Resource::Nofile, program.files)),
+        current: Some(allowed(Resource::Nofile, files)),
         maximum: getrlimit(Resource::Nofile).maximum,
     };
     vec![no_core_dumps, (Resource::Nofile, files)]
 }
 
-/// Has the kernel kill the new process when the thread that started it ends.
-#[allow(unsafe_code)]
-fn end_with_launcher(command: &mut Command) {
-    let node = getpid();
-    let watch = move || {
-        set_parent_process_death_signal(Some(Signal::KILL))?;
-        if getppid() == Some(node) { Ok(()) } else { Err(io::ErrorKind::NotConnected.into()) }
-    };
-    // SAFETY: the closure runs between `fork` and `exec`, and only makes system calls.
-    unsafe { command.pre_exec(watch) };
-}
-
 /// Has the new process give up what it is not to have, before it becomes another program.
 #[allow(unsafe_code)]
 fn confine(command: &mut Command, socket: OwnedFd, limits: Vec<(Resource, Rlimit)>) {
+    children::confine(command, SOCKET + 1);
     let confine = move || {
-        rustix::thread::set_no_new_privs(true)?;
         for &(resource, limit) in &limits {
             setrlimit(resource, limit)?;
         }
@@ -242,13 +197,6 @@ fn confine(command: &mut Command, socket: OwnedFd, limits: Vec<(Resource, Rlimit
             let mut third = ManuallyDrop::new(unsafe { OwnedFd::from_raw_fd(SOCKET) });
             rustix::io::dup2(&socket, &mut third)?;
         }
-        // SAFETY: the call takes numbers only. It marks descriptors to be closed by `exec`.
-        let closed = unsafe {
-            let (first, last) = (SOCKET + 1, libc::c_uint::MAX);
-            libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_CLOEXEC)
-        };
-        // A kernel that does not know it (before 5.11) leaves those that were opened to be inherited.
-        let _ = closed;
         rustix::io::fcntl_setfd(keep(SOCKET), rustix::io::FdFlags::empty())?;
         Ok(())
     };

@@ -11,14 +11,12 @@ use std::time::Duration;
 
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::{Engine, Fault, Protocol, Spec, Wire};
+use mobula_platform::host::own_program;
 use parking_lot::Mutex;
 
 use super::actor::{Process, ProcessArgs};
 use super::visible::{ORDER, VISIBLE};
 use super::worker::Workers;
-
-/// The way to the program that runs.
-const THIS: &str = "/proc/self/exe";
 
 /// Default time without a response after which a child counts as hung.
 pub const SILENCE_DEFAULT: Duration = Duration::from_secs(10);
@@ -100,7 +98,7 @@ impl Program {
     /// call [`serve`](super::serve) first.
     #[must_use]
     pub fn this() -> Self {
-        Self::new(THIS)
+        Self::new(own_program())
     }
 
     /// A Python script, run by the `python3` on the `PATH`. To use another interpreter, such as
@@ -223,8 +221,8 @@ impl Program {
     pub(super) fn command(&self) -> Command {
         let mut command = Command::new(&self.path);
         command.args(&self.arguments).env_clear().stdin(Stdio::null());
-        if self.path == Path::new(THIS)
-            && let Ok(name) = std::fs::read_link(THIS)
+        if self.path == own_program()
+            && let Ok(name) = std::fs::read_link(&self.path)
         {
             // What is listed is the program itself, and not the way to it. Others go by the name that they
             // are called by: a Python finds its environment so.

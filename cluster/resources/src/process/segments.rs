@@ -10,19 +10,19 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use mobula_platform::{files, memory};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::buffer::spare_capacity;
-use rustix::fs::{FallocateFlags, SealFlags, fallocate, fcntl_add_seals, fstat, ftruncate};
+use rustix::fs::fstat;
 use rustix::io::{pread, pwrite};
 
 use super::frames::{FREE, ProtocolError, SEGMENT};
 use super::socket::Outbox;
-use crate::store::create_memory;
 
 /// Payloads up to this size are sent within their messages.
 pub const INLINE_BYTES_MAX: usize = 64 << 10;
@@ -85,10 +85,7 @@ impl Segments {
     /// Creates a segment, and announces it to the other side.
     fn make(&self, bytes: usize, out: &Outbox) -> io::Result<Option<(u64, Arc<OwnedFd>)>> {
         let bytes = bytes.next_power_of_two().max(SEGMENT_BYTES_MIN);
-        let memory = create_memory(c"mobula")?;
-        ftruncate(&memory, bytes as u64)?;
-        fcntl_add_seals(&memory, SealFlags::SHRINK | SealFlags::GROW)?;
-        let memory = Arc::new(memory);
+        let memory = Arc::new(memory::create(c"mobula", bytes as u64)?);
         let mut ours = self.ours();
         if ours.len() >= SEGMENTS_MAX {
             return Ok(None);
@@ -108,9 +105,7 @@ impl Segments {
         let Some(one) = ours.get_mut(place).filter(|one| !one.is_free) else { return };
         one.is_free = true;
         if one.bytes > WARM_BYTES_MAX {
-            let all = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-            // Without it the pages stay, and are written again.
-            let _ = fallocate(&one.memory, all, 0, one.bytes as u64);
+            files::punch_hole(one.memory.as_fd(), 0, one.bytes as u64);
         }
     }
 

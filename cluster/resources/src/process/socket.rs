@@ -2,16 +2,12 @@
 //! them.
 
 use std::collections::VecDeque;
-use std::io::{self, IoSlice, IoSliceMut};
-use std::mem::MaybeUninit;
+use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
+use mobula_platform::sockets;
 use parking_lot::{Mutex, MutexGuard};
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
-};
 use tokio::io::Interest;
 use tokio::net::UnixStream;
 use tokio::sync::Notify;
@@ -56,7 +52,8 @@ impl Incoming {
     pub(super) async fn fill(&mut self, socket: &UnixStream) -> Result<bool, ProtocolError> {
         self.make_room()?;
         let (room, descriptors) = (&mut self.bytes[self.filled..], &mut self.descriptors);
-        let read = socket.async_io(Interest::READABLE, || receive(socket, room, descriptors));
+        let receive = || sockets::receive(socket.as_fd(), room, |it| descriptors.push_back(it));
+        let read = socket.async_io(Interest::READABLE, receive);
         let count = match read.await {
             // It died with something unread.
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset => 0,
@@ -85,23 +82,6 @@ impl Incoming {
         (self.taken, self.filled) = (0, waiting);
         Ok(())
     }
-}
-
-fn receive(
-    socket: &UnixStream,
-    room: &mut [u8],
-    descriptors: &mut VecDeque<OwnedFd>,
-) -> io::Result<usize> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(8))];
-    let mut beside = RecvAncillaryBuffer::new(&mut space);
-    let flags = RecvFlags::CMSG_CLOEXEC;
-    let received = recvmsg(socket.as_fd(), &mut [IoSliceMut::new(room)], &mut beside, flags)?;
-    for message in beside.drain() {
-        if let RecvAncillaryMessage::ScmRights(rights) = message {
-            descriptors.extend(rights);
-        }
-    }
-    Ok(received.bytes)
 }
 
 /// Outgoing frames. Any task can add one, and a single task writes all that are waiting at a time.
@@ -216,22 +196,12 @@ async fn send(socket: &UnixStream, part: Part) -> io::Result<Vec<u8>> {
     let mut sent = 0;
     while sent < bytes.len() {
         let rest = &bytes[sent..];
-        let with = descriptor.as_deref();
-        sent += socket.async_io(Interest::WRITABLE, || send_once(socket, rest, with)).await?;
+        let with = descriptor.as_ref().map(AsFd::as_fd);
+        let send = || sockets::send(socket.as_fd(), rest, with.as_slice());
+        sent += socket.async_io(Interest::WRITABLE, send).await?;
         descriptor = None;
     }
     Ok(bytes)
-}
-
-fn send_once(socket: &UnixStream, bytes: &[u8], with: Option<&OwnedFd>) -> io::Result<usize> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut beside = SendAncillaryBuffer::new(&mut space);
-    let with = with.map(|descriptor| [descriptor.as_fd()]);
-    if let Some(with) = &with {
-        // There is space for one.
-        beside.push(SendAncillaryMessage::ScmRights(with));
-    }
-    Ok(sendmsg(socket.as_fd(), &[IoSlice::new(bytes)], &mut beside, SendFlags::NOSIGNAL)?)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use mobula_actors::id::ActorId;
 use mobula_actors::{Exit, Fault};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::net::Shutdown;
-use rustix::process::{Resource, Signal};
+use rustix::process::Signal;
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::sync::watch;
@@ -171,7 +171,7 @@ impl Worker {
         let near = UnixStream::from_std(near)?;
         members.insert(actor, share.memory_bytes);
         let files = program.files.saturating_mul(members.memory.len() as u64);
-        if let Err(error) = self.group.allow((Resource::Nofile, files)) {
+        if let Err(error) = self.group.allow_files(files) {
             members.memory.remove(&actor);
             return Err(error);
         }

@@ -15,14 +15,15 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 
+use mobula_platform::memory;
+use mobula_platform::neighbour::Neighbour;
 use parking_lot::Mutex;
-use rustix::fs::{Dev, Mode, OFlags, fstat, open, openat};
+use rustix::fs::fstat;
 use rustix::io::pread;
-use rustix::path::DecInt;
 
 use super::budget::MemoryPermit;
 use super::pool::Pool;
-use super::segment::{Slot, Window, lock_slot};
+use super::segment::{Slot, Window};
 
 const ENTRIES: usize = 8_192;
 /// Five numbers and a checksum, which exposes an entry that is just being written.
@@ -49,19 +50,7 @@ pub(super) struct Indexed {
 pub struct ForeignIndex {
     memory: OwnedFd,
     /// `None` if `/proc` could not be opened; every object is then requested from its owner.
-    descriptors: Option<Descriptors>,
-}
-
-/// The directories in `/proc` through which segments are opened. They stay open, so that their paths are
-/// not resolved again for each object.
-#[derive(Debug)]
-struct Descriptors {
-    foreign: OwnedFd,
-    own: OwnedFd,
-    /// The process that `own` belongs to, which is not this one after a fork.
-    opened_by: u32,
-    /// The device of all segments.
-    device: Dev,
+    owner: Option<Neighbour>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -131,7 +120,7 @@ impl Indexed {
 impl ForeignIndex {
     /// Takes the descriptor that the process with this id has shared.
     pub fn new(memory: OwnedFd, process: i32) -> Self {
-        Self { descriptors: Descriptors::open(process, &memory), memory }
+        Self { owner: Neighbour::new(process, &memory), memory }
     }
 
     /// Maps an object, if it has an entry of this size and `/proc` gives access to the other process.
@@ -140,9 +129,9 @@ impl ForeignIndex {
     }
 
     fn map_entry(&self, entry: &Entry) -> Option<Window> {
-        let segment = self.descriptors.as_ref()?.open_segment(entry)?;
+        let segment = self.owner.as_ref()?.open(entry.fd, entry.inode)?;
         let window = Window::new(segment.as_fd(), entry.at, entry.bytes.try_into().ok()?).ok()?;
-        lock_slot(segment.as_fd(), entry.at).ok()?;
+        memory::lock(segment.as_fd(), entry.at).ok()?;
         fence(Ordering::SeqCst);
         (self.entry(entry.number)? == *entry).then_some(window)
     }
@@ -151,33 +140,6 @@ impl ForeignIndex {
         let mut bytes = [0; ENTRY_BYTES];
         pread(&self.memory, &mut bytes, offset(number) as u64).ok()?;
         Entry::decode(&bytes).filter(|entry| entry.number == number)
-    }
-}
-
-impl Descriptors {
-    fn open(process: i32, index: &OwnedFd) -> Option<Self> {
-        let open = |path: &str| open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok();
-        let (foreign, own) = (open(&format!("/proc/{process}/fd"))?, open("/proc/self/fd")?);
-        Some(Self {
-            foreign,
-            own,
-            opened_by: std::process::id(),
-            device: fstat(index).ok()?.st_dev,
-        })
-    }
-
-    /// By now, the descriptor may belong to any other file. That one must not be opened, since closing it
-    /// would release the locks that this process has on it.
-    fn open_segment(&self, entry: &Entry) -> Option<OwnedFd> {
-        let open = |dir, fd, flags| openat(dir, fd, flags | OFlags::CLOEXEC, Mode::empty()).ok();
-        let handle = open(&self.foreign, DecInt::new(entry.fd), OFlags::PATH)?;
-        let file = fstat(&handle).ok()?;
-        if (file.st_dev, file.st_ino) != (self.device, entry.inode)
-            || self.opened_by != std::process::id()
-        {
-            return None;
-        }
-        open(&self.own, DecInt::from_fd(&handle), OFlags::RDONLY)
     }
 }
 

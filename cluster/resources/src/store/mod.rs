@@ -19,10 +19,7 @@
 
 mod budget;
 mod catalog;
-#[cfg_attr(
-    not(all(feature = "process", target_os = "linux")),
-    expect(dead_code, reason = "only child processes need it")
-)]
+#[cfg_attr(not(feature = "process"), expect(dead_code, reason = "only child processes need it"))]
 mod child_process;
 mod content;
 mod error;
@@ -62,8 +59,6 @@ pub(crate) use self::child_process::StoreMsg;
 use self::get::Loading;
 use self::index::Index;
 use self::pool::Pool;
-#[cfg(all(feature = "process", target_os = "linux"))]
-pub(crate) use self::segment::create_memory;
 use self::spill::{OnDisk, Spill};
 use mobula_decisions::machine::Time;
 

@@ -1,63 +1,34 @@
 //! Memory that other processes may read and only this one can write.
 //!
-//! A segment is a memfd that is mapped once for writing and sealed then: from there on the system
+//! A segment is mapped once for writing and, on Linux, sealed then: from there on the system
 //! refuses every other writable mapping, every write and every change of size through the
 //! descriptor. Its own map stays writable, so that its pages serve again when an object is gone:
 //! they are there already, and are written four times as fast as fresh ones.
 //!
 //! Invariants:
-//! - **SE-1** Nobody but its own map can change a segment.
+//! - **SE-1** Nobody but its own map can change a segment. Without seals, this relies on the readers, which
+//!   run as the same user and map it read-only.
 //! - **SE-2** A slot is written by its one owner, while it is not shared. Slots do not overlap.
 //! - **SE-3** Of what another process offers only sealed segments are mapped.
 #![allow(unsafe_code)]
 
-use std::ffi::{CStr, c_int, c_short, c_void};
+use std::ffi::c_void;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::ptr::{self, NonNull};
 use std::slice;
 use std::sync::Arc;
 
-use rustix::fs::{
-    MemfdFlags, SealFlags, fcntl_add_seals, fcntl_get_seals, fstat, ftruncate, memfd_create,
-};
+use mobula_platform::memory;
+use rustix::fs::fstat;
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 use rustix::param::page_size;
 
-/// What every segment is sealed with, once its own map is made.
-const SEALS: SealFlags =
-    SealFlags::SHRINK.union(SealFlags::GROW).union(SealFlags::FUTURE_WRITE).union(SealFlags::SEAL);
-
-/// Creates memory that other processes can map, and that can be sealed. It can never be executed: some hosts
-/// allow no other. Linux before 6.3 does not know the flag for that.
-pub(crate) fn create_memory(name: &CStr) -> io::Result<OwnedFd> {
-    let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
-    let created = memfd_create(name, flags | MemfdFlags::NOEXEC_SEAL);
-    Ok(created.or_else(|_| memfd_create(name, flags))?)
-}
-
-/// Locks the slot that begins at `at`, until `fd` is closed and everything mapped from it is unmapped.
-pub(super) fn lock_slot(fd: BorrowedFd<'_>, at: u64) -> io::Result<()> {
-    file_lock(fd, at, libc::F_OFD_SETLK, libc::F_RDLCK).map(drop)
-}
-
-/// Sets or tests an open file description lock on one byte, and returns the type of lock found there.
-fn file_lock(fd: BorrowedFd<'_>, at: u64, command: c_int, kind: c_int) -> io::Result<c_int> {
-    let l_start = at.try_into().map_err(|_| io::ErrorKind::InvalidInput)?;
-    let (l_type, l_whence) = (kind as c_short, libc::SEEK_SET as c_short);
-    let mut lock = libc::flock { l_type, l_whence, l_start, l_len: 1, l_pid: 0 };
-    // SAFETY: both commands take a pointer to a `flock`, and use it only during the call.
-    match unsafe { libc::fcntl(fd.as_raw_fd(), command, &raw mut lock) } {
-        -1 => Err(io::Error::last_os_error()),
-        _ => Ok(lock.l_type.into()),
-    }
-}
-
-/// A memfd and its one writable map.
+/// Shared memory and its one writable map.
 #[derive(Debug)]
 struct Segment {
     map: Map,
-    fd: OwnedFd,
+    fd: Arc<OwnedFd>,
     slots: usize,
 }
 
@@ -75,10 +46,9 @@ impl Slot {
     pub(super) fn cut(bytes: usize, count: usize) -> io::Result<Vec<Self>> {
         debug_assert!(bytes > 0 && bytes.is_multiple_of(page_size()));
         let all = bytes.checked_mul(count).ok_or(io::ErrorKind::OutOfMemory)?;
-        let fd = create_memory(c"mobula-objects")?;
-        ftruncate(&fd, all as u64)?;
+        let fd = Arc::new(memory::create(c"mobula-objects", all as u64)?);
         let map = Map::new(fd.as_fd(), 0, all, ProtFlags::READ | ProtFlags::WRITE)?;
-        fcntl_add_seals(&fd, SEALS)?;
+        memory::publish(&fd)?;
         let segment = Arc::new(Segment { map, fd, slots: count });
         let slot = |n| Self { segment: segment.clone(), at: n * bytes, bytes };
         Ok((0..count).map(slot).collect())
@@ -114,11 +84,10 @@ impl Slot {
         (self.segment.fd.as_fd(), self.at as u64)
     }
 
-    /// Whether a reader has locked it with [`lock_slot`].
+    /// Whether a reader has locked it with [`memory::lock`].
     pub(super) fn is_locked(&self) -> bool {
         let (fd, at) = self.place();
-        file_lock(fd, at, libc::F_OFD_GETLK, libc::F_WRLCK)
-            .is_ok_and(|found| found != libc::F_UNLCK)
+        memory::is_locked(fd, at)
     }
 
     fn start(&self) -> *mut u8 {
@@ -140,11 +109,10 @@ impl Window {
     /// # Errors
     /// When it is no sealed segment of that size, or cannot be mapped.
     pub fn new(fd: BorrowedFd<'_>, at: u64, bytes: usize) -> io::Result<Self> {
-        let wanted = SealFlags::SHRINK | SealFlags::FUTURE_WRITE;
         let end = at.checked_add(bytes as u64);
         let size = u64::try_from(fstat(fd)?.st_size).unwrap_or(0);
         // Reading behind the end of a file would end the process.
-        if !fcntl_get_seals(fd)?.contains(wanted) || end.is_none_or(|end| end > size) {
+        if !memory::is_sealed(fd) || end.is_none_or(|end| end > size) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "not a sealed segment"));
         }
         Ok(Self { map: Map::new(fd, at, bytes, ProtFlags::READ)?, bytes })
@@ -191,6 +159,8 @@ impl Drop for Map {
 
 #[cfg(test)]
 mod tests {
+    use rustix::fs::ftruncate;
+
     use super::*;
 
     /// SE-1: the kernel refuses all ways to change a segment that somebody was given.
@@ -204,15 +174,19 @@ mod tests {
         assert!(rustix::io::pwrite(fd, b"x", 0).is_err());
         assert!(ftruncate(fd, 0).is_err() && ftruncate(fd, 1 << 20).is_err());
         assert!(Map::new(fd, 0, page_size(), ProtFlags::WRITE).is_err());
-        assert!(fcntl_add_seals(fd, SealFlags::WRITE).is_err());
+        #[cfg(target_os = "linux")]
+        assert!(rustix::fs::fcntl_add_seals(fd, rustix::fs::SealFlags::WRITE).is_err());
         slot.write(5).copy_from_slice(b"again");
         assert_eq!(window.as_ref(), b"again", "the pages are the same");
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn memory_that_is_shared_can_never_be_executed() {
+        use rustix::fs::{MemfdFlags, memfd_create};
+
         let knows_flag = memfd_create("test", MemfdFlags::NOEXEC_SEAL).is_ok();
-        let mode = fstat(create_memory(c"test").unwrap()).unwrap().st_mode;
+        let mode = fstat(memory::create(c"test", 1).unwrap()).unwrap().st_mode;
         assert!(!knows_flag || mode & 0o111 == 0, "{mode:o}");
     }
 
@@ -233,14 +207,13 @@ mod tests {
     /// SE-3.
     #[test]
     fn what_is_not_sealed_or_too_short_is_not_mapped() {
-        let fd = memfd_create("loose", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING).unwrap();
-        ftruncate(&fd, 1 << 20).unwrap();
+        let fd = memory::create(c"loose", 1 << 20).unwrap();
         assert!(Window::new(fd.as_fd(), 0, 5).is_err());
         let slot = Slot::cut(page_size(), 1).unwrap().remove(0);
         let (fd, _) = slot.place();
         assert!(Window::new(fd, 0, page_size() + 1).is_err());
         assert!(Window::new(fd, u64::MAX, 1).is_err());
-        let file = std::fs::File::open("/proc/self/exe").unwrap();
+        let file = std::fs::File::open(mobula_platform::host::own_program()).unwrap();
         assert!(Window::new(file.as_fd(), 0, 1).is_err());
     }
 }

@@ -5,28 +5,17 @@
 //!
 //! Invariant DO-1: the process at the other end of a connection runs as the same user.
 
-use std::io::{self, IoSlice, IoSliceMut};
-use std::mem::MaybeUninit;
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use rustix::cmsg_space;
-use rustix::net::sockopt::socket_peercred;
-use rustix::net::{
-    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, SocketAddrUnix, SocketFlags, SocketType, bind, connect,
-    listen, recvmsg, sendmsg, socket_with,
-};
+pub use mobula_platform::host::secret;
+use mobula_platform::sockets;
 use rustix::process::geteuid;
-use rustix::rand::{GetRandomFlags, getrandom};
 use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
 
 /// A random value that cannot be guessed.
 pub type Secret = [u8; 16];
-
-const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
-/// Connections that wait to be accepted.
-const BACKLOG: i32 = 128;
 
 /// Accepts connections from other processes.
 #[derive(Debug)]
@@ -39,24 +28,14 @@ pub struct SocketListener {
 #[derive(Debug)]
 pub struct SocketStream(UnixStream);
 
-/// Generates a random secret.
-pub fn secret() -> io::Result<Secret> {
-    let mut secret = Secret::default();
-    // So few bytes come whole.
-    getrandom(&mut secret, GetRandomFlags::empty())?;
-    Ok(secret)
-}
-
 impl SocketListener {
     /// Listens under a new random name.
     ///
     /// # Panics
     /// Outside a tokio runtime.
     pub fn bind() -> io::Result<Self> {
-        let (socket, name) = (new_socket()?, secret()?);
-        bind(&socket, &SocketAddrUnix::new_abstract_name(&name)?)?;
-        listen(&socket, BACKLOG)?;
-        Ok(Self { socket: UnixListener::from_std(socket.into())?, name })
+        let name = secret()?;
+        Ok(Self { socket: UnixListener::from_std(sockets::listen_for_packets(&name)?)?, name })
     }
 
     /// The name under which processes of this user can connect.
@@ -76,14 +55,12 @@ impl SocketStream {
     /// # Panics
     /// Outside a tokio runtime.
     pub fn connect(name: &Secret) -> io::Result<Self> {
-        let socket = new_socket()?;
-        connect(&socket, &SocketAddrUnix::new_abstract_name(name)?)?;
-        Self::new(UnixStream::from_std(socket.into())?)
+        Self::new(UnixStream::from_std(sockets::connect_for_packets(name)?)?)
     }
 
     /// DO-1.
     fn new(socket: UnixStream) -> io::Result<Self> {
-        if socket_peercred(&socket)?.uid != geteuid() {
+        if socket.peer_cred()?.uid() != geteuid().as_raw() {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
         Ok(Self(socket))
@@ -108,39 +85,20 @@ impl SocketStream {
     /// Cancel safe.
     pub async fn receive(&self, into: &mut [u8]) -> io::Result<(usize, Option<OwnedFd>)> {
         let receive = || {
-            let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
-            let mut control = RecvAncillaryBuffer::new(&mut space);
-            let into = &mut [IoSliceMut::new(into)];
-            let received = recvmsg(&self.0, into, &mut control, RecvFlags::CMSG_CLOEXEC)?;
-            let shown = control.drain().find_map(|message| match message {
-                RecvAncillaryMessage::ScmRights(mut shown) => shown.next(),
-                _ => None,
-            });
-            Ok((received.bytes, shown))
+            let mut shown = None;
+            let bytes = sockets::receive(self.0.as_fd(), into, |it| shown = Some(it))?;
+            Ok((bytes, shown))
         };
         self.0.async_io(Interest::READABLE, receive).await
     }
 }
 
-fn new_socket() -> io::Result<OwnedFd> {
-    Ok(socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, FLAGS, None)?)
-}
-
 fn send(socket: &UnixStream, packet: &[u8], shown: Option<BorrowedFd<'_>>) -> io::Result<()> {
-    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    if shown.is_some() {
-        // There is space for one.
-        control.push(SendAncillaryMessage::ScmRights(shown.as_slice()));
-    }
-    sendmsg(socket, &[IoSlice::new(packet)], &mut control, SendFlags::NOSIGNAL)?;
-    Ok(())
+    sockets::send(socket.as_fd(), packet, shown.as_slice()).map(drop)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::fd::AsFd;
-
     use super::*;
 
     /// DO-1 holds here; who runs as somebody else cannot be played without being root.

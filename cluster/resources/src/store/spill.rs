@@ -9,13 +9,14 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use rustix::fs::{Advice, FallocateFlags, OFlags, fadvise, fallocate};
+use mobula_platform::files;
 
 use super::ObjectError;
 use super::object::{Digest, ObjectId};
@@ -31,7 +32,6 @@ pub(super) struct Spill {
     dir: PathBuf,
     bytes_max: u64,
     used: Arc<AtomicU64>,
-    next: AtomicU64,
 }
 
 /// A copy of an object on disk. Its place is free when this is dropped.
@@ -56,9 +56,8 @@ impl Spill {
     /// # Errors
     /// With its name, when no file can be written there.
     pub(super) fn new(dir: &Path, bytes_max: u64) -> io::Result<Self> {
-        let (used, next) = (Arc::default(), AtomicU64::new(0));
-        let spill = Self { dir: dir.to_owned(), bytes_max, used, next };
-        let tried = fs::create_dir_all(dir).and_then(|()| spill.file());
+        let spill = Self { dir: dir.to_owned(), bytes_max, used: Arc::default() };
+        let tried = fs::create_dir_all(dir).and_then(|()| files::create_unnamed(dir));
         tried.map_err(|why| spill.named(&why))?;
         Ok(spill)
     }
@@ -85,7 +84,7 @@ impl Spill {
     }
 
     fn write_file(&self, objects: &[Bytes]) -> io::Result<Vec<OnDisk>> {
-        let file = Arc::new(self.file()?);
+        let file = Arc::new(files::create_unnamed(&self.dir)?);
         let (mut at, mut written) = (0, Vec::with_capacity(objects.len()));
         for object in objects {
             file.write_all_at(object, at)?;
@@ -97,28 +96,12 @@ impl Spill {
         }
         file.sync_data()?;
         // It has left memory only when the system does not keep it there either.
-        fadvise(&*file, 0, None, Advice::DontNeed)?;
+        files::evict(&file);
         Ok(written)
     }
 
     fn named(&self, why: &io::Error) -> io::Error {
         io::Error::new(why.kind(), format!("{}: {why}", self.dir.display()))
-    }
-
-    /// A new file without a name.
-    fn file(&self) -> io::Result<File> {
-        let unnamed = OFlags::TMPFILE.bits().cast_signed();
-        let file = File::options().read(true).write(true).custom_flags(unnamed).open(&self.dir);
-        // Some file systems have only files with names.
-        file.or_else(|_| self.named_file())
-    }
-
-    fn named_file(&self) -> io::Result<File> {
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let path = self.dir.join(format!("mobula-{}-{number}.spill", std::process::id()));
-        let file = File::options().read(true).write(true).create_new(true).open(&path)?;
-        fs::remove_file(&path)?;
-        Ok(file)
     }
 }
 
@@ -148,7 +131,7 @@ impl OnDisk {
             at = at.saturating_add(bytes);
         }
         self.file.sync_data()?;
-        fadvise(&*self.file, 0, None, Advice::DontNeed)?;
+        files::evict(&self.file);
         Ok(parts)
     }
 
@@ -180,9 +163,7 @@ impl Drop for OnDisk {
     fn drop(&mut self) {
         self.used.fetch_sub(self.bytes, Ordering::Relaxed);
         if Arc::strong_count(&self.file) > 1 && self.bytes > 0 {
-            let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-            // Where the system cannot do it, the place is free when the others in the file are gone.
-            let _ = fallocate(&*self.file, hole, self.at, self.bytes);
+            files::punch_hole(self.file.as_fd(), self.at, self.bytes);
         }
     }
 }

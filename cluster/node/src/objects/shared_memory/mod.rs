@@ -19,7 +19,6 @@ mod server;
 
 use std::collections::HashMap;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -89,9 +88,7 @@ impl SharedMemory {
 /// and differs for all others.
 fn host() -> io::Result<HostId> {
     let mut digest = blake3::Hasher::new();
-    digest.update(&std::fs::read("/proc/sys/kernel/random/boot_id")?);
-    digest.update(&std::fs::metadata("/proc/self/ns/net")?.ino().to_le_bytes());
-    digest.update(&std::fs::metadata("/proc/self")?.uid().to_le_bytes());
+    digest.update(&mobula_platform::host::neighbourhood()?);
     let mut host = HostId::default();
     digest.finalize_xof().fill(&mut host);
     Ok(host)
