@@ -66,6 +66,7 @@ impl Behaviour for Workflows {
                 return run.erase().await;
             }
             let execution = Execution::new(run.runtime.clone(), run.name.clone(), history);
+            execution.state().stored_reason.clone_from(&run.condition.reason);
             let (code, has_messages) = (self.begin(&execution), run.had_messages);
             let (acks, callers) = Default::default();
             Driver { run, workflows: self, execution, code, acks, callers, has_messages }

@@ -50,6 +50,8 @@ pub(super) struct State {
     /// The number of steps that such code awaits. The workflow waits only if all of them do.
     pub(super) open_steps: usize,
     pub(super) stuck: Option<String>,
+    /// The reason for its status that the journal had when the workflow was loaded.
+    pub(super) stored_reason: String,
     /// The step that is stuck has to be settled or corrected even if the workflow is cancelled.
     pub(super) must_be_settled: bool,
     /// An operator has cancelled the workflow while it was listed as stuck.

@@ -161,10 +161,17 @@ impl Step<'_> {
         let Self { execution, number: step, site, options } = *self;
         execution.state().must_be_settled = options.once || options.despite_cancel;
         let key = execution.key(step);
-        execution.get_stuck(format!(
-            "in doubt: attempt {attempt} of step {step}, {site}, began with the key {key}, and its outcome is unknown{cause}\n\
-             find out what happened, then use `mobula flows settle` with --done or --again"
-        )).await
+        let doubt = format!(
+            "in doubt: attempt {attempt} of step {step}, {site}, began with the key {key}, and its outcome is unknown"
+        );
+        let remedy =
+            "find out what happened, then use `mobula flows settle` with --done or --again";
+        // Each request replays a stuck workflow, and the history does not have the cause.
+        let stored = execution.state().stored_reason.clone();
+        let is_known = cause.is_empty() && stored.starts_with(&doubt);
+        execution
+            .get_stuck(if is_known { stored } else { format!("{doubt}{cause}\n{remedy}") })
+            .await
     }
 
     fn new_run(&self, attempt: u32) -> StepRun {

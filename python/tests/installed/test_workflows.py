@@ -91,7 +91,9 @@ class Workflows(TestCase):
 
     def test_an_operator_settles_a_step_that_runs_once_and_corrects_the_type(self):
         run = self.start("doubt")
-        self.assertRaisesRegex(mobula.WorkflowStuck, "in doubt.*ValueError", run.result, PATIENCE_S)
+        # The later requests find the workflow out of memory, and replay it.
+        for _ in range(3):
+            self.assertRaisesRegex(mobula.WorkflowStuck, "in doubt.*ValueError", run.result, PATIENCE_S)
         self.assertEqual(self.flows("settle", "doubt", "--done", '"seven"').returncode, 0)
         eventually(lambda: "not a valid int" in run.status().reason)
         self.assertEqual(self.flows("settle", "doubt", "--done", "7").returncode, 0)
