@@ -9,8 +9,9 @@ import unittest
 from unittest import mock
 
 from fake import PATIENCE_S, FakeNode, reply
+from mobula._platform import MFD_NOEXEC_SEAL, create_memory, memory
 from mobula._process.node import Node
-from mobula._process.segments import INLINE_BYTES_MAX, MFD_NOEXEC_SEAL, create_memory, memory
+from mobula._process.segments import INLINE_BYTES_MAX
 from mobula._process.wire import HEADER, LOG, REPLY, SEGMENT
 
 LARGE = INLINE_BYTES_MAX + 1
@@ -82,7 +83,7 @@ class Memory(unittest.TestCase):
             return create_memory(flags)
 
         for system in strict, old:
-            with self.subTest(system.__name__), mock.patch("mobula._process.segments.create_memory", system):
+            with self.subTest(system.__name__), mock.patch("mobula._platform.create_memory", system):
                 os.close(memory())
 
     def test_without_shared_memory_payloads_stay_in_their_messages(self):
@@ -91,7 +92,7 @@ class Memory(unittest.TestCase):
         node = Node(far.detach())
         self.addCleanup(node.wire.socket.close)
         node.segments.is_on = True
-        with mock.patch("mobula._process.segments.create_memory", side_effect=OSError("not permitted")):
+        with mock.patch("mobula._platform.create_memory", side_effect=OSError("not permitted")):
             node.answer(7, memoryview(bytes(LARGE)))
         self.assertGreater(len(node.wire.unsent[0]), LARGE)
 

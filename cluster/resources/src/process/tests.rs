@@ -8,7 +8,7 @@ use std::time::Duration;
 use mobula_actors::Exit;
 use mobula_actors::demand::{DeviceShare, Share};
 use mobula_actors::id::ActorId;
-use rustix::process::{Pid, Resource, getpid, getrlimit, set_child_subreaper};
+use rustix::process::{Pid, Resource, getrlimit};
 
 use super::Program;
 use super::group::Started;
@@ -58,7 +58,8 @@ async fn what_a_child_started_ends_with_a_killed_node() {
         let program = sh("sleep 600 & sleep 600 & wait");
         let launched =
             launcher.start(program.command(), NO_DEVICES, Share::default()).await.unwrap();
-        until(launched.pid, |states| states.len() == 3).await;
+        let lifelines = usize::from(mobula_platform::is_portable());
+        until(launched.pid, |states| states.len() == 3 + lifelines).await;
         println!("\ngroup {}", launched.pid.as_raw_nonzero());
         return std::future::pending().await;
     }
@@ -77,9 +78,10 @@ async fn what_a_child_started_ends_with_a_killed_node() {
 
 /// PX-1.
 #[tokio::test]
+#[cfg(target_os = "linux")]
 async fn process_1_of_a_container_is_left_with_no_zombies() {
     // Orphans become children of this process, as if it were that.
-    set_child_subreaper(Some(getpid())).unwrap();
+    rustix::process::set_child_subreaper(Some(rustix::process::getpid())).unwrap();
     let (launcher, program) =
         (Launcher::default(), sh("sleep 600 & (sleep 600 & sleep 600) & exit"));
     let launched = launcher.start(program.command(), NO_DEVICES, Share::default()).await.unwrap();

@@ -206,6 +206,9 @@ mod tests {
     /// OI-1, OI-2.
     #[test]
     fn a_mapped_object_keeps_its_slot_and_its_budget_until_it_is_unmapped() {
+        if mobula_platform::is_portable() {
+            return;
+        }
         let (owner, reader) = Owner::with_reader();
         let [object, neighbour] = [(7, b"old"), (8, b"two")].map(|(n, bytes)| owner.put(n, bytes));
         let window = reader.map(7, 3).unwrap();
@@ -237,6 +240,9 @@ mod tests {
 
     #[test]
     fn a_reference_with_a_wrong_size_maps_nothing() {
+        if mobula_platform::is_portable() {
+            return;
+        }
         let (owner, reader) = Owner::with_reader();
         let _object = owner.put(7, b"old");
         assert_eq!(

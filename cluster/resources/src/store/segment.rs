@@ -166,6 +166,9 @@ mod tests {
     /// SE-1: the kernel refuses all ways to change a segment that somebody was given.
     #[test]
     fn who_has_the_descriptor_can_read_and_nothing_else() {
+        if mobula_platform::is_portable() {
+            return;
+        }
         let mut slot = Slot::cut(page_size(), 1).unwrap().remove(0);
         slot.write(5).copy_from_slice(b"hello");
         let (fd, at) = slot.place();

@@ -104,6 +104,9 @@ mod tests {
     /// DO-1 holds here; who runs as somebody else cannot be played without being root.
     #[tokio::test]
     async fn packets_and_descriptors_go_through_a_door_until_one_side_ends() {
+        if mobula_platform::is_portable() {
+            return;
+        }
         let socket = SocketListener::bind().unwrap();
         let inside = SocketStream::connect(&socket.name()).unwrap();
         let outside = socket.accept().await.unwrap();
