@@ -2,7 +2,8 @@
 
 - `MOBULA_BINARY` names one that is already built, or is empty for a wheel without the program.
 - Otherwise maturin builds it, if cargo and the sources are there.
-- Otherwise the wheel has none, and the package takes `mobula` from PATH.
+- Otherwise the wheel has none, and the package takes `mobula` from PATH. A source package
+  refuses this, because pip would keep that wheel and install it again once cargo is there.
 """
 
 from __future__ import annotations
@@ -17,14 +18,25 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+import mobula_sources
+
+# The build of librdkafka ignores Cargo's profile. These flags spare it the debug information, and let the
+# linker drop the functions that nothing calls.
+C_FLAGS = "-g0 -ffunction-sections -fdata-sections"
+
 
 def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
-    return ["maturin>=1.8,<2"] if _compiles() else ["wheel>=0.40"]
+    return ["maturin>=1.12,<2"] if _compiles() else ["wheel>=0.40"]
 
 
 def build_wheel(wheel_directory: str, config_settings: Any = None, metadata_directory: Any = None) -> str:
     if _compiles():
         return _compile(wheel_directory, config_settings)
+    if mobula_sources.BUNDLED.exists() and "MOBULA_BINARY" not in os.environ:
+        sys.exit(
+            "the source package needs cargo to build the program `mobula`; install Rust, "
+            "or set `MOBULA_BINARY=` to install the package without the program"
+        )
     name = str(_setuptools().build_wheel(wheel_directory, config_settings))
     binary = os.environ.get("MOBULA_BINARY")
     return _add_program(Path(wheel_directory, name), binary) if binary else name
@@ -35,11 +47,16 @@ def build_editable(wheel_directory: str, config_settings: Any = None, metadata_d
 
 
 def build_sdist(sdist_directory: str, config_settings: Any = None) -> str:
-    return str(_setuptools().build_sdist(sdist_directory, config_settings))
+    if mobula_sources.BUNDLED.exists():
+        return str(_setuptools().build_sdist(sdist_directory, config_settings))
+    files = mobula_sources.workspace_files()
+    name = str(_setuptools().build_sdist(sdist_directory, config_settings))
+    mobula_sources.bundle(Path(sdist_directory, name), files)
+    return name
 
 
 def _compiles() -> bool:
-    has_sources = Path("../tasks/Cargo.toml").exists()
+    has_sources = mobula_sources.BUNDLED.exists() or Path("../tasks/Cargo.toml").exists()
     return "MOBULA_BINARY" not in os.environ and has_sources and shutil.which("cargo") is not None
 
 
@@ -48,6 +65,7 @@ def _compile(wheel_directory: str, config_settings: Any) -> str:
         # The last `datafusion` for this Python cannot join large tables, so the program gets its own.
         with_sql = {"maturin.build-args": "--features full --profile release --strip"}
         config_settings = {**with_sql, **(config_settings or {})}
+    os.environ.setdefault("CFLAGS", C_FLAGS)
     try:
         return str(import_module("maturin").build_wheel(wheel_directory, config_settings))
     except SystemExit:
