@@ -84,7 +84,8 @@ const CRATES: [&str; 14] = [
 ];
 
 /// The other folders of the repository; more may lie in a checkout.
-const FOLDERS: [&str; 7] = [".ci", "benches", "docs", "examples", "fuzz", "python", "tests"];
+const FOLDERS: [&str; 9] =
+    [".ci", ".github", "benches", "docs", "examples", "fuzz", "python", "release", "tests"];
 
 /// The most lines of a source file, its tests included.
 const LINES_MAX: usize = 500;
