@@ -73,7 +73,7 @@
 //! | feature | default | adds |
 //! |---|---|---|
 //! | `net` | yes | other nodes: `cluster`, `Node::builder` |
-//! | `process` | yes | actors in child processes, on Linux |
+//! | `process` | yes | actors in child processes |
 //! | `device` | yes | actors that own memory of devices; main memory is one |
 //! | `relay` | no | members behind NAT, reached through other members |
 //! | `mdns` | no | members that find each other on the local network |

@@ -92,7 +92,7 @@ class Memory(unittest.TestCase):
         node = Node(far.detach())
         self.addCleanup(node.wire.socket.close)
         node.segments.is_on = True
-        with mock.patch("mobula._platform.create_memory", side_effect=OSError("not permitted")):
+        with mock.patch("mobula._process.segments.memory", side_effect=OSError("not permitted")):
             node.answer(7, memoryview(bytes(LARGE)))
         self.assertGreater(len(node.wire.unsent[0]), LARGE)
 

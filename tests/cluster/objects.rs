@@ -57,7 +57,7 @@ async fn an_object_is_read_elsewhere_and_ends_when_nobody_anywhere_holds_it() {
             }
         }
         let is_copied = nodes[1].store().usage().memory_bytes > 5 * MIB as u64;
-        assert_eq!(is_copied, format!("{config:?}").contains("private: true"));
+        assert_eq!(is_copied, config.is_private() || mobula_platform::is_portable());
         hold(&reader, &[]).await;
         let empty = |usage: StoreUsage| usage.objects == 0 && usage.memory_bytes == 0;
         eventually("nothing is left", || nodes.iter().all(|node| empty(node.store().usage())))
@@ -69,6 +69,9 @@ async fn an_object_is_read_elsewhere_and_ends_when_nobody_anywhere_holds_it() {
 /// OI-1, OI-2, NB-1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn objects_on_the_same_host_are_read_without_waiting_and_outlast_their_references() {
+    if mobula_platform::is_portable() {
+        return;
+    }
     let nodes = cluster(2, |_, builder| builder.host::<Puppet>()).await;
     let owner = puppet(&nodes[0], &nodes[1]).await;
     let put =
@@ -86,6 +89,9 @@ async fn objects_on_the_same_host_are_read_without_waiting_and_outlast_their_ref
 /// NB-3: the owner plays a node of another host.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_object_is_pulled_to_a_host_once() {
+    if mobula_platform::is_portable() {
+        return;
+    }
     let build = |i, builder: NodeBuilder| match i {
         0 => builder.store(StoreConfig::default().private()),
         _ => builder.host::<Puppet>(),

@@ -2,9 +2,11 @@
 
 import os
 import sys
+import unittest
 
 import mobula
 import mobula.ray as ray
+from mobula._platform import IS_PORTABLE
 from support import TestCase, WithNode, crash_once, eventually, get, has_ended
 
 
@@ -61,6 +63,7 @@ class Signals(TestCase):
         self.assertEqual(done.stdout, "{-1}\n", done.stderr)
 
 
+@unittest.skipIf(IS_PORTABLE, "only Linux forks workers")
 class Forks(WithNode):
     def test_a_fork_is_a_child_of_the_node_and_reports_how_it_ended(self):
         fork, limited = forked_runner(), runner(memory="200MB")

@@ -209,7 +209,13 @@ mod tests {
         let (file, before) = (copies[0].file.clone(), blocks(&copies[0].file));
         drop(copies.remove(1));
         assert_eq!(spill.used(), 70_001);
-        assert!(blocks(&file) < before / 2, "{} of {before} blocks are left", blocks(&file));
+        let is_freed = blocks(&file) < before / 2;
+        assert_eq!(
+            is_freed,
+            !mobula_platform::is_portable(),
+            "{} of {before} blocks are left",
+            blocks(&file)
+        );
         assert_eq!(read(&copies[1]).unwrap().1, objects[2]);
     }
 

@@ -180,8 +180,8 @@ async fn what_was_lent_is_written_again_only_when_it_was_given_back() {
     for (is_back, byte) in [(true, 7), (false, 8)] {
         let object = store.put(vec![byte; 40 * MIB]).await.unwrap();
         let shared = store.lend(object.id()).await.unwrap();
-        let (segment, at, bytes) = shared.place().unwrap();
-        let window = Window::new(segment, at, bytes).unwrap();
+        let (segment, at, _) = shared.place().unwrap();
+        let segment = fs::File::from(segment.try_clone_to_owned().unwrap());
         if is_back {
             shared.give_back();
         } else {
@@ -190,7 +190,9 @@ async fn what_was_lent_is_written_again_only_when_it_was_given_back() {
         drop(object);
         assert_eq!(store.usage().memory_bytes, 0);
         let _next = store.put(vec![9; 40 * MIB]).await.unwrap();
-        assert_eq!(window.as_ref()[5], if is_back { 9 } else { byte });
+        let mut seen = [0];
+        std::os::unix::fs::FileExt::read_exact_at(&segment, &mut seen, at + 5).unwrap();
+        assert_eq!(seen[0], if is_back { 9 } else { byte });
     }
 }
 
@@ -210,7 +212,12 @@ fn nothing_is_left_of_a_store() {
         let targets = links.filter_map(|link| fs::read_link(link.ok()?.path()).ok());
         let ours = targets.filter(|to| to.to_string_lossy().contains("mobula"));
         let maps = fs::read_to_string("/proc/self/maps").unwrap();
-        (ours.count(), maps.matches("mobula-objects").count())
+        (
+            ours.count(),
+            maps.lines()
+                .filter(|map| map.contains("mobula-") && map.ends_with("(deleted)"))
+                .count(),
+        )
     };
     let dir = Dir::new("left");
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
