@@ -88,7 +88,7 @@ class Shell:
 
     def stop(self, text):
         chosen = [it for it in reversed(self.background) if text in it.command]
-        assert chosen, "there is nothing to stop"
+        assert chosen or not text, f"`{text}` is not running"
         for process in chosen:
             with suppress(ProcessLookupError):
                 os.killpg(process.child.pid, signal.SIGINT)
