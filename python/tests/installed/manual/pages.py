@@ -8,7 +8,19 @@ from functools import cached_property
 
 from support import REPOSITORY
 
-OTHER_LANGUAGES = {"diff", "dockerfile", "ini", "js", "json", "mermaid", "rust", "sql", "text", "toml", "yaml"}
+OTHER_LANGUAGES = {
+    "diff",
+    "dockerfile",
+    "ini",
+    "js",
+    "json",
+    "mermaid",
+    "rust",
+    "sql",
+    "text",
+    "toml",
+    "yaml",
+}
 QUOTED = "`([^`]+)`"
 # These describe the next block.
 MARKS = {
@@ -70,7 +82,11 @@ class Block:
 
 
 def find():
-    return [REPOSITORY / "README.md", REPOSITORY / "python/README.md", *sorted(REPOSITORY.glob("docs/**/*.md"))]
+    return [
+        REPOSITORY / "README.md",
+        REPOSITORY / "python/README.md",
+        *sorted(REPOSITORY.glob("docs/**/*.md")),
+    ]
 
 
 def read(path):

@@ -2,7 +2,9 @@
 
 import re
 
-STATED = re.compile(r"\s# prints (.+)|^ *(?:print\(|curl )(?:.|(?<=\\)\n)*?\s# (?:prints )?(.+)", re.MULTILINE)
+STATED = re.compile(
+    r"\s# prints (.+)|^ *(?:print\(|curl )(?:.|(?<=\\)\n)*?\s# (?:prints )?(.+)", re.MULTILINE
+)
 
 
 def stated(code):
