@@ -54,7 +54,8 @@ def check_marks(block):
 
 def check_use(block, running):
     if block.file and block.running():
-        use = rf"(?<!# )\b{re.escape(block.file)}|\b(import|from) {Path(block.file).stem}\b"
+        module = Path(block.file).stem
+        use = rf"(?<!# )\b{re.escape(block.file)}|\b(import|from|uvicorn) {module}\b"
         assert any(re.search(use, it) for it in running), f"nothing runs {block.file}"
 
 

@@ -34,7 +34,8 @@ def run(path, **variables):
         raise SkipTest("needs `unshare` and the permission to create namespaces")
     with ExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        provided = needs.start_outside(pages.actions(parts, "needs"), home, stack.callback)
+        optional = [name for it in pages.examples(parts) for (name,) in it.marked("if")]
+        provided = needs.start_outside(pages.actions(parts, "needs") + optional, home, stack.callback)
         options = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
         options["env"] = {**environment(home), **provided, **variables}
         done = subprocess.run([*UNSHARE, *SESSION, path], cwd=HERE.parent, encoding="utf-8", **options)
