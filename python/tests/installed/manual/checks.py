@@ -33,8 +33,11 @@ def check(parts):
         try:
             check_marks(block)
             check_use(block, running)
-            for unit in block.units:
-                (check_python if block.language == "python" else check_command)(unit)
+            if block.language == "sh":
+                for command in block.units:
+                    check_command(command)
+            else:
+                check_python(block)
         except (AssertionError, AttributeError, ImportError, SyntaxError) as error:
             raise AssertionError(f"line {block.line}: {error}") from None
 
@@ -59,8 +62,11 @@ def check_use(block, running):
         assert any(re.search(use, it) for it in running), f"nothing runs {block.file}"
 
 
-def check_python(code):
-    for node in ast.walk(ast.parse(code)):
+def check_python(block):
+    tree = ast.parse(block.text)
+    if block.running():
+        return
+    for node in ast.walk(tree):
         if isinstance(node, ast.Attribute) and re.fullmatch(r"mobula\.\w+", name := ast.unparse(node)):
             pkgutil.resolve_name(name)
 
