@@ -1,6 +1,7 @@
 """Workflows, which continue where they were after any crash, and entities, whose state survives one.
 
-`docs/guides/durable/python-workflows.md` of Mobula is the manual. All of these names are also in `mobula` itself.
+`docs/guides/durable/python-workflows.md` of Mobula is the manual.
+All of these names are also in `mobula` itself.
 
     @mobula.workflow("greet/1")
     async def greet(flow: mobula.Flow, name: str) -> str:

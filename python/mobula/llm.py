@@ -1,4 +1,6 @@
-"""Model servers such as llama.cpp, vLLM and SGLang as supervised replicas. See `docs/guides/serving/llm.md` of Mobula.
+"""Model servers such as llama.cpp, vLLM and SGLang as supervised replicas.
+
+See `docs/guides/serving/llm.md` of Mobula.
 
 import mobula
 from openai import OpenAI
@@ -45,7 +47,7 @@ class Model(Running):
         return self._reach()["key"]
 
     def update(self, command: Command) -> None:
-        """Replaces the servers one by one, which needs room for one more.
+        """Replaces the servers one by one, which needs capacity for one more.
 
         Raises `ServiceError` if the new command does not become healthy. The old servers then stay.
         """

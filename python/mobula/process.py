@@ -1,4 +1,6 @@
-"""Python classes as the actors of a program in Rust. The package's README describes their use.
+"""Python classes as the actors of a program in Rust.
+
+`docs/guides/python/inside-rust.md` of Mobula describes their use.
 
 from mobula.process import Actor, serve
 

@@ -1,4 +1,6 @@
-"""Classes and ASGI applications as HTTP services. `docs/guides/serving/python.md` of Mobula describes their use.
+"""Classes and ASGI applications as HTTP services.
+
+`docs/guides/serving/python.md` of Mobula describes their use.
 
 import mobula
 

@@ -17,6 +17,8 @@ from ._tasks.objects import get, put, wait
 
 
 class Trial(NamedTuple):
+    """One run of the objective of a sweep, with one choice of parameters."""
+
     number: int
     params: dict[str, Any]
     #: The value after each step.
@@ -27,6 +29,8 @@ class Trial(NamedTuple):
 
 
 class SweepResult(NamedTuple):
+    """What `mobula.sweep` returns."""
+
     #: The trial with the best last value, preferably one that ran to its end.
     best: Trial
     trials: list[Trial]
@@ -56,7 +60,7 @@ class Asha:
 
 
 def uniform(low: float, high: float) -> Callable[[Random], float]:
-    """A parameter between two bounds."""
+    """Describes a parameter of a sweep that is drawn evenly from between two bounds."""
     return lambda random: random.uniform(low, high)
 
 
@@ -79,7 +83,9 @@ def sweep(
     parallel: int | None = None,
     **options: Any,
 ) -> SweepResult:
-    """Runs `objective(params)`, which returns a number or yields one after each step.
+    """Searches for the best parameters, with one task for each trial.
+
+    A trial runs `objective(params)`, which returns a number or yields one after each step.
 
     `space` maps names to lists or ranges to choose from, to distributions such as `loguniform`, or to
     constants. With an Optuna `study`, it is a function from an Optuna trial to the parameters, and the

@@ -72,10 +72,12 @@ class StepRun:
 
 
 def current_step() -> StepRun:
-    """Returns the attempt that is running. Raises `RuntimeError` outside the body of a step.
+    """Returns the attempt that is running.
 
-    def pay(cents: int) -> str:
-        return bank.transfer(cents, idempotency_key=mobula.current_step().key)
+    Raises `RuntimeError` outside the body of a step.
+
+        def pay(cents: int) -> str:
+            return bank.transfer(cents, idempotency_key=mobula.current_step().key)
     """
     run = _current.get(None)
     if run is None:

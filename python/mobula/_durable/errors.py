@@ -9,7 +9,7 @@ TEXT_LENGTH_MAX = 1_000
 
 
 class Fatal(MobulaError):
-    """Raised by a step, it ends the retries. Raised by a workflow, it fails that for good.
+    """An error that is not worth a retry. It ends the retries of a step, or fails a workflow for good.
 
     In a step with `once`, it also states that the step has had no effect.
     """

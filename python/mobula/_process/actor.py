@@ -14,7 +14,9 @@ VARIADIC, VARIADIC_NAMED = 0x04, 0x08
 
 
 class Actor:
-    """An actor. Its methods are the messages that it understands: `Classify` is `classify`.
+    """The base class of a Python actor inside a Rust program.
+
+    Its methods are the messages that it understands: `Classify` is `classify`.
 
     The fields of a message are the arguments, and its `Reply` is the return value. A plain method has
     the actor for itself. While an `async def` awaits something, and between two items of a generator,

@@ -81,7 +81,7 @@ class StreamHandle:
         return status_of(ask({"status": self.name}))
 
     def finished(self, timeout: float | None = None) -> StreamStatus:
-        """Waits until the input has ended and all results are delivered, and says what holds that up.
+        """Waits until the input has ended and all results are delivered, and says what blocks that.
 
         Raises `StreamStuck` if the stream gets stuck, and `GetTimeoutError` after `timeout` seconds.
         """

@@ -114,12 +114,17 @@ def actor(cls: None = None, /, **options: Unpack[ActorOptions]) -> ActorDecorato
 def actor(cls: Any = None, /, **options: Any) -> Any:
     """Makes a class an actor: `@mobula.actor`, or `@mobula.actor(restarts=5)`.
 
-    - What it needs: `cpus` (0), `gpus`, `memory`, `labels`, `resources` and `env`, as for a task.
-    - `restarts` (0) after crashes of its process, within `period` seconds (by default, in its whole life).
-    - `checkpoint` (False) gives each run the state of the one before.
-      The default is then 5 restarts in 60 s.
-    - `name` lets `mobula.lookup` find it, and `detached` (False) lets it outlive this program.
-    - `retries` (0) of calls during which it died, and `concurrency` (1, or 1,000 with `async` methods).
+    `Class.remote(...)` then starts an instance in a process of its own. The options are:
+
+    - `cpus`, `gpus`, `memory`, `labels`, `resources`, `env`, `priority` and those that choose a node: as for
+      `mobula.task`, except that `cpus` is 0 by default. For example, `gpus=2` gives the actor two GPUs.
+    - `restarts`: how often the actor is restarted after a crash of its process, by default never.
+    - `period`: the seconds within which restarts are counted, by default the actor's whole life.
+    - `checkpoint=True`: a restarted actor gets its earlier state. The default is then 5 restarts in 60 s.
+    - `name`: lets `mobula.lookup` find the actor.
+    - `detached=True`: lets the actor outlive this program.
+    - `retries`: further attempts for a call during which the actor has died, by default none.
+    - `concurrency`: how many calls run at a time. The default is 1, or 1,000 with `async` methods.
     """
     if cls is None:
         return partial(actor, **options)

@@ -116,8 +116,19 @@ def task(function: None = None, /, **options: Unpack[TaskOptions]) -> TaskDecora
 def task(function: Callable[..., Any] | None = None, /, **options: Any) -> Any:
     """Makes a function a task: `@mobula.task`, or `@mobula.task(cpus=2, memory="4GB")`.
 
-    The options are `cpus` (1), `gpus`, `memory`, `labels`, `resources`, `env`, `name`, `retries` (3),
-    `once` and `priority`. One of `within`, `node`, `prefer_node` and `spread` can choose the node.
+    `function.remote(...)` then runs it in a worker process, and returns an `ObjectRef`. The options are:
+
+    - `cpus`: the cores to reserve. The default is 1, or 0 for a generator.
+    - `gpus`: a share of one GPU, such as 0.5, or a whole number of GPUs of one node.
+    - `memory`: a size such as `"4GB"`. A task that exceeds it is killed, and retried with more.
+    - `labels` and `resources`: what the node must offer, such as `["ssd"]` and `{"licences": 1}`.
+    - `env`: an `Env` with packages, variables and files.
+    - `name`: the name of the task in output and statistics.
+    - `retries`: further attempts after its process or node has died, by default 3. `once=True` allows none.
+    - `priority`: lets the task take capacity from work with a lower priority. The default is 0.
+
+    One of these options can choose the node: `within` names a reservation, `node` and `prefer_node` take the
+    id of a node, and `spread=True` uses as many nodes as possible.
     """
     if function is None:
         return partial(task, **options)

@@ -22,7 +22,7 @@ OF_BUNDLES = frozenset({"cpus", "gpus", "memory", "resources", "labels", "node"}
 class Reservation(Within):
     """Bundles of resources for the tasks and actors that have the option `within`. See `mobula.reserve`.
 
-    `within=pool` uses any bundle that has room, and `within=pool[0]` the first. A reservation can be
+    `within=pool` uses any bundle with free capacity, and `within=pool[0]` the first. A reservation can be
     pickled and used in any process of its cluster.
     """
 
@@ -81,11 +81,11 @@ def reserve(
     name: str | None = None,
     detached: bool = False,
 ) -> Reservation:
-    """Reserves all `bundles` or none, and returns without waiting for room.
+    """Reserves all `bundles` or none, and returns without waiting for capacity.
 
     A bundle is a dictionary with `cpus`, `gpus`, `memory`, `resources`, `labels` or `node`, and lies on one
     node. `layout` puts the bundles on few nodes (`"pack"`), on many (`"spread"`), on one (`"strict_pack"`)
-    or each on its own (`"strict_spread"`). A higher `priority` takes the room from work that can move. The
+    or each on its own (`"strict_spread"`). A higher `priority` takes capacity from work that can move. The
     reservation ends with `release()`, or with this program unless it is `detached`. Raises `MobulaError`
     if the `name` is taken.
 

@@ -18,7 +18,7 @@ class Timer:
         self._is_cancelled = False
 
     def cancel(self) -> None:
-        """Its function is not called again."""
+        """Stops the timer, so that its function is not called again."""
         self._is_cancelled = True
 
     def __reduce__(self) -> tuple[Any, ...]:

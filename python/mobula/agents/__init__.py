@@ -1,4 +1,6 @@
-"""Adapters for agent frameworks, each an optional extra. `docs/guides/agents/frameworks.md` of Mobula is the manual.
+"""Adapters for agent frameworks, each an optional extra.
+
+`docs/guides/agents/frameworks.md` of Mobula is the manual.
 
 - `mobula.agents.pydantic_ai` makes each model and tool call of a Pydantic AI agent a step.
 - `mobula.agents.openai` does the same for OpenAI's Agents SDK.

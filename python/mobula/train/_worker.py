@@ -35,8 +35,11 @@ class Worker:
 
     def __init__(self, pipe: Any, checkpoint: Checkpoint | None, device: str) -> None:
         self._pipe = pipe
+        #: The number of this worker, from 0.
         self.rank = int(os.environ["RANK"])
+        #: The number of workers.
         self.size = int(os.environ["WORLD_SIZE"])
+        #: How often the run has been restarted.
         self.restarts = int(os.environ["TORCHELASTIC_RESTART_COUNT"])
         #: `cuda:0` or `cpu`. A worker sees only its own GPUs, so further ones are `cuda:1` and so on.
         self.device = device

@@ -11,6 +11,8 @@ INCOMPLETE_MAX = 16
 
 
 class Report(NamedTuple):
+    """The metrics that one worker has passed to `Worker.report` for one step."""
+
     rank: int
     step: int
     metrics: dict[str, Any]
