@@ -238,8 +238,11 @@ pub mod extension {
 mod manual {
     #[doc = include_str!("../README.md")]
     struct Readme;
-    #[doc = include_str!("../python/README.md")]
-    struct Python;
+    #[cfg(all(feature = "operate", feature = "serve"))]
+    #[doc = include_str!("../docs/start/rust.md")]
+    struct Tutorial;
+    #[doc = include_str!("../docs/guides/python/inside-rust.md")]
+    struct PythonInsideRust;
     #[doc = include_str!("../docs/guides/actors/actors.md")]
     struct Actors;
     #[doc = include_str!("../docs/guides/operating/cluster.md")]
