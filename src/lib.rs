@@ -95,7 +95,7 @@
 //! | `full` | no | the command with every subcommand |
 //! | `wheel` | no | the same for the Python package, which brings its own DataFusion |
 //!
-//! The README lists the pages of the manual, with guarantees, limits and benchmarks.
+//! `docs/index.md` lists the pages of the manual, with guarantees, limits and benchmarks.
 //!
 //! [`Actor`]: prelude::Actor
 //! [`ActorRef`]: prelude::ActorRef

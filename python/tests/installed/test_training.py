@@ -15,6 +15,7 @@ from unittest import mock
 from urllib.request import Request, urlopen
 
 import mobula
+from mobula._platform import IS_PORTABLE
 from mobula.train import CheckpointError, Report, Result, load, run
 from support import PATIENCE_S, TestCase, WithNode, eventually, get, has_ended
 
@@ -212,7 +213,7 @@ class Forked(WithNode):
             from imported import pids
 
             ((importer, worker),) = self.train(pids).values
-        self.assertEqual(importer == worker, self.gpus > 0)
+        self.assertEqual(importer == worker, self.gpus > 0 or IS_PORTABLE)
 
 
 class Spawned(Forked):
