@@ -44,7 +44,8 @@ mobula.nosuch()  # wrong
 
 class Types(TestCase):
     def check(self, *command):
-        manual = re.search(r"```python\n(.*?)```", (REPOSITORY / "docs/guides/python/tasks.md").read_text(), re.DOTALL)
+        page = (REPOSITORY / "docs/guides/python/tasks.md").read_text()
+        manual = re.search(r"```python\n(.*?)```", page, re.DOTALL)
         (self.folder / "manual.py").write_text(manual[1])
         (self.folder / "tour.py").write_text((REPOSITORY / "examples/tour/app.py").read_text())
         (self.folder / "user.py").write_text(PROGRAM)
