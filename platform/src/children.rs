@@ -29,13 +29,21 @@ pub struct Lifeline {
 impl Lifeline {
     /// On the portable side, this adds a shell to the group, which is a child of this process too. The
     /// caller collects its status with those of the others in the group.
-    pub fn new(group: Pid) -> io::Result<Self> {
+    ///
+    /// If the system refuses to watch the group, `refused` gets the error, and the lifeline does nothing.
+    ///
+    /// # Errors
+    /// Fails if no descriptor is free.
+    pub fn new(group: Pid, refused: impl FnOnce(io::Error)) -> io::Result<Self> {
         #[cfg(target_os = "linux")]
         if !crate::is_portable() {
             // Each socket watches the other, so it does not matter which one the kernel closes first.
             let (one, other) = std::os::unix::net::UnixStream::pair()?;
             let _ends = vec![one.into(), other.into()];
-            _ends.iter().try_for_each(|socket| kill_on_close(socket, group))?;
+            _ends
+                .iter()
+                .try_for_each(|socket| kill_on_close(socket, group))
+                .unwrap_or_else(refused);
             return Ok(Self { _ends });
         }
         let (watched, held) = io::pipe()?;
@@ -43,7 +51,7 @@ impl Lifeline {
         shell.args(["-c", "read -r line; kill -s KILL 0", "mobula-lifeline"]).env_clear();
         shell.stdin(watched).stdout(Stdio::null()).stderr(Stdio::null());
         ignore_requests_to_end(&mut shell);
-        shell.process_group(group.as_raw_nonzero().get()).spawn()?;
+        shell.process_group(group.as_raw_nonzero().get()).spawn().map_or_else(refused, drop);
         Ok(Self { _ends: vec![held.into()] })
     }
 }
@@ -194,7 +202,7 @@ mod tests {
         command.args(["-c", "trap '' TERM; (echo; sleep 30; echo survived) & wait"]);
         prepare(command.stdout(Stdio::piped()));
         let mut child = command.spawn().unwrap();
-        let lifeline = Lifeline::new(Pid::from_child(&child)).unwrap();
+        let lifeline = Lifeline::new(Pid::from_child(&child), |why| panic!("{why}")).unwrap();
         child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
         kill_process_group(Pid::from_child(&child), Signal::TERM).unwrap();
         drop(lifeline);

@@ -38,12 +38,12 @@ pub fn create_unnamed(folder: &Path) -> io::Result<File> {
 
 /// Advises Linux to start writing a file, and to remove what is on the disk from the page cache.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
-pub fn evict(file: &File) {
+pub fn evict(file: &File) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     if !crate::is_portable() {
-        // It is only advice.
-        let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+        rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?;
     }
+    Ok(())
 }
 
 /// Frees a part of a file where that is possible. Otherwise the space is freed with the whole file.

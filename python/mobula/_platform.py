@@ -87,6 +87,14 @@ def open_memory(process: int, descriptor: int) -> int:
     return lent[0]
 
 
+def inode_of_memory(process: int, descriptor: int) -> int:
+    """Identifies memory that a node has published. Linux need not open it for that."""
+    if not IS_PORTABLE:
+        return os.stat(f"/proc/{process}/fd/{descriptor}").st_ino
+    with open(open_memory(process, descriptor), "rb", buffering=0) as file:
+        return os.fstat(file.fileno()).st_ino
+
+
 def path_with(content: bytes) -> str:
     """Returns the path of a file that lasts as long as this process, and is removed even after a kill."""
     if IS_PORTABLE:

@@ -138,5 +138,6 @@ fn or_current(folder: &Path) -> &Path {
 /// Starts writing a file to the disk, and removes what is already there from the page cache. The
 /// final sync is then short, and the same pages are used again instead of displacing the input.
 pub(crate) fn evict(file: &File) {
-    mobula_platform::files::evict(file);
+    // It is only advice.
+    let _ = mobula_platform::files::evict(file);
 }

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import mmap
-import os
 import weakref
 from collections import deque
 from pickle import PickleBuffer
 from struct import Struct
 from typing import Callable
 
-from .._platform import open_memory
+from .._platform import inode_of_memory, open_memory
 
 # Process id, descriptor, offset and length.
 PLACE = Struct("<4Q")
@@ -44,10 +43,10 @@ class SharedMemory:
         return memoryview(PickleBuffer(whole))
 
     def _segment(self, pid: int, descriptor: int) -> Segment:
+        inode = inode_of_memory(pid, descriptor)
+        if (segment := self.segments.get(inode)) is not None:
+            return segment
         with open(open_memory(pid, descriptor), "rb", buffering=0) as file:
-            inode = os.fstat(file.fileno()).st_ino
-            if (segment := self.segments.get(inode)) is not None:
-                return segment
             segment = self.segments[inode] = Segment(file.fileno(), 0, prot=mmap.PROT_READ)
         segment.origin, segment.inode = (pid, descriptor), inode
         if len(segment) <= WARM_BYTES_MAX:

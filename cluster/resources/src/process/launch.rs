@@ -41,7 +41,7 @@ pub(super) struct Launched {
     pub(super) pid: Pid,
     /// Readable once the process has ended.
     pub(super) end: AsyncFd<OwnedFd>,
-    _lifeline: Option<Lifeline>,
+    _lifeline: Lifeline,
 }
 
 /// The thread that starts processes. It begins with the first of them.
@@ -100,11 +100,11 @@ impl Launcher {
         let started = starting.await.map_err(|_| gone(()))??;
         let pid = started.pid;
         let end = readable(children::watch_exit(pid)?)?;
-        let lifeline = Lifeline::new(pid).inspect_err(|error| {
+        let lifeline = Lifeline::new(pid, |error| {
             tracing::debug!(target: "mobula::process", %error, "what this process starts can outlive a killed node");
-        });
+        })?;
         let child = started.take().ok_or(io::ErrorKind::NotFound)?;
-        Ok(Launched { child, pid, end, _lifeline: lifeline.ok() })
+        Ok(Launched { child, pid, end, _lifeline: lifeline })
     }
 
     fn requests(&self) -> io::Result<Sender<LaunchRequest>> {

@@ -96,7 +96,7 @@ impl Spill {
         }
         file.sync_data()?;
         // It has left memory only when the system does not keep it there either.
-        files::evict(&file);
+        files::evict(&file)?;
         Ok(written)
     }
 
@@ -131,7 +131,7 @@ impl OnDisk {
             at = at.saturating_add(bytes);
         }
         self.file.sync_data()?;
-        files::evict(&self.file);
+        files::evict(&self.file)?;
         Ok(parts)
     }
 

@@ -52,9 +52,9 @@ def can_isolate():
 
 def environment(home):
     (home / ".curlrc").write_text("silent\nshow-error\nfail-with-body\nno-buffer\n")
-    kept = {"LD_LIBRARY_PATH", "MOBULA_BINARY", "MOBULA_TEST_EXAMPLES"} & os.environ.keys()
+    kept = {"LD_LIBRARY_PATH", "MOBULA_BINARY", "MOBULA_TEST_EXAMPLES", "MOBULA_TEST_PORTABLE"}
     return {
-        **{name: os.environ[name] for name in kept},
+        **{name: os.environ[name] for name in kept & os.environ.keys()},
         **offline(home),
         "CHECKOUT": str(REPOSITORY),
         "HOME": str(home),
