@@ -83,14 +83,8 @@ async fn start_dispenser(node: &Node) -> Result<ActorRef<DispenserMsg>, Fault> {
         Ok(_) | Err(SuperviseError::Exists { .. }) => {}
         Err(error) => return Err(error.into()),
     }
-    // That node may still be starting the supervisor.
-    for _ in 0..100 {
-        if let Ok(Some(dispenser)) = node.cluster_tree("desk").child("dispenser").await {
-            return Ok(dispenser);
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    Err(Fault::new("the desk has no dispenser"))
+    let dispenser = node.cluster_tree("desk").child("dispenser").await?;
+    dispenser.ok_or_else(|| Fault::new("the desk has no dispenser"))
 }
 
 #[tokio::main]

@@ -189,14 +189,16 @@ async fn a_node_that_dies_during_a_take_over_does_not_disturb_children_elsewhere
 
 /// CL-1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_simultaneous_starts_of_a_tree_one_succeeds() {
+async fn of_simultaneous_starts_of_a_tree_one_succeeds_and_all_find_it() {
     let nodes = cluster(3, |_, builder| builder.host::<Puppet>()).await;
     for round in 0..20 {
         let name = format!("tree {round}");
-        let starts = nodes.iter().map(|node| {
+        let starts = nodes.iter().chain(&nodes).map(async |node| {
             let child = Puppet::spec(Make::Plain).anywhere();
             let spec = Supervisor::spec(Strategy::OneForOne).child("only", child);
-            node.supervise(spec.named(&name).on_cluster())
+            let started = node.supervise(spec.named(&name).on_cluster()).await;
+            assert!(node.cluster_tree(&name).child::<Msg>("only").await.unwrap().is_some());
+            started
         });
         let started = join_all(starts).await;
         let trees = started.iter().filter(|tree| tree.is_ok()).count();

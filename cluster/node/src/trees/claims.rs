@@ -60,6 +60,13 @@ impl Trees {
         }
     }
 
+    /// Returns the term and the node of a tree's root, or this node if it is about to start the tree.
+    /// Whoever was told that a tree exists can therefore find it.
+    pub(crate) fn tree_or_claim_here(&self, name: &str) -> Option<(u64, NodeId)> {
+        let claims = self.claims.0.lock();
+        self.tree_here(name).or_else(|| claims.contains_key(name).then_some((0, self.peers.id)))
+    }
+
     /// Answers the claim of another node: with the term and the node of the root if the claim is
     /// refused. The term of a tree that has not started yet is 0.
     pub(crate) fn answer_claim(

@@ -20,8 +20,8 @@ const ASK_AGAIN: Duration = Duration::from_millis(20);
 
 /// A tree [on the cluster](mobula_supervision::SupervisorSpec::on_cluster), addressed by its name.
 ///
-/// Each request goes to the current root, and waits up to 30 s while the tree is being taken over. A request
-/// whose future is dropped may still be carried out. The handle does not keep its node alive.
+/// Each request goes to the current root, and waits up to 30 s while the tree starts or is taken over. A
+/// request whose future is dropped may still be carried out. The handle does not keep its node alive.
 ///
 /// # Examples
 /// ```

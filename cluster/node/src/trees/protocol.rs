@@ -65,7 +65,7 @@ impl NodeProtocol for TreeMsg {
 
     async fn handle(self, from: NodeId, trees: Arc<Trees>) {
         match self {
-            Self::Find { name, root } => root.send(trees.tree_here(&name)),
+            Self::Find { name, root } => root.send(trees.tree_or_claim_here(&name)),
             Self::Claim { name, started, root } => {
                 root.send(trees.answer_claim(from, &name, started));
             }

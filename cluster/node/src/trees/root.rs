@@ -126,8 +126,7 @@ impl Trees {
         }
     }
 
-    /// Returns the node that runs the root of the tree with this name, if the cluster has such a
-    /// tree.
+    /// Returns the node that runs the root of the tree with this name, or is about to start it.
     pub(crate) async fn find_tree(&self, name: &str) -> Option<NodeId> {
         let asked = self.peers.everybody().await.into_iter().map(|node| async move {
             let (service, name) = (self.peers.module(node)?, name.to_owned());
@@ -135,7 +134,7 @@ impl Trees {
             asked.timeout(FOUND_WITHIN).await.ok().flatten()
         });
         let found = join_all(asked).await.into_iter().flatten();
-        found.chain(self.tree_here(name)).max().map(|(_, node)| node)
+        found.chain(self.tree_or_claim_here(name)).max().map(|(_, node)| node)
     }
 
     /// Removes the children that a new root cannot continue: temporary ones that have ended, and added ones
