@@ -16,10 +16,10 @@ pub const OBSERVE_HELP: &str = "\
 The command connects as an observer, and changes nothing in the cluster. In the directory of
 `mobula run` or `mobula up`, or with MOBULA_INVITATION, it needs no arguments. Elsewhere it needs its
 own key (`mobula keygen`) and a certificate for it (`mobula admit PEER --may members` is enough).
-Nodes that do not reply in time are listed. ADDRESS is an address that a node's program gets from
+Nodes that do not reply in time are listed. ADDRESS is HOST:PORT, or what a node's program gets from
 `node.addresses()`. If several are given, the first node that answers is used.
 
-  mobula status --address /ip4/10.0.0.1/tcp/7000/p2p/12D3... --key observer.key --certificate observer.cert";
+  mobula status --address 10.0.0.1:7000 --key observer.key --certificate observer.cert";
 
 /// The flags with which a client finds its cluster, and proves that it is a member.
 #[derive(Clone, Debug, Default, Args)]
@@ -28,7 +28,7 @@ pub struct ConnectArgs {
     /// The state directory of `mobula run` or `mobula up`. By default MOBULA_INVITATION is used, or else .mobula.
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
-    /// The address of a node, /ip4/HOST/tcp/PORT/p2p/KEY. By default those in the state directory.
+    /// The address of a node, such as 10.0.0.1:7000. By default those in the state directory.
     #[arg(long, group = "nodes")]
     address: Vec<String>,
     /// A secret key that no running node or command uses. By default one is made and admitted.

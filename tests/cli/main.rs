@@ -343,7 +343,7 @@ async fn a_cluster_is_looked_at_with_a_key_that_may_do_nothing_else() {
     assert!(taken.contains("do not use the key of a running node"), "{taken}");
     let missing = folder.fails(&line("status", "nobody", ""));
     assert!(missing.contains("mobula keygen"), "{missing}");
-    let nowhere = "/ip4/127.0.0.1/tcp/7000";
+    let nowhere = "/ip4/127.0.0.1/udp/7000";
     let bad = folder.fails(&format!("tree {nowhere} --key eyes.key --certificate eyes.cert"));
     assert!(bad.contains("/p2p/KEY"), "{bad}");
     assert_eq!((a.members().len(), b.members().len()), (2, 2));

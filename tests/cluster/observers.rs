@@ -20,6 +20,21 @@ fn line<'a>(lines: &'a [TreeLine], name: &str) -> &'a TreeLine {
     lines.iter().find(|line| line.name == name).unwrap_or_else(|| panic!("no {name}: {lines:?}"))
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_observer_finds_a_node_by_its_host_and_port() {
+    let (keys, list) = members(2);
+    let node = member(keys[0].clone(), &list, None).start().await.unwrap();
+    let living = format!("localhost:{}", node.addresses()[0].split('/').nth(4).unwrap());
+    let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent = socket.local_addr().unwrap().to_string();
+    let peer = || member(keys[1].clone(), &list, None);
+
+    let why = peer().join([silent.clone()]).observe(AT_ONCE).await.unwrap_err().to_string();
+    assert!(why.contains(&format!("no member answered at {silent}")), "{why}");
+    let observer = peer().join([silent, living]).observe(PATIENCE).await.unwrap();
+    assert_eq!(observer.status(PATIENCE).await.unwrap().asked, node.id().unwrap());
+}
+
 /// OV-2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_observer_sees_nodes_and_trees_and_no_node_hears_of_it() {

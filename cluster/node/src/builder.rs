@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mobula_actors::carrier::BoxFuture;
-use mobula_actors::id::{NodeId, PeerKey};
+use mobula_actors::id::NodeId;
 use mobula_actors::spawner::Hosted;
 use mobula_actors::{Engine, Kind, SpawnError};
 use tokio::runtime::Handle;
@@ -29,7 +29,7 @@ use crate::running::assemble;
 use crate::{Node, System};
 use mobula_decisions::gossip::{Config, FULL_MESH_LABEL, SPEAKERS};
 use mobula_decisions::placement::{Capacity, Device, host};
-use mobula_net::{self, Allowlist, Identity, Limits, Net, NetConfig, split_address};
+use mobula_net::{self, Allowlist, Identity, Limits, Net, NetConfig};
 use mobula_resources::store::{Store, StoreConfig};
 
 /// Configures a node that joins a cluster.
@@ -245,7 +245,7 @@ impl NodeBuilder {
 
     async fn start_node(mut self) -> Result<Node, NodeError> {
         self.seeds.extend(self.inherited_seeds());
-        let seeds = Seeds::parse(&std::mem::take(&mut self.seeds))?;
+        let seeds = self.take_seeds()?;
         for address in [&mut self.listen, &mut self.announce].into_iter().flatten() {
             *address = with_ip(std::mem::take(address)).await;
         }
@@ -284,9 +284,8 @@ impl NodeBuilder {
         Ok(node)
     }
 
-    pub(crate) fn take_seeds(&mut self) -> Result<Vec<(PeerKey, String)>, NodeError> {
-        let seeds = std::mem::take(&mut self.seeds);
-        Ok(seeds.iter().map(|seed| split_address(seed)).collect::<Result<_, _>>()?)
+    pub(crate) fn take_seeds(&mut self) -> Result<Seeds, NodeError> {
+        Ok(Seeds::parse(&std::mem::take(&mut self.seeds))?)
     }
 
     /// The network configuration that every peer needs, whether it is a node or an observer.

@@ -162,7 +162,7 @@ impl PythonArgs {
     async fn serve_cluster(&self, node: &Node) -> Result<(), Fault> {
         let _drivers = serve_socket(node, NodeConfig::variable("MOBULA_SOCKET"))?;
         let shutdown = node.shut_down_on_signal(Duration::from_secs(self.drain_timeout.into()));
-        let addresses = node.addresses().join("\n") + "\n";
+        let addresses: String = node.addresses().into_iter().map(|line| line + "\n").collect();
         // Whoever reads the addresses may send a signal at once, so its handler comes first.
         tokio::try_join!(
             biased;

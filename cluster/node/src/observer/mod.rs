@@ -3,19 +3,22 @@
 //! An observer is admitted like any member, and declares in its hello that it is not a node (OV-1 to OV-3
 //! of `status`). It listens on no address and hosts nothing.
 
+mod connect;
+
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use mobula_actors::id::{NodeId, PeerKey};
+use mobula_actors::id::NodeId;
 use mobula_actors::wire::Wire;
 use mobula_actors::{CallError, Engine, Protocol, Reply, Why};
-use parking_lot::{Mutex, MutexGuard};
+use mobula_net::{DialOutcome, Net};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use self::connect::{Refused, Window, ask_of, meet, meet_any, words};
 use crate::System;
 use crate::builder::NodeBuilder;
 use crate::cluster::Cluster;
@@ -27,9 +30,7 @@ use crate::members::peers::origin_of;
 use crate::members::seeds::Seeds;
 use crate::observe::status::{NODES_PER_ANSWER, NodeStatus, StatusQuery, StoreStatus};
 use crate::placing::queue::Unplaced;
-use crate::routing::frames::REPLY;
 use crate::trees::lines::TreeLine;
-use mobula_net::{DialOutcome, Inbound, Link, Message, Net, NetError};
 
 /// Nodes that are queried at the same time.
 const ASKED_AT_A_TIME: usize = 32;
@@ -330,147 +331,36 @@ impl Observer {
     }
 }
 
-/// The outcomes of failed dials, until the next attempt.
-#[derive(Debug, Default)]
-struct Refused(Mutex<HashMap<PeerKey, DialOutcome>>);
-
-impl Refused {
-    fn all(&self) -> MutexGuard<'_, HashMap<PeerKey, DialOutcome>> {
-        self.0.lock()
-    }
-}
-
+/// Returns the first of the seeds that accepts the observer.
 async fn first(
     cluster: &Cluster,
     refused: &Refused,
-    seeds: &[(PeerKey, String)],
+    seeds: &Seeds,
     deadline: Instant,
 ) -> Result<NodeId, ObserverError> {
-    let mut why = None;
-    for (key, address) in seeds {
-        match meet(cluster, refused, *key, address, deadline).await {
+    let mut keyed = seeds.keyed.iter();
+    let mut unnamed = Some(&seeds.unnamed).filter(|unnamed| !unnamed.is_empty());
+    let mut failure = ObserverError::Nobody;
+    loop {
+        let met = if let Some((key, address)) = keyed.next() {
+            meet(cluster, refused, *key, address, deadline).await
+        } else if let Some(endpoints) = unnamed.take() {
+            meet_any(cluster, endpoints, deadline).await
+        } else {
+            return Err(failure);
+        };
+        let why = match met {
             Ok(node) => {
                 let asked = ask_of(cluster, node, deadline, |count| StatusQuery::Actors { count });
                 match asked.await {
                     Ok(_) => return Ok(node),
                     Err(denied @ CallError::Rejected(Why::Denied(_))) => return Err(denied.into()),
                     // The connection was established on this side, and refused by the other.
-                    Err(_) => why = Some(words(&DialOutcome::Denied)),
+                    Err(_) => words(&DialOutcome::Denied),
                 }
             }
-            Err(failed) => why = Some(failed),
-        }
-    }
-    why.map_or(Err(ObserverError::Nobody), |why| Err(ObserverError::Unreached { why }))
-}
-
-/// Queries a connected node, for as long as the connection lasts.
-async fn ask_of<T: Wire>(
-    cluster: &Cluster,
-    node: NodeId,
-    deadline: Instant,
-    question: impl FnOnce(Reply<T>) -> StatusQuery,
-) -> Result<T, CallError> {
-    let looks = cluster.peers.module(node).ok_or(CallError::Rejected(Why::NoRoute))?;
-    let cut = async {
-        loop {
-            let changed = cluster.peers.changed.notified();
-            if cluster.peers.link(node).is_none() {
-                return;
-            }
-            changed.await;
-        }
-    };
-    tokio::select! {
-        answer = looks.call(question).timeout(deadline.saturating_duration_since(Instant::now())) => answer,
-        () = cut => Err(CallError::Rejected(Why::Unreachable)),
-    }
-}
-
-/// Connects to a node, or returns the reason why that failed.
-async fn meet(
-    cluster: &Cluster,
-    refused: &Refused,
-    key: PeerKey,
-    address: &str,
-    deadline: Instant,
-) -> Result<NodeId, String> {
-    refused.all().remove(&key);
-    let linked = || cluster.peers.net(|net| net.link(&key)).flatten().map(|link| link.node());
-    let met = async {
-        let mut dialled = false;
-        loop {
-            let changed = cluster.peers.changed.notified();
-            if let Some(node) = linked().filter(|node| cluster.peers.link(*node).is_some()) {
-                return Ok(node);
-            }
-            if let Some(outcome) = refused.all().remove(&key) {
-                return Err(words(&outcome));
-            }
-            if !dialled {
-                match cluster.peers.dial(key, address) {
-                    Err(NetError::Busy) => {}
-                    Err(error) => return Err(error.to_string()),
-                    Ok(()) => dialled = true,
-                }
-            }
-            changed.await;
-        }
-    };
-    let late = |_| Err(format!("{address} did not answer in time"));
-    tokio::time::timeout_at(deadline, met).await.unwrap_or_else(late)
-}
-
-fn words(outcome: &DialOutcome) -> String {
-    match outcome {
-        DialOutcome::Refused => {
-            "nothing listens at its address: check the address and start the node".into()
-        }
-        DialOutcome::TimedOut => "the node did not answer in time".into(),
-        DialOutcome::Denied => "it was turned away: admit its key to the cluster (see \
-             `mobula admit`), and do not use the key of a running node"
-            .into(),
-        DialOutcome::WrongKey => {
-            "a node with another key answers at its address: check the address".into()
-        }
-        DialOutcome::Other(why) => why.clone(),
-    }
-}
-
-/// The network events that matter to an observer: connections and answers.
-struct Window {
-    cluster: Weak<Cluster>,
-    refused: Arc<Refused>,
-}
-
-impl Inbound for Window {
-    fn connected(&self, node: NodeId, link: Link, _: String) {
-        let Some(cluster) = self.cluster.upgrade() else { return };
-        cluster.peers.add_link(node, link);
-        cluster.peers.changed.notify_waiters();
-    }
-
-    fn disconnected(&self, node: NodeId, _: bool, unwritten: Vec<Message>) {
-        let Some(cluster) = self.cluster.upgrade() else { return };
-        cluster.peers.remove_link(node);
-        // The node may accept the connection and close it again before `meet` has seen it.
-        self.refused.all().insert(node.key, DialOutcome::Denied);
-        drop(unwritten);
-        cluster.routing.calls.fail_all(node);
-        cluster.peers.changed.notify_waiters();
-    }
-
-    fn dial_outcome(&self, peer: PeerKey, outcome: DialOutcome) {
-        self.refused.all().insert(peer, outcome);
-        if let Some(cluster) = self.cluster.upgrade() {
-            cluster.peers.changed.notify_waiters();
-        }
-    }
-
-    fn message(&self, from: NodeId, _: &Link, message: Message) {
-        let Some(cluster) = self.cluster.upgrade() else { return };
-        if message.kind == REPLY && cluster.routing.answered(from, &(&message).into()).is_none() {
-            cluster.peers.net(|net| net.accuse(&from.key));
-        }
+            Err(why) => why,
+        };
+        failure = ObserverError::Unreached { why };
     }
 }
