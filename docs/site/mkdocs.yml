@@ -145,6 +145,7 @@ nav:
   - Internals:
       - repository/ARCHITECTURE.md
       - repository/CONTRIBUTING.md
+      - internals/trials.md
       - internals/formats.md
       - internals/wire.md
       - internals/process-wire.md

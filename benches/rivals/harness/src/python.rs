@@ -1,5 +1,6 @@
 //! Virtual environments for rivals written in Python.
 
+use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -12,8 +13,13 @@ pub fn python_with(name: &str, packages: &[&str]) -> Outcome<PathBuf> {
     if !python.exists() {
         run(Command::new("python3").args(["-m", "venv"]).arg(&venv))?;
     }
-    let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
-    run(Command::new(&python).args(install).args(packages))?;
+    // Each turn asks again, and pip takes seconds to find that it has nothing to do.
+    let (record, wanted) = (venv.join("packages.txt"), packages.join("\n"));
+    if !fs::read_to_string(&record).is_ok_and(|installed| installed == wanted) {
+        let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
+        run(Command::new(&python).args(install).args(packages))?;
+        fs::write(record, wanted)?;
+    }
     Ok(python)
 }
 

@@ -26,6 +26,8 @@ struct Line {
     of: Option<Of>,
     value: f64,
     unit: Unit,
+    /// The least and the greatest value of the rounds.
+    range: [f64; 2],
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     ratio_to: BTreeMap<String, f64>,
 }
@@ -72,6 +74,7 @@ impl<B: ValueEnum, W: ValueEnum + PartialEq> Rounds<B, W> {
                     continue;
                 }
                 let value = median(&mut values);
+                let range = [values[0], values[values.len() - 1]].map(rounded);
                 let mut alone: Vec<f64> = theirs.iter().filter_map(|sample| sample.alone).collect();
                 let ratio_to = if alone.is_empty() {
                     BTreeMap::new()
@@ -79,7 +82,7 @@ impl<B: ValueEnum, W: ValueEnum + PartialEq> Rounds<B, W> {
                     BTreeMap::from([("alone".into(), rounded(value / median(&mut alone)))])
                 };
                 let (bench, who) = (name(bench.clone()), name(who.clone()));
-                lines.push(Line { bench, who, of, value: rounded(value), unit, ratio_to });
+                lines.push(Line { bench, who, of, value: rounded(value), unit, range, ratio_to });
             }
             self.compare(&mut lines[first..]);
         }
@@ -150,8 +153,8 @@ mod tests {
         assert_eq!(
             lines,
             [
-                r#"{"bench":"ring_hop","who":"mobula","value":3.0,"unit":"ns","ratio_to":{"erlang":0.25}}"#,
-                r#"{"bench":"ring_hop","who":"erlang","value":12.0,"unit":"ns"}"#,
+                r#"{"bench":"ring_hop","who":"mobula","value":3.0,"unit":"ns","range":[2.0,9.0],"ratio_to":{"erlang":0.25}}"#,
+                r#"{"bench":"ring_hop","who":"erlang","value":12.0,"unit":"ns","range":[1.0,90.0]}"#,
             ]
         );
     }

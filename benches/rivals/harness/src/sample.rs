@@ -64,7 +64,7 @@ pub enum Unit {
     Bytes,
 }
 
-/// The middle of `values`, which must not be empty.
+/// Sorts `values`, which must not be empty, and returns their middle.
 pub fn median(values: &mut [f64]) -> f64 {
     values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;

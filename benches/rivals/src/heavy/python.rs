@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use mobula::actors::Payload;
 use mobula::prelude::*;
 use mobula::process::Program;
-use rivals_harness::{Outcome, Sample, Unit, median, name};
+use rivals_harness::{Outcome, Sample, Unit, median, name, python_with};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::task::JoinSet;
 
 use super::Bench;
 
-/// Names a Python that has Ray. Ours runs in the same one, else in `python3`.
+/// Names a Python that has Ray. Ours runs in the same one. By default Ray is installed.
 const INTERPRETER: &str = "RAY_PYTHON";
 const IN_FLIGHT: u32 = 256;
 const BATCHES_IN_FLIGHT: u32 = 4;
@@ -51,8 +51,7 @@ const TINY: Scale = Scale { calls: 2_560, calls_in_turn: 100, batches: 40, resta
 pub(super) async fn measure(bench: Bench, is_tiny: bool) -> Outcome<Sample> {
     let scale = if is_tiny { TINY } else { FULL };
     let node = Node::local();
-    let python = std::env::var_os(INTERPRETER).map_or_else(|| "python3".into(), PathBuf::from);
-    let program = Program::new(python)
+    let program = Program::new(interpreter()?)
         .arg(script("echo.py"))
         .env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../../python"));
     let spec = Supervisor::spec(Strategy::OneForOne).intensity(scale.restarts, PATIENCE);
@@ -68,16 +67,12 @@ pub(super) async fn measure(bench: Bench, is_tiny: bool) -> Outcome<Sample> {
     Ok(sample)
 }
 
-/// Has Ray do the same in processes of its own. No sample without one.
+/// Has Ray do the same in processes of its own.
 pub(super) fn ray(bench: Bench, is_tiny: bool) -> Outcome<Vec<Sample>> {
     if !name(bench).starts_with("python") {
         return Ok(Vec::new());
     }
-    let Some(python) = std::env::var_os(INTERPRETER) else {
-        eprintln!("ray: not measured ({INTERPRETER} names no Python that has it)");
-        return Ok(Vec::new());
-    };
-    let mut command = Command::new(python);
+    let mut command = Command::new(interpreter()?);
     command.arg(script("ray_side.py")).arg(name(bench)).args(is_tiny.then_some("--tiny"));
     let output = command.stderr(Stdio::inherit()).output()?;
     if !output.status.success() {
@@ -87,6 +82,13 @@ pub(super) fn ray(bench: Bench, is_tiny: bool) -> Outcome<Vec<Sample>> {
     let lines = output.stdout.split(|byte| *byte == b'\n');
     let said = lines.filter(|line| !line.is_empty()).next_back();
     Ok(serde_json::from_slice(said.unwrap_or_default())?)
+}
+
+fn interpreter() -> Outcome<PathBuf> {
+    match std::env::var_os(INTERPRETER) {
+        Some(python) => Ok(python.into()),
+        None => python_with("heavy", &["ray>=2,<3", "numpy"]),
+    }
 }
 
 fn script(name: &str) -> PathBuf {

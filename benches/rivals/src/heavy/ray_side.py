@@ -10,6 +10,9 @@ import time
 from pathlib import Path
 
 import numpy
+
+# Ray reads this when it is imported, and then does not search for an address beyond loopback.
+os.environ["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"
 import ray
 
 bench, is_tiny = sys.argv[1], "--tiny" in sys.argv
@@ -68,7 +71,8 @@ def per_second(run, count):
 home = tempfile.TemporaryDirectory()
 Path(home.name, "ray_bootstrap_config.yaml").write_text("{}")
 os.environ.update(HOME=home.name, RAY_USAGE_STATS_ENABLED="0")
-ray.init(num_cpus=os.cpu_count(), include_dashboard=False, log_to_driver=False, logging_level="ERROR")
+ray.init(num_cpus=os.cpu_count(), include_dashboard=False, log_to_driver=False, logging_level="ERROR",
+         _node_ip_address="127.0.0.1")
 echo = Echo.remote()
 ray.get(echo.process.remote())
 if bench == "python_call":

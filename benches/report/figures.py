@@ -1,0 +1,55 @@
+"""Selects the figures of a section from the lines that its suite has printed."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from .catalog import BASELINES, RIVALS, Row, Section
+
+Line = dict[str, Any]
+
+
+class ReportError(Exception):
+    """A section could not be measured or written."""
+
+
+@dataclass(frozen=True)
+class Other:
+    name: str
+    value: float
+    # Above 1 if Mobula is better, whether the unit is a rate, a time or a size.
+    ratio: float
+    is_rival: bool
+
+
+@dataclass(frozen=True)
+class Figure:
+    row: Row
+    ours: Line
+    # Rivals come before baselines, and the strongest of each comes first.
+    others: list[Other]
+
+
+def figures_of(section: Section, lines: list[Line]) -> list[Figure]:
+    # Without a rival, Mobula would seem to be compared with the best one.
+    if absent := set(section.sides) - {line["who"] for line in lines}:
+        raise ReportError(f"{', '.join(sorted(absent))} took no part: install it, and run this section anew")
+    return [_figure(row, lines) for row in section.rows]
+
+
+def _figure(row: Row, lines: list[Line]) -> Figure:
+    selected = [line for line in lines if row.fields.items() <= line.items()]
+    sides = {line["who"]: line for line in selected}
+    if "mobula" not in sides or len(sides) != len(selected):
+        raise ReportError(f"{row.fields} must select one line of each side: correct catalog.toml")
+    ours = sides.pop("mobula")
+
+    def other(name: str, value: float, is_rival: bool) -> Other:
+        ratio = ours["value"] / value if ours["unit"].endswith("/s") else value / ours["value"]
+        return Other(name, value, ratio, is_rival)
+
+    others = [other((RIVALS | BASELINES)[who], line["value"], who in RIVALS) for who, line in sides.items()]
+    if row.alone:
+        others.append(other(row.alone, ours["value"] / ours["ratio_to"]["alone"], False))
+    return Figure(row, ours, sorted(others, key=lambda other: (not other.is_rival, other.ratio)))

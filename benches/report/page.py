@@ -1,0 +1,56 @@
+"""The tables of docs/benchmarks.md."""
+
+from __future__ import annotations
+
+from .figures import Figure, Other, ReportError
+
+END = "<!-- end -->"
+UNITS = {"us": "µs", "msg/s": "messages/s", "req/s": "requests/s", "GB/s": "GB/s"}
+
+
+def table(figures: list[Figure]) -> str:
+    header = ["| Benchmark | Mobula | Others, and Mobula's ratio to each |", "|---|---|---|"]
+    return "\n".join(header + [_row(figure) for figure in figures])
+
+
+def with_section(page: str, name: str, text: str) -> str:
+    """Replaces the generated part of one section, and keeps the prose around it."""
+    start = f"<!-- benches/run {name} -->"
+    before, _, rest = page.partition(start)
+    if END not in rest:
+        raise ReportError(f"add the lines {start} and {END} to docs/benchmarks.md")
+    return f"{before}{start}\n\n{text}\n\n{rest[rest.index(END) :]}"
+
+
+def number(value: float, digits: int = 3) -> str:
+    return f"{float(f'{value:.{digits}g}'):,.12g}"
+
+
+def times(ratio: float) -> str:
+    return f"{ratio:.2f}" if 0.1 <= ratio < 2 else number(ratio, 2)
+
+
+def _row(figure: Figure) -> str:
+    scale, unit = _scaled(figure.ours["value"], figure.ours["unit"])
+    least, most = (number(value / scale) for value in figure.ours["range"])
+    ours = f"{number(figure.ours['value'] / scale)} {unit}<br>({least} to {most})"
+    others = "<br>".join(_other(other, scale) for other in figure.others)
+    if figure.row.smaller:
+        others = f"It is {number(figure.ours['ratio_to']['alone'])} times that for {figure.row.smaller}."
+    return f"| {figure.row.text}<br>`{figure.ours['bench']}` | {ours} | {others} |"
+
+
+def _other(other: Other, scale: float) -> str:
+    text = f"{other.name}: {number(other.value / scale)} ({times(other.ratio)}\N{MULTIPLICATION SIGN})"
+    return f"**{text}**" if other.ratio < 1 else text
+
+
+def _scaled(value: float, unit: str) -> tuple[float, str]:
+    """Returns the unit in which a value is easiest to read, and its size."""
+    name = UNITS.get(unit, unit.replace("/s", "s/s"))
+    larger = {"ns": "µs", "us": "ms", "ms": "s"}
+    if unit in larger and value >= 1e3:
+        return 1e3, larger[unit]
+    if value >= 1e6:
+        return 1e6, "MB" if unit == "B" else f"million {name}"
+    return 1, name
