@@ -74,12 +74,12 @@ def run(section: Section) -> Record:
 
 
 def versions(section: Section) -> str:
-    """Returns a sentence with the versions of the rivals from PyPI, if there are any."""
+    """Lists the versions of the rivals from PyPI, if there are any."""
     found = []
     for package, venv in section.packages.items():
         folders = Path(_program(section)[0]).parent.glob(f"venv-{venv}/lib/*/site-packages")
         found += [f"{package} {it.version}" for it in distributions(name=package, path=[*map(str, folders)])]
-    return f"Python {platform.python_version()} had {', '.join(found)}." if found else ""
+    return f"Versions: Python {platform.python_version()}, {', '.join(found)}." if found else ""
 
 
 def _build(*flags: str) -> None:

@@ -9,8 +9,10 @@ UNITS = {"us": "µs", "msg/s": "messages/s", "req/s": "requests/s", "GB/s": "GB/
 
 
 def table(figures: list[Figure]) -> str:
-    header = ["| Benchmark | Mobula | Others, and Mobula's ratio to each |", "|---|---|---|"]
-    return "\n".join(header + [_row(figure) for figure in figures])
+    rows = [_row(figure) for figure in figures]
+    header = [["Benchmark", "Mobula", "Others, and Mobula's ratio to each"], ["---"] * 3]
+    columns = 3 if any(others for _, _, others in rows) else 2
+    return "\n".join(f"| {' | '.join(cells[:columns])} |" for cells in header + rows)
 
 
 def with_section(page: str, name: str, text: str) -> str:
@@ -30,14 +32,14 @@ def times(ratio: float) -> str:
     return f"{ratio:.2f}" if 0.1 <= ratio < 2 else number(ratio, 2)
 
 
-def _row(figure: Figure) -> str:
+def _row(figure: Figure) -> list[str]:
     scale, unit = _scaled(figure.ours["value"], figure.ours["unit"])
     least, most = (number(value / scale) for value in figure.ours["range"])
     ours = f"{number(figure.ours['value'] / scale)} {unit}<br>({least} to {most})"
     others = "<br>".join(_other(other, scale) for other in figure.others)
     if figure.row.smaller:
         others = f"It is {number(figure.ours['ratio_to']['alone'])} times that for {figure.row.smaller}."
-    return f"| {figure.row.text}<br>`{figure.ours['bench']}` | {ours} | {others} |"
+    return [f"{figure.row.text}<br>`{figure.ours['bench']}`", ours, others]
 
 
 def _other(other: Other, scale: float) -> str:
