@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mobula_actors::SpawnBoxed;
 use mobula_platform::children;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::process::{
     Pid, Resource, Rlimit, Signal, WaitOptions, getrlimit, kill_process_group, waitpgid,
 };
@@ -28,7 +28,8 @@ impl Group {
     }
 
     pub(super) fn signal(&self, signal: Signal) {
-        if let Some(leader) = *self.leader() {
+        // The lock keeps the process ID from being reused meanwhile.
+        if let Some(leader) = *self.0.lock() {
             // An error means that no process is left.
             let _ = kill_process_group(leader, signal);
         }
@@ -36,7 +37,7 @@ impl Group {
 
     /// Lets the leader open so many files, or what the node itself may if that is less.
     pub(super) fn allow_files(&self, amount: u64) -> io::Result<()> {
-        let Some(leader) = *self.leader() else { return Ok(()) };
+        let Some(leader) = self.leader() else { return Ok(()) };
         let maximum = getrlimit(Resource::Nofile).maximum;
         let current = maximum.map_or(amount, |maximum| maximum.min(amount));
         children::limit_files(leader, Rlimit { current: Some(current), maximum })
@@ -47,7 +48,7 @@ impl Group {
     /// used here, except for processes that still have it as their group.
     pub(super) fn reap(&self, leader: &mut Child) -> io::Result<ExitStatus> {
         self.signal(Signal::KILL);
-        let group = self.leader().take();
+        let group = self.0.lock().take();
         let status = leader.wait();
         if let Some(group) = group.filter(|group| !collect_ended(*group)) {
             Handle::current().spawn_boxed(collect(group));
@@ -55,8 +56,9 @@ impl Group {
         status
     }
 
-    pub(super) fn leader(&self) -> MutexGuard<'_, Option<Pid>> {
-        self.0.lock()
+    /// Returns a copy, so that no caller can take another lock while it holds this one.
+    pub(super) fn leader(&self) -> Option<Pid> {
+        *self.0.lock()
     }
 }
 
@@ -107,6 +109,28 @@ fn collect_ended(group: Pid) -> bool {
             Ok(None) => return false,
             // This process has no child in the group.
             Err(_) => return true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::process::running::ProcessGroup;
+
+    /// The limit of a shared process is behind a lock whose holders lock the group.
+    #[tokio::test]
+    async fn the_group_is_not_locked_while_its_memory_limit_is_read() {
+        let group = std::sync::Arc::new(Group::new(rustix::process::getpid()));
+        let (watched, (sender, mut was_locked)) =
+            (ProcessGroup(group.clone()), tokio::sync::mpsc::unbounded_channel());
+        let limit = || {
+            sender.send(group.0.is_locked()).unwrap();
+            u64::MAX
+        };
+        tokio::select! {
+            () = watched.exceeds(limit) => panic!("there is no limit"),
+            was_locked = was_locked.recv() => assert_eq!(was_locked, Some(false)),
         }
     }
 }

@@ -148,8 +148,7 @@ impl ProcessGroup {
     /// Returns the private memory of the first process and all its descendants, in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        let leader = *self.0.leader();
-        leader.map_or(0, memory::resident_bytes)
+        self.0.leader().map_or(0, memory::resident_bytes)
     }
 
     /// Returns when the processes together use more private memory than `limit_bytes` says, which is
@@ -158,7 +157,7 @@ impl ProcessGroup {
         let mut headroom = Some(0);
         loop {
             tokio::time::sleep(memory::sample_interval(headroom.unwrap_or(0))).await;
-            let (leader, limit) = (*self.0.leader(), limit_bytes());
+            let (leader, limit) = (self.0.leader(), limit_bytes());
             let Some(leader) = leader.filter(|_| limit < u64::MAX) else {
                 return std::future::pending().await;
             };
@@ -193,6 +192,6 @@ impl fmt::Debug for ChildProcess {
 
 impl fmt::Debug for ProcessGroup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ProcessGroup").field(&*self.0.leader()).finish()
+        f.debug_tuple("ProcessGroup").field(&self.0.leader()).finish()
     }
 }
