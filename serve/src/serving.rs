@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::{Fault, Reply, protocol};
+use mobula_actors::{Fault, Reply, RunState, protocol};
 use mobula_net::Verb;
 use mobula_node::{Node, Standing, StatusTable, WeakNode};
 use parking_lot::Mutex;
@@ -73,7 +73,11 @@ impl Serving {
     fn prune(&self) -> usize {
         let Some(node) = self.node.get().and_then(WeakNode::upgrade) else { return 0 };
         let mut movable = self.movable.lock();
-        movable.retain(|&actor| node.inspect(actor).is_some());
+        // A replica has only one run, but stays known for a while if its supervisor has died.
+        movable.retain(|&actor| {
+            let state = node.inspect(actor).map(|actor| actor.state);
+            matches!(state, Some(RunState::Starting | RunState::Running))
+        });
         movable.len()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mobula_actors::id::NodeId;
 use mobula_actors::{OnPartition, Protocol};
 use mobula_node::{Node, STOP_TIMEOUT};
 use tokio::sync::mpsc;
@@ -85,17 +86,18 @@ impl<M: Protocol> Controller<M> {
         })
     }
 
-    /// Continues for an earlier controller. The `others` may use its replicas until they report.
-    pub(crate) fn take_over(&mut self, others: &[u64]) {
+    /// Continues for an earlier controller. The `others` may use its replicas until they report,
+    /// or until their node is gone.
+    pub(crate) fn take_over(&mut self, others: &[(u64, Option<NodeId>)]) {
         let Some(spec) = self.spec.clone() else { return };
         tracing::info!(target: "mobula::serve", service = self.balancer.name, "taking over");
         self.set_share(None);
         let version = Version::Stored(Arc::new(spec));
         self.history.add(&version);
         self.deployments[STABLE].adopt(version);
-        for &follower in others {
+        for &(follower, node) in others {
             let in_use = self.balancer.in_use().into_keys().map(|id| (id, 0)).collect();
-            self.followers.insert(Report { follower, in_use, ..Report::default() });
+            self.followers.insert(Report { follower, node, in_use, ..Report::default() });
         }
     }
 
@@ -109,8 +111,11 @@ impl<M: Protocol> Controller<M> {
         };
         *self.balancer.listing.lock() = Listing::default();
         match end {
-            End::HandedOver => home.resign(self.balancer.pools[STABLE].actors()),
-            End::NameLost => home.resign(Vec::new()),
+            End::HandedOver => {
+                let unused = self.deployments[STABLE].unused(&self.followers);
+                home.resign(self.balancer.pools[STABLE].actors(), unused);
+            }
+            End::NameLost => home.resign(Vec::new(), Vec::new()),
             End::Stopped(confirmation) => {
                 self.balancer.close();
                 drop(self);

@@ -1,15 +1,18 @@
 //! Keeps the balancer of a service up to date on a node that does not run its controller.
 
 use std::collections::BTreeMap;
+use std::iter;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use mobula_actors::id::NodeId;
 use mobula_actors::{ActorRef, DEADLINE_DEFAULT, Group, Protocol, SpawnBoxed};
 use mobula_node::{Node, WeakNode};
 use tokio::runtime::Handle;
 
 use crate::balance::{Balancer, Policy};
 use crate::control::home::is_leaving;
+use crate::control::replica::node_of;
 use crate::control::reports::{Report, ReportMsg, Roster, qualified};
 use crate::control::version::StoredSpec;
 use crate::error::ServiceError;
@@ -42,8 +45,8 @@ pub(crate) enum Contact {
 pub(crate) struct Follower<M> {
     /// The current spec, if this is a standby.
     pub(crate) spec: Option<StoredSpec>,
-    /// The ids of the other balancers, if this is a standby.
-    pub(crate) others: Vec<u64>,
+    /// The ids of the other balancers, if this is a standby. Only the node of the controller's is known.
+    pub(crate) others: Vec<(u64, Option<NodeId>)>,
     id: u64,
     node: WeakNode,
     group: Group<M>,
@@ -136,7 +139,10 @@ impl<M: Protocol> Follower<M> {
         } else {
             balancer.change_policy(|policy| *policy = roster.policy);
         }
-        (self.is_stopped, self.others) = (roster.is_stopped, roster.balancers);
+        self.is_stopped = roster.is_stopped;
+        let first = self.controller.as_ref().and_then(|controller| node_of(&self.node, controller));
+        let nodes = iter::once(first).chain(iter::repeat(None));
+        self.others = roster.balancers.into_iter().zip(nodes).collect();
         if let Some(newer) = roster.spec {
             // Holding the name must not let a node start other kinds with the rights of this one.
             self.spec = self.spec.take().filter(|own| own.kind == newer.kind).map(|_| newer);

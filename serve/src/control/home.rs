@@ -60,12 +60,14 @@ impl<M: Protocol> Home<M> {
     }
 
     /// Gives up the name, and stops the supervisor once the successor has replaced `replicas`.
-    pub(crate) fn resign(&self, replicas: Vec<ActorRef<M>>) {
+    /// The successor does not know the `unused` ones, and those that were adopted have no supervisor.
+    pub(crate) fn resign(&self, replicas: Vec<ActorRef<M>>, unused: Vec<ActorRef<M>>) {
         self.name.give_up();
         let (tree, replaced) = (self.tree.clone(), all_ended(replicas));
         Handle::current().spawn_boxed(async move {
             // Replicas that remain after the timeout end with the supervisor.
             let _ = tokio::time::timeout(DRAIN_TIMEOUT, replaced).await;
+            unused.iter().for_each(ActorRef::stop);
             tree.stop(STOP_TIMEOUT).await;
         });
     }

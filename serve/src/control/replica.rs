@@ -3,7 +3,7 @@
 use mobula_actors::demand::Place;
 use mobula_actors::id::NodeId;
 use mobula_actors::{ActorRef, Protocol};
-use mobula_node::extension;
+use mobula_node::{WeakNode, extension};
 
 use crate::control::home::Home;
 use crate::control::version::Version;
@@ -23,7 +23,8 @@ pub(super) async fn start_replica<M: Protocol>(
 ) -> Result<Replica<M>, String> {
     let spec = version.spec(&home.node.upgrade().ok_or("the node has stopped")?)?;
     let actor = home.tree.spawn(id, spec).await.map_err(|error| error.to_string())?;
-    let (node, here) = (node_of(home, &actor), home.node.upgrade().and_then(|node| node.id()));
+    let (node, here) =
+        (node_of(&home.node, &actor), home.node.upgrade().and_then(|node| node.id()));
     let movable_from = match node.filter(|_| node != here) {
         Some(host) if version.settings().place == Place::Anywhere => {
             announce(home, host, &actor).await
@@ -33,8 +34,8 @@ pub(super) async fn start_replica<M: Protocol>(
     Ok(Replica { actor, node, movable_from })
 }
 
-pub(super) fn node_of<M: Protocol>(home: &Home<M>, actor: &ActorRef<M>) -> Option<NodeId> {
-    Some(actor.address(&extension::carrier(&home.node.upgrade()?)?)?.node)
+pub(super) fn node_of<M: Protocol>(here: &WeakNode, actor: &ActorRef<M>) -> Option<NodeId> {
+    Some(actor.address(&extension::carrier(&here.upgrade()?)?)?.node)
 }
 
 /// Makes a drain of another node wait for a replica there, and returns that node.

@@ -52,7 +52,7 @@ pub(crate) struct Roster {
     pub(crate) is_stopped: bool,
     /// For a standby that lacks the current spec.
     pub(crate) spec: Option<StoredSpec>,
-    /// For a standby: the ids of all other balancers.
+    /// For a standby: the ids of all other balancers, with the controller's first.
     pub(crate) balancers: Vec<u64>,
 }
 

@@ -1,7 +1,7 @@
 //! Services that outlive the node that started them.
 
 use mobula_actors::demand::Demand;
-use mobula_actors::{OnPartition, Spec};
+use mobula_actors::{OnPartition, RunState, Spec};
 use mobula_node::Node;
 use mobula_serve::{Service, ServiceError};
 
@@ -60,6 +60,26 @@ async fn a_drained_node_hands_the_service_over_and_waits_for_its_replicas() {
     });
     first.stop().await;
     assert_eq!((answer, standby.call(Msg::Version).await), (Ok(7), Ok(1)));
+}
+
+#[tokio::test]
+async fn a_drain_does_not_wait_for_the_ended_replica_of_a_dead_controller() {
+    let [host, first, second] = nodes(|node| node).await;
+    let mut scene = Scene::on(host, |service| service).await;
+    let _controller = start(near(&scene, 1), &first).await;
+    let standby = start(near(&scene, 1), &second).await;
+    let (_, replica) = tokio::join!(standby.call(|reply| Msg::Hold(0, reply)), async {
+        let held = scene.held().await;
+        held.reply.send(7);
+        held.replica
+    });
+    drop(first);
+    eventually(async || standby.stop().await.is_ok()).await;
+    let state = || scene.node.inspect(&replica).map(|replica| replica.state);
+    eventually(async || state() != Some(RunState::Running)).await;
+    let ended = state();
+    soon(scene.node.drain(PATIENCE * 2)).await;
+    assert_eq!(state(), ended, "the drain has waited until the node forgot the replica");
 }
 
 #[tokio::test]
