@@ -45,7 +45,7 @@ pub fn compare(wanted: Wanted<Bench, Who>) -> Outcome<()> {
     let (benches, sides) = (all_unless_named(wanted.only), all_unless_named(wanted.who));
     let runs = |who| sides.contains(&who) && benches.iter().any(|&bench| takes_part(who, bench));
     let python = match runs(Who::RayServe) || runs(Who::Litserve) {
-        true => python_with("serve", &["ray[serve]==2.60.*", "litserve==0.2.19"])?,
+        true => python_with("serve", &["ray[serve]==2.60.*", "litserve==0.2.19", "cloudpickle"])?,
         false => "python3".into(),
     };
     let asgi_python =
