@@ -32,10 +32,12 @@ class Section:
     packages: dict[str, str]
 
 
+def _row(text: str, alone: str | None = None, smaller: str | None = None, **fields: Any) -> Row:
+    return Row(text, fields, alone, smaller)
+
+
 def _section(name: str, entry: dict[str, Any]) -> Section:
-    rows = [
-        Row(row.pop("text"), row, row.pop("alone", None), row.pop("smaller", None)) for row in entry["rows"]
-    ]
+    rows = [_row(**row) for row in entry["rows"]]
     return Section(name, entry.get("suite", name), entry["sides"], rows, entry.get("packages", {}))
 
 

@@ -8,10 +8,10 @@ mod process;
 mod python;
 mod shop;
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use clap::ValueEnum;
-use rivals_harness::{Outcome, Sample, name};
+use rivals_harness::{Outcome, Sample, name, samples_of};
 
 use crate::side::a_worker_per_core;
 use crate::wire;
@@ -114,11 +114,7 @@ pub(crate) fn turn(who: Who, bench: Bench, tiny: bool) -> Outcome<Vec<Sample>> {
     }
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["lift", &name(who), &name(bench)]).args(tiny.then_some("--tiny"));
-    let output = command.stderr(Stdio::inherit()).output()?;
-    if !output.status.success() {
-        return Err(format!("ended with {}", output.status).into());
-    }
-    Ok(serde_json::from_slice(&output.stdout)?)
+    samples_of(command)
 }
 
 /// The same in this process. No sample: the side has no such thing.

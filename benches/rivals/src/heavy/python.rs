@@ -1,13 +1,13 @@
 //! Classes in Python as actors, and the same with Ray.
 
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use mobula::actors::Payload;
 use mobula::prelude::*;
 use mobula::process::Program;
-use rivals_harness::{Outcome, Sample, Unit, median, name, python_with};
+use rivals_harness::{Outcome, Sample, Unit, median, name, python_with, samples_of};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::task::JoinSet;
 
@@ -74,14 +74,7 @@ pub(super) fn ray(bench: Bench, is_tiny: bool) -> Outcome<Vec<Sample>> {
     }
     let mut command = Command::new(interpreter()?);
     command.arg(script("ray_side.py")).arg(name(bench)).args(is_tiny.then_some("--tiny"));
-    let output = command.stderr(Stdio::inherit()).output()?;
-    if !output.status.success() {
-        return Err(format!("ended with {}", output.status).into());
-    }
-    // Ray prints what it thinks of killed workers, too.
-    let lines = output.stdout.split(|byte| *byte == b'\n');
-    let said = lines.filter(|line| !line.is_empty()).next_back();
-    Ok(serde_json::from_slice(said.unwrap_or_default())?)
+    samples_of(command)
 }
 
 fn interpreter() -> Outcome<PathBuf> {

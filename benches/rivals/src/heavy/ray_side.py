@@ -67,6 +67,9 @@ def per_second(run, count):
     return run(echo, count) / (time.perf_counter() - began)
 
 
+# Ray logs to standard output, which is reserved for the samples.
+samples = os.dup(1)
+os.dup2(2, 1)
 # Without this file, Ray asks the metadata services of clouds even with its telemetry off.
 home = tempfile.TemporaryDirectory()
 Path(home.name, "ray_bootstrap_config.yaml").write_text("{}")
@@ -83,5 +86,5 @@ elif bench == "python_batch_1MiB":
     value, unit = per_second(batches, 40 if is_tiny else 1_000) * (1 << 20) / 1e9, "GB/s"
 else:
     value, unit = statistics.median(restart_ms(echo) for _ in range(1 if is_tiny else 5)), "ms"
-print(json.dumps([{"value": value, "unit": unit}]))
+os.write(samples, json.dumps([{"value": value, "unit": unit}]).encode())
 ray.shutdown()
