@@ -1,6 +1,6 @@
 //! The part of a node that lists its services in the dashboard, and makes a drain wait for them.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -25,8 +25,8 @@ pub struct Serving {
     node: OnceLock<WeakNode>,
     /// A function returns `None` once its service has ended.
     services: Mutex<Vec<Box<dyn Fn() -> Option<Snapshot> + Send>>>,
-    /// The actors of this node whose end a drain waits for.
-    movable: Mutex<BTreeSet<ActorId>>,
+    /// The actors of this node whose end a drain waits for, with the other node that supervises each.
+    movable: Mutex<BTreeMap<ActorId, Option<NodeId>>>,
 }
 
 /// Another name for [`Serving`].
@@ -53,7 +53,7 @@ impl Serving {
 
     pub(crate) fn set_delays_drain(&self, actor: ActorId, delays: bool) {
         if delays {
-            self.movable.lock().insert(actor);
+            self.movable.lock().insert(actor, None);
         } else {
             self.movable.lock().remove(&actor);
         }
@@ -72,11 +72,14 @@ impl Serving {
     /// Forgets the actors that have ended, and returns how many remain.
     fn prune(&self) -> usize {
         let Some(node) = self.node.get().and_then(WeakNode::upgrade) else { return 0 };
+        let members = node.members();
+        let lives = |id| members.iter().any(|it| it.node == id && it.standing != Standing::Gone);
         let mut movable = self.movable.lock();
-        // A replica has only one run, but stays known for a while if its supervisor has died.
-        movable.retain(|&actor| {
-            let state = node.inspect(actor).map(|actor| actor.state);
-            matches!(state, Some(RunState::Starting | RunState::Running))
+        movable.retain(|&actor, supervisor| match node.inspect(actor).map(|actor| actor.state) {
+            Some(RunState::Starting | RunState::Running) => true,
+            // An ended replica stays here until its supervisor removes it, which a dead one never does.
+            Some(_) => supervisor.is_none_or(lives),
+            None => false,
         });
         movable.len()
     }
@@ -95,8 +98,8 @@ impl mobula_node::Extension for Serving {
         Ok(())
     }
 
-    async fn handle(&self, _: NodeId, Movable(replica, reply): Movable) {
-        self.set_delays_drain(replica, true);
+    async fn handle(&self, from: NodeId, Movable(replica, reply): Movable) {
+        self.movable.lock().insert(replica, Some(from));
         self.prune();
         reply.send(());
     }
