@@ -8,12 +8,15 @@ longer fits the code, or if the tests fail before a bug is planted. `CARGO` name
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import os
+import re
 import shutil
 import signal
 import subprocess
 import sys
+import threading
 from pathlib import Path
 from types import ModuleType
 
@@ -21,8 +24,6 @@ ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 # The modules beside this one that list bugs and the tests that should find them.
 SUITES = ("supervision", "simulation")
-# For one run of the tests, without the build.
-SECONDS_MAX = 90
 
 # Each bug is compiled and run only once.
 FAST_BUILD = {"CARGO_INCREMENTAL": "1", "CARGO_PROFILE_TEST_DEBUG": "0",
@@ -32,7 +33,7 @@ FAST_BUILD = {"CARGO_INCREMENTAL": "1", "CARGO_PROFILE_TEST_DEBUG": "0",
 def cargo_test(copy: Path, suite: ModuleType, *more: str, seed: int = 1) -> subprocess.Popen[str]:
     environment = {**os.environ, "CARGO_TARGET_DIR": str(TARGET), **FAST_BUILD,
                    "MOBULA_SIM_SEED": str(seed)}
-    command = [os.environ.get("CARGO", "cargo"), "test", "-q", "--offline", *suite.TESTS, *more]
+    command = [os.environ.get("CARGO", "cargo"), "test", "--offline", *suite.TESTS, *more]
     return subprocess.Popen(command, cwd=copy, env=environment, text=True, start_new_session=True,
                             stderr=subprocess.STDOUT, stdout=subprocess.PIPE)
 
@@ -48,19 +49,28 @@ def first_failure(copy: Path, suite: ModuleType) -> str | None:
 
 def failure(copy: Path, suite: ModuleType, seed: int) -> str | None:
     """Runs the tests once and describes the first failure; None if all pass."""
-    run = cargo_test(copy, suite, seed=seed)
-    try:
-        output, _ = run.communicate(timeout=SECONDS_MAX)
-    except subprocess.TimeoutExpired:
-        # The tests are children of cargo, in the same process group.
-        os.killpg(run.pid, signal.SIGKILL)
-        run.communicate()
+    with cargo_test(copy, suite, seed=seed) as run:
+        assert run.stdout is not None
+        timeout = threading.Timer(suite.SECONDS_MAX, kill, [run])
+        timeout.start()
+        try:
+            for line in run.stdout:
+                # A bug that fails one test often makes a later one hang.
+                if failed := re.match(r"test (\S+) .*FAILED$", line):
+                    return f"{failed[1]}, from seed {seed}"
+            status = run.wait()
+        finally:
+            timeout.cancel()
+            kill(run)
+    if status == -signal.SIGKILL:
         return "a timeout of the tests"
-    if run.returncode == 0:
-        return None
-    failed = [line.split("'")[1] for line in output.splitlines()
-              if line.startswith("thread '") and "panicked" in line]
-    return f"{failed[0] if failed else 'a test'}, from seed {seed}"
+    return f"a crash of the tests, from seed {seed}" if status else None
+
+
+def kill(run: subprocess.Popen[str]) -> None:
+    """Ends cargo and the tests, which are in its process group."""
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(run.pid, signal.SIGKILL)
 
 
 def check(copy: Path, suite: ModuleType, names: set[str]) -> int:

@@ -1,4 +1,4 @@
-"""Bugs in gossip, placement and councils, for the tests in simulated clusters to find."""
+"""Bugs in gossip, placement and councils, for the tests of `mobula-decisions` to find."""
 
 from collections.abc import Sequence
 
@@ -6,9 +6,11 @@ GOSSIP = "cluster/decisions/src/gossip/"
 PLACEMENT = "cluster/decisions/src/placement/"
 COUNCIL = "cluster/decisions/src/council/"
 
-TESTS: list[str] = ["-p", "mobula", "--no-default-features", "--test", "sim"]
+TESTS: list[str] = ["-p", "mobula-decisions", "--lib", "--tests"]
 # Each run covers about 20 seeds from its first one on. A bug must be found within 200.
 FIRST_SEEDS: Sequence[int] = range(1, 200, 20)
+# For one run of the tests, without the build.
+SECONDS_MAX: int = 600
 
 # Each bug: its name, the file, the original text, and the text that replaces it.
 MUTANTS: list[tuple[str, str, str, str]] = [

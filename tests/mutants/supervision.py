@@ -7,6 +7,8 @@ SRC = "supervision/src/"
 TESTS: list[str] = ["-p", "mobula-supervision", "--lib", "--tests"]
 # These tests do not read the seed, so one run is enough.
 FIRST_SEEDS: Sequence[int] = [1]
+# For one run of the tests, without the build.
+SECONDS_MAX: int = 90
 
 # Each bug: its name, the file, the original text, and the text that replaces it.
 MUTANTS: list[tuple[str, str, str, str]] = [

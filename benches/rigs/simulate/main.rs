@@ -11,7 +11,7 @@
 mod balance;
 mod chaos;
 mod flags;
-#[path = "../../../tests/sim/invariants/mod.rs"]
+#[path = "../../../cluster/decisions/tests/sim/invariants/mod.rs"]
 mod invariants;
 mod measure;
 #[path = "../../../examples/common/output.rs"]

@@ -149,6 +149,38 @@ fn dead_life_stays_dead_whatever_is_claimed_and_a_larger_boot_lives() {
     assert_eq!(born, [Event::Alive { key: 3, boot: BOOT + 1, address: String::new() }]);
 }
 
+// G-1
+#[test]
+fn a_death_is_reported_once_and_only_for_a_member_that_was_known() {
+    let (mut gossip, mut out) = (node(), Vec::new());
+    for (key, state) in [(3, State::Dead), (3, State::Left), (9, State::Dead)] {
+        gossip.swim.end_life(key, BOOT, state, &mut out);
+    }
+    assert_eq!(out, [Output::Event(Event::Dead { key: 3, boot: BOOT })]);
+}
+
+// G-1
+#[test]
+fn the_records_that_a_dead_member_sends_are_ignored() {
+    let mut gossip = node();
+    gossip.swim.end_life(3, BOOT, State::Dead, &mut Vec::new());
+    let news = || record(2, 5, Record { cpu_milli_free: 50, ..Record::default() });
+    assert_eq!(frame(&mut gossip, 1, 3, Vec::new(), news()), []);
+    let changed = frame(&mut gossip, 2, 2, Vec::new(), news());
+    assert_eq!(changed, [Event::RecordChanged { key: 2, boot: BOOT }]);
+}
+
+// G-3: a refutation may be waiting to be read.
+#[test]
+fn a_suspicion_does_not_expire_while_this_node_is_paused() {
+    let mut gossip = node();
+    accuse(&mut gossip, 2);
+    accuse(&mut gossip, 7);
+    assert_eq!(wait(&mut gossip, 10_000, 13_000), []);
+    wait(&mut gossip, 13_000, 15_000);
+    assert_eq!(gossip.member(3).map(|member| member.state), Some(State::Dead));
+}
+
 // G-3: whoever was not running has no word on the silence of others.
 #[test]
 fn node_that_did_not_run_for_a_while_accuses_nobody() {
@@ -246,4 +278,26 @@ fn older_version_of_a_record_and_one_of_an_unknown_node_are_not_taken() {
     assert_eq!(frame(&mut gossip, 2, 2, Vec::new(), rows(1, 9, 10)), [], "its own is its own");
     let free: Vec<u64> = gossip.rows(Time(0)).map(|row| row.record.cpu_milli_free).collect();
     assert_eq!(free, [0, 50]);
+}
+
+// G-6
+#[test]
+fn a_record_that_is_newer_in_a_digest_is_requested() {
+    /// The bodies of the frames that the node sends in response to an input.
+    fn sent(gossip: &mut Gossip<u32>, at_ms: u64, input: Input<u32>) -> Vec<Body<u32>> {
+        let mut out = Vec::new();
+        gossip.handle(Time(at_ms * 1_000), input, &mut out);
+        let body = |output| match output {
+            Output::Send { bytes, .. } => Some(Frame::decode(&bytes, &Config::default())?.body),
+            _ => None,
+        };
+        out.into_iter().filter_map(body).collect()
+    }
+    let mut ahead = node();
+    frame(&mut ahead, 1, 3, Vec::new(), record(3, 5, Record::default()));
+    let mut bodies = (1..50).flat_map(|tick| sent(&mut ahead, tick * 100, Input::Tick));
+    let body = bodies.find(|body| matches!(body, Body::Digest(_))).unwrap();
+    let bytes = Frame { updates: Vec::new(), body }.encode();
+    let answers = sent(&mut node(), 1, Input::Frame { from: 2, bytes });
+    assert!(answers.iter().any(|body| matches!(body, Body::Delta { answer: true, .. })));
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use mobula::gossip::{Event, State, Trust};
-use mobula::machine::Rng;
-use mobula::sim::World;
+use mobula_decisions::gossip::{Event, State, Trust};
+use mobula_decisions::machine::Rng;
+use mobula_decisions::sim::World;
 
 use crate::support::{all_agree, declared_dead, first_seed, seconds, settled, with_seed};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mobula::gossip::Record;
-use mobula::sim::World;
+use mobula_decisions::gossip::Record;
+use mobula_decisions::sim::World;
 
 use crate::support::{first_seed, seconds, settled, with_seed};
 

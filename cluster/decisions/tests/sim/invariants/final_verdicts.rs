@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use mobula::gossip::Event;
-use mobula::sim::Seen;
+use mobula_decisions::gossip::Event;
+use mobula_decisions::sim::Seen;
 
 /// The largest life of each node that each life of an observer has seen the end of.
 #[derive(Debug, Default)]

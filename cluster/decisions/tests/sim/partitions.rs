@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use mobula::machine::Rng;
+use mobula_decisions::machine::Rng;
 
 use crate::support::{all_agree, first_seed, seconds, settled, with_seed};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use mobula::gossip::Config;
-use mobula::machine::Time;
-use mobula::sim::{Chaos, World};
+use mobula_decisions::gossip::Config;
+use mobula_decisions::machine::Time;
+use mobula_decisions::sim::{Chaos, World};
 
 use crate::invariants::{Always, views_agree};
 use crate::support::{first_seed, seconds, with_seed};

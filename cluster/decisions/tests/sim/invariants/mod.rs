@@ -11,8 +11,8 @@ mod views_agree;
 
 use std::collections::BTreeMap;
 
-use mobula::gossip::Row;
-use mobula::sim::{Seen, World};
+use mobula_decisions::gossip::Row;
+use mobula_decisions::sim::{Seen, World};
 
 pub use views_agree::views_agree;
 

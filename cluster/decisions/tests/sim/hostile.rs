@@ -1,8 +1,8 @@
 //! G-7, G-8, C-1: whatever an authenticated peer sends, a node stands.
 
 use bytes::Bytes;
-use mobula::gossip::{Config, Event, FRAME_BYTES_MAX, Gossip, Input, Output, Record};
-use mobula::machine::{Machine, Rng, Time};
+use mobula_decisions::gossip::{Config, Event, FRAME_BYTES_MAX, Gossip, Input, Output, Record};
+use mobula_decisions::machine::{Machine, Rng, Time};
 use proptest::prelude::*;
 
 fn node_with_peer() -> Gossip<u32> {

@@ -92,7 +92,7 @@ fn silent_node_is_dead_within_the_suspicion_and_nobody_else_is() {
             assert!(waits.iter().all(|wait| *wait >= seconds(4)), "{waits:?}");
             let by_survivors = world.seen().iter().filter(|seen| seen.node != 2);
             let wrong = by_survivors.filter(
-                |seen| matches!(seen.event, mobula::gossip::Event::Dead { key, .. } if key != 2),
+                |seen| matches!(seen.event, mobula_decisions::gossip::Event::Dead { key, .. } if key != 2),
             );
             assert_eq!(wrong.count(), 0);
         }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mobula::gossip::{Config, Event, FULL_MESH_LABEL, Record};
-use mobula::sim::World;
+use mobula_decisions::gossip::{Config, Event, FULL_MESH_LABEL, Record};
+use mobula_decisions::sim::World;
 
 use crate::support::{all_agree, death_known, declared_dead, first_seed, seconds, with_seed};
 

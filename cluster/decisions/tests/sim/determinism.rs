@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mobula::sim::{Chaos, World};
+use mobula_decisions::sim::{Chaos, World};
 
 use crate::support::{seconds, settled};
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use mobula::council::{Council, Input, Message, Output};
-use mobula::machine::{Machine, Time};
-use mobula::sim::Reign;
+use mobula_decisions::council::{Council, Input, Message, Output};
+use mobula_decisions::machine::{Machine, Time};
+use mobula_decisions::sim::Reign;
 
 use crate::support::{first_seed, seconds, with_seed};
 

@@ -1,7 +1,7 @@
 //! G-3, G-4: what a closed connection and the end of a dial do to one machine.
 
-use mobula::gossip::{Config, Event, Gossip, Input, Output, State};
-use mobula::machine::{Machine, Time};
+use mobula_decisions::gossip::{Config, Event, Gossip, Input, Output, State};
+use mobula_decisions::machine::{Machine, Time};
 
 fn connected(key: u32, boot: u64) -> Input<u32> {
     Input::Connected { key, boot, address: format!("{key}@{boot}") }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use mobula::gossip::{Config, Event};
-use mobula::machine::Time;
-use mobula::sim::World;
+use mobula_decisions::gossip::{Config, Event};
+use mobula_decisions::machine::Time;
+use mobula_decisions::sim::World;
 
 pub(crate) use crate::invariants::views_agree as all_agree;
 
@@ -27,7 +27,7 @@ pub(crate) fn with_seed(name: &str, seed: u64, scenario: impl FnOnce(u64)) {
                 let Self(name, seed) = self;
                 eprintln!(
                     "REPRODUCE: MOBULA_SIM_SEED={seed} \
-                     cargo test -p mobula --no-default-features --test sim -- {name} # seed {seed}"
+                     cargo test -p mobula-decisions --test sim -- {name} # seed {seed}"
                 );
             }
         }

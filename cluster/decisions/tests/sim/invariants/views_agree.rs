@@ -3,8 +3,8 @@
 //! Source: the notes on testing, invariant 8; A. Demers and others, "Epidemic Algorithms for
 //! Replicated Database Maintenance", 1987: anti-entropy makes all copies equal in the end.
 
-use mobula::gossip::State;
-use mobula::sim::World;
+use mobula_decisions::gossip::State;
+use mobula_decisions::sim::World;
 
 use super::Written;
 
