@@ -46,6 +46,7 @@ pub fn compare(wanted: Wanted<Bench, Who>) -> Outcome<()> {
     let runs = |who| sides.contains(&who) && benches.iter().any(|&bench| takes_part(who, bench));
     let python = match runs(Who::RayServe) || runs(Who::Litserve) {
         true => python_with("serve", &["ray[serve]==2.60.*", "litserve==0.2.19", "cloudpickle"])?,
+        false if benches.contains(&Bench::Python) => programs::python()?,
         false => "python3".into(),
     };
     let asgi_python =
