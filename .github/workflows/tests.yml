@@ -39,4 +39,20 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
+      - run: cargo run --locked --example fraud -- --events 40000
+      # The tests of the excluded crates observe processes through /proc.
+      - run: >-
+          cargo test --locked --workspace --all-features --no-fail-fast
+          --exclude mobula --exclude mobula-data --exclude mobula-resources
+
+  portable:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    env:
+      CARGO_INCREMENTAL: "0"
+      CARGO_PROFILE_DEV_DEBUG: "false"
+      MOBULA_TEST_PORTABLE: "1"
+    steps:
+      - uses: actions/checkout@v5
+      - uses: ./.github/actions/setup
       - run: cargo test --locked --workspace --all-features --no-fail-fast
