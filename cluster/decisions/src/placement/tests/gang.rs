@@ -10,8 +10,8 @@ use super::{Chooser, NOW, cores, kinds, ledgers, node, request};
 use crate::{
     machine::Time,
     placement::{
-        Candidate, Gang, GangStep, Layout, Ledger, Missing, NoCapacity, PLACED_WITHIN, Request,
-        Verdict,
+        Candidate, Gang, GangStep, Layout, Ledger, Missing, NoCapacity, PLACED_WITHIN,
+        RESERVATION_TTL, Request, Verdict,
     },
 };
 
@@ -178,6 +178,22 @@ fn one_refusal_gives_up_what_the_others_granted_and_the_deadline_ends_it() {
     assert!(why.to_string().contains("placed together on many nodes"), "{why}");
 }
 
+#[test]
+fn a_round_is_given_up_before_its_first_reservation_expires() {
+    let kinds = kinds();
+    let view: Vec<_> = (0..2).map(|n| node(n, cores(1_000), &kinds)).collect();
+    let members = vec![request(Demand::cpu(0.6)); 2];
+    let mut gang = Gang::new(NOW, members, Layout::Spread, 10 * RESERVATION_TTL);
+    let (mut chooser, mut targets, mut held) =
+        (Chooser::new(1), Targets::new(&view), BTreeMap::new());
+    let mut step_at = |now| step(&mut gang, now, &mut chooser, &view, &mut targets, &mut held);
+    let GangStep::Ask { member, node } = step_at(NOW) else { panic!("the gang did not ask") };
+    assert_eq!(
+        step_at(NOW.after(RESERVATION_TTL * 3 / 4)),
+        GangStep::Release(vec![(member, node)])
+    );
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(200) })]
 
@@ -227,7 +243,7 @@ proptest! {
         }
         let committed: usize = gangs.iter().filter_map(|(_, _, end)| *end).sum();
         let open = targets.open();
-        let expired = now > NOW.after(crate::placement::RESERVATION_TTL);
+        let expired = now > NOW.after(RESERVATION_TTL);
         prop_assert!(open == committed || expired && open < committed, "{open} of {committed}");
         for ledger in targets.ledgers.values() {
             let taken = 400 * ledger.counts().1 as u32;
