@@ -7,10 +7,11 @@ mod crash_test;
 mod map;
 mod requests;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use mobula_actors::Fault;
 use mobula_environments::{Installed, main_of};
+use mobula_node::NodeConfig;
 use mobula_resources::process::Program;
 
 #[cfg(feature = "test-util")]
@@ -51,7 +52,13 @@ pub async fn load_app(
 
 /// Hosts the workflows and entities of an app, with queues, schedules and maps.
 pub fn host_workflows(durable: Durable, app: Option<LoadedApp>) -> Durable {
-    let durable = durable.queues().schedules().entity::<Map>();
+    let mut durable = durable.queues().schedules().entity::<Map>();
+    // An SQLite journal has its witness file beside it.
+    if durable.journal.file.is_none()
+        && let Some(file) = witness_file_under_launcher()
+    {
+        durable = durable.witness_file(file);
+    }
     let Some(LoadedApp { app, declared, program, .. }) = app else { return durable };
     foreign::add_hosts(durable, &declared, Source::Pool(Box::new(Pool::new(program, app))))
 }
@@ -62,4 +69,11 @@ pub fn program(interpreter: &Path, module: &str) -> Program {
     let program = Installed::inherited().fold(program, |it, (name, value)| it.env(name, value));
     // A replay must find the strings of a set in the same order.
     program.env("PYTHONHASHSEED", "0")
+}
+
+fn witness_file_under_launcher() -> Option<PathBuf> {
+    // `mobula run` empties the folders of its nodes when it starts, but keeps its state directory.
+    let folder = ["MOBULA_STATE", "MOBULA_DIR"].into_iter().find_map(NodeConfig::variable)?;
+    let name = NodeConfig::variable("MOBULA_NAME")?;
+    Some(Path::new(&folder).join(format!("{name}.witness")))
 }

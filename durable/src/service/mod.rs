@@ -48,7 +48,7 @@ use crate::workflow::native::host_workflow;
 /// [`DurableBuilder::durable`].
 #[must_use]
 pub struct Durable {
-    journal: Journal,
+    pub(crate) journal: Journal,
     pub(crate) hosts: Vec<Arc<dyn Host>>,
     pub(crate) states: States,
     clock: Clock,

@@ -9,16 +9,16 @@ from glob import glob
 
 # PostgreSQL refuses to run as root.
 NOBODY = 65_534
+PATH = os.pathsep.join([*glob("/usr/lib/postgresql/*/bin"), os.environ["PATH"]])
 
 
 def start(add_cleanup):
     """Returns the URL of an empty database, or skips the test if PostgreSQL is not installed."""
-    path = os.pathsep.join([*glob("/usr/lib/postgresql/*/bin"), os.environ["PATH"]])
-    if not shutil.which("initdb", path=path):
+    if not shutil.which("initdb", path=PATH):
         raise unittest.SkipTest("needs PostgreSQL")
     folder = tempfile.mkdtemp()
     add_cleanup(shutil.rmtree, folder)
-    options = {"cwd": folder, "env": {"PATH": path, "PGDATA": "data"}, "check": True}
+    options = {"cwd": folder, "env": {"PATH": PATH, "PGDATA": "data"}, "check": True}
     if os.geteuid() == 0:
         os.chown(folder, NOBODY, NOBODY)
         options.update(user=NOBODY, group=NOBODY)
@@ -30,3 +30,10 @@ def start(add_cleanup):
     run("pg_ctl", "start", "--log=log", f"--options=-c listen_addresses= -k {folder}")
     add_cleanup(run, "pg_ctl", "stop", "--mode=immediate")
     return f"postgresql:///postgres?user=test&host={folder}"
+
+
+def copy(url, name):
+    """Copies the database, which nobody may be using, and returns the URL of the copy."""
+    command = ["createdb", f"--maintenance-db={url}", "--template=postgres", name]
+    subprocess.run(command, env={"PATH": PATH}, check=True)
+    return url.replace("/postgres?", f"/{name}?")

@@ -163,7 +163,7 @@ class Scripts(WithJournal):
         self.assertIn("declare it before `mobula.init", self.run_program(undeclared).stderr)
 
 
-class ThreeNodes(TestCase):
+class OnPostgres(TestCase):
     def test_workflows_continue_on_the_other_nodes_and_appear_in_the_dashboard(self):
         url = postgres.start(self.addCleanup)
         flags = "--cpus=1", f"--journal={url}", f"--app={shutil.copy(shop_app.__file__, self.folder)}"
@@ -191,3 +191,20 @@ class ThreeNodes(TestCase):
         """)
         self.assertEqual(json.loads(printed), list(range(12)))
         self.assertEqual(notes(self.folder).count("pay"), 12)
+
+    def test_an_older_copy_of_the_database_is_refused_until_it_is_accepted(self):
+        url = postgres.start(self.addCleanup)
+
+        def start_and_stop(journal):
+            cluster = Launched(self.folder, self.addCleanup, "--cpus=1", f"--journal={journal}", nodes=1)
+            cluster.stop()
+            return cluster
+
+        start_and_stop(url)
+        backup = postgres.copy(url, "backup")
+        cluster = start_and_stop(url)
+        node = "mobula", "node", f"--journal={backup}"
+        printed = cluster.run("mobula", "run", "-n", "1", "--dashboard=0", "--", *node, status=1)
+        self.assertIn("older than this node last saw it", "".join(printed))
+        cluster.run("mobula", "journal", "accept", f"--journal={backup}")
+        start_and_stop(backup)
