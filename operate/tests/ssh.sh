@@ -85,6 +85,8 @@ eventually 'b has died* b  *alive' "$fixture" top "${state[@]}"
 echo "An update goes node by node, and a broken one is undone."
 program "exec '$fixture' shop # second version"
 expect 0 '*a: draining*a: started*b: draining*b: started*' up
+expect 0 '*a: draining*a: started*b: draining*b: started*' up --restart
+expect 1 '*mobula up --restart*' down --restart
 program 'echo broken build; exit 1'
 expect 1 '*broken build*a: the update was stopped*' up
 eventually ' a  *alive* b  *alive' "$fixture" top "${state[@]}"

@@ -31,6 +31,7 @@ pub enum Command {
     /// Starts a cluster on other hosts over ssh, or updates it one node at a time.
     Up(up::UpArgs),
     /// Drains and stops the nodes that `mobula up` has started.
+    #[command(mut_arg("restart", |flag| flag.hide(true)))]
     Down(up::UpArgs),
     /// Prints the Kubernetes objects of a cluster.
     Manifest(manifest::ManifestArgs),

@@ -25,12 +25,17 @@ pub struct UpArgs {
     /// The directory with the key of the cluster. By default .mobula/NAME beside the file.
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
+    /// Also replaces the nodes that have not changed, so that they load new files or packages on
+    /// their hosts.
+    #[arg(long)]
+    restart: bool,
 }
 
 struct Deployment {
     file: ClusterFile,
     state: StateDir,
     program: Option<Program>,
+    restart: bool,
 }
 
 struct Program {
@@ -53,12 +58,15 @@ pub(super) async fn up(args: UpArgs) -> Result<()> {
     let program = file.program.as_deref().map(Program::read).transpose()?;
     let path = args.state_of(&file);
     let (state, _lock) = StateDir::claim(&path)?;
-    Deployment { file, state, program }.apply().await?;
+    Deployment { file, state, program, restart: args.restart }.apply().await?;
     note(&format!("the cluster is up; see it with `mobula dash --state {}`", path.display()));
     Ok(())
 }
 
 pub(super) async fn down(args: UpArgs) -> Result<()> {
+    if args.restart {
+        return Err(OperateError::new("to restart the nodes, run `mobula up --restart`"));
+    }
     let mut file = ClusterFile::load(&args.file)?;
     // Spares stop last, or an autoscaler could start them again.
     file.hosts.sort_by_key(|host| host.spare);
@@ -112,6 +120,9 @@ impl Deployment {
             self.save_address(node, &node.run("cat address", &[]).await?)?;
             note(&format!("{}: up to date", node.name));
         }
+        if self.program.is_none() && with(Step::Keep).next().is_some() {
+            note("if Python files or packages have changed on the hosts, add --restart");
+        }
         Ok(())
     }
 
@@ -130,7 +141,7 @@ impl Deployment {
         let status = node
             .run("sh ./node.sh status; cmp -s launch.next launch.sh || echo changed", &[])
             .await?;
-        let step = match (status.contains("running"), status.contains("changed")) {
+        let step = match (status.contains("running"), self.restart || status.contains("changed")) {
             (true, true) => Step::Update,
             (true, false) => Step::Keep,
             (false, _) if host.spare => Step::StandBy,
