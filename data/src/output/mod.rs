@@ -42,6 +42,9 @@ pub(crate) use self::retry::Retries;
 use crate::error::{DataError, Result};
 use crate::storage::{self, Entry, OpenFile, Storage};
 
+/// Each run that finishes a round may remove the draft of another's plan or marker.
+const WRITE_ATTEMPTS: usize = 8;
+
 pub(crate) struct Output {
     pub(crate) folder: PathBuf,
     pub(crate) storage: Arc<dyn Storage>,
@@ -195,9 +198,17 @@ impl Output {
     }
 
     fn write(&self, name: &str, content: &[u8]) -> Result<()> {
-        let mut draft = self.draft()?;
-        draft.write_all(content).map_err(|cause| self.error(cause))?;
-        self.publish(draft, name).map(drop)
+        let mut attempts = 1;
+        loop {
+            let mut draft = self.draft()?;
+            draft.write_all(content).map_err(|cause| self.error(cause))?;
+            match self.storage.publish(draft, &self.folder.join(name)) {
+                Err(cause) if cause.kind() == ErrorKind::NotFound && attempts < WRITE_ATTEMPTS => {
+                    attempts += 1;
+                }
+                published => return published.map(drop).map_err(|cause| self.error(cause)),
+            }
+        }
     }
 
     fn read(&self, name: &str) -> Result<OpenFile> {

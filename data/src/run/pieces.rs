@@ -12,7 +12,7 @@ use super::execution::Execution;
 use super::meter::Counter;
 use super::worker::{Sink, Worker};
 use crate::bad::{BadRow, Failed};
-use crate::error::Result;
+use crate::error::{DataError, Result};
 use crate::memory::Account;
 use crate::output::{Output, Part, Plan, Retries, Summary, storable, unordered};
 use crate::progress::Observer;
@@ -48,7 +48,15 @@ impl Pieces<'_> {
                 queue.lock().push_back((piece, Instant::now()));
             }
         }
-        self.run.run(&|| self.work(&queue), observer)
+        self.run.run(&|| self.work(&queue).or_else(|error| self.unless_overtaken(error)), observer)
+    }
+
+    /// A run that finishes the job removes the drafts of slower ones, which then have nothing left to do.
+    /// Their workers must not fail, because the first failure stops the whole run.
+    fn unless_overtaken(&self, error: DataError) -> Result<()> {
+        let concerns_a_file = matches!(error, DataError::Input { .. } | DataError::Output { .. });
+        let is_finished = || self.output.missing(self.plan).is_ok_and(|it| it.is_empty());
+        if concerns_a_file && is_finished() { Ok(()) } else { Err(error) }
     }
 
     fn work(&self, queue: &Queue) -> Result<()> {

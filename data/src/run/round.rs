@@ -77,7 +77,7 @@ impl<'a> Rounds<'a> {
     pub(super) fn read(&self, past: Past<'_>, only_files: Option<BTreeSet<String>>) -> Result<()> {
         let mut identity = None;
         match self.try_read(past, only_files, &mut identity) {
-            // A node that finishes the job removes the drafts of slower ones.
+            // A node that finishes the job removes the result of a query, which a slower one may be opening.
             Err(error @ (DataError::Input { .. } | DataError::Output { .. })) => {
                 let finished =
                     identity.and_then(|it| self.finished_plan(past.plans.len(), &it).ok()?);

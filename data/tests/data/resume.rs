@@ -60,6 +60,31 @@ async fn runs_that_cannot_see_each_other_publish_each_piece_once() {
 }
 
 #[tokio::test]
+async fn a_run_succeeds_although_a_faster_one_has_removed_its_draft() {
+    let folder = Folder::new();
+    let gates = Arc::new([SetOnce::new(), SetOnce::new()]);
+    let shared = gates.clone();
+    let pause_halfway = move |batch| {
+        if ids(&batch).contains(&50) {
+            shared[0].set(()).unwrap();
+            eventually(|| shared[1].initialized());
+        }
+        Ok(batch)
+    };
+    let slow = folder.run(numbers(0..100).map(pause_halfway).rows(10).piece_rows(100));
+    let overtake = async {
+        gates[0].wait().await;
+        assert_eq!(folder.files("out/.draft*").len(), 1);
+        assert_eq!(folder.run(numbers(0..100).map(Ok)).await.unwrap().pieces_written, 1);
+        assert!(folder.files("out/.draft*").is_empty());
+        gates[1].set(()).unwrap();
+    };
+    let report = tokio::join!(slow, overtake).0.unwrap();
+    assert_eq!((report.rows, report.pieces_written), (100, 0));
+    folder.assert_ids(0..100).await;
+}
+
+#[tokio::test]
 async fn the_folder_of_another_job_is_refused_with_the_difference() {
     let folder = Folder::new();
     folder.write("a.txt", "one");
