@@ -45,8 +45,9 @@ impl Site {
     ) -> BoxFuture<'static, Result<T>> {
         Box::pin(async move {
             let tree = node.supervise(Supervisor::spec(Strategy::OneForOne)).await;
-            let site =
-                Self { tree: tree.map_err(|_| DataError::Stopped)?, node, control: Control::new() };
+            let tree = tree.map_err(|_| DataError::Stopped)?;
+            // This may be the last handle of the node, which must not end together with the thread.
+            let site = Self { tree, node: node.clone(), control: Control::new() };
             let stop = StopOnDrop(site.control.clone(), site.tree.clone());
             let (sender, result) = oneshot::channel();
             let thread =
@@ -58,6 +59,8 @@ impl Site {
             };
             thread.spawn(body).map_err(|cause| DataError::Thread(cause.to_string()))?;
             let result = tokio::select! {
+                // A run that has finished keeps its result, even if the node has stopped since.
+                biased;
                 result = result => result.map_err(|_| DataError::Stopped)?,
                 _ = stop.1.wait() => return Err(DataError::Stopped),
             };

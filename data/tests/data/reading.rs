@@ -72,6 +72,18 @@ async fn a_bad_row_is_an_error_unless_it_may_be_skipped() {
 }
 
 #[tokio::test]
+async fn a_stream_that_has_the_last_clone_of_its_node_waits_for_a_slow_reader() {
+    for _ in 0..20 {
+        let mut stream = numbers(0..2).stream_batches(1, &Node::local());
+        assert_eq!(ids(&stream.next_batch().await.unwrap().unwrap()), [0]);
+        // While the reader does other work, the job computes its last row and ends.
+        assert_eq!(all_ids(numbers(0..2)).await, [0, 1]);
+        assert_eq!(ids(&stream.next_batch().await.unwrap().unwrap()), [1]);
+        assert!(stream.next_batch().await.unwrap().is_none());
+    }
+}
+
+#[tokio::test]
 async fn shards_of_a_shuffle_have_each_row_once_whatever_the_budget() {
     let folder = Folder::new();
     folder.run(numbers(0..4_001).map(inflate(10_000)).piece_rows(900)).await.unwrap();
