@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use mobula_net::{Identity, Rights, Verb};
 use mobula_node::{Node, NodeBuilder, NodeConfig, Observer, ObserverError};
+use tokio::runtime::Runtime;
 
 use crate::launched::{Launched, STATE_DEFAULT};
 use crate::ticket::{INVITATION_VARIABLE, Ticket};
@@ -121,10 +122,16 @@ impl ObserveArgs {
         &self,
         query: impl AsyncFnOnce(&Observer, Duration) -> Result<T, ObserverError>,
     ) -> Result<T, Box<dyn Error>> {
-        let peer = self.builder()?;
-        let timeout = self.timeout();
+        let (runtime, observer) = self.connect()?;
+        Ok(runtime.block_on(async move { query(&observer, self.timeout()).await })?)
+    }
+
+    /// Not generic, so that the start of an observer is compiled only in this crate.
+    fn connect(&self) -> Result<(Runtime, Observer), Box<dyn Error>> {
+        let builder = self.builder()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(runtime.block_on(async { query(&peer.observe(timeout).await?, timeout).await })?)
+        let observer = runtime.block_on(builder.observe(self.timeout()))?;
+        Ok((runtime, observer))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use mobula_actors::carrier::BoxFuture;
 use mobula_http::{ListenError, Metrics};
 use mobula_node::{Member, Node, NodeBuilder, NodeConfig, Standing};
 use tracing::Metadata;
@@ -23,22 +24,27 @@ const LOG_DEFAULT: &str = "info,mobula::http::access=off";
 type TraceLayer = Box<dyn Layer<Registry> + Send + Sync>;
 
 /// Starts a node with these settings, and with those that only variables have.
-pub(crate) async fn start(builder: NodeBuilder, config: NodeConfig) -> Result<Node> {
-    let nodes = NodeConfig::count("MOBULA_NODES").map_err(OperateError::new)?.unwrap_or(1) as usize;
-    let mut builder = observed(builder.config(config), LOG_DEFAULT)?;
-    if let Some(address) = var("MOBULA_PROBES") {
-        // A program may still install a recorder of its own.
-        builder = builder.with(Probes::new(address, nodes, Metrics::installed()));
-    }
-    if var("MOBULA_NAME").is_some() {
-        builder = builder.rejoin_by_default();
-    }
-    let node = builder.start().await.map_err(OperateError::new)?;
-    if var("MOBULA_NAME").is_some() {
-        obey_launcher(&node, var("MOBULA_STATE").map(StateDir::at));
-    }
-    join(&node, nodes).await?;
-    Ok(node)
+// Boxed, so that it is compiled only in this crate.
+#[inline(never)]
+pub(crate) fn start(builder: NodeBuilder, config: NodeConfig) -> BoxFuture<'static, Result<Node>> {
+    Box::pin(async move {
+        let nodes =
+            NodeConfig::count("MOBULA_NODES").map_err(OperateError::new)?.unwrap_or(1) as usize;
+        let mut builder = observed(builder.config(config), LOG_DEFAULT)?;
+        if let Some(address) = var("MOBULA_PROBES") {
+            // A program may still install a recorder of its own.
+            builder = builder.with(Probes::new(address, nodes, Metrics::installed()));
+        }
+        if var("MOBULA_NAME").is_some() {
+            builder = builder.rejoin_by_default();
+        }
+        let node = builder.start().await.map_err(OperateError::new)?;
+        if var("MOBULA_NAME").is_some() {
+            obey_launcher(&node, var("MOBULA_STATE").map(StateDir::at));
+        }
+        join(&node, nodes).await?;
+        Ok(node)
+    })
 }
 
 /// Whether this process is the first node of its launcher, or was started without one. Unlike

@@ -5,6 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use mobula_actors::carrier::BoxFuture;
 use mobula_actors::demand::Share;
 use mobula_node::{Node, extension};
 use mobula_resources::process::ChildProcess;
@@ -36,25 +37,29 @@ struct Build<'a> {
 }
 
 /// Returns the virtual environment with these packages, which is built unless the host has it.
-pub(crate) async fn install(
-    node: &Node,
-    interpreter: &Path,
-    packages: &Packages,
-    files: &ObjectRef,
-) -> Result<InUse> {
-    let mut describe = Command::new(interpreter);
-    describe.args(["-c", &[crate::python::SAFE_PATH, DESCRIBE].concat()]);
-    let description = run(node, describe).await?;
-    let fields: Vec<_> = description.split('\0').skip(1).collect();
-    let [_, interpreter, runtime @ .., _] = &fields[..] else {
-        return Err("this is not a Python").at(interpreter);
-    };
-    // Encoding into a vector cannot fail.
-    let identity =
-        postcard::to_allocvec(&(packages, &fields[..fields.len() - 1])).unwrap_or_default();
-    let (cache, interpreter) = (&Cache::of_user()?, Path::new(interpreter));
-    let build = Build { node, cache, packages, files, interpreter, runtime };
-    cache.get_or_build(&blake3::hash(&identity).to_hex()[..32], |venv| build.run(venv)).await
+// Boxed, so that it is compiled only in this crate.
+#[inline(never)]
+pub(crate) fn install<'a>(
+    node: &'a Node,
+    interpreter: &'a Path,
+    packages: &'a Packages,
+    files: &'a ObjectRef,
+) -> BoxFuture<'a, Result<InUse>> {
+    Box::pin(async move {
+        let mut describe = Command::new(interpreter);
+        describe.args(["-c", &[crate::python::SAFE_PATH, DESCRIBE].concat()]);
+        let description = run(node, describe).await?;
+        let fields: Vec<_> = description.split('\0').skip(1).collect();
+        let [_, interpreter, runtime @ .., _] = &fields[..] else {
+            return Err("this is not a Python").at(interpreter);
+        };
+        // Encoding into a vector cannot fail.
+        let identity =
+            postcard::to_allocvec(&(packages, &fields[..fields.len() - 1])).unwrap_or_default();
+        let (cache, interpreter) = (&Cache::of_user()?, Path::new(interpreter));
+        let build = Build { node, cache, packages, files, interpreter, runtime };
+        cache.get_or_build(&blake3::hash(&identity).to_hex()[..32], |venv| build.run(venv)).await
+    })
 }
 
 impl Build<'_> {

@@ -342,28 +342,36 @@ impl Node {
     ///
     /// Trees [on the cluster](SupervisorSpec::on_cluster) do not end: another node continues them.
     pub async fn stop(&self) {
-        #[cfg(feature = "net")]
-        if let Some(clustered) = &self.0.cluster {
-            self.drain(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
-            let extensions = &clustered.cluster.extensions;
-            extensions.stop(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
-            clustered.cluster.trees.hand_over().await;
-            clustered.cluster.trees.release_trees();
-        }
-        let trees = self.0.trees.take();
-        for tree in trees.iter().rev() {
-            tree.stop(STOP_TIMEOUT).await;
-        }
-        #[cfg(feature = "net")]
-        if let Some(clustered) = &self.0.cluster {
-            clustered.dismiss_hosted().await;
-        }
-        self.0.engine.stop();
-        #[cfg(feature = "net")]
-        if let Some(clustered) = &self.0.cluster {
-            clustered.leave().await;
-        }
-        self.0.end();
+        self.stop_in_order().await;
+    }
+
+    /// Boxed, so that it is compiled only in this crate.
+    #[inline(never)]
+    fn stop_in_order(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            #[cfg(feature = "net")]
+            if let Some(clustered) = &self.0.cluster {
+                self.drain(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
+                let extensions = &clustered.cluster.extensions;
+                extensions.stop(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
+                clustered.cluster.trees.hand_over().await;
+                clustered.cluster.trees.release_trees();
+            }
+            let trees = self.0.trees.take();
+            for tree in trees.iter().rev() {
+                tree.stop(STOP_TIMEOUT).await;
+            }
+            #[cfg(feature = "net")]
+            if let Some(clustered) = &self.0.cluster {
+                clustered.dismiss_hosted().await;
+            }
+            self.0.engine.stop();
+            #[cfg(feature = "net")]
+            if let Some(clustered) = &self.0.cluster {
+                clustered.leave().await;
+            }
+            self.0.end();
+        })
     }
 }
 

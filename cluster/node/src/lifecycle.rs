@@ -111,7 +111,7 @@ impl Node {
         let mut signals = Signals::new()?;
         tokio::select! {
             () = self.shut_down(drain_timeout) => {}
-            () = signals.next() => Box::pin(self.stop()).await,
+            () = signals.next() => self.stop().await,
         }
         Ok(())
     }

@@ -146,6 +146,8 @@ impl Peers {
 
     /// Returns a reference to the module that receives `M` on a node, which may be this one, or
     /// `None` if this node is stopping.
+    // Other crates then use the instances of this one, each of which has a whole codec.
+    #[inline(never)]
     pub(crate) fn module<M: Protocol>(&self, node: NodeId) -> Option<ActorRef<M>> {
         let address = Address { actor: module_id::<M>(node), epoch: Epoch(1), node, home: node };
         Some(ActorRef::at(&self.system, self.carrier()?, address))

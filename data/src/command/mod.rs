@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use mobula_actors::Fault;
+use mobula_actors::carrier::BoxFuture;
 use mobula_decisions::placement::Device;
 use mobula_environments::{DriverRequest, PythonCode, host_module};
 use mobula_node::{Node, NodeBuilder, NodeConfig};
@@ -62,8 +63,12 @@ pub fn host_stages(builder: NodeBuilder) -> NodeBuilder {
 ///
 /// Internals: no promise of stability.
 #[doc(hidden)]
-pub async fn answer_driver(request: DriverRequest) -> Result<String, Fault> {
-    Ok(answer(Request::parse(&request.json)?.perform(&request.node, &request.code).await))
+// Boxed, so that it is compiled only in this crate.
+#[inline(never)]
+pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String, Fault>> {
+    Box::pin(async move {
+        Ok(answer(Request::parse(&request.json)?.perform(&request.node, &request.code).await))
+    })
 }
 
 fn answer(result: Result<Value, Fault>) -> String {

@@ -4,6 +4,8 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mobula_actors::carrier::BoxFuture;
+
 use super::Journal;
 use crate::codec::{Sealer, unique_id};
 use crate::error::{JournalError, Result};
@@ -142,28 +144,32 @@ impl JournalOptions {
             .await
     }
 
-    async fn attach(
+    // Boxed, so that it is compiled only in this crate.
+    #[inline(never)]
+    fn attach(
         &self,
         store: Arc<dyn Store>,
         sealer: Sealer,
         file: Option<PathBuf>,
-    ) -> Result<Journal> {
-        store.check().await?;
-        let mut journal = Journal { store, sealer: Arc::new(sealer), id: String::new(), file };
-        if !journal.store.has_tables().await? || journal.meta("format").await?.is_none() {
-            if self.must_exist {
-                return Err(JournalError::Invalid("the database contains no journal".into()));
+    ) -> BoxFuture<'_, Result<Journal>> {
+        Box::pin(async move {
+            store.check().await?;
+            let mut journal = Journal { store, sealer: Arc::new(sealer), id: String::new(), file };
+            if !journal.store.has_tables().await? || journal.meta("format").await?.is_none() {
+                if self.must_exist {
+                    return Err(JournalError::Invalid("the database contains no journal".into()));
+                }
+                journal.create().await?;
             }
-            journal.create().await?;
-        }
-        journal.check().await?;
-        journal.id = journal.meta("id").await?.unwrap_or_default();
-        // Two copies of a file have the same id, but are different journals.
-        let created = journal.file.as_ref().and_then(|file| {
-            file.metadata().ok()?.created().ok()?.duration_since(std::time::UNIX_EPOCH).ok()
-        });
-        journal.id.extend(created.map(|time| format!("-{:x}", time.as_nanos())));
-        Ok(journal)
+            journal.check().await?;
+            journal.id = journal.meta("id").await?.unwrap_or_default();
+            // Two copies of a file have the same id, but are different journals.
+            let created = journal.file.as_ref().and_then(|file| {
+                file.metadata().ok()?.created().ok()?.duration_since(std::time::UNIX_EPOCH).ok()
+            });
+            journal.id.extend(created.map(|time| format!("-{:x}", time.as_nanos())));
+            Ok(journal)
+        })
     }
 
     #[cfg(feature = "postgres")]

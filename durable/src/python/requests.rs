@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use mobula_actors::Fault;
+use mobula_actors::carrier::BoxFuture;
 use mobula_environments::DriverRequest;
 use mobula_node::Node;
 use serde::Deserialize;
@@ -58,12 +59,16 @@ struct Refusal {
 ///
 /// # Errors
 /// Fails if the request is malformed. The errors of its receiver are part of the answer.
-pub async fn answer_driver(request: DriverRequest) -> Result<String, Fault> {
-    let answer = match carry_out(&request.node, serde_json::from_slice(&request.json)?).await {
-        Ok(value) => json!({ "value": value }),
-        Err(Refusal { status, error }) => json!({ "error": error, "status": status }),
-    };
-    Ok(answer.to_string())
+// Boxed, so that it is compiled only in this crate.
+#[inline(never)]
+pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String, Fault>> {
+    Box::pin(async move {
+        let answer = match carry_out(&request.node, serde_json::from_slice(&request.json)?).await {
+            Ok(value) => json!({ "value": value }),
+            Err(Refusal { status, error }) => json!({ "error": error, "status": status }),
+        };
+        Ok(answer.to_string())
+    })
 }
 
 async fn carry_out(node: &Node, request: Request) -> Result<Value, Refusal> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use mobula_actors::carrier::BoxFuture;
 use mobula_actors::{CallError, DEADLINE_MAX, Fault, SpawnBoxed, Why};
 use mobula_command::Needs;
 use mobula_environments::DriverRequest;
@@ -78,26 +79,33 @@ pub fn host_replicas(builder: NodeBuilder) -> NodeBuilder {
 ///
 /// # Errors
 /// Fails if a setting is invalid, or if the replicas or the listener cannot start.
-pub async fn answer_driver(request: DriverRequest) -> Result<String, Fault> {
-    let Request { name, action, command } = serde_json::from_slice(&request.json)?;
-    let code = || {
-        let python =
-            request.code.first().cloned().ok_or_else(|| Fault::new("the request has no code"))?;
-        Ok::<_, Fault>(Code { id: fastrand::u64(..), python, command })
-    };
-    let order = match action {
-        Action::Start(start) => return start.run(&request, name, code()?).await,
-        Action::Call(call) => return calls::answer(&request, &name, call).await,
-        Action::Update => Order::Update(code()?),
-        Action::Canary(share) => Order::Canary(code()?, share),
-        Action::CanaryShare(share) => Order::CanaryShare(share),
-        Action::Promote => Order::Promote,
-        Action::Discard => Order::Discard,
-        Action::Rollback => Order::Rollback,
-        Action::Status => Order::Status,
-        Action::Stop => Order::Stop,
-    };
-    deliver(&request.node, &name, order).await
+// Boxed, so that it is compiled only in this crate.
+#[inline(never)]
+pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String, Fault>> {
+    Box::pin(async move {
+        let Request { name, action, command } = serde_json::from_slice(&request.json)?;
+        let code = || {
+            let python = request
+                .code
+                .first()
+                .cloned()
+                .ok_or_else(|| Fault::new("the request has no code"))?;
+            Ok::<_, Fault>(Code { id: fastrand::u64(..), python, command })
+        };
+        let order = match action {
+            Action::Start(start) => return start.run(&request, name, code()?).await,
+            Action::Call(call) => return calls::answer(&request, &name, call).await,
+            Action::Update => Order::Update(code()?),
+            Action::Canary(share) => Order::Canary(code()?, share),
+            Action::CanaryShare(share) => Order::CanaryShare(share),
+            Action::Promote => Order::Promote,
+            Action::Discard => Order::Discard,
+            Action::Rollback => Order::Rollback,
+            Action::Status => Order::Status,
+            Action::Stop => Order::Stop,
+        };
+        deliver(&request.node, &name, order).await
+    })
 }
 
 impl Start {

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mobula_actors::Fault;
+use mobula_actors::carrier::BoxFuture;
 use mobula_durable::python::LoadedApp;
 use mobula_node::extension::engine;
 use mobula_node::{Node, NodeBuilder};
@@ -94,17 +95,21 @@ impl PythonStreams {
     ///
     /// # Errors
     /// Fails if a listener cannot start.
-    pub async fn serve(&self, node: &Node) -> Result<Vec<String>, Fault> {
-        let mut urls = Vec::new();
-        for (Declared { name, http, .. }, code) in &self.0 {
-            if let Some(http) = http {
-                let (url, server) = http.open(node, name, &code.origin).await?;
-                engine(node).attached::<Listeners>().0.lock().push(server);
-                urls.push(url);
+    // Boxed, so that it is compiled only in this crate.
+    #[inline(never)]
+    pub fn serve<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<Vec<String>, Fault>> {
+        Box::pin(async move {
+            let mut urls = Vec::new();
+            for (Declared { name, http, .. }, code) in &self.0 {
+                if let Some(http) = http {
+                    let (url, server) = http.open(node, name, &code.origin).await?;
+                    engine(node).attached::<Listeners>().0.lock().push(server);
+                    urls.push(url);
+                }
+                code.run_on(node);
             }
-            code.run_on(node);
-        }
-        Ok(urls)
+            Ok(urls)
+        })
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mobula_actors::carrier::BoxFuture;
 use mobula_actors::{Fault, Payload};
 use mobula_durable::{Durable, DurableBuilder, Journal, JournalOptions};
 use mobula_environments::DriverRequest;
@@ -53,35 +54,41 @@ struct Start {
 /// # Errors
 /// Fails if the request is malformed, or a stream cannot start. The errors of one that runs are part of
 /// the answer.
-pub async fn answer_driver(request: DriverRequest) -> Result<String, Fault> {
-    let answer = match parse(&request.json)? {
-        Request::Directory => {
-            Ok(json!(std::env::current_dir().unwrap_or_default().to_string_lossy()))
-        }
-        Request::Run { interpreter, definition } => {
-            let stream = definition.build(&code_of(&request, &interpreter).await?);
-            stream.run(&request.node).await.map(|status| json!(status))
-        }
-        Request::Start(start) => Ok(json!(Box::pin(start.run(&request)).await?)),
-        Request::Stop(name) => {
-            if let Some(node) = own_node(&request, &name) {
-                node.shut_down(Duration::ZERO).await;
-                request.state.lock().remove(&entry(&name));
+// Boxed, so that it is compiled only in this crate.
+#[inline(never)]
+pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String, Fault>> {
+    Box::pin(async move {
+        let answer = match parse(&request.json)? {
+            Request::Directory => {
+                Ok(json!(std::env::current_dir().unwrap_or_default().to_string_lossy()))
             }
-            Ok(Value::Null)
-        }
-        Request::Status(name) => find(&request, &name).status().await.map(|status| json!(status)),
-        Request::Read { stream, kind, key, form } => {
-            let found = find(&request, &stream).find(&kind, &key, form).await;
-            found.map(|it| {
-                json!(it.as_ref().map(|(time, json)| (time, String::from_utf8_lossy(json))))
-            })
-        }
-        Request::Repair(name, action) => {
-            find(&request, &name).repair(action).await.map(|()| Value::Null)
-        }
-    };
-    Ok(serde_json::to_string::<Result<Value, StreamError>>(&answer)?)
+            Request::Run { interpreter, definition } => {
+                let stream = definition.build(&code_of(&request, &interpreter).await?);
+                stream.run(&request.node).await.map(|status| json!(status))
+            }
+            Request::Start(start) => Ok(json!(Box::pin(start.run(&request)).await?)),
+            Request::Stop(name) => {
+                if let Some(node) = own_node(&request, &name) {
+                    node.shut_down(Duration::ZERO).await;
+                    request.state.lock().remove(&entry(&name));
+                }
+                Ok(Value::Null)
+            }
+            Request::Status(name) => {
+                find(&request, &name).status().await.map(|status| json!(status))
+            }
+            Request::Read { stream, kind, key, form } => {
+                let found = find(&request, &stream).find(&kind, &key, form).await;
+                found.map(|it| {
+                    json!(it.as_ref().map(|(time, json)| (time, String::from_utf8_lossy(json))))
+                })
+            }
+            Request::Repair(name, action) => {
+                find(&request, &name).repair(action).await.map(|()| Value::Null)
+            }
+        };
+        Ok(serde_json::to_string::<Result<Value, StreamError>>(&answer)?)
+    })
 }
 
 impl Start {

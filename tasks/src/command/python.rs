@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
+use futures::future::LocalBoxFuture;
 use mobula_actors::Fault;
 use mobula_command::{
     INVITATION_VARIABLE, MemberArgs, Ticket, learn_members, local_address_towards,
@@ -92,18 +93,25 @@ impl PythonArgs {
         &self,
         start: impl AsyncFnOnce(PythonNode) -> Result<Node, Fault>,
     ) -> Result<String, Box<dyn Error>> {
+        self.serve(Box::pin(async {
+            let (node, seeds) = self.describe()?;
+            let node = start(node).await?;
+            await_cluster(&node, &seeds).await?;
+            Ok(node)
+        }))
+    }
+
+    /// Not generic, so that the work for a driver is compiled only in this crate, and with its settings.
+    fn serve(
+        &self,
+        started: LocalBoxFuture<'_, Result<Node, Fault>>,
+    ) -> Result<String, Box<dyn Error>> {
         let threads = std::thread::available_parallelism()?.get().div_ceil(CORES_PER_THREAD);
         let mut runtime = match threads {
             1 => tokio::runtime::Builder::new_current_thread(),
             _ => tokio::runtime::Builder::new_multi_thread(),
         };
         let runtime = runtime.worker_threads(threads).enable_all().build()?;
-        let started = async {
-            let (node, seeds) = self.describe()?;
-            let node = start(node).await?;
-            await_cluster(&node, &seeds).await?;
-            Ok::<_, Fault>(node)
-        };
         if self.driver {
             let socket = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned()?);
             let served = async { serve_driver(&started.await?, socket.try_clone()?).await };

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use mobula_actors::carrier::BoxFuture;
 use mobula_actors::demand::PlaceStrategy;
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::limits::SHUTDOWN_DEFAULT;
@@ -69,15 +70,25 @@ impl Node {
     /// If the future is dropped, the node still accepts no more actors, and actors that were asked
     /// to move still do so.
     pub async fn drain(&self, timeout: Duration) -> Drained {
-        match self.cluster() {
-            Some(cluster) => {
-                let (drained, ()) =
-                    tokio::join!(cluster.hosting.drain(timeout), cluster.extensions.drain(timeout));
-                // Extensions may have ended actors after those that can move had left.
-                Drained { left: cluster.hosting.hosted_for_others(), ..drained }
+        self.drain_actors_and_extensions(timeout).await
+    }
+
+    /// Boxed, so that it is compiled only in this crate.
+    #[inline(never)]
+    fn drain_actors_and_extensions(&self, timeout: Duration) -> BoxFuture<'_, Drained> {
+        Box::pin(async move {
+            match self.cluster() {
+                Some(cluster) => {
+                    let (drained, ()) = tokio::join!(
+                        cluster.hosting.drain(timeout),
+                        cluster.extensions.drain(timeout)
+                    );
+                    // Extensions may have ended actors after those that can move had left.
+                    Drained { left: cluster.hosting.hosted_for_others(), ..drained }
+                }
+                None => Drained::default(),
             }
-            None => Drained::default(),
-        }
+        })
     }
 }
 

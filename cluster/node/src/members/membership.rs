@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::{NodeId, PeerKey};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -226,28 +227,32 @@ impl Membership {
 
 impl Peers {
     /// All living nodes except this one, including those that a new node has only learned of from others.
-    pub(crate) async fn everybody(&self) -> BTreeSet<NodeId> {
-        let joined = async {
-            loop {
-                let changed = self.changed.notified();
-                if !self.membership.awaits_seeds() {
-                    return;
+    // Boxed, so that it is compiled only in this crate.
+    #[inline(never)]
+    pub(crate) fn everybody(&self) -> BoxFuture<'_, BTreeSet<NodeId>> {
+        Box::pin(async move {
+            let joined = async {
+                loop {
+                    let changed = self.changed.notified();
+                    if !self.membership.awaits_seeds() {
+                        return;
+                    }
+                    changed.await;
                 }
-                changed.await;
-            }
-        };
-        // A node starts even if some of its seeds are missing.
-        let _ = tokio::time::timeout(FOUND_WITHIN, joined).await;
-        let mut all: BTreeSet<NodeId> = self.membership.living().into_iter().collect();
-        all.remove(&self.id);
-        let Some(service) = all.first().and_then(|node| self.module(*node)) else {
-            return all;
-        };
-        let known = service.call(|reply| MemberMsg::List { reply }).timeout(FOUND_WITHIN).await;
-        let known = known.unwrap_or_default().into_iter();
-        let living = known.filter(|member| member.standing != Standing::Gone);
-        all.extend(living.map(|member| member.node).filter(|node| node.key != self.id.key));
-        all
+            };
+            // A node starts even if some of its seeds are missing.
+            let _ = tokio::time::timeout(FOUND_WITHIN, joined).await;
+            let mut all: BTreeSet<NodeId> = self.membership.living().into_iter().collect();
+            all.remove(&self.id);
+            let Some(service) = all.first().and_then(|node| self.module(*node)) else {
+                return all;
+            };
+            let known = service.call(|reply| MemberMsg::List { reply }).timeout(FOUND_WITHIN).await;
+            let known = known.unwrap_or_default().into_iter();
+            let living = known.filter(|member| member.standing != Standing::Gone);
+            all.extend(living.map(|member| member.node).filter(|node| node.key != self.id.key));
+            all
+        })
     }
 
     /// Waits a short time for an incarnation to be declared dead, and returns whether it was.

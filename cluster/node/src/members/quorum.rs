@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::NodeId;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -33,18 +34,22 @@ pub(crate) struct Minority {
 
 impl Peers {
     /// Returns an error unless a majority of the known nodes answers (QU-1).
-    pub(crate) async fn most_are_there(&self) -> Result<(), Minority> {
-        let asked = Instant::now();
-        let mut last = self.quorum.0.lock().await;
-        if let Some((began, found)) = *last
-            && began >= asked
-        {
-            return found;
-        }
-        let began = Instant::now();
-        let found = self.ask_all().await;
-        *last = Some((began, found));
-        found
+    // Boxed, so that it is compiled only in this crate.
+    #[inline(never)]
+    pub(crate) fn most_are_there(&self) -> BoxFuture<'_, Result<(), Minority>> {
+        Box::pin(async move {
+            let asked = Instant::now();
+            let mut last = self.quorum.0.lock().await;
+            if let Some((began, found)) = *last
+                && began >= asked
+            {
+                return found;
+            }
+            let began = Instant::now();
+            let found = self.ask_all().await;
+            *last = Some((began, found));
+            found
+        })
     }
 
     async fn ask_all(&self) -> Result<(), Minority> {

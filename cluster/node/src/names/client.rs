@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::carrier::Monitor;
+use mobula_actors::carrier::{BoxFuture, Monitor};
 use mobula_actors::id::NodeId;
 use mobula_actors::limits::DEADLINE_DEFAULT;
 use mobula_actors::{ActorRef, CallError, NameError, Protocol, Why};
@@ -90,31 +90,35 @@ impl Names {
 
     /// Claims a name at all nodes that store it, and returns these nodes (NR-1). The first node
     /// decides between concurrent claims.
-    async fn claim(&self, entry: &Entry) -> Result<Vec<NodeId>, NameError> {
-        let name = || entry.name.clone();
-        'looking: loop {
-            let keepers = Keepers::among(&self.peers.membership.residents()).of(&entry.name);
-            for &keeper in &keepers {
-                if !self.registrar.asks(&entry.name, entry.stamp, keeper) {
-                    return Err(NameError::Taken(name()));
+    // Boxed, so that it is compiled only in this crate.
+    #[inline(never)]
+    fn claim<'a>(&'a self, entry: &'a Entry) -> BoxFuture<'a, Result<Vec<NodeId>, NameError>> {
+        Box::pin(async move {
+            let name = || entry.name.clone();
+            'looking: loop {
+                let keepers = Keepers::among(&self.peers.membership.residents()).of(&entry.name);
+                for &keeper in &keepers {
+                    if !self.registrar.asks(&entry.name, entry.stamp, keeper) {
+                        return Err(NameError::Taken(name()));
+                    }
+                    match self.claim_at(keeper, entry).await {
+                        Ok(Ok(())) => {}
+                        Ok(Err(Refusal::Taken(_))) => return Err(NameError::Taken(name())),
+                        Ok(Err(Refusal::TooMany)) => {
+                            return Err(NameError::TooMany(name(), NAMES_MAX));
+                        }
+                        Err(CallError::Rejected(Why::Denied(why))) => {
+                            return Err(NameError::Denied(name(), why.into()));
+                        }
+                        Ok(Err(Refusal::NotMine)) | Err(_) => {
+                            tokio::time::sleep(ASK_AGAIN).await;
+                            continue 'looking;
+                        }
+                    }
                 }
-                match self.claim_at(keeper, entry).await {
-                    Ok(Ok(())) => {}
-                    Ok(Err(Refusal::Taken(_))) => return Err(NameError::Taken(name())),
-                    Ok(Err(Refusal::TooMany)) => {
-                        return Err(NameError::TooMany(name(), NAMES_MAX));
-                    }
-                    Err(CallError::Rejected(Why::Denied(why))) => {
-                        return Err(NameError::Denied(name(), why.into()));
-                    }
-                    Ok(Err(Refusal::NotMine)) | Err(_) => {
-                        tokio::time::sleep(ASK_AGAIN).await;
-                        continue 'looking;
-                    }
-                }
+                return Ok(keepers);
             }
-            return Ok(keepers);
-        }
+        })
     }
 
     async fn claim_at(
@@ -140,19 +144,23 @@ impl Names {
         Ok(ActorRef::at(&self.peers.engine, carrier, entry.address))
     }
 
-    async fn find_entry(&self, name: &str) -> Result<Option<Entry>, NameError> {
-        if name.len() > NAME_BYTES_MAX {
-            return Ok(None);
-        }
-        loop {
-            if let Some(entry) = self.registrar.granted(name) {
-                return Ok(Some(entry));
+    // Boxed, so that it is compiled only in this crate.
+    #[inline(never)]
+    fn find_entry<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Entry>, NameError>> {
+        Box::pin(async move {
+            if name.len() > NAME_BYTES_MAX {
+                return Ok(None);
             }
-            if let Some(found) = self.ask_for(name).await? {
-                return Ok(found);
+            loop {
+                if let Some(entry) = self.registrar.granted(name) {
+                    return Ok(Some(entry));
+                }
+                if let Some(found) = self.ask_for(name).await? {
+                    return Ok(found);
+                }
+                tokio::time::sleep(ASK_AGAIN).await;
             }
-            tokio::time::sleep(ASK_AGAIN).await;
-        }
+        })
     }
 
     /// Asks all nodes that store a name. One positive answer is enough, but a negative result

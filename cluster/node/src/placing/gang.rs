@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use mobula_actors::carrier::Carrier;
+use mobula_actors::carrier::{BoxFuture, Carrier};
 use mobula_actors::demand::Place;
 use mobula_actors::id::NodeId;
 use mobula_actors::spawner::{Request, Started};
@@ -111,33 +111,37 @@ enum Next {
 
 impl Placer {
     /// Starts all members or none, on nodes other than the `excluded` ones.
-    pub(super) async fn place_gang(
-        &self,
+    // Boxed, so that it is compiled only in this crate.
+    #[inline(never)]
+    pub(super) fn place_gang<'a>(
+        &'a self,
         layout: Layout,
         requests: Vec<Request>,
-        excluded: &[NodeId],
-    ) -> Result<Vec<Started>, SpawnError> {
-        for request in &requests {
-            self.own(request).await?;
-        }
-        let members = requests.into_iter().map(|request| self.member(request));
-        let mut members: Vec<Member> = members.collect::<Result<_, _>>()?;
-        let mut reserved = self.reserve_all(layout, &members, excluded).await?;
-        let nodes = self.start_all(&mut members, &reserved).await?;
-        for (Member { request, .. }, node) in members.iter().zip(&nodes) {
-            self.settled(request.order.id, request.order.epoch, *node)?;
-        }
-        // All members have started, so nothing must be released.
-        reserved.held.clear();
-        let carrier: Arc<dyn Carrier> = self.routing.clone();
-        let started =
-            members.into_iter().zip(nodes).map(|(Member { request, pending_start }, node)| {
-                pending_start.finished();
-                self.started(&carrier, &request, node)
-            });
-        let started = started.collect();
-        self.peers.changed.notify_waiters();
-        Ok(started)
+        excluded: &'a [NodeId],
+    ) -> BoxFuture<'a, Result<Vec<Started>, SpawnError>> {
+        Box::pin(async move {
+            for request in &requests {
+                self.own(request).await?;
+            }
+            let members = requests.into_iter().map(|request| self.member(request));
+            let mut members: Vec<Member> = members.collect::<Result<_, _>>()?;
+            let mut reserved = self.reserve_all(layout, &members, excluded).await?;
+            let nodes = self.start_all(&mut members, &reserved).await?;
+            for (Member { request, .. }, node) in members.iter().zip(&nodes) {
+                self.settled(request.order.id, request.order.epoch, *node)?;
+            }
+            // All members have started, so nothing must be released.
+            reserved.held.clear();
+            let carrier: Arc<dyn Carrier> = self.routing.clone();
+            let started =
+                members.into_iter().zip(nodes).map(|(Member { request, pending_start }, node)| {
+                    pending_start.finished();
+                    self.started(&carrier, &request, node)
+                });
+            let started = started.collect();
+            self.peers.changed.notify_waiters();
+            Ok(started)
+        })
     }
 
     fn member(&self, request: Request) -> Result<Member, SpawnError> {

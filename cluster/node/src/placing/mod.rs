@@ -113,39 +113,43 @@ impl Placer {
     }
 
     /// Starts a run where its spec permits.
-    pub(crate) async fn place(
+    // Boxed, so that it is compiled only in this crate.
+    #[inline(never)]
+    pub(crate) fn place(
         self: Arc<Self>,
         mut request: Request,
-    ) -> Result<Started, SpawnError> {
-        self.own(&request).await?;
-        let carrier: Arc<dyn Carrier> = self.routing.clone();
-        if request.seed.encode(&carrier).is_none() {
-            return self.start_local(&carrier, &mut request).await;
-        }
-        self.require_authority(&mut request.settings);
-        let (actor, epoch) = (request.order.id, request.order.epoch);
-        let mut pending_start = PendingStart::ordered(&self.routing, &request.order)?;
-        if let Some(node) = request.order.adopted_from {
-            return self.adopt(node, &request, pending_start).await;
-        }
-        let node = match self.again(&request, &mut pending_start).await {
-            Some(started) => started?,
-            None => {
-                if self.waits(&request) {
-                    self.majority(&request).await;
-                }
-                let start = pin!(self.start_anew(&request, &mut pending_start));
-                if epoch == Epoch(1) {
-                    start.await?
-                } else {
-                    self.recoveries.in_turn(self.peers.membership.now(), start).await?
-                }
+    ) -> BoxFuture<'static, Result<Started, SpawnError>> {
+        Box::pin(async move {
+            self.own(&request).await?;
+            let carrier: Arc<dyn Carrier> = self.routing.clone();
+            if request.seed.encode(&carrier).is_none() {
+                return self.start_local(&carrier, &mut request).await;
             }
-        };
-        self.settled(actor, epoch, node)?;
-        pending_start.finished();
-        self.peers.changed.notify_waiters();
-        Ok(self.started(&carrier, &request, node))
+            self.require_authority(&mut request.settings);
+            let (actor, epoch) = (request.order.id, request.order.epoch);
+            let mut pending_start = PendingStart::ordered(&self.routing, &request.order)?;
+            if let Some(node) = request.order.adopted_from {
+                return self.adopt(node, &request, pending_start).await;
+            }
+            let node = match self.again(&request, &mut pending_start).await {
+                Some(started) => started?,
+                None => {
+                    if self.waits(&request) {
+                        self.majority(&request).await;
+                    }
+                    let start = pin!(self.start_anew(&request, &mut pending_start));
+                    if epoch == Epoch(1) {
+                        start.await?
+                    } else {
+                        self.recoveries.in_turn(self.peers.membership.now(), start).await?
+                    }
+                }
+            };
+            self.settled(actor, epoch, node)?;
+            pending_start.finished();
+            self.peers.changed.notify_waiters();
+            Ok(self.started(&carrier, &request, node))
+        })
     }
 
     /// Records where a run has started.
@@ -261,7 +265,7 @@ impl Spawner for NodeSpawner {
     }
 
     fn start(&self, request: Request) -> BoxFuture<'static, Result<Started, SpawnError>> {
-        Box::pin(self.0.clone().place(request))
+        self.0.clone().place(request)
     }
 }
 

@@ -127,14 +127,18 @@ impl Trees {
     }
 
     /// Returns the node that runs the root of the tree with this name, or is about to start it.
-    pub(crate) async fn find_tree(&self, name: &str) -> Option<NodeId> {
-        let asked = self.peers.everybody().await.into_iter().map(|node| async move {
-            let (service, name) = (self.peers.module(node)?, name.to_owned());
-            let asked = service.call(|root| TreeMsg::Find { name, root });
-            asked.timeout(FOUND_WITHIN).await.ok().flatten()
-        });
-        let found = join_all(asked).await.into_iter().flatten();
-        found.chain(self.tree_or_claim_here(name)).max().map(|(_, node)| node)
+    // Boxed, so that it is compiled only in this crate.
+    #[inline(never)]
+    pub(crate) fn find_tree<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<NodeId>> {
+        Box::pin(async move {
+            let asked = self.peers.everybody().await.into_iter().map(|node| async move {
+                let (service, name) = (self.peers.module(node)?, name.to_owned());
+                let asked = service.call(|root| TreeMsg::Find { name, root });
+                asked.timeout(FOUND_WITHIN).await.ok().flatten()
+            });
+            let found = join_all(asked).await.into_iter().flatten();
+            found.chain(self.tree_or_claim_here(name)).max().map(|(_, node)| node)
+        })
     }
 
     /// Removes the children that a new root cannot continue: temporary ones that have ended, and added ones

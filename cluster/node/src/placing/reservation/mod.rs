@@ -18,6 +18,7 @@ mod members;
 use std::time::Duration;
 
 use futures::future::join_all;
+use mobula_actors::carrier::BoxFuture;
 use mobula_actors::demand::{Demand, Within};
 use mobula_actors::id::NodeId;
 use mobula_actors::{Actor, ActorRef, CallError, NameError, SpawnError, Why};
@@ -110,8 +111,19 @@ impl Node {
     /// # Errors
     /// As for `reserve`, and [`SpawnError::Start`] if the name is taken.
     pub async fn reserve_with(&self, spec: ReservationSpec) -> Result<Reservation, SpawnError> {
-        let id = self.admit_reservation(&spec)?;
-        Ok(Reservation { id, keeper: self.spawn(Keeper::spec((id, spec))).await? })
+        self.start_keeper(spec).await
+    }
+
+    /// Boxed, so that it is compiled only in this crate.
+    #[inline(never)]
+    fn start_keeper(
+        &self,
+        spec: ReservationSpec,
+    ) -> BoxFuture<'_, Result<Reservation, SpawnError>> {
+        Box::pin(async move {
+            let id = self.admit_reservation(&spec)?;
+            Ok(Reservation { id, keeper: self.spawn(Keeper::spec((id, spec))).await? })
+        })
     }
 
     /// Returns the reservation with this [id](Reservation::id); `None` if it has ended.
