@@ -21,7 +21,7 @@ async fn a_call_is_answered() {
 }
 
 //
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_call_that_is_run_and_not_answered_ends_unknown_at_its_deadline() {
     let (target, _events) = puppet(&engine(), 4).await;
     let answer = target.call(Msg::Keep).within(Duration::from_millis(1)).await;

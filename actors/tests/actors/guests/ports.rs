@@ -21,7 +21,7 @@ async fn a_port_that_is_dropped_answers_at_once_that_the_call_may_have_run() {
     assert_eq!(kept, Err(CallError::Unknown(Lost::Dropped)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_answer_that_comes_too_late_is_dropped() {
     let (guest, _events) = subject(&engine(), 4).await;
     let me = inside(&guest).await;
