@@ -31,16 +31,21 @@ UNNAMED_TRAITS = {"Freeze", "RefUnwindSafe", "StructuralPartialEq", "UnsafeUnpin
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path, help="the folder with rustdoc's JSON")
-    parser.add_argument("--record", action="store_true", help="write the list instead")
+    parser.add_argument("--record", action="store_true", help="add to the list instead")
     arguments = parser.parse_args()
     features = library_features()
     files = [arguments.folder / f"{name.replace('-', '_')}.json" for name in features]
-    released = [] if arguments.record else RELEASED.read_text().splitlines()
+    released = RELEASED.read_text().splitlines()
     # Hidden items promise nothing, but an old name may be hidden once there is a new one.
-    lines = set(Api(Crates(files, with_hidden=not arguments.record), released).lines())
+    crates = Crates(files, with_hidden=True)
+    paths = list(crates.paths())
+    if arguments.record:
+        crates, promised = Crates(files, with_hidden=False), {line.split()[0] for line in released}
+        paths = [*crates.paths(), *(it for it in paths if it[0] in promised)]
+    lines = set(Api(crates, paths, released).lines())
     lines.update(f"{name} feature {feature}" for name in features for feature in features[name])
     if arguments.record:
-        RELEASED.write_text("".join(f"{line}\n" for line in sorted(lines)))
+        RELEASED.write_text("".join(f"{line}\n" for line in sorted({*released, *lines})))
     elif missing := [line for line in released if line not in lines]:
         sys.exit("\n".join(["These parts of the released API are gone or have changed:", *missing]))
     else:
@@ -56,9 +61,9 @@ def library_features() -> dict[str, list[str]]:
 class Api:
     """Describes each item once, under the path that it has in the released list or else its shortest."""
 
-    def __init__(self, crates: Crates, released: list[str]) -> None:
+    def __init__(self, crates: Crates, paths: list[tuple[str, Item | None]], released: list[str]) -> None:
         self.crates = crates
-        self.paths = [(path, item and self.unaliased(item)) for path, item in crates.paths()]
+        self.paths = [(path, item and self.unaliased(item)) for path, item in paths]
         described = {line.split()[0] for line in released if line.split()[1] != "="}
         self.names: dict[Item, str] = {}
         for path, item in sorted(self.paths, key=lambda it: (it[0] not in described, len(it[0]), it[0])):

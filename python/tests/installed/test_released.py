@@ -1,12 +1,13 @@
-"""The import paths, arguments, subcommands and flags of the last release (commit 9358b84) still work.
+"""The import paths, arguments, subcommands and flags of all releases (up to commit b4abec05) still work.
 
-For a release, `python test_released.py` writes the two lists again.
+For a release, `python test_released.py` adds what is new to the two lists.
 """
 
 import inspect
 import pkgutil
 import re
 import subprocess
+import sys
 import unittest
 from importlib import import_module
 from pathlib import Path
@@ -24,6 +25,8 @@ class Released(unittest.TestCase):
             with self.subTest(line):
                 path, *released = line.split()
                 module, _, name = path.partition(":")
+                if module.startswith(("mobula.agents.", "mobula.mcp")) and sys.version_info < (3, 11):
+                    self.skipTest("needs Python 3.11 or newer")
                 value = import_module(module)
                 for part in filter(None, name.split(".")):
                     value = getattr(value, part)
@@ -80,11 +83,11 @@ def run(*words):
 def names():
     """What a module exports is listed with its methods and arguments, what it only defines by name."""
     for module in ["mobula", *(it.name for it in pkgutil.walk_packages(mobula.__path__, "mobula."))]:
+        if "._" in module:
+            continue
         yield module
         loaded = import_module(module)
         exported = list(getattr(loaded, "__all__", []))
-        if loaded is mobula:
-            exported += [*mobula.api.__all__, *mobula.data.__all__, "actor"]
         for name in sorted({*exported, *dir(loaded)}):
             value = getattr(loaded, name)
             if name in exported:
@@ -111,6 +114,11 @@ def commands(*command):
             yield from commands(*command, name)
 
 
+def record(file, lines):
+    """The lines of earlier releases stay, because their names may be hidden by now."""
+    file.write_text("".join(f"{line}\n" for line in sorted({*file.read_text().splitlines(), *lines})))
+
+
 if __name__ == "__main__":
-    NAMES.write_text("".join(f"{line}\n" for line in names()))
-    COMMANDS.write_text("".join(f"{line}\n" for line in commands()))
+    record(NAMES, names())
+    record(COMMANDS, commands())
