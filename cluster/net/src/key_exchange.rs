@@ -8,6 +8,7 @@ use snow::Error;
 use snow::params::{CipherChoice, DHChoice, HashChoice};
 use snow::resolvers::{CryptoResolver, RingResolver};
 use snow::types::{Cipher, Dh, Hash, Random};
+use zeroize::Zeroizing;
 
 const KEY_BYTES: usize = 32;
 
@@ -16,7 +17,7 @@ pub(super) struct Primitives;
 
 #[derive(Default)]
 struct X25519 {
-    private: [u8; KEY_BYTES],
+    private: Zeroizing<[u8; KEY_BYTES]>,
     public: MontgomeryPoint,
 }
 
@@ -54,13 +55,13 @@ impl Dh for X25519 {
     /// The key is one that `generate` has made, so it has the right length.
     fn set(&mut self, private: &[u8]) {
         self.private.copy_from_slice(private);
-        self.public = MontgomeryPoint::mul_base_clamped(self.private);
+        self.public = MontgomeryPoint::mul_base_clamped(*self.private);
     }
 
     fn generate(&mut self, random: &mut dyn Random) -> Result<(), Error> {
-        let mut private = [0; KEY_BYTES];
-        random.try_fill_bytes(&mut private)?;
-        self.set(&private);
+        let mut private = Zeroizing::new([0; KEY_BYTES]);
+        random.try_fill_bytes(&mut *private)?;
+        self.set(&*private);
         Ok(())
     }
 
@@ -69,13 +70,18 @@ impl Dh for X25519 {
     }
 
     fn privkey(&self) -> &[u8] {
-        &self.private
+        &*self.private
     }
 
     /// Snow passes buffers that are longer than a key.
     fn dh(&self, public: &[u8], secret: &mut [u8]) -> Result<(), Error> {
         let public = MontgomeryPoint(*public.first_chunk().ok_or(Error::Dh)?);
-        *secret.first_chunk_mut().ok_or(Error::Dh)? = public.mul_clamped(self.private).to_bytes();
+        let shared = Zeroizing::new(public.mul_clamped(*self.private).to_bytes());
+        // A key of low order gives this secret, whatever the other key is.
+        if shared.iter().fold(0, |any, byte| any | byte) == 0 {
+            return Err(Error::Dh);
+        }
+        *secret.first_chunk_mut().ok_or(Error::Dh)? = *shared;
         Ok(())
     }
 }
@@ -100,5 +106,16 @@ mod tests {
                 "4a5d9d5ba4ce2de1728e3bf480350f25e07e21c947d19e3376f09b3c1e161742"
             ]
         );
+    }
+
+    #[test]
+    fn a_key_of_low_order_is_refused() {
+        let (mut ours, mut secret) = (X25519::default(), [0; KEY_BYTES]);
+        ours.set(&[7; KEY_BYTES]);
+        for first in [0, 1] {
+            let mut theirs = [0; KEY_BYTES];
+            theirs[0] = first;
+            assert_eq!(ours.dh(&theirs, &mut secret), Err(Error::Dh));
+        }
     }
 }

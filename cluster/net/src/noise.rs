@@ -20,6 +20,7 @@ use libp2p::{
 };
 use mobula_actors::id::PeerKey;
 use snow::{Builder, HandshakeState};
+use zeroize::Zeroizing;
 
 use super::{
     access::{
@@ -96,8 +97,9 @@ async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
 /// A handshake before its first message, and the key that it is made with, which no other has.
 pub(super) fn begin(dials: bool) -> Result<(HandshakeState, Vec<u8>), snow::Error> {
     let builder = Builder::with_resolver(PATTERN.parse()?, Box::new(Primitives));
-    let keys = builder.generate_keypair()?;
-    let builder = builder.local_private_key(&keys.private)?;
+    let mut keys = builder.generate_keypair()?;
+    let private = Zeroizing::new(std::mem::take(&mut keys.private));
+    let builder = builder.local_private_key(&private)?;
     let state = if dials { builder.build_initiator() } else { builder.build_responder() };
     Ok((state?, keys.public))
 }

@@ -8,7 +8,7 @@
 //! - **RC-2** After `RECORDS_PER_KEY` records the key is replaced.
 
 use std::{
-    io,
+    fmt, io,
     pin::Pin,
     task::{Context, Poll, ready},
 };
@@ -27,7 +27,6 @@ const LENGTH: usize = 2;
 const TAG: usize = 16;
 
 /// A socket that carries records.
-#[derive(Debug)]
 pub(super) struct Sealed<S> {
     socket: S,
     session: TransportState,
@@ -173,8 +172,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Sealed<S> {
     }
 }
 
+/// Its buffers hold plain text, so they are left out.
+impl<S> fmt::Debug for Sealed<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sealed").finish_non_exhaustive()
+    }
+}
+
 /// Bytes that wait, between some that were taken and room for more.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Buffer {
     bytes: Vec<u8>,
     from: usize,

@@ -10,6 +10,7 @@ use libp2p::{
 use mobula_actors::id::PeerKey;
 use serde::Serialize;
 use thiserror::Error;
+use zeroize::Zeroizing;
 
 use super::{cluster_key::signed, encoding::from_hex};
 use crate::limits::KEY_FILE_BYTES_MAX;
@@ -155,10 +156,11 @@ pub enum IdentityError {
 }
 
 /// Reads a file that [`is_secret`].
-pub(crate) fn read_secret(path: &Path) -> Result<String, IdentityError> {
+pub(crate) fn read_secret(path: &Path) -> Result<Zeroizing<String>, IdentityError> {
     let file = fs::File::open(path)?;
     refuse_shared(&file.metadata()?)?;
-    let mut text = String::new();
+    // It never grows, which would leave a copy behind.
+    let mut text = Zeroizing::new(String::with_capacity(KEY_FILE_BYTES_MAX as usize));
     io::Read::read_to_string(&mut io::Read::take(file, KEY_FILE_BYTES_MAX), &mut text)?;
     Ok(text)
 }
