@@ -1,4 +1,4 @@
-//! Files without a name, the page cache, and the kind of a file system.
+//! Files without a name, private folders, the page cache, and the kind of a file system.
 
 use std::fs::{self, File};
 use std::io;
@@ -34,6 +34,14 @@ pub fn create_unnamed(folder: &Path) -> io::Result<File> {
     let file = options.create_new(true).open(&path)?;
     fs::remove_file(&path)?;
     Ok(file)
+}
+
+/// Creates a temporary folder that only its owner can enter, whatever the umask is.
+#[cfg(feature = "private-folder")]
+pub fn private_folder(prefix: &str) -> io::Result<tempfile::TempDir> {
+    use std::os::unix::fs::PermissionsExt;
+
+    tempfile::Builder::new().prefix(prefix).permissions(fs::Permissions::from_mode(0o700)).tempdir()
 }
 
 /// Advises Linux to start writing a file, and to remove what is on the disk from the page cache.
@@ -81,4 +89,15 @@ fn location_of(system: &rustix::fs::StatFs) -> Location {
 fn location_of(system: &rustix::fs::StatFs) -> Location {
     let is_local = u64::from(system.f_flags) & libc::MNT_LOCAL as u64 != 0;
     if is_local { Location::Local } else { Location::Network }
+}
+
+#[cfg(all(test, feature = "private-folder"))]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn other_users_cannot_enter_a_private_folder() {
+        let folder = super::private_folder("mobula-test-").unwrap();
+        assert_eq!(folder.path().metadata().unwrap().permissions().mode() & 0o777, 0o700);
+    }
 }

@@ -11,6 +11,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use futures::future::BoxFuture;
 use mobula_node::Node;
+use mobula_platform::files::private_folder;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::sync::{mpsc, watch};
@@ -78,7 +79,7 @@ impl Loaded {
             return Ok(Self { source, skipped: Vec::new(), _folder: None });
         }
         let folder =
-            TempDir::with_prefix("mobula-query-").map_err(|it| DataError::Query(it.to_string()))?;
+            private_folder("mobula-query-").map_err(|it| DataError::Query(it.to_string()))?;
         let (source, skipped) = opened.into_source(
             &Output::open(folder.path(), &Default::default())?,
             true,

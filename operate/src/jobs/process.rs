@@ -11,6 +11,7 @@ use mobula_actors::Fault;
 use mobula_actors::demand::{DeviceShare, Share};
 use mobula_environments::{EnvError, Environment, Installed, Loan, Python};
 use mobula_node::{Node, extension};
+use mobula_platform::files::private_folder;
 use mobula_resources::process::ChildProcess;
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
@@ -46,7 +47,7 @@ pub(super) enum Failure {
 /// Creates a working directory with the files of the job.
 pub(super) async fn prepare(spec: &JobSpec, devices: Vec<DeviceShare>) -> Result<Prepared, Fault> {
     let private = || Permissions::from_mode(0o700);
-    let dir = tempfile::Builder::new().prefix("mobula-job-").permissions(private()).tempdir()?;
+    let dir = private_folder("mobula-job-")?;
     let mut files = spec.files.clone();
     let environment = Environment::take_from(&mut files).await?;
     for (name, content) in &files {

@@ -8,6 +8,7 @@ use mobula_command::print;
 use mobula_http::{Metrics, shutdown_signal};
 use mobula_node::Node;
 use mobula_node::limits::DRAIN_TIMEOUT_DEFAULT;
+use mobula_platform::files::private_folder;
 use mobula_resources::process::Program;
 use serde_json::json;
 use tempfile::TempDir;
@@ -31,7 +32,7 @@ const WRONG_INTERFACE: &str = ", and was started as ";
 /// Serves until SIGTERM or SIGINT, blocking the calling thread.
 pub(super) fn serve(host: &HostArgs, target: &Target) -> Result<(), Box<dyn Error>> {
     log_to_stderr(host.access_log);
-    let local = Local { host, target, versions: TempDir::with_prefix("mobula-serve-")? };
+    let local = Local { host, target, versions: private_folder("mobula-serve-")? };
     tokio::runtime::Runtime::new()?.block_on(async {
         let hangups = signal(SignalKind::hangup())?;
         Metrics::install()?;

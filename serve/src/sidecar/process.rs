@@ -2,12 +2,12 @@
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::fs::PermissionsExt;
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mobula_actors::{Actor, Context, Exit, Fault};
+use mobula_platform::files::private_folder;
 use mobula_resources::process::{ChildProcess, Program};
 use mobula_resources::store::secret;
 use tempfile::TempDir;
@@ -39,7 +39,8 @@ impl ServerProcess {
     ) -> Result<Self, Fault> {
         command.check().map_err(Fault::new)?;
         let key = format!("{:032x}", u128::from_le_bytes(secret()?));
-        let folder = command.mentions(SOCKET).then(private_folder).transpose()?;
+        let folder =
+            command.mentions(SOCKET).then(|| private_folder("mobula-server-")).transpose()?;
         let (address, placeholder, place) = match &folder {
             Some(folder) => {
                 let path = folder.path().join("socket");
@@ -158,9 +159,4 @@ async fn stay_healthy(
 /// If another program takes the port before the server does, the server ends and is started again.
 fn free_port() -> io::Result<u16> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
-}
-
-fn private_folder() -> io::Result<TempDir> {
-    let only_owner = std::fs::Permissions::from_mode(0o700);
-    tempfile::Builder::new().prefix("mobula-server-").permissions(only_owner).tempdir()
 }

@@ -13,6 +13,7 @@ use arrow::datatypes::SchemaRef;
 use mobula_actors::limits::DEADLINE_MAX;
 use mobula_actors::{ActorRef, Exit, Reply, protocol};
 use mobula_node::Node;
+use mobula_platform::files::private_folder;
 use mobula_resources::process::Program;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -140,7 +141,7 @@ impl Engine for InPython {
 
 impl InPython {
     fn start<'a>(&self, control: &'a Control) -> Result<Process<'a>> {
-        let spills = TempDir::with_prefix("mobula-query-")
+        let spills = private_folder("mobula-query-")
             .map_err(|cause| failed(format!("{cause}; set TMPDIR to a folder for its spills")))?;
         // A sort keeps all its spilled files open. With huge pages, the allocator takes almost twice the memory.
         let program = self.program.clone().files(u64::MAX).env("MIMALLOC_ALLOW_THP", "0");
