@@ -94,9 +94,11 @@ impl Environment {
 }
 
 impl Installed {
-    /// Returns the variables of this process without those that describe its node.
+    /// Returns the variables of this process without those that describe its node, and without its
+    /// invitation, which contains secret keys.
     pub fn inherited() -> impl Iterator<Item = (OsString, OsString)> {
-        std::env::vars_os().filter(|(name, _)| !NodeConfig::VARIABLES.iter().any(|own| name == own))
+        let own = || NodeConfig::VARIABLES.into_iter().chain(["MOBULA_INVITATION"]);
+        std::env::vars_os().filter(move |(name, _)| !own().any(|own| name == own))
     }
 
     /// Gives a command these variables, and this folder as its working directory.

@@ -118,6 +118,8 @@ class SharedCluster(TestCase):
         source = f"import mobula; mobula.init({invitation!r})"
         self.assertIn("use all 2 keys", self.cluster.python(source, cwd=self.folder, status=1)[1])
         other.kill()
+        with self.cluster.start("mobula", "revoke", "--invitation", "-") as revoke:
+            self.assertEqual((revoke.communicate(invitation)[1], revoke.returncode), ("", 0))
         self.cluster.run("mobula", "revoke", "--invitation", invitation)
 
         def is_refused():
@@ -125,6 +127,17 @@ class SharedCluster(TestCase):
                 return "use all" not in status.communicate()[1] and status.returncode == 1
 
         eventually(is_refused)
+
+    def test_the_workers_of_an_invited_node_do_not_inherit_its_invitation(self):
+        source = """
+            import os, mobula
+            mobula.init(cpus=1, resources={"own": 1}, listen="127.0.0.1:0")
+            variable = mobula.task(lambda name: os.environ.get(name), resources={"own": 1})
+            print(mobula.get([variable.remote("MOBULA_INVITATION"), variable.remote("COLOUR")]))
+        """
+        invitation = self.cluster.run("mobula", "invite")[0]
+        output, _ = self.cluster.python(source, cwd=self.folder, MOBULA_INVITATION=invitation, COLOUR="red")
+        self.assertEqual(output, "[None, 'red']\n")
 
     def test_a_job_and_its_tasks_have_the_locked_packages_the_folder_and_the_variables(self):
         wheel(self.cluster.folder, "3.0")

@@ -176,7 +176,8 @@ pub(crate) struct RevokeArgs {
     /// The public key of the node, as printed by `mobula keygen`, or its libp2p peer ID.
     #[arg(value_parser = peer, required_unless_present = "invitation", requires_all = ["key", "list"])]
     peer: Option<PeerKey>,
-    /// Revoke all keys of this invitation instead.
+    /// Revoke all keys of this invitation instead. With `-` it is read from standard input, where other
+    /// users cannot see it.
     #[arg(long, value_name = "TEXT", conflicts_with = "peer")]
     invitation: Option<String>,
     /// The secret key of the cluster. For an invitation, by default that in .mobula.
@@ -253,7 +254,8 @@ pub(crate) fn invite(flags: &InviteArgs) -> Result<String, Box<dyn Error>> {
 pub(crate) fn revoke(flags: &RevokeArgs) -> Result<String, Box<dyn Error>> {
     let mut peers = Vec::from_iter(flags.peer);
     if let Some(text) = &flags.invitation {
-        peers.extend(Invitation::parse(text)?.keys().iter().map(|(key, _)| key.peer_key()));
+        let text = if text == "-" { io::read_to_string(io::stdin())? } else { text.clone() };
+        peers.extend(Invitation::parse(text.trim())?.keys().iter().map(|(key, _)| key.peer_key()));
     }
     let key_file = match &flags.key {
         Some(file) => file.clone(),
