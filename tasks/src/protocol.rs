@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mobula_actors::carrier::{BoxFuture, Monitor};
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::{ActorRef, CallError, DEADLINE_MAX, Exit, Fault, Reply, Why, protocol};
+use mobula_actors::{ActorRef, CallError, DEADLINE_MAX, Exit, Fault, Reply, Why, protocol, wire};
 use mobula_environments::{DriverRequest, Environment};
 use mobula_resources::store::{ObjectError, Secret};
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ pub(crate) enum LeaseMsg {
     Run(Secret, Assignment),
     Cancel(Secret, AttemptId),
     /// Asks an actor for its present run, once that is constructed.
-    Join(Secret, Reply<Joined>),
+    Join(Secret, Reply<Answered<Joined>>),
     /// Ends the present run of an actor.
     End(Secret, Ending),
 }
@@ -40,6 +40,21 @@ pub(crate) enum Joined {
     Failed(TaskError),
     /// The secret belongs to another actor.
     Stranger,
+}
+
+/// An answer, and the other node that it came from. Only the answer itself is encoded.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Answered<T> {
+    answer: T,
+    #[serde(skip, default = "wire::sender")]
+    by: Option<NodeId>,
+}
+
+impl<T> From<T> for Answered<T> {
+    fn from(answer: T) -> Self {
+        Self { answer, by: None }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -106,6 +121,9 @@ pub(crate) struct Finished {
     pub(crate) took: Duration,
     /// The blake3 digest of a result that stays on another node than its owner.
     pub(crate) digest: Option<[u8; 32]>,
+    /// The other node that it came from, as in [`Answered`].
+    #[serde(skip, default = "wire::sender")]
+    pub(crate) by: Option<NodeId>,
 }
 
 /// What a promise or an actor handle stands for.
@@ -154,6 +172,7 @@ pub(crate) enum JobMsg {
     /// Passes a question of a worker to the driver, such as the prompt of a debugger.
     Ask(Bytes, Reply<Result<Value, TaskError>>),
 }
+// Questions and answers are pickles, so the node counts this among the protocols that need the right `code`.
 protocol!(JobMsg = "mobula.tasks.job/1");
 
 /// The functions that answer the requests of drivers to other features, by name.
@@ -161,9 +180,23 @@ pub(crate) type Handlers = HashMap<&'static str, Handler>;
 pub(crate) type Handler =
     Arc<dyn Fn(DriverRequest) -> BoxFuture<'static, Result<String, Fault>> + Send + Sync>;
 
+impl Finished {
+    pub(crate) fn new(result: Result<Value, TaskError>, took: Duration) -> Self {
+        Self { result, took, digest: None, by: None }
+    }
+}
+
 impl Report {
     pub(crate) fn failed(error: TaskError) -> Self {
-        Self::Finished(Finished { result: Err(error), took: Duration::ZERO, digest: None })
+        Self::Finished(Finished::new(Err(error), Duration::ZERO))
+    }
+
+    /// Makes the report of another node, whose right to code has been checked, one of this node.
+    pub(crate) fn relayed(mut self) -> Self {
+        if let Self::Finished(finished) | Self::Changed(_, finished) = &mut self {
+            finished.by = None;
+        }
+        self
     }
 
     pub(crate) fn unreadable(index: usize, error: ObjectError) -> Self {
@@ -175,7 +208,8 @@ impl Supervised {
     /// Waits until a run is constructed. The future never ends if the actor does.
     pub(crate) async fn constructed(&self) -> Result<(), TaskError> {
         loop {
-            if let Some(joined) = self.join().await {
+            // Only the node of its supervisor waits here, and that has placed the actor itself.
+            if let Some(joined) = self.join(|_| Some(true)).await {
                 return joined.map(drop);
             }
             tokio::time::sleep(REJOIN_PAUSE).await;
@@ -183,9 +217,22 @@ impl Supervised {
     }
 
     /// Returns the present run as a lease, or `None` if the actor does not answer.
-    pub(crate) async fn join(&self) -> Option<Result<LeaseRef, TaskError>> {
+    ///
+    /// Any member can claim to be the new place of an actor, and answers contain pickles. So they count
+    /// only if `code_right` confirms their node.
+    pub(crate) async fn join(
+        &self,
+        code_right: impl FnOnce(NodeId) -> Option<bool>,
+    ) -> Option<Result<LeaseRef, TaskError>> {
         let joined = self.actor.call(|reply| LeaseMsg::Join(self.secret, reply));
-        Some(match joined.timeout(DEADLINE_MAX).await {
+        let joined = joined.timeout(DEADLINE_MAX).await;
+        if let Ok(Answered { by: Some(node), .. }) = joined
+            && !code_right(node)?
+        {
+            let why = format!("node {node} has answered for it, but may not send code");
+            return Some(Err(TaskError::ActorDied(why)));
+        }
+        Some(match joined.map(|joined| joined.answer) {
             Ok(Joined::Run(node, secret)) => {
                 Ok(LeaseRef { actor: self.actor.clone(), node, secret })
             }
@@ -203,7 +250,7 @@ impl Supervised {
     /// Whether the reference leads to another actor than that of the secret.
     pub(crate) async fn is_replaced(&self) -> bool {
         let joined = self.actor.call(|reply| LeaseMsg::Join(self.secret, reply)).await;
-        matches!(joined, Ok(Joined::Stranger))
+        matches!(joined, Ok(Answered { answer: Joined::Stranger, .. }))
     }
 }
 

@@ -5,6 +5,7 @@
 mod added;
 mod calls;
 mod cases;
+mod code;
 #[cfg(feature = "process")]
 mod crashes;
 mod deaths;

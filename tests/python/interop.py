@@ -139,6 +139,14 @@ def order_survives_a_crash(ledger):
     check.assertEqual(get(ledger.book.remote(0)), 0)
 
 
+def use_cluster():
+    """Runs a task and an actor on another node, and waits for the end of its input."""
+    cart = Cart.remote("tea")
+    check.assertEqual(get([mobula.task(abs).remote(-1), cart.items.remote()]), [1, ["tea"]])
+    print("ready", flush=True)
+    sys.stdin.read()
+
+
 if __name__ == "__main__":
     mobula.init(sys.argv[2], key_file="key", certificate="certificate")
     globals()[sys.argv[1]]()

@@ -62,9 +62,9 @@ struct Ledger {
 kind!(Ledger = "test.ledger");
 
 /// A node that runs Python, and the node of a Rust program that has none.
-struct Nodes {
+pub(super) struct Nodes {
     cluster: Cluster,
-    host: Node,
+    pub(super) host: Node,
     node: Node,
     folder: TempDir,
     python: &'static Path,
@@ -196,7 +196,7 @@ fn assert_says(error: &impl Debug, text: &str) {
 }
 
 impl Nodes {
-    async fn start() -> Option<Self> {
+    pub(super) async fn start() -> Option<Self> {
         let (python, cluster) = (super::python()?, Cluster::new());
         let capacity = Capacity { cpu_milli: 16_000, actors: 100, ..Capacity::default() };
         let nodes = cluster.start(2, |number, node| match number {
@@ -209,17 +209,19 @@ impl Nodes {
 
     /// Adds a node that has all rights but that to send code, and waits until it sees the `others`.
     async fn without_code(&self, others: usize) -> Node {
-        let (identity, rights) = (Identity::generate(), Rights::of(Verb::ALL).kinds(["other"]));
-        let certificate = self.cluster.key().admit_with(identity.peer_key(), 10 * PATIENCE, rights);
-        let builder = Node::builder().members(certificate.unwrap()).key(identity);
-        let builder = builder.listen("127.0.0.1:0").join(self.host.addresses());
+        self.member(Rights::of(Verb::ALL).kinds(["other"]), others).await
+    }
+
+    /// Adds a node that has these rights, and waits until it sees the `others`.
+    pub(super) async fn member(&self, rights: Rights, others: usize) -> Node {
+        let builder = self.cluster.member_with_rights(rights).join(self.host.addresses());
         let node = builder.tasks(Tasks::new()).start().await.unwrap();
         all_see(std::slice::from_ref(&node), others + 1).await;
         node
     }
 
     /// Starts a function of `interop.py` as a program that joins the cluster.
-    fn program(&self, function: &str) -> Child {
+    pub(super) fn program(&self, function: &str) -> Child {
         let (identity, folder) = (Identity::generate(), self.folder.path());
         let certificate = self.cluster.key().admit(identity.peer_key(), 10 * PATIENCE);
         identity.save(folder.join("key")).unwrap();
@@ -230,7 +232,7 @@ impl Nodes {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap()
     }
 
-    async fn stop(self) {
+    pub(super) async fn stop(self) {
         self.node.stop().await;
         self.host.stop().await;
     }

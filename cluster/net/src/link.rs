@@ -41,6 +41,8 @@ struct Inner {
     used: AtomicBool,
     /// The verbs of `State::rights`, where each message finds them.
     verbs: AtomicU16,
+    /// Likewise, whether they include the kind `code`.
+    may_send_code: AtomicBool,
     rtt_ns: AtomicU64,
     state: Mutex<State>,
 }
@@ -90,6 +92,7 @@ impl Link {
             end: AtomicU8::new(0),
             used: AtomicBool::new(true),
             verbs: AtomicU16::new(u16::MAX),
+            may_send_code: AtomicBool::new(true),
             rtt_ns: AtomicU64::new(0),
             state: Mutex::default(),
             hub,
@@ -216,11 +219,20 @@ impl Link {
         denied
     }
 
+    /// Whether the peer has the right [`Rights::CODE`]. This is a single atomic load.
+    #[inline]
+    #[must_use]
+    pub fn may_send_code(&self) -> bool {
+        self.0.may_send_code.load(Ordering::Relaxed)
+    }
+
     /// Sets the rights of the peer.
     pub(super) fn apply_rights(&self, rights: Vec<Rights>) {
         let verbs = rights.iter().fold(0, |verbs, rights| verbs | rights.bits());
         self.0.verbs.store(verbs, Ordering::Relaxed);
         self.state().rights = rights;
+        let may_send_code = self.may_start(Rights::CODE, || [0; 5]).is_ok();
+        self.0.may_send_code.store(may_send_code, Ordering::Relaxed);
     }
 
     /// The last round-trip time of a heartbeat, `None` before the first.

@@ -62,7 +62,7 @@ impl Node {
     /// The nodes in the view of this node, itself first. Empty for a node without a cluster.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
-        self.cluster().map(|cluster| cluster.peers.membership.members()).unwrap_or_default()
+        self.cluster().map(|cluster| cluster.peers.members()).unwrap_or_default()
     }
 
     /// Returns the total and the free capacity of each living node, as this node knows them.

@@ -20,7 +20,7 @@ use std::fmt::Display;
 use std::panic::Location;
 use std::time::{Duration, Instant};
 
-use mobula_net::{ClusterKey, Identity};
+use mobula_net::{Certificate, ClusterKey, Identity, Rights};
 
 use crate::{Node, NodeBuilder, Standing};
 
@@ -69,7 +69,19 @@ impl Cluster {
     /// Like [`member`](Self::member), with a given key, such as that of a node which is restarted.
     pub fn member_with(&self, identity: Identity) -> NodeBuilder {
         let certificate = self.key.admit(identity.peer_key(), CERTIFICATE_LIFETIME);
-        Node::builder().members(certificate).key(identity).listen("127.0.0.1:0")
+        builder(identity, certificate)
+    }
+
+    /// Like [`member`](Self::member), for a node that has only these rights.
+    ///
+    /// # Panics
+    /// Panics if the rights name more kinds than a certificate can hold.
+    pub fn member_with_rights(&self, rights: Rights) -> NodeBuilder {
+        let identity = Identity::generate();
+        match self.key.admit_with(identity.peer_key(), CERTIFICATE_LIFETIME, rights) {
+            Ok(certificate) => builder(identity, certificate),
+            Err(error) => panic!("the node cannot be admitted: {error}"),
+        }
     }
 
     /// Starts `count` nodes, and returns when each knows what all others offer. `configure` gets the
@@ -174,6 +186,10 @@ pub fn eventually_blocking<O: Outcome>(mut check: impl FnMut() -> O) -> O::Value
 pub fn in_time<F: IntoFuture>(future: F) -> impl Future<Output = F::Output> {
     let wait = Wait::new();
     async move { tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| wait.fail()) }
+}
+
+fn builder(identity: Identity, certificate: Certificate) -> NodeBuilder {
+    Node::builder().members(certificate).key(identity).listen("127.0.0.1:0")
 }
 
 impl Outcome for bool {

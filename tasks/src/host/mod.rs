@@ -226,7 +226,7 @@ impl Grant {
             }
             _ => None,
         };
-        Report::Finished(Finished { result, took, digest })
+        Report::Finished(Finished { digest, ..Finished::new(result, took) })
     }
 }
 

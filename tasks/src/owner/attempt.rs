@@ -62,6 +62,12 @@ impl Attempt {
         let answer = call.answer().await;
         self.call = None;
         match answer {
+            // The result may be a pickle, and only the node of the lease is known to have the right to that.
+            Ok(Report::Finished(finished) | Report::Changed(_, finished))
+                if finished.by.is_some_and(|by| by != self.lease.node) =>
+            {
+                Outcome::Lost(Loss::Node, format!("another node answered for {}", self.lease.node))
+            }
             Ok(report) => report.into(),
             Err(CallError::Rejected(why)) if !is_permanent(&why) => Outcome::Undelivered,
             Err(why @ (CallError::Rejected(_) | CallError::Unknown(Lost::Undecodable(_)))) => {

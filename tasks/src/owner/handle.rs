@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mobula_actors::id::NodeId;
 use mobula_actors::{CallError, DEADLINE_MAX, Why};
-use mobula_node::Standing;
+use mobula_node::{Standing, extension};
 use mobula_resources::store::{Content, ObjectError, Secret, secret};
 use parking_lot::Mutex;
 
@@ -87,7 +87,8 @@ impl Owner {
                 Err(TaskError::Lost(why)) => return Err(TaskError::ActorDied(why)),
                 Err(error) => return Err(error),
             };
-            if let Some(joined) = supervised.join().await {
+            let code_right = |member| extension::code_right(&self.node.upgrade()?, member);
+            if let Some(joined) = supervised.join(code_right).await {
                 return joined.map(Arc::new);
             }
             stale = version;

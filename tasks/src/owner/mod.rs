@@ -5,6 +5,8 @@ pub(crate) mod attempt;
 pub(crate) mod caller;
 pub(crate) mod cell;
 pub(crate) mod handle;
+#[cfg(test)]
+mod impostors;
 pub(crate) mod names;
 mod parts;
 pub(crate) mod placing;

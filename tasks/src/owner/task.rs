@@ -102,7 +102,7 @@ impl Task {
                 Ok(None) => progress.enter(Phase::Arguments),
                 Err(why) => {
                     self.owner.record_refusal(&why);
-                    break Finished { result: Err(why), took: Duration::ZERO, digest: None };
+                    break Finished::new(Err(why), Duration::ZERO);
                 }
             }
         };

@@ -87,6 +87,26 @@ pub struct Charter<N> {
     closed: bool,
 }
 
+impl<N> Charter<N> {
+    /// Returns the facts whose keys begin with `prefix`.
+    pub fn facts<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Bytes> {
+        let facts = self.facts.range(prefix.to_owned()..);
+        facts.take_while(move |(key, _)| key.starts_with(prefix)).map(|(_, fact)| &fact.value)
+    }
+}
+
+impl<N> Message<N> {
+    /// Returns the charter that the message carries, if it has one.
+    #[must_use]
+    pub fn charter(&self) -> Option<&Charter<N>> {
+        match self {
+            Self::Keep { charter, .. } => Some(charter),
+            Self::Granted { newer, .. } => newer.as_ref(),
+            Self::Kept(_) | Self::Ask { .. } | Self::Refused { .. } => None,
+        }
+    }
+}
+
 /// The messages between members of a council.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message<N> {
@@ -294,8 +314,13 @@ impl<N: Copy + Ord + Debug> Council<N> {
 
     /// Returns the facts whose keys begin with `prefix`.
     pub fn facts<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Bytes> {
-        let facts = self.charter.facts.range(prefix.to_owned()..);
-        facts.take_while(move |(key, _)| key.starts_with(prefix)).map(|(_, fact)| &fact.value)
+        self.charter.facts(prefix)
+    }
+
+    /// Returns all that this member holds.
+    #[must_use]
+    pub fn charter(&self) -> &Charter<N> {
+        &self.charter
     }
 
     /// Whether this member is the root, and its writes up to `version` are committed.

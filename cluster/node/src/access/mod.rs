@@ -1,7 +1,8 @@
 //! Access control between nodes. A node can act only on its own behalf ([`authority`]), with the required
-//! right ([`rights`]), within a rate limit ([`rate_limit`]), and until its key is
+//! right ([`rights`], [`code`]), within a rate limit ([`rate_limit`]), and until its key is
 //! [revoked](crate::members::revocations).
 
 pub(crate) mod authority;
+pub(crate) mod code;
 pub(crate) mod rate_limit;
 pub(crate) mod rights;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mobula_actors::Engine;
 use mobula_actors::carrier::Carrier;
+use mobula_actors::id::NodeId;
 use mobula_actors::spawner::Hosted;
 
 use crate::Node;
@@ -30,6 +31,12 @@ pub fn engine(node: &Node) -> &Engine {
 #[must_use]
 pub fn carrier(node: &Node) -> Option<Arc<dyn Carrier>> {
     Some(node.cluster()?.routing.clone())
+}
+
+/// Returns whether a member has the right `code`, or `None` if there is no connection that could tell.
+#[must_use]
+pub fn code_right(node: &Node, member: NodeId) -> Option<bool> {
+    node.cluster()?.peers.code_right(member)
 }
 
 /// Returns the entry for a kind that the node hosts, which decodes the arguments of that kind.

@@ -25,7 +25,8 @@ use mobula_actors::{ActorRef, Fault, Protocol};
 use mobula_net::Verb;
 
 pub use self::internals::{
-    carrier, engine, fenced, hosted, joined, prepare, reaches_majority, set_authority, started,
+    carrier, code_right, engine, fenced, hosted, joined, prepare, reaches_majority, set_authority,
+    started,
 };
 pub(crate) use self::running::Extensions;
 use crate::builder::NodeBuilder;

@@ -25,6 +25,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+use crate::access::code::is_code_protocol;
 use crate::groups::protocol::GroupMsg;
 use crate::groups::rendezvous::Rendezvous;
 use crate::groups::roster::{Announced, Change, Cursor, Joined, Known, News};
@@ -353,6 +354,10 @@ impl Groups {
     pub(crate) fn group_message_received(&self, message: GroupMessage) {
         let GroupMessage { origin, group, protocol, head, payloads, on } = &message;
         if payloads.len() > PAYLOADS_PER_MESSAGE_MAX || on.len() > SPREAD_NODES_MAX {
+            return;
+        }
+        // The rights of its origin cannot be checked, and no part of Mobula sends code to a group.
+        if is_code_protocol(protocol) {
             return;
         }
         let replica = self.exchange.heard().replica(group);

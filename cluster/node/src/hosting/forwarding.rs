@@ -24,6 +24,7 @@ use mobula_actors::{CallError, Payload, Why};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
+use crate::access::code::sender_denied;
 use crate::hosting::Hosting;
 use crate::hosting::protocol::HostingMsg;
 use crate::routing::Routing;
@@ -100,6 +101,8 @@ struct Kept {
     batch: MailboxBatch,
     /// The sender's shape of the protocol. The sender may be gone when the actor starts.
     heard: Option<Heard>,
+    /// Whether the sender had the right `code`.
+    may_send_code: bool,
 }
 
 impl Drop for Kept {
@@ -213,7 +216,8 @@ impl Hosting {
         let is_expected = self.reserved(reservation).is_some_and(|(id, _)| id == actor);
         let heard =
             u32::try_from(batch.protocol).ok().and_then(|n| self.routing.shapes.heard(from, n));
-        let kept = Kept { hosting: self.me.clone(), from, batch, heard };
+        let may_send_code = self.peers.has_code_right(from);
+        let kept = Kept { hosting: self.me.clone(), from, batch, heard, may_send_code };
         let mut all = self.forwarding.kept();
         let bytes = |kept: &Kept| kept.batch.messages.iter().map(Waited::bytes).sum::<usize>();
         let held: usize = all.values().flatten().map(bytes).sum();
@@ -250,6 +254,10 @@ impl Kept {
     fn unpack(mut self, inbound: &dyn ExportedActor) {
         let Some(hosting) = self.hosting.upgrade() else { return };
         let (from, messages) = (self.from, std::mem::take(&mut self.batch.messages));
+        if !self.may_send_code && hosting.routing.takes_code(inbound) {
+            let calls = messages.into_iter().flat_map(|message| message.calls);
+            return hosting.routing.refuse(calls, &sender_denied());
+        }
         let own = hosting.routing.shapes.own(inbound.schema(), &hosting.peers.system);
         let understood = match &self.heard {
             _ if self.batch.protocol == 0 => Ok(None),

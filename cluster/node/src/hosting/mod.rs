@@ -32,6 +32,7 @@ use mobula_actors::{Control, Exit, Restart, Settings, SpawnError};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::SetOnce;
 
+use crate::access::code::is_code_kind;
 use crate::hosting::capacity::Books;
 use crate::hosting::checkpoints::Checkpoint;
 use crate::hosting::exclusive::OwnershipAuthority;
@@ -201,6 +202,10 @@ impl HostedActors for Hosting {
         let running = self.running();
         let hosted = running.get(&actor).filter(|hosted| hosted.home != self.peers.id)?;
         Some((hosted.epoch, hosted.home))
+    }
+
+    fn runs_code(&self, actor: ActorId) -> bool {
+        self.running().get(&actor).is_some_and(|hosted| is_code_kind(hosted.kind))
     }
 }
 

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use super::VIEW_INTERVAL;
 use super::view::{Shard, View, digest};
+use crate::access::code::is_code_kind;
 use crate::{Member, Node, Standing, WeakNode, extension};
 
 /// The number of directories from which unused ones are dropped. Peers can name any label.
@@ -58,7 +59,10 @@ impl Directory {
         // This can be the last handle of the node, which must not end under the lock.
         let node = self.node();
         let mut cached = self.cached.lock();
-        let members = node.as_ref().map(Node::members).unwrap_or_default();
+        let mut members = node.as_ref().map(Node::members).unwrap_or_default();
+        if let Some(node) = node.as_ref().filter(|_| self.is_code()) {
+            members.retain(|member| extension::code_right(node, member.node) != Some(false));
+        }
         let (hosts, staying) = hosts(members, &self.label, &cached.1);
         if hosts != cached.1.hosts || staying != cached.1.staying {
             cached.1 = Arc::new(View::new(hosts, staying));
@@ -77,6 +81,11 @@ impl Directory {
     /// Whether the view assigns the shard to this node.
     pub fn owns(&self, shard: Shard) -> bool {
         self.view().owner(shard) == self.me
+    }
+
+    /// Whether the keys have a code kind, whose hosts need the right to it (CR-2).
+    fn is_code(&self) -> bool {
+        self.label.split_once(':').is_some_and(|(_, kind)| is_code_kind(kind))
     }
 
     /// Returns the address of the gateway on a host.

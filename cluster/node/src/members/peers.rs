@@ -16,8 +16,10 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::Notify;
 
 use crate::access::authority::Violation;
+use crate::access::code::is_code_kind;
 use crate::access::rate_limit::RequestLimiter;
 use crate::members::dials::Dials;
+use crate::members::member::Member;
 use crate::members::membership::Membership;
 use crate::members::peer_events::PeerEvents;
 use crate::members::quorum::Quorum;
@@ -171,6 +173,33 @@ impl Peers {
     /// Returns whether a member may send this kind of request. A member without a connection has no rights.
     pub(crate) fn grants(&self, from: NodeId, verb: Verb) -> bool {
         from == self.id || self.link_with_rights(from).is_some_and(|link| link.may(verb).is_ok())
+    }
+
+    /// Returns whether a member has the right `code`, or `None` if there is no connection that could tell.
+    pub(crate) fn code_right(&self, node: NodeId) -> Option<bool> {
+        if node == self.id {
+            return Some(true);
+        }
+        self.link_with_rights(node).map(|link| link.may_send_code())
+    }
+
+    /// Whether a member is known to have the right `code`. What it sends is accepted only then.
+    pub(crate) fn has_code_right(&self, node: NodeId) -> bool {
+        self.code_right(node) == Some(true)
+    }
+
+    /// Whether a member is known to lack the right `code`. It is not chosen for any work with code then.
+    pub(crate) fn lacks_code_right(&self, node: NodeId) -> bool {
+        self.code_right(node) == Some(false)
+    }
+
+    /// Returns the members, without the code kinds that they offer but have no right to (CR-2).
+    pub(crate) fn members(&self) -> Vec<Member> {
+        let mut members = self.membership.members();
+        for member in members.iter_mut().filter(|member| self.lacks_code_right(member.node)) {
+            member.kinds.retain(|kind| !is_code_kind(kind));
+        }
+        members
     }
 
     /// Closes the connection to a member that violated the protocol.

@@ -7,6 +7,7 @@ use mobula_actors::id::{Epoch, NodeId};
 use mobula_actors::spawner::Request;
 use mobula_actors::{CallError, DEADLINE_MAX, SpawnError, Why};
 
+use crate::access::code::{is_code_kind, receiver_denied};
 use crate::hosting::protocol::{HostingMsg, Unreserved};
 use crate::placing::claims::Wanted;
 use crate::placing::pending_start::PendingStart;
@@ -140,6 +141,11 @@ impl Placer {
             request.is_some_and(|request| has_choice(&request, view))
         };
         self.peers.membership.with_enough_candidates(self.hosting.figures(), enough, |now, view| {
+            let barred = self.barred_hosts(attempt.request(), view);
+            let permitted = (!barred.is_empty()).then(|| {
+                Vec::from_iter(view.iter().filter(|it| !barred.contains(&it.node)).cloned())
+            });
+            let view = permitted.as_deref().unwrap_or(view);
             let mut choice = self.choice();
             let Choice { debits, rng, .. } = &mut *choice;
             match attempt.next(now, view, debits, rng) {
@@ -158,10 +164,26 @@ impl Placer {
                         let until = now.after(BACKOFF_MAX).min(attempt.deadline());
                         return Ok(Next::Wait(until, why.missing.to_string()));
                     }
-                    Err(SpawnError::NoCapacity(why.to_string()))
+                    Err(SpawnError::NoCapacity(match barred.first() {
+                        Some(node) => format!("{why}; {}", receiver_denied(*node)),
+                        None => why.to_string(),
+                    }))
                 }
             }
         })
+    }
+
+    /// Returns the members that offer the kind of a request, but may not be given its code (CR-2).
+    fn barred_hosts(
+        &self,
+        request: &mobula_decisions::placement::Request<NodeId>,
+        view: &[Candidate<'_, NodeId>],
+    ) -> Vec<NodeId> {
+        if !is_code_kind(&request.kind) {
+            return Vec::new();
+        }
+        let offers = view.iter().filter(|candidate| candidate.kinds.contains(&request.kind));
+        offers.map(|it| it.node).filter(|node| self.peers.lacks_code_right(*node)).collect()
     }
 
     pub(crate) async fn reserve(
@@ -175,6 +197,9 @@ impl Placer {
         let demand = &request.settings.demand;
         if node == self.peers.id {
             return Ok(self.hosting.reserve(reservation, actor, epoch, kind, demand));
+        }
+        if is_code_kind(kind) && self.peers.lacks_code_right(node) {
+            return Ok(Err(Unreserved::Unfit(receiver_denied(node))));
         }
         // A node that has not confirmed the succession would take the request for a violation (HE-2).
         if self.routing.successors.is_successor(self.peers.id, actor)

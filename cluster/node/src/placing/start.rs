@@ -9,6 +9,7 @@ use mobula_actors::id::{Epoch, NodeId};
 use mobula_actors::spawner::{Local, Request, Site, Started, start_here};
 use mobula_actors::{CallError, Exit, Lost, Payload, Restart, Settings, SpawnError, Why};
 
+use crate::access::code::{is_code_kind, receiver_denied};
 use crate::hosting::RunRequest;
 use crate::hosting::exclusive::PERMIT_TIMEOUT;
 use crate::hosting::protocol::{HostingMsg, StartOrder};
@@ -73,6 +74,9 @@ impl Placer {
         reservation: u128,
         request: &Request,
     ) -> Result<(), SpawnError> {
+        if is_code_kind(request.seed.kind()) {
+            self.check_code_right(node).await?;
+        }
         let carrier: Arc<dyn Carrier> = self.routing.clone();
         let args = request.seed.encode(&carrier);
         let args = args.ok_or_else(|| SpawnError::Refused("its arguments were used up".into()))?;
@@ -121,6 +125,15 @@ impl Placer {
                 Err(SpawnError::Start(Exit::NodeDead(node)))
             }
             Err(error) => Err(SpawnError::Node(error)),
+        }
+    }
+
+    /// The node may have been chosen before there was a connection that told its rights (CR-2).
+    async fn check_code_right(&self, node: NodeId) -> Result<(), SpawnError> {
+        match self.peers.open_link(node, ANSWER_SLACK).await {
+            Some(link) if link.may_send_code() => Ok(()),
+            Some(_) => Err(SpawnError::Refused(receiver_denied(node))),
+            None => Err(SpawnError::Node(CallError::Rejected(Why::Unreachable))),
         }
     }
 }

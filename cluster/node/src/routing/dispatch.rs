@@ -3,7 +3,6 @@
 //! Invariants:
 //! - **I-1** Only actors in the export table can receive a message.
 //! - **I-2** If a message is not run, each of its calls is answered with the reason.
-//! - **I-3** Messages of a protocol whose name begins with `mobula.code.` need the right to send code.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,18 +11,16 @@ use mobula_actors::carrier::{Carrier, ExportedActor, InboundMessage};
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::wire::{INSTEAD, REPLIES_PER_MESSAGE_MAX, Schema, Translation};
 use mobula_actors::{Control, Engine, Why};
-use mobula_net::{Link, MessageRef, Rights, Verb};
+use mobula_net::{Link, MessageRef, Verb};
 use tracing::{Span, info_span};
 
 use crate::access::authority::{Violation, plausible};
+use crate::access::code::sender_denied;
 use crate::access::rights::denied;
 use crate::observe::status::is_status_query;
 use crate::routing::Routing;
 use crate::routing::credit::CreditGrant;
 use crate::routing::frames::{self, GONE, GoneHead, MessageHead};
-
-const NEEDS_CODE: &str =
-    "this node may not send code: admit it with the right `start` and `--kinds code`";
 
 /// Delivers consecutive messages of one connection. They usually go to the same actor, and casts
 /// often have the same head, so both are remembered.
@@ -53,8 +50,6 @@ struct Target {
     extra: usize,
     /// Its credit line; 0 before the first message.
     line: u32,
-    /// Whether its messages can make it run code of their sender (I-3).
-    runs_code: bool,
 }
 
 /// Why a message does not enter a mailbox.
@@ -143,8 +138,8 @@ impl Sender<'_> {
         if head.actor.number != 0 && link.may(Verb::Message).is_err() {
             return Err(Refusal::Rejected(denied(Verb::Message)).into());
         }
-        if target.runs_code && link.may_start(Rights::CODE, || [0; 5]).is_err() {
-            return Err(Refusal::Rejected(Why::Denied(NEEDS_CODE.into())).into());
+        if !link.may_send_code() && routing.takes_code(&*target.inbound) {
+            return Err(Refusal::Rejected(sender_denied()).into());
         }
         let understood = routing.understands(*node, shape, &*target.inbound);
         let translation = understood.map_err(|text| Refusal::Rejected(Why::Incompatible(text)))?;
@@ -242,8 +237,7 @@ impl Target {
             let inbound = engine.exported(actor)?;
             let control = inbound.control();
             let extra = Routing::extra(control.capacity());
-            let runs_code = inbound.schema().name().starts_with("mobula.code.");
-            *last = Some(Self { at, actor, inbound, control, extra, line: 0, runs_code });
+            *last = Some(Self { at, actor, inbound, control, extra, line: 0 });
         }
         last.as_mut()
     }

@@ -30,6 +30,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 
 use mobula_actors::carrier::Carrier;
+use mobula_actors::carrier::ExportedActor;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::wire::{CallId, Payloads};
 use mobula_actors::{CallError, Control, Exit, Why};
@@ -45,6 +46,7 @@ use self::outbox::Outbox;
 use self::route_cache::RouteCache;
 use self::routes::{Route, Routes};
 use self::shapes::Shapes;
+use crate::access::code::{LEASE_PROTOCOL, is_code_protocol};
 use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Changes;
 use crate::members::peers::Peers;
@@ -61,6 +63,9 @@ const NEWCOMERS_MAX: usize = 32 * CREDIT_START as usize;
 pub(crate) trait HostedActors: Send + Sync {
     /// Returns the current run of such an actor, and its home.
     fn hosted(&self, actor: ActorId) -> Option<(Epoch, NodeId)>;
+
+    /// Whether an actor that runs here has a code kind.
+    fn runs_code(&self, actor: ActorId) -> bool;
 }
 
 /// Carries messages between actors of this node and those of others.
@@ -130,6 +135,16 @@ impl Routing {
     /// Returns the run and the home of an actor that runs here for another node.
     fn hosted(&self, actor: ActorId) -> Option<(Epoch, NodeId)> {
         self.hosting.get()?.upgrade()?.hosted(actor)
+    }
+
+    /// Whether messages to an actor of this node need the right `code` (CR-1).
+    pub(crate) fn takes_code(&self, actor: &dyn ExportedActor) -> bool {
+        let protocol = actor.schema().name();
+        if protocol != LEASE_PROTOCOL {
+            return is_code_protocol(protocol);
+        }
+        let hosting = self.hosting.get().and_then(Weak::upgrade);
+        hosting.is_none_or(|hosting| hosting.runs_code(actor.control().id()))
     }
 
     fn return_credit_of_taken_messages(&self) {

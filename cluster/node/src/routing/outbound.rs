@@ -14,6 +14,7 @@ use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::wire::{CallId, Outgoing};
 use mobula_actors::{CallError, Down, Engine, Exit, Lost, Why};
 
+use crate::access::code::{is_code_protocol, receiver_denied};
 use crate::hosting::protocol::HostingMsg;
 use crate::routing::Routing;
 use crate::routing::end;
@@ -244,7 +245,9 @@ impl Routing {
         deadline: Option<Instant>,
     ) -> Result<(), Why> {
         let (node, epoch) = self.find(to)?;
-        if !self.peers.request_link(node) || deadline.is_some() {
+        // Only the connection tells whether the node may be given code.
+        let is_code = outgoing.schema.is_some_and(|schema| is_code_protocol(schema.name()));
+        if !self.peers.request_link(node) || deadline.is_some() || is_code {
             return Err(Why::Unreachable);
         }
         if self.hold_cast((node, epoch), to.actor, lane, outgoing)? {
@@ -295,6 +298,9 @@ impl Routing {
         deadline: Option<Instant>,
     ) -> Result<(), Why> {
         let ResolvedRoute { node, to, link, window } = resolved;
+        if !link.may_send_code() && outgoing.schema.is_some_and(|it| is_code_protocol(it.name())) {
+            return Err(Why::Denied(receiver_denied(*node).into()));
+        }
         let number = self.introduce(link, lane, outgoing.schema, window.as_deref())?;
         // A call is recorded as sent before it is sent, so that its answer finds it.
         self.record_sent(&outgoing.calls, *node);

@@ -26,7 +26,7 @@ impl Trees {
         if ruled.is_empty() {
             return;
         }
-        let members = self.peers.membership.members();
+        let members = self.peers.members();
         for id in ruled {
             let Some(root) = self.councils.tree_root(&id) else { continue };
             // The lock is held so that `require_kind` cannot be undone by an outdated list.
@@ -49,7 +49,7 @@ impl Trees {
         if kinds.contains(kind) {
             return Ok(());
         }
-        let members = self.peers.membership.members();
+        let members = self.peers.members();
         let needed = self.other_hosts(&members, &kinds).len().min(COUNCIL_MEMBERS_MIN - 1);
         kinds.insert(kind.to_owned());
         let eligible = self.other_hosts(&members, &kinds);

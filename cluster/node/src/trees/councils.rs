@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use crate::members::peers::origin_of;
 use crate::trees::Trees;
 use crate::trees::protocol::TreeMsg;
+use crate::trees::records::has_code;
 use crate::trees::root::TreeRoot;
 use mobula_decisions::council::{Council, Input, Message, Output};
 use mobula_decisions::machine::{Machine, Time};
@@ -227,6 +228,12 @@ impl Trees {
 
     /// Handles a message from another member.
     pub(crate) fn council_said(&self, from: NodeId, id: &CouncilId, message: Message<NodeId>) {
+        if !self.peers.has_code_right(from) && self.concerns_code(id, &message) {
+            return tracing::debug!(
+                target: "mobula::node", tree = id.name, %from,
+                "a message about a tree with code was dropped: the member lacks the right to code"
+            );
+        }
         let seed = origin_of(self.peers.id) ^ id.started.number;
         if !self.councils.admit(id, || Council::join(self.peers.id, seed)) {
             return tracing::warn!(target: "mobula::node",
@@ -235,6 +242,13 @@ impl Trees {
             );
         }
         self.step_council(id, Input::Said(from, message));
+    }
+
+    /// Whether a message brings code into a council, or is meant for one that has some. The node that
+    /// takes the tree over would start that code with its own rights (CR-2).
+    fn concerns_code(&self, id: &CouncilId, message: &Message<NodeId>) -> bool {
+        message.charter().is_some_and(has_code)
+            || self.councils.read(id, |council| has_code(council.charter())) == Some(true)
     }
 
     /// Stores a fact in the council of a tree whose root is on this node. `held` is called once the
@@ -307,6 +321,8 @@ impl Trees {
         held.into_iter().for_each(|held| held());
         for output in out {
             match output {
+                Output::Send(to, said)
+                    if self.peers.lacks_code_right(to) && said.charter().is_some_and(has_code) => {}
                 Output::Send(to, said) => {
                     self.peers.tell(to, TreeMsg::Council { id: id.clone(), said: Box::new(said) });
                 }

@@ -27,10 +27,12 @@ use crate::hosting::position::{TreeId, TreePosition};
 use crate::hosting::protocol::HostingMsg;
 use crate::placing::Placer;
 use crate::placing::pending_start::PendingStart;
+use crate::routing::HostedActors;
 use crate::routing::children::Located;
 use crate::routing::protocol::RoutingMsg;
 use crate::trees::Trees;
 use crate::trees::protocol::TreeMsg;
+use crate::trees::stored_spec::StoredSpec;
 
 /// How long actors continue after their home has died, so that their tree can find them again.
 pub const ORPHAN_GRACE: Duration = Duration::from_secs(30);
@@ -138,6 +140,20 @@ impl Trees {
         found
     }
 
+    /// Collects the orphans of a tree on the cluster. An adopted run sends the checkpoints from which
+    /// its successors start, so a tree with code believes only members that have the right to it (CR-2).
+    pub(super) async fn find_orphans_of(
+        &self,
+        name: &str,
+        stored: &StoredSpec,
+    ) -> Vec<(NodeId, Orphan)> {
+        let mut found = self.find_orphans(&TreeId { founder: None, name: name.into() }).await;
+        if stored.has_code() {
+            found.retain(|(node, _)| self.peers.has_code_right(*node));
+        }
+        found
+    }
+
     /// Makes this node the home of the children of a tree, which dead nodes have created. Messages
     /// to them wait from now on until the tree has started. Returns the children.
     pub(crate) fn inherit(
@@ -190,7 +206,8 @@ impl Trees {
     pub(crate) fn adopt_here(&self, successor: NodeId, actor: ActorId, epoch: Epoch) -> bool {
         let home = self.hosting.home_of(actor);
         let dead = home.is_some_and(|home| self.peers.membership.is_gone(home));
-        dead && self.hosting.adopt(successor, actor, epoch)
+        let is_permitted = !self.hosting.runs_code(actor) || self.peers.has_code_right(successor);
+        dead && is_permitted && self.hosting.adopt(successor, actor, epoch)
     }
 
     /// Ends the orphans that a tree has not adopted by the time it has started (OP-1).

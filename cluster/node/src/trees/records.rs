@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_decisions::council::{Council, Input, Stamp};
+use mobula_decisions::council::{Charter, Council, Input, Stamp};
 use mobula_supervision::PreviousChild;
 use serde::{Deserialize, Serialize};
 
+use crate::access::code::is_code_kind;
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
+use crate::trees::root::SPEC;
 use crate::trees::stored_spec::{StoredChild, StoredSpec};
 
 /// The prefix of the keys under which the specs of added children are stored.
@@ -47,6 +49,14 @@ fn spec_of(child: &str) -> String {
 pub(super) fn encoded(record: &impl Serialize) -> Bytes {
     // Records are plain data, which can always be encoded.
     postcard::to_allocvec(record).unwrap_or_default().into()
+}
+
+/// Whether these records name a child of a code kind.
+pub(super) fn has_code(charter: &Charter<NodeId>) -> bool {
+    let specs = charter.facts(SPEC).flat_map(|bytes| postcard::from_bytes::<StoredSpec>(bytes));
+    let added = charter.facts(ADDED).flat_map(|bytes| postcard::from_bytes::<Added>(bytes));
+    let mut children = specs.flat_map(|spec| spec.parts.children).chain(added.map(|it| it.child));
+    children.any(|child| is_code_kind(&child.kind))
 }
 
 impl Trees {

@@ -44,7 +44,7 @@ const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// The key under which a council stores the spec.
-const SPEC: &str = "spec";
+pub(super) const SPEC: &str = "spec";
 
 /// The root of a tree on this node.
 pub(crate) struct TreeRoot {
@@ -194,7 +194,7 @@ impl Placer {
             return Err(SuperviseError::Bound(why.into()));
         }
         self.announce(&id, &stored).await;
-        let orphans = trees.find_orphans(&TreeId { founder: None, name }).await;
+        let orphans = trees.find_orphans_of(&name, &stored).await;
         let former = previous_children(&orphans);
         let inherited = trees.inherit(makers(&orphans), &former);
         let tree = self.raise(&id, &root, &stored, spec, former).await;
@@ -302,7 +302,7 @@ impl Placer {
         let root = TreeRoot::new(&stored, original);
         trees.councils.set_root(id, root.clone());
         let recorded = trees.recorded_children(id, term, &stored, inherited);
-        let orphans = trees.find_orphans(&TreeId { founder: None, name: id.name.clone() }).await;
+        let orphans = trees.find_orphans_of(&id.name, &stored).await;
         let running = previous_children(&orphans);
         inherited.extend(trees.inherit(makers(&orphans), &running));
         let former = trees.newest(id, term, recorded, running);

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
+use crate::access::code::is_code_kind;
 use crate::routing::Routing;
 use crate::trees::Trees;
 use bytes::Bytes;
@@ -53,6 +54,10 @@ impl StoredSpec {
 
     pub(crate) fn ids(&self) -> BTreeSet<String> {
         self.parts.children.iter().map(|child| child.id.clone()).collect()
+    }
+
+    pub(crate) fn has_code(&self) -> bool {
+        self.parts.children.iter().any(|child| is_code_kind(&child.kind))
     }
 
     pub(crate) fn kinds(&self) -> BTreeSet<String> {

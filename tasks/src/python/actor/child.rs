@@ -18,7 +18,7 @@ use super::run::{Origin, Run};
 use super::service::ActorService;
 use crate::error::TaskError;
 use crate::host::{Order, Role, Terms};
-use crate::protocol::{Ending, Joined, LeaseMsg, LeaseRef, Report};
+use crate::protocol::{Answered, Ending, Joined, LeaseMsg, LeaseRef, Report};
 
 pub(crate) struct PythonActor {
     /// Permits using the actor.
@@ -97,7 +97,7 @@ impl Actor for PythonActor {
             }
             LeaseMsg::Locate(reply) => reply.send(self.lease.node),
             LeaseMsg::Join(secret, reply) if secret == self.secret => self.join(reply),
-            LeaseMsg::Join(_, reply) => reply.send(Joined::Stranger),
+            LeaseMsg::Join(_, reply) => reply.send(Joined::Stranger.into()),
             LeaseMsg::End(secret, Ending::Crash) if secret == self.secret => {
                 return Err(Fault::new("it was killed"));
             }
@@ -127,14 +127,14 @@ impl Actor for PythonActor {
 }
 
 impl PythonActor {
-    fn join(&self, reply: Reply<Joined>) {
+    fn join(&self, reply: Reply<Answered<Joined>>) {
         let (mut constructed, lease) = (self.constructed.clone(), self.lease.clone());
         Handle::current().spawn_boxed(async move {
             // If the run ends first, the caller asks the next one.
             let outcome = constructed.wait_for(Option::is_some).await.map(|it| it.clone());
             match outcome {
-                Ok(Some(Ok(()))) => reply.send(Joined::Run(lease.node, lease.secret)),
-                Ok(Some(Err(error))) => reply.send(Joined::Failed(error)),
+                Ok(Some(Ok(()))) => reply.send(Joined::Run(lease.node, lease.secret).into()),
+                Ok(Some(Err(error))) => reply.send(Joined::Failed(error).into()),
                 _ => {}
             }
         });

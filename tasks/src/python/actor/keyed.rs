@@ -80,7 +80,9 @@ impl Actor for Router {
 
     async fn handle(&mut self, message: LeaseMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
         match message {
-            LeaseMsg::Join(secret, reply) => reply.send(Joined::Run(self.owner.here(), secret)),
+            LeaseMsg::Join(secret, reply) => {
+                reply.send(Joined::Run(self.owner.here(), secret).into())
+            }
             LeaseMsg::Run(_, assignment) => self.route(&Node::of(ctx)?, assignment).await,
             LeaseMsg::Locate(_) | LeaseMsg::Cancel(..) | LeaseMsg::End(..) => {}
         }
@@ -109,7 +111,7 @@ impl Router {
         }
         Handle::current().spawn_boxed(async move {
             reply.send(match call.answer().await {
-                Ok(report) => report,
+                Ok(report) => report.relayed(),
                 Err(CallError::Rejected(why)) if is_permanent(&why) => {
                     Report::failed(TaskError::rejected(&key, why))
                 }

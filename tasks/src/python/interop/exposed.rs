@@ -153,9 +153,9 @@ impl Actor for Exposed {
         let here = self.owner.here();
         match message {
             LeaseMsg::Join(secret, reply) if secret == self.secret => {
-                reply.send(Joined::Run(here, secret));
+                reply.send(Joined::Run(here, secret).into());
             }
-            LeaseMsg::Join(_, reply) => reply.send(Joined::Stranger),
+            LeaseMsg::Join(_, reply) => reply.send(Joined::Stranger.into()),
             LeaseMsg::Run(secret, Assignment { inputs, reply, .. }) if secret == self.secret => {
                 self.run(&ctx.engine().clone(), inputs, reply).await;
             }
@@ -192,7 +192,7 @@ impl Exposed {
                 Ok(answer) => Value::store(&owner.store, answer).await,
                 Err(error) => Err(TaskError::Raised(error)),
             };
-            reply.send(Report::Finished(Finished { result, took: began.elapsed(), digest: None }));
+            reply.send(Report::Finished(Finished::new(result, began.elapsed())));
         });
     }
 }

@@ -1,0 +1,142 @@
+//! Every path on which bytes of another member reach `pickle.loads`, `exec` or a started program.
+//!
+//! The lists are compared with the sources, so that a new protocol, kind or loader fails here until somebody
+//! has decided what guards it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The protocols that need the right `code`, and what their messages or answers reach.
+pub const PROTOCOLS: [&str; 10] = [
+    // The states and the files of Python actors.
+    "mobula.code.actors/1",
+    // The start of a detached Python actor.
+    "mobula.code.founder/1",
+    // The call of a keyed Python actor, with its class, and its result.
+    "mobula.code.key/1",
+    // The start of a detached reservation.
+    "mobula.code.reserver/1",
+    // The start and the versions of a detached service.
+    "mobula.code.services/1",
+    // A stage of a pipeline.
+    "mobula.data.python/1",
+    // SQL, which can read and write files.
+    "mobula.data.query/1",
+    // The process of a stream, which loads a pickled script.
+    "mobula.streams.worker/1",
+    // A driver: its script, its variables, and the pickled questions of its workers.
+    "mobula.tasks.job/1",
+    // The process of Python workflows.
+    "mobula.workflow.worker/1",
+];
+
+/// The kinds whose start needs the right `code`, and what they run.
+pub const KINDS: [&str; 10] = [
+    // Python tasks.
+    "code",
+    // Python actors.
+    "mobula.code.actor",
+    // Any program, in `mobula submit`.
+    "mobula.code.job",
+    "mobula.code.job-run",
+    // Keyed Python actors. The protocol that copies their states has the same name.
+    "mobula.code.keyed",
+    // Replicas of services: an ASGI application, a class, and any HTTP server.
+    "mobula.code.python-server",
+    "mobula.code.replica",
+    "mobula.code.server",
+    // The keeper of a detached reservation.
+    "mobula.code.reservation",
+    // A stage of a pipeline.
+    "mobula.code.stage",
+];
+
+/// The protocol of leases. It needs the right if the receiver has one of [`KINDS`].
+pub const LEASE: &str = "mobula.tasks.lease/1";
+
+/// These return pickles only for a secret, or after their handler has checked the right. The tests of the Python
+/// package try that, in `test_cluster.py` and `interop.rs`.
+const CHECKED_BY_THEIR_HANDLERS: &str = "tasks/1 tasks.name/2";
+
+/// The node's own protocols start an actor only after a check of its kind.
+const OF_THE_NODE: &str = "bundle/1 groups/1 hosting/1 loans/1 members/1 monitors/1 names/1 objects/1 \
+    reservation/1 revocations/1 routing/1 status/1 store/1 trees/1";
+
+/// These carry only data: JSON, MessagePack, Arrow or Rust's types. At most, they choose among the
+/// public methods of code that is already there.
+const DATA_ONLY: &str = "autoscaler/1 dashboard/1 data.claims/1 data.embedder/1 durable/1 entity.foreign/1 \
+    job-step/1 jobs/1 lifecycle/1 map/1 otlp/1 pipelines/1 profiler/1 python/1 queue/1 recorder/1 scaling/1 \
+    schedule/1 serve.class/2 serve.proxy/1 serve.reports/2 serve/1 sink/1 streams.site/2 streams/1 workflow/1";
+
+/// The Python modules that unpickle or execute, by the way in which their input arrives.
+const LOADERS: [(&str, &str); 5] = [
+    ("mobula.tasks.job/1", "_tasks/driver.py _tasks/session.py _tasks/worker.py"),
+    (
+        "the arguments, results and states of tasks and actors",
+        "_tasks/calls.py _tasks/handles.py _tasks/objects.py _tasks/pickling.py _tasks/raised.py \
+         _tasks/script_classes.py _tasks/state.py _tasks/supervisors.py ray/_running.py train/_attempt.py \
+         train/_relay.py train/_worker.py train/result.py",
+    ),
+    ("the start of a stage, a replica or a stream", "_serving/files.py _tasks/parcel.py"),
+    ("the annotations of the user's own code", "_serving/methods.py _serving/typed.py"),
+    ("the user's own storage of checkpoints", "train/_storage.py"),
+];
+
+#[test]
+fn every_protocol_of_mobula_is_listed_with_its_guard() {
+    let others = [CHECKED_BY_THEIR_HANDLERS, OF_THE_NODE, DATA_ONLY];
+    let others = others.iter().flat_map(|names| names.split_whitespace());
+    let mut listed: BTreeSet<_> = others.map(|name| format!("mobula.{name}")).collect();
+    listed.extend(PROTOCOLS.into_iter().chain([LEASE]).map(String::from));
+    let has_version = |name: &String| name.contains('/');
+    assert_eq!(BTreeSet::from_iter(names_in_rust().into_iter().filter(has_version)), listed);
+}
+
+#[test]
+fn every_kind_that_runs_code_is_listed() {
+    let prefix = "mobula.code.";
+    let is_kind = |name: &String| name.starts_with(prefix) && name != prefix && !name.contains('/');
+    let found = names_in_rust().into_iter().filter(is_kind).chain(["code".into()]);
+    assert_eq!(BTreeSet::from_iter(found), BTreeSet::from(KINDS.map(String::from)));
+}
+
+#[test]
+fn every_module_that_unpickles_or_executes_is_listed_with_its_input() {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/mobula");
+    let calls = ["pickle.load", "pickling.loads", "Unpickler", " exec(", " eval("];
+    let loads = |file: &PathBuf| calls.iter().any(|call| read(file).contains(call));
+    let found = files(&package, "py").into_iter().filter(loads);
+    let found = found.map(|file| file.strip_prefix(&package).unwrap().display().to_string());
+    let listed = LOADERS.iter().flat_map(|(_, files)| files.split_whitespace()).map(String::from);
+    assert_eq!(BTreeSet::from_iter(found), BTreeSet::from_iter(listed));
+}
+
+/// Returns the strings that begin with `mobula.` in the sources of the crates.
+fn names_in_rust() -> BTreeSet<String> {
+    let sources = files(Path::new(env!("CARGO_MANIFEST_DIR")), "rs");
+    let texts = Vec::from_iter(sources.iter().map(|file| read(file)));
+    let names = texts.iter().flat_map(|text| text.split("\"mobula.").skip(1));
+    let names = names.filter_map(|rest| Some(format!("mobula.{}", rest.split_once('"')?.0)));
+    names.filter(|name| !name.contains([' ', '{'])).collect()
+}
+
+fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        if name.starts_with('.') || ["benches", "examples", "target", "tests"].contains(&name) {
+            continue;
+        }
+        if path.is_dir() {
+            found.extend(files(&path, extension));
+        } else if path.extension().is_some_and(|it| it == extension) {
+            found.push(path);
+        }
+    }
+    found
+}
+
+fn read(file: &Path) -> String {
+    fs::read_to_string(file).unwrap()
+}
