@@ -1,130 +1,119 @@
 //! The tests of the Python package, against the program `mobula` that Cargo has built.
 //!
-//! They install the package as a wheel into `target/venv`, with what `python/tests/requirements.txt` lists.
+//! Each Python module is one test here. They use the package as a wheel in `target/venv`, which
+//! `tests/run` installs.
 
 #[path = "python/interop.rs"]
 mod interop;
+#[cfg(feature = "durable")]
 #[path = "python/languages.rs"]
 mod languages;
+#[path = "python/rights.rs"]
+mod rights;
 
-use std::collections::BTreeSet;
 use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{LazyLock, Mutex};
-use std::time::Instant;
-use std::{fs, io, iter, thread};
+use std::sync::LazyLock;
+use std::{env, fs, io};
 
-const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python");
-/// A module keeps less than one core busy.
-const MODULES_AT_ONCE: usize = 2;
+use test_support::{needs, skip};
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const FOLDERS: [&str; 2] = ["python/tests", "python/tests/installed"];
 
 /// The interpreter that has the package; `None` if no Python can create a virtual environment.
-static PYTHON: LazyLock<Option<PathBuf>> = LazyLock::new(install);
+static PYTHON: LazyLock<Option<PathBuf>> =
+    LazyLock::new(|| env::var_os("MOBULA_TEST_PYTHON").map(PathBuf::from).or_else(install));
 
-#[test]
-fn actors_in_python_pass_their_tests() {
-    unittest("tests");
+macro_rules! modules {
+    ($($module:ident)*) => {$(
+        #[test]
+        fn $module() {
+            super::run_module(stringify!($module));
+        }
+    )*};
 }
 
-#[test]
-fn the_installed_package_passes_its_tests() {
-    unittest("tests/installed");
+/// Tasks and actors. Their packages are in `python/tests/requirements-quick.txt`.
+mod quick {
+    modules! {
+        test_actor test_actors test_backend test_cluster test_executor test_pack test_programs
+        test_segments test_supervised test_tasks test_values test_wire
+    }
+
+    #[cfg(not(any(feature = "durable", feature = "pipelines", feature = "serve")))]
+    modules!(test_missing_features);
+
+    #[test]
+    fn every_module_is_a_test_here() {
+        let listed = Vec::from_iter(include_str!("python.rs").split([' ', '\n', '(', ')']));
+        for file in super::files() {
+            let module = file.file_stem().unwrap().to_str().unwrap();
+            assert!(listed.contains(&module), "add {module} to a list in tests/python.rs");
+        }
+    }
 }
 
-fn unittest(folder: &str) {
+#[cfg(any(feature = "full", feature = "wheel"))]
+mod features {
+    modules! {
+        test_agents_langgraph test_agents_openai test_agents_pydantic test_asgi test_crash_test
+        test_dashboard test_dask test_data test_data_rows test_data_types test_drivers test_entities
+        test_environments test_joblib test_launched test_libraries test_llama test_llm test_manual
+        test_manual_runner test_mcp test_mistakes test_operating test_placement test_post_training
+        test_ray test_ray_actors test_ray_command test_ray_scheduling test_ray_tasks test_released
+        test_research test_served_classes test_served_types test_services_on_cluster test_serving
+        test_shortcuts test_sql test_streams test_streams_nodes test_streams_states test_surviving
+        test_tensors test_training test_tutorials test_types test_windows test_workflow_crashes
+        test_workflow_replays test_workflow_values test_workflows
+    }
+}
+
+/// Runs a module in a process of its own, and prints its skips and its number of tests.
+fn run_module(module: &str) {
     let Some(python) = python() else { return };
-    let tests = Path::new(PACKAGE).join(folder);
-    let names = fs::read_dir(&tests)
-        .unwrap()
-        .map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    let modules: BTreeSet<_> =
-        names.filter(|it| it.starts_with("test") && it.ends_with(".py")).collect();
-    assert!(!modules.is_empty(), "{folder} has no tests");
-    let waiting = Mutex::new(modules);
-    let work = || {
-        let taken = iter::from_fn(|| waiting.lock().unwrap().pop_first());
-        taken.filter(|module| !passes(python, &tests, module)).collect::<Vec<_>>()
-    };
-    let failed: Vec<_> = thread::scope(|scope| {
-        let threads = [(); MODULES_AT_ONCE].map(|()| scope.spawn(work));
-        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
-    });
-    assert!(failed.is_empty(), "these modules of {folder} failed: {failed:?}");
-}
-
-/// Runs a module in a process of its own, and prints its time, or all its output if it fails.
-fn passes(python: &Path, folder: &Path, module: &str) -> bool {
+    let file = files().find(|file| file.file_stem().is_some_and(|stem| stem == module)).unwrap();
     // A pipe would stay open as long as any process that a test has left behind.
-    let (log, began) = (tempfile::NamedTempFile::new().unwrap(), Instant::now());
+    let log = tempfile::NamedTempFile::new().unwrap();
     let output = || log.as_file().try_clone().unwrap();
-    let mut command = Command::new(python);
     let broker = test_broker::Broker::start().unwrap();
     broker.create_topic("records", 2);
+    let mut command = Command::new(python);
+    command.arg(Path::new(ROOT).join("tests/python/run_module.py")).arg(file);
     command.env("MOBULA_TEST_BROKER", broker.address());
     command.env_remove("MOBULA_BINARY").env_remove("PYTHONPATH").stdout(output()).stderr(output());
-    command.args(["-m", "unittest", "discover", "-p", module, "-s"]).arg(folder);
     let status = command.status().unwrap();
     let log = String::from_utf8_lossy(&fs::read(&log).unwrap()).into_owned();
-    // Python 3.12.1 has the status 5 if all tests were skipped.
-    let has_passed = status.success() || (status.code() == Some(5) && log.contains("skipped="));
-    let verdict = log.lines().rfind(|line| has_passed && line.starts_with("OK")).unwrap_or(&log);
-    let line = format!("{module} ({} s): {verdict}\n", began.elapsed().as_secs());
-    io::stderr().write_all(line.as_bytes()).unwrap();
-    has_passed
+    assert!(status.success(), "{log}");
+    // The harness would hide the output of `eprintln`.
+    let summary = &log[log.rfind("\nRan ").unwrap()..];
+    io::stderr().write_all(summary.as_bytes()).unwrap();
+}
+
+fn files() -> impl Iterator<Item = PathBuf> {
+    let folders = FOLDERS.into_iter().map(|folder| Path::new(ROOT).join(folder));
+    let entries = folders.flat_map(|folder| fs::read_dir(folder).unwrap());
+    entries.map(|entry| entry.unwrap().path()).filter(|file| {
+        let name = file.file_name().unwrap().to_string_lossy();
+        name.starts_with("test") && name.ends_with(".py")
+    })
 }
 
 fn python() -> Option<&'static Path> {
     if PYTHON.is_none() {
-        // The test harness would hide the output of `eprintln`.
-        io::stderr().write_all(b"SKIPPED: needs python3 with venv\n").unwrap();
+        skip(needs::PYTHON);
     }
     PYTHON.as_deref()
 }
 
 fn install() -> Option<PathBuf> {
+    let has_venv = Command::new("python3").args(["-c", "import ensurepip"]).status();
+    has_venv.ok().filter(|status| status.success())?;
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
-    let (venv, wheels) = (target.join("venv"), target.join("test-wheel"));
-    if !venv.join("bin/pip").exists() {
-        let created = Command::new("python3").args(["-m", "venv"]).arg(&venv).status();
-        created.ok().filter(|status| status.success())?;
-    }
-    let python = venv.join("bin/python");
-    let pip = |action: &str| {
-        let mut command = Command::new(&python);
-        command.args(["-m", "pip", action, "--quiet", "--disable-pip-version-check"]);
-        command
-    };
-    let wheel = build_wheel(pip("wheel"), &wheels);
-    let requirements = Path::new(PACKAGE).join("tests/requirements.txt");
-    // The tests start hundreds of interpreters, which may be told not to write bytecode themselves.
-    run(pip("install").arg("--requirement").arg(requirements).arg(&wheel));
-    // Its version is the same as in the last run.
-    run(pip("install").args(["--force-reinstall", "--no-deps"]).arg(&wheel));
-    Some(python)
-}
-
-fn build_wheel(mut pip: Command, folder: &Path) -> PathBuf {
-    // It is missing in the first run.
-    let _ = fs::remove_dir_all(folder);
-    fs::create_dir_all(folder).unwrap();
-    // Building leaves files beside the sources.
-    let (sources, program) = (folder.join("source"), folder.join("mobula"));
-    run(Command::new("cp").arg("-R").arg(PACKAGE).arg(&sources));
-    // The unoptimised program would take longer to pack than to test.
-    let quoted = env!("CARGO_BIN_EXE_mobula").replace('\'', r"'\''");
-    fs::write(&program, format!("#!/bin/sh\nexec '{quoted}' \"$@\"\n")).unwrap();
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-    run(pip
-        .env("MOBULA_BINARY", program)
-        .args(["--no-deps", "--wheel-dir"])
-        .arg(folder)
-        .arg(sources));
-    let mut files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    files.find(|file| file.extension().is_some_and(|it| it == "whl")).unwrap()
-}
-
-fn run(command: &mut Command) {
+    let tier = if cfg!(any(feature = "full", feature = "wheel")) { "features" } else { "quick" };
+    let mut command = Command::new(Path::new(ROOT).join("tests/run"));
+    command.args([tier, "--install", env!("CARGO_BIN_EXE_mobula")]).env("CARGO_TARGET_DIR", target);
     assert!(command.status().unwrap().success(), "{command:?} failed");
+    Some(target.join("venv/bin/python"))
 }

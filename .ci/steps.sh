@@ -1,0 +1,262 @@
+# shellcheck shell=bash disable=SC2154
+# The steps of `.ci/run`, which sets `target`. A step that lacks something prints `SKIPPED: NAME needs WHAT`.
+
+# The same settings as those of `tests/run`, so that everything is compiled once.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+if pkg-config --atleast-version=3 openssl 2>/dev/null; then
+    export OPENSSL_NO_VENDOR=1
+fi
+
+# Some of these packages start servers, so they are installed only with CI=true. Tests that lack one say SKIPPED.
+packages() {
+    local packages=(chromium ffmpeg iproute2 nats-server openssh-server openssl pgbouncer postgresql prometheus python3-sklearn python3-torch python3-venv)
+    if [[ ${CI-} != true || $EUID != 0 ]] || ! command -v apt-get >/dev/null; then
+        echo "not installing ${packages[*]}"
+    elif ! dpkg -s "${packages[@]}" &>/dev/null; then
+        apt-get update -qq
+        DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends "${packages[@]}" >/dev/null
+    fi
+}
+
+format() {
+    cargo fmt --all --check
+    cargo fmt --manifest-path tests/consumer/Cargo.toml --check
+    cargo fmt --manifest-path fuzz/Cargo.toml --check
+    cargo fmt --manifest-path benches/rivals/Cargo.toml --check
+}
+
+# Runs a command of Cargo that links nothing, and therefore need not compile librdkafka again.
+check() {
+    cargo "$1" --locked --config "target.$(rustc --print host-tuple).rdkafka.rustc-link-lib=[]" "${@:2}"
+}
+
+lints() {
+    check clippy --workspace --all-features --all-targets -- -D warnings
+}
+
+# As JSON, for the next step; the warnings are the same as for the pages. Naming an example selects the
+# features of the dev-dependencies, with which the lints have already checked all libraries.
+documents() {
+    RUSTDOC=$PWD/.ci/rustdoc-json RUSTDOCFLAGS="-D warnings" \
+        check doc --workspace --all-features --no-deps --lib --example counter
+}
+
+# The features that `pip install ./python` builds, which lack some that the other steps have.
+wheel_features() {
+    check clippy -p mobula --features wheel --bin mobula -- -D warnings
+}
+
+# The suites for the additions belong to the workspace, and the lints have checked them.
+rivals() {
+    CARGO_TARGET_DIR=$target cargo check --locked --manifest-path benches/rivals/Cargo.toml
+}
+
+# What the tests of pipelines and streams use; without it, some of them say SKIPPED.
+data_tools() {
+    [[ -x $target/venv/bin/pip ]] || python3 -m venv "$target/venv"
+    # Hundreds of processes import these two, and may be told not to write bytecode themselves.
+    pip_install --compile numpy pyarrow
+    pip_install confluent-kafka flask flask-cors 'moto[s3]' onnxruntime
+    if [[ ${CI-} == true ]]; then
+        export MOBULA_TEST_MODEL=all-MiniLM-L6-v2
+    fi
+}
+
+example() {
+    "$target/debug/examples/$1" "${@:2}"
+}
+
+# Mobula without libp2p, which the simulation does not need.
+simulation() {
+    cargo clippy --locked -p mobula --no-default-features --example simulate -- -D warnings
+}
+
+# Every interleaving of the lock-free code, within bounds that a shared runner can afford.
+loom() {
+    RUSTFLAGS="--cfg mobula_loom" LOOM_MAX_PREEMPTIONS=2 LOOM_MAX_BRANCHES=10000 \
+        CARGO_TARGET_DIR=$target/loom CARGO_PROFILE_RELEASE_OPT_LEVEL=1 \
+        cargo test --locked -p mobula-actors --release --lib loom_
+}
+
+# A stranger's package, with a lock file of its own.
+consumer() {
+    CARGO_TARGET_DIR=$target/consumer cargo test --locked --manifest-path tests/consumer/Cargo.toml "$@"
+}
+
+# It has the default features, which must not cause warnings. Cargo repeats them without compiling again.
+consumer_build() {
+    consumer --no-run
+    if consumer --no-run 2>&1 | grep '^warning'; then
+        return 1
+    fi
+}
+
+# The counter in both places.
+counter() {
+    example counter
+    example counter --remote
+}
+
+# A service that has begun to answer ends with status 0 on SIGTERM.
+service() {
+    local output pid line
+    exec {output}< <(exec "$target/debug/examples/service")
+    pid=$!
+    read -r -t 60 -u "$output" line
+    kill -TERM "$pid"
+    wait "$pid"
+    [[ $line == "ticket 1" ]]
+}
+
+# A graph of steps, one of which crashes and is tried again; and one that nobody answers.
+agents() {
+    local result
+    result=$(example agents --answer yes --json)
+    printf '%s\n' "$result"
+    grep -q '"ok":true' <<<"$result" && grep -q '"attempts":2' <<<"$result"
+    # Nobody answers: the pipe is at its end.
+    if example agents --json </dev/null; then
+        echo "a workflow without an answer came to its end" >&2
+        return 1
+    fi
+}
+
+# Money between actors, also while some of them panic. Its exit code says whether it is all there.
+accounts() {
+    example accounts --actors 20000 --json
+}
+
+# The main job, shorter: two nodes killed, nothing lost, nothing counted twice, digests equal.
+main_job() {
+    local result
+    result=$(example fraud --json --events 40000 | tail -n 1)
+    printf '%s\n' "$result"
+    local digest oracle
+    digest=$(field digest "$result")
+    oracle=$(field oracle_digest "$result")
+    if [[ -z $digest || $digest != "$oracle" ]]; then
+        echo "the digest is not the oracle's" >&2
+        return 1
+    fi
+    for count in lost duplicated; do
+        if ! grep -Eq "\"$count\" *: *0[,}]" <<<"$result"; then
+            echo "$count is not 0" >&2
+            return 1
+        fi
+    done
+    if [[ $(grep -o '"recovery_ms"' <<<"$result" | wc -l) -ne 2 ]]; then
+        echo "two kills were expected" >&2
+        return 1
+    fi
+}
+
+# A real model in processes of Python.
+python_actors() {
+    pip_install cloudpickle pandas scikit-learn
+    example digits --python "$target/venv/bin/python" --json
+}
+
+# All Python is linted, and the types of what is no test are checked, but for a few old scripts.
+python_lints() {
+    pip_install ruff==0.17.8 mypy==2.5.0
+    "$target/venv/bin/ruff" check --no-cache --config python/pyproject.toml .
+    "$target/venv/bin/ruff" format --no-cache --check python/mobula
+    MYPYPATH=python "$target/venv/bin/mypy" --cache-dir "$target/mypy" --config-file python/pyproject.toml .
+}
+
+# Three nodes in network namespaces, cut apart silently once each way, and five that have to rejoin; SKIPPED
+# without the right to it.
+faults() {
+    cargo build --locked --workspace --all-features --example faults
+    example faults brief
+    example faults rejoin --rounds 2
+}
+
+# State that survives killed processes. The exit codes say whether the results are exact.
+survival() {
+    local folder
+    folder=$(mktemp -d)
+    example carts --carts 3000 --json
+    example fraud --full-stop --events 10000 --alerts "$folder/alerts" --json
+    # Without an answer, the first run stops halfway.
+    if example agents --journal "$folder/agents.db" --json </dev/null; then
+        return 1
+    fi
+    example agents --journal "$folder/agents.db" --answer yes --json
+    rm -r "$folder"
+}
+
+# A pipeline over generated images.
+photos() {
+    local folder
+    folder=$(mktemp -d)
+    example photos --out "$folder/photos" --json | grep '"rows":12,'
+    rm -r "$folder"
+}
+
+# A query over generated tables.
+reviews() {
+    local folder
+    folder=$(mktemp -d)
+    cargo build --locked --workspace --all-features --example reviews
+    example reviews --out "$folder/ratings" --json | grep '"rows":5,'
+    rm -r "$folder"
+}
+
+# The dashboard in Chromium, `mobula up` against real sshds, and the files for Kubernetes and Prometheus.
+# Each part says SKIPPED without its tools.
+operating() {
+    local fixture=$target/debug/operate_fixture
+    operate/tests/ssh.sh "$fixture"
+    pip_install kubernetes-validate playwright
+    PATH=$target/venv/bin:$PATH operate/tests/formats.sh "$fixture"
+    "$target/venv/bin/python" operate/tests/browser.py "$fixture"
+}
+
+# Examples of tasks and streams, with the wheel that the tests have installed.
+python_tasks() {
+    pip_install xgboost-cpu
+    "$target/venv/bin/python" examples/training/search.py
+    "$target/venv/bin/python" examples/training/boosted_trees.py
+    PATH=$(realpath "$target/venv/bin"):$PATH python tests/fraud_stream.py "$target"/debug/{mobula,examples/fraud_stream}
+}
+
+# A gang of PyTorch workers, one of which is killed, and the tests of tensors; SKIPPED without Debian's PyTorch.
+python_training() {
+    if ! /usr/bin/python3 -c 'import ensurepip, sklearn, torch'; then
+        echo "SKIPPED: python_training needs Debian's PyTorch (apt install python3-torch python3-sklearn python3-venv)"
+        return
+    fi
+    /usr/bin/python3 -m venv --clear --system-site-packages "$target/venv-torch"
+    # The example runs no query, so it does without DataFusion.
+    "$target/venv-torch/bin/pip" install --quiet --disable-pip-version-check --no-deps cloudpickle "$target"/test-wheel/*.whl
+    "$target/venv-torch/bin/python" examples/training/fine_tune.py
+    "$target/venv-torch/bin/python" tests/python/run_module.py python/tests/installed/test_tensors.py
+}
+
+# A real model server behind `mobula llm`, through three clients; SKIPPED without micromamba.
+language_model() {
+    if ! command -v micromamba >/dev/null; then
+        echo "SKIPPED: language_model needs micromamba, to install llama.cpp"
+        return
+    fi
+    local llama gguf=$target/smol.gguf
+    llama=$(realpath -m "$target/llama")
+    [[ -d $llama ]] || micromamba create --yes --quiet --prefix "$llama" --channel conda-forge llama.cpp
+    pip_install gguf huggingface_hub langchain-openai openai-agents
+    if [[ ! -f $gguf ]] && ! HF_HUB_DISABLE_TELEMETRY=1 "$target/venv/bin/python" examples/llm/to_gguf.py "$gguf"; then
+        echo "SKIPPED: language_model needs a model from Hugging Face"
+        return
+    fi
+    PATH=$PATH:$llama/bin MOBULA_TEST_GGUF=$gguf \
+        "$target/venv/bin/python" tests/python/run_module.py python/tests/installed/test_llama.py
+}
+
+pip_install() {
+    "$target/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@"
+}
+
+# The text value of a field of a JSON object on one line.
+field() {
+    sed -nE "s/.*\"$1\" *: *\"([^\"]*)\".*/\1/p" <<<"$2"
+}

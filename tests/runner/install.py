@@ -1,0 +1,45 @@
+"""Installs the Python package as a wheel into `target/venv`, with what its tests need."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from . import ROOT, TARGET
+
+VENV = TARGET / "venv"
+PYTHON = VENV / "bin/python"
+
+
+def install(requirements: str, program: Path) -> None:
+    """`program` need not exist yet. Raises `CalledProcessError` if a step fails."""
+    if not (VENV / "bin/pip").exists():
+        subprocess.run([sys.executable, "-m", "venv", VENV], check=True)
+    wheel = build_wheel(program)
+    listed = ["--requirement", ROOT / "python/tests" / requirements]
+    # The list for the quick tier has the few dependencies of the package that tasks and actors use.
+    pip("install", *listed, *([] if "quick" in requirements else [wheel]))
+    # Its version is the same as in the last run.
+    pip("install", "--force-reinstall", "--no-deps", wheel)
+
+
+def build_wheel(program: Path) -> Path:
+    folder = TARGET / "test-wheel"
+    shutil.rmtree(folder, ignore_errors=True)
+    # Building leaves files beside the sources.
+    sources = shutil.copytree(ROOT / "python", folder / "source", symlinks=False)
+    # The unoptimised program would take longer to pack than to test.
+    script = folder / "mobula"
+    script.write_text(f'#!/bin/sh\nexec {shlex.quote(str(program))} "$@"\n')
+    script.chmod(0o755)
+    pip("wheel", "--no-deps", "--wheel-dir", folder, sources, MOBULA_BINARY=str(script))
+    return next(folder.glob("*.whl"))
+
+
+def pip(action: str, *arguments: str | Path, **variables: str) -> None:
+    command = [PYTHON, "-m", "pip", action, "--quiet", "--disable-pip-version-check", *arguments]
+    subprocess.run(command, env={**os.environ, **variables}, check=True)

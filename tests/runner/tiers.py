@@ -1,0 +1,127 @@
+"""Which tests belong to which tier.
+
+Every test program of the workspace is in `quick`, `features` or `rigs`, and a new one is in `features` until it
+is named here. `sql` runs some of them again, with DataFusion compiled in.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Callable, NamedTuple
+
+
+class Target(NamedTuple):
+    """Something that Cargo compiles into a test program."""
+
+    package: str
+    #: `lib`, `bin`, `test` or `example`.
+    kind: str
+    name: str
+
+
+@dataclass(frozen=True)
+class Tier:
+    covers: str
+    #: The arguments of Cargo that select packages and features.
+    flags: list[str]
+    has_target: Callable[[Target], bool]
+    #: Whether a test of `tests/python.rs` belongs to it, by its name there.
+    has_python_test: Callable[[str], bool] = lambda _: False
+    #: The file in `python/tests` that lists the packages for these tests.
+    requirements: str | None = None
+    #: The filter for the examples in the documentation: empty for all of them, and `None` for none.
+    doc_tests: str | None = None
+    #: The examples that the manual and the later steps of `.ci/run` run as programs.
+    examples: tuple[str, ...] = ()
+
+
+CORE = [
+    "emulated-gpus",
+    "mobula-actors",
+    "mobula-command",
+    "mobula-decisions",
+    "mobula-environments",
+    "mobula-keyed",
+    "mobula-net",
+    "mobula-node",
+    "mobula-platform",
+    "mobula-resources",
+    "mobula-supervision",
+    "mobula-tables",
+    "mobula-tasks",
+    "test-support",
+]
+QUICK_TESTS_OF_THE_ROOT = ["cli", "cluster", "corpus", "fraud", "python", "tidy"]
+#: These two have further tests with the other features.
+ALSO_WITH_FEATURES = ["fraud", "python"]
+RIGS = ["faults", "gpu_check", "recover", "scale", "siege", "simulate", "upgrade_probe"]
+RIVALS = [f"rivals-{name}" for name in ("data", "durable", "harness", "serve", "streams", "tasks")]
+
+QUICK_FEATURES = "cli cuda fuzz keyed mdns operate ractor relay tasks test-util".split()
+#: Beyond the wheel, there are the features that only Rust programs use.
+OTHER_FEATURES = "images otlp profiling s3 schedules wheel".split()
+
+
+def is_quick(target: Target) -> bool:
+    is_of_root = (target.package, target.kind) == ("mobula", "test")
+    return target.package in CORE or (is_of_root and target.name in QUICK_TESTS_OF_THE_ROOT)
+
+
+def is_rig(target: Target) -> bool:
+    return target.package in RIVALS or (target.kind == "example" and target.name in RIGS)
+
+
+def is_of_features(target: Target) -> bool:
+    is_repeated = target.kind == "test" and target.name in ALSO_WITH_FEATURES
+    return is_repeated or not (is_quick(target) or is_rig(target))
+
+
+def is_quick_python_test(name: str) -> bool:
+    return name.startswith(("quick::", "interop::", "rights::"))
+
+
+def features(names: list[str]) -> list[str]:
+    # The last two are for tests of the crates themselves, so `mobula` does not pass them on.
+    return [f"--features={','.join(f'mobula/{name}' for name in names)},mobula-platform/test-portable"]
+
+
+ALL_BUT_SQL = [
+    "--workspace",
+    *(f"--exclude={package}" for package in RIVALS),
+    *features(QUICK_FEATURES + OTHER_FEATURES),
+    "--features=mobula-data/fuzz,mobula-fraud/full",
+]
+EVERYTHING = ["--workspace", "--all-features"]
+
+TIERS = {
+    "quick": Tier(
+        "the actor runtime, the cluster, the main job, tasks, and Python's tasks and actors",
+        [*(f"--package={package}" for package in ["mobula", *CORE]), *features(QUICK_FEATURES)],
+        is_quick,
+        is_quick_python_test,
+        "requirements-quick.txt",
+    ),
+    "features": Tier(
+        "all other features as the wheel has them, and the examples in the documentation",
+        ALL_BUT_SQL,
+        is_of_features,
+        lambda name: not is_quick_python_test(name),
+        "requirements.txt",
+        doc_tests="",
+        examples=tuple("accounts agents carts counter digits fraud fraud_stream photos service".split()),
+    ),
+    "sql": Tier(
+        "pipelines with DataFusion compiled in, as the features `sql` and `full` have it",
+        EVERYTHING,
+        lambda target: target.package == "mobula-data" or target == ("mobula", "test", "python"),
+        lambda name: name.endswith(("::test_data", "::test_sql")),
+        "requirements.txt",
+        doc_tests="ipeline",
+    ),
+    "rigs": Tier("the unit tests of the rigs and of the benchmarks against rivals", EVERYTHING, is_rig),
+}
+
+#: The jobs that take longest, in that order. They start first, so that none of them runs alone at the end.
+LONGEST = [
+    "documentation",
+]
