@@ -161,7 +161,7 @@ def check(page: Page, fixture: str, directory: str) -> None:
 def check_python(page: Page, directory: str) -> None:
     mobula = str(Path(sys.executable).with_name("mobula"))
     if not Path(mobula).exists():
-        print("SKIPPED: this Python lacks the package mobula")
+        print("SKIPPED: browser.py::check_python needs mobula (pip install ./python)")
         return
     command = [mobula, "run", "--dashboard=0", "--", mobula, "node", "--python", sys.executable]
     with dashboard(command, directory) as url:
@@ -215,7 +215,7 @@ def a_phone_needs_no_scrolling_sideways(page: Page) -> None:
 def main() -> None:
     chromium = shutil.which("chromium")
     if not chromium:
-        print("SKIPPED: no chromium on PATH")
+        print("SKIPPED: browser.py needs Chromium (apt install chromium)")
         return
     expect.set_options(timeout=TIMEOUT_MS)
     with sync_playwright() as playwright, tempfile.TemporaryDirectory() as directory:

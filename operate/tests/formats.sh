@@ -11,7 +11,7 @@ if command -v kubernetes-validate >/dev/null; then
         --state "$scratch/state" -- --note 'a: "b" #c' >"$scratch/all.yaml"
     kubernetes-validate --strict "$scratch/all.yaml"
 else
-    echo "SKIPPED: no kubernetes-validate"
+    echo "SKIPPED: formats.sh::kubernetes needs kubernetes-validate (pip install kubernetes-validate)"
 fi
 
 if command -v promtool >/dev/null; then
@@ -20,5 +20,5 @@ if command -v promtool >/dev/null; then
         sed -E 's/^([0-9]+):(.*)/  - {record: line\1, \2}/' >>"$scratch/queries.yml"
     promtool check rules "$monitoring/alerts.yml" "$scratch/queries.yml"
 else
-    echo "SKIPPED: no promtool"
+    echo "SKIPPED: formats.sh::prometheus needs promtool (apt install prometheus)"
 fi

@@ -7,8 +7,11 @@ isolate=(unshare --net --pid --fork --kill-child --mount-proc)
 
 # As process 1 of its own namespaces, the script leaves no process, mount or interface behind.
 if [[ $$ != 1 ]]; then
-    if [[ ! -x /usr/sbin/sshd ]] || ! "${isolate[@]}" ip link add probe type bridge 2>/dev/null; then
-        echo "SKIPPED: needs sshd, ip, and the right to create namespaces"
+    if [[ ! -x /usr/sbin/sshd ]]; then
+        echo "SKIPPED: ssh.sh needs sshd (apt install openssh-server)"
+        exit
+    elif ! "${isolate[@]}" ip link add probe type bridge 2>/dev/null; then
+        echo "SKIPPED: ssh.sh needs namespaces as root (apt install iproute2, and use sudo)"
         exit
     fi
     exec "${isolate[@]}" bash "$0" "$fixture"

@@ -77,7 +77,7 @@ class Payloads(unittest.TestCase):
         self.node.cast({"Size": Extension(4, pack("<QQ", 5, LARGE))})
         self.assertIn("cannot be read", self.node.next(19)[2]["Failed"])
 
-    @unittest.skipUnless(HAS_NUMPY, "numpy is not installed")
+    @unittest.skipUnless(HAS_NUMPY, "needs numpy (pip install numpy)")
     def test_arrays_go_both_ways(self):
         import numpy
 

@@ -173,7 +173,7 @@ class Forms(unittest.TestCase):
         """The value that a row is about."""
         for short, name in LIBRARIES.items():
             if f"{short}." in value and short not in self.names:
-                self.skipTest(f"{name} is not installed")
+                self.skipTest(f"needs {name} (pip install {name})")
         return eval(value, self.names)
 
     def written(self, value):
@@ -258,7 +258,7 @@ class Calls(unittest.TestCase):
         self.assertIn("`checkpoint` returns bytes, and not 'text'", self.node.next(LOG)[2]["message"])
         self.assertEqual(self.node.call("Alive"), "yes")
 
-    @unittest.skipUnless(importlib.util.find_spec("numpy"), "numpy is not installed")
+    @unittest.skipUnless(importlib.util.find_spec("numpy"), "needs numpy (pip install numpy)")
     def test_an_array_that_cannot_be_read_fails_its_call(self):
         for dtype in ("nonsense", "<f8", "O"):
             why = self.node.call("Takes", {"dtype": dtype, "shape": [1], "data": b"abc"})

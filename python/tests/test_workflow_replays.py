@@ -191,7 +191,7 @@ class Replays(unittest.TestCase):
         run.finish_named("main")
         self.assertEqual((run.waits_for(), values.decode(run.end["Completed"], list)), ([], [1, False]))
 
-    @unittest.skipIf(sys.version_info < (3, 11), "needs `TaskGroup`")
+    @unittest.skipIf(sys.version_info < (3, 11), "`TaskGroup` is new in Python 3.11")
     def test_a_failed_step_in_a_task_group_fails_the_workflow(self):
         async def code(flow):
             async with asyncio.timeout(5), asyncio.TaskGroup() as group:

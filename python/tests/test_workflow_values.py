@@ -142,7 +142,7 @@ class Values(unittest.TestCase):
         self.assertIsNot(values.copied(point, {}).x, point.x)
         self.assertIs(copied_cycle[0], copied_cycle)
 
-    @unittest.skipUnless(importlib.util.find_spec("pydantic"), "needs pydantic")
+    @unittest.skipUnless(importlib.util.find_spec("pydantic"), "needs pydantic (pip install pydantic)")
     def test_models_are_checked_and_lose_nothing_silently(self):
         import pydantic
 

@@ -157,7 +157,8 @@ async fn main() -> ExitCode {
         What::Split { repeats } => vec![Trial::Split; repeats],
     };
     if let Err(why) = rehearse().await {
-        println!("SKIPPED: no network namespaces here: {why}");
+        eprintln!("no network namespaces here: {why}");
+        println!("SKIPPED: faults needs namespaces as root (apt install iproute2, and use sudo)");
         return ExitCode::SUCCESS;
     }
     tokio::select! {

@@ -2,7 +2,6 @@
 
 import asyncio
 import importlib
-import importlib.util
 import json
 import os
 import signal
@@ -14,6 +13,7 @@ from pathlib import Path
 from unittest import mock
 
 import mobula
+import skips
 from agents_model import Model, notes
 from mobula._durable import apps
 from mobula._tasks.driver import current, find_binary
@@ -27,9 +27,7 @@ AMPLE = {"tokens": 1_000_000}
 
 def load(app, *packages):
     """Imports the agents for one module of tests, so that the nodes of others need not import a framework."""
-    for package in packages:
-        if importlib.util.find_spec(package) is None:
-            raise unittest.SkipTest(f"the package `{package}` is not installed")
+    skips.require(*packages)
     for table in apps.workflows, apps.entities, os.environ:
         patch = mock.patch.dict(table, clear=table is not os.environ)
         patch.start()

@@ -3,9 +3,9 @@
 import os
 import unittest
 from importlib import import_module
-from importlib.util import find_spec
 from unittest.mock import patch
 
+import skips
 from mobula._durable import apps
 
 # Nodes and their workers inherit these.
@@ -20,9 +20,7 @@ OFFLINE = {
 
 def load(app, *libraries):
     """For `setUpModule`. The nodes of that module import only this app, and those of others do not."""
-    for library in libraries:
-        if not find_spec(library.partition(".")[0]) or not find_spec(library):
-            raise unittest.SkipTest(f"{library} is not installed")
+    skips.require(*libraries)
     for table in apps.workflows, apps.entities:
         alone = patch.dict(table, clear=True)
         alone.start()

@@ -7,6 +7,8 @@ import tempfile
 import unittest
 from glob import glob
 
+import skips
+
 # PostgreSQL refuses to run as root.
 NOBODY = 65_534
 PATH = os.pathsep.join([*glob("/usr/lib/postgresql/*/bin"), os.environ["PATH"]])
@@ -15,7 +17,7 @@ PATH = os.pathsep.join([*glob("/usr/lib/postgresql/*/bin"), os.environ["PATH"]])
 def start(add_cleanup):
     """Returns the URL of an empty database, or skips the test if PostgreSQL is not installed."""
     if not shutil.which("initdb", path=PATH):
-        raise unittest.SkipTest("needs PostgreSQL")
+        raise unittest.SkipTest(skips.POSTGRES)
     folder = tempfile.mkdtemp()
     add_cleanup(shutil.rmtree, folder)
     options = {"cwd": folder, "env": {"PATH": PATH, "PGDATA": "data"}, "check": True}

@@ -11,6 +11,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import mobula
+import skips
 from graph_support import load
 from mobula._durable import maps
 from mobula._tasks.driver import current, find_binary
@@ -64,7 +65,7 @@ class WithJournal(TestCase):
         try:
             from langgraph.checkpoint.conformance import checkpointer_test, validate
         except ImportError:
-            self.skipTest("langgraph-checkpoint-conformance is not installed")
+            self.skipTest(skips.without("langgraph.checkpoint.conformance"))
 
         @checkpointer_test(name="Mobula")
         async def make():

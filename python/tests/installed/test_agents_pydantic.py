@@ -1,12 +1,11 @@
 """Agents of Pydantic AI in workflows."""
 
-import importlib.util
 import subprocess
 import sys
-import unittest
 from pathlib import Path
 
 import agents_cases
+import skips
 from agents_cases import PARALLEL
 from support import PATIENCE_S, TestCase
 
@@ -20,7 +19,7 @@ class Case(TestCase):
 
 
 class Conformance(Case):
-    @unittest.skipUnless(importlib.util.find_spec("pytest"), "the suite of Pydantic AI needs `pytest`")
+    @skips.unless_installed("pytest")
     def test_the_suite_for_durable_engines_passes_without_a_skip(self):
         suite = Path(__file__).with_name("agents_conformance.py")
         command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", suite]

@@ -5,13 +5,13 @@ import json
 import os
 import threading
 import unittest
-from importlib.util import find_spec
 
 import mobula
+import skips
 from support import TestCase
 
-if not find_spec("pyarrow"):
-    raise unittest.SkipTest("needs pyarrow")
+if reason := skips.lacking(["pyarrow"]):
+    raise unittest.SkipTest(reason)
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -71,7 +71,7 @@ class Pipelines(TestCase):
         with self.assertRaisesRegex(mobula.PipelineError, "too large for a float"):
             self.rows.write_parquet(self.out)
 
-    @unittest.skipUnless(find_spec("pandas"), "needs pandas")
+    @skips.unless_installed("pandas")
     def test_a_named_index_becomes_a_column(self):
         self.rows.map(lambda table: table.to_pandas().set_index("id")).write_parquet(self.out)
         self.assertEqual(pq.read_table(self.out)["id"].to_pylist(), list(range(300)))
@@ -184,7 +184,7 @@ class Pipelines(TestCase):
         self.rows.write_parquet(self.out)
         self.assertEqual(pq.read_table(self.out).schema.metadata, {b"huggingface": b"{}"})
 
-    @unittest.skipUnless(find_spec("pandas"), "needs pandas")
+    @skips.unless_installed("pandas")
     def test_pandas_reads_back_its_index_and_its_types(self):
         import pandas as pd
 

@@ -6,15 +6,15 @@ import json
 import sys
 import unittest
 import warnings
-from importlib.util import find_spec
 from types import SimpleNamespace
 from unittest.mock import patch
 
 import mobula
+import skips
 from support import TestCase
 
-if not all(map(find_spec, ["pyarrow", "pandas"])):
-    raise unittest.SkipTest("needs pyarrow and pandas")
+if reason := skips.lacking(["pyarrow", "pandas"]):
+    raise unittest.SkipTest(reason)
 
 import numpy as np
 import pandas as pd
@@ -89,7 +89,7 @@ class Reading(TestCase):
             [(it.filename, "ZeroDivisionError" in str(it.message)) for it in said], [(__file__, True)]
         )
 
-    @unittest.skipUnless(find_spec("polars") and find_spec("duckdb"), "needs polars and duckdb")
+    @skips.unless_installed("polars", "duckdb")
     def test_polars_and_duckdb_read_a_pipeline(self):
         import duckdb
         import polars
@@ -188,7 +188,7 @@ class Rows(TestCase):
         self.assertEqual(mobula.read_json_lines(self.folder).map(lambda it: it).count(), 2)
 
 
-@unittest.skipUnless(find_spec("av"), "needs av")
+@skips.unless_installed("av")
 class Media(TestCase):
     def test_sound_becomes_one_channel_at_the_stated_rate(self):
         import wave

@@ -5,13 +5,13 @@ import decimal
 import random
 import unittest
 import uuid
-from importlib.util import find_spec
 
 import mobula
+import skips
 from support import TestCase
 
-if not all(map(find_spec, ["duckdb", "pandas", "polars", "pyarrow"])):
-    raise unittest.SkipTest("needs duckdb, pandas, polars and pyarrow")
+if reason := skips.lacking(["pyarrow", "duckdb", "pandas", "polars"]):
+    raise unittest.SkipTest(reason)
 
 import duckdb
 import pandas as pd

@@ -2,15 +2,14 @@
 
 import os
 import threading
-import unittest
 from concurrent.futures import ThreadPoolExecutor
-from importlib.util import find_spec
 
 import mobula
+import skips
 from support import WithNode, crash_once, eventually, get
 
 
-@unittest.skipUnless(find_spec("sklearn"), "scikit-learn is not installed")
+@skips.unless_installed("sklearn")
 class Joblib(WithNode):
     def test_a_grid_search_gives_the_same_scores(self):
         from joblib import parallel_config
@@ -50,7 +49,7 @@ class Sweeps(WithNode):
         self.assertEqual(result.best.params, {"x": 1})
         self.assertRaises(ZeroDivisionError, mobula.sweep, lambda p: 1 / p["x"], {"x": 0}, trials=2)
 
-    @unittest.skipUnless(find_spec("optuna"), "Optuna is not installed")
+    @skips.unless_installed("optuna")
     def test_a_study_gets_every_result(self):
         import optuna
 

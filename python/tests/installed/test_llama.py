@@ -11,6 +11,7 @@ import unittest
 
 import mobula
 import openai
+import skips
 from bank_app import chat
 from mobula._tasks.driver import find_binary
 from served import Served
@@ -21,7 +22,7 @@ QUESTION = [{"role": "user", "content": "What is the capital of France?"}]
 SHORT = {"temperature": 0, "max_tokens": 12}
 
 
-@unittest.skipUnless(GGUF and shutil.which("llama-server"), "needs llama-server and MOBULA_TEST_GGUF")
+@unittest.skipUnless(GGUF and shutil.which("llama-server"), skips.LLAMA)
 class Llama(TestCase):
     @classmethod
     def setUpClass(cls):

@@ -2,11 +2,10 @@
 
 import os
 import signal
-import unittest
-from importlib.util import find_spec
 from pathlib import Path
 
 import mobula
+import skips
 from support import REPOSITORY, Launched, TestCase
 
 EXAMPLE = str(REPOSITORY / "examples/training/post_train.py")
@@ -23,7 +22,7 @@ def has_learner(node):
     return any(map(children, children(node)))
 
 
-@unittest.skipUnless(find_spec("torch") and find_spec("transformers"), "it needs PyTorch and Transformers")
+@skips.unless_installed("torch", "transformers")
 class PostTraining(TestCase):
     def setUp(self):
         import tokenizers

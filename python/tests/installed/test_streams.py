@@ -12,6 +12,7 @@ from urllib.request import Request, urlopen
 import mobula
 import numpy
 import postgres
+import skips
 from mobula import streams
 from streams_app import Card, Shop, append, expected, features, payments, written
 from support import PATIENCE_S, WithNode, eventually, has_ended
@@ -228,7 +229,7 @@ class WithJournal(StreamCase):
 
     def test_kafka_takes_any_bytes_and_a_skipped_event_reaches_its_sink(self):
         if not (broker := os.environ.get("MOBULA_TEST_BROKER")):
-            self.skipTest("SKIPPED: needs the broker that `cargo test` starts")
+            self.skipTest(skips.BROKER)
         topic = streams.kafka(broker, "records")
         sink = topic.key("source").encode(lambda it: b"\xff\n" + it["reason"][-10:].encode())
         crashing = self.source([1]).map(os._exit).bad(sink).bad_rows_max(1)

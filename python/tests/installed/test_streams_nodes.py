@@ -6,10 +6,10 @@ import shutil
 import socket
 import subprocess
 import sys
-from importlib.util import find_spec
 from urllib.request import urlopen
 
 import postgres
+import skips
 import streams_app
 from mobula import streams
 from nodes import Nodes
@@ -74,8 +74,7 @@ class Scripts(TestCase):
         self.assertEqual(self.run_program(SCRIPT, PAGE="2").stdout, "[2, True]\n")
 
     def test_the_example_finds_most_negative_ratings(self):
-        if not find_spec("xgboost"):
-            self.skipTest("SKIPPED: needs xgboost")
+        skips.require("xgboost")
         example, options = REPOSITORY / "examples/fraud_stream", {"cwd": self.folder, "timeout": PATIENCE_S}
         ratings = subprocess.check_output([sys.executable, example / "ratings.py", "10000"], **options)
         (self.folder / "ratings.csv").write_bytes(ratings)

@@ -2,12 +2,12 @@
 
 import os
 import pickle
-import unittest
 from importlib.util import find_spec
 from pathlib import Path
 from unittest import mock
 
 import mobula
+import skips
 from mobula._tasks import pickling
 from support import TestCase, WithNode, eventually, get
 
@@ -36,7 +36,7 @@ def is_shared(tensor):
     return any(tensor.data_ptr() in mapping for mapping in private_mappings())
 
 
-@unittest.skipUnless(find_spec("torch"), "needs PyTorch")
+@skips.unless_installed("torch")
 class Tensors(WithNode):
     def assert_same(self, received, original):
         self.assertEqual((type(received), received.dtype), (type(original), original.dtype))
@@ -154,7 +154,7 @@ class Tensors(WithNode):
         self.assert_same(pickle.loads(pickled), torch.ones(3))
 
 
-@unittest.skipUnless(find_spec("torch"), "needs PyTorch")
+@skips.unless_installed("torch")
 class Programs(TestCase):
     def test_pytorch_is_imported_only_by_the_program_and_tensors_outlive_the_node(self):
         result = self.run_program("""

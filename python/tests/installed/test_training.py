@@ -9,12 +9,11 @@ import subprocess
 import sys
 import textwrap
 import threading
-import unittest
-from importlib.util import find_spec
 from unittest import mock
 from urllib.request import Request, urlopen
 
 import mobula
+import skips
 from mobula._platform import IS_PORTABLE
 from mobula.train import CheckpointError, Report, Result, load, run
 from support import PATIENCE_S, TestCase, WithNode, eventually, get, has_ended
@@ -77,7 +76,7 @@ class Checkpoints(WithNode):
         with self.assertRaisesRegex(CheckpointError, "another run writes to"):
             self.count_to(1, on_report=lambda _: self.count_to(1))
 
-    @unittest.skipUnless(find_spec("moto") and find_spec("flask_cors"), "moto's server is not installed")
+    @skips.unless_installed("moto", "flask_cors")
     def test_a_run_continues_from_s3(self):
         program = """if True:
             import sys
@@ -232,7 +231,7 @@ class Workers(WithNode):
         values = run(lambda: [os.environ[name] for name in names], workers=2, restarts=4).values
         self.assertEqual(values, [["0", "2", "default", "4"], ["1", "2", "default", "4"]])
 
-    @unittest.skipUnless(find_spec("pyarrow"), "pyarrow is not installed")
+    @skips.unless_installed("pyarrow")
     def test_each_reads_its_shard_of_a_pipeline(self):
         def train(me, rows):
             batches = rows.shard(me.rank, me.size).iter_batches(2, format="arrow")

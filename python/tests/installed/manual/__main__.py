@@ -25,6 +25,6 @@ for name in sys.argv[1:]:
     try:
         print(run(name))
     except SkipTest as reason:
-        print(f"SKIPPED: {reason}")
+        print(f"SKIPPED: {name} {reason}")
     except AssertionError as failure:
         sys.exit(str(failure))

@@ -11,6 +11,7 @@ from functools import cache
 from pathlib import Path
 from unittest import SkipTest
 
+import skips
 from support import REPOSITORY, offline
 
 from . import checks, needs, pages
@@ -31,7 +32,7 @@ def run(path, **variables):
     if not any(it.running() for it in pages.examples(parts)):
         return ""
     if not can_isolate():
-        raise SkipTest("needs `unshare` and the permission to create namespaces")
+        raise SkipTest(skips.NAMESPACES)
     with ExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         optional = [name for it in pages.examples(parts) for (name,) in it.marked("if")]
@@ -40,8 +41,9 @@ def run(path, **variables):
         options["env"] = {**environment(home), **provided, **variables}
         done = subprocess.run([*UNSHARE, *SESSION, path], cwd=HERE.parent, encoding="utf-8", **options)
     assert done.returncode == 0, f"{path}\n{done.stdout}"
-    if lacking := re.findall(r"^-- skipped: (.*)", done.stdout, re.MULTILINE):
-        raise SkipTest(f"{path.name}: {'; '.join(lacking)}")
+    if lacking := re.findall(r"^-- skipped: line \d+ needs (.*)", done.stdout, re.MULTILINE):
+        reasons = sorted({needs.reason(name) for name in lacking})
+        raise SkipTest(", and ".join(reasons))
     return done.stdout
 
 

@@ -10,6 +10,7 @@ from unittest import SkipTest
 
 import agents_model
 import postgres
+import skips
 from support import REPOSITORY
 
 
@@ -44,6 +45,13 @@ def provide(name, variables):
     if name.startswith("target/"):
         return link_example(Path(name))
     return find_spec(name) is not None
+
+
+def reason(name):
+    """Returns why a page is skipped if this is not available."""
+    if name.startswith("target/"):
+        return skips.EXAMPLES
+    return {"kafka": skips.BROKER, "postgres": skips.POSTGRES}.get(name) or skips.without(name)
 
 
 def link_example(link):
