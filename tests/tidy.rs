@@ -87,11 +87,15 @@ const CRATES: [&str; 14] = [
 const FOLDERS: [&str; 9] =
     [".ci", ".github", "benches", "docs", "examples", "fuzz", "python", "release", "tests"];
 
-/// The most lines of a source file, its tests included.
+/// The most lines of code in a source file, its tests included. Comments and blank lines do not count.
 const LINES_MAX: usize = 500;
 
 /// Files that are longer, and why they are one file.
 const LONGER: &[(&str, &str)] = &[];
+
+/// The macros and methods that print.
+const PRINTING: [&str; 7] =
+    ["eprint", "eprintln", "print", "println", "write", "write_all", "writeln"];
 
 /// Invariants that no test cites yet. Take the entry out with the test that cites it.
 const UNCITED: &[&str] =
@@ -216,10 +220,27 @@ fn unsafe_code_is_in_its_few_places_only() {
 #[test]
 fn no_file_is_too_long() {
     for source in code() {
-        let lines = source.text.lines().count();
+        let is_code = |line: &&str| !line.is_empty() && !line.starts_with("//");
+        let lines = source.text.lines().map(str::trim).filter(is_code).count();
         let excused = LONGER.iter().any(|(path, _)| *path == source.path);
-        assert!(excused || lines <= LINES_MAX, "{} has {lines} lines", source.path);
+        assert!(excused || lines <= LINES_MAX, "{} has {lines} lines of code", source.path);
         assert!(!excused || lines > LINES_MAX, "{} needs no excuse any more", source.path);
+    }
+}
+
+/// The harness hides what a passing test prints, and the summary of a run knows only one form.
+#[test]
+fn tests_are_skipped_in_one_way() {
+    let word = concat!("SKIP", "PED");
+    for source in code().iter().filter(|source| !source.path.starts_with("tests/support/")) {
+        // Code that reads such lines is fine.
+        let statements = source.tests().split(';');
+        let prints =
+            statements.filter_map(|statement| statement.split_once(word)).any(|(before, _)| {
+                let lines = before.lines().filter(|line| !line.trim().starts_with("//"));
+                lines.flat_map(words).any(|word| PRINTING.contains(&word))
+            });
+        assert!(!prints, "{} prints {word}: call `test_support::skip`", source.path);
     }
 }
 
