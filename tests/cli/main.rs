@@ -9,6 +9,7 @@ use std::time::Duration;
 use mobula::net::IdentityError;
 use mobula::node::NodeBuilder;
 use mobula::prelude::*;
+use test_support::eventually_within;
 
 /// Longer than anything here takes; reached only by what hangs.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -257,13 +258,8 @@ async fn admitted_nodes_meet_and_strangers_do_not_and_the_revoked_are_thrown_out
     assert!(sees(&a, 2).await && sees(&b, 2).await);
 
     let c = node(&folder, "c", Some(&a)).start().await.unwrap();
-    let mut tries = tokio::time::interval(Duration::from_millis(5));
-    let denied = tokio::time::timeout(PATIENCE, async {
-        while a.counts().denied == 0 {
-            tries.tick().await;
-        }
-    });
-    assert!(denied.await.is_ok(), "the stranger was not denied");
+    let is_denied = || (a.counts().denied > 0).then_some(()).ok_or("the stranger was not denied");
+    eventually_within(PATIENCE, is_denied).await;
     assert_eq!((a.members().len(), c.members().len()), (2, 1));
     // Somebody else's certificate is of no use.
     let stolen = node(&folder, "c", Some(&a)).certificate(folder.file("a.cert")).start().await;

@@ -1,11 +1,12 @@
 //! What children do to themselves and to the wire, and that their node continues.
 
 use std::collections::BTreeMap;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use mobula::prelude::*;
 use mobula::process::{InProcess, Program};
+use test_support::{ChildGuard, this_test};
 use tokio::sync::oneshot;
 
 use crate::processes::{Deed, Hand, HandMsg, hands, is_there, kill, signal};
@@ -109,12 +110,6 @@ const PART: &str = "MOBULA_TEST_PART";
 /// How many children die in the test, unless `MOBULA_DEATHS` says otherwise.
 const DEATHS: usize = 40;
 
-fn node_process(test: &str, part: &str) -> Command {
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", test, "--nocapture"]).env(PART, part);
-    command
-}
-
 /// PX-1. `MOBULA_DEATHS=1000` has a thousand of them.
 #[test]
 fn children_that_are_killed_leave_nothing_behind() {
@@ -122,8 +117,7 @@ fn children_that_are_killed_leave_nothing_behind() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         return runtime.block_on(die_again_and_again());
     }
-    let test = "crashes::children_that_are_killed_leave_nothing_behind";
-    assert!(node_process(test, "deaths").status().unwrap().success());
+    assert!(this_test().env(PART, "deaths").status().unwrap().success());
 }
 
 async fn die_again_and_again() {
@@ -204,13 +198,11 @@ async fn a_child_dies_with_its_node() {
         println!("\nchild {}", hand.call(HandMsg::Pid).await.unwrap());
         return std::future::pending().await;
     }
-    let test = "crashes::a_child_dies_with_its_node";
-    let mut node = node_process(test, "node").stdout(Stdio::piped()).spawn().unwrap();
+    let mut node = ChildGuard::spawn(this_test().env(PART, "node").stdout(Stdio::piped()));
     let pid = child_of(&mut node);
     // A child that stands still can do nothing about it.
     signal(pid, rustix::process::Signal::STOP);
-    node.kill().unwrap();
-    node.wait().unwrap();
+    node.end();
     eventually("the child is gone", || !is_there(pid)).await;
 }
 

@@ -95,14 +95,7 @@ fn system_threads() -> usize {
 /// test has nodes.
 #[test]
 fn a_stopped_node_leaves_nothing_behind() {
-    const ALONE: &str = "MOBULA_TEST_ALONE";
-    if std::env::var_os(ALONE).is_none() {
-        let status = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "lives::a_stopped_node_leaves_nothing_behind"])
-            .env(ALONE, "1")
-            .status()
-            .unwrap();
-        assert!(status.success());
+    if !test_support::is_alone() {
         return;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();

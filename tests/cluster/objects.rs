@@ -5,6 +5,7 @@ use futures::FutureExt;
 use mobula::node::{NodeBuilder, Standing};
 use mobula::prelude::*;
 use mobula::store::{ObjectInfo, StoreUsage};
+use test_support::skip_because;
 
 use crate::process::Process;
 use crate::puppet::{Make, Msg, Puppet, puppet, sum};
@@ -70,7 +71,7 @@ async fn an_object_is_read_elsewhere_and_ends_when_nobody_anywhere_holds_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn objects_on_the_same_host_are_read_without_waiting_and_outlast_their_references() {
     if mobula_platform::is_portable() {
-        return;
+        return skip_because("only Linux shares objects between the nodes of a host");
     }
     let nodes = cluster(2, |_, builder| builder.host::<Puppet>()).await;
     let owner = puppet(&nodes[0], &nodes[1]).await;
@@ -90,7 +91,7 @@ async fn objects_on_the_same_host_are_read_without_waiting_and_outlast_their_ref
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_object_is_pulled_to_a_host_once() {
     if mobula_platform::is_portable() {
-        return;
+        return skip_because("only Linux shares objects between the nodes of a host");
     }
     let build = |i, builder: NodeBuilder| match i {
         0 => builder.store(StoreConfig::default().private()),

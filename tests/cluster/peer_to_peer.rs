@@ -1,11 +1,9 @@
 //! Relays and mDNS. Each test runs in a network namespace of its own.
 
-#[path = "../../cluster/net/src/tests/namespace.rs"]
-mod namespace;
-
 use mobula::node::NodeBuilder;
 use mobula::prelude::*;
 use mobula::testing::{Cluster, PATIENCE, all_see, eventually};
+use test_support::namespace;
 
 use crate::support::ROOMY;
 

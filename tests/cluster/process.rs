@@ -2,10 +2,11 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::PathBuf;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Stdio};
 
 use mobula::net::{Allowlist, Identity};
 use mobula::prelude::*;
+use test_support::{ChildGuard, Signal, test_command};
 
 use crate::puppet::{Make, Msg, Puppet};
 use crate::support::{PATIENCE, member};
@@ -22,7 +23,7 @@ const NODE_TREE: &str = "MOBULA_TEST_NODE_TREE";
 
 /// A node process. It ends with this value, and when the test's process ends.
 pub struct Process {
-    child: Child,
+    child: ChildGuard,
     dir: PathBuf,
     pub id: NodeId,
     out: BufReader<ChildStdout>,
@@ -68,15 +69,9 @@ impl Process {
         let members: Vec<String> =
             members.iter().map(|key| key.0.iter().map(|b| format!("{b:02x}")).collect()).collect();
         std::fs::write(dir.join("members.hex"), members.join("\n")).unwrap();
-        let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "process::a_node_process_ends_when_its_stdin_closes", "--nocapture"])
-            .env(NODE_DIR, &dir)
-            .env(NODE_SEED, seed)
-            .env(NODE_TREE, children)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut command = test_command("process::a_node_process_ends_when_its_stdin_closes");
+        command.env(NODE_DIR, &dir).env(NODE_SEED, seed).env(NODE_TREE, children);
+        let mut child = ChildGuard::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
         let mut out = BufReader::new(child.stdout.take().unwrap());
         let mut line = String::new();
         let boot = loop {
@@ -91,13 +86,12 @@ impl Process {
 
     /// Kills it without a word, and returns when it is gone.
     pub fn kill(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.child.end();
     }
 
     /// Keeps it from running: its sockets stay open.
     pub fn freeze(&self) {
-        self.signal("-STOP");
+        self.child.signal(Signal::STOP);
         // The signal is sent; it has stopped once the system says so.
         let pid = rustix::process::Pid::from_child(&self.child);
         let stopped = rustix::process::WaitOptions::UNTRACED;
@@ -106,12 +100,7 @@ impl Process {
 
     /// Lets it go on.
     pub fn thaw(&self) {
-        self.signal("-CONT");
-    }
-
-    fn signal(&self, signal: &str) {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
+        self.child.signal(Signal::CONT);
     }
 
     /// Waits until its node has learned that the others declare it dead; what it hosted has ended then.
@@ -134,9 +123,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have been killed already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.child.end();
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }

@@ -1,4 +1,4 @@
-//! Actors that are Python classes. Without a `python3` these tests print SKIPPED.
+//! Actors that are Python classes. Without a `python3` these tests are skipped.
 
 use std::process::Command;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use mobula::actors::{Inspection, Wire};
 use mobula::prelude::*;
 use mobula::process::{Process, Program};
 use mobula::supervision::Strategy;
+use test_support::has_python;
 
 use crate::crashes::end;
 use crate::processes::kill;
@@ -50,8 +51,7 @@ enum Refusal {
 
 /// The script of that name, if there is a Python to run it.
 fn script(name: &str) -> Option<Program> {
-    if Command::new("python3").arg("--version").output().is_err() {
-        println!("SKIPPED: no python3 on the PATH");
+    if !has_python() {
         return None;
     }
     let root = env!("CARGO_MANIFEST_DIR");

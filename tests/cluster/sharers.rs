@@ -218,8 +218,8 @@ time.sleep(60)
 /// PX-1, PX-2.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broken_protocol_ends_all_runs_in_the_process() {
-    if std::process::Command::new("python3").arg("--version").output().is_err() {
-        return println!("SKIPPED: no python3 on the PATH");
+    if !test_support::has_python() {
+        return;
     }
     let node = Node::local();
     let rogue = || Program::new("python3").arg("-c").arg(ROGUE).shared("a");

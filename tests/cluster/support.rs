@@ -8,6 +8,7 @@ use mobula::node::{Node, NodeBuilder, Standing};
 use mobula::placement::Capacity;
 use mobula::supervision::{ChildInfo, Tree};
 use mobula::testing;
+pub use test_support::eventually;
 
 /// Longer than anything here takes; reached only by what hangs.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -70,11 +71,6 @@ pub async fn sees(node: &Node, n: usize) -> bool {
         alive.count() == n
     })
     .await
-}
-
-/// Waits for what announces itself to nobody.
-pub async fn eventually(what: &str, holds: impl Fn() -> bool) {
-    testing::eventually(async || holds().then_some(()).ok_or(what)).await;
 }
 
 /// Waits until the children of a tree satisfy `enough`.

@@ -1,17 +1,17 @@
 //! A primary and a standby that can change places.
 
-use crate::server::Server;
+use test_support::Postgres;
 
 pub(crate) struct Database {
-    primary: Server,
-    standby: Server,
+    primary: Postgres,
+    standby: Postgres,
     location: String,
 }
 
 impl Database {
-    /// Returns `None` if PostgreSQL is not installed.
+    /// Skips the test if PostgreSQL is not installed.
     pub(crate) fn new() -> Option<Self> {
-        let (primary, standby) = (Server::new()?, Server::new()?);
+        let (primary, standby) = (Postgres::for_test()?, Postgres::for_test()?);
         let copy = r#"pg_ctl stop -m immediate && rm -r data && pg_basebackup -h "$1" -U test -c fast -D data"#;
         standby.run(copy, &[&primary.folder()]);
         let location =

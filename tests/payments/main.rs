@@ -7,9 +7,6 @@ mod customers;
 mod database;
 mod nodes;
 mod releases;
-#[path = "../../durable/tests/durable/server.rs"]
-#[expect(dead_code, reason = "the tests of journals use more of it")]
-mod server;
 
 use std::sync::Arc;
 
@@ -45,9 +42,7 @@ async fn money_is_conserved_and_nothing_is_paid_twice() {
     if let Some(release) = Release::of_this_process() {
         return release.run().await;
     }
-    let Some(mut database) = Database::new() else {
-        return println!("SKIPPED: the test that needs PostgreSQL");
-    };
+    let Some(mut database) = Database::new() else { return };
     let mut rng = Rng::with_seed(setting("MOBULA_SEED").unwrap_or(1));
     let events = match setting("MOBULA_ROUNDS") {
         Some(rounds) => (0..rounds).map(|_| rng.choice(EVENTS).unwrap()).collect(),

@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mobula::cluster::{ClusterKey, Identity};
 use mobula::testing::{eventually, in_time};
-use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+use test_support::{ChildGuard, Signal, test_command};
 
 use crate::customers::send;
 use crate::releases::{self, Release};
@@ -28,7 +28,7 @@ pub(crate) struct Nodes {
 struct Node {
     command: Command,
     release: Release,
-    process: Child,
+    process: ChildGuard,
     /// The statuses of its earlier processes.
     exits: Vec<ExitStatus>,
 }
@@ -38,7 +38,7 @@ impl Nodes {
         let (folder, key) = (tempfile::tempdir().unwrap(), ClusterKey::generate());
         let start = |number| {
             let mut command = command(number, folder.path(), &key);
-            let process = command.env("DATABASE_URL", database).spawn().unwrap();
+            let process = ChildGuard::spawn(command.env("DATABASE_URL", database));
             Mutex::new(Node { command, release: Release::First, process, exits: Vec::new() })
         };
         let nodes = Self { nodes: Arc::new(std::array::from_fn(start)), _folder: folder };
@@ -104,23 +104,16 @@ impl Nodes {
     /// Returns the number of the process that has got the signal.
     fn signal(&self, node: usize, signal: Signal) -> usize {
         let node = self.nodes[node].lock().unwrap();
-        kill_process(Pid::from_child(&node.process), signal).unwrap();
+        node.process.signal(signal);
         node.exits.len()
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
     }
 }
 
 fn restart_if_ended(node: &Mutex<Node>) {
     let node = &mut *node.lock().unwrap();
     if let Some(exit) = node.process.try_wait().unwrap() {
-        node.process =
-            node.command.env(releases::VARIABLE, format!("{:?}", node.release)).spawn().unwrap();
+        node.command.env(releases::VARIABLE, format!("{:?}", node.release));
+        node.process = ChildGuard::spawn(&mut node.command);
         node.exits.push(exit);
     }
 }
@@ -139,8 +132,8 @@ fn command(node: usize, folder: &Path, cluster: &ClusterKey) -> Command {
     std::fs::write(&certificate, admission.to_text()).unwrap();
     let others = (0..NODES).filter(|other| *other != node);
     let seeds: Vec<_> = others.map(|other| address(other, NODE_PORT).to_string()).collect();
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args([TEST, "--exact", "--nocapture"]).stdout(Stdio::null());
+    let mut command = test_command(TEST);
+    command.stdout(Stdio::null());
     command.env(releases::VARIABLE, format!("{:?}", Release::First));
     command.env("MOBULA_KEY", key).env("MOBULA_CERTIFICATE", certificate);
     command.env("MOBULA_LISTEN", address(node, NODE_PORT).to_string());

@@ -14,6 +14,7 @@ use mobula_actors::{
     Actor, ActorRef, Context, Down, Exit, Fault, OnRestart, Payload, Reply, Restart, kind, protocol,
 };
 use serde::{Deserialize, Serialize};
+use test_support::eventually_within;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::Node;
@@ -200,13 +201,7 @@ impl Scene {
     }
 
     pub(crate) async fn until(&self, what: &str, done: impl Fn(&Cluster) -> bool) {
-        let mut tries = tokio::time::interval(Duration::from_millis(5));
-        let done = tokio::time::timeout(PATIENCE, async {
-            while !done(&self.cluster) {
-                tries.tick().await;
-            }
-        });
-        assert!(done.await.is_ok(), "{what}");
+        eventually_within(PATIENCE, || done(&self.cluster).then_some(()).ok_or(what)).await;
     }
 
     /// Checks that the node is alive: its own actor answers, and so does a new user actor. The new one

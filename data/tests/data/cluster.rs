@@ -10,10 +10,10 @@ use mobula_net::{Allowlist, Identity};
 use mobula_node::{Node, NodeBuilder};
 use mobula_resources::store::StoreConfig;
 use parking_lot::Mutex;
+use test_support::ChildGuard;
 
 use crate::support::{
-    Folder, Killed, PATIENCE, StageMsg, child, child_argument, eventually, fail_on, ids, inflate,
-    numbers,
+    Folder, PATIENCE, StageMsg, child, child_argument, eventually, fail_on, ids, inflate, numbers,
 };
 
 const NODES: usize = 3;
@@ -58,8 +58,8 @@ fn builder(key: &Path) -> NodeBuilder {
     node.listen("127.0.0.1:0").join(seed).store(StoreConfig::default().private())
 }
 
-fn start(folder: &Folder, key: &str) -> Killed {
-    Killed(child(&folder.path(key)).spawn().unwrap())
+fn start(folder: &Folder, key: &str) -> ChildGuard {
+    ChildGuard::spawn(&mut child(&folder.path(key)))
 }
 
 #[tokio::test]

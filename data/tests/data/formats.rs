@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use mobula_data::Pipeline;
 use mobula_data::arrow::array::AsArray;
+use test_support::{has, needs};
 
-use crate::support::{Folder, collect, fail_on, has, lines};
+use crate::support::{Folder, collect, fail_on, lines};
 
 /// The text with each kind of line end, in each encoding.
 fn saved(text: &str) -> Vec<Vec<u8>> {
@@ -133,7 +134,7 @@ async fn a_folder_is_read_without_hidden_files_loops_and_the_output() {
 
 #[tokio::test]
 async fn sound_becomes_samples_and_video_becomes_frames() {
-    if !has("ffmpeg", &["-version"]) {
+    if !has(needs::FFMPEG, "ffmpeg", &["-version"]) {
         return;
     }
     let folder = Folder::new();

@@ -9,12 +9,13 @@ use std::sync::mpsc;
 use mobula_data::arrow::array::{Array, AsArray, StringArray};
 use mobula_data::arrow::datatypes::Float32Type;
 use mobula_data::{Batch, DataError, Embedder, EmbedderMsg, Model, Pipeline, Pooling};
+use test_support::{has, needs, skip};
 
-use crate::support::{Folder, child, child_argument, collect, has, lines, skipped};
+use crate::support::{Folder, child, child_argument, collect, lines};
 
 #[tokio::test]
 async fn texts_with_similar_meaning_have_similar_embeddings() {
-    let Ok(name) = std::env::var("MOBULA_TEST_MODEL") else { return skipped("MOBULA_TEST_MODEL") };
+    let Ok(name) = std::env::var("MOBULA_TEST_MODEL") else { return skip(needs::MODEL) };
     let (folder, long) = (Folder::new(), "word ".repeat(1_000));
     let texts =
         ["A dog runs in the park.", "Taxes rose.", "The puppy is running outside", "", &long];
@@ -109,7 +110,8 @@ async fn embed(model: Model) -> Result<String, DataError> {
 
 #[tokio::test]
 async fn the_files_of_a_model_and_the_settings_of_the_hub_are_followed() {
-    if !has("python3", &["-c", "import importlib.util as it; assert it.find_spec('onnxruntime')"]) {
+    let check = "import importlib.util as it; assert it.find_spec('onnxruntime')";
+    if !has(needs::ONNXRUNTIME, "python3", &["-c", check]) {
         return;
     }
     if child_argument().is_some() {

@@ -115,9 +115,11 @@ async fn actors_that_do_not_start_or_answer_end_the_job() {
 #[cfg(feature = "cli")]
 #[tokio::test]
 async fn a_python_actor_gets_tables_without_a_copy_and_may_die_of_a_row() {
-    use crate::support::{has, inflate};
+    use test_support::{has, needs};
 
-    if !has("python3", &["-c", "import pyarrow"]) {
+    use crate::support::inflate;
+
+    if !has(needs::PYARROW, "python3", &["-c", "import pyarrow"]) {
         return;
     }
     let (folder, here) = (Folder::new(), std::path::Path::new(env!("CARGO_MANIFEST_DIR")));

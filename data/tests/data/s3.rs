@@ -8,8 +8,9 @@ use std::sync::Arc;
 use mobula_data::arrow::array::LargeBinaryArray;
 use mobula_data::{Batch, Pipeline};
 use mobula_node::Node;
+use test_support::{ChildGuard, has, needs};
 
-use crate::support::{Folder, Killed, fail_on, has, inflate, numbers};
+use crate::support::{Folder, fail_on, inflate, numbers};
 
 const SERVER: &str = "
 import http.client, sys
@@ -51,20 +52,20 @@ assert connection.getresponse().status == 200
 ";
 
 struct Moto {
-    _process: Killed,
+    _process: ChildGuard,
     port: String,
 }
 
 impl Moto {
     fn start() -> Option<Self> {
         let check = "import flask_cors, importlib.util as it; assert it.find_spec('moto')";
-        has("python3", &["-c", check]).then_some(())?;
+        has(needs::MOTO, "python3", &["-c", check]).then_some(())?;
         let mut python = Command::new("python3");
         python.args(["-c", SERVER]).env("AWS_EC2_METADATA_DISABLED", "true");
         python.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut process = Killed(python.spawn().unwrap());
+        let mut process = ChildGuard::spawn(&mut python);
         let port =
-            BufReader::new(process.0.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
+            BufReader::new(process.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
         Some(Self { _process: process, port })
     }
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fs};
@@ -15,6 +15,7 @@ use mobula_data::{BadRow, Batch, DataError, Job, Pipeline, Report, read_parquet}
 use mobula_node::Node;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
+use test_support::this_test;
 
 pub(crate) use mobula_node::testing::eventually_blocking as eventually;
 
@@ -159,42 +160,13 @@ impl Actor for Applier {
     }
 }
 
-/// A process that is killed when this is dropped.
-pub(crate) struct Killed(pub(crate) Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
-    }
-}
-
 /// Runs the current test again in a process of its own, where [`child_argument`] returns `argument`.
 pub(crate) fn child(argument: &Path) -> Command {
-    let mut command = Command::new(env::current_exe().unwrap());
-    command.args(["--exact", std::thread::current().name().unwrap(), "--nocapture"]);
+    let mut command = this_test();
     command.env(CHILD_VARIABLE, argument).stdout(Stdio::null());
     command
 }
 
 pub(crate) fn child_argument() -> Option<PathBuf> {
     env::var_os(CHILD_VARIABLE).map(PathBuf::from)
-}
-
-/// Whether a tool works. If not, the test says that it is skipped.
-pub(crate) fn has(program: &str, arguments: &[&str]) -> bool {
-    let works = Command::new(program).args(arguments).output().is_ok_and(|it| it.status.success());
-    if !works {
-        skipped(&format!("{program} {}", arguments.join(" ")));
-    }
-    works
-}
-
-/// The test harness would hide the output of `eprintln`.
-pub(crate) fn skipped(needed: &str) {
-    std::io::Write::write_all(
-        &mut std::io::stderr(),
-        format!("SKIPPED: needs {needed}\n").as_bytes(),
-    )
-    .unwrap();
 }

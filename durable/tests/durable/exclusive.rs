@@ -5,6 +5,7 @@ use mobula_durable::{Durable, DurableBuilder, DurableTrees, Journal};
 use mobula_node::{Node, NodeBuilder};
 use mobula_supervision::{Strategy, Supervisor, SupervisorSpec};
 use serde::{Deserialize, Serialize};
+use test_support::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -115,10 +116,10 @@ async fn paused(database: &Database) {
     let home = database.node(|durable| durable).await;
     let victim = Victim::start(VICTIM, database, &home.addresses());
     let (_spare, listener, mut first) = begin(database, &home).await;
-    victim.signal("STOP");
+    victim.process.signal(Signal::STOP);
     let mut second = next_run(&listener).await;
     first.write_u8(1).await.unwrap();
-    victim.signal("CONT");
+    victim.process.signal(Signal::CONT);
     assert_eq!((in_time(first.read_u8()).await.is_ok(), answers(&mut second).await), (false, true));
     incident(&database.journal().await, "lease lost").await;
 }

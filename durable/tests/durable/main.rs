@@ -47,7 +47,6 @@ mod requests;
 mod rollout;
 #[cfg(feature = "schedules")]
 mod schedules;
-mod server;
 mod shop;
 mod sinks;
 mod streams;

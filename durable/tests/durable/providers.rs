@@ -1,12 +1,12 @@
 //! PostgreSQL as it is really run: with TLS, poolers, standbys and switchovers.
 
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 use mobula_durable::{Durable, Journal};
+use test_support::{ChildGuard, Postgres, needs, skip};
 use tokio::net::TcpListener;
 
 use crate::bank::{balance, bank, deposit, pay};
-use crate::server::Server;
 use crate::support::{eventually, server, start, status};
 
 async fn refusal(location: &str) -> String {
@@ -17,7 +17,7 @@ fn free_port() -> u16 {
     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-fn sql(server: &Server, statement: &str) -> String {
+fn sql(server: &Postgres, statement: &str) -> String {
     server.run(r#"psql -qtA -U test -d postgres -c "$1""#, &[statement]).trim().into()
 }
 
@@ -91,21 +91,11 @@ async fn the_tls_options_of_libpq_are_understood() {
     assert_ne!(open("test@localhost", "sslmode=verify-full&sslrootcert=./ca.pem").await, "");
 }
 
-/// A process that is killed when this is dropped.
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
-    }
-}
-
 #[tokio::test]
 async fn a_pooler_works_in_session_mode_and_is_refused_in_transaction_mode() {
     const PGBOUNCER: &str = "/usr/sbin/pgbouncer";
     if !std::path::Path::new(PGBOUNCER).exists() {
-        return crate::support::skip("the test that needs PgBouncer");
+        return skip(needs::PGBOUNCER);
     }
     let Some(server) = server() else { return };
     let folder = server.folder();
@@ -114,9 +104,8 @@ async fn a_pooler_works_in_session_mode_and_is_refused_in_transaction_mode() {
         format!("[pgbouncer]\nunix_socket_dir = {folder}\nlisten_port = 6432\nauth_type = any");
     let ini = format!("[databases]\n{}\n{}\n{settings}\n", pool("session"), pool("transaction"));
     server.run(r#"printf %s "$1" > pool.ini"#, &[&ini]);
-    let pooler =
-        server.command(&format!("exec {PGBOUNCER} pool.ini")).stderr(Stdio::null()).spawn();
-    let _pooler = Killed(pooler.unwrap());
+    let mut pooler = server.command(&format!("exec {PGBOUNCER} pool.ini"));
+    let _pooler = ChildGuard::spawn(pooler.stderr(Stdio::null()));
     let location = |mode| format!("host={folder} port=6432 user=test dbname={mode}");
     let journal = eventually(async || Journal::open(location("session")).await).await;
     assert_eq!(deposit(&start(bank(Durable::new(journal))).await, "anna", 1).await, Ok(1));

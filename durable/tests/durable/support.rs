@@ -1,6 +1,5 @@
 //! Databases, nodes and waiting.
 
-use std::io::Write;
 use std::sync::LazyLock;
 
 use mobula_durable::{Durable, DurableBuilder, DurableStatus, Journal, Status, Summary};
@@ -8,22 +7,19 @@ use mobula_node::testing::Cluster;
 pub(crate) use mobula_node::testing::{PATIENCE, eventually, in_time};
 use mobula_node::{Extension, Node, NodeBuilder};
 use tempfile::TempDir;
+use test_support::{Postgres, skip_because};
 
-use crate::server::Server;
-
-static SHARED: LazyLock<Option<Server>> = LazyLock::new(server);
-
-pub(crate) fn server() -> Option<Server> {
-    let server = cfg!(feature = "postgres").then(Server::new).flatten();
-    if server.is_none() {
-        skip("tests that need PostgreSQL and the feature `postgres`");
-    }
-    server
+/// Starts a server for the calling test alone, or skips that test.
+pub(crate) fn server() -> Option<Postgres> {
+    has_postgres_feature().then(Postgres::for_test)?
 }
 
-pub(crate) fn skip(what: &str) {
-    // Unlike `eprintln`, this is shown for a test that passes.
-    std::io::stderr().write_all(format!("SKIPPED: {what}\n").as_bytes()).unwrap();
+fn has_postgres_feature() -> bool {
+    let is_on = cfg!(feature = "postgres");
+    if !is_on {
+        skip_because("the feature `postgres` is off");
+    }
+    is_on
 }
 
 pub(crate) struct Database {
@@ -41,8 +37,10 @@ impl Database {
         }
     }
 
+    /// Skips the calling test if it returns `None`.
     pub(crate) fn postgres() -> Option<Self> {
-        Some(Self { location: SHARED.as_ref()?.database(), folder: None })
+        let server = has_postgres_feature().then(Postgres::shared)??;
+        Some(Self { location: server.database(), folder: None })
     }
 
     pub(crate) async fn journal(&self) -> Journal {
@@ -68,7 +66,7 @@ impl Database {
             return connection.query_row(sql, (), |row| row.get(0)).unwrap();
         }
         let output =
-            SHARED.as_ref().unwrap().run(r#"psql -qtA -d "$1" -c "$2""#, &[&self.location, sql]);
+            Postgres::shared().unwrap().run(r#"psql -qtA -d "$1" -c "$2""#, &[&self.location, sql]);
         output.lines().next().unwrap().parse().unwrap()
     }
 }

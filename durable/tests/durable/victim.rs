@@ -1,12 +1,13 @@
 //! A node in a process of its own, which a test can kill or pause.
 
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 
 use mobula_durable::{Durable, DurableBuilder, Journal};
 use mobula_net::ClusterKey;
 use mobula_node::NodeBuilder;
 use mobula_node::testing::Cluster;
 use tempfile::TempDir;
+use test_support::{ChildGuard, test_command};
 
 use crate::bank::bank;
 use crate::support::{CLUSTER, Database};
@@ -15,7 +16,7 @@ use crate::support::{CLUSTER, Database};
 const VARIABLE: &str = "MOBULA_VICTIM";
 
 pub(crate) struct Victim {
-    pub(crate) process: Child,
+    pub(crate) process: ChildGuard,
     _folder: TempDir,
 }
 
@@ -26,21 +27,9 @@ impl Victim {
         let key = folder.path().join("cluster.key");
         CLUSTER.key().save(&key).unwrap();
         let orders = format!("{}\n{}\n{}", key.display(), database.location, seeds.join("\n"));
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args([test, "--exact", "--nocapture"]).env(VARIABLE, orders).stdout(Stdio::piped());
-        Self { process: command.spawn().unwrap(), _folder: folder }
-    }
-
-    pub(crate) fn signal(&self, signal: &str) {
-        let kill = format!("kill -{signal} {}", self.process.id());
-        assert!(Command::new("/bin/sh").args(["-c", &kill]).status().unwrap().success());
-    }
-}
-
-impl Drop for Victim {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = (self.process.kill(), self.process.wait());
+        let mut command = test_command(test);
+        command.env(VARIABLE, orders).stdout(Stdio::piped());
+        Self { process: ChildGuard::spawn(&mut command), _folder: folder }
     }
 }
 

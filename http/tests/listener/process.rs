@@ -2,12 +2,13 @@
 
 use std::io::{BufRead, BufReader, Read, stdin};
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::{env, fmt};
 
 use mobula_http::Listener;
 use mobula_node::testing::eventually;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use test_support::{needs, skip, test_command};
 use tracing::field::Field;
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
@@ -29,14 +30,13 @@ impl Process {
         let maximum = getrlimit(Resource::Nofile).maximum;
         let current = Some(maximum.unwrap_or(u64::MAX).min(10_240));
         if current < Some(4096) {
-            eprintln!("SKIPPED: this test needs `ulimit -Hn 4096`");
+            skip(needs::OPEN_FILES);
             return None;
         }
         if getrlimit(Resource::Nofile).current.is_some_and(|soft| soft < 4096) {
             setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
         }
-        let mut command = Command::new(env::current_exe().unwrap());
-        command.args(["--exact", SERVER, "--nocapture"]);
+        let mut command = test_command(SERVER);
         command.env(HARD_LIMIT, hard_limit.to_string());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();

@@ -4,19 +4,20 @@ use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Duration;
 
-use mobula_node::testing::eventually_blocking;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::{NamedTempFile, TempDir};
+use test_support::ChildGuard;
+pub(crate) use test_support::eventually_contains as eventually;
 
 pub(crate) const FIXTURE: &str = env!("CARGO_BIN_EXE_operate_fixture");
 pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
 
 /// A process of the fixture with its merged output. Dropping it kills the process.
 pub(crate) struct Process {
-    child: Child,
+    child: ChildGuard,
     output: NamedTempFile,
 }
 
@@ -36,7 +37,7 @@ impl Process {
         let open = || File::options().append(true).open(&output).unwrap();
         let mut command = Command::new(program);
         command.args(args).envs(env.iter().copied()).env("TMPDIR", dir).current_dir(dir);
-        Self { child: command.stdout(open()).stderr(open()).spawn().unwrap(), output }
+        Self { child: ChildGuard::spawn(command.stdout(open()).stderr(open())), output }
     }
 
     pub(crate) fn output(&self) -> String {
@@ -52,7 +53,7 @@ impl Process {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
+        self.child.signal(signal);
     }
 
     /// Waits for the end, checks the exit code, and returns the output.
@@ -63,12 +64,6 @@ impl Process {
         });
         assert_eq!(self.child.wait().unwrap().code(), Some(code), "{}", self.output());
         self.output()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.child.kill().and_then(|()| self.child.wait()).unwrap();
     }
 }
 
@@ -123,15 +118,6 @@ impl Cluster {
     pub(crate) fn signal(&self, node: &str, signal: Signal) {
         kill_process(Pid::from_raw(self.pid(node).parse().unwrap()).unwrap(), signal).unwrap();
     }
-}
-
-/// Repeats `read` until its result contains `text`.
-#[track_caller]
-pub(crate) fn eventually(text: &str, mut read: impl FnMut() -> String) -> String {
-    eventually_blocking(|| match read() {
-        result if result.contains(text) => Ok(result),
-        result => Err(format!("{text:?} is missing from:\n{result}")),
-    })
 }
 
 #[track_caller]

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::{env, fs, thread};
 
 use clap::Parser;
@@ -13,6 +13,7 @@ use mobula_serve::Service;
 use mobula_serve::command::{ServeArgs, serve};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
+use test_support::{ChildGuard, Signal, has_python, this_test};
 
 use crate::client::{FORM, FORM_BODY, ask, eventually, send};
 use crate::cluster::nodes;
@@ -28,7 +29,7 @@ struct Cli {
 }
 
 struct Served {
-    child: Child,
+    child: ChildGuard,
     at: SocketAddr,
     folder: TempDir,
 }
@@ -46,34 +47,13 @@ impl Served {
         }
         let folder = TempDir::new().unwrap();
         fs::write(folder.path().join("model.py"), MODEL).unwrap();
-        let mut child = Command::new(env::current_exe().unwrap())
-            .args(["--exact", thread::current().name().unwrap(), "--nocapture"])
-            .env(IS_SERVER, "1")
-            .env("PYTHONPATH", PACKAGE)
-            .current_dir(&folder)
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut command = this_test();
+        command.env(IS_SERVER, "1").env("PYTHONPATH", PACKAGE).current_dir(&folder);
+        let mut child = ChildGuard::spawn(command.stdout(Stdio::piped()));
         let mut lines = BufReader::new(child.stdout.as_mut().unwrap()).lines();
         let at = lines.find_map(|line| line.ok()?.split_once("http://")?.1.parse().ok()).unwrap();
         Some(Self { child, at, folder })
     }
-
-    fn signal(&self, name: &str) {
-        let kill = format!("kill -{name} {}", self.child.id());
-        assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
-    }
-}
-
-impl Drop for Served {
-    fn drop(&mut self) {
-        self.child.kill().and_then(|()| self.child.wait()).unwrap();
-    }
-}
-
-fn has_python() -> bool {
-    let version = Command::new("python3").arg("--version").output();
-    version.inspect_err(|_| eprintln!("SKIPPED: no python3")).is_ok()
 }
 
 #[tokio::test]
@@ -133,10 +113,10 @@ async fn sighup_loads_the_file_again_and_sigterm_ends_the_command() {
     let Some(mut served) = Served::start() else { return };
     let edited = MODEL.replace("VERSION = 1", "VERSION = 2");
     fs::write(served.folder.path().join("model.py"), edited).unwrap();
-    served.signal("HUP");
+    served.child.signal(Signal::HUP);
     eventually(async || ask(served.at, "POST /version", "").await.json().as_u64().unwrap() == 2)
         .await;
-    served.signal("TERM");
+    served.child.signal(Signal::TERM);
     assert!(served.child.wait().unwrap().success());
 }
 

@@ -1,6 +1,6 @@
 use std::fs;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use async_nats::ConnectOptions;
 use async_nats::jetstream::stream::{Config, RetentionPolicy};
@@ -8,60 +8,37 @@ use async_nats::jetstream::{self, Context};
 use mobula_connectors::{Input, JetStreamInput};
 use mobula_node::testing::eventually;
 use tempfile::TempDir;
+use test_support::{ChildGuard, needs, skip};
 
 use crate::{fault_with, open, read, texts};
 
 /// A `nats-server` with the stream `SHOP`.
 struct Server {
-    process: Process,
+    process: ChildGuard,
     url: String,
     context: Context,
     folder: TempDir,
 }
 
-struct Process(Child);
-
-impl Process {
-    fn start(folder: &Path, port: &str) -> Option<Self> {
-        // Debian installs it outside of most users' path.
-        ["nats-server", "/usr/sbin/nats-server"].into_iter().find_map(|program| {
-            let mut command = Command::new(program);
-            command.args([
-                "-js",
-                "-a",
-                "127.0.0.1",
-                "-p",
-                port,
-                "--user",
-                "me",
-                "--pass",
-                "secret",
-            ]);
-            command.arg("-sd").arg(folder).arg("--ports_file_dir").arg(folder);
-            command.stderr(Stdio::null()).spawn().ok().map(Self)
-        })
-    }
-
-    fn kill(&mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.kill();
-    }
+/// Returns `None` if the program is not installed.
+fn start_process(folder: &Path, port: &str) -> Option<ChildGuard> {
+    // Debian installs it outside of most users' path.
+    let is_there = |program: &&str| Command::new(program).arg("--version").output().is_ok();
+    let mut command =
+        Command::new(["nats-server", "/usr/sbin/nats-server"].into_iter().find(is_there)?);
+    command.args(["-js", "-a", "127.0.0.1", "-p", port, "--user", "me", "--pass", "secret"]);
+    command.arg("-sd").arg(folder).arg("--ports_file_dir").arg(folder);
+    Some(ChildGuard::spawn(command.stderr(Stdio::null())))
 }
 
 impl Server {
     async fn start() -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
-        let Some(process) = Process::start(folder.path(), "-1") else {
-            eprintln!("SKIPPED: nats-server is not installed");
+        let Some(process) = start_process(folder.path(), "-1") else {
+            skip(needs::NATS);
             return None;
         };
-        let file = folder.path().join(format!("nats-server_{}.ports", process.0.id()));
+        let file = folder.path().join(format!("nats-server_{}.ports", process.id()));
         let ports: serde_json::Value =
             eventually(async || serde_json::from_slice(&fs::read(&file).ok()?).ok()).await;
         let url = ports["nats"][0].as_str().unwrap().to_owned();
@@ -154,10 +131,10 @@ async fn a_server_that_is_down_is_reported_until_it_is_back() {
     server.send("shop.paid", ["before"]).await;
     let mut reader = open(&server.input("SHOP", &[]), None).await;
     read(&mut *reader, 0, 1).await;
-    server.process.kill();
+    server.process.end();
     assert!(!fault_with(&mut *reader, "cannot connect").await.is_permanent());
     let port = server.url.rsplit(':').next().unwrap();
-    server.process = Process::start(server.folder.path(), port).unwrap();
+    server.process = start_process(server.folder.path(), port).unwrap();
     eventually(async || server.context.get_stream("SHOP").await).await;
     server.send("shop.paid", ["after"]).await;
     assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["after"]);

@@ -1,29 +1,23 @@
 //! A table in PostgreSQL as a sink.
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
 
 use futures::FutureExt;
 use mobula_connectors::{Output, PostgresOutput};
 use mobula_node::testing::{eventually, in_time};
 use mobula_streams::{Sink, Source, StreamState, StreamsNode};
+use test_support::Postgres;
 
-use crate::server::Server;
 use crate::support::*;
 
-static SERVER: LazyLock<Option<Server>> = LazyLock::new(Server::new);
-
 struct Database {
-    server: &'static Server,
+    server: &'static Postgres,
     url: String,
 }
 
 impl Database {
     fn with(tables: &str) -> Option<Self> {
-        let Some(server) = &*SERVER else {
-            eprintln!("SKIPPED: PostgreSQL is not installed");
-            return None;
-        };
+        let server = Postgres::shared()?;
         let database = Self { server, url: server.database() };
         database.sql(tables);
         Some(database)

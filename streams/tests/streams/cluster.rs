@@ -43,9 +43,7 @@ async fn a_deploy_replaces_the_coordinator_without_repeating_a_call() {
 
     use crate::support::{Total, sales, totals};
 
-    let Some(server) = crate::server::Server::new() else {
-        return eprintln!("SKIPPED: needs PostgreSQL");
-    };
+    let Some(server) = test_support::Postgres::for_test() else { return };
     let (url, cluster, topic) = (server.database(), Cluster::new(), Topic::new(1));
     let (sender, mut sums) = tokio::sync::mpsc::unbounded_channel();
     let start = async |seeds: Vec<String>| {

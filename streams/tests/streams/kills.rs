@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use mobula_actors::Wire;
@@ -11,6 +11,7 @@ use mobula_durable::{Durable, DurableBuilder, Journal};
 use mobula_net::ClusterKey;
 use mobula_node::testing::Cluster;
 use mobula_streams::{SetAside, Sink, Source, Stream, StreamState};
+use test_support::{ChildGuard, test_command};
 
 use crate::bank::{Expected, Payment, bank, records};
 use crate::support::{start_on, status_when};
@@ -34,9 +35,7 @@ async fn a_single_node_loses_and_repeats_nothing() {
 #[cfg(feature = "postgres")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_lose_and_repeat_nothing() {
-    let Some(server) = crate::server::Server::new() else {
-        return eprintln!("SKIPPED: needs PostgreSQL");
-    };
+    let Some(server) = test_support::Postgres::for_test() else { return };
     kill_at_random(&server.database(), 3).await;
 }
 
@@ -67,7 +66,7 @@ async fn kill_at_random(journal: &str, nodes: usize) {
     let all = [1, 2].map(|seed| records(seed, kills * PORTION));
     let mut files = ["a", "b"].map(|name| File::create(folder.join(name)).unwrap());
     let orders = format!("{}\n{journal}\n{}", folder.display(), watcher.addresses()[0]);
-    let mut victims: Vec<_> = (0..nodes).map(|_| Victim::start(&orders)).collect();
+    let mut victims: Vec<_> = (0..nodes).map(|_| start_victim(&orders)).collect();
     for kill in 0..kills {
         // Every fourth kill hits a stream that is still recovering.
         if kill % 4 != 3 {
@@ -81,7 +80,7 @@ async fn kill_at_random(journal: &str, nodes: usize) {
             tokio::time::sleep(Duration::from_millis(random.u64(..20))).await;
         }
         drop(victims.remove(random.usize(..nodes)));
-        victims.push(Victim::start(&orders));
+        victims.push(start_victim(&orders));
     }
     drop(victims);
     let durable = Durable::new(Journal::open(journal).await.unwrap());
@@ -106,20 +105,7 @@ fn published<T: Wire>(folder: &Path) -> Vec<T> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// Dropping this kills the process.
-struct Victim(Child);
-
-impl Victim {
-    fn start(orders: &str) -> Self {
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args([VICTIM, "--exact", "--nocapture"]).env(VARIABLE, orders);
-        Self(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap())
-    }
-}
-
-impl Drop for Victim {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = (self.0.kill(), self.0.wait());
-    }
+fn start_victim(orders: &str) -> ChildGuard {
+    let mut command = test_command(VICTIM);
+    ChildGuard::spawn(command.env(VARIABLE, orders).stdin(Stdio::piped()).stdout(Stdio::null()))
 }

@@ -6,10 +6,6 @@ mod deploys;
 mod kills;
 mod memory;
 mod order;
-#[cfg(feature = "postgres")]
-#[expect(dead_code, reason = "the journal's own tests use the rest")]
-#[path = "../../../durable/tests/durable/server.rs"]
-mod server;
 #[cfg(feature = "serve")]
 mod services;
 mod stuck;

@@ -2,7 +2,7 @@
 
 use mobula_supervision::{ChildState, Strategy};
 
-use crate::probe::{Begin, Bench, ProbeMsg, child, get, secs};
+use crate::probe::{Begin, Bench, ProbeMsg, child, get, secs, until};
 
 // A restart that is not needed counts once and leaves the child without a run.
 #[tokio::test(start_paused = true)]
@@ -15,16 +15,13 @@ async fn a_child_that_is_not_needed_at_its_restart_stays_without_a_run() {
         let tree = bench.supervise(spec).await.unwrap();
         child(&tree, "a").cast(ProbeMsg::Fail).unwrap();
         let own = if strategy == Strategy::OneForOne { 1 } else { 2 };
-        loop {
+        until(async || {
             let infos = tree.children().await;
-            if infos[0].epoch.0 == 2 && infos[1].epoch.0 == own {
-                let settled = infos[1].state == ChildState::Running;
-                if settled && infos[0].state == ChildState::Stopped {
-                    break;
-                }
-            }
-            tokio::task::yield_now().await;
-        }
+            (infos[0].epoch.0, infos[1].epoch.0) == (2, own)
+                && infos[0].state == ChildState::Stopped
+                && infos[1].state == ChildState::Running
+        })
+        .await;
         tree.restart("a").await.unwrap();
         assert_eq!(get(&tree, "a").await.0, 3);
         tree.stop(secs(60)).await;

@@ -8,6 +8,7 @@ use mobula_actors::{Actor, ActorRef, Context, Engine, Exit, Fault, Reply, Spec};
 use mobula_supervision::{
     ChildState, Event, Strategy, SuperviseError, Supervisor, SupervisorSpec, Tree, supervise,
 };
+pub(crate) use test_support::spin_until as until;
 use tokio::sync::{Notify, mpsc};
 
 /// What a run does when it starts.
@@ -258,16 +259,6 @@ pub(crate) async fn counts(tree: &Tree) -> [usize; 4] {
 /// The children's ids and states.
 pub(crate) async fn states(tree: &Tree) -> Vec<(String, ChildState)> {
     tree.children().await.into_iter().map(|child| (child.id, child.state)).collect()
-}
-
-/// Waits until all activity has ended. The timeout is real time, since the clock of a test may be
-/// paused.
-pub(crate) async fn until<F: Future<Output = bool>>(mut at_rest: impl FnMut() -> F) {
-    let begun = std::time::Instant::now();
-    while !at_rest().await {
-        assert!(begun.elapsed() < secs(20), "it did not come to rest");
-        tokio::task::yield_now().await;
-    }
 }
 
 /// Stops the tree and returns its exit.

@@ -3,11 +3,12 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
+use test_support::{has, needs};
+
 #[test]
 fn pythons_confluent_kafka_commits_aborts_and_is_fenced() {
-    let import = Command::new("python3").args(["-c", "import confluent_kafka"]).output();
-    if !import.is_ok_and(|output| output.status.success()) {
-        return eprintln!("SKIPPED: python3 lacks confluent-kafka");
+    if !has(needs::CONFLUENT_KAFKA, "python3", &["-c", "import confluent_kafka"]) {
+        return;
     }
     let mut broker = Command::new(env!("CARGO_BIN_EXE_test-broker"))
         .arg("given:3")

@@ -4,18 +4,15 @@
 mod bare;
 mod load;
 mod ours;
-#[path = "../../../../durable/tests/durable/server.rs"]
-#[expect(dead_code, reason = "the tests use more of it")]
-mod server;
 mod sides;
 
 use std::cell::LazyCell;
 
 use clap::{Parser, ValueEnum};
 use rivals_harness::{Outcome, Rounds, Sample, Wanted, all_unless_named};
+use test_support::Postgres;
 
 use crate::load::Load;
-use crate::server::Server;
 
 /// Measures durable entities and workflows. Set TMPDIR to a folder on the disk to be measured.
 ///
@@ -60,7 +57,7 @@ enum Who {
 fn main() -> Outcome<()> {
     let Wanted { only, who, rounds } = Flags::parse().wanted;
     let (benches, sides) = (all_unless_named(only), all_unless_named(who));
-    let server = LazyCell::new(Server::new);
+    let server = LazyCell::new(Postgres::new);
     let database = || Ok(server.as_ref().ok_or("install PostgreSQL for this bench")?.database());
     Rounds { benches, sides, ours: &[Who::Mobula], rounds: rounds.into() }.run(|who, bench| {
         let folder = tempfile::tempdir()?;

@@ -2,6 +2,7 @@
 
 use futures::StreamExt;
 use libp2p::swarm::SwarmEvent;
+use test_support::spin_until;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -55,9 +56,7 @@ async fn a_stranger_is_denied_and_members_talk_on() {
     a.dial(&b);
     let (to_b, _) = (a.up().await, b.up().await);
     // The hello and the choice of a, whose key is the smaller one; counted when all is delivered.
-    while b.net.counts().frames < 2 {
-        tokio::task::yield_now().await;
-    }
+    spin_until(async || b.net.counts().frames >= 2).await;
     let before = b.net.counts();
     let stranger = Identity::generate();
     // The stranger trusts b; b does not know the stranger.
@@ -160,9 +159,7 @@ async fn strangers_that_sit_at_the_door_do_not_keep_out_who_came_before() {
         socket.bind(([127, 0, 0, n], 0).into()).unwrap();
         strangers.push(socket.connect(([127, 0, 0, 1], port).into()).await.unwrap());
     }
-    while b.net.counts().crowded < 3 {
-        tokio::task::yield_now().await;
-    }
+    spin_until(async || b.net.counts().crowded >= 3).await;
     a.dial(&b);
     a.up().await;
     b.up().await;
@@ -343,10 +340,14 @@ async fn dials_during_a_handshake_open_no_further_connection() {
     let (mut from, _) = proxy.accept().await.unwrap();
     let mut to = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     tokio::spawn(async move { tokio::io::copy_bidirectional(&mut from, &mut to).await });
-    while a.events.is_empty() {
-        a.net.dial(b.key(), &address).unwrap();
-        tokio::task::yield_now().await;
-    }
+    spin_until(async || {
+        let is_over = !a.events.is_empty();
+        if !is_over {
+            a.net.dial(b.key(), &address).unwrap();
+        }
+        is_over
+    })
+    .await;
     a.up().await;
     let second = proxy.into_std().unwrap().accept();
     assert_eq!(second.unwrap_err().kind(), std::io::ErrorKind::WouldBlock);

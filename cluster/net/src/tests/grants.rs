@@ -1,17 +1,14 @@
 //! What a member may ask, as the other end of its link sees it.
 
+use test_support::eventually_within;
+
 use super::certificates::{Folder, HOUR, certified};
 use super::*;
 
 /// Waits until a peer may or may not ask something.
 async fn until(link: &Link, verb: Verb, granted: bool) {
-    let mut looks = tokio::time::interval(Duration::from_millis(10));
-    let changed = tokio::time::timeout(PATIENCE, async {
-        while link.may(verb).is_ok() != granted {
-            looks.tick().await;
-        }
-    });
-    assert!(changed.await.is_ok(), "{verb}: {granted}");
+    let check = || (link.may(verb).is_ok() == granted).then_some(());
+    eventually_within(PATIENCE, || check().ok_or_else(|| format!("{verb}: {granted}"))).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,8 +6,6 @@ mod flow;
 mod frames;
 mod grants;
 mod hostile;
-#[cfg(feature = "relay")]
-mod namespace;
 mod noise;
 #[cfg(feature = "relay")]
 mod relay;

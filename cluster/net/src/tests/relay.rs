@@ -2,6 +2,7 @@
 
 use futures::StreamExt;
 use libp2p::{Swarm, Transport, swarm, swarm::SwarmEvent};
+use test_support::namespace;
 
 use super::certificates::{HOUR, certified};
 use super::*;

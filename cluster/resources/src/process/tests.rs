@@ -2,13 +2,14 @@
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use mobula_actors::Exit;
 use mobula_actors::demand::{DeviceShare, Share};
 use mobula_actors::id::ActorId;
 use rustix::process::{Pid, Resource, getrlimit};
+use test_support::{ChildGuard, eventually_within, this_test};
 
 use super::Program;
 use super::group::Started;
@@ -40,13 +41,11 @@ fn states(group: Pid) -> String {
 }
 
 async fn until(group: Pid, is_reached: impl Fn(&str) -> bool) {
-    let mut tries = tokio::time::interval(Duration::from_millis(5));
-    let waited = tokio::time::timeout(PATIENCE, async {
-        while !is_reached(&states(group)) {
-            tries.tick().await;
-        }
-    });
-    assert!(waited.await.is_ok(), "still {}", states(group));
+    eventually_within(PATIENCE, || match states(group) {
+        states if is_reached(&states) => Ok(()),
+        states => Err(format!("still {states}")),
+    })
+    .await;
 }
 
 /// PX-5. The test runs itself as the node.
@@ -63,15 +62,11 @@ async fn what_a_child_started_ends_with_a_killed_node() {
         println!("\ngroup {}", launched.pid.as_raw_nonzero());
         return std::future::pending().await;
     }
-    let name = "process::tests::what_a_child_started_ends_with_a_killed_node";
-    let mut node = Command::new(std::env::current_exe().unwrap());
-    let node = node.args(["--exact", name, "--nocapture"]).env(NODE, "1").stdout(Stdio::piped());
-    let mut node = node.spawn().unwrap();
+    let mut node = ChildGuard::spawn(this_test().env(NODE, "1").stdout(Stdio::piped()));
     let lines = BufReader::new(node.stdout.take().unwrap()).lines().map_while(Result::ok);
     let group = |line: String| Pid::from_raw(line.strip_prefix("group ")?.parse().ok()?);
     let group = lines.filter_map(group).next().unwrap();
-    node.kill().unwrap();
-    node.wait().unwrap();
+    node.end();
     // Process 1 of this system may leave zombies.
     until(group, |states| states.trim_matches('Z').is_empty()).await;
 }

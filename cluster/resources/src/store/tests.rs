@@ -1,10 +1,10 @@
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::id::PeerKey;
+use test_support::{eventually_within, is_alone};
 use tokio::task::JoinSet;
 
 use super::*;
@@ -39,13 +39,8 @@ fn pattern(number: usize, bytes: usize) -> Bytes {
 }
 
 async fn until(store: &Store, what: &str, holds: impl Fn(StoreUsage) -> bool) {
-    let mut tries = tokio::time::interval(Duration::from_millis(1));
-    let waited = tokio::time::timeout(PATIENCE, async {
-        while !holds(store.usage()) {
-            tries.tick().await;
-        }
-    });
-    assert!(waited.await.is_ok(), "never: {what}, {store:?}");
+    let check = || holds(store.usage()).then_some(());
+    eventually_within(PATIENCE, || check().ok_or_else(|| format!("{what}, {store:?}"))).await;
 }
 
 #[tokio::test]
@@ -199,12 +194,7 @@ async fn what_was_lent_is_written_again_only_when_it_was_given_back() {
 /// In a process of its own, where nobody else opens anything.
 #[test]
 fn nothing_is_left_of_a_store() {
-    const ALONE: &str = "MOBULA_TEST_ALONE";
-    if std::env::var_os(ALONE).is_none() {
-        let name = "store::tests::nothing_is_left_of_a_store";
-        let mut alone = Command::new(std::env::current_exe().unwrap());
-        let output = alone.args(["--exact", name]).env(ALONE, "1").output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    if !is_alone() {
         return;
     }
     let opened = || {

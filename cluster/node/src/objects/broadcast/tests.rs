@@ -6,6 +6,7 @@ use mobula_actors::{CallError, Why, protocol};
 use mobula_net::{ClusterKey, Identity, Rights, Verb};
 use mobula_resources::store::{ObjectError, ObjectRef, StoreConfig};
 use serde::{Deserialize, Serialize};
+use test_support::eventually;
 
 use super::*;
 use crate::Node;
@@ -13,7 +14,6 @@ use crate::access::authority::Violation;
 use crate::objects::protocol::Holding;
 use crate::objects::pulls::{Begun, Order, Refusal};
 use crate::protocol::NodeProtocol;
-use crate::testing::eventually;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -41,7 +41,7 @@ impl Audience {
             nodes.push(builder.listen("/ip4/127.0.0.1/tcp/0").join(seed).start().await.unwrap());
         }
         let are_linked = |node| objects(node).peers.linked().len() == readers;
-        until("all are connected", || nodes.iter().all(are_linked)).await;
+        eventually("all are connected", || nodes.iter().all(are_linked)).await;
         let mut bytes = vec![0; size as usize];
         blake3::Hasher::new().finalize_xof().fill(&mut bytes);
         let bytes = Bytes::from(bytes);
@@ -68,7 +68,7 @@ impl Audience {
         let (owner, digest) = (objects(&self.nodes[0]), *digest.as_bytes());
         owner.broadcasts.change(self.object.id(), |sources| sources.digest = Some(digest));
         let expected = Some(Source::Forwarder { node, digest });
-        until("it is a forwarder", || self.next_source() == expected).await;
+        eventually("it is a forwarder", || self.next_source() == expected).await;
         reference
     }
 
@@ -87,10 +87,6 @@ fn objects(node: &Node) -> Arc<Objects> {
     node.0.cluster.as_ref().unwrap().cluster().objects.clone()
 }
 
-async fn until(what: &str, holds: impl Fn() -> bool) {
-    eventually(async || holds().then_some(()).ok_or(what)).await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_owner_sends_fewer_than_eight_copies_to_eight_nodes() {
     let audience = Audience::new(8, BROADCAST_BYTES_MIN).await;
@@ -102,7 +98,7 @@ async fn the_owner_sends_fewer_than_eight_copies_to_eight_nodes() {
     let Audience { nodes, object, .. } = audience;
     drop(object);
     let owner = objects(&nodes[0]);
-    until("the owner has forgotten it", || owner.broadcasts.objects.lock().is_empty()).await;
+    eventually("the owner has forgotten it", || owner.broadcasts.objects.lock().is_empty()).await;
     assert!(nodes.iter().all(|node| node.counts().violations == 0));
 }
 
@@ -138,7 +134,7 @@ async fn a_forwarder_that_has_no_copy_any_more_is_passed_over() {
     let audience = Audience::new(2, BROADCAST_BYTES_MIN).await;
     drop(audience.forwarder(blake3::hash(&audience.bytes)).await);
     let (owner, id) = (objects(&audience.nodes[0]), audience.object.id());
-    until("the owner knows", || audience.next_source() == Some(Source::Owner)).await;
+    eventually("the owner knows", || audience.next_source() == Some(Source::Owner)).await;
     // A node that evicts its copy does not say so.
     owner.broadcasts.change(id, |sources| sources.add_forwarder(audience.nodes[1].id().unwrap()));
     audience.read(2).await;

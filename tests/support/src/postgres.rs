@@ -4,27 +4,44 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
+
+use crate::{needs, skip};
 
 /// PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65_534;
 
-pub(crate) struct Server {
+/// A server with a folder of its own. Its methods panic if a program of PostgreSQL fails.
+#[derive(Debug)]
+pub struct Postgres {
     shell: Shell,
     databases: AtomicU32,
     /// Stops the server when its input closes, however this process ends.
     cleaner: Child,
 }
 
+#[derive(Debug)]
 struct Shell {
     folder: PathBuf,
     programs: PathBuf,
     is_root: bool,
 }
 
-impl Server {
-    /// Returns `None` if PostgreSQL is not installed.
-    pub(crate) fn new() -> Option<Self> {
+impl Postgres {
+    /// Starts a server for the calling test, or [skips](skip()) that if PostgreSQL is not installed.
+    pub fn for_test() -> Option<Self> {
+        or_skip(Self::new())
+    }
+
+    /// Like [`for_test`](Self::for_test), with one server for all tests of this process that ask for it.
+    pub fn shared() -> Option<&'static Self> {
+        static SHARED: LazyLock<Option<Postgres>> = LazyLock::new(Postgres::new);
+        or_skip(SHARED.as_ref())
+    }
+
+    /// Starts a server. Returns `None` if PostgreSQL is not installed.
+    pub fn new() -> Option<Self> {
         let (programs, folder) = (programs()?, tempfile::tempdir().unwrap().keep());
         let shell = Shell { is_root: folder.metadata().unwrap().uid() == 0, folder, programs };
         if shell.is_root {
@@ -44,33 +61,35 @@ impl Server {
         Some(server)
     }
 
-    pub(crate) fn start(&self) {
+    /// Starts the server again after a script has stopped it.
+    pub fn start(&self) {
         self.control("start", "");
     }
 
     /// Restarts the server with these further options.
-    pub(crate) fn restart(&self, options: &str) {
+    pub fn restart(&self, options: &str) {
         self.control("restart", options);
     }
 
     /// Returns the folder with the socket.
-    pub(crate) fn folder(&self) -> String {
+    pub fn folder(&self) -> String {
         self.shell.folder.display().to_string()
     }
 
-    pub(crate) fn command(&self, script: &str) -> Command {
+    /// Returns a command that runs a script like [`run`](Self::run).
+    pub fn command(&self, script: &str) -> Command {
         self.shell.command(script)
     }
 
     /// Creates an empty database and returns its URL.
-    pub(crate) fn database(&self) -> String {
+    pub fn database(&self) -> String {
         let name = format!("db{}", self.databases.fetch_add(1, Ordering::Relaxed));
         self.run(r#"createdb --username test --template template0 "$1""#, &[&name]);
         format!("postgresql:///{name}?user=test&host={}", self.shell.folder.display())
     }
 
     /// Runs a script in the folder above the server's `data`, and returns its output.
-    pub(crate) fn run(&self, script: &str, arguments: &[&str]) -> String {
+    pub fn run(&self, script: &str, arguments: &[&str]) -> String {
         let output = self.shell.command(script).args(arguments).output().unwrap();
         assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()
@@ -82,7 +101,7 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for Postgres {
     fn drop(&mut self) {
         // This closes its input first. There is nothing to do about a failure.
         let _ = self.cleaner.wait();
@@ -100,6 +119,13 @@ impl Shell {
         }
         command
     }
+}
+
+fn or_skip<T>(server: Option<T>) -> Option<T> {
+    if server.is_none() {
+        skip(needs::POSTGRES);
+    }
+    server
 }
 
 fn programs() -> Option<PathBuf> {
