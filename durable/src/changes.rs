@@ -7,7 +7,6 @@ use mobula_keyed::limits::VIEW_INTERVAL;
 use mobula_keyed::sharding::{Directory, View};
 use tokio::time::{Instant, sleep};
 
-use crate::limits::SCAN_INTERVAL;
 use crate::runtime::Runtime;
 use crate::time::Millis;
 
@@ -41,7 +40,7 @@ impl Changes {
     }
 
     async fn hosts_change_within_interval(&mut self) -> bool {
-        let (end, mut has_changed) = (Instant::now() + SCAN_INTERVAL, false);
+        let (end, mut has_changed) = (Instant::now() + self.runtime.scan_interval, false);
         while !has_changed && Instant::now() < end {
             sleep(4 * VIEW_INTERVAL).await;
             for (directory, seen) in &mut self.views {

@@ -34,12 +34,17 @@ pub const RETRY_FOR_DEFAULT: Duration = Duration::from_secs(90);
 pub const DELIVERY_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The number of effects that may wait for a sink by default before entities wait to emit more.
 pub const SINK_BACKLOG_DEFAULT: u64 = 100_000;
-/// How long a lease is respected after its last renewal.
+/// How long a lease is respected after its last renewal, unless [its node](crate::Durable::lease_duration)
+/// has a shorter one.
 pub const LEASE_DURATION: Duration = Duration::from_secs(10);
+/// The shortest lease that a node can have.
+pub const LEASE_DURATION_MIN: Duration = Duration::from_secs(2);
 /// The maximum size of all checkpoints of a durable tree.
 pub const TREE_BYTES_MAX: usize = 256 << 20;
-/// How often a node looks for stored work, as long as the journal changes or something is due.
+/// How often a node looks for stored work by default, as long as the journal changes or something is due.
 pub const SCAN_INTERVAL: Duration = Duration::from_secs(3);
+/// The shortest [time between two scans](crate::Durable::scan_interval).
+pub const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The maximum number of steps of a workflow.
 pub const STEPS_MAX: u32 = 50_000;
 /// The maximum number of signals that a workflow has not received yet.

@@ -1,6 +1,7 @@
 //! What the entities, workflows and sinks of one node share.
 
 use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
 
 use mobula_actors::id::NodeId;
 use mobula_node::{Member, Node, Standing, extension};
@@ -13,6 +14,7 @@ use crate::codec::Name;
 use crate::committer::Committer;
 use crate::context::Context;
 use crate::journal::{Journal, ONE_MORE_ATTEMPT};
+use crate::limits::SCAN_INTERVAL;
 use crate::sink_names::SinkNames;
 use crate::store::sql;
 use crate::time::{Clock, Millis};
@@ -24,6 +26,7 @@ pub(crate) struct Runtime {
     pub(crate) journal: Journal,
     pub(crate) committer: Committer,
     pub(crate) clock: Clock,
+    pub(crate) scan_interval: Duration,
     pub(crate) backlogs: Backlogs,
     pub(crate) attempts: Attempts,
     pub(crate) sinks: SinkNames,
@@ -66,6 +69,7 @@ impl Runtime {
             committer: Committer::start(journal.store.clone(), &me),
             journal,
             clock,
+            scan_interval: SCAN_INTERVAL,
             me,
             context,
             step_observer: None,

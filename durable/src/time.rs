@@ -35,11 +35,11 @@ impl Clock {
         self.after(2 * SCAN_INTERVAL)
     }
 
-    /// Waits until a time, or forever. The clock is read repeatedly because it can be adjusted.
-    pub(crate) async fn reach(self, time: Option<Millis>) {
+    /// Waits until a time, or forever. The clock is read after each `interval` because it can be adjusted.
+    pub(crate) async fn reach(self, time: Option<Millis>, interval: Duration) {
         let Some(time) = time else { return std::future::pending().await };
         while self.now() < time {
-            tokio::time::sleep(duration(time - self.now()).min(SCAN_INTERVAL)).await;
+            tokio::time::sleep(duration(time - self.now()).min(interval)).await;
         }
     }
 }

@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep};
 use crate::entity::answers;
 use crate::host::Host;
 use crate::journal::queries;
-use crate::limits::SCAN_INTERVAL;
 use crate::runtime::Runtime;
 use crate::time::duration;
 use crate::witness::Witness;
@@ -23,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) async fn announce_commits(runtime: Arc<Runtime>, witness: Arc<Witness>) {
     let mut announced = 0;
     loop {
-        sleep(SCAN_INTERVAL).await;
+        sleep(runtime.scan_interval).await;
         let commits = runtime.committer.health.commits.load(Ordering::Relaxed);
         if std::mem::replace(&mut announced, commits) != commits {
             announce(&runtime, &witness).await;
@@ -35,7 +34,7 @@ pub(crate) async fn announce_commits(runtime: Arc<Runtime>, witness: Arc<Witness
 pub(crate) async fn expire_answers(runtime: Arc<Runtime>) {
     let mut seen = 0;
     loop {
-        sleep(SCAN_INTERVAL).await;
+        sleep(runtime.scan_interval).await;
         let commits = runtime.committer.health.commits.load(Ordering::Relaxed);
         if std::mem::replace(&mut seen, commits) != commits {
             answers::delete_expired(&runtime).await;

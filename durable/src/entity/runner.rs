@@ -103,13 +103,13 @@ struct Batch {
 
 impl<E: Entity> Active<'_, E> {
     async fn serve(mut self, inbox: &Inbox<Input<E::Msg>>) -> Result<(), Halt> {
-        let clock = self.run.runtime.clock;
+        let (clock, interval) = (self.run.runtime.clock, self.run.runtime.scan_interval);
         loop {
             let idle = E::IDLE.max(self.followers.patience());
             let event = tokio::select! {
                 biased;
                 event = inbox.next() => event,
-                () = clock.reach(self.next_due) => Event::Woken,
+                () = clock.reach(self.next_due, interval) => Event::Woken,
                 () = tokio::time::sleep(idle), if self.next_due.is_none() => Event::Evicted,
             };
             let first = match event {

@@ -18,9 +18,8 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use self::lease::{Lease, Loss};
+use self::lease::{Lease, Loss, duration_of};
 use crate::codec::unique_id;
-use crate::limits::LEASE_DURATION;
 use crate::runtime::Runtime;
 use crate::store::sql;
 
@@ -30,6 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct Authority {
     runtime: Arc<Runtime>,
     label: String,
+    lease_duration: Duration,
     executor: Handle,
     /// The latest lease, and whether runs still use it.
     current: Mutex<Option<(Arc<Lease>, Weak<InUse>)>>,
@@ -75,9 +75,9 @@ impl OwnershipAuthority for Authority {
 }
 
 impl Authority {
-    pub(crate) fn new(runtime: Arc<Runtime>, label: String) -> Self {
+    pub(crate) fn new(runtime: Arc<Runtime>, label: String, lease_duration: Duration) -> Self {
         let (current, taking) = Default::default();
-        Self { runtime, label, executor: Handle::current(), current, taking }
+        Self { runtime, label, lease_duration, executor: Handle::current(), current, taking }
     }
 
     /// Returns `None` if another run was faster.
@@ -98,7 +98,8 @@ impl Authority {
             return Ok(current);
         }
         let (in_use, unused) = oneshot::channel();
-        let (lease, in_use) = (Arc::new(Lease::take(self.runtime.clone()).await), Arc::new(in_use));
+        let lease = Lease::take(self.runtime.clone(), self.lease_duration).await;
+        let (lease, in_use) = (Arc::new(lease), Arc::new(in_use));
         self.executor.spawn_boxed(lease.clone().keep(unused));
         *self.current.lock() = Some((lease.clone(), Arc::downgrade(&in_use)));
         Ok((lease, in_use))
@@ -118,7 +119,7 @@ impl Authority {
 
     async fn wait_until_free(&self, name: &str) {
         while let Some(holder) = self.holder(name).await {
-            let (expiry, mut is_revoked) = (Instant::now() + LEASE_DURATION, false);
+            let (expiry, mut is_revoked) = (Instant::now() + duration_of(&holder.lease), false);
             while self.holder(name).await.as_ref() == Some(&holder) {
                 if holder.beats.is_none() || Instant::now() >= expiry {
                     self.expire(&holder).await;

@@ -32,7 +32,9 @@ use crate::entity::Entity;
 use crate::entity::runner::Entities;
 use crate::host::{Host, host};
 use crate::journal::Journal;
-use crate::limits::SINK_BACKLOG_DEFAULT;
+use crate::limits::{
+    LEASE_DURATION, LEASE_DURATION_MIN, SCAN_INTERVAL, SCAN_INTERVAL_MIN, SINK_BACKLOG_DEFAULT,
+};
 use crate::projection::Projection;
 use crate::projection::runner::Projector;
 use crate::queue::{HostsQueues, Line};
@@ -52,6 +54,8 @@ pub struct Durable {
     pub(crate) hosts: Vec<Arc<dyn Host>>,
     pub(crate) states: States,
     clock: Clock,
+    lease_duration: Duration,
+    scan_interval: Duration,
     sink_backlog: u64,
     witness_file: Option<PathBuf>,
     started: OnceLock<Started>,
@@ -73,6 +77,8 @@ impl Durable {
             hosts: Vec::new(),
             states: States::new(),
             clock: Clock::System,
+            lease_duration: LEASE_DURATION,
+            scan_interval: SCAN_INTERVAL,
             sink_backlog: SINK_BACKLOG_DEFAULT,
             witness_file: None,
             started: OnceLock::new(),
@@ -191,6 +197,22 @@ impl Durable {
     /// Replaces the system clock for timers, for tests. Fences and leases do not depend on it.
     pub fn clock(mut self, now: fn() -> SystemTime) -> Self {
         self.clock = Clock::Injected(now);
+        self
+    }
+
+    /// Shortens the lease of this node's exclusive actors, for tests. It lasts from 2 s to the default of
+    /// 10 s, and other values are moved into that range.
+    ///
+    /// Other nodes respect the duration that the holder has chosen, so nodes need not agree on it.
+    pub fn lease_duration(mut self, duration: Duration) -> Self {
+        self.lease_duration = duration.clamp(LEASE_DURATION_MIN, LEASE_DURATION);
+        self
+    }
+
+    /// Shortens the time after which this node announces its commits and looks for stored work, for
+    /// tests. It lasts from 100 ms to the default of 3 s, and other values are moved into that range.
+    pub fn scan_interval(mut self, interval: Duration) -> Self {
+        self.scan_interval = interval.clamp(SCAN_INTERVAL_MIN, SCAN_INTERVAL);
         self
     }
 

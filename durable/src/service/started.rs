@@ -43,11 +43,13 @@ impl Started {
         check_journals(node, &label)?;
         let context = Context::new(Some(node), durable.states.clone());
         let mut runtime = Runtime::new(durable.journal.clone(), context, durable.clock);
+        runtime.scan_interval = durable.scan_interval;
         runtime.backlogs.max = durable.sink_backlog;
         runtime.projections = host::projections(&durable.hosts);
         let (runtime, directory) = (Arc::new(runtime), Directory::of(node, &label));
         durable.hosts.iter().try_for_each(|host| host.start(&runtime, Some(node)))?;
-        extension::set_authority(node, Arc::new(Authority::new(runtime.clone(), label.clone())));
+        let authority = Authority::new(runtime.clone(), label.clone(), durable.lease_duration);
+        extension::set_authority(node, Arc::new(authority));
         let trees = Trees::new(runtime.clone(), directory.clone());
         let started = Self { runtime, witness: Arc::new(witness), directory, trees };
         let hosts = durable.hosts.clone();

@@ -181,7 +181,7 @@ impl Execution {
         let found = tokio::select! {
             biased;
             found = found => Some(found),
-            () = self.runtime.clock.reach(deadline) => None,
+            () = self.runtime.clock.reach(deadline, self.runtime.scan_interval) => None,
         };
         self.state().waits.remove(&step);
         found
