@@ -27,6 +27,7 @@ mod refused;
 mod retries;
 mod runs;
 mod scheduling;
+mod starts;
 mod streams;
 mod threads;
 mod timers;

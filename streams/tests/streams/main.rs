@@ -3,6 +3,7 @@
 mod bank;
 mod cluster;
 mod deploys;
+mod files;
 mod kills;
 mod memory;
 mod order;
@@ -10,3 +11,4 @@ mod order;
 mod services;
 mod stuck;
 mod support;
+mod windows;

@@ -8,6 +8,7 @@ mod conformance;
 mod ignore;
 mod mailbox;
 mod matrix;
+mod model;
 mod nested;
 mod node_loss;
 mod orphans;

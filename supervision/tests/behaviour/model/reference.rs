@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use mobula_actors::Restart;
 use mobula_supervision::{AutoShutdown, Strategy};
 
-use crate::cases::{Begin, ChildSpec, PERIOD_MS, Spec};
+use super::cases::{Begin, ChildSpec, PERIOD_MS, Spec};
 
 pub(crate) struct Sup {
     pub(crate) path: String,

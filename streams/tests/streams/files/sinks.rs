@@ -6,7 +6,7 @@ use mobula_connectors::{FileOutput, Output};
 use mobula_node::testing::eventually;
 use mobula_streams::{Sink, Source};
 
-use crate::support::*;
+use super::support::*;
 
 #[tokio::test]
 async fn a_file_appears_with_its_checkpoint() {

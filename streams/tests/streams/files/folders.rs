@@ -4,7 +4,7 @@ use std::fs;
 
 use mobula_connectors::{Input, LinesInput, Position, Reader};
 
-use crate::support::*;
+use super::support::*;
 
 /// Follows the files 2, 4 and 6 to their end.
 async fn followed() -> (Folder, Box<dyn Reader>, Position) {

@@ -14,7 +14,7 @@ struct All<const SPAN: Millis> {
 
 #[test]
 fn windows_agree_with_the_shared_vectors() {
-    for case in serde_json::from_str::<Vec<Value>>(include_str!("windows.json")).unwrap() {
+    for case in serde_json::from_str::<Vec<Value>>(include_str!("../windows.json")).unwrap() {
         let (kind, mut span) = (case["kind"].as_str().unwrap(), &case["span"]);
         let mut stored = encoded(&All::<1>::default());
         for step in case["steps"].as_array().unwrap() {

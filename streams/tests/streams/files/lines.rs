@@ -5,7 +5,7 @@ use std::fs;
 use mobula_connectors::LinesInput;
 use mobula_streams::{Sink, Source};
 
-use crate::support::*;
+use super::support::*;
 
 #[tokio::test]
 async fn a_file_from_windows_is_read_on_from_any_position() {

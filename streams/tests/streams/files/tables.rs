@@ -6,7 +6,7 @@ use mobula_connectors::{FileOutput, Output, TableInput};
 use mobula_streams::{Sink, Source};
 use serde::{Deserialize, Serialize};
 
-use crate::support::*;
+use super::support::*;
 
 #[derive(Serialize, Deserialize)]
 struct Rating {

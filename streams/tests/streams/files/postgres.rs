@@ -8,7 +8,7 @@ use mobula_node::testing::{eventually, in_time};
 use mobula_streams::{Sink, Source, StreamState, StreamsNode};
 use test_support::Postgres;
 
-use crate::support::*;
+use super::support::*;
 
 struct Database {
     server: &'static Postgres,

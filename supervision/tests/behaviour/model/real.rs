@@ -10,8 +10,8 @@ use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 use tokio::time::{Instant, sleep};
 
-use crate::cases::{Begin, ChildSpec, Fault, PERIOD_MS, Spec, Step};
-use crate::reference::{End, Model, Run, Sup};
+use super::cases::{Begin, ChildSpec, Fault, PERIOD_MS, Spec, Step};
+use super::reference::{End, Model, Run, Sup};
 
 const MOMENT: Duration = Duration::from_millis(1);
 

@@ -7,7 +7,7 @@ use mobula_connectors::{LinesInput, Record, Sorter};
 use mobula_node::testing::eventually;
 use mobula_streams::{Sink, Source};
 
-use crate::support::*;
+use super::support::*;
 
 /// Sorts in several runs of several blocks. Each record has its offset as its content.
 async fn sorted(times: &[Option<i64>], from: Option<&str>) -> Result<Taken, Fault> {
