@@ -28,13 +28,13 @@ workflow!(Second = "test.refund/2", |flow, n| {
 workflow!(Unrelated = "test.refund/large", |_flow, n| { Ok(n) });
 
 async fn an_id_names_one_workflow_across_versions(database: &Database) {
-    let node = database.node(Durable::workflow::<First>).await;
+    let node = database.quick_node(Durable::workflow::<First>).await;
     for id in ["7", "8"] {
         node.workflow::<First>(id).start(1).await.unwrap();
     }
     node.stop().await;
     let node = database
-        .node(|it| it.workflow::<First>().workflow::<Second>().workflow::<Unrelated>())
+        .quick_node(|it| it.workflow::<First>().workflow::<Second>().workflow::<Unrelated>())
         .await;
     let again = node.workflow::<Second>("7").start(5).await.unwrap();
     again.signal("close", 2).await.unwrap();
@@ -43,7 +43,7 @@ async fn an_id_names_one_workflow_across_versions(database: &Database) {
     assert_eq!(node.workflow::<Unrelated>("7").start(5).await.unwrap().result().await, Ok(5));
     node.stop().await;
 
-    let node = database.node(Durable::workflow::<Second>).await;
+    let node = database.quick_node(Durable::workflow::<Second>).await;
     let result = async |id| node.workflow::<Second>(id).start(5).await?.result().await;
     assert_eq!(result("7").await, Ok(3));
     assert!(
@@ -52,7 +52,8 @@ async fn an_id_names_one_workflow_across_versions(database: &Database) {
 }
 
 async fn versions_that_start_an_id_together_run_it_once(database: &Database) {
-    let node = database.node(|durable| durable.workflow::<First>().workflow::<Second>()).await;
+    let node =
+        database.quick_node(|durable| durable.workflow::<First>().workflow::<Second>()).await;
     let start = async |id: u32| {
         let (first, second) =
             (node.workflow::<First>(id.to_string()), node.workflow::<Second>(id.to_string()));
@@ -115,7 +116,7 @@ async fn release<E: Entity<Msg = Charge>>(
     count: usize,
     held: u64,
 ) -> u64 {
-    let node = database.node(Durable::entity::<E>).await;
+    let node = database.quick_node(Durable::entity::<E>).await;
     let answer =
         node.entity::<E>(key).call(|reply| Charge(count, held, reply)).timeout(PATIENCE).await;
     node.stop().await;
@@ -173,7 +174,7 @@ impl<const KNOWS: bool> Entity for Relay<KNOWS> {
 
 async fn a_message_that_old_code_set_aside_is_handled_by_the_next_release(database: &Database) {
     let counter = usize::from(database.location.starts_with("postgres"));
-    let node: Node = database.node(Durable::entity::<Relay<false>>).await;
+    let node: Node = database.quick_node(Durable::entity::<Relay<false>>).await;
     node.entity::<Relay<false>>("a")
         .call(|reply| RelayMsg::Send(counter, reply))
         .timeout(PATIENCE)
@@ -181,7 +182,7 @@ async fn a_message_that_old_code_set_aside_is_handled_by_the_next_release(databa
         .unwrap();
     listed(&database.journal().await, Status::Stuck).await;
     node.stop().await;
-    let _node = database.node(Durable::entity::<Relay<true>>).await;
+    let _node = database.quick_node(Durable::entity::<Relay<true>>).await;
     eventually(async || database.query("SELECT count(*) FROM mobula_message") == 0).await;
     assert_eq!(HANDLED[counter].load(SeqCst), 1);
 }

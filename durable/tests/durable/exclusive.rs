@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::proxy::Proxy;
-use crate::support::{Database, PATIENCE, eventually, in_time, incident, meet, member};
+use crate::support::{Database, PATIENCE, eventually, in_time, incident, meet, member, quick};
 use crate::victim::{self, Victim};
 
 const VICTIM: &str = "exclusive::a_node_that_is_cut_off_or_paused_never_acts_beside_its_successor";
@@ -53,8 +53,8 @@ async fn answers(run: &mut TcpStream) -> bool {
     run.write_u8(1).await.is_ok() && in_time(run.read_u8()).await.is_ok()
 }
 
-async fn host(location: &str, seed: &Node) -> NodeBuilder {
-    let durable = Durable::new(Journal::open(location).await.unwrap());
+async fn host(location: &str, seed: &Node, new: fn(Journal) -> Durable) -> NodeBuilder {
+    let durable = new(Journal::open(location).await.unwrap());
     member().join(seed.addresses()).host::<Echo>().durable(durable)
 }
 
@@ -65,7 +65,7 @@ async fn begin(database: &Database, home: &Node) -> (Node, TcpListener, TcpStrea
     eventually(async || home.supervise(spec(&listener)).await.is_ok()).await;
     let mut first = next_run(&listener).await;
     assert!(answers(&mut first).await);
-    let spare = host(&database.location, home).await.start().await.unwrap();
+    let spare = host(&database.location, home, quick).await.start().await.unwrap();
     meet(&spare, 3).await;
     (spare, listener, first)
 }
@@ -79,15 +79,22 @@ async fn a_node_that_is_cut_off_or_paused_never_acts_beside_its_successor() {
     }
     let [Some(a), Some(b), Some(c)] = [(); 3].map(|()| Database::postgres()) else { return };
     tokio::join!(
-        Box::pin(cut_from_the_journal(&a)),
+        Box::pin(cut_from_the_journal(&a, quick)),
         Box::pin(in_the_minority(&b)),
         Box::pin(paused(&c))
     );
 }
 
-async fn cut_from_the_journal(database: &Database) {
-    let (home, proxy) = (database.node(|durable| durable).await, Proxy::to(database).await);
-    let _victim = host(&proxy.location, &home).await.start().await.unwrap();
+/// The successor has a short lease itself, but waits for the whole of the victim's.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_of_the_default_duration_is_respected_by_a_node_with_a_shorter_one() {
+    let Some(database) = Database::postgres() else { return };
+    Box::pin(cut_from_the_journal(&database, Durable::new)).await;
+}
+
+async fn cut_from_the_journal(database: &Database, of_victim: fn(Journal) -> Durable) {
+    let (home, proxy) = (database.quick_node(|durable| durable).await, Proxy::to(database).await);
+    let _victim = host(&proxy.location, &home, of_victim).await.start().await.unwrap();
     let (_spare, listener, mut first) = begin(database, &home).await;
     proxy.cut();
     let mut second = next_run(&listener).await;
@@ -100,8 +107,8 @@ async fn cut_from_the_journal(database: &Database) {
 async fn in_the_minority(database: &Database) {
     let network =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let (network, home) = (network.unwrap(), database.node(|durable| durable).await);
-    let victim = host(&database.location, &home).await.network_on(network.handle().clone());
+    let (network, home) = (network.unwrap(), database.quick_node(|durable| durable).await);
+    let victim = host(&database.location, &home, quick).await.network_on(network.handle().clone());
     let _victim = victim.start().await.unwrap();
     let (_spare, listener, mut first) = begin(database, &home).await;
     let (_cut, healed) = std::sync::mpsc::channel::<()>();
@@ -113,7 +120,7 @@ async fn in_the_minority(database: &Database) {
 }
 
 async fn paused(database: &Database) {
-    let home = database.node(|durable| durable).await;
+    let home = database.quick_node(|durable| durable).await;
     let victim = Victim::start(VICTIM, database, &home.addresses());
     let (_spare, listener, mut first) = begin(database, &home).await;
     victim.process.signal(Signal::STOP);
@@ -130,7 +137,7 @@ async fn two_roots_of_a_tree_never_both_run_its_exclusive_child() {
     let (journal, listener) =
         (Journal::memory().await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
     let root = async || {
-        let builder = member().host::<Echo>().durable(Durable::new(journal.clone()));
+        let builder = member().host::<Echo>().durable(quick(journal.clone()));
         let node = builder.start().await.unwrap();
         node.supervise_durable(spec(&listener)).await.unwrap();
         (node, next_run(&listener).await)

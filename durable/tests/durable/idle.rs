@@ -22,7 +22,7 @@ async fn falls_silent(node: &Node, active: u64) {
     .await;
 }
 
-/// The cases mostly wait, so they run together.
+/// The cases mostly wait, so they run together. They have the default time between scans.
 #[tokio::test]
 async fn an_idle_node_sends_no_queries_and_misses_nothing() {
     let (sqlite, postgres) = (Some(Database::sqlite()), Database::postgres());

@@ -4,20 +4,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, SystemTime};
 
 use mobula_actors::{CallError, Fault, Lost};
-use mobula_durable::{
-    Durable, DurableNode, Flow, Journal, Status, StepError, Workflow, WorkflowError,
-};
+use mobula_durable::{DurableNode, Flow, Journal, Status, StepError, Workflow, WorkflowError};
 use mobula_node::Node;
 use tokio::sync::Semaphore;
 
 use crate::shop::workflow;
-use crate::support::{PATIENCE, eventually, in_time, incident, listed, start};
+use crate::support::{PATIENCE, eventually, in_time, incident, listed, quick, start};
 
 const DAY: Duration = Duration::from_hours(24);
 
 async fn hosting<W: Workflow>() -> (Node, Journal) {
     let journal = Journal::memory().await.unwrap();
-    (start(Durable::new(journal.clone()).workflow::<W>()).await, journal)
+    (start(quick(journal.clone()).workflow::<W>()).await, journal)
 }
 
 async fn run<W: Workflow<Input = u64, Output = u64>>(
@@ -122,7 +120,7 @@ async fn a_cancellation_lets_a_once_step_finish_or_leaves_it_in_doubt() {
     eventually(async || PAID.load(SeqCst) == 7).await;
     payout.cancel().await.unwrap();
     drop((payout, node));
-    let node = start(Durable::new(journal.clone()).workflow::<Payout>()).await;
+    let node = start(quick(journal.clone()).workflow::<Payout>()).await;
     let payout = node.workflow::<Payout>("crashes");
     assert!(stuck(in_time(payout.result()).await).starts_with("in doubt"));
     payout.cancel().await.unwrap();
@@ -153,7 +151,7 @@ async fn only_an_operator_gives_up_a_step_in_doubt_even_in_a_child_or_after_a_de
     stuck(run::<Before>(&node, 0).await);
     node.workflow::<Before>("0").cancel().await.unwrap();
     node.stop().await;
-    let node = start(Durable::new(journal.clone()).workflow::<Changed>()).await;
+    let node = start(quick(journal.clone()).workflow::<Changed>()).await;
     assert!(stuck(run::<Changed>(&node, 0).await).contains("code has changed"));
     journal.cancel(Changed::KIND, "0").await.unwrap();
     eventually(async || run::<Changed>(&node, 0).await == Err(WorkflowError::Cancelled)).await;
@@ -208,7 +206,7 @@ async fn the_drain_of_the_only_node_waits_for_a_once_step_and_begins_no_other() 
     node.stop().await;
     let steps = journal.report(Slow::KIND, "0").await.unwrap().steps;
     assert_eq!((steps[0].output.clone(), steps[1].attempts), (Some(1.into()), 0));
-    let node = start(Durable::new(journal).workflow::<Slow>()).await;
+    let node = start(quick(journal).workflow::<Slow>()).await;
     assert_eq!(run::<Slow>(&node, 0).await, Ok(3));
 }
 
@@ -267,8 +265,7 @@ async fn the_stored_time_of_a_signal_decides_whether_it_is_in_time() {
         Ok(10 * first.unwrap_or(0) + flow.signal("go", Duration::ZERO).await?.unwrap_or(0))
     });
     let journal = Journal::memory().await.unwrap();
-    let host =
-        async |clock| start(Durable::new(journal.clone()).workflow::<Wait>().clock(clock)).await;
+    let host = async |clock| start(quick(journal.clone()).workflow::<Wait>().clock(clock)).await;
     let node = host(|| SystemTime::now() - 2 * DAY).await;
     for days in [1, 3] {
         node.workflow::<Wait>(days.to_string()).start(days).await.unwrap();

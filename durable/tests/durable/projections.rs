@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_durable::{
-    Change, Durable, DurableBuilder, DurableNode, Entity, EntityRef, EventId, Projection, Status,
-    Tx,
+    Change, DurableBuilder, DurableNode, Entity, EntityRef, EventId, Projection, Status, Tx,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::bank::{Account, AccountMsg, bank, deposit};
-use crate::support::{Database, PATIENCE, eventually, listed, meet, member};
+use crate::support::{Database, PATIENCE, eventually, listed, meet, member, quick};
 
 on_both_databases!(
     a_projection_begins_with_old_entities_follows_them_and_is_rebuilt,
@@ -54,14 +53,14 @@ impl Balances {
 
 async fn a_projection_begins_with_old_entities_follows_them_and_is_rebuilt(database: &Database) {
     let (table, journal) = (Balances::default(), database.journal().await);
-    let node = database.node(bank).await;
+    let node = database.quick_node(bank).await;
     for (key, cents) in [("anna", 1_000), ("anna", 1_000), ("anna", 1), ("ben", 2), ("carl", 3)] {
         deposit(&node, key, cents).await.unwrap();
     }
     assert!(journal.rebuild("balances").await.unwrap_err().to_string().contains("no node has had"));
     node.stop().await;
 
-    let node = database.node(|it| bank(it).projection(table.clone())).await;
+    let node = database.quick_node(|it| bank(it).projection(table.clone())).await;
     table.turns_into(&[("anna", 2_001), ("ben", 2), ("carl", 3)]).await;
     deposit(&node, "ben", 5).await.unwrap();
     node.erase::<Account>("carl").await.unwrap();
@@ -69,14 +68,14 @@ async fn a_projection_begins_with_old_entities_follows_them_and_is_rebuilt(datab
     node.stop().await;
 
     // A rollback, in which one account changes and another is erased and opened again.
-    let node = database.node(bank).await;
+    let node = database.quick_node(bank).await;
     deposit(&node, "anna", 1).await.unwrap();
     node.erase::<Account>("ben").await.unwrap();
     for _ in 0..2 {
         deposit(&node, "ben", 1).await.unwrap();
     }
     node.stop().await;
-    let node = database.node(|it| bank(it).projection(table.clone())).await;
+    let node = database.quick_node(|it| bank(it).projection(table.clone())).await;
     table.turns_into(&[("anna", 2_002), ("ben", 2)]).await;
     table.rows.lock().clear();
     journal.rebuild("balances").await.unwrap();
@@ -100,7 +99,7 @@ async fn a_projection_begins_with_old_entities_follows_them_and_is_rebuilt(datab
 async fn a_failing_entity_holds_up_only_its_own_rows(database: &Database) {
     let (table, journal) = (Balances::default(), database.journal().await);
     *table.refused.lock() = "anna";
-    let node = database.node(|it| bank(it).projection(table.clone())).await;
+    let node = database.quick_node(|it| bank(it).projection(table.clone())).await;
     deposit(&node, "anna", 1).await.unwrap();
     let failing = listed(&journal, Status::Failing).await;
     assert_eq!(
@@ -117,8 +116,8 @@ async fn a_failing_entity_holds_up_only_its_own_rows(database: &Database) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entities_on_a_node_without_the_projection_are_found_too() {
     let Some(database) = Database::postgres() else { return };
-    let (table, accounts) = (Balances::default(), database.node(bank).await);
-    let durable = Durable::new(database.journal().await).projection(table.clone());
+    let (table, accounts) = (Balances::default(), database.quick_node(bank).await);
+    let durable = quick(database.journal().await).projection(table.clone());
     let projector = member().join(accounts.addresses()).durable(durable).start().await.unwrap();
     meet(&projector, 2).await;
     for cents in 1..=2 {
@@ -170,7 +169,7 @@ impl Projection for Lines {
 
 async fn each_event_is_projected_in_order(database: &Database) {
     let table = Lines::default();
-    let node = database.node(|it| it.entity::<Diary>().projection(table.clone())).await;
+    let node = database.quick_node(|it| it.entity::<Diary>().projection(table.clone())).await;
     for first in (0..3_000).step_by(30) {
         let write = |reply| Write(Vec::from_iter(first..first + 30), reply);
         node.entity::<Diary>("anna").call(write).timeout(PATIENCE).await.unwrap();

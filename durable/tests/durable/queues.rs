@@ -93,7 +93,7 @@ async fn stuck_cancelled_and_erased_workflows_give_up_their_places(database: &Da
     static MINUTES: AtomicI64 = AtomicI64::new(0);
     let now = || SystemTime::now() + Duration::from_mins(MINUTES.load(SeqCst) as u64);
     let (provider, journal) = (Provider::new(), database.journal().await);
-    let node = database.node(|durable| asking(durable, &provider, 0).clock(now)).await;
+    let node = database.quick_node(|durable| asking(durable, &provider, 0).clock(now)).await;
     let doubt = node.workflow::<Doubt>("doubt").start(0).await.unwrap();
     assert!(doubt.result().await.unwrap_err().to_string().contains("in doubt"));
     let start = async |node: &Node, id| node.workflow::<Ask>(id).start(1).await.unwrap();
@@ -111,7 +111,7 @@ async fn stuck_cancelled_and_erased_workflows_give_up_their_places(database: &Da
     journal.erase(Ask::KIND, "erased later").await.unwrap();
     // Only the sweep of each minute finds a holder that no longer exists.
     MINUTES.fetch_add(2, SeqCst);
-    let node = database.node(|durable| asking(durable, &provider, 0).clock(now)).await;
+    let node = database.quick_node(|durable| asking(durable, &provider, 0).clock(now)).await;
     provider.has_begun(3).await;
     provider.answers.add_permits(1);
     assert_eq!(node.workflow::<Ask>("last").result().await, Ok(1));
@@ -147,7 +147,7 @@ async fn the_limit_holds_on_three_nodes_while_two_of_them_die() {
 #[tokio::test]
 async fn a_queue_that_its_node_does_not_host_is_named() {
     let database = Database::sqlite();
-    let node = database.node(Durable::workflow::<Ask>).await;
+    let node = database.quick_node(Durable::workflow::<Ask>).await;
     let error = node.workflow::<Ask>("7").start(1).await.unwrap().result().await.unwrap_err();
     assert!(error.to_string().contains("add `Durable::queues`"), "{error}");
 }

@@ -27,7 +27,7 @@ async fn deposit_once(node: &Node, key: &str, cents: usize) -> Result<i64, Entit
 }
 
 async fn a_request_takes_effect_once_and_its_answer_outlives_the_node(database: &Database) {
-    let node = database.node(bank).await;
+    let node = database.quick_node(bank).await;
     let repeats = join_all((0..20).map(|_| deposit_once(&node, "first", 5))).await;
     assert_eq!(repeats, vec![Ok(5); 20]);
     assert_eq!(deposit_once(&node, "second", 5).await, Ok(10));
@@ -38,7 +38,7 @@ async fn a_request_takes_effect_once_and_its_answer_outlives_the_node(database: 
     assert_eq!(failed, Err(EntityError::Failed("panicked: as planned".into())));
     node.stop().await;
 
-    let host = database.node(bank).await;
+    let host = database.quick_node(bank).await;
     let client = member().join(host.addresses()).start().await.unwrap();
     assert_eq!(deposit_once(&client, "first", 5).await, Ok(5));
     assert_eq!(deposit_once(&client, "third", 1).await, Ok(11), "a failure leaves its key free");
@@ -47,11 +47,11 @@ async fn a_request_takes_effect_once_and_its_answer_outlives_the_node(database: 
 
 async fn an_answer_is_deleted_after_its_time_or_with_its_entity(database: &Database) {
     let answers = || database.query("SELECT count(*) FROM mobula_answer");
-    let node = database.node(bank).await;
+    let node = database.quick_node(bank).await;
     deposit_once(&node, "old", 1).await.unwrap();
     node.stop().await;
     let later = || SystemTime::now() + Account::KEEP_ANSWERS + Duration::from_secs(1);
-    let node = database.node(|it| bank(it).clock(later)).await;
+    let node = database.quick_node(|it| bank(it).clock(later)).await;
     deposit_once(&node, "new", 1).await.unwrap();
     eventually(async || answers() == 1).await;
     assert_eq!(deposit_once(&node, "new", 1).await, Ok(2));
@@ -104,7 +104,7 @@ notes!(new { #[serde(default)] pub(super) author: String, });
 #[tokio::test]
 async fn a_message_and_its_answer_may_gain_a_field_between_a_request_and_its_repeat() {
     let database = Database::sqlite();
-    let host = database.node(|it| it.entity::<old::Pad>()).await;
+    let host = database.quick_node(|it| it.entity::<old::Pad>()).await;
     let client = member().join(host.addresses()).start().await.unwrap();
     let key = |key| IdempotencyKey::from(key).for_content("the same body");
     let swap_old = |reply| old::PadMsg::Swap(old::Note { text: "a".into() }, reply);
@@ -127,7 +127,7 @@ async fn a_signal_with_a_key_arrives_once_and_the_status_tells_where_a_workflow_
         Ok(sum)
     });
     let database = Database::sqlite();
-    let node = database.node(|it| it.workflow::<Sum>()).await;
+    let node = database.quick_node(|it| it.workflow::<Sum>()).await;
     let sum = node.workflow::<Sum>("7");
     assert_eq!(sum.status().await, Err(WorkflowError::NotFound));
     let sum = sum.start(100).await.unwrap();
@@ -157,7 +157,7 @@ async fn follow(node: &Node, mut after: EventId, count: usize) -> (Vec<EventId>,
 }
 
 async fn a_follower_misses_and_repeats_nothing(database: &Database) {
-    let node = database.node(bank).await;
+    let node = database.quick_node(bank).await;
     let anna = EntityRef::<Account>::new(&node, "anna");
     deposit(&node, "anna", 2).await.unwrap();
     let present = anna.events(None).await.unwrap().next;

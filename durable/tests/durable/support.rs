@@ -1,6 +1,7 @@
 //! Databases, nodes and waiting.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use mobula_durable::{Durable, DurableBuilder, DurableStatus, Journal, Status, Summary};
 use mobula_node::testing::Cluster;
@@ -8,6 +9,15 @@ pub(crate) use mobula_node::testing::{PATIENCE, eventually, in_time};
 use mobula_node::{Extension, Node, NodeBuilder};
 use tempfile::TempDir;
 use test_support::{Postgres, skip_because};
+
+/// Long enough for a busy machine to renew a lease in time.
+const SHORT_LEASE: Duration = Duration::from_secs(5);
+const SHORT_SCAN: Duration = Duration::from_millis(300);
+
+/// Like `Durable::new`, with short leases and scans.
+pub(crate) fn quick(journal: Journal) -> Durable {
+    Durable::new(journal).lease_duration(SHORT_LEASE).scan_interval(SHORT_SCAN)
+}
 
 /// Starts a server for the calling test alone, or skips that test.
 pub(crate) fn server() -> Option<Postgres> {
@@ -49,6 +59,11 @@ impl Database {
 
     pub(crate) async fn node(&self, kinds: impl FnOnce(Durable) -> Durable) -> Node {
         start(kinds(Durable::new(self.journal().await))).await
+    }
+
+    /// Like [`node`](Self::node), for a test that waits for a lease or a scan.
+    pub(crate) async fn quick_node(&self, kinds: impl FnOnce(Durable) -> Durable) -> Node {
+        start(kinds(quick(self.journal().await))).await
     }
 
     /// Returns the name of a PostgreSQL database and the socket of its server.

@@ -94,7 +94,7 @@ async fn steps_handlers_and_sinks_get_the_node_and_the_state(database: &Database
     });
     let receipts = Receipts::default();
     let kinds = |it| payouts(it, &receipts).workflow::<Audit>().workflow::<Careless>();
-    let node = database.node(kinds).await;
+    let node = database.quick_node(kinds).await;
     deposit(&node, "reserve", 20).await.unwrap();
     tell(&node, "7", DeskMsg::Open, 100).await;
     tell(&node, "7", DeskMsg::Open, 500).await;
@@ -110,7 +110,7 @@ async fn steps_handlers_and_sinks_get_the_node_and_the_state(database: &Database
 }
 
 async fn a_signal_that_comes_first_waits_for_its_workflow(database: &Database) {
-    let node = database.node(|it| payouts(it, &Receipts::default())).await;
+    let node = database.quick_node(|it| payouts(it, &Receipts::default())).await;
     let journal = database.journal().await;
     tell(&node, "by entity", DeskMsg::Tip, 3).await;
     assert!(listed(&journal, Status::Stuck).await.reason.contains(r#"the signal "tip" waits"#));
@@ -127,7 +127,8 @@ async fn what_an_entity_sends_reaches_the_version_that_has_the_id(database: &Dat
     workflow!(Earlier = "test.payout/1", |flow, cents| {
         Ok(cents + flow.signal("tip", Duration::MAX).await?.unwrap_or(0))
     });
-    let node = database.node(|it| payouts(it, &Receipts::default()).workflow::<Earlier>()).await;
+    let node =
+        database.quick_node(|it| payouts(it, &Receipts::default()).workflow::<Earlier>()).await;
     let earlier = node.workflow::<Earlier>("7").start(40).await.unwrap();
     tell(&node, "7", DeskMsg::Open, 100).await;
     tell(&node, "7", DeskMsg::Tip, 2).await;
@@ -140,7 +141,7 @@ async fn what_an_entity_sends_reaches_the_version_that_has_the_id(database: &Dat
 }
 
 async fn entities_are_listed_in_pages(database: &Database) {
-    let (node, journal) = (database.node(bank).await, database.journal().await);
+    let (node, journal) = (database.quick_node(bank).await, database.journal().await);
     for key in ["carl", "anna", "ben"] {
         deposit(&node, key, 1).await.unwrap();
     }

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use mobula_durable::{Durable, DurableBuilder, Journal};
+use mobula_durable::{DurableBuilder, Journal};
 use mobula_net::ClusterKey;
 use mobula_node::NodeBuilder;
 use mobula_node::testing::Cluster;
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use test_support::{ChildGuard, test_command};
 
 use crate::bank::bank;
-use crate::support::{CLUSTER, Database};
+use crate::support::{CLUSTER, Database, quick};
 
 /// Has the cluster key, the journal and the seeds, one per line.
 const VARIABLE: &str = "MOBULA_VICTIM";
@@ -38,7 +38,7 @@ pub(crate) async fn builder() -> Option<(NodeBuilder, usize)> {
     let orders = std::env::var(VARIABLE).ok()?;
     let mut orders = orders.lines();
     let cluster = ClusterKey::load(orders.next()?).unwrap();
-    let durable = bank(Durable::new(Journal::open(orders.next()?).await.unwrap()));
+    let durable = bank(quick(Journal::open(orders.next()?).await.unwrap()));
     let builder = Cluster::from(cluster).member().join(orders.clone());
     Some((builder.durable(durable.sink_backlog(u64::MAX)), orders.count()))
 }
