@@ -81,8 +81,8 @@ def is_quick_python_test(name: str) -> bool:
 
 
 def features(names: list[str]) -> list[str]:
-    # The last two are for tests of the crates themselves, so `mobula` does not pass them on.
-    return [f"--features={','.join(f'mobula/{name}' for name in names)},mobula-platform/test-portable"]
+    for_tests = ["mobula-platform/test-portable", "test-support/shared-features"]
+    return ["--features=" + ",".join([*(f"mobula/{name}" for name in names), *for_tests])]
 
 
 ALL_BUT_SQL = [

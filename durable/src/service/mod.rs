@@ -201,18 +201,18 @@ impl Durable {
     }
 
     /// Shortens the lease of this node's exclusive actors, for tests. It lasts from 2 s to the default of
-    /// 10 s, and other values are moved into that range.
+    /// 10 s, and with another value the node fails to start.
     ///
     /// Other nodes respect the duration that the holder has chosen, so nodes need not agree on it.
     pub fn lease_duration(mut self, duration: Duration) -> Self {
-        self.lease_duration = duration.clamp(LEASE_DURATION_MIN, LEASE_DURATION);
+        self.lease_duration = duration;
         self
     }
 
     /// Shortens the time after which this node announces its commits and looks for stored work, for
-    /// tests. It lasts from 100 ms to the default of 3 s, and other values are moved into that range.
+    /// tests. It lasts from 100 ms to the default of 3 s, and with another value the node fails to start.
     pub fn scan_interval(mut self, interval: Duration) -> Self {
-        self.scan_interval = interval.clamp(SCAN_INTERVAL_MIN, SCAN_INTERVAL);
+        self.scan_interval = interval;
         self
     }
 
@@ -264,6 +264,8 @@ impl Extension for Durable {
     }
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
+        check_range("lease_duration", self.lease_duration, LEASE_DURATION_MIN, LEASE_DURATION)?;
+        check_range("scan_interval", self.scan_interval, SCAN_INTERVAL_MIN, SCAN_INTERVAL)?;
         let started = Started::new(self, &node.upgrade().ok_or(NoNode)?).await?;
         self.started.get_or_init(|| started);
         Ok(())
@@ -332,4 +334,11 @@ impl fmt::Debug for Durable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.hosts.iter().map(|host| host.kind())).finish()
     }
+}
+
+fn check_range(setting: &str, value: Duration, min: Duration, max: Duration) -> Result<(), Fault> {
+    if (min..=max).contains(&value) {
+        return Ok(());
+    }
+    Err(Fault::new(format!("`{setting}` is {value:?}: choose a time from {min:?} to {max:?}")))
 }
