@@ -5,8 +5,9 @@ from benches.report.catalog import BASELINES, RIVALS, ROOT, SECTIONS, Row, Secti
 from benches.report.figures import ReportError, figures_of
 
 
-def row_of(*lines, sides=()):
-    section = Section("actors", "actors", list(sides), [Row("A call", {"bench": "call"})], {})
+def row_of(*lines, sides=(), unfair_to=()):
+    row = Row("A call", {"bench": "call"}, unfair_to=unfair_to)
+    section = Section("actors", "actors", list(sides), [row], {})
     lines = [
         {"bench": "call", "who": who, "value": value, "unit": unit, "range": [value / 2, value * 2]}
         for who, value, unit in lines
@@ -23,6 +24,17 @@ class Report(unittest.TestCase):
     def test_a_higher_rate_is_a_win(self):
         row = row_of(("mobula", 123_456, "call/s"), ("ray", 1_000, "call/s"))
         self.assertIn("| 123,000 calls/s<br>(61,700 to 247,000) | Ray: 1,000 (120x) |", row)
+
+    def test_a_side_to_which_the_comparison_is_unfair_is_left_out(self):
+        row = row_of(("mobula", 2, "ns"), ("ray", 200, "ns"), ("actix", 4, "ns"), unfair_to=["ray"])
+        self.assertEqual(row, "| A call<br>`call` | 2 ns<br>(1 to 4) | actix: 4 (2x) |")
+
+    def test_the_page_has_no_unfair_comparison(self):
+        lines = (ROOT / "docs/benchmarks.md").read_text("utf-8").splitlines()
+        for row in (row for section in SECTIONS.values() for row in section.rows):
+            (line,) = (line for line in lines if line.startswith(f"| {row.text}<br>"))
+            for side in row.unfair_to:
+                self.assertNotIn(f"{RIVALS[side]}:", line)
 
     def test_an_absent_rival_is_refused(self):
         with self.assertRaisesRegex(ReportError, "erlang took no part"):
