@@ -9,11 +9,13 @@ COPY --from=rust /usr/local/cargo /usr/local/cargo
 COPY --from=rust /usr/local/rustup /usr/local/rustup
 ENV CARGO_HOME=/usr/local/cargo RUSTUP_HOME=/usr/local/rustup PATH=/usr/local/cargo/bin:$PATH
 COPY . /mobula
+# All features by default; `--build-arg MOBULA_FEATURES=tasks,serve` compiles only those.
+ARG MOBULA_FEATURES=
 RUN pip wheel --no-deps --wheel-dir /wheels /mobula/python
 
 FROM python:${PYTHON}-slim-bookworm
-# The autoscaler calls kubectl.
-RUN apt-get update && apt-get install -y --no-install-recommends kubernetes-client && rm -r /var/lib/apt/lists
+# The autoscaler calls kubectl, and the program is linked with Debian's OpenSSL.
+RUN apt-get update && apt-get install -y --no-install-recommends kubernetes-client libssl3 && rm -r /var/lib/apt/lists
 RUN --mount=from=wheel,source=/wheels,target=/wheels pip install --no-cache-dir /wheels/*.whl pyarrow
 # The manifest runs its pods as this user, whose home holds the environments.
 RUN useradd --create-home --home-dir /app --uid 65532 mobula

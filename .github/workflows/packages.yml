@@ -41,6 +41,7 @@ jobs:
       - uses: ./.github/actions/setup
       - run: release/build source crates
       - run: release/check --debug contents crates cargo-git source pip-git program
+      - run: MOBULA_FEATURES=tasks release/check --debug source
       - uses: actions/upload-artifact@v6
         with:
           name: sources

@@ -1,7 +1,7 @@
 """The build backend. It decides where the program `mobula` in a wheel comes from.
 
 - `MOBULA_BINARY` names one that is already built, or is empty for a wheel without the program.
-- Otherwise maturin builds it, if cargo and the sources are there.
+- Otherwise maturin builds it, if cargo and the sources are there. `mobula_cargo` says with which features.
 - Otherwise the wheel has none, and the package takes `mobula` from PATH. A source package
   refuses this, because pip would keep that wheel and install it again once cargo is there.
 """
@@ -9,6 +9,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -18,14 +19,13 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+import mobula_cargo
 import mobula_sources
-
-# The build of librdkafka ignores Cargo's profile. These flags spare it the debug information, and let the
-# linker drop the functions that nothing calls.
-C_FLAGS = "-g0 -ffunction-sections -fdata-sections"
 
 
 def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
+    # This is pip's first call, so a wrong name is refused before maturin is fetched.
+    mobula_cargo.chosen_features(config_settings)
     return ["maturin>=1.12,<2"] if _compiles() else ["wheel>=0.40"]
 
 
@@ -61,13 +61,13 @@ def _compiles() -> bool:
 
 
 def _compile(wheel_directory: str, config_settings: Any) -> str:
-    if sys.version_info < (3, 10):
-        # The last `datafusion` for this Python cannot join large tables, so the program gets its own.
-        with_sql = {"maturin.build-args": "--features full --profile release --strip"}
-        config_settings = {**with_sql, **(config_settings or {})}
-    os.environ.setdefault("CFLAGS", C_FLAGS)
+    maturin = import_module("maturin")
+    users = maturin.get_maturin_pep517_args(config_settings)
+    arguments = mobula_cargo.arguments(mobula_cargo.chosen_features(config_settings), users)
+    os.environ.update(mobula_cargo.variables(users))
+    settings = {**(config_settings or {}), "maturin.build-args": shlex.join(arguments)}
     try:
-        return str(import_module("maturin").build_wheel(wheel_directory, config_settings))
+        return str(maturin.build_wheel(wheel_directory, settings))
     except SystemExit:
         sys.exit("cargo could not build `mobula`; set `MOBULA_BINARY=` to install the package without it")
 
