@@ -21,7 +21,7 @@ from typing import Any, Callable, Union
 from .._tasks import features
 from .._tasks.driver import cluster_session
 from .._tasks.errors import MobulaError
-from .._tasks.node import OWN_GROUP, find_binary, one_key_file
+from .._tasks.node import OWN_GROUP, find_binary, one_key_file, why_missing
 from .._tasks.options import parse_bytes
 from .._tasks.raised import with_sources
 from .._tasks.session import Session
@@ -183,7 +183,6 @@ def _run_process(request: dict[str, Any]) -> Any:
         print(line, file=node.stdin, flush=True)
         output = node.stdout.read()
     if not output:
-        raise PipelineError(
-            f"`mobula pipeline` ended with status {node.returncode}; run the job again to continue"
-        )
+        ended = f"`mobula pipeline` ended with status {node.returncode}; run the job again to continue"
+        raise PipelineError(why_missing("pipeline") or ended)
     return json.loads(output)

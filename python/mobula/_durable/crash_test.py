@@ -14,6 +14,7 @@ from typing import IO, Any, Callable, Generic
 from .._process.values import Unsendable
 from .._tasks.driver import find_binary
 from .._tasks.hints import T
+from .._tasks.node import why_missing
 from . import apps, values
 from .entities import Entity, EntityMethod
 from .errors import WorkflowCancelled, WorkflowError, WorkflowFailed
@@ -124,6 +125,8 @@ class CrashTest(Generic[T]):
         """
         if asyncio._get_running_loop() is not None:
             raise RuntimeError("a crash test has an event loop of its own: run it in a plain function")
+        if why := why_missing("crash-test"):
+            raise WorkflowError(why)
         make_asyncio_repeatable()
         host = _TestHost(self._mocks)
         test = {**self._test, "declared": host.declared()}

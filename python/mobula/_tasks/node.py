@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
     from .env import Path
 
+# The exit status with which the program refuses its command line.
+USAGE_STATUS = 2
 # In a process group of its own, the node does not get the terminal's Ctrl-C.
 OWN_GROUP: dict[str, Any] = (
     {"process_group": 0} if sys.version_info >= (3, 11) else {"start_new_session": True}
@@ -88,6 +90,14 @@ def connect(name: str) -> socket.socket:
         connection.close()
         raise MobulaError(f"cannot use the node behind MOBULA_SOCKET={name}: {error}") from None
     return connection
+
+
+def why_missing(subcommand: str) -> str | None:
+    """Returns the program's advice on how to install this subcommand, or None if it has it."""
+    import subprocess
+
+    asked = subprocess.run([find_binary(), subcommand, "--help"], capture_output=True, encoding="utf-8")
+    return asked.stderr.strip().removeprefix("error: ") if asked.returncode == USAGE_STATUS else None
 
 
 def find_binary() -> str:

@@ -5,7 +5,7 @@ import unittest
 
 from support import REPOSITORY
 
-SOURCES = ["*/src/**/*.rs", "cluster/*/src/**/*.rs", "python/mobula/**/*.py"]
+SOURCES = ["src/**/*.rs", "*/src/**/*.rs", "cluster/*/src/**/*.rs", "python/mobula/**/*.py"]
 
 
 def read(path):

@@ -141,6 +141,7 @@ fn main() -> ExitCode {
     match done.and_then(|said| Ok(print(&said)?)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
+            let why = missing::with_remedy(&why.to_string());
             // Without standard error the exit code has to do.
             let _ = writeln!(io::stderr(), "mobula: {why}");
             ExitCode::FAILURE

@@ -7,6 +7,7 @@ use mobula::actors::Fault;
 use mobula::tasks::TasksBuilder;
 use mobula::tasks::command::{PythonArgs, PythonNode};
 
+use super::missing;
 use super::workflows::WorkflowArgs;
 
 #[cfg(feature = "operate")]
@@ -53,16 +54,22 @@ pub(crate) fn node(args: &NodeArgs) -> Result<String, Box<dyn Error>> {
             let builder = args.operate.apply(node.builder.on_fenced(on_fenced))?;
             start(PythonNode { builder, ..node }).await
         };
-        Box::pin(args.workflows.start(with_pipelines_and_services(node), start)).await
+        let node = with_pipelines_and_services(with_refusals(node));
+        Box::pin(args.workflows.start(node, start)).await.map_err(missing::fault_with_remedy)
     })
 }
 
 /// `mobula python` has no pipelines and services, unless it is the node of a script.
 pub(crate) fn python(args: &PythonNodeArgs) -> Result<String, Box<dyn Error>> {
     args.python.run(async |node| {
+        let node = with_refusals(node);
         let node = if node.is_driver { with_pipelines_and_services(node) } else { node };
-        Box::pin(args.workflows.start(node, start)).await
+        Box::pin(args.workflows.start(node, start)).await.map_err(missing::fault_with_remedy)
     })
+}
+
+fn with_refusals(node: PythonNode) -> PythonNode {
+    PythonNode { tasks: missing::refuse_requests(node.tasks), ..node }
 }
 
 #[cfg_attr(not(any(feature = "pipelines", feature = "serve")), expect(unused_mut))]

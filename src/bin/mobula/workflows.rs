@@ -46,7 +46,10 @@ impl WorkflowArgs {
         node.tasks = node.tasks.on_request("workflows", python::answer_driver);
         #[cfg(feature = "streams")]
         {
-            node.tasks = node.tasks.on_request("streams", mobula::streams::python::answer_driver);
+            node.tasks = node.tasks.on_request("streams", |request| async {
+                let answer = mobula::streams::python::answer_driver(request).await;
+                answer.map_err(super::missing::fault_with_remedy)
+            });
         }
         if self.is_unused() {
             return start(node).await;
@@ -74,9 +77,7 @@ impl WorkflowArgs {
                 Ok(node)
             }
             #[cfg(not(feature = "streams"))]
-            Some(app) if !app.streams.is_empty() => {
-                Err(Fault::new("streams need a build with the feature `streams`"))
-            }
+            Some(app) if !app.streams.is_empty() => Err(Fault::new(super::missing::NEEDS_STREAMS)),
             app => start(self.with_journal(node, app).await?).await,
         }
     }
@@ -108,7 +109,7 @@ impl WorkflowArgs {
     ) -> Result<Node, Fault> {
         match self.is_unused() {
             true => start(node).await,
-            false => Err(Fault::new("workflows need a build with the feature `durable`")),
+            false => Err(Fault::new(super::missing::NEEDS_DURABLE)),
         }
     }
 }

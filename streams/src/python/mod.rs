@@ -31,6 +31,16 @@ use self::process::{Code, Origin};
 pub use self::requests::answer_driver;
 use crate::service::{Streams, StreamsBuilder};
 
+/// The connectors and steps that a build may lack, each with its feature of the crate `mobula`.
+const OPTIONAL: [(&str, &str); 6] = [
+    ("ask", "serve"),
+    ("csv", "pipelines"),
+    ("jetstream", "nats"),
+    ("kafka", "kafka"),
+    ("parquet", "pipelines"),
+    ("postgres", "postgres"),
+];
+
 /// The streams that Python code has given to a node.
 #[derive(Default)]
 pub struct PythonStreams(Vec<(Declared, Arc<Code>)>);
@@ -158,9 +168,32 @@ impl Json {
 
 /// A build knows only the connectors and steps of its features.
 fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Fault> {
-    serde_json::from_slice(json).map_err(|why| {
-        Fault::new(format!(
-            "this build of `mobula` cannot run the stream: {why}: use a full one of the package's version"
-        ))
-    })
+    serde_json::from_slice(json).map_err(|why| Fault::new(refusal(&why.to_string())))
+}
+
+fn refusal(why: &str) -> String {
+    let is_unknown = |name| why.starts_with(&format!("unknown variant `{name}`"));
+    match OPTIONAL.into_iter().find(|(name, _)| is_unknown(*name)) {
+        Some((name, feature)) => format!("`{name}` in a stream needs the feature `{feature}`"),
+        None => format!(
+            "this build of `mobula` cannot run the stream: {why}: use one of the package's version"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connector_that_the_build_lacks_names_its_feature() {
+        #[derive(Debug, Deserialize)]
+        enum Input {
+            File,
+        }
+
+        let refused = |json: &str| parse::<Input>(json.as_bytes()).unwrap_err().to_string();
+        assert!(refused(r#"{"jetstream": []}"#).ends_with("needs the feature `nats`"));
+        assert!(refused(r#"{"pigeon": []}"#).ends_with("use one of the package's version"));
+    }
 }
