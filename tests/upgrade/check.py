@@ -1,14 +1,15 @@
 #!/usr/bin/env python3
-"""Checks that nodes of the last release and of this checkout form one cluster.
+"""Checks that nodes of this checkout form one cluster with those of each release that speaks its wire.
 
-It builds probe.rs against both, with $CARGO if that is set. The release comes from the git history and
-is kept in the target folder. All nodes listen on loopback.
+It builds probe.rs against each of them, with $CARGO if that is set. The releases come from the git history
+and are kept in the target folder. All nodes listen on loopback.
 """
 
 from __future__ import annotations
 
 import argparse
 import itertools
+import json
 import os
 import re
 import shutil
@@ -18,11 +19,30 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-RELEASE = "9358b84"
+RELEASES = ["5317737", "9358b84", "b4abec05"]
+CHECKOUT = "checkout"
+PROBE = Path(__file__).resolve().with_name("probe.rs")
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 PATIENCE_S = 60
 CHILDREN = 20
+# A probe is a user's program, so it needs none of the dev-dependencies of its version.
+PACKAGE = """\
+[package]
+name = "probe-{version}"
+edition = "2024"
+
+[[bin]]
+name = "probe-{version}"
+path = {probe}
+
+[dependencies]
+mobula.path = {mobula}
+bytes = {{ version = "1", default-features = false }}
+postcard = {{ version = "1", default-features = false, features = ["alloc"] }}
+serde = {{ version = "1", default-features = false }}
+tokio = {{ version = "1", features = ["io-std", "io-util", "macros", "rt-multi-thread"] }}
+"""
 
 
 class Node:
@@ -50,16 +70,16 @@ class Node:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--old", type=Path, help="a probe that was built against the release")
+    parser.add_argument("--old", type=Path, help="a probe that was built against a release")
     parser.add_argument("--new", type=Path, help="a probe that was built against the checkout")
     args = parser.parse_args()
-    probes = {
-        "old": args.old or build(unpack_release(), "released_probe"),
-        "new": args.new or build(ROOT, "upgrade_probe"),
-    }
-    for first, other in itertools.permutations(probes):
-        with ExitStack() as stack:
-            check(probes, first, other, stack)
+    releases = [] if args.old else compatible_releases()
+    probes = build([*releases, *([] if args.new else [CHECKOUT])])
+    probes.update({name: path for name, path in [("old", args.old), (CHECKOUT, args.new)] if path})
+    for release in releases or ["old"]:
+        for first, other in itertools.permutations([release, CHECKOUT]):
+            with ExitStack() as stack:
+                check(probes, first, other, stack)
 
 
 def check(probes: dict[str, Path], first: str, other: str, stack: ExitStack) -> None:
@@ -94,26 +114,53 @@ def check(probes: dict[str, Path], first: str, other: str, stack: ExitStack) -> 
         print(f"ok: {first} home, {other} peer, {version} worker: joins, spawns, calls; children {children}")
 
 
-def build(workspace: Path, example: str) -> Path:
-    cargo = [os.environ.get("CARGO", "cargo"), "build", "-p", "mobula", "--target-dir", str(TARGET)]
-    subprocess.run([*cargo, "--example", example], cwd=workspace, check=True)
-    return TARGET / "debug" / "examples" / example
+def compatible_releases() -> list[str]:
+    ours = wire_versions()
+    releases = [release for release in RELEASES if ours & wire_versions(release)]
+    for release in RELEASES:
+        if release not in releases:
+            print(f"left out: {release} speaks another version of the wire")
+    if not releases:
+        raise SystemExit("FAILED: no release speaks the wire of the checkout")
+    return releases
 
 
-def unpack_release() -> Path:
-    """Gives the release the lock file and settings of the checkout, so that both share their libraries."""
-    folder = TARGET / f"release-{RELEASE}"
+def wire_versions(*commit: str) -> set[int]:
+    """Returns the versions that the handshake of a commit offers, or else those of the checkout."""
+    command = ["git", "grep", "-h", "const VERSIONS: RangeInclusive<u16>", *commit, "--", "*net/*hello.rs"]
+    ((first, last),) = re.findall(r"(\d+)\.\.=(\d+)", subprocess.check_output(command, cwd=ROOT, text=True))
+    return set(range(int(first), int(last) + 1))
+
+
+def build(versions: list[str]) -> dict[str, Path]:
+    """Builds the probes in one workspace with the checkout's lock file, so that they share all libraries."""
+    if not versions:
+        return {}
+    workspace = TARGET / "upgrade" / "probes"
+    for version in versions:
+        mobula = ROOT if version == CHECKOUT else unpack(version)
+        paths = {"mobula": json.dumps(str(mobula)), "probe": json.dumps(str(PROBE))}
+        (workspace / version).mkdir(parents=True, exist_ok=True)
+        (workspace / version / "Cargo.toml").write_text(PACKAGE.format(version=version, **paths))
+    members = f'[workspace]\nresolver = "3"\nmembers = {json.dumps(versions)}\n'
+    profiles = re.findall(r"(?ms)^\[profile\.dev.*?(?=^\[|\Z)", (ROOT / "Cargo.toml").read_text())
+    (workspace / "Cargo.toml").write_text("\n".join([members, *profiles]))
+    shutil.copy(ROOT / "Cargo.lock", workspace)
+    cargo = [os.environ.get("CARGO", "cargo"), "build", "--target-dir", str(TARGET)]
+    subprocess.run([*cargo, "--manifest-path", str(workspace / "Cargo.toml")], cwd=ROOT, check=True)
+    return {version: TARGET / "debug" / f"probe-{version}" for version in versions}
+
+
+def unpack(release: str) -> Path:
+    folder = TARGET / "upgrade" / release
     folder.mkdir(parents=True, exist_ok=True)
-    archive = subprocess.check_output(["git", "archive", RELEASE], cwd=ROOT)
+    archive = subprocess.check_output(["git", "archive", release], cwd=ROOT)
     subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
-    shutil.copy(ROOT / "Cargo.lock", folder)
-    shutil.copy2(Path(__file__).with_name("probe.rs"), folder)
-    # With equal versions, cargo would take the crates of one tree for those of the other.
-    old = (folder / "Cargo.toml").read_text().replace('version = "0.1.0"', 'version = "0.0.1"')
-    new = (ROOT / "Cargo.toml").read_text().replace('path = "tests/kafka"', f'path = "{ROOT}/tests/kafka"')
-    shared = re.compile(r"^\[(?:dev-dependencies|profile\.dev).*?(?=^\[|\Z)", re.MULTILINE | re.DOTALL)
-    example = '[[example]]\nname = "released_probe"\npath = "probe.rs"\n'
-    (folder / "Cargo.toml").write_text("\n".join([shared.sub("", old), *shared.findall(new), example]))
+    # A lock file cannot hold two crates from folders with the same name and version.
+    manifest = folder / "Cargo.toml"
+    text = manifest.read_text()
+    own = re.findall(r'(?m)^version = "[^"]+"', text)[0]
+    manifest.write_text(text.replace(own, f'version = "0.0.{RELEASES.index(release) + 1}"'))
     return folder
 
 

@@ -1,5 +1,5 @@
 //! A node that answers commands on its standard input, one line each. `check.py` builds it against
-//! the checkout and against the last release, so it uses only what both have.
+//! the checkout and against the releases, so it uses only what all of them have.
 //!
 //! Its arguments are the file of the cluster key, the name of the node, and addresses to join.
 
