@@ -66,7 +66,7 @@ impl Actor for Impostor {
                 reply.send(Joined::Run(Node::of(ctx)?.id().unwrap(), secret).into());
             }
             LeaseMsg::Run(_, assignment) => {
-                let finished = Finished::new(Ok(Value::inline("pickle".into())), Duration::ZERO);
+                let finished = Finished::new(Ok(Value::inline("pickle")), Duration::ZERO);
                 assignment.reply.send(Report::Finished(finished));
             }
             _ => {}
