@@ -12,7 +12,13 @@
 //! - **C-2** The same inputs and seed give the same outputs: collections are ordered, and
 //!   randomness comes from an [`Rng`] owned by the machine.
 
+mod map;
+mod sort;
+
 use serde::{Deserialize, Serialize};
+
+pub use self::map::SharedMap;
+pub use self::sort::SharedSort;
 
 /// A point in time, in microseconds since a start that the driver chooses.
 #[derive(

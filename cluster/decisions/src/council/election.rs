@@ -1,10 +1,10 @@
 //! The election of a new root after the old one has died.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use super::{ASK_AGAIN, Charter, Council, Message, Output, Role, Stamp, TURN};
-use crate::machine::Time;
+use crate::machine::{SharedMap, Time};
 
 impl<N: Copy + Ord + Debug> Council<N> {
     /// Stands if the root is dead and it is this member's turn.
@@ -149,7 +149,7 @@ impl<N: Copy + Ord + Debug> Council<N> {
         let version = self.charter.stamp.version + 1;
         self.root = (term, self.me);
         self.charter.stamp = Stamp { term, version };
-        self.role = Role::Root { holders: BTreeMap::new(), held: 0, reformed: version };
+        self.role = Role::Root { holders: SharedMap::new(), held: 0, reformed: version };
         if !rules {
             out.push(Output::Elected(term));
         }

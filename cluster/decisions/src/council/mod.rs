@@ -34,7 +34,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use self::facts::Facts;
-use crate::machine::{Machine, Rng, Time};
+use crate::machine::{Machine, Rng, SharedMap, Time};
 
 mod election;
 mod facts;
@@ -186,7 +186,7 @@ enum Role<N> {
     /// Wants to be root. An existing root stays root in the meantime.
     Candidate { granted: BTreeSet<N>, rules: bool },
     /// Writes.
-    Root { holders: BTreeMap<N, Follower>, held: u64, reformed: u64 },
+    Root { holders: SharedMap<N, Follower>, held: u64, reformed: u64 },
 }
 
 /// One member of a council.
@@ -221,7 +221,7 @@ impl<N: Copy + Ord + Debug> Council<N> {
         council.charter.councils = vec![vec![me]];
         council.charter.stamp = Stamp { term: 1, version: 1 };
         (council.promised, council.root, council.heard) = ((1, me), (1, me), 1);
-        council.role = Role::Root { holders: BTreeMap::new(), held: 1, reformed: 1 };
+        council.role = Role::Root { holders: SharedMap::new(), held: 1, reformed: 1 };
         council
     }
 

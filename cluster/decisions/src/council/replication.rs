@@ -64,7 +64,7 @@ impl<N: Copy + Ord + Debug> Council<N> {
         // Former members must be informed.
         holders.retain(|node, holder| members.contains(node) || holder.version < *reformed);
         for node in members.iter().filter(|node| **node != self.me) {
-            holders.entry(*node).or_default();
+            holders.get_or_insert_with(*node, Default::default);
         }
         let mut waits = false;
         for (node, holder) in holders.iter_mut().filter(|(node, _)| !self.gone.contains(node)) {

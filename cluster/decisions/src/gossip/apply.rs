@@ -158,7 +158,7 @@ impl<P: Peer> Swim<P> {
         }
         let (members, config) = (self.group_size(key), &self.config);
         let suspicion =
-            self.suspicions.entry(key).or_insert_with(|| Suspicion::new(now, members, config));
+            self.suspicions.get_or_insert_with(key, || Suspicion::new(now, members, config));
         if suspicion.accuse(accuser) {
             let status = Status::Suspect { incarnation, accuser };
             self.spread(Update { key, boot, status }, false);

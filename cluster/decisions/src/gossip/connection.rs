@@ -1,6 +1,5 @@
 //! Open connections and pending dials.
 
-use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use super::member::State;
@@ -53,8 +52,8 @@ impl<P: Peer> Swim<P> {
         if address.is_empty() {
             return false;
         }
-        if let Entry::Vacant(entry) = self.pending_dials.entry(key) {
-            entry.insert(PendingDial { boot: member.boot(), since: now });
+        if !self.pending_dials.contains_key(&key) {
+            self.pending_dials.insert(key, PendingDial { boot: member.boot(), since: now });
             out.push(Output::Dial { key, address: address.to_owned() });
         }
         true

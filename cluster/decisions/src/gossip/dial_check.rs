@@ -5,14 +5,14 @@
 //! The last neighbour to notice a crash completes the decision: until then it answers that it is
 //! still connected, and when its connection closes it informs all members that asked.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::member::State;
 use super::message::{Body, Frame, Outcome, Status, Update, plain};
 use super::swim::Swim;
 use super::{LARGE_SECTION_MAX, Output, Peer};
-use crate::machine::Time;
+use crate::machine::{SharedMap, Time};
 
 /// A check without a decision ends after this time. Probes then detect a silent member.
 const DIAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,7 +44,7 @@ pub(super) struct DialCheck<P> {
     /// When this node asks the others; nothing when it did, or only was asked.
     ask_at: Option<Time>,
     /// The members that this node asked, with their last answers.
-    asked: BTreeMap<P, Option<Outcome>>,
+    asked: SharedMap<P, Option<Outcome>>,
     /// The members that wait for the outcome of this node's dial.
     askers: BTreeSet<P>,
     ends: Time,
@@ -52,7 +52,7 @@ pub(super) struct DialCheck<P> {
 
 impl<P: Peer> DialCheck<P> {
     fn new(now: Time, boot: u64) -> Self {
-        let (asked, askers) = (BTreeMap::new(), BTreeSet::new());
+        let (asked, askers) = (SharedMap::new(), BTreeSet::new());
         let (pause, ends) = (DIAL_AGAIN_MIN, now.after(DIAL_CHECK_TIMEOUT));
         Self { boot, own: None, dial_at: None, pause, ask_at: None, asked, askers, ends }
     }
@@ -97,7 +97,9 @@ impl<P: Peer> Swim<P> {
 
     pub(super) fn dial_refused(&mut self, now: Time, key: P, out: &mut Vec<Output<P>>) {
         let Some(boot) = self.dialled(now, key, out) else { return };
-        self.suspicions.entry(key).and_modify(|suspicion| suspicion.was_refused = true);
+        if let Some(suspicion) = self.suspicions.get_mut(&key) {
+            suspicion.was_refused = true;
+        }
         self.reached(now, key);
         self.start_dial_check(now, key, boot, Some(Outcome::Refused));
         self.own_dial_ended(now, key, boot, Outcome::Refused, out);
@@ -120,7 +122,7 @@ impl<P: Peer> Swim<P> {
         let wait =
             if self.neighbours.is_far(key) { DIAL_CHECK_TIMEOUT / 2 } else { Duration::ZERO };
         let at = now.after(wait + spread.mul_f64(self.rng.unit()));
-        let dial_check = self.dial_checks.entry(key).or_insert_with(|| DialCheck::new(now, boot));
+        let dial_check = self.dial_checks.get_or_insert_with(key, || DialCheck::new(now, boot));
         if dial_check.own != Some(Outcome::Refused) {
             dial_check.own = own;
         }
@@ -157,7 +159,7 @@ impl<P: Peer> Swim<P> {
         let Some(dial_check) = self.dial_checks.get_mut(&key) else { return };
         let bytes = Frame { updates: Vec::new(), body: Body::AskDial { key, boot } }.encode();
         for to in peers.into_iter().filter(|peer| *peer != key) {
-            dial_check.asked.entry(to).or_insert(None);
+            dial_check.asked.get_or_insert_with(to, || None);
             out.push(Output::Send { to, bytes: bytes.clone() });
         }
     }
@@ -180,7 +182,7 @@ impl<P: Peer> Swim<P> {
             return out.push(Output::Send { to: from, bytes: frame.encode() });
         }
         let (connected, is_large) = (self.is_connected(key), self.is_large());
-        let dial_check = self.dial_checks.entry(key).or_insert_with(|| DialCheck::new(now, boot));
+        let dial_check = self.dial_checks.get_or_insert_with(key, || DialCheck::new(now, boot));
         if is_large && dial_check.askers.is_empty() {
             // The member that asks will probably decide, and announce the result.
             dial_check.ask_at = dial_check.ask_at.map(|at| at.after(DIAL_CHECK_TIMEOUT / 2));

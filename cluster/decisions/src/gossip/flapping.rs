@@ -5,11 +5,10 @@
 //!   quarantined when it returns: for [`QUARANTINE_MIN`] at first, and for twice as long each
 //!   further time. A member that leaves in order has not failed.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Event, Output, Peer};
-use crate::machine::Time;
+use crate::machine::{SharedMap, Time};
 
 /// Failures of a member that are tolerated.
 pub const FLAPS_MAX: usize = 3;
@@ -35,7 +34,7 @@ pub enum Trust {
 
 /// The recorded failures of members.
 #[derive(Debug)]
-pub(super) struct Flapping<P>(BTreeMap<P, Deaths>);
+pub(super) struct Flapping<P>(SharedMap<P, Deaths>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Deaths {
@@ -55,7 +54,7 @@ impl Deaths {
 
 impl<P> Default for Flapping<P> {
     fn default() -> Self {
-        Self(BTreeMap::new())
+        Self(SharedMap::new())
     }
 }
 
@@ -88,7 +87,7 @@ impl<P: Peer> Flapping<P> {
                 self.0.remove(&key);
             }
         }
-        let deaths = self.0.entry(key).or_default();
+        let deaths = self.0.get_or_insert_with(key, Deaths::default);
         deaths.times.rotate_right(1);
         deaths.times[0] = now.max(Time(1));
     }

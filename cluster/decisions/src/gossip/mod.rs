@@ -29,10 +29,9 @@
 //!   and digests per frame, and forwarded pings.
 //! - **G-8** A malformed frame is rejected as a whole, before any state changes (see `message`).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::machine::{Machine, Time};
+use crate::machine::{Machine, SharedMap, Time};
 
 mod anti_entropy;
 mod apply;
@@ -399,6 +398,6 @@ impl<P: Peer> Machine for Gossip<P> {
 }
 
 /// The earliest of `times` that are set.
-fn earliest<K, V>(map: &BTreeMap<K, V>, time: impl Fn(&V) -> Option<Time>) -> Time {
+fn earliest<K, V>(map: &SharedMap<K, V>, time: impl Fn(&V) -> Option<Time>) -> Time {
     map.values().filter_map(time).min().unwrap_or(Time(u64::MAX))
 }

@@ -4,12 +4,10 @@
 //! answer sends a negative acknowledgement; if that is missing too, this node lowers its own health
 //! score.
 
-use std::collections::BTreeMap;
-
 use super::message::{Body, Frame};
 use super::swim::Swim;
 use super::{Output, Peer};
-use crate::machine::Time;
+use crate::machine::{SharedMap, Time};
 
 /// Pings that this node passes on for others at one time.
 const RELAYS_MAX: usize = 1_024;
@@ -17,8 +15,8 @@ const RELAYS_MAX: usize = 1_024;
 /// The probes of one node.
 #[derive(Debug)]
 pub(super) struct Probes<P> {
-    pub(super) open: BTreeMap<P, Probe>,
-    relays: BTreeMap<u64, Relay<P>>,
+    pub(super) open: SharedMap<P, Probe>,
+    relays: SharedMap<u64, Relay<P>>,
     order: Vec<P>,
     nonce: u64,
     pub(super) at: Time,
@@ -48,7 +46,7 @@ struct Relay<P> {
 
 impl<P: Peer> Probes<P> {
     pub(super) fn new() -> Self {
-        let (open, relays) = (BTreeMap::new(), BTreeMap::new());
+        let (open, relays) = (SharedMap::new(), SharedMap::new());
         Self { open, relays, order: Vec::new(), nonce: 0, at: Time(0) }
     }
 

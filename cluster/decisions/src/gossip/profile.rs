@@ -8,13 +8,13 @@
 //! Invariant **GP-1**: a profile is stored only under its own hash, and only if the table has named
 //! that hash.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use mobula_actors::demand::amounts::PARTS_PREFIX;
 use serde::{Deserialize, Serialize};
 
 use super::record::Record;
-use crate::machine::Rng;
+use crate::machine::{Rng, SharedMap};
 
 /// Most profiles in a request or an answer.
 pub(super) const PROFILES_MAX: usize = 128;
@@ -52,7 +52,7 @@ impl ProfileId {
 /// The contents of profiles, by hash.
 #[derive(Debug, Default)]
 pub(super) struct Profiles {
-    known: BTreeMap<u64, Record>,
+    known: SharedMap<u64, Record>,
     missing: BTreeSet<u64>,
     /// The missing hashes that have not been requested yet.
     unrequested: Vec<u64>,

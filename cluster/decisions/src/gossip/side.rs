@@ -5,14 +5,12 @@
 //! are missing. So it pings every member when a verdict is near, and counts those that answer. A
 //! verdict of a minority keeps that count, because the sides mix when the partition heals.
 
-use std::collections::BTreeMap;
-
 use super::connection::Connection;
 use super::hearsay::IN_DOUBT_FOR;
 use super::message::{Body, plain};
 use super::swim::Swim;
 use super::{Output, Peer};
-use crate::machine::Time;
+use crate::machine::{SharedMap, Time};
 
 #[derive(Debug)]
 pub(super) struct SideCount<P> {
@@ -22,12 +20,12 @@ pub(super) struct SideCount<P> {
     smallest: Option<u32>,
     kept_until: Time,
     /// That count for each dead member, at the time of its death.
-    pub(super) verdicts: BTreeMap<P, u32>,
+    pub(super) verdicts: SharedMap<P, u32>,
 }
 
 impl<P> SideCount<P> {
     pub(super) fn new() -> Self {
-        Self { ping_at: Time(0), smallest: None, kept_until: Time(0), verdicts: BTreeMap::new() }
+        Self { ping_at: Time(0), smallest: None, kept_until: Time(0), verdicts: SharedMap::new() }
     }
 }
 
@@ -67,7 +65,7 @@ impl<P: Peer> Swim<P> {
             return;
         }
         self.side.ping_at = now.after(self.config.probe_period * self.config.suspicion_multiplier);
-        for (key, connection) in &mut self.connections {
+        for (key, connection) in self.connections.iter_mut() {
             if now.since(connection.heard) >= self.config.probe_timeout {
                 connection.answer_due.get_or_insert_with(|| now.after(self.config.probe_timeout));
                 // No probe has this nonce; any frame counts as an answer.

@@ -1,7 +1,6 @@
 //! The SWIM state of a node: members, connections and timers. See `apply` for updates, `probe` for
 //! probes, `dial_check` for closed connections, and `anti_entropy` for the comparison of tables.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::anti_entropy::ComparisonPace;
@@ -22,7 +21,7 @@ use super::suspicion::Suspicion;
 use super::table::Table;
 use super::wave::Wave;
 use super::{ADDRESS_BYTES_MAX, Config, Output, Peer, earliest};
-use crate::machine::{Rng, Time};
+use crate::machine::{Rng, SharedMap, Time};
 
 /// So often a sample is drawn from all neighbours before those that are heard are listed.
 const DRAWS_MAX: usize = 16;
@@ -38,20 +37,20 @@ pub(super) struct Swim<P> {
     pub(super) rng: Rng,
     pub(super) table: Table<P>,
     pub(super) neighbours: Neighbours<P>,
-    pub(super) suspicions: BTreeMap<P, Suspicion<P>>,
-    pub(super) connections: BTreeMap<P, Connection>,
+    pub(super) suspicions: SharedMap<P, Suspicion<P>>,
+    pub(super) connections: SharedMap<P, Connection>,
     pub(super) broadcasts: Broadcasts<P>,
     /// Updates about new and dead members that are not broadcast yet.
     pub(super) unsent: Vec<Update<P>>,
     pub(super) probes: Probes<P>,
     pub(super) health: Health,
-    pub(super) dial_checks: BTreeMap<P, DialCheck<P>>,
-    pub(super) pending_dials: BTreeMap<P, PendingDial>,
+    pub(super) dial_checks: SharedMap<P, DialCheck<P>>,
+    pub(super) pending_dials: SharedMap<P, PendingDial>,
     /// Peers that have declared this node dead.
-    pub(super) death_reports: BTreeMap<P, DeathReport>,
+    pub(super) death_reports: SharedMap<P, DeathReport>,
     /// The members that refuse this node in favour of a later one with the same key, and when they last
     /// did.
-    pub(super) replaced_by: BTreeMap<P, Time>,
+    pub(super) replaced_by: SharedMap<P, Time>,
     /// Whether a comparison with another node's table has been completed. Before that, the
     /// neighbours are not known.
     pub(super) complete: bool,
@@ -83,16 +82,16 @@ impl<P: Peer> Swim<P> {
             rng: Rng::new(seed),
             table,
             neighbours: Neighbours::new(),
-            suspicions: BTreeMap::new(),
-            connections: BTreeMap::new(),
+            suspicions: SharedMap::new(),
+            connections: SharedMap::new(),
             broadcasts: Broadcasts::new(),
             unsent: Vec::new(),
             probes: Probes::new(),
             health: Health::default(),
-            dial_checks: BTreeMap::new(),
-            pending_dials: BTreeMap::new(),
-            death_reports: BTreeMap::new(),
-            replaced_by: BTreeMap::new(),
+            dial_checks: SharedMap::new(),
+            pending_dials: SharedMap::new(),
+            death_reports: SharedMap::new(),
+            replaced_by: SharedMap::new(),
             complete: false,
             born: Time(0),
             gossip_at: Time(0),

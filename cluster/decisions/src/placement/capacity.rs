@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::device::{self, Device, device_missing, devices_for, milli_each};
 use super::dimension::{Dimension, Shortage, share_of};
+use crate::machine::SharedSort;
 
 /// Default limit for the actors of a node.
 pub const ACTORS_DEFAULT: u32 = 1_000_000;
@@ -138,7 +139,7 @@ impl Capacity {
         for _ in 0..times {
             let devices = devices_for(&self.devices, demand).unwrap_or_else(|| {
                 let mut all: Vec<_> = (0..).zip(&self.devices).collect();
-                all.sort_by_key(|(_, device)| (device.vram_bytes, device.gpu_milli));
+                all.shared_sort_by_key(|(_, device)| (device.vram_bytes, device.gpu_milli));
                 let largest = all.iter().rev().take(demand.device_count() as usize);
                 largest.map(|(number, _)| *number).collect()
             });

@@ -1,6 +1,6 @@
 //! The placement of one actor, from the first request to a node until its end.
 
-use std::{collections::BTreeMap, fmt::Debug, time::Duration};
+use std::{fmt::Debug, time::Duration};
 
 use super::{
     candidate::{Candidate, Request},
@@ -12,7 +12,7 @@ use super::{
     score::AGE_EXCLUDED,
     tags::Unsuited,
 };
-use crate::machine::{Rng, Time};
+use crate::machine::{Rng, SharedMap, Time};
 
 /// Default timeout of a placement.
 pub const PLACED_WITHIN: Duration = Duration::from_secs(5);
@@ -51,7 +51,7 @@ pub struct Attempt<N> {
     deadline: Time,
     out: Option<Question<N>>,
     /// Bounded by the questions that fit before the deadline, at most one entry per node.
-    refused: BTreeMap<N, LastRefusal>,
+    refused: SharedMap<N, LastRefusal>,
     silent: Vec<N>,
     asked: u32,
     rounds: u32,
@@ -73,7 +73,7 @@ impl<N: Copy + Ord + Debug> Attempt<N> {
             request,
             deadline: now.after(placed_within),
             out: None,
-            refused: BTreeMap::new(),
+            refused: SharedMap::new(),
             silent: Vec::new(),
             asked: 0,
             rounds: 0,

@@ -4,6 +4,7 @@ use mobula_actors::demand::{Demand, DeviceKind, DeviceShare, Devices};
 use serde::{Deserialize, Serialize};
 
 use super::dimension::{Dimension, Shortage};
+use crate::machine::SharedSort;
 
 /// The resources of one device.
 ///
@@ -74,9 +75,9 @@ pub(super) fn devices_for(devices: &[Device], demand: &Demand) -> Option<Vec<u32
         return Some(Vec::new());
     }
     let mut fitting: Vec<_> = (0..).zip(devices).filter(|(_, it)| it.has_room(demand)).collect();
-    fitting.sort_by_key(|(_, it)| (!is_preferred(it, demand), it.vram_bytes, it.gpu_milli));
+    fitting.shared_sort_by_key(|(_, it)| (!is_preferred(it, demand), it.vram_bytes, it.gpu_milli));
     let mut numbers: Vec<u32> = fitting.get(..count)?.iter().map(|(number, _)| *number).collect();
-    numbers.sort_unstable();
+    numbers.shared_sort();
     Some(numbers)
 }
 

@@ -11,6 +11,7 @@ use super::{
     gang::Layout,
     tags::Unsuited,
 };
+use crate::machine::SharedSort;
 
 /// Why a node cannot host an actor, whatever resources are free.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -242,7 +243,7 @@ fn allowed<'v, 'a, N: Copy + Ord + Debug>(
         return Ok(named);
     }
     for labels in [&mut forbidden, &mut lacking] {
-        labels.sort_unstable();
+        labels.shared_sort();
         labels.dedup();
     }
     let missing = match (lacking.is_empty(), forbidden.is_empty()) {

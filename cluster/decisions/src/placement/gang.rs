@@ -21,7 +21,7 @@ use super::{
     ledger::RESERVATION_TTL,
     score::AGE_EXCLUDED,
 };
-use crate::machine::{Rng, Time};
+use crate::machine::{Rng, SharedMap, SharedSort, Time};
 use plan::{feasible, plan, wider};
 
 /// The largest number of actors in a gang.
@@ -103,7 +103,7 @@ pub struct Gang<N> {
     broken: bool,
     /// Whether this round asks nodes that seem to be full.
     hopeful: bool,
-    known: BTreeMap<N, LastRefusal>,
+    known: SharedMap<N, LastRefusal>,
     silent: Vec<N>,
     rounds: u32,
     resume: Time,
@@ -135,7 +135,7 @@ impl<N: Copy + Ord + Debug> Gang<N> {
             out: false,
             broken: false,
             hopeful: false,
-            known: BTreeMap::new(),
+            known: SharedMap::new(),
             silent: Vec::new(),
             rounds: 0,
             resume: now,
@@ -281,7 +281,7 @@ impl<N: Copy + Ord + Debug> Gang<N> {
             return GangStep::Wait { until: self.resume };
         };
         self.round = nodes.into_iter().enumerate().collect();
-        self.round.sort_by_key(|(member, node)| (*node, *member));
+        self.round.shared_sort_by_key(|(member, node)| (*node, *member));
         self.round_ends = now.after(ROUND).min(self.deadline);
         self.ask(now, view, debits)
     }
@@ -290,7 +290,7 @@ impl<N: Copy + Ord + Debug> Gang<N> {
     fn ask(&mut self, now: Time, view: &[Candidate<'_, N>], debits: &mut Debits<N>) -> GangStep<N> {
         let Some((member, node)) = self.round.get(self.asked.len()).copied() else {
             let mut nodes = self.round.clone();
-            nodes.sort_unstable();
+            nodes.shared_sort();
             return GangStep::Commit(nodes.into_iter().map(|(_, node)| node).collect());
         };
         let version = view.iter().find(|c| c.node == node).map_or(0, |c| c.version);

@@ -23,7 +23,7 @@ use super::{
     dimension::{Dimension, Shortage},
     tags::{Tags, Unsuited},
 };
-use crate::machine::Time;
+use crate::machine::{SharedMap, Time};
 
 /// How long a reservation is held for its start.
 pub const RESERVATION_TTL: Duration = Duration::from_secs(5);
@@ -99,13 +99,13 @@ pub struct Ledger {
     total: Capacity,
     free: Capacity,
     tags: Tags,
-    open: BTreeMap<u128, Holding>,
+    open: SharedMap<u128, Holding>,
     ends: BTreeSet<(Time, u128)>,
     running: BTreeMap<(ActorId, Epoch), Holding>,
-    started: BTreeMap<u128, (ActorId, Epoch)>,
+    started: SharedMap<u128, (ActorId, Epoch)>,
     verdicts: Verdicts,
     accounts: BTreeMap<AccountKey, Account>,
-    claims: BTreeMap<u128, Claim>,
+    claims: SharedMap<u128, Claim>,
 }
 
 /// What a reservation holds, and after its start the run.
@@ -132,13 +132,13 @@ impl Ledger {
             free: total.clone(),
             total,
             tags: Tags::default(),
-            open: BTreeMap::new(),
+            open: SharedMap::new(),
             ends: BTreeSet::new(),
             running: BTreeMap::new(),
-            started: BTreeMap::new(),
+            started: SharedMap::new(),
             verdicts: Verdicts::default(),
             accounts: BTreeMap::new(),
-            claims: BTreeMap::new(),
+            claims: SharedMap::new(),
         }
     }
 
@@ -385,7 +385,7 @@ impl Ledger {
 /// The first verdict of every recent id, each kept until its reservation's time is over.
 #[derive(Clone, Debug, Default)]
 struct Verdicts {
-    by_id: BTreeMap<u128, Verdict>,
+    by_id: SharedMap<u128, Verdict>,
     ends: VecDeque<(Time, u128)>,
 }
 

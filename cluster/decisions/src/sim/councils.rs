@@ -41,6 +41,7 @@ pub struct Reigned {
 impl Reign {
     /// Runs it, and a while longer without faults.
     #[must_use]
+    #[inline]
     pub fn run(self, seed: u64) -> Reigned {
         let mut world = Councils::new(self, seed);
         world.run();
@@ -111,6 +112,7 @@ struct Councils {
 const NODES_MAX: u32 = 100;
 
 impl Councils {
+    #[inline]
     fn new(reign: Reign, seed: u64) -> Self {
         let mut world = Self {
             reign,
@@ -139,6 +141,7 @@ impl Councils {
         world
     }
 
+    #[inline]
     fn begin(&mut self, node: u32) {
         self.boots += 1;
         let id = self.boots * NODES_MAX + node;
@@ -147,6 +150,7 @@ impl Councils {
         self.lives.insert(id, Life { council, gone, hanging: None, written });
     }
 
+    #[inline]
     fn run(&mut self) {
         let end = Time(0).after(self.reign.faulty + QUIET);
         while self.broken.is_none() && self.agenda.now() < end {
@@ -156,6 +160,7 @@ impl Councils {
         }
     }
 
+    #[inline]
     fn happen(&mut self, event: Event) {
         match event {
             Event::Deliver { from, to, connection, message } => {
@@ -185,6 +190,7 @@ impl Councils {
     }
 
     /// Whether what `from` sends reaches `to`.
+    #[inline]
     fn hears(&self, to: u32, from: u32) -> bool {
         let holds_dead = |a: u32, b: u32| self.lives.get(&a).is_none_or(|a| a.gone.contains(&b));
         let apart = self.cut.as_ref().is_some_and(|(_, side)| {
@@ -193,6 +199,7 @@ impl Councils {
         !apart && !holds_dead(to, from) && !holds_dead(from, to)
     }
 
+    #[inline]
     fn feed(&mut self, id: u32, input: Input<u32>) {
         let now = self.agenda.now();
         let Some(life) = self.lives.get_mut(&id) else { return };
@@ -214,6 +221,7 @@ impl Councils {
         }
     }
 
+    #[inline]
     fn carry_out(&mut self, id: u32, output: Output<u32>) {
         match output {
             Output::Send(to, message) => {
@@ -241,6 +249,7 @@ impl Councils {
     }
 
     /// CO-1: whoever is root is so alone in its term.
+    #[inline]
     fn look_at_root(&mut self, id: u32) {
         let Some(life) = self.lives.get(&id) else { return };
         let Some(term) = life.council.term() else { return };
@@ -252,6 +261,7 @@ impl Councils {
     }
 
     /// CO-2, CO-3: what was held in a term is there in all later ones, whenever that became known.
+    #[inline]
     fn look_at_terms(&mut self) {
         for (term, held) in &self.held {
             let lost = self.terms.range(term + 1..).find(|(_, (_, begun))| begun < held);
@@ -262,6 +272,7 @@ impl Councils {
         }
     }
 
+    #[inline]
     fn write(&mut self, id: u32) {
         let Some(life) = self.lives.get_mut(&id) else { return };
         if !life.council.rules() {
@@ -278,6 +289,7 @@ impl Councils {
         self.feed(id, Input::Eligible(eligible));
     }
 
+    #[inline]
     fn fail(&mut self) {
         if self.agenda.now() >= Time(0).after(self.reign.faulty) {
             return;
@@ -312,6 +324,7 @@ impl Councils {
     }
 
     /// A life ends, and another one of its node begins later.
+    #[inline]
     fn end(&mut self, id: u32) {
         if self.lives.remove(&id).is_some() {
             self.dead.insert(id);
@@ -322,6 +335,7 @@ impl Councils {
     }
 
     /// All others hear that a life is dead, each in its time.
+    #[inline]
     fn bury(&mut self, dead: u32, after: Duration) {
         let others: Vec<u32> = self.lives.keys().copied().filter(|life| *life != dead).collect();
         for life in others {
@@ -330,12 +344,14 @@ impl Councils {
         }
     }
 
+    #[inline]
     fn sides(&self, side: &BTreeSet<u32>) -> [Vec<u32>; 2] {
         let (one, other) = self.lives.keys().partition(|life| side.contains(&(**life % NODES_MAX)));
         [one, other]
     }
 
     /// Two or more on a side hold the other one dead.
+    #[inline]
     fn condemn(&mut self, cut: u64) {
         let Some((_, side)) = self.cut.clone().filter(|(number, _)| *number == cut) else { return };
         let [one, other] = self.sides(&side);
@@ -347,6 +363,7 @@ impl Councils {
     }
 
     /// The sides meet: if they held each other dead, the smaller one gives in.
+    #[inline]
     fn heal(&mut self, cut: u64) {
         let Some((_, side)) = self.cut.take_if(|(number, _)| *number == cut) else { return };
         let [one, other] = self.sides(&side);
@@ -368,6 +385,7 @@ impl Councils {
         }
     }
 
+    #[inline]
     fn reigned(mut self) -> Reigned {
         let roots: Vec<u32> =
             self.lives.iter().filter(|(_, life)| life.council.rules()).map(|(id, _)| *id).collect();
@@ -388,6 +406,7 @@ impl Councils {
     }
 }
 
+#[inline]
 fn number(council: &Council<u32>) -> u64 {
     let bytes = council.fact(FACT).and_then(|value| value.as_ref().try_into().ok());
     bytes.map_or(0, u64::from_le_bytes)

@@ -1,14 +1,13 @@
 //! Gangs by the thousand under virtual time, on few nodes and all at once, so that they get into
 //! each other's way.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::agenda::Agenda;
 use super::ground::{DELAY, DEVICES, Ground, exponential, kinds, request, task_demand};
 use super::placing::ANSWERED_WITHIN;
 use super::trace::Trace;
-use crate::machine::{Rng, Time};
+use crate::machine::{Rng, SharedMap, Time};
 use crate::placement::{Candidate, Debits, Gang, GangStep, Layout, Verdict};
 
 /// Gangs that begin at the same moment.
@@ -66,6 +65,7 @@ pub struct GangWaits {
 impl GangLoad {
     /// Runs it.
     #[must_use]
+    #[inline]
     pub fn run(self, seed: u64) -> GangWaits {
         let kinds = kinds();
         let mut world = Gangs::new(self, seed, &kinds);
@@ -96,7 +96,7 @@ struct Placing {
     gang: Gang<u32>,
     arrived: Time,
     /// What each member was asked for under.
-    asked: BTreeMap<usize, u128>,
+    asked: SharedMap<usize, u128>,
 }
 
 struct Gangs<'a> {
@@ -108,7 +108,7 @@ struct Gangs<'a> {
     /// One chooser places all: the others' gangs are as far from it as its own.
     debits: Debits<u32>,
     rng: Rng,
-    placing: BTreeMap<u64, Placing>,
+    placing: SharedMap<u64, Placing>,
     arrived: u64,
     numbers: u128,
     placed: u64,
@@ -120,6 +120,7 @@ struct Gangs<'a> {
 }
 
 impl<'a> Gangs<'a> {
+    #[inline]
     fn new(load: GangLoad, seed: u64, kinds: &'a [String]) -> Self {
         let ground = Ground::new(load.nodes);
         let mut world = Self {
@@ -130,7 +131,7 @@ impl<'a> Gangs<'a> {
             kinds,
             debits: Debits::default(),
             rng: Rng::new(seed),
-            placing: BTreeMap::new(),
+            placing: SharedMap::new(),
             arrived: 0,
             numbers: 0,
             placed: 0,
@@ -145,6 +146,7 @@ impl<'a> Gangs<'a> {
         world
     }
 
+    #[inline]
     fn handle(&mut self, event: Event) {
         match event {
             Event::Arrive => self.arrive(),
@@ -168,6 +170,7 @@ impl<'a> Gangs<'a> {
         }
     }
 
+    #[inline]
     fn arrive(&mut self) {
         for _ in 0..BURST {
             if self.arrived == self.load.gangs {
@@ -177,7 +180,7 @@ impl<'a> Gangs<'a> {
             let (layout, members) = self.draw();
             let members = vec![request(task_demand(&mut self.rng)); members];
             let gang = Gang::new(self.agenda.now(), members, layout, self.load.placed_within);
-            let placing = Placing { gang, arrived: self.agenda.now(), asked: BTreeMap::new() };
+            let placing = Placing { gang, arrived: self.agenda.now(), asked: SharedMap::new() };
             self.placing.insert(self.arrived, placing);
             if self.rng.unit() < self.load.faults {
                 let dies = ABANDONED_WITHIN.mul_f64(self.rng.unit());
@@ -194,6 +197,7 @@ impl<'a> Gangs<'a> {
     }
 
     /// A layout, and how many members; no more on one node than it has places.
+    #[inline]
     fn draw(&mut self) -> (Layout, usize) {
         let (least, most) = MEMBERS;
         let layouts = [Layout::Pack, Layout::Spread, Layout::StrictSpread, Layout::StrictPack];
@@ -202,6 +206,7 @@ impl<'a> Gangs<'a> {
         (layout, (least + self.rng.below(most - least + 1)) as usize)
     }
 
+    #[inline]
     fn step(&mut self, number: u64) {
         loop {
             let Some(placing) = self.placing.get_mut(&number) else { return };
@@ -238,6 +243,7 @@ impl<'a> Gangs<'a> {
         }
     }
 
+    #[inline]
     fn asked(&mut self, number: u64, node: u32, id: u128) {
         let Some(placing) = self.placing.get(&number) else { return };
         // The members of a gang are alike.
@@ -253,6 +259,7 @@ impl<'a> Gangs<'a> {
         self.agenda.after(DELAY, Event::Answered(number, verdict));
     }
 
+    #[inline]
     fn unanswered(&mut self, number: u64, id: u128) {
         let Some(placing) = self.placing.get_mut(&number) else { return };
         // It may have been given up meanwhile.
@@ -262,6 +269,7 @@ impl<'a> Gangs<'a> {
         }
     }
 
+    #[inline]
     fn answered(&mut self, number: u64, verdict: Verdict) {
         let Some(placing) = self.placing.get_mut(&number) else { return };
         match verdict {
@@ -271,6 +279,7 @@ impl<'a> Gangs<'a> {
         self.step(number);
     }
 
+    #[inline]
     fn start(&mut self, members: &[(u32, u128)]) {
         for (node, id) in members {
             assert!(
@@ -282,6 +291,7 @@ impl<'a> Gangs<'a> {
         self.agenda.after(runs, Event::Release(members.iter().map(|(_, id)| *id).collect()));
     }
 
+    #[inline]
     fn waits(self) -> GangWaits {
         let placed = u32::try_from(self.placed.max(1)).unwrap_or(u32::MAX);
         let oversubscribed = self.ground.oversubscribed;

@@ -4,13 +4,13 @@
 //! What the books say must be what is counted (P-1 to P-3): a question that comes again changes
 //! nothing, a reservation ends when its time is over and not before, and what has ended is free.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mobula_actors::demand::{Demand, PlaceStrategy};
 use mobula_actors::id::{ActorId, Epoch};
 
-use crate::machine::{Rng, Time};
+use crate::machine::{Rng, SharedMap, Time};
 use crate::placement::{
     Candidate, Capacity, Device, Ledger, RESERVATION_TTL, Request, Verdict, Where,
 };
@@ -28,7 +28,7 @@ pub(super) struct Ground {
     ledgers: Vec<Ledger>,
     total: Capacity,
     versions: Vec<u64>,
-    held: BTreeMap<u128, Held>,
+    held: SharedMap<u128, Held>,
     /// When those that are held and not started end.
     ends: BTreeSet<(Time, u128)>,
     /// What is on each device by the count of this simulation, apart from the books.
@@ -48,6 +48,7 @@ struct Held {
 
 impl Ground {
     /// Nodes with eight whole devices each, and nothing else to run out of.
+    #[inline]
     pub(super) fn new(nodes: u32) -> Self {
         let total = Capacity {
             devices: vec![Device::whole(VRAM_BYTES); DEVICES],
@@ -58,7 +59,7 @@ impl Ground {
             ledgers: (0..nodes).map(|_| Ledger::new(total.clone())).collect(),
             total,
             versions: vec![0; nodes as usize],
-            held: BTreeMap::new(),
+            held: SharedMap::new(),
             ends: BTreeSet::new(),
             on_devices: vec![[Device::default(); DEVICES]; nodes as usize],
             oversubscribed: 0,
@@ -67,6 +68,7 @@ impl Ground {
     }
 
     /// A view of all nodes as they are now, for as long as it is kept.
+    #[inline]
     pub(super) fn view<'a>(&self, kinds: &'a [String]) -> Vec<Candidate<'a, u32>> {
         let candidate = |(node, (version, ledger)): (u32, (&u64, &Ledger))| Candidate {
             node,
@@ -83,6 +85,7 @@ impl Ground {
     }
 
     /// A node decides, by its own books.
+    #[inline]
     pub(super) fn reserve(&mut self, now: Time, node: u32, id: u128, demand: &Demand) -> Verdict {
         self.expire(now);
         let verdict = self.ledgers[node as usize].reserve(now, id, actor(id), Epoch(1), demand);
@@ -94,6 +97,7 @@ impl Ground {
     }
 
     /// A question comes again: it gets the first answer, and nothing changes.
+    #[inline]
     pub(super) fn repeat(
         &mut self,
         now: Time,
@@ -110,6 +114,7 @@ impl Ground {
         self.expect(same, || format!("{node} took question {id} for a new one"));
     }
 
+    #[inline]
     fn take(&mut self, id: u128, held: Held) {
         let on = &mut self.on_devices[held.node as usize][held.device as usize];
         on.gpu_milli += held.demand.gpu_milli;
@@ -121,6 +126,7 @@ impl Ground {
     }
 
     /// Starts what was reserved; false when its time was over.
+    #[inline]
     pub(super) fn start(&mut self, now: Time, node: u32, id: u128) -> bool {
         self.expire(now);
         let started = self.ledgers[node as usize].start(now, id).is_ok();
@@ -133,6 +139,7 @@ impl Ground {
     }
 
     /// Ends what was started, or gives up what was reserved.
+    #[inline]
     pub(super) fn release(&mut self, now: Time, id: u128) {
         self.expire(now);
         let Some(held) = self.held.get(&id) else { return };
@@ -145,6 +152,7 @@ impl Ground {
     }
 
     /// What was reserved, and is neither started nor given up in time, is free again.
+    #[inline]
     fn expire(&mut self, now: Time) {
         while let Some((_, id)) = self.ends.first().copied().filter(|(until, _)| *until <= now) {
             if let Some(held) = self.held.get(&id) {
@@ -154,6 +162,7 @@ impl Ground {
         }
     }
 
+    #[inline]
     fn give_back(&mut self, id: u128) {
         let Some(Held { node, device, demand, until, .. }) = self.held.remove(&id) else { return };
         if let Some(until) = until {
@@ -165,6 +174,7 @@ impl Ground {
         self.versions[node as usize] += 1;
     }
 
+    #[inline]
     fn expect(&mut self, holds: bool, broken: impl FnOnce() -> String) {
         if !holds {
             self.broken.get_or_insert_with(broken);
@@ -173,6 +183,7 @@ impl Ground {
 
     /// The books once nothing runs and all reservations have ended: how many are held all the same
     /// by the count of this simulation, and what did not hold.
+    #[inline]
     pub(super) fn close(mut self, now: Time) -> (usize, Option<String>) {
         let end = now.after(RESERVATION_TTL);
         self.expire(end);
@@ -187,15 +198,18 @@ impl Ground {
     }
 }
 
+#[inline]
 fn actor(id: u128) -> ActorId {
     ActorId { origin: 0, number: id as u64 }
 }
 
 /// The kinds that every node hosts.
+#[inline]
 pub(super) fn kinds() -> Vec<String> {
     vec!["task".to_owned()]
 }
 
+#[inline]
 pub(super) fn request(demand: Demand) -> Request<u32> {
     Request {
         kind: "task".to_owned(),
@@ -208,12 +222,14 @@ pub(super) fn request(demand: Demand) -> Request<u32> {
 }
 
 /// One whole device, and memory whose logarithm is uniform.
+#[inline]
 pub(super) fn task_demand(rng: &mut Rng) -> Demand {
     let bytes = VRAM_BYTES_MIN * (VRAM_BYTES as f64 / VRAM_BYTES_MIN).powf(rng.unit());
     Demand::gpu(1.0).vram((bytes as u64).min(VRAM_BYTES))
 }
 
 /// An exponential time of this mean.
+#[inline]
 pub(super) fn exponential(rng: &mut Rng, mean: Duration) -> Duration {
     mean.mul_f64(-(1.0 - rng.unit()).ln())
 }

@@ -13,6 +13,9 @@
 //! Placement has scenarios of its own, without a network: [`Load`] and [`GangLoad`]. So have councils:
 //! [`Reign`].
 //!
+//! Every function that leads to a machine is `#[inline]`, so that only programs that simulate compile the
+//! machines for simulated nodes. They would be most of this crate's build time.
+//!
 //! Invariants:
 //! - **SW-1** Same seed and same calls, same [`World::trace`].
 //! - **SW-2** Frames of one connection arrive in the order sent; a close comes after them.

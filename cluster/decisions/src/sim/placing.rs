@@ -5,7 +5,6 @@
 //! them herd more. Each node has eight devices, and each task takes one of them whole, with memory
 //! from 4 KiB to 80 GB, so that a node has eight places, as in the model that the bar is from.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mobula_actors::demand::Demand;
@@ -13,7 +12,7 @@ use mobula_actors::demand::Demand;
 use super::agenda::Agenda;
 use super::ground::{DELAY, DEVICES, Ground, exponential, kinds, request, task_demand};
 use super::trace::Trace;
-use crate::machine::{Rng, Time};
+use crate::machine::{Rng, SharedMap, SharedSort, Time};
 use crate::placement::{Attempt, Candidate, Debits, PLACED_WITHIN, Step, Verdict};
 
 /// What is placed, and on what.
@@ -57,6 +56,7 @@ pub struct Waits {
 impl Load {
     /// Runs it.
     #[must_use]
+    #[inline]
     pub fn run(self, seed: u64) -> Waits {
         let kinds = kinds();
         let mut world = Placements::new(self, seed, &kinds);
@@ -72,6 +72,7 @@ const WARM: u32 = 5;
 
 impl Load {
     /// Whether a task that arrived then is counted.
+    #[inline]
     fn counts(&self, arrived: Time) -> bool {
         arrived > Time(0).after(self.task * WARM)
     }
@@ -108,7 +109,7 @@ struct Placements<'a> {
     kinds: &'a [String],
     debits: Vec<Debits<u32>>,
     rng: Rng,
-    tasks: BTreeMap<u64, Task>,
+    tasks: SharedMap<u64, Task>,
     asked: u128,
     waits: Vec<Duration>,
     failed: u64,
@@ -117,6 +118,7 @@ struct Placements<'a> {
 }
 
 impl<'a> Placements<'a> {
+    #[inline]
     fn new(load: Load, seed: u64, kinds: &'a [String]) -> Self {
         let ground = Ground::new(load.nodes);
         let mut world = Self {
@@ -127,7 +129,7 @@ impl<'a> Placements<'a> {
             kinds,
             debits: vec![Debits::default(); load.nodes as usize],
             rng: Rng::new(seed),
-            tasks: BTreeMap::new(),
+            tasks: SharedMap::new(),
             asked: 0,
             waits: Vec::new(),
             failed: 0,
@@ -139,16 +141,19 @@ impl<'a> Placements<'a> {
         world
     }
 
+    #[inline]
     fn run(&mut self) {
         while let Some(event) = self.agenda.next() {
             self.handle(event);
         }
     }
 
+    #[inline]
     fn arriving(&self) -> bool {
         self.agenda.now() < Time(0).after(self.load.lasts)
     }
 
+    #[inline]
     fn handle(&mut self, event: Event) {
         match event {
             Event::Arrive => self.arrive(),
@@ -173,6 +178,7 @@ impl<'a> Placements<'a> {
         }
     }
 
+    #[inline]
     fn arrive(&mut self) {
         if !self.arriving() {
             return;
@@ -189,6 +195,7 @@ impl<'a> Placements<'a> {
         self.step(number);
     }
 
+    #[inline]
     fn step(&mut self, number: u64) {
         let Some(task) = self.tasks.get_mut(&number) else { return };
         let debits = &mut self.debits[task.home as usize];
@@ -201,6 +208,7 @@ impl<'a> Placements<'a> {
         }
     }
 
+    #[inline]
     fn asked(&mut self, number: u64, target: u32) {
         let Some(task) = self.tasks.get(&number) else { return };
         self.asked += 1;
@@ -226,6 +234,7 @@ impl<'a> Placements<'a> {
         self.agenda.after(DELAY, Event::Answered(number, target, verdict));
     }
 
+    #[inline]
     fn answered(&mut self, number: u64, target: u32, verdict: &Verdict) {
         let Verdict::Rejected { free, .. } = verdict else { return self.over(number, true) };
         let Some(task) = self.tasks.get_mut(&number) else { return };
@@ -235,6 +244,7 @@ impl<'a> Placements<'a> {
         self.step(number);
     }
 
+    #[inline]
     fn over(&mut self, number: u64, placed: bool) {
         let Some(task) = self.tasks.remove(&number) else { return };
         if self.load.counts(task.arrived) {
@@ -243,8 +253,9 @@ impl<'a> Placements<'a> {
         }
     }
 
+    #[inline]
     fn waits(mut self) -> Waits {
-        self.waits.sort_unstable();
+        self.waits.shared_sort();
         let tasks = self.waits.len();
         let sum: Duration = self.waits.iter().sum();
         let at = (tasks * 99 / 100).min(tasks.saturating_sub(1));

@@ -8,7 +8,7 @@ use super::network::{Item, Network, Transit};
 use super::schedule::{Happening, Schedule};
 use super::trace::Trace;
 use crate::gossip::{Config, Event, Gossip, Input, Output, Peer, Record};
-use crate::machine::{Rng, Time};
+use crate::machine::{Rng, SharedSort, Time};
 
 /// A starved process runs for at most so long before it waits again.
 const SLICE: Duration = Duration::from_millis(200);
@@ -64,6 +64,7 @@ pub struct World {
 impl World {
     /// A world of `nodes` nodes, none of which runs yet.
     #[must_use]
+    #[inline]
     pub fn new(seed: u64, nodes: u32, config: Config) -> Self {
         let node = |number: u32| Node {
             gossip: None,
@@ -92,46 +93,54 @@ impl World {
 
     /// What time it is.
     #[must_use]
+    #[inline]
     pub fn now(&self) -> Time {
         self.now
     }
 
     /// The hash of everything that happened so far (SW-1).
     #[must_use]
+    #[inline]
     pub fn trace(&self) -> u64 {
         self.trace.value()
     }
 
     /// The events of all nodes, in order, that were not taken out.
     #[must_use]
+    #[inline]
     pub fn seen(&self) -> &[Seen] {
         &self.seen
     }
 
     /// The events since this was called last, in order; [`seen`](Self::seen) has no more of them.
+    #[inline]
     pub fn take_seen(&mut self) -> Vec<Seen> {
         std::mem::take(&mut self.seen)
     }
 
     /// All bytes that nodes sent so far.
     #[must_use]
+    #[inline]
     pub fn bytes_sent(&self) -> u64 {
         self.bytes_sent
     }
 
     /// The machine of a node that runs or is paused.
     #[must_use]
+    #[inline]
     pub fn gossip(&self, node: u32) -> Option<&Gossip<u32>> {
         self.nodes.get(node as usize)?.gossip.as_ref()
     }
 
     /// The life that a node is in, or was in last; zero before its first.
     #[must_use]
+    #[inline]
     pub fn boot(&self, node: u32) -> u64 {
         self.nodes.get(node as usize).map_or(0, |node| node.boot)
     }
 
     /// The nodes whose process exists, paused ones included.
+    #[inline]
     pub fn running(&self) -> impl Iterator<Item = u32> + '_ {
         let runs = |(number, node): (usize, &Node)| node.gossip.as_ref().map(|_| number as u32);
         self.nodes.iter().enumerate().filter_map(runs)
@@ -139,11 +148,13 @@ impl World {
 
     /// How many nodes there are, running or not.
     #[must_use]
+    #[inline]
     pub fn size(&self) -> u32 {
         self.nodes.len() as u32
     }
 
     /// Starts every node that does not run.
+    #[inline]
     pub fn start_all(&mut self) {
         for node in 0..self.nodes.len() as u32 {
             self.start(node);
@@ -152,10 +163,11 @@ impl World {
 
     /// Starts every node at once in its first life, each with the table of all: what a cluster is
     /// like some time after its nodes have joined. They only have to connect.
+    #[inline]
     pub fn start_acquainted(&mut self) {
         let mut all: Vec<(u32, String)> =
             (0..self.nodes.len() as u32).map(|node| (node, node.to_string())).collect();
-        all.sort_unstable_by_key(|(node, _)| node.place());
+        all.shared_sort_by_key(|(node, _)| node.place());
         let lives = all.iter().map(|(key, address)| (*key, 1, address.as_str()));
         let first = Gossip::new(0, 1, 0, Config { address: 0.to_string(), ..self.config.clone() });
         let first = first.with_members(lives);
@@ -165,6 +177,7 @@ impl World {
     }
 
     /// Starts a process with the next boot; nothing when it runs.
+    #[inline]
     pub fn start(&mut self, node: u32) {
         if self.start_with(node, |gossip| gossip) {
             self.dial_seeds(node, self.boot(node));
@@ -172,6 +185,7 @@ impl World {
     }
 
     /// Starts a process after `prepare` had its machine; false when it runs.
+    #[inline]
     fn start_with(&mut self, node: u32, prepare: impl FnOnce(Gossip<u32>) -> Gossip<u32>) -> bool {
         let seed = Rng::new(self.seed.wrapping_add(u64::from(node) << 32)).next_u64();
         let config = Config { address: node.to_string(), ..self.config.clone() };
@@ -188,12 +202,14 @@ impl World {
     }
 
     /// Kills a process: its connections close, dials to it are refused.
+    #[inline]
     pub fn crash(&mut self, node: u32) {
         self.end(node, false);
     }
 
     /// Kills a process whose system continues taking connections for it, and resets them, for a
     /// while.
+    #[inline]
     pub fn crash_slowly(&mut self, node: u32, dying: Duration) {
         let until = self.now.after(dying);
         if let Some(entry) = self.nodes.get_mut(node as usize) {
@@ -203,12 +219,14 @@ impl World {
     }
 
     /// A process says good-bye and ends.
+    #[inline]
     pub fn leave(&mut self, node: u32) {
         self.tell(node, Input::Leave);
         self.end(node, true);
     }
 
     /// Stops a process without ending it: its connections stay, and it hears nothing.
+    #[inline]
     pub fn pause(&mut self, node: u32) {
         if let Some(entry) = self.nodes.get_mut(node as usize).filter(|n| n.gossip.is_some()) {
             entry.backlog.get_or_insert_with(Vec::new);
@@ -216,6 +234,7 @@ impl World {
     }
 
     /// Lets a paused process go on: everything that came meanwhile, it hears now.
+    #[inline]
     pub fn resume(&mut self, node: u32) {
         let entry = self.nodes.get_mut(node as usize);
         for input in entry.and_then(|entry| entry.backlog.take()).unwrap_or_default() {
@@ -226,6 +245,7 @@ impl World {
 
     /// Takes the processor from a process most of the time: it runs for at most 200 ms, then waits
     /// for at most `longest`.
+    #[inline]
     pub fn starve(&mut self, node: u32, longest: Duration) {
         let boot = self.boot(node);
         if let Some(entry) = self.nodes.get_mut(node as usize).filter(|n| n.gossip.is_some())
@@ -236,6 +256,7 @@ impl World {
     }
 
     /// Gives a starved process the processor back.
+    #[inline]
     pub fn feed(&mut self, node: u32) {
         let starved = self.nodes.get_mut(node as usize).and_then(|entry| entry.starved.take());
         if starved.is_some() {
@@ -244,12 +265,14 @@ impl World {
     }
 
     /// Silences both directions between two nodes.
+    #[inline]
     pub fn cut(&mut self, a: u32, b: u32) {
         self.network.silence(a, b);
         self.network.silence(b, a);
     }
 
     /// Ends the silence between two nodes.
+    #[inline]
     pub fn heal(&mut self, a: u32, b: u32) {
         let held = self.network.heal(self.now, a, b);
         for transit in held.into_iter().chain(self.network.heal(self.now, b, a)) {
@@ -258,16 +281,19 @@ impl World {
     }
 
     /// Silences a node towards everybody.
+    #[inline]
     pub fn isolate(&mut self, node: u32) {
         (0..self.nodes.len() as u32).filter(|&peer| peer != node).for_each(|p| self.cut(node, p));
     }
 
     /// Ends the silence of a node towards everybody.
+    #[inline]
     pub fn rejoin(&mut self, node: u32) {
         (0..self.nodes.len() as u32).filter(|&peer| peer != node).for_each(|p| self.heal(node, p));
     }
 
     /// What a node offers from now on, in this life and the next.
+    #[inline]
     pub fn offer(&mut self, node: u32, record: Record) {
         if let Some(entry) = self.nodes.get_mut(node as usize) {
             entry.record = record.clone();
@@ -276,11 +302,13 @@ impl World {
     }
 
     /// Delivers bytes to `to` as if the connected peer `from` had sent them.
+    #[inline]
     pub fn inject(&mut self, from: u32, to: u32, bytes: Bytes) {
         self.tell(to, Input::Frame { from, bytes });
     }
 
     /// Lets time pass.
+    #[inline]
     pub fn run_for(&mut self, time: Duration) {
         let end = self.now.after(time);
         while let Some((at, happening)) = self.schedule.pop_until(end) {
@@ -291,6 +319,7 @@ impl World {
     }
 
     /// Lets time pass until `done`, looked at every 10 ms; false when `limit` passed first.
+    #[inline]
     pub fn run_until(&mut self, limit: Duration, done: impl Fn(&Self) -> bool) -> bool {
         let end = self.now.after(limit);
         while !done(self) {
@@ -302,6 +331,7 @@ impl World {
         true
     }
 
+    #[inline]
     fn happen(&mut self, happening: Happening) {
         match happening {
             Happening::Arrival(transit) => {
@@ -327,6 +357,7 @@ impl World {
         }
     }
 
+    #[inline]
     fn wake(&mut self, node: u32) {
         let Some(entry) = self.nodes.get_mut(node as usize) else { return };
         if entry.wake_at == Some(self.now) {
@@ -338,6 +369,7 @@ impl World {
 
     /// Sees to it that a wake comes no later than the machine wants one. One that comes too early
     /// only schedules the next.
+    #[inline]
     pub(super) fn schedule_wake(&mut self, node: u32) {
         let Some(entry) = self.nodes.get_mut(node as usize) else { return };
         let Some(wanted) = entry.wanted_at.filter(|_| entry.backlog.is_none()) else { return };
@@ -349,6 +381,7 @@ impl World {
 
     /// A starved process runs for a short while and then waits, by chance nearly as long as it can
     /// have to.
+    #[inline]
     fn slice(&mut self, node: u32, boot: u64) {
         let Some(entry) = self.nodes.get(node as usize).filter(|n| n.boot == boot) else { return };
         let Some(longest) = entry.starved else { return };
@@ -363,6 +396,7 @@ impl World {
         self.schedule.push(self.now.after(time), Happening::Slice { node, boot });
     }
 
+    #[inline]
     pub(super) fn end(&mut self, node: u32, bye: bool) {
         if let Some(entry) = self.nodes.get_mut(node as usize) {
             entry.gossip = None;
@@ -376,6 +410,7 @@ impl World {
         }
     }
 
+    #[inline]
     pub(super) fn close(&mut self, node: u32, peer: u32, bye: bool) {
         if let Some(transit) = self.network.send(self.now, node, peer, Item::Close { bye }) {
             self.schedule.push(transit.at, Happening::Arrival(transit));

@@ -1,14 +1,11 @@
 //! Where the members of a gang would go by the view: pure, and without a look at other gangs.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    fmt::Debug,
-};
+use std::{cmp::Reverse, collections::BTreeSet, fmt::Debug};
 
 use mobula_actors::demand::Demand;
 
 use super::{Layout, refusal};
+use crate::machine::{SharedMap, SharedSort};
 use crate::{
     machine::Rng,
     placement::{
@@ -90,7 +87,7 @@ fn held<N>(mut free: Capacity, members: &[Request<N>]) -> (usize, Option<Shortag
 ///
 /// Source: H. Kuhn, "The Hungarian Method for the Assignment Problem", 1955 (augmenting paths).
 fn matched<N: Copy + Ord>(choices: &[&[N]]) -> usize {
-    let mut holder: BTreeMap<N, usize> = BTreeMap::new();
+    let mut holder: SharedMap<N, usize> = SharedMap::new();
     let mut count = 0;
     for member in 0..choices.len() {
         let mut tried = BTreeSet::new();
@@ -103,7 +100,7 @@ fn matched<N: Copy + Ord>(choices: &[&[N]]) -> usize {
 fn augment<N: Copy + Ord>(
     member: usize,
     choices: &[&[N]],
-    holder: &mut BTreeMap<N, usize>,
+    holder: &mut SharedMap<N, usize>,
     tried: &mut BTreeSet<N>,
 ) -> bool {
     let Some(nodes) = choices.get(member).copied() else { return false };
@@ -184,7 +181,7 @@ fn largest_first<N>(members: &[Request<N>]) -> Vec<usize> {
         (demand.vram_bytes, demand.gpu_milli, demand.memory_bytes, demand.cpu_milli)
     };
     let mut order: Vec<usize> = (0..members.len()).collect();
-    order.sort_by_key(|member| Reverse(size(&members[*member].demand)));
+    order.shared_sort_by_key(|member| Reverse(size(&members[*member].demand)));
     order
 }
 

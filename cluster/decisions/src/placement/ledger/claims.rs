@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bundles::AccountKey;
 use super::{Holding, Ledger};
-use crate::machine::Time;
+use crate::machine::{SharedSort, Time};
 use crate::placement::capacity::Capacity;
 
 /// How long a claim lasts unless it is renewed.
@@ -176,7 +176,7 @@ impl Ledger {
     fn victims(&self, now: Time, claim: &Claim) -> Option<Vec<(ActorId, Epoch)>> {
         let mut needed: Vec<_> = self.claimed_before(&claim.claimant).collect();
         needed.extend(self.unreserved(claim));
-        needed.sort_by_key(|demand| Reverse((demand.gpu_milli, demand.vram_bytes)));
+        needed.shared_sort_by_key(|demand| Reverse((demand.gpu_milli, demand.vram_bytes)));
         let is_enough = |free: &Capacity| {
             let mut free = free.clone();
             needed.iter().all(|demand| free.take(demand).is_ok())
@@ -222,7 +222,7 @@ impl Ledger {
         let mut sources: Vec<_> = runs.filter_map(|run| Some((source(run)?, run))).collect();
         let ended = self.accounts.values().filter_map(|account| account.ended.as_ref());
         sources.extend(ended.map(|bundle| (Source::Leaving, bundle)));
-        sources.sort_by_key(|(source, _)| *source);
+        sources.shared_sort_by_key(|(source, _)| *source);
         sources
     }
 
