@@ -59,6 +59,11 @@ pub trait Actor: Sized + Send + 'static {
     type Msg: Send + 'static;
     /// The default for where the actor runs; its spec can override it.
     const RUN: Run = Run::Task;
+    /// Whether the task is boxed, which saves code and costs one allocation for each actor.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    const IS_BOXED: bool = false;
 
     /// Creates the actor. Messages wait in the mailbox until this returns.
     ///

@@ -9,6 +9,7 @@ pub(crate) mod relations;
 mod stand_in;
 pub(crate) mod timer;
 
+use std::any::Any;
 use std::fmt;
 use std::future::{Future, IntoFuture, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,7 +20,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::{AbortHandle, JoinHandle};
 
 use crate::actor::Actor;
-use crate::cell::{Cell, CellState, Control, Envelope, Signal};
+use crate::cell::{Cell, CellState, Control, Envelope, Metadata, Signal};
 use crate::context::checkpoint::Checkpointing;
 use crate::context::receipts::Receipts;
 use crate::context::relations::Relations;
@@ -45,10 +46,11 @@ pub struct Context<A: Actor> {
     /// The deadline of the current call, until it is taken.
     pub(crate) deadline_ms: u32,
     /// Allocated only for actors that need it.
-    cold: Option<Box<ColdState<A::Msg>>>,
+    cold: Option<Box<ColdState>>,
 }
 
-pub(crate) struct ColdState<M> {
+#[derive(Default)]
+pub(crate) struct ColdState {
     /// The exit that the actor has asked for.
     stop: Option<Box<Exit>>,
     given: Option<Box<Given>>,
@@ -60,7 +62,7 @@ pub(crate) struct ColdState<M> {
     watching: Option<Arc<()>>,
     /// The sequence number of the last checkpoint.
     pub(crate) checkpoints: u64,
-    pub(crate) on_stored: Option<Box<dyn FnMut(u64) -> M + Send + Sync>>,
+    pub(crate) on_stored: Option<Box<dyn FnMut(u64, &mut dyn Any) + Send + Sync>>,
     receipts: Option<Arc<Receipts>>,
     pub(crate) relations: Option<Box<Relations>>,
     /// The span from which the current message was sent.
@@ -75,20 +77,26 @@ pub(crate) struct Given {
     pub(crate) share: Share,
 }
 
-impl<M> Default for ColdState<M> {
-    fn default() -> Self {
-        Self {
-            stop: None,
-            given: None,
-            tasks: Vec::new(),
-            outlasting: Vec::new(),
-            watching: None,
-            checkpoints: 0,
-            on_stored: None,
-            receipts: None,
-            relations: None,
-            origin: None,
+impl ColdState {
+    #[inline(never)]
+    fn boxed() -> Box<Self> {
+        Box::default()
+    }
+
+    /// Returns the state of a run that starts with `given`, if it needs one.
+    fn given(given: Given) -> Option<Box<Self>> {
+        let is_needed = given != Given::default();
+        is_needed.then(|| Box::new(Self { given: Some(Box::new(given)), ..Self::default() }))
+    }
+
+    /// Keeps a task until the run ends.
+    fn keep(&mut self, task: JoinHandle<()>) -> AbortHandle {
+        let handle = task.abort_handle();
+        if self.tasks.len() == self.tasks.capacity() {
+            self.tasks.retain(|task| !task.is_finished());
         }
+        self.tasks.push(task);
+        handle
     }
 }
 
@@ -96,20 +104,20 @@ impl<A: Actor> Context<A> {
     pub(crate) fn new(cell: Arc<Cell<A::Msg>>, given: Given) -> Self {
         // Without a supervisor, checkpoints are not stored.
         let checkpoint = Checkpointing::new(cell.is_supervised());
-        let mut ctx = Self { cell, checkpoint, deadline_ms: 0, cold: None };
-        if given != Given::default() {
-            ctx.cold().given = Some(Box::new(given));
-        }
-        ctx
+        Self { cell, checkpoint, deadline_ms: 0, cold: ColdState::given(given) }
     }
 
-    pub(crate) fn cold(&mut self) -> &mut ColdState<A::Msg> {
-        self.cold.get_or_insert_with(Box::default)
+    pub(crate) fn cold(&mut self) -> &mut ColdState {
+        self.cold.get_or_insert_with(ColdState::boxed)
     }
 
     /// Returns the cold state, if it was allocated.
-    pub(crate) fn cold_ref(&self) -> Option<&ColdState<A::Msg>> {
+    pub(crate) fn cold_ref(&self) -> Option<&ColdState> {
         self.cold.as_deref()
+    }
+
+    pub(crate) fn cold_mut(&mut self) -> Option<&mut ColdState> {
+        self.cold.as_deref_mut()
     }
 
     fn given(&self) -> Option<&Given> {
@@ -130,9 +138,10 @@ impl<A: Actor> Context<A> {
         IS_OBSERVED && self.cold_ref().is_some_and(|cold| cold.origin.is_some())
     }
 
-    /// Stores the span from which the current message was sent.
-    pub(crate) fn keep_origin(&mut self, origin: Origin) {
-        self.cold().origin = Some(Box::new(origin));
+    /// Returns why a message with a span must not be handled, if there is a reason.
+    #[inline]
+    pub(crate) fn refusal_traced(&mut self, metadata: Metadata) -> Option<fn() -> Why> {
+        admit_traced(&self.cell, metadata, &mut self.deadline_ms, &mut self.cold)
     }
 
     #[inline]
@@ -313,13 +322,7 @@ impl<A: Actor> Context<A> {
         task: impl Future<Output = ()> + Send + 'static,
     ) -> AbortHandle {
         let task = self.engine().runtime().spawn_boxed(task);
-        let handle = task.abort_handle();
-        let tasks = &mut self.cold().tasks;
-        if tasks.len() == tasks.capacity() {
-            tasks.retain(|task| !task.is_finished());
-        }
-        tasks.push(task);
-        handle
+        self.cold().keep(task)
     }
 
     /// Returns the latest checkpoint of an earlier run, if there is one.
@@ -354,26 +357,41 @@ impl<A: Actor> Context<A> {
     }
 }
 
+/// Returns the credit of a message with a span, and why it must not be handled. Keeps its deadline, and
+/// its span if it is handled.
+#[cold]
+fn admit_traced(
+    cell: &CellState,
+    mut metadata: Metadata,
+    deadline_ms: &mut u32,
+    cold: &mut Option<Box<ColdState>>,
+) -> Option<fn() -> Why> {
+    let origin = metadata.origin(cell.engine());
+    metadata.return_credit(cell.engine());
+    *deadline_ms = metadata.expiry_ms();
+    let why = metadata.refusal(cell.epoch(), cell.engine());
+    if let (None, Some(origin)) = (why, origin) {
+        cold.get_or_insert_default().origin = Some(Box::new(origin));
+    }
+    why
+}
+
 impl<A: Actor> Drop for Context<A> {
     fn drop(&mut self) {
-        let Some(cold) = &mut self.cold else { return };
-        let tasks = std::mem::take(&mut cold.tasks);
-        end_tasks(&self.cell, tasks, &mut cold.outlasting, cold.relations.take());
+        if let Some(cold) = &mut self.cold {
+            end_tasks(&self.cell, cold);
+        }
     }
 }
 
 /// Aborts the tasks of a run, and leaves those to its cell that the end of the run must wait for.
-fn end_tasks(
-    cell: &CellState,
-    mut tasks: Vec<JoinHandle<()>>,
-    outlasting: &mut Vec<JoinHandle<()>>,
-    relations: Option<Box<Relations>>,
-) {
+fn end_tasks(cell: &CellState, cold: &mut ColdState) {
+    let (mut tasks, relations) = (std::mem::take(&mut cold.tasks), cold.relations.take());
     tasks.retain(|task| !task.is_finished());
     for task in &tasks {
         task.abort();
     }
-    tasks.append(outlasting);
+    tasks.append(&mut cold.outlasting);
     if let Some(relations) = relations.filter(|relations| relations.has_children()) {
         tasks.push(cell.engine().runtime().spawn_boxed(relations.end()));
     }

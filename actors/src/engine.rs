@@ -12,11 +12,12 @@
 mod attached;
 pub(crate) mod inspect;
 mod names;
+pub(crate) mod receiver;
 mod table;
 
 pub use attached::Commons;
 
-use std::any::Any;
+use std::any::{Any, TypeId, type_name};
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -28,7 +29,7 @@ use crate::actor::Actor;
 use crate::runtime::clock::now;
 
 use crate::carrier::{BoxFuture, ExportedActor};
-use crate::cell::{Cell, Control};
+use crate::cell::{Cell, Control, StartReceiver};
 use crate::engine::table::Table;
 use crate::error::SpawnError;
 use crate::exit::Exit;
@@ -155,7 +156,10 @@ impl Engine {
     }
 
     /// Starts a child of `parent`.
-    pub(crate) async fn spawn_for<A: Actor, R>(
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    pub async fn spawn_for<A: Actor, R>(
         &self,
         spec: Spec<A, R>,
         parent: Option<ActorId>,
@@ -164,9 +168,7 @@ impl Engine {
         let timeout = spec.settings.start_timeout;
         let cell = launch::<A>(self, spec.args, order, spec.settings.run)?;
         if !cell.has_started() {
-            let unfinished = StopOnDrop(Some(cell.clone()));
-            await_start(cell.watch_start(), timeout).await?;
-            unfinished.keep();
+            StopOnDrop(Some(cell.clone())).started(cell.watch_start(), timeout).await?;
         }
         Ok(ActorRef(Route::Local(cell)))
     }
@@ -189,7 +191,7 @@ impl Engine {
     /// Exports a local actor, so that other nodes can reach it.
     pub(crate) fn export<M: Protocol>(&self, cell: &Arc<Cell<M>>) {
         if cell.mark_exported() {
-            self.list(cell, false);
+            self.list(Arc::new(ExportedCell(cell.clone())), false);
         }
     }
 
@@ -204,11 +206,11 @@ impl Engine {
         if let Some(arrivals) = arrivals {
             arrivals(&ExportedCell(cell.clone()));
         }
-        self.list(cell, true);
+        self.list(Arc::new(ExportedCell(cell.clone())), true);
     }
 
-    fn list<M: Protocol>(&self, cell: &Arc<Cell<M>>, movable: bool) {
-        let inbound: Arc<dyn ExportedActor> = Arc::new(ExportedCell(cell.clone()));
+    fn list(&self, inbound: Arc<dyn ExportedActor>, movable: bool) {
+        let cell = inbound.control();
         let mut tables = self.tables();
         if self.is_stopping() {
             return;
@@ -219,7 +221,7 @@ impl Engine {
         drop(before);
         // Removes an actor that has ended in the meantime.
         if cell.has_ended() {
-            self.unexport(cell.id(), Arc::as_ptr(cell).cast());
+            self.unexport(cell.id(), Arc::as_ptr(&cell).cast());
         }
     }
 
@@ -227,11 +229,14 @@ impl Engine {
     /// this way.
     pub fn export_as<M: Protocol>(&self, id: ActorId, reference: &ActorRef<M>) {
         if let Route::Local(cell) = &reference.0 {
-            let inbound: Arc<dyn ExportedActor> = Arc::new(ExportedCell(cell.clone()));
-            let mut tables = self.tables();
-            tables.exports.insert(id, Export { inbound, movable: false });
-            self.exports_change();
+            self.list_as(id, Arc::new(ExportedCell(cell.clone())));
         }
+    }
+
+    fn list_as(&self, id: ActorId, inbound: Arc<dyn ExportedActor>) {
+        let mut tables = self.tables();
+        tables.exports.insert(id, Export { inbound, movable: false });
+        self.exports_change();
     }
 
     /// Removes a cell from the export table, unless another cell of the actor has replaced it.
@@ -350,8 +355,8 @@ impl Engine {
         &self.0.core
     }
 
-    pub(crate) fn kind_info<A: Actor>(&self) -> Arc<KindInfo> {
-        self.0.kind_table.of::<A>(self)
+    pub(crate) fn kind_info<A: 'static>(&self) -> Arc<KindInfo> {
+        self.0.kind_table.of(TypeId::of::<A>(), type_name::<A>(), self)
     }
 
     pub(crate) fn groups(&self) -> &Mutex<Groups> {
@@ -398,15 +403,28 @@ fn wrapped(elapsed_ms: u64) -> u32 {
 }
 
 /// Kills an actor whose spawn was cancelled.
-struct StopOnDrop<M: Send + 'static>(Option<Arc<Cell<M>>>);
+struct StopOnDrop(Option<Arc<dyn Control>>);
 
-impl<M: Send + 'static> StopOnDrop<M> {
-    fn keep(mut self) {
+impl StopOnDrop {
+    /// Waits for the start, after which the actor is left alone.
+    fn started(
+        mut self,
+        started: StartReceiver,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<(), SpawnError>> {
+        Box::pin(async move {
+            await_start(started, timeout).await?;
+            self.keep();
+            Ok(())
+        })
+    }
+
+    fn keep(&mut self) {
         self.0 = None;
     }
 }
 
-impl<M: Send + 'static> Drop for StopOnDrop<M> {
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
         if let Some(cell) = self.0.take() {
             cell.kill(Exit::Killed);

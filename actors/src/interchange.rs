@@ -20,18 +20,18 @@
 //!   references it was sent.
 
 mod calls;
+mod delivery;
 #[cfg_attr(not(feature = "messagepack"), path = "interchange/no_format.rs")]
 mod format;
 mod kept;
 #[cfg(feature = "messagepack")]
 mod reader;
+#[cfg(feature = "messagepack")]
+mod writer;
 
 use std::any::Any;
 use std::fmt;
-use std::future::poll_fn;
-use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
 use serde::de::{DeserializeOwned, Error, IgnoredAny, Visitor};
@@ -43,15 +43,10 @@ use crate::cell::Control;
 use crate::error::Why;
 use crate::exit::Exit;
 use crate::id::ActorId;
-use crate::messages::deadline::DEADLINE_DEFAULT;
-use crate::messages::delivery::{Delivery, Expiry};
 use crate::monitor::Monitor;
 use crate::reference::ActorRef;
 use crate::reference::exported::ExportedCell;
-use crate::runtime::clock::now;
-use crate::wire::{
-    Protocol, decode_for, discarding, is_decoding_message_pack, undecodable, with_encoding,
-};
+use crate::wire::{Place, Protocol, decode_message, is_decoding_message_pack, with_encoding};
 
 /// The state of a connection to a program in another language: the numbers it knows and the memory
 /// it shares.
@@ -145,10 +140,10 @@ impl<M: Protocol> AnyRef for ActorRef<M> {
         carrier: &Arc<dyn Carrier>,
         inbox: InboundMessage<'_>,
     ) -> Result<BoxFuture<'static, ()>, Why> {
-        let InboundMessage { from, head, payloads, deadline, .. } = inbox;
-        let message = decode_for::<M>(Some(Self::id(self)), carrier, from, head, payloads)
-            .map_err(|text| undecodable(M::NAME, &text))?;
-        Ok(Box::pin(delivered(self.resolve(&message), message, deadline)))
+        let (deadline, mut message) = (inbox.deadline, None::<M>);
+        decode_message(Place::of(&mut message), M::NAME, Self::id(self), carrier, inbox)?;
+        let message = message.ok_or(Why::NoRoute)?;
+        Ok(delivered(self.resolve(&message), message, deadline))
     }
 
     fn monitor(&self, monitor: Monitor) {
@@ -176,37 +171,6 @@ impl<M: Protocol> AnyRef for ActorRef<M> {
     }
 }
 
-/// Delivers a message before its deadline, or answers its calls with the reason for the refusal.
-pub(crate) async fn delivered<M: Protocol>(
-    target: ActorRef<M>,
-    message: M,
-    deadline: Option<Instant>,
-) {
-    let expiry = if deadline.is_some() { Expiry::AtDeadline } else { Expiry::Never };
-    let until = deadline.unwrap_or_else(|| now() + DEADLINE_DEFAULT);
-    let timeout = until.saturating_duration_since(now());
-    let mut delivery = Delivery::remote(target.clone(), message, expiry, timeout);
-    let refused = match tokio::time::timeout(timeout, poll_fn(|cx| delivery.poll(cx))).await {
-        Ok(Ok(())) => return,
-        Ok(Err(refused)) => Some(refused),
-        Err(_) => delivery.give_up().map(|message| (message, Why::Expired)),
-    };
-    let Some((message, why)) = refused else { return };
-    discarding(note_refusal(target.id(), &why), || drop(message));
-}
-
-/// Logs why a message was refused, and returns the reason that its callers are given.
-fn note_refusal(actor: ActorId, why: &Why) -> fn() -> Why {
-    tracing::debug!(%actor, %why, "message from a process refused");
-    match why {
-        Why::Full => || Why::Full,
-        Why::Stopped => || Why::Stopped,
-        Why::Expired => || Why::Expired,
-        Why::Unreachable => || Why::Unreachable,
-        _ => || Why::NoRoute,
-    }
-}
-
 impl fmt::Debug for dyn AnyRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "AnyRef({})", self.id())
@@ -223,6 +187,8 @@ impl fmt::Debug for Borrowed {
 }
 
 pub use calls::{calls, kept, shared};
+pub(crate) use delivery::delivered;
+pub(crate) use format::{append, fill};
 pub use kept::{Hold, Kept};
 
 pub(crate) const REPLY: i8 = 1;
@@ -349,7 +315,8 @@ impl<'de> Deserialize<'de> for OwnedBytes {
 /// # Errors
 /// Returns a description of the problem.
 pub fn write<T: Serialize + ?Sized>(value: &T, room: Vec<u8>) -> Result<Vec<u8>, String> {
-    format::write(value, room)
+    let mut bytes = room;
+    append(&value, &mut bytes).map(|()| bytes)
 }
 
 /// Returns the encoded value of the field `name` in a map with at most 15 entries.
@@ -373,5 +340,7 @@ pub fn field<'a>(map: &'a [u8], name: &str) -> Option<&'a [u8]> {
 /// # Errors
 /// Returns a description of the problem.
 pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    format::read(bytes, PhantomData::<T>)
+    let mut value = None;
+    let error = fill(bytes, &mut value).err();
+    value.ok_or_else(|| error.unwrap_or_default())
 }

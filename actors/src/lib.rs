@@ -65,6 +65,8 @@ pub use context::receipts::CheckpointError;
 pub use context::timer::Timer;
 pub use demand::device::DeviceLost;
 pub use engine::inspect::{Actors, Inspection, RunState};
+#[doc(hidden)]
+pub use engine::receiver::Receive;
 pub use engine::{Commons, Engine};
 pub use error::{CallError, Lost, NameError, Rejected, SpawnError, Why};
 pub use exit::{Down, Exit, Fault};

@@ -24,7 +24,7 @@ use crate::error::{Rejected, Why};
 use crate::exit::Exit;
 use crate::id::ActorId;
 use crate::messages::call::Call;
-use crate::messages::reply::{PendingAnswer, Reply};
+use crate::messages::reply::{CallState, Reply};
 use crate::messages::send::SendMessage;
 use crate::monitor::{Monitor, OnDown};
 use crate::reference::exported::ExportedCell;
@@ -176,7 +176,7 @@ impl<M: Send + 'static> ActorRef<M> {
         let (reply, slot) = Reply::pair(self.id());
         let mut message = request(reply);
         if let Route::Routed(_) = self.0 {
-            (target, message) = resolve_call((target, message), &slot);
+            (target, message) = resolve_call((target, message), slot.call_state());
         }
         Call::new(target, message, slot)
     }
@@ -284,18 +284,20 @@ impl<M: Send + 'static> ActorRef<M> {
 /// Replaces a router with the actor that it chooses. The message is moved in and out: if it were
 /// borrowed, every call would copy it through the stack.
 #[cold]
-fn resolve_call<M: Send + 'static, T>(
+#[inline(never)]
+fn resolve_call<M: Send + 'static>(
     (router, message): (ActorRef<M>, M),
-    answer: &PendingAnswer<T>,
+    call: &CallState,
 ) -> (ActorRef<M>, M) {
     let target = router.resolve(&message);
-    answer.set_target(target.id());
+    call.set_target(target.id());
     (target, message)
 }
 
 impl<M: Protocol> ActorRef<M> {
     /// Creates a reference to an actor that can move between nodes. Used by supervisors and
     /// directories.
+    #[inline(never)]
     #[must_use]
     pub fn at(engine: &crate::engine::Engine, carrier: Arc<dyn Carrier>, address: Address) -> Self {
         let engine = engine.clone();
@@ -332,6 +334,11 @@ impl<M: Send + 'static> RemoteActor<M> {
         if self.absent_at.load(Ordering::Relaxed) == at {
             return None;
         }
+        self.look_for_cell(at)
+    }
+
+    #[inline(never)]
+    fn look_for_cell(&self, at: u64) -> Option<Arc<Cell<M>>> {
         let Some(inbound) = self.engine.exported(self.address.actor) else {
             self.absent_at.store(at, Ordering::Relaxed);
             return None;

@@ -13,7 +13,7 @@ use crate::error::Why;
 use crate::reference::ActorRef;
 use crate::settings::{OnPartition, OnRestart, Restart, Run, Settings, Shutdown};
 use crate::spawner::Arrivals;
-use crate::wire::{Outgoing, encode};
+use crate::wire::{Outgoing, Protocol, encode, encode_cold};
 
 /// Marks a [`Spec`] whose actor can be started many times with cloned arguments.
 #[derive(Debug)]
@@ -289,7 +289,7 @@ impl<A: Actor, R> Spec<A, R> {
         self.settings.place = place;
         self.portable = Some(Portable {
             kind: A::kind(&self.args),
-            encode,
+            encode: if A::Msg::IS_COLD { encode_cold } else { encode },
             export: Engine::export_movable,
             refer: ActorRef::at,
         });

@@ -19,6 +19,7 @@ mod encoding;
 pub(crate) mod erased;
 mod outgoing;
 mod payload;
+mod positional;
 mod shape;
 mod trace;
 mod translation;
@@ -37,15 +38,15 @@ use crate::carrier::Carrier;
 use crate::engine::Engine;
 use crate::id::NodeId;
 pub(crate) use crate::wire::decoding::{
-    DecodeContext, decode_for, decode_into, is_decoding_message_pack, undecodable, with_decoding,
+    DecodeContext, Place, decode_into, decode_message, is_decoding_message_pack, with_decoding,
 };
-pub use crate::wire::decoding::{decode, sender};
+pub use crate::wire::decoding::{decode, decode_cold, sender};
 pub use crate::wire::discard::discarding;
 pub(crate) use crate::wire::discard::{discarding_by, unanswered};
 pub(crate) use crate::wire::encoding::{
     EncodeContext, NotPushed, encode_message, push_message, with_encoding,
 };
-pub use crate::wire::encoding::{encode, pass_on, when_sent};
+pub use crate::wire::encoding::{encode, encode_cold, pass_on, when_sent};
 pub use crate::wire::outgoing::Outgoing;
 pub(crate) use crate::wire::outgoing::Rollback;
 pub use crate::wire::payload::Payload;
@@ -108,14 +109,27 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Wire for T {}
 pub trait Protocol: Wire {
     /// The name and version, such as `"shop.counter/1"`.
     const NAME: &'static str;
+
+    /// Whether the messages and their answers use a codec that all cold protocols share. It has the
+    /// same bytes and compiles faster, but makes indirect calls for each number, text or element.
+    const IS_COLD: bool = false;
 }
 
 /// Gives a message type a stable name: `protocol!(CounterMsg = "shop.counter/1");`
+///
+/// A protocol whose messages are rare can be marked as [cold](Protocol::IS_COLD), which shortens the
+/// build: `protocol!(AdminMsg = "shop.admin/1", cold);`
 #[macro_export]
 macro_rules! protocol {
     ($message:ty = $name:literal) => {
         impl $crate::Protocol for $message {
             const NAME: &'static str = $name;
+        }
+    };
+    ($message:ty = $name:literal, cold) => {
+        impl $crate::Protocol for $message {
+            const NAME: &'static str = $name;
+            const IS_COLD: bool = true;
         }
     };
 }

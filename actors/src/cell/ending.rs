@@ -1,9 +1,11 @@
 //! How a cell reports the end of a run, and how it closes (K-2, K-3, K-6).
 
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tokio::task::JoinHandle;
 
+use crate::carrier::BoxFuture;
 use crate::cell::{
     Cell, CellState, Control, Envelope, KILLED, Phase, RETIRED, SIGNALLED, STOPPING,
 };
@@ -23,6 +25,7 @@ impl<M: Send + 'static> Cell<M> {
     }
 
     /// Closes the cell for good (K-3). Idempotent.
+    #[inline(never)]
     pub(crate) fn close(&self) {
         // The task that closes the queue is its consumer, so there is nothing to wake.
         let _ = self.queue.close();
@@ -34,9 +37,9 @@ impl<M: Send + 'static> Cell<M> {
         self.engine().core().actors.remove(self.id, std::ptr::from_ref(self).cast());
     }
 
-    /// Closes the cell between two runs and returns the waiting messages. From now on, the actor is
-    /// not found on this node.
-    pub(crate) fn vacate(&self) -> Vec<Envelope<M>> {
+    /// Closes the cell between two runs and returns the waiting messages with their deadlines. From
+    /// now on, the actor is not found on this node.
+    pub(crate) fn vacate(&self) -> Vec<(Box<dyn Any + Send>, u32)> {
         let is_between = matches!(self.inner().phase, Phase::Between { .. });
         let Some(mut consumer) = self.queue.consumer().filter(|_| is_between) else {
             return Vec::new();
@@ -44,11 +47,11 @@ impl<M: Send + 'static> Cell<M> {
         self.engine().unexport(self.id, std::ptr::from_ref(self).cast());
         // The task is woken below.
         let _ = self.queue.close();
-        let (mut waiting, next) = (Vec::new(), self.epoch().next());
+        let (mut waiting, next) = (Vec::<(Box<dyn Any + Send>, _)>::new(), self.epoch().next());
         self.take_waiting(&mut consumer, usize::MAX, &mut |envelope| match envelope
             .refusal(next, self.engine())
         {
-            None => waiting.push(envelope),
+            None => waiting.push((Box::new(envelope.message), envelope.deadline_ms)),
             Some(why) => self.discard(envelope, why),
         });
         drop(consumer);
@@ -64,6 +67,7 @@ impl<M: Send + 'static> Cell<M> {
         consumer.map_or(0, |mut consumer| self.drain(&mut consumer, waiting, || Why::Restarted))
     }
 
+    #[inline(never)]
     fn drain(
         &self,
         consumer: &mut Consumer<'_, Envelope<M>>,
@@ -73,6 +77,7 @@ impl<M: Send + 'static> Cell<M> {
         self.take_waiting(consumer, messages_max, &mut |envelope| self.discard(envelope, why))
     }
 
+    #[inline(never)]
     fn take_waiting(
         &self,
         consumer: &mut Consumer<'_, Envelope<M>>,
@@ -101,14 +106,17 @@ impl CellState {
         self.inner().cold().pipes = pipes;
     }
 
-    /// Waits until the pipes of the ended run have been dropped (K-2). They have been aborted, so
-    /// each ends at its next await point.
-    pub(crate) async fn pipes_gone(&self) {
+    /// Returns `exit` once the pipes of the ended run have been dropped (K-2). They have been aborted,
+    /// so each ends at its next await point.
+    pub(crate) fn pipes_gone(&self, exit: Box<Exit>) -> BoxFuture<'static, Box<Exit>> {
         let pipes = self.inner().take(|cold| &mut cold.pipes);
-        for pipe in pipes {
-            // An error means that the pipe was aborted.
-            let _ = pipe.await;
-        }
+        Box::pin(async move {
+            for pipe in pipes {
+                // An error means that the pipe was aborted.
+                let _ = pipe.await;
+            }
+            exit
+        })
     }
 
     fn end_run(&self, exit: &Exit, close: &dyn Fn()) {
@@ -172,7 +180,7 @@ impl CellState {
         self.discard_with(&mut || drop(dropped.take()), why);
     }
 
-    fn discard_with(&self, drop_messages: &mut dyn FnMut(), why: fn() -> Why) {
+    pub(crate) fn discard_with(&self, drop_messages: &mut dyn FnMut(), why: fn() -> Why) {
         let drop_them = || discarding_by(Some(self.id), why, drop_messages);
         if catch_unwind(AssertUnwindSafe(drop_them)).is_err() {
             tracing::warn!(actor = %self.id, "a message panicked while it was dropped");

@@ -13,7 +13,7 @@ use crate::mailbox::sync::{AtomicU32, AtomicU64, Ordering};
 use crate::monitor::Monitor;
 use crate::observe::KindInfo;
 use crate::settings::Restart;
-use crate::spawner::Watch;
+use crate::spawner::{LeaseCheck, Watch};
 
 pub(super) const SIGNALLED: u32 = 1;
 pub(super) const KILLED: u32 = 2;
@@ -169,6 +169,11 @@ impl CellState {
 
     pub(crate) fn supervision(&self) -> Option<Supervision> {
         self.inner().supervision().cloned()
+    }
+
+    /// Returns the check of the supervisor's lease, if it has one.
+    pub(crate) fn lease(&self) -> Option<LeaseCheck> {
+        self.supervision()?.watch.lease()
     }
 
     #[inline]

@@ -33,9 +33,13 @@ impl<A: Actor> Context<A> {
     /// which then survives the loss of this node, unless this node has the only copy.
     pub fn on_checkpoint_stored(
         &mut self,
-        notice: impl FnMut(u64) -> A::Msg + Send + Sync + 'static,
+        mut notice: impl FnMut(u64) -> A::Msg + Send + Sync + 'static,
     ) {
-        self.cold().on_stored = Some(Box::new(notice));
+        self.cold().on_stored = Some(Box::new(move |sequence, message| {
+            if let Some(message) = message.downcast_mut::<Option<A::Msg>>() {
+                *message = Some(notice(sequence));
+            }
+        }));
     }
 
     /// Delivers `notice(error)` each time a checkpoint of this run is refused or lost. A checkpoint that is

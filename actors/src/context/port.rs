@@ -100,6 +100,7 @@ where
 
 impl<M: Send + 'static> Cell<M> {
     /// Creates a cell that never has a run.
+    #[inline(never)]
     pub(crate) fn ended(engine: crate::engine::Engine, id: crate::id::ActorId) -> Arc<Self> {
         let kind_info = KindInfo::silent(std::any::type_name::<M>(), engine);
         let cell = Self::new(kind_info, id, 1, None, None);

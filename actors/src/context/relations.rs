@@ -53,10 +53,18 @@ impl<A: Actor> Context<A> {
         let shutdown = spec.settings.shutdown;
         let engine = self.engine().clone();
         let child = engine.spawn_for(spec, Some(self.id())).await?;
+        self.adopt_child(&child, shutdown);
+        Ok(child)
+    }
+
+    /// Makes an actor of [`Engine::spawn_for`](crate::Engine::spawn_for) end with this run.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    pub fn adopt_child<M: Send + 'static>(&mut self, child: &ActorRef<M>, shutdown: Shutdown) {
         if let Ok(cell) = child.locate() {
             self.adopt(cell.into_owned(), shutdown);
         }
-        Ok(child)
     }
 
     pub(crate) fn adopt(&mut self, control: Arc<dyn Control>, shutdown: Shutdown) {

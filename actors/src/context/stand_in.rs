@@ -101,6 +101,7 @@ struct StandIn<M>(ActorRef<M>);
 impl<M: Protocol> Actor for StandIn<M> {
     type Args = ActorRef<M>;
     type Msg = M;
+    const IS_BOXED: bool = true;
 
     async fn start(actor: ActorRef<M>, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(Self(actor))

@@ -32,8 +32,7 @@ pub fn shared(message: &[u8]) -> Vec<(u64, u64)> {
 
 fn numbers(message: &[u8], kinds: &[i8]) -> Vec<u64> {
     let mut found = Vec::new();
-    // Everything that was found before an error counts.
-    let _ = format::read(message, Search { kinds, found: &mut found });
+    format::visit(message, Search { kinds, found: &mut found });
     found
 }
 

@@ -1,18 +1,20 @@
 //! Encodes and decodes MessagePack with names.
 
-use rmp_serde::Serializer;
-use rmp_serde::config::BytesMode;
-use serde::Serialize;
 use serde::de::{DeserializeOwned, DeserializeSeed};
 
 use super::reader::Reader;
-use crate::wire::erased::{Erased, Error};
+use super::writer::Writer;
+use crate::wire::erased::{Decode, Encode, Erased, Error};
 
-pub(super) fn write<T: Serialize + ?Sized>(value: &T, room: Vec<u8>) -> Result<Vec<u8>, String> {
-    let named = Serializer::new(room).with_struct_map();
-    let mut serializer = named.with_bytes(BytesMode::ForceIterables);
-    value.serialize(&mut serializer).map_err(|error| error.to_string())?;
-    Ok(serializer.into_inner())
+/// Appends a value to `bytes`.
+pub(crate) fn append(value: &dyn Encode, bytes: &mut Vec<u8>) -> Result<(), String> {
+    let mut writer = Writer::new(bytes);
+    value.encode_to(&mut writer).and_then(|()| writer.finish()).map_err(Error::into_text)
+}
+
+/// Decodes a value that must take up all bytes.
+pub(crate) fn fill(bytes: &[u8], value: &mut dyn Decode) -> Result<(), String> {
+    value.decode_from(&mut Reader::new(bytes)).map_err(Error::into_text)
 }
 
 /// Decodes the next value and removes it from `bytes`.
@@ -23,18 +25,8 @@ pub(super) fn next<T: DeserializeOwned>(bytes: &mut &[u8]) -> Option<T> {
     Some(value)
 }
 
-/// Decodes a value with `seed`. It must take up all bytes.
-pub(super) fn read<'de, S: DeserializeSeed<'de>>(
-    bytes: &'de [u8],
-    seed: S,
-) -> Result<S::Value, String> {
-    let mut reader = Reader::new(bytes);
-    match seed.deserialize(Erased(&mut reader)) {
-        Ok(value) if reader.rest.is_empty() => Ok(value),
-        other => Err(problem(other.err())),
-    }
-}
-
-fn problem(error: Option<Error>) -> String {
-    error.map_or_else(|| "there are extra bytes after the value".into(), |error| error.to_string())
+/// Shows a value to `seed`, as far as it is valid.
+pub(super) fn visit<'de, S: DeserializeSeed<'de>>(bytes: &'de [u8], seed: S) {
+    // Everything that was seen before an error counts.
+    let _ = seed.deserialize(Erased(&mut Reader::new(bytes)));
 }

@@ -1,11 +1,16 @@
 //! Replaces `format` if the feature `messagepack` is disabled.
 
-use serde::Serialize;
 use serde::de::{DeserializeOwned, DeserializeSeed};
+
+use crate::wire::erased::{Decode, Encode};
 
 const OFF: &str = "feature `messagepack` is not enabled";
 
-pub(super) fn write<T: Serialize + ?Sized>(_: &T, _: Vec<u8>) -> Result<Vec<u8>, String> {
+pub(crate) fn append(_: &dyn Encode, _: &mut Vec<u8>) -> Result<(), String> {
+    Err(OFF.into())
+}
+
+pub(crate) fn fill(_: &[u8], _: &mut dyn Decode) -> Result<(), String> {
     Err(OFF.into())
 }
 
@@ -13,6 +18,4 @@ pub(super) fn next<T: DeserializeOwned>(_: &mut &[u8]) -> Option<T> {
     None
 }
 
-pub(super) fn read<'de, S: DeserializeSeed<'de>>(_: &'de [u8], _: S) -> Result<S::Value, String> {
-    Err(OFF.into())
-}
+pub(super) fn visit<'de, S: DeserializeSeed<'de>>(_: &'de [u8], _: S) {}

@@ -202,6 +202,13 @@ impl<'de> Source<'de> for Reader<'de> {
         }
         Ok(())
     }
+
+    fn finish(&mut self) -> Result<(), Error> {
+        match self.rest {
+            [] => Ok(()),
+            _ => Err(Error::new("there are extra bytes after the value")),
+        }
+    }
 }
 
 /// An integer of 128 bits is written as a smaller one, or as 16 bytes.

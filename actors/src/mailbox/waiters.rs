@@ -80,7 +80,7 @@ impl<T> Queue<T> {
     pub(super) fn wake_waiters(&self) {
         let Some(waiters) = self.waiters() else { return };
         while !waiters.is_empty() {
-            let Some(waker) = waiters.grant(|| self.room()) else { return };
+            let Some(waker) = waiters.grant(&|| self.room()) else { return };
             waker.wake();
         }
     }
@@ -204,7 +204,7 @@ impl Waiters {
 
     /// Returns the next waiter to wake if `room` exceeds what was already promised. `room` is read
     /// under the lock, so that of two callers the later one sees what the earlier one saw.
-    pub(super) fn grant(&self, room: impl FnOnce() -> usize) -> Option<Waker> {
+    pub(super) fn grant(&self, room: &dyn Fn() -> usize) -> Option<Waker> {
         let mut line = self.line();
         if line.entries.is_empty() || room() <= line.granted {
             return None;

@@ -15,42 +15,42 @@ use tokio::task::coop::poll_proceed;
 use crate::cell::Envelope;
 use crate::error::{CallError, Lost, Why};
 use crate::messages::deadline::{DEADLINE_DEFAULT, DEADLINE_MAX, Deadline};
-use crate::messages::delivery::{Delivery, Expiry, LocalSend};
-use crate::messages::reply::PendingAnswer;
+use crate::messages::delivery::{Attempt, Delivery, Expiry, LocalSend};
+use crate::messages::reply::{CallState, PendingAnswer};
 use crate::reference::{ActorRef, Route};
 use crate::runtime::clock::now;
 
 /// A request with a pending answer. It must be awaited.
 #[must_use = "nothing is sent until it is awaited"]
 pub struct Call<M: Send + 'static, T: Send + 'static> {
+    request: Request<M>,
+    answer: PendingAnswer<T>,
+    done: bool,
+}
+
+/// The part of a call that does not depend on its answer, and so is compiled once for each protocol.
+struct Request<M: Send + 'static> {
     target: ActorRef<M>,
     /// `None` once it was sent or is waiting for capacity.
     message: Option<M>,
-    answer: PendingAnswer<T>,
     deadline: Deadline,
     /// The message while it waits for capacity.
     waiting: Option<Box<Delivery<M>>>,
-    done: bool,
 }
 
 impl<M: Send + 'static, T: Send + 'static> Call<M, T> {
     #[inline(always)]
     pub(crate) fn new(target: ActorRef<M>, message: M, answer: PendingAnswer<T>) -> Self {
-        Self {
-            target,
-            message: Some(message),
-            answer,
-            deadline: Deadline::after(DEADLINE_DEFAULT),
-            waiting: None,
-            done: false,
-        }
+        let deadline = Deadline::after(DEADLINE_DEFAULT);
+        let request = Request { target, message: Some(message), deadline, waiting: None };
+        Self { request, answer, done: false }
     }
 
     /// Sets the timeout for capacity and answer together, from the first poll on (default 5 s, at
     /// most [`DEADLINE_MAX`]).
     #[doc(alias = "within")]
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.deadline = Deadline::after(timeout.min(DEADLINE_MAX));
+        self.request.deadline = Deadline::after(timeout.min(DEADLINE_MAX));
         self
     }
 
@@ -73,34 +73,44 @@ impl<M: Send + 'static, T: Send + 'static> Call<M, T> {
     #[inline(always)]
     #[must_use]
     pub fn is_sent(&self) -> bool {
-        self.message.is_none() && self.waiting.is_none()
+        self.request.message.is_none() && self.request.waiting.is_none()
     }
 
     /// Sends the message and waits, until the call has an answer or fails without one.
     #[inline(never)]
     fn poll_answered(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Box<CallError>>> {
-        if self.message.is_some() {
-            self.send(cx);
-        }
-        if self.waiting.is_some()
-            && let Some(error) = self.poll_delivery(cx)
+        if !self.is_sent()
+            && let Some(error) = self.request.poll_sent(self.answer.call_state(), cx)
         {
-            return Poll::Ready(Err(Box::new(error)));
+            return Poll::Ready(Err(error));
         }
         if self.answer.poll_ready(cx).is_ready() {
             return Poll::Ready(Ok(()));
         }
-        if !self.deadline.has_passed(cx) {
+        if !self.request.deadline.has_passed(cx) {
             return Poll::Pending;
         }
-        Poll::Ready(Err(Box::new(self.give_up())))
+        let error = self.request.give_up();
+        self.answer.abandon();
+        Poll::Ready(Err(error))
+    }
+}
+
+impl<M: Send + 'static> Request<M> {
+    /// Sends the message as far as it can get, and returns the error if it is refused.
+    #[inline(never)]
+    fn poll_sent(&mut self, call: &CallState, cx: &mut Context<'_>) -> Option<Box<CallError>> {
+        if self.message.is_some() {
+            self.send(call, cx);
+        }
+        if self.waiting.is_some() { self.poll_delivery(cx) } else { None }
     }
 
     /// Sends the message, or queues it if the mailbox is full.
     #[inline]
-    fn send(&mut self, cx: &mut Context<'_>) {
+    fn send(&mut self, call: &CallState, cx: &mut Context<'_>) {
         let Ok(cell) = self.target.locate() else { return self.send_remote(cx) };
-        self.answer.set_local();
+        call.set_local();
         let deadline_ms = cell.engine().expiry_ms(self.deadline.begin());
         if cell.push_from(&mut self.message, deadline_ms) {
             return;
@@ -123,32 +133,32 @@ impl<M: Send + 'static, T: Send + 'static> Call<M, T> {
                 Err(refusal) => encoded = refusal.encoded,
             }
         }
-        let delivery = Delivery::remote(self.target.clone(), message, Expiry::AtDeadline, timeout);
-        self.waiting = Some(Box::new(delivery.reusing(encoded)));
+        let attempt = Attempt::new(Expiry::AtDeadline, timeout, encoded);
+        let delivery = Delivery::remote(self.target.clone(), message, attempt);
+        self.waiting = Some(Box::new(delivery));
     }
 
     #[cold]
-    fn poll_delivery(&mut self, cx: &mut Context<'_>) -> Option<CallError> {
+    fn poll_delivery(&mut self, cx: &mut Context<'_>) -> Option<Box<CallError>> {
         let Poll::Ready(delivered) = self.waiting.as_mut()?.poll(cx) else { return None };
         self.waiting = None;
         let (message, why) = delivered.err()?;
         drop(message);
-        Some(CallError::Rejected(why))
+        Some(Box::new(CallError::Rejected(why)))
     }
 
     /// Ends the call after its deadline.
     #[cold]
-    fn give_up(&mut self) -> CallError {
+    #[inline(never)]
+    fn give_up(&mut self) -> Box<CallError> {
         let waiting = self.waiting.as_mut().and_then(|delivery| delivery.give_up());
-        let error = match waiting {
+        Box::new(match waiting {
             Some(message) => {
                 drop(message);
                 CallError::Rejected(Why::Expired)
             }
             None => CallError::Unknown(Lost::Deadline),
-        };
-        self.answer.abandon();
-        error
+        })
     }
 }
 
@@ -183,6 +193,6 @@ impl<M: Send + 'static, T: Send + 'static> Drop for Call<M, T> {
 
 impl<M: Send + 'static, T: Send + 'static> fmt::Debug for Call<M, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Call").field("target", &self.target).finish_non_exhaustive()
+        f.debug_struct("Call").field("target", &self.request.target).finish_non_exhaustive()
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::coop::poll_proceed;
 
-use crate::carrier::BoxFuture;
+use crate::carrier::{Address, BoxFuture, Carrier};
 use crate::cell::{Cell, Envelope};
 use crate::error::Why;
 use crate::mailbox::{PushError, Waiter};
@@ -26,7 +26,6 @@ pub(crate) enum Delivery<M: Send + 'static> {
     Local(LocalSend<M>),
     /// Boxed to keep local deliveries small.
     Remote(Box<RemoteSend<M>>),
-    InFlight(Box<(M, Transfer)>),
     Done,
 }
 
@@ -34,10 +33,18 @@ type Transfer = BoxFuture<'static, Result<(), (Outgoing, Why)>>;
 
 /// A message for another node that the carrier has not accepted yet.
 pub(crate) struct RemoteSend<M: Send + 'static> {
-    /// The encoded message of a refused attempt. Declared first, so that it is dropped before `message`.
-    encoded: Option<Outgoing>,
+    /// Declared first, so that the encoded message is dropped before `message` and takes back its replies.
+    pub(crate) attempt: Attempt,
     target: ActorRef<M>,
     message: M,
+}
+
+/// The part of a delivery to another node that does not depend on the type of the message.
+pub(crate) struct Attempt {
+    /// The encoded message of a refused push, which is not encoded again.
+    encoded: Option<Outgoing>,
+    /// Waits for capacity on the way.
+    transfer: Option<Transfer>,
     expiry: Expiry,
     deadline: Instant,
 }
@@ -65,11 +72,12 @@ impl<M: Send + 'static> LocalSend<M> {
                 self.cell.after_push(pushed);
                 Poll::Ready(Ok(()))
             }
-            Err(PushError::Full(envelope)) => {
-                Poll::Ready(Err((envelope.into_message(&self.cell), Why::Full)))
-            }
-            Err(PushError::Closed(envelope)) => {
-                Poll::Ready(Err((envelope.into_message(&self.cell), Why::Stopped)))
+            Err(error) => {
+                let (envelope, why) = match error {
+                    PushError::Full(envelope) => (envelope, Why::Full),
+                    PushError::Closed(envelope) => (envelope, Why::Stopped),
+                };
+                Poll::Ready(Err((envelope.into_message(&self.cell), why)))
             }
         }
     }
@@ -85,102 +93,64 @@ impl<M: Send + 'static> Drop for LocalSend<M> {
 }
 
 impl<M: Send + 'static> Delivery<M> {
-    /// Creates a delivery without expiry to the current location of the actor.
-    pub(crate) fn new(target: ActorRef<M>, message: M, timeout: Duration) -> Self {
+    /// Creates a delivery without expiry to the current location of the actor. `encoded` is what a refused
+    /// push has left.
+    pub(crate) fn new(
+        target: ActorRef<M>,
+        message: M,
+        timeout: Duration,
+        encoded: &mut Option<Outgoing>,
+    ) -> Self {
         match target.into_local() {
-            Ok(cell) => Self::Local(LocalSend::new(cell, Envelope::new(message, 0))),
-            Err(target) => Self::remote(target, message, Expiry::Never, timeout),
+            Ok(cell) => {
+                *encoded = None;
+                Self::Local(LocalSend::new(cell, Envelope::new(message, 0)))
+            }
+            Err(target) => {
+                Self::remote(target, message, Attempt::new(Expiry::Never, timeout, encoded.take()))
+            }
         }
     }
 
     /// Creates a delivery to an actor that is not on this node.
-    pub(crate) fn remote(
-        target: ActorRef<M>,
-        message: M,
-        expiry: Expiry,
-        timeout: Duration,
-    ) -> Self {
-        let deadline = now() + timeout;
-        Self::Remote(Box::new(RemoteSend { encoded: None, target, message, expiry, deadline }))
+    #[inline(never)]
+    pub(crate) fn remote(target: ActorRef<M>, message: M, attempt: Attempt) -> Self {
+        Self::Remote(Box::new(RemoteSend { attempt, target, message }))
     }
 
-    /// Uses the encoded message of a refused attempt instead of encoding it again.
-    pub(crate) fn reusing(mut self, encoded: Option<Outgoing>) -> Self {
-        if let Self::Remote(send) = &mut self {
-            send.encoded = encoded;
-        }
-        self
-    }
-
+    #[inline(never)]
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), (M, Why)>> {
         // Checked before anything is sent: a sender that never pauses must let other tasks run
         // (SD-2).
         let budget = ready!(poll_proceed(cx));
-        let result = match self {
-            Self::Local(send) => ready!(send.poll(cx)),
-            Self::Remote(_) => match self.send_remote() {
-                Some(result) => result,
-                None => {
-                    drop(budget);
-                    return self.poll(cx);
-                }
-            },
-            Self::InFlight(transfer) => {
-                let arrived = ready!(transfer.1.as_mut().poll(cx));
-                match (arrived, std::mem::replace(self, Self::Done)) {
-                    (Err((outgoing, why)), Self::InFlight(transfer)) => {
-                        drop(outgoing);
-                        Err((transfer.0, why))
-                    }
-                    _ => Ok(()),
-                }
+        let result = loop {
+            match self {
+                Self::Local(send) => break ready!(send.poll(cx)),
+                Self::Remote(send) => match ready!(send.poll(cx)) {
+                    Ok(None) => break Ok(()),
+                    Ok(Some(cell)) => self.redirect(cell),
+                    Err(why) => break self.give_up().map_or(Ok(()), |message| Err((message, why))),
+                },
+                Self::Done => break Ok(()),
             }
-            Self::Done => Ok(()),
         };
         budget.made_progress();
         *self = Self::Done;
         Poll::Ready(result)
     }
 
-    /// Sends the message to another node. Returns `None` if it has to wait for capacity on the way,
-    /// or in the local mailbox if the actor has moved to this node.
-    fn send_remote(&mut self) -> Option<Result<(), (M, Why)>> {
-        let Self::Remote(send) = std::mem::replace(self, Self::Done) else {
-            return Some(Ok(()));
-        };
-        let RemoteSend { target, message, encoded, expiry, deadline } = *send;
-        let expires = (expiry == Expiry::AtDeadline).then_some(deadline);
-        let remote = match target.locate() {
-            Ok(cell) => {
-                drop(encoded);
-                let deadline_ms = expires.map_or(0, |at| cell.engine().deadline_ms(at));
-                let envelope = Envelope::new(message, deadline_ms);
-                *self = Self::Local(LocalSend::new(cell.into_owned(), envelope));
-                return None;
-            }
-            Err(remote) => remote,
-        };
-        let mut outgoing =
-            match encoded.map_or_else(|| (remote.encode)(&remote.carrier, &message), Ok) {
-                Ok(outgoing) => outgoing,
-                Err(why) => return Some(Err((message, why))),
-            };
-        match remote.carrier.push(&remote.address, &mut outgoing, expires) {
-            Ok(()) => Some(Ok(())),
-            Err(why @ (Why::TooLarge { .. } | Why::Incompatible(_))) => {
-                drop(outgoing);
-                Some(Err((message, why)))
-            }
-            Err(_) => {
-                let carrier = remote.carrier.clone();
-                let send = carrier.send(remote.address, outgoing, deadline, expires.is_some());
-                *self = Self::InFlight(Box::new((message, send)));
-                None
-            }
+    /// Continues in the mailbox of an actor that has moved to this node.
+    #[cold]
+    fn redirect(&mut self, cell: Arc<Cell<M>>) {
+        let Self::Remote(send) = self else { return };
+        let deadline_ms = send.attempt.expires().map_or(0, |at| cell.engine().deadline_ms(at));
+        if let Some(message) = self.give_up() {
+            *self = Self::Local(LocalSend::new(cell, Envelope::new(message, deadline_ms)));
         }
     }
 
     /// Cancels the delivery and returns the message if it was not sent.
+    #[inline(never)]
     pub(crate) fn give_up(&mut self) -> Option<M> {
         match std::mem::replace(self, Self::Done) {
             Self::Local(mut send) => {
@@ -189,13 +159,56 @@ impl<M: Send + 'static> Delivery<M> {
                 send.envelope.take().map(|envelope| envelope.into_message(&send.cell))
             }
             Self::Remote(send) => Some(send.message),
-            Self::InFlight(transfer) => {
-                let (message, send) = *transfer;
-                // Dropping the encoded message first takes back its replies.
-                drop(send);
-                Some(message)
-            }
             Self::Done => None,
         }
+    }
+}
+
+impl<M: Send + 'static> RemoteSend<M> {
+    /// Sends the message, or returns the cell of the actor if that is on this node now.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Arc<Cell<M>>>, Why>> {
+        if self.attempt.transfer.is_none() {
+            let remote = match self.target.locate() {
+                Ok(cell) => return Poll::Ready(Ok(Some(cell.into_owned()))),
+                Err(remote) => remote,
+            };
+            let encode = || (remote.encode)(&remote.carrier, &self.message);
+            self.attempt.begin(&remote.carrier, &remote.address, &encode)?;
+        }
+        self.attempt.poll(cx).map_ok(|()| None)
+    }
+}
+
+impl Attempt {
+    pub(crate) fn new(expiry: Expiry, timeout: Duration, encoded: Option<Outgoing>) -> Self {
+        Self { encoded, transfer: None, expiry, deadline: now() + timeout }
+    }
+
+    fn expires(&self) -> Option<Instant> {
+        (self.expiry == Expiry::AtDeadline).then_some(self.deadline)
+    }
+
+    /// Pushes the message, or begins its transfer if it has to wait.
+    fn begin(
+        &mut self,
+        carrier: &Arc<dyn Carrier>,
+        to: &Address,
+        encode: &dyn Fn() -> Result<Outgoing, Why>,
+    ) -> Result<(), Why> {
+        let mut outgoing = self.encoded.take().map_or_else(encode, Ok)?;
+        match carrier.push(to, &mut outgoing, self.expires()) {
+            Ok(()) => {}
+            Err(why @ (Why::TooLarge { .. } | Why::Incompatible(_))) => return Err(why),
+            Err(_) => {
+                let is_call = self.expires().is_some();
+                self.transfer = Some(carrier.clone().send(*to, outgoing, self.deadline, is_call));
+            }
+        }
+        Ok(())
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Why>> {
+        let Some(transfer) = &mut self.transfer else { return Poll::Ready(Ok(())) };
+        transfer.as_mut().poll(cx).map_err(|(_, why)| why)
     }
 }

@@ -125,8 +125,8 @@ impl<M: Send + 'static> WaitingSend<M> {
     #[inline(never)]
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Rejected<M>>> {
         if let Some(message) = self.message.take() {
-            let delivery = Delivery::new(self.target.clone(), message, self.deadline.timeout);
-            self.delivery = delivery.reusing(self.encoded.take());
+            let (timeout, encoded) = (self.deadline.timeout, &mut self.encoded);
+            self.delivery = Delivery::new(self.target.clone(), message, timeout, encoded);
         }
         match self.delivery.poll(cx) {
             Poll::Ready(result) => {

@@ -143,7 +143,7 @@ impl<M: Send + 'static> ActorRef<M> {
         let sender = StreamSender { target, grants, asked: None, has_begun: false };
         let message = request(sender);
         let to = self.resolve(&message);
-        slots.iter().for_each(|slot| slot.set_target(to.id()));
+        slots.iter().for_each(|slot| slot.call_state().set_target(to.id()));
         let begin: Option<Begin<T>> = slots.pop_front().map(|first| {
             let begin = move |within| -> Beginning<T> {
                 Box::pin(Call::new(to, message, first).timeout(within).into_future())

@@ -30,12 +30,10 @@ impl KindInfo {
 pub(crate) struct KindTable(Mutex<BTreeMap<TypeId, Weak<KindInfo>>>);
 
 impl KindTable {
-    pub(crate) fn of<A: 'static>(&self, engine: &Engine) -> Arc<KindInfo> {
-        let id = TypeId::of::<A>();
+    pub(crate) fn of(&self, id: TypeId, kind: &'static str, engine: &Engine) -> Arc<KindInfo> {
         let known = self.kind_table().get(&id).and_then(Weak::upgrade);
         known.unwrap_or_else(|| {
             // The code of the recorder runs outside the lock.
-            let kind = std::any::type_name::<A>();
             let (meter, probe) =
                 (Meter::of(kind), engine.probe().and_then(|probe| probe.kind(kind)));
             let kind_info = KindInfo { kind, engine: engine.clone(), meter, probe };

@@ -46,7 +46,7 @@ pub use handles::{Counter, Gauge, Histogram};
 pub(crate) use kind::{KindInfo, KindTable};
 #[doc(hidden)]
 pub use probe::{KindProbe, Probe, current_actor};
-pub(crate) use probe::{ProbedTurn, profiled_turn};
+pub(crate) use probe::{ProbedTurn, is_profiled, profiled_turn};
 pub use trace::SPANS_MAX;
 pub(crate) use trace::{Origin, SpanStore, is_on as is_traced};
 pub(crate) use turn_timer::TurnTimer;

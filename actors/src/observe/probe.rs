@@ -75,10 +75,6 @@ impl<'a> ProbedTurn<'a> {
         Some(Self::new(probe, cell.id(), cell.handled()))
     }
 
-    pub(crate) fn is_profiled(&self) -> bool {
-        self.probe.is_profiled(self.actor)
-    }
-
     #[cold]
     pub(crate) fn end(self, handled: u64) {
         CURRENT.set(self.outer);
@@ -99,4 +95,10 @@ impl<'a> ProbedTurn<'a> {
 pub(crate) fn profiled_turn<T>(turn: impl FnOnce() -> T) -> T {
     // A tail call would remove the frame.
     std::hint::black_box(turn())
+}
+
+/// Whether the turns of the actor must run within [`profiled_turn`].
+#[inline]
+pub(crate) fn is_profiled(cell: &CellState) -> bool {
+    cell.kind_info().probe.as_ref().is_some_and(|probe| probe.is_profiled(cell.id()))
 }

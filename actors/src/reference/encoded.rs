@@ -8,11 +8,13 @@ use std::sync::Arc;
 use serde::de::{DeserializeSeed, Error as _, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
-use crate::carrier::{Address, Carrier, KeyAddress};
+use crate::carrier::{Address, Carrier, ExportedActor, KeyAddress};
+use crate::engine::Engine;
 use crate::error::Why;
 use crate::id::{ActorId, Epoch, NodeId};
-use crate::interchange::{Borrowed, Extension, REFERENCE, extension, is_reading};
+use crate::interchange::{AnyRef, Borrowed, Extension, REFERENCE, extension, is_reading};
 use crate::reference::exported::ExportedCell;
+use crate::reference::keyed::{KeyResolver, KeyRoute};
 use crate::reference::{ActorRef, Route};
 use crate::wire::{ACTOR_REF, Protocol, made_up_reference, with_decoding, with_encoding};
 
@@ -40,48 +42,76 @@ enum EncodedRef {
 
 // These are not part of the traits, whose methods are compiled again for each format.
 impl<M: Protocol> ActorRef<M> {
+    #[inline(never)]
     fn encoded(&self) -> Result<EncodedRef, Cow<'static, str>> {
-        with_encoding(|context| match (context.carrier.interchange(), &self.0) {
-            (Some(interchange), _) => interchange.lend(self).map(EncodedRef::ForProcess),
-            (None, Route::Routed(router)) => WireAddress::of_key(router.id(), router.key()),
-            (None, _) => WireAddress::of(self.address(context.carrier), context.carrier.node()),
-        })
+        let key = match &self.0 {
+            Route::Routed(router) => Some(router.key()),
+            _ => None,
+        };
+        encoded(self, key, &|carrier| self.address(carrier))
     }
 
+    #[inline(never)]
     fn decoded(wire: &WireAddress) -> Result<Self, &'static str> {
+        match wire.resolve()? {
+            Resolved::Here(actor) => {
+                let exported = actor.as_any().downcast_ref::<ExportedCell<M>>();
+                Ok(Self(Route::Local(exported.ok_or_else(other_protocol)?.0.clone())))
+            }
+            Resolved::At(engine, carrier, address) => Ok(Self::at(&engine, carrier, address)),
+            Resolved::Key(engine, key, route) => Ok(Self::to_key(&engine, key, route)),
+        }
+    }
+}
+
+/// Where a received reference leads.
+enum Resolved {
+    Here(Arc<dyn ExportedActor>),
+    At(Engine, Arc<dyn Carrier>, Address),
+    Key(Engine, KeyAddress, KeyRoute),
+}
+
+/// Encodes a reference. `key` is that of its router, if it has a router.
+fn encoded(
+    actor: &dyn AnyRef,
+    key: Option<Option<&KeyAddress>>,
+    address: &dyn Fn(&Arc<dyn Carrier>) -> Option<Address>,
+) -> Result<EncodedRef, Cow<'static, str>> {
+    with_encoding(|context| match (context.carrier.interchange(), key) {
+        (Some(interchange), _) => interchange.lend(actor).map(EncodedRef::ForProcess),
+        (None, Some(key)) => WireAddress::of_key(actor.id(), key),
+        (None, None) => WireAddress::of(address(context.carrier), context.carrier.node()),
+    })
+}
+
+impl WireAddress {
+    fn resolve(&self) -> Result<Resolved, &'static str> {
         with_decoding(|context| {
             let engine = context.carrier.engine();
-            let home = match &wire.home {
+            let home = match &self.home {
                 Home::Sender => context.from,
                 Home::Node(home) => *home,
                 Home::Key(key) => {
-                    return Self::from_received_key(&engine, key.clone())
-                        .ok_or("only a node in a cluster can receive a reference to a key");
+                    let route = KeyResolver::route(&engine, key)
+                        .ok_or("only a node in a cluster can receive a reference to a key")?;
+                    return Ok(Resolved::Key(engine, key.clone(), route));
                 }
             };
-            let address = Address {
-                actor: wire.actor,
-                epoch: wire.epoch,
-                node: wire.node.unwrap_or(context.from),
-                home,
-            };
+            let node = self.node.unwrap_or(context.from);
+            let address = Address { actor: self.actor, epoch: self.epoch, node, home };
             // An actor on this node that cannot move is reached directly.
             let here = context.carrier.node();
             if address.node == here
                 && address.home == here
                 && !engine.is_movable(address.actor)
-                && let Some(inbound) = engine.exported(address.actor)
+                && let Some(actor) = engine.exported(address.actor)
             {
-                let exported = inbound.as_any().downcast_ref::<ExportedCell<M>>();
-                let cell = exported.ok_or("the actor takes other messages")?.0.clone();
-                return Ok(Self(Route::Local(cell)));
+                return Ok(Resolved::Here(actor));
             }
-            Ok(Self::at(&engine, context.carrier.clone(), address))
+            Ok(Resolved::At(engine, context.carrier.clone(), address))
         })
     }
-}
 
-impl WireAddress {
     fn of(address: Option<Address>, here: NodeId) -> Result<EncodedRef, Why> {
         let Address { actor, epoch, node, home } = address.ok_or_else(group_stays)?;
         let elsewhere = |node| (node != here).then_some(node);
@@ -93,6 +123,13 @@ impl WireAddress {
         let home = Home::Key(key.ok_or_else(group_stays)?.clone());
         Ok(EncodedRef::ForNode(Self { actor, epoch: Epoch(1), node: None, home }))
     }
+}
+
+/// Refuses the message that is being decoded, which keeps the reason.
+#[cold]
+fn other_protocol() -> &'static str {
+    const WHY: &str = "the actor takes other messages";
+    with_decoding(|_| Err(WHY)).unwrap_or_else(|why| why)
 }
 
 fn group_stays() -> Why {
@@ -128,6 +165,7 @@ impl<'de, M: Protocol> Deserialize<'de> for ActorRef<M> {
 }
 
 /// Returns the reference for a number that the other side of an interchange has sent.
+#[inline(never)]
 fn borrowed<M: Protocol>(number: u32) -> Result<ActorRef<M>, &'static str> {
     let carrier = decoding_carrier()?;
     let interchange =

@@ -1,14 +1,15 @@
 //! Actors of this node that other nodes can reach.
 
+use std::any::Any;
 use std::sync::Arc;
+use std::time::Instant;
 
 use crate::carrier::{Carrier, ExportedActor, Forwarded, InboundMessage};
-use crate::cell::{Cell, Control, Envelope};
+use crate::cell::{Cell, CellState, Control, Envelope};
 use crate::error::Why;
-use crate::id::ActorId;
 use crate::messages::deadline::DEADLINE_MAX;
 use crate::runtime::clock::now;
-use crate::wire::{Protocol, Schema, decode_into, encode_message, undecodable};
+use crate::wire::{Outgoing, Place, Protocol, Schema, decode_message, encode_message};
 
 /// The entry of an actor in the export table.
 pub(crate) struct ExportedCell<M>(pub(crate) Arc<Cell<M>>);
@@ -30,47 +31,24 @@ impl<M: Protocol> ExportedActor for ExportedCell<M> {
         inbox: InboundMessage<'_>,
         extra: usize,
     ) -> Result<(), Why> {
-        let InboundMessage { from, head, payloads, deadline, credit } = inbox;
-        let mut message = None;
-        decode_into::<M>(&mut message, Some(self.0.id()), carrier, from, head, payloads)
-            .map_err(|text| undecodable(M::NAME, &text))?;
-        let deadline_ms = deadline
-            .map_or(0, |deadline| self.0.engine().deadline_ms(deadline.min(now() + DEADLINE_MAX)));
+        let InboundMessage { deadline, credit, .. } = inbox;
+        let mut message = None::<M>;
+        decode_message(Place::of(&mut message), M::NAME, self.0.id(), carrier, inbox)?;
+        let deadline_ms = self.0.remote_deadline_ms(deadline);
         let wrap = |message| Envelope { message, deadline_ms, credit };
         if span.is_none()
             && let Some(pushed) = self.0.queue().push_from(&mut message, extra, wrap)
         {
             self.0.after_push(pushed);
+            return Ok(());
         }
-        let Some(mut envelope) = message.map(wrap) else { return Ok(()) };
-        if let Some(span) = span {
-            envelope.attach_remote_span(span, self.0.engine());
-        }
-        self.0.push_beyond(envelope, extra).map_err(|(mut envelope, why)| {
-            envelope.release_span(&self.0);
-            self.0.discard(envelope, if why == Why::Full { || Why::Full } else { || Why::Stopped });
-            why
-        })
+        self.0.push_remote(&mut message, deadline_ms, credit, span, extra)
     }
 
     fn vacate(&self, carrier: &Arc<dyn Carrier>) -> Vec<Forwarded> {
-        let cell = &self.0;
-        let forward = |envelope: Envelope<M>| {
-            let rest = cell.engine().until(envelope.deadline_ms);
-            let deadline = (envelope.deadline_ms != 0).then(|| now() + rest);
-            match encode_message(carrier, &envelope.message) {
-                Ok(outgoing) => {
-                    let _message = Box::new(envelope.message);
-                    Some(Forwarded { outgoing, deadline, _message })
-                }
-                Err(why) => {
-                    note_unmoved(cell.id(), &why);
-                    cell.discard(envelope, || Why::Stopped);
-                    None
-                }
-            }
-        };
-        cell.vacate().into_iter().filter_map(forward).collect()
+        forwarded(&self.0, self.0.vacate(), &|message| {
+            encode_message::<M>(carrier, message.downcast_ref().ok_or(Why::Stopped)?)
+        })
     }
 
     fn schema(&self) -> &'static Schema {
@@ -81,11 +59,63 @@ impl<M: Protocol> ExportedActor for ExportedCell<M> {
         self.0.clone()
     }
 
-    fn as_any(&self) -> &(dyn std::any::Any + Send + Sync) {
+    fn as_any(&self) -> &(dyn Any + Send + Sync) {
         self
     }
 }
 
-fn note_unmoved(actor: ActorId, why: &Why) {
-    tracing::debug!(%actor, %why, "a waiting message cannot be moved with its actor");
+impl<M: Send + 'static> Cell<M> {
+    /// Enqueues a message from another node, or answers its calls with the reason for the refusal.
+    #[inline(never)]
+    pub(crate) fn push_remote(
+        &self,
+        message: &mut Option<M>,
+        deadline_ms: u32,
+        credit: u32,
+        span: Option<tracing::Span>,
+        extra: usize,
+    ) -> Result<(), Why> {
+        let mut metadata = Envelope { message: (), deadline_ms, credit };
+        if let Some(span) = span {
+            metadata.attach_remote_span(span, self.engine());
+        }
+        let wrap = |message| Envelope { message, deadline_ms, credit: metadata.credit };
+        if let Some(pushed) = self.queue().push_from(message, extra, wrap) {
+            self.after_push(pushed);
+            return Ok(());
+        }
+        metadata.release_span(self);
+        let why: fn() -> Why = if self.has_ended() { || Why::Stopped } else { || Why::Full };
+        self.discard_with(&mut || *message = None, why);
+        Err(why())
+    }
+}
+
+impl CellState {
+    /// Converts the deadline of a message from another node.
+    #[inline]
+    pub(crate) fn remote_deadline_ms(&self, deadline: Option<Instant>) -> u32 {
+        deadline.map_or(0, |at| self.engine().deadline_ms(at.min(now() + DEADLINE_MAX)))
+    }
+}
+
+/// Encodes the waiting messages that follow their actor.
+fn forwarded(
+    cell: &CellState,
+    waiting: Vec<(Box<dyn Any + Send>, u32)>,
+    encode: &dyn Fn(&dyn Any) -> Result<Outgoing, Why>,
+) -> Vec<Forwarded> {
+    let mut forwarded = Vec::new();
+    for (message, deadline_ms) in waiting {
+        let deadline = (deadline_ms != 0).then(|| now() + cell.engine().until(deadline_ms));
+        match encode(&*message) {
+            Ok(outgoing) => forwarded.push(Forwarded { outgoing, deadline, _message: message }),
+            Err(why) => {
+                let actor = cell.id();
+                tracing::debug!(%actor, %why, "a waiting message cannot be moved with its actor");
+                cell.discard(message, || Why::Stopped);
+            }
+        }
+    }
+    forwarded
 }

@@ -38,10 +38,11 @@ impl<M: Protocol> ActorRef<M> {
         let target = Self::at(engine, carrier, address);
         Self(Route::Routed(Arc::new(Box::new(KeyRouter { key, target, engine: engine.clone() }))))
     }
+}
 
-    pub(super) fn from_received_key(engine: &Engine, key: KeyAddress) -> Option<Self> {
-        let route = engine.attached::<KeyResolver>().0.get()?(&key)?;
-        Some(Self::to_key(engine, key, route))
+impl KeyResolver {
+    pub(super) fn route(engine: &Engine, key: &KeyAddress) -> Option<KeyRoute> {
+        engine.attached::<Self>().0.get()?(key)
     }
 }
 

@@ -9,6 +9,7 @@
 //! - **X-2** A kill takes effect at the next await point of the run, which is dropped and never
 //!   continues.
 
+use std::any::Any;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -21,7 +22,7 @@ use crate::actor::Actor;
 use crate::carrier::BoxFuture;
 use crate::cell::{Cell, Control};
 use crate::exit::Exit;
-use crate::observe::{ProbedTurn, TurnTimer, profiled_turn};
+use crate::observe::{ProbedTurn, TurnTimer, is_profiled, profiled_turn};
 use crate::runtime::alarm::{OwnAlarm, in_turn};
 use crate::runtime::message_loop::message_loop;
 use crate::runtime::panics::panic_text;
@@ -59,7 +60,8 @@ pin_project! {
     enum Stage<A: Actor, L> {
         Starting { start: Starting<A> },
         Running { #[pin] messages: L },
-        Ended { next: BoxFuture<'static, Option<Starting<A>>> },
+        // `exit` is `None` once the end has been reported.
+        Ended { exit: Option<BoxFuture<'static, Box<Exit>>> },
         Empty,
     }
 }
@@ -69,7 +71,19 @@ impl<A: Actor, L: Future<Output = Box<Exit>>, F: Fn(Running<A>) -> L> Future
 {
     type Output = ();
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+    #[inline(always)]
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        self.poll_runs(cx, false)
+    }
+}
+
+impl<A: Actor, L: Future<Output = Box<Exit>>, F: Fn(Running<A>) -> L> ActorTask<A, L, F> {
+    /// For a profiler this calls itself below a marker, since a second copy would double the code.
+    #[inline(never)]
+    fn poll_runs(mut self: Pin<&mut Self>, cx: &mut Context<'_>, is_marked: bool) -> Poll<()> {
+        if is_profiled(&self.cell.0) && !is_marked {
+            return profiled_turn(|| self.poll_runs(cx, true));
+        }
         loop {
             if matches!(self.stage, Stage::Ended { .. }) && !ready!(self.as_mut().poll_restart(cx))
             {
@@ -79,9 +93,7 @@ impl<A: Actor, L: Future<Output = Box<Exit>>, F: Fn(Running<A>) -> L> Future
             self.as_mut().end_run(exit);
         }
     }
-}
 
-impl<A: Actor, L: Future<Output = Box<Exit>>, F: Fn(Running<A>) -> L> ActorTask<A, L, F> {
     /// Polls the run with its alarm, measures the turn, and catches panics.
     #[inline(always)]
     fn poll_turn(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Box<Exit>> {
@@ -90,11 +102,7 @@ impl<A: Actor, L: Future<Output = Box<Exit>>, F: Fn(Running<A>) -> L> ActorTask<
         let turn = this.turns.begin(cell);
         let probed = ProbedTurn::begin(cell);
         let polled = in_turn(this.alarm, cell.engine(), cx, |cx| {
-            let poll = || stage.poll_run(cell, message_loop, cx);
-            catch_unwind(AssertUnwindSafe(|| match &probed {
-                Some(probed) if probed.is_profiled() => profiled_turn(poll),
-                _ => poll(),
-            }))
+            catch_unwind(AssertUnwindSafe(|| stage.poll_run(cell, message_loop, cx)))
         });
         if let Some(probed) = probed {
             probed.end(cell.handled());
@@ -102,29 +110,44 @@ impl<A: Actor, L: Future<Output = Box<Exit>>, F: Fn(Running<A>) -> L> ActorTask<
         if let Some(turn) = turn {
             turn.end(cell);
         }
-        polled.unwrap_or_else(|panic| Poll::Ready(Box::new(Exit::Panicked(panic_text(&*panic)))))
+        polled.unwrap_or_else(|panic| Poll::Ready(panicked(panic)))
     }
 
     #[cold]
     fn end_run(self: Pin<&mut Self>, exit: Box<Exit>) {
         let mut this = self.project();
         *this.turns = TurnTimer::new();
-        this.stage.set(Stage::Ended { next: Box::pin(next_run(this.cell.0.clone(), exit)) });
+        // A run leaves its pipes to the cell when it is dropped.
+        this.stage.set(Stage::Empty);
+        this.stage.set(Stage::Ended { exit: Some(this.cell.0.pipes_gone(exit)) });
     }
 
-    /// Waits for the next run, and returns whether there is one.
+    /// Reports the end of the run, and waits for the decision of the supervisor if there is one.
+    /// Returns whether there is a next run.
     #[cold]
     fn poll_restart(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<bool> {
         let mut this = self.project();
-        if let PinnedStage::Ended { next } = this.stage.as_mut().project() {
-            let Some(start) = ready!(next.as_mut().poll(cx)) else {
-                this.cell.0.close();
-                return Poll::Ready(false);
-            };
-            this.stage.set(Stage::Starting { start });
+        let cell = &this.cell.0;
+        if let PinnedStage::Ended { exit } = this.stage.as_mut().project()
+            && let Some(pipes_gone) = exit
+        {
+            let ended = ready!(pipes_gone.as_mut().poll(cx));
+            cell.end_run(&ended);
+            *exit = None;
         }
+        let Some(start) = ready!(cell.poll_start(cx)).and_then(|start| next_run::<A>(cell, start))
+        else {
+            cell.close();
+            return Poll::Ready(false);
+        };
+        this.stage.set(Stage::Starting { start });
         Poll::Ready(true)
     }
+}
+
+#[cold]
+fn panicked(panic: Box<dyn Any + Send>) -> Box<Exit> {
+    Box::new(Exit::Panicked(panic_text(&*panic)))
 }
 
 impl<A: Actor, L: Future<Output = Box<Exit>>> Stage<A, L> {

@@ -7,10 +7,12 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::actor::Actor;
 use crate::cell::{Cell, StartReceiver};
+use crate::context::Given;
 use crate::engine::Engine;
 use crate::error::SpawnError;
+use crate::observe::KindInfo;
 use crate::runtime::actor_task::actor_task;
-use crate::runtime::run::{Start, start_run};
+use crate::runtime::run::start_run;
 use crate::runtime::threads::spawn_on;
 use crate::settings::Run;
 use crate::spawner::Order;
@@ -22,19 +24,48 @@ pub(crate) fn launch<A: Actor>(
     order: Order,
     run: Run,
 ) -> Result<Arc<Cell<A::Msg>>, SpawnError> {
-    let (id, messages, supervision) = (order.id, order.mailbox_messages, order.supervision());
-    let cell = Cell::new(engine.kind_info::<A>(), id, messages, supervision, order.parent);
+    launch_as::<A>(engine.kind_info::<A>(), engine, args, order, run)
+}
+
+/// Like [`launch`], for an actor that is shown as another kind.
+#[inline(never)]
+pub(crate) fn launch_as<A: Actor>(
+    kind: Arc<KindInfo>,
+    engine: &Engine,
+    args: A::Args,
+    order: Order,
+    run: Run,
+) -> Result<Arc<Cell<A::Msg>>, SpawnError> {
+    let cell = new_cell(kind, engine, &order, run)?;
+    let life = actor_task::<A>(cell.clone(), start_run(cell.clone(), args, Given::by(order)));
+    let lease = cell.lease();
+    let is_plain = run == Run::Task && lease.is_none() && engine.watchdog().is_none();
+    if const { !A::IS_BOXED } && is_plain {
+        engine.scheduler().spawn(life);
+    } else {
+        spawn_on(engine, run, cell.clone(), lease, Box::pin(life))?;
+    }
+    Ok(cell)
+}
+
+/// Creates a cell whose first run has begun.
+#[inline(never)]
+fn new_cell<M: Send + 'static>(
+    kind: Arc<KindInfo>,
+    engine: &Engine,
+    order: &Order,
+    run: Run,
+) -> Result<Arc<Cell<M>>, SpawnError> {
+    let cell = Cell::new(kind, order.id, order.mailbox_messages, order.supervision(), order.parent);
     let cell = Arc::new(if run == Run::Task { cell } else { cell.prompt() });
     let listed = Arc::downgrade(&cell);
-    engine.core().actors.insert(id, listed);
+    engine.core().actors.insert(order.id, listed);
     // Checked after the insertion, so that an engine that stops later finds the actor.
     if engine.is_stopping() {
         cell.close();
         return Err(SpawnError::Stopping);
     }
     cell.begin_run(order.epoch, None);
-    let start = Start::<A>::new(args, order, None);
-    spawn_on(engine, run, &cell, actor_task(cell.clone(), start_run(cell.clone(), start)))?;
     Ok(cell)
 }
 

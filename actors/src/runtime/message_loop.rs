@@ -4,6 +4,7 @@
 //! - **ML-1** An actor yields after [`MESSAGES_PER_TURN`] messages.
 //! - **ML-2** Expired calls are dropped and not handled.
 
+use std::any::Any;
 use std::future::{Future, poll_fn};
 use std::mem::ManuallyDrop;
 use std::pin::Pin;
@@ -14,12 +15,13 @@ use tracing::{Instrument, Span};
 
 use crate::actor::Actor;
 use crate::carrier::BoxFuture;
-use crate::cell::{Cell, Envelope, Metadata, Signal};
-use crate::context::Context;
+use crate::cell::{Cell, CellState, Envelope, Metadata, Signal};
 use crate::context::checkpoint::{after_message, checkpoint_if_due};
+use crate::context::{ColdState, Context};
 use crate::error::Why;
 use crate::exit::{Exit, Fault};
 use crate::mailbox::{Consumer, Rest};
+use crate::observe::Origin;
 use crate::runtime::run::{Running, stop_run};
 
 /// The number of messages that an actor handles before it yields.
@@ -140,20 +142,25 @@ fn poll_idle<A: Actor>(
 /// Handles a signal, which can result in a message.
 #[cold]
 fn handle_signal<A: Actor>(ctx: &mut Context<A>, signal: Signal) -> Option<A::Msg> {
+    let mut message = None::<A::Msg>;
+    let is_receipt = matches!(signal, Signal::Stored(_));
+    make_message(signal, ctx.cold_mut(), &mut message);
+    // This message must not cause another checkpoint, or there would be no end.
+    ctx.checkpoint.skipped |= is_receipt && message.is_some();
+    message
+}
+
+/// Stores the message that follows from a signal in `message`, which is an `Option` of its type.
+fn make_message(signal: Signal, cold: Option<&mut ColdState>, message: &mut dyn Any) {
     match signal {
-        Signal::Notice(make) => {
-            let mut message = None::<A::Msg>;
-            make(&mut message);
-            message
-        }
+        Signal::Notice(make) => make(message),
         Signal::Stored(sequence) => {
-            let message = ctx.cold().on_stored.as_mut().map(|notice| notice(sequence));
-            // This message must not cause another checkpoint, or there would be no end.
-            ctx.checkpoint.skipped |= message.is_some();
-            message
+            if let Some(notice) = cold.and_then(|cold| cold.on_stored.as_mut()) {
+                notice(sequence, message);
+            }
         }
         // A stop is handled by the caller, and a start never arrives during a run.
-        Signal::Stop(_) | Signal::Start(_) => None,
+        Signal::Stop(_) | Signal::Start(_) => {}
     }
 }
 
@@ -173,22 +180,12 @@ pub(crate) fn admit<A: Actor>(ctx: &mut Context<A>, envelope: Envelope<A::Msg>) 
 
 fn refusal<A: Actor>(ctx: &mut Context<A>, mut metadata: Metadata) -> Option<fn() -> Why> {
     if metadata.has_span() {
-        return refusal_traced(ctx, metadata);
+        return ctx.refusal_traced(metadata);
     }
     let engine = ctx.cell.engine();
     metadata.return_credit(engine);
     ctx.deadline_ms = metadata.expiry_ms();
     metadata.refusal(ctx.epoch(), engine)
-}
-
-#[cold]
-fn refusal_traced<A: Actor>(ctx: &mut Context<A>, mut metadata: Metadata) -> Option<fn() -> Why> {
-    let origin = metadata.origin(ctx.cell.engine());
-    let why = refusal(ctx, metadata);
-    if let (None, Some(origin)) = (why, origin) {
-        ctx.keep_origin(origin);
-    }
-    why
 }
 
 /// Handles a message in a span that continues the trace of its sender. The tuple makes the caller copy
@@ -199,8 +196,19 @@ fn handle_traced<'a, A: Actor>(
     (message,): (A::Msg,),
     ctx: &'a mut Context<A>,
 ) -> BoxFuture<'a, Result<(), Fault>> {
-    let span = ctx.take_origin().map_or_else(Span::none, |origin| origin.handling(&ctx.cell));
-    Box::pin(actor.handle(message, ctx).instrument(span))
+    let span = handling_span(ctx.take_origin(), &ctx.cell);
+    instrumented(Box::pin(actor.handle(message, ctx)), span)
+}
+
+fn handling_span(origin: Option<Origin>, cell: &CellState) -> Span {
+    origin.map_or_else(Span::none, |origin| origin.handling(cell))
+}
+
+fn instrumented(
+    handler: BoxFuture<'_, Result<(), Fault>>,
+    span: Span,
+) -> BoxFuture<'_, Result<(), Fault>> {
+    Box::pin(handler.instrument(span))
 }
 
 pin_project! {

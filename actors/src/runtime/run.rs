@@ -1,6 +1,6 @@
 //! How a run of an actor starts and stops, and how the next one follows.
 
-use std::future::poll_fn;
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -29,9 +29,15 @@ pub(crate) struct Start<A: Actor> {
 
 impl<A: Actor> Start<A> {
     pub(crate) fn new(args: A::Args, order: Order, start_sender: Option<StartSender>) -> Self {
-        let Order { epoch, checkpoint, device, share, on_restart, .. } = order;
-        let given = Given { restored: checkpoint, device, share };
-        Self { args, epoch, given, start_sender, on_restart }
+        let (epoch, on_restart) = (order.epoch, order.on_restart);
+        Self { args, epoch, given: Given::by(order), start_sender, on_restart }
+    }
+}
+
+impl Given {
+    pub(super) fn by(order: Order) -> Self {
+        let Order { checkpoint, device, share, .. } = order;
+        Self { restored: checkpoint, device, share }
     }
 }
 
@@ -58,8 +64,12 @@ fn drop_state(actor: &str, drop_it: &mut dyn FnMut()) {
     }
 }
 
-pub(super) fn start_run<A: Actor>(cell: Arc<Cell<A::Msg>>, start: Start<A>) -> Starting<A> {
-    let Start { args, given, .. } = start;
+#[inline(never)]
+pub(super) fn start_run<A: Actor>(
+    cell: Arc<Cell<A::Msg>>,
+    args: A::Args,
+    given: Given,
+) -> Starting<A> {
     let mut ctx = Context::new(cell, given);
     Box::pin(async move {
         let started = A::start(args, &mut ctx).await;
@@ -74,10 +84,7 @@ fn check_start<A: Actor>(
 ) -> Result<Running<A>, Box<Exit>> {
     let mut running = match started {
         Ok(actor) => Running { actor: Some(actor), ctx },
-        Err(fault) => {
-            let ignored = ctx.take_stop().filter(|exit| **exit == Exit::Ignored);
-            return Err(ignored.unwrap_or_else(|| Box::new(Exit::InitFailed(fault))));
-        }
+        Err(fault) => return Err(start_failed(fault, ctx.take_stop())),
     };
     if !running.ctx.cell.report_started() {
         return Err(Box::new(Exit::Killed));
@@ -86,6 +93,11 @@ fn check_start<A: Actor>(
         take_checkpoint(actor, &mut running.ctx);
     }
     Ok(running)
+}
+
+#[cold]
+fn start_failed(fault: Fault, stop: Option<Box<Exit>>) -> Box<Exit> {
+    stop.filter(|exit| **exit == Exit::Ignored).unwrap_or_else(|| Box::new(Exit::InitFailed(fault)))
 }
 
 /// Calls `stop` unless the exit is abnormal, and returns how the run has ended.
@@ -107,21 +119,18 @@ pub(super) async fn stop_run<A: Actor>(running: &mut Running<A>, exit: Box<Exit>
     exit
 }
 
-/// Reports the end of a run, and waits for the decision of the supervisor if there is one.
-pub(super) async fn next_run<A: Actor>(
-    cell: Arc<Cell<A::Msg>>,
-    exit: Box<Exit>,
+/// Begins the run that a supervisor has handed over.
+pub(super) fn next_run<A: Actor>(
+    cell: &Arc<Cell<A::Msg>>,
+    start: Box<dyn Any + Send>,
 ) -> Option<Starting<A>> {
-    cell.pipes_gone().await;
-    cell.end_run(&exit);
-    let start = poll_fn(|cx| cell.poll_start(cx)).await?;
     // Only the seed that created this cell restarts it, with the same type.
     let mut start = start.downcast::<Start<A>>().ok()?;
     if start.on_restart == OnRestart::Drop {
-        report_dropped(&cell, start.epoch, cell.drop_waiting());
+        report_dropped(cell, start.epoch, cell.drop_waiting());
     }
     cell.begin_run(start.epoch, start.start_sender.take());
-    Some(start_run(cell, *start))
+    Some(start_run(cell.clone(), start.args, start.given))
 }
 
 /// Reports the number of messages that were dropped instead of waiting for a run.

@@ -5,7 +5,7 @@
 //! - **TH-2** Actors that block on either kind of thread do not delay tasks.
 //! - **TH-3** Every actor ends with the runtime of its engine.
 
-use std::future::{Future, pending, poll_fn};
+use std::future::{pending, poll_fn};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Wake, Waker};
 use std::thread;
@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use crate::carrier::BoxFuture;
-use crate::cell::{Cell, Control};
+use crate::cell::Control;
 use crate::engine::Engine;
 use crate::error::SpawnError;
 use crate::exit::Exit;
@@ -22,24 +22,9 @@ use crate::runtime::watchdog::watched;
 use crate::settings::Run;
 use crate::spawner::LeaseCheck;
 
-/// Starts the task of the actor, observed by the watchdog if there is one.
-pub(crate) fn spawn_on<M: Send + 'static>(
-    engine: &Engine,
-    run: Run,
-    cell: &Arc<Cell<M>>,
-    life: impl Future<Output = ()> + Send + 'static,
-) -> Result<(), SpawnError> {
-    let lease = cell.supervision().and_then(|supervision| supervision.watch.lease());
-    if run == Run::Task && lease.is_none() && engine.watchdog().is_none() {
-        engine.scheduler().spawn(life);
-        return Ok(());
-    }
-    spawn_boxed(engine, run, cell.clone(), lease, Box::pin(life))
-}
-
-/// The rarer cases. They are not generic, because each kind of task is a lot of code, which would
-/// be compiled for every type of actor.
-fn spawn_boxed(
+/// Starts the task of the actor, observed by the watchdog if there is one. This is not generic, because
+/// each kind of task is a lot of code, which would be compiled for every type of actor.
+pub(crate) fn spawn_on(
     engine: &Engine,
     run: Run,
     cell: Arc<dyn Control>,

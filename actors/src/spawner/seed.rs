@@ -18,7 +18,7 @@ use crate::runtime::launch::launch;
 use crate::runtime::run::Start;
 use crate::settings::{Restart, Run, Settings};
 use crate::spec::{Again, Once, Spec};
-use crate::wire::{Outgoing, Payloads, decode};
+use crate::wire::{Outgoing, Payloads, Protocol, decode, decode_cold};
 
 /// The seed of a spec. Its arguments are cloned for each run, or used once.
 struct SpecSeed<A: Actor> {
@@ -162,11 +162,12 @@ impl Hosted {
         complete: impl Fn(A::Args) -> A::Args + Send + Sync + 'static,
     ) -> Self {
         let decode = move |carrier: &_, from, bytes: &_| {
-            let args = complete(decode::<A::Args>(carrier, from, bytes, Payloads::new())?);
+            let decode = if A::Msg::IS_COLD { decode_cold } else { decode };
+            let args = complete(decode(carrier, from, bytes, Payloads::new())?);
             // `anywhere` makes the actor reachable from other nodes.
             Ok(seed_of::<A, Once>(A::spec(args).temporary().anywhere(), None).0)
         };
-        let protocol = <A::Msg as crate::wire::Protocol>::NAME;
+        let protocol = A::Msg::NAME;
         Self { kind: name, protocol, decode: Arc::new(decode) }
     }
 

@@ -1,5 +1,6 @@
 //! Decodes values, with a context for the references, replies and payloads in them.
 
+use std::any::type_name;
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -7,11 +8,11 @@ use std::sync::Arc;
 use scoped_tls::scoped_thread_local;
 use serde::de::DeserializeOwned;
 
-use super::erased::Erased;
+use super::erased::{Decode, Error};
 use super::trace::described;
 use super::translation::{Reader, Translation};
-use super::{CARRIER, Format, OUTSIDE, Payloads, discarding};
-use crate::carrier::Carrier;
+use super::{CARRIER, Format, OUTSIDE, Payloads, Protocol, discarding, positional};
+use crate::carrier::{Carrier, InboundMessage};
 use crate::error::Why;
 use crate::id::{ActorId, NodeId};
 use crate::interchange;
@@ -34,11 +35,16 @@ struct DecodeState {
     refusal: Option<&'static str>,
 }
 
-#[derive(Clone, Copy)]
-enum Reading<'a> {
-    Plain(Format),
-    /// Postcard from a release whose types have other fields.
-    Translated(&'a Translation),
+/// The place for a value, with its type erased. All else about decoding is the same for all types.
+pub(crate) enum Place<'a> {
+    Hot(&'a mut dyn DecodeHot),
+    /// With the name of its type.
+    Cold(&'static str, &'a mut dyn Decode),
+}
+
+/// The place for a value for which the deserialiser of postcard is compiled.
+pub(crate) trait DecodeHot: Decode {
+    fn read_postcard(&mut self, head: &[u8]) -> Result<(), String>;
 }
 
 scoped_thread_local!(static DECODING: RefCell<DecodeState>);
@@ -54,7 +60,25 @@ pub fn decode<T: DeserializeOwned>(
     head: &[u8],
     payloads: Payloads,
 ) -> Result<T, String> {
-    decode_for(None, carrier, from, head, payloads)
+    let mut value = None;
+    let error = decode_into(Place::Hot(&mut value), None, carrier, from, head, payloads).err();
+    value.ok_or_else(|| error.unwrap_or_default())
+}
+
+/// Like [`decode`], with less code for each type and less speed.
+///
+/// # Errors
+/// As for [`decode`].
+#[doc(hidden)]
+pub fn decode_cold<T: DeserializeOwned>(
+    carrier: &Arc<dyn Carrier>,
+    from: NodeId,
+    head: &[u8],
+    payloads: Payloads,
+) -> Result<T, String> {
+    let mut value = None;
+    let error = decode_into(Place::cold(&mut value), None, carrier, from, head, payloads).err();
+    value.ok_or_else(|| error.unwrap_or_default())
 }
 
 /// Returns the node that sent the message being decoded; `None` outside decoding. This is the
@@ -65,52 +89,20 @@ pub fn sender() -> Option<NodeId> {
     DECODING.is_set().then(|| DECODING.with(|read| read.borrow().from))
 }
 
-/// Like [`decode`], for a message to the actor `to`.
-pub(crate) fn decode_for<T: DeserializeOwned>(
+/// Like [`decode`], but stores the value, which may be large. `to` is the actor that receives it.
+pub(crate) fn decode_into(
+    place: Place<'_>,
     to: Option<ActorId>,
     carrier: &Arc<dyn Carrier>,
     from: NodeId,
     head: &[u8],
     payloads: Payloads,
-) -> Result<T, String> {
-    let mut value = None;
-    let error = decode_into(&mut value, to, carrier, from, head, payloads).err();
-    value.ok_or_else(|| error.unwrap_or_default())
-}
-
-/// Like [`decode_for`], but stores the value, which may be large, instead of returning it.
-#[inline(always)]
-pub(crate) fn decode_into<T: DeserializeOwned>(
-    value: &mut Option<T>,
-    to: Option<ActorId>,
-    carrier: &Arc<dyn Carrier>,
-    from: NodeId,
-    head: &[u8],
-    payloads: Payloads,
-) -> Result<(), String> {
-    decode_with(to, carrier, from, payloads, &mut |reading| match reading {
-        Reading::Plain(Format::Postcard) => read_postcard(head, value),
-        Reading::Plain(Format::MessagePack) => {
-            interchange::read(head).map(|read| *value = Some(read))
-        }
-        Reading::Translated(translation) => read_translated(translation, head, value),
-    })
-}
-
-/// Runs `read` in the context of a message. This part is the same for all types.
-fn decode_with(
-    to: Option<ActorId>,
-    carrier: &Arc<dyn Carrier>,
-    from: NodeId,
-    payloads: Payloads,
-    read: &mut dyn FnMut(Reading<'_>) -> Result<(), String>,
 ) -> Result<(), String> {
     let context = RefCell::new(DecodeState { from, to, payloads, refusal: None });
     let refused = || Why::Incompatible("the rest of the message could not be decoded".into());
     let translation = Translation::take();
-    let plain = || Reading::Plain(Format::of(carrier));
-    let reading = translation.as_deref().map_or_else(plain, Reading::Translated);
-    let read = || CARRIER.set(carrier, || DECODING.set(&context, || read(reading)));
+    let read = || place.read(Format::of(carrier), translation.as_deref(), head);
+    let read = || CARRIER.set(carrier, || DECODING.set(&context, read));
     // Code of the type may panic on unexpected bytes, which must not end the node (W-2).
     match discarding(refused, || catch_unwind(AssertUnwindSafe(read))) {
         Ok(Ok(())) => Ok(()),
@@ -119,42 +111,84 @@ fn decode_with(
     }
 }
 
-#[inline]
-fn read_postcard<T: DeserializeOwned>(head: &[u8], value: &mut Option<T>) -> Result<(), String> {
-    let mut deserializer = postcard::Deserializer::from_bytes(head);
-    *value = Some(T::deserialize(&mut deserializer).map_err(described::<T>)?);
-    match deserializer.finalize().map_or(0, <[u8]>::len) {
-        0 => Ok(()),
-        extra => {
-            *value = None;
-            Err(extra_bytes(extra))
+impl<'a> Place<'a> {
+    #[inline(always)]
+    pub(crate) fn of<M: Protocol>(message: &'a mut Option<M>) -> Self {
+        if M::IS_COLD { Self::cold(message) } else { Self::Hot(message) }
+    }
+
+    #[inline(always)]
+    pub(crate) fn cold<T: DeserializeOwned>(value: &'a mut Option<T>) -> Self {
+        Self::Cold(type_name::<T>(), value)
+    }
+
+    /// `translation` is for postcard from a release whose types have other fields.
+    #[inline(always)]
+    fn read(
+        self,
+        format: Format,
+        translation: Option<&Translation>,
+        head: &[u8],
+    ) -> Result<(), String> {
+        match (self, format, translation) {
+            (place, _, Some(translation)) => read_translated(translation, head, place.erased()),
+            (Self::Hot(value), Format::Postcard, _) => value.read_postcard(head),
+            (Self::Cold(name, value), Format::Postcard, _) => positional::read(name, head, value),
+            (place, Format::MessagePack, _) => interchange::fill(head, place.erased()),
+        }
+    }
+
+    fn erased(self) -> &'a mut dyn Decode {
+        match self {
+            Self::Hot(value) => value,
+            Self::Cold(_, value) => value,
+        }
+    }
+}
+
+impl<T: DeserializeOwned> DecodeHot for Option<T> {
+    fn read_postcard(&mut self, head: &[u8]) -> Result<(), String> {
+        let mut deserializer = postcard::Deserializer::from_bytes(head);
+        *self = Some(T::deserialize(&mut deserializer).map_err(described::<T>)?);
+        match deserializer.finalize().map_or(0, <[u8]>::len) {
+            0 => Ok(()),
+            extra => {
+                *self = None;
+                Err(extra_bytes(extra))
+            }
         }
     }
 }
 
 #[cold]
-fn read_translated<T: DeserializeOwned>(
+fn read_translated(
     translation: &Translation,
     head: &[u8],
-    value: &mut Option<T>,
+    value: &mut dyn Decode,
 ) -> Result<(), String> {
-    let mut reader = Reader::new(translation, head);
-    let read = T::deserialize(Erased(&mut reader)).map_err(|error| error.to_string())?;
-    if !reader.rest.is_empty() {
-        return Err(extra_bytes(reader.rest.len()));
-    }
-    *value = Some(read);
-    Ok(())
+    value.decode_from(&mut Reader::new(translation, head)).map_err(Error::into_text)
 }
 
 #[cold]
-fn extra_bytes(extra: usize) -> String {
+pub(super) fn extra_bytes(extra: usize) -> String {
     format!("{extra} extra bytes after the message")
 }
 
-/// The refusal of a message of this protocol that could not be decoded.
+/// Decodes a message of `protocol` for the actor `to`.
+#[inline]
+pub(crate) fn decode_message(
+    place: Place<'_>,
+    protocol: &str,
+    to: ActorId,
+    carrier: &Arc<dyn Carrier>,
+    inbox: InboundMessage<'_>,
+) -> Result<(), Why> {
+    let decoded = decode_into(place, Some(to), carrier, inbox.from, inbox.head, inbox.payloads);
+    decoded.map_err(|problem| undecodable(protocol, problem))
+}
+
 #[cold]
-pub(crate) fn undecodable(protocol: &str, problem: &str) -> Why {
+fn undecodable(protocol: &str, problem: String) -> Why {
     Why::Incompatible(format!("{protocol}: {problem}"))
 }
 

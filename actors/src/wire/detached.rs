@@ -69,6 +69,7 @@ pub(crate) fn is_encoding() -> bool {
 
 /// Returns the reply for a placeholder; `None` outside of [`receive`], and for a second one.
 #[cold]
+#[inline(never)]
 pub(crate) fn reply<T: Wire>() -> Option<Reply<T>> {
     let (reply, answer) = Reply::pair(TARGET);
     keep(Answer(Box::new(answer))).then_some(reply)

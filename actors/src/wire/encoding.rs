@@ -1,5 +1,6 @@
 //! Encodes values, with a context for the references, replies and payloads in them.
 
+use std::any::type_name;
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -9,9 +10,10 @@ use scoped_tls::scoped_thread_local;
 use serde::Serialize;
 use smallvec::SmallVec;
 
+use super::erased::Encode;
 use super::outgoing::{Rollbacks, WhenSent};
 use super::trace::described;
-use super::{CARRIER, CallId, Format, OUTSIDE, Outgoing, Payloads, Protocol, Schema};
+use super::{CARRIER, CallId, Format, OUTSIDE, Outgoing, Payloads, Protocol, Schema, positional};
 use crate::carrier::{Address, Carrier};
 use crate::error::Why;
 use crate::interchange;
@@ -64,7 +66,19 @@ pub fn encode<T: Serialize + ?Sized>(
     carrier: &Arc<dyn Carrier>,
     value: &T,
 ) -> Result<Outgoing, Why> {
-    encode_as(false, None, carrier, &writer(value))
+    encode_as(false, None, carrier, Value::Hot(&value))
+}
+
+/// Like [`encode`], with less code for each type and less speed.
+///
+/// # Errors
+/// As for [`encode`].
+#[doc(hidden)]
+pub fn encode_cold<T: Serialize + ?Sized>(
+    carrier: &Arc<dyn Carrier>,
+    value: &T,
+) -> Result<Outgoing, Why> {
+    encode_as(false, None, carrier, Value::Cold(type_name::<T>(), &value))
 }
 
 /// Like [`encode`], for a message that is forwarded without being handled on this node. If it is
@@ -73,7 +87,7 @@ pub fn encode<T: Serialize + ?Sized>(
 /// # Errors
 /// As for [`encode`].
 pub fn pass_on<M: Protocol>(carrier: &Arc<dyn Carrier>, message: &M) -> Result<Outgoing, Why> {
-    encode_as(true, None, carrier, &writer(message))
+    encode_as(true, None, carrier, Value::of(&message))
 }
 
 /// Runs `action` when the message that is being encoded has been sent, which may be much later or never.
@@ -91,7 +105,7 @@ pub(crate) fn encode_message<M: Protocol>(
     carrier: &Arc<dyn Carrier>,
     message: &M,
 ) -> Result<Outgoing, Why> {
-    encode_as(false, Some(Schema::of::<M>()), carrier, &writer(message))
+    encode_as(false, Some(Schema::of::<M>()), carrier, Value::of(&message))
 }
 
 /// Encodes a message and [pushes](Carrier::push) it. This is faster than the two steps, because the
@@ -102,19 +116,41 @@ pub(crate) fn push_message<M: Protocol>(
     message: &M,
     deadline: Option<Instant>,
 ) -> Result<(), Box<NotPushed>> {
-    push(carrier, to, Schema::of::<M>(), &writer(message), deadline)
+    push(carrier, to, Schema::of::<M>(), Value::of(&message), deadline)
 }
 
-/// Appends a value to a buffer. All else about encoding is the same for all types.
-type Writer<'a> = dyn Fn(Format, &mut Vec<u8>) -> Result<(), String> + 'a;
+/// A value with its type erased. All else about encoding is the same for all types.
+#[derive(Clone, Copy)]
+enum Value<'a> {
+    Hot(&'a dyn EncodeHot),
+    /// With the name of its type.
+    Cold(&'static str, &'a dyn Encode),
+}
 
-fn writer<T: Serialize + ?Sized>(value: &T) -> impl Fn(Format, &mut Vec<u8>) -> Result<(), String> {
-    move |format, head| match format {
-        Format::Postcard => {
-            postcard::to_extend(value, Append(head)).map(drop).map_err(described::<T>)
-        }
-        Format::MessagePack => {
-            interchange::write(value, std::mem::take(head)).map(|bytes| *head = bytes)
+/// A value for which the serialiser of postcard is compiled.
+trait EncodeHot: Encode {
+    fn write_postcard(&self, head: &mut Vec<u8>) -> Result<(), String>;
+}
+
+impl<T: Serialize + ?Sized> EncodeHot for &T {
+    fn write_postcard(&self, head: &mut Vec<u8>) -> Result<(), String> {
+        postcard::to_extend(*self, Append(head)).map(drop).map_err(described::<T>)
+    }
+}
+
+impl<'a> Value<'a> {
+    #[inline(always)]
+    fn of<M: Protocol>(message: &'a &M) -> Self {
+        if M::IS_COLD { Self::Cold(type_name::<M>(), message) } else { Self::Hot(message) }
+    }
+
+    #[inline(always)]
+    fn write(self, format: Format, head: &mut Vec<u8>) -> Result<(), String> {
+        match (self, format) {
+            (Self::Hot(value), Format::Postcard) => value.write_postcard(head),
+            (Self::Cold(name, value), Format::Postcard) => positional::write(name, value, head),
+            (Self::Hot(value), Format::MessagePack) => interchange::append(value, head),
+            (Self::Cold(_, value), Format::MessagePack) => interchange::append(value, head),
         }
     }
 }
@@ -123,7 +159,7 @@ fn push(
     carrier: &Arc<dyn Carrier>,
     to: &Address,
     schema: &'static Schema,
-    message: &Writer<'_>,
+    message: Value<'_>,
     deadline: Option<Instant>,
 ) -> Result<(), Box<NotPushed>> {
     let mut state = RefCell::<EncodeState>::default();
@@ -145,7 +181,7 @@ fn encode_as(
     is_forwarded: bool,
     schema: Option<&'static Schema>,
     carrier: &Arc<dyn Carrier>,
-    value: &Writer<'_>,
+    value: Value<'_>,
 ) -> Result<Outgoing, Why> {
     let state = RefCell::new(EncodeState { is_forwarded, ..EncodeState::default() });
     let mut head = Vec::with_capacity(BYTES_USUAL);
@@ -157,16 +193,17 @@ fn encode_as(
 #[inline(always)]
 fn write(
     carrier: &Arc<dyn Carrier>,
-    value: &Writer<'_>,
+    value: Value<'_>,
     state: &RefCell<EncodeState>,
     head: &mut Vec<u8>,
 ) -> Result<(), Why> {
     head.clear();
-    let written = CARRIER.set(carrier, || ENCODING.set(state, || value(Format::of(carrier), head)));
+    let written =
+        CARRIER.set(carrier, || ENCODING.set(state, || value.write(Format::of(carrier), head)));
     written.map_err(|text| state.borrow_mut().refusal.take().unwrap_or(Why::Incompatible(text)))
 }
 
-struct Append<'a>(&'a mut Vec<u8>);
+pub(super) struct Append<'a>(pub(super) &'a mut Vec<u8>);
 
 impl Extend<u8> for Append<'_> {
     #[inline]

@@ -1,22 +1,54 @@
-//! One deserialiser for all that is not a message between nodes: the MessagePack of child processes, and
-//! the tracing of shapes.
+//! One serialiser and one deserialiser for all that need not be fast: cold protocols, the MessagePack of
+//! child processes, messages of other releases, and the tracing of shapes.
 //!
-//! Serde compiles the code of a type once for each deserialiser and for each of its helper types, and so
-//! for all types within it. A library such as `rmp_serde` has several of them. Here there is one, and
-//! what differs between the formats is behind [`Source`], which is not generic.
+//! Serde compiles the code of a type once for each format and for each of its helper types, and so for all
+//! types within it. A library such as `rmp_serde` has several of them. Here there is one in each direction,
+//! and what differs between the formats is behind [`Sink`] and [`Source`], which are not generic.
 
 mod deserializer;
+mod serializer;
 
 use std::fmt;
 
-use serde::de::{self, Expected, Unexpected};
+use serde::de::{self, DeserializeOwned, Expected, Unexpected};
 
 pub(crate) use self::deserializer::Erased;
+#[cfg(test)]
+pub(crate) use self::serializer::Emitter;
+pub(crate) use self::serializer::{Encode, Part, Sink};
+use super::decoding::extra_bytes;
+
+/// Whether `C` is the serialiser or the deserialiser of this module, or a helper of serde within it. Those of
+/// postcard are one pointer, and these are not. A wrong answer only costs time, since the bytes are the same.
+pub(crate) const fn is_erased<C>() -> bool {
+    size_of::<C>() != size_of::<&mut u8>()
+}
+
+/// The place for a value that is read, with its type erased.
+pub(crate) trait Decode {
+    /// Reads a value that must be all that `source` has.
+    fn decode_from(&mut self, source: &mut dyn Source<'_>) -> Result<(), Error>;
+}
+
+impl<T: DeserializeOwned> Decode for Option<T> {
+    #[inline(never)]
+    fn decode_from(&mut self, source: &mut dyn Source<'_>) -> Result<(), Error> {
+        let value = T::deserialize(Erased(source))?;
+        source.finish()?;
+        *self = Some(value);
+        Ok(())
+    }
+}
 
 /// Produces the parts of a value, one after the other.
 pub(crate) trait Source<'de> {
     /// Returns the next value, or its start if it has parts.
     fn next(&mut self, asked: Asked) -> Result<Token<'de>, Error>;
+
+    /// Returns the next value if it is quick to tell that it is a `u8`, of which there can be millions.
+    fn byte(&mut self) -> Option<u8> {
+        None
+    }
 
     /// Moves to the next element, key or value of the innermost sequence or map; `false` at its end.
     fn advance(&mut self) -> bool;
@@ -26,6 +58,11 @@ pub(crate) trait Source<'de> {
 
     /// Ends the innermost value with parts, which its type has accepted or not.
     fn end(&mut self, is_accepted: bool) -> Result<(), Error>;
+
+    /// Checks that nothing follows the outermost value (W-2).
+    fn finish(&mut self) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
 /// What a type asks for: a method of serde's `Deserializer` or `VariantAccess` with its arguments.
@@ -79,7 +116,7 @@ pub(crate) enum Token<'de> {
     Map,
 }
 
-/// Why a value cannot be decoded.
+/// Why a value cannot be encoded or decoded.
 #[derive(Debug)]
 #[expect(clippy::box_collection, reason = "a single pointer keeps the code of each `?` short")]
 pub(crate) struct Error(Box<String>);
@@ -88,6 +125,20 @@ impl Error {
     #[cold]
     pub(crate) fn new(text: &str) -> Self {
         Self(Box::new(text.to_owned()))
+    }
+
+    #[cold]
+    fn shown(text: &dyn fmt::Display) -> Self {
+        Self(Box::new(text.to_string()))
+    }
+
+    /// Refuses the bytes that are left after a message.
+    pub(crate) fn unless_empty(rest: &[u8]) -> Result<(), Self> {
+        if rest.is_empty() { Ok(()) } else { Err(Self::new(&extra_bytes(rest.len()))) }
+    }
+
+    pub(crate) fn into_text(self) -> String {
+        *self.0
     }
 }
 
@@ -102,7 +153,7 @@ impl Token<'_> {
     }
 
     /// Converts a number to the type of 64 bits that a visitor gets by default.
-    fn widest(self) -> Self {
+    pub(crate) fn widest(self) -> Self {
         match self {
             Self::U8(value) => Self::U64(value.into()),
             Self::U16(value) => Self::U64(value.into()),
@@ -148,9 +199,37 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
+macro_rules! errors {
+    ($($method:ident($($argument:ident: $type:ty),*),)*) => {$(
+        #[cold]
+        #[inline(never)]
+        fn $method($($argument: $type),*) -> Self {
+            Self::shown(&de::value::Error::$method($($argument),*))
+        }
+    )*};
+}
+
 impl de::Error for Error {
     #[cold]
     fn custom<T: fmt::Display>(text: T) -> Self {
-        Self(Box::new(text.to_string()))
+        Self::shown(&text)
+    }
+
+    // These are the provided methods, which would otherwise be copied into each visitor.
+    errors! {
+        invalid_type(found: Unexpected<'_>, expected: &dyn Expected),
+        invalid_value(found: Unexpected<'_>, expected: &dyn Expected),
+        invalid_length(len: usize, expected: &dyn Expected),
+        unknown_variant(variant: &str, expected: &'static [&'static str]),
+        unknown_field(field: &str, expected: &'static [&'static str]),
+        missing_field(field: &'static str),
+        duplicate_field(field: &'static str),
+    }
+}
+
+impl serde::ser::Error for Error {
+    #[cold]
+    fn custom<T: fmt::Display>(text: T) -> Self {
+        de::Error::custom(text)
     }
 }

@@ -25,9 +25,9 @@ use serde::de::DeserializeOwned;
 
 use self::obstacles::Asks;
 pub use self::obstacles::INSTEAD;
-pub(crate) use self::obstacles::{described, note_skipped, obstacles};
+pub(crate) use self::obstacles::{described, described_as, note_skipped, obstacles};
 use self::walker::Walker;
-use super::erased::Erased;
+use super::erased::{Decode, Source};
 use super::shape::{DEPTH_MAX, Node, Shape, What};
 use crate::cell::Cell;
 use crate::engine::Engine;
@@ -55,21 +55,26 @@ impl Shape {
     /// changed.
     #[must_use]
     pub fn of<T: DeserializeOwned>(engine: &Engine) -> Self {
+        Self::of_made(engine, make::<T>)
+    }
+
+    fn of_made(engine: &Engine, make: fn(&mut dyn Source<'_>) -> bool) -> Self {
         let mut trace = Trace::default();
-        trace.explore(engine, make::<T>);
+        trace.explore(engine, make);
         trace.shape()
     }
 }
 
 /// Creates a reference to an actor that has ended, for a type that is being traced.
+#[inline(never)]
 pub(crate) fn made_up_reference<M: Send + 'static>() -> Option<ActorRef<M>> {
     let engine = TRACING.is_set().then(|| TRACING.with(Clone::clone))?;
     let nobody = ActorId { origin: 0, number: 0 };
     Some(ActorRef(Route::Local(Cell::ended(engine, nobody))))
 }
 
-fn make<T: DeserializeOwned>(walker: Erased<'_, '_>) -> bool {
-    T::deserialize(walker).is_ok()
+fn make<T: DeserializeOwned>(walker: &mut dyn Source<'_>) -> bool {
+    None::<T>.decode_from(walker).is_ok()
 }
 
 #[derive(Default)]
@@ -115,12 +120,12 @@ impl std::error::Error for Ended {}
 impl Trace {
     /// Lets `make` deserialise values until all parts of their type have been seen. It returns whether the
     /// type has accepted the value.
-    fn explore(&mut self, engine: &Engine, make: fn(Erased<'_, '_>) -> bool) {
+    fn explore(&mut self, engine: &Engine, make: fn(&mut dyn Source<'_>) -> bool) {
         self.add(None, "");
         for _ in 0..READINGS_MAX {
             self.begin();
             // What is done with the value, if only its `Drop`, is also code of the type (TC-2).
-            let read = || make(Erased(&mut Walker::new(self)));
+            let read = || make(&mut Walker::new(self));
             let ended = catch_unwind(AssertUnwindSafe(|| TRACING.set(engine, read)));
             let failed = !matches!(ended, Ok(true));
             if self.is_complete(0) || !self.goes_on(failed) {

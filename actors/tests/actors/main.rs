@@ -7,6 +7,7 @@ mod batches;
 mod births;
 mod calls;
 mod checkpoints;
+mod cold;
 mod exits;
 mod fairness;
 mod fake_net;

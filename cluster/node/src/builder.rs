@@ -263,7 +263,7 @@ impl NodeBuilder {
             runtime.handle().map_or_else(|| engine.clone(), |handle| engine.beside(handle));
         self.programs.attach(&engine);
         let cluster = Cluster::new(self.foundation(id, &engine, &system, seeds)?);
-        cluster.receive().await?;
+        cluster.receive()?;
         for preparation in &self.preparations {
             preparation.prepare(&engine, id).await?;
         }

@@ -118,18 +118,18 @@ impl Cluster {
     }
 
     /// Starts the actors that receive the protocols of all modules.
-    pub(crate) async fn receive(self: &Arc<Self>) -> Result<(), SpawnError> {
-        self.peers.receive::<RoutingMsg>(&self.routing).await?;
-        self.peers.receive::<MemberMsg>(&self.peers).await?;
-        self.peers.receive::<HostingMsg>(&self.hosting).await?;
-        self.peers.receive::<MonitorMsg>(&self.monitors).await?;
-        self.peers.receive::<NameMsg>(&self.names).await?;
-        self.peers.receive::<GroupMsg>(&self.groups).await?;
-        self.peers.receive::<TreeMsg>(&self.trees).await?;
-        self.peers.receive::<ObjectMsg>(&self.objects).await?;
-        self.peers.receive::<RevocationMsg>(&self.revocations).await?;
-        self.peers.receive::<StatusQuery>(self).await?;
-        self.extensions.receive(&self.peers).await
+    pub(crate) fn receive(self: &Arc<Self>) -> Result<(), SpawnError> {
+        self.peers.receive::<RoutingMsg>(&self.routing)?;
+        self.peers.receive::<MemberMsg>(&self.peers)?;
+        self.peers.receive::<HostingMsg>(&self.hosting)?;
+        self.peers.receive::<MonitorMsg>(&self.monitors)?;
+        self.peers.receive::<NameMsg>(&self.names)?;
+        self.peers.receive::<GroupMsg>(&self.groups)?;
+        self.peers.receive::<TreeMsg>(&self.trees)?;
+        self.peers.receive::<ObjectMsg>(&self.objects)?;
+        self.peers.receive::<RevocationMsg>(&self.revocations)?;
+        self.peers.receive::<StatusQuery>(self)?;
+        self.extensions.receive(&self.peers)
     }
 }
 

@@ -14,16 +14,13 @@
 //! - **NP-3** A message whose sender lacks the right to it has no effect; a caller gets `Rejected`
 //!   with the missing right.
 
-use std::fmt;
 use std::future::Future;
-use std::marker::PhantomData;
+use std::ops::ControlFlow;
 use std::sync::{Arc, Weak};
 
 use mobula_actors::carrier::Address;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::{Actor, ActorRef, Context, Fault, Protocol, SpawnBoxed, SpawnError, Why, wire};
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use mobula_actors::{ActorRef, Protocol, Receive, SpawnBoxed, SpawnError, Why, wire};
 
 use crate::access::authority::Violation;
 use crate::access::rights;
@@ -66,82 +63,44 @@ pub(crate) fn module_id<M: Protocol>(node: NodeId) -> ActorId {
     ActorId { origin: origin_of(node) ^ name, number: 0 }
 }
 
-/// A message together with the node that sent it. Only the message itself is encoded (NP-1).
-pub(crate) struct Received<M> {
-    pub(crate) from: NodeId,
-    pub(crate) message: M,
-}
-
-impl<M: Protocol> Protocol for Received<M> {
-    const NAME: &'static str = M::NAME;
-}
-
-impl<M: Serialize> Serialize for Received<M> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.message.serialize(serializer)
-    }
-}
-
-impl<'de, M: Deserialize<'de>> Deserialize<'de> for Received<M> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let message = M::deserialize(deserializer)?;
-        let from = wire::sender().ok_or_else(|| D::Error::custom("the message has no sender"))?;
-        Ok(Self { from, message })
-    }
-}
-
 /// The actor that receives the protocol of one module.
 struct Receiver<M: NodeProtocol> {
     peers: Weak<Peers>,
     module: Weak<M::Module>,
-    protocol: PhantomData<fn(M)>,
 }
 
-impl<M: NodeProtocol> Actor for Receiver<M> {
-    type Args = (Weak<Peers>, Weak<M::Module>);
-    type Msg = Received<M>;
+impl<M: NodeProtocol> Receive for Receiver<M> {
+    type Msg = M;
 
-    async fn start((peers, module): Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
-        Ok(Self { peers, module, protocol: PhantomData })
-    }
-
-    async fn handle(&mut self, msg: Received<M>, ctx: &mut Context<Self>) -> Result<(), Fault> {
+    /// `from` is the peer of the connection (NP-1).
+    async fn receive(&mut self, from: NodeId, message: M) -> ControlFlow<()> {
         let (Some(peers), Some(module)) = (self.peers.upgrade(), self.module.upgrade()) else {
-            ctx.stop();
-            return Ok(());
+            return ControlFlow::Break(());
         };
-        let Received { from, message } = msg;
         if let Err(violation) = message.check(from, &module) {
             peers.accuse(from, &violation);
-            return Ok(());
+            return ControlFlow::Continue(());
         }
         let missing = message.right(from, &module).filter(|right| !peers.grants(from, *right));
         if let Some(missing) = missing {
             note_missing_right(from, missing);
             message.refuse(from, missing, &module);
-            return Ok(());
+            return ControlFlow::Continue(());
         }
         message.handle(from, module).await;
-        Ok(())
-    }
-}
-
-impl<M: NodeProtocol> fmt::Debug for Receiver<M> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Receiver({})", M::NAME)
+        ControlFlow::Continue(())
     }
 }
 
 impl Peers {
     /// Starts the actor that receives the protocol of `module`.
-    pub(crate) async fn receive<M: NodeProtocol>(
+    pub(crate) fn receive<M: NodeProtocol>(
         self: &Arc<Self>,
         module: &Arc<M::Module>,
     ) -> Result<(), SpawnError> {
-        let args = (Arc::downgrade(self), Arc::downgrade(module));
-        let receiver = self.system.spawn(Receiver::<M>::spec(args).mailbox(M::WAITING_MAX)).await?;
-        self.engine.export_as(module_id::<M>(self.id), &receiver);
-        Ok(())
+        let receiver =
+            Receiver::<M> { peers: Arc::downgrade(self), module: Arc::downgrade(module) };
+        self.system.spawn_receiver(module_id::<M>(self.id), M::WAITING_MAX, receiver)
     }
 
     /// Returns a reference to the module that receives `M` on a node, which may be this one, or

@@ -1,6 +1,6 @@
-//! The reader against `rmp_serde`, which earlier releases read with.
+//! The reader and the writer against `rmp_serde`, which earlier releases use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
 
 use proptest::prelude::*;
@@ -8,7 +8,7 @@ use proptest::test_runner::RngSeed;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
-use crate::interchange::{read, write};
+use crate::interchange::{Extension, read, write};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 enum Value {
@@ -75,6 +75,11 @@ proptest! {
         prop_assert!(read::<IgnoredAny>(&bytes).is_ok());
     }
 
+    #[test]
+    fn the_bytes_are_those_of_rmp_serde(value in values()) {
+        assert_written_as_before(value);
+    }
+
     /// W-2.
     #[test]
     fn damaged_bytes_give_an_error_or_what_rmp_serde_gives(
@@ -92,6 +97,36 @@ proptest! {
             prop_assert_eq!(format!("{ours:?}"), format!("{theirs:?}"));
         }
     }
+}
+
+fn assert_written_as_before(value: impl Serialize) {
+    let named = rmp_serde::Serializer::new(Vec::new()).with_struct_map();
+    let mut theirs = named.with_bytes(rmp_serde::config::BytesMode::ForceIterables);
+    value.serialize(&mut theirs).unwrap();
+    assert_eq!(write(&value, Vec::new()).unwrap(), theirs.into_inner());
+}
+
+#[test]
+fn bytes_extensions_and_unknown_lengths_are_written_as_rmp_serde_does() {
+    struct Flags;
+    impl Serialize for Flags {
+        fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            if to.is_human_readable() { to.serialize_str("A | B") } else { to.serialize_u8(3) }
+        }
+    }
+    #[derive(Serialize)]
+    struct Byte(u8);
+    struct Odd(u8);
+    impl Serialize for Odd {
+        fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            to.collect_seq((0..self.0).filter(|number| number % 2 == 1).map(|n| (n, Self(n / 4))))
+        }
+    }
+    assert_written_as_before((vec![200_u8; 300], Vec::<u8>::new(), vec![vec![1_u8], vec![2]]));
+    assert_written_as_before((VecDeque::from([1_u8]), BTreeSet::from([1_u8]), vec![1_i8]));
+    assert_written_as_before((vec![Flags, Flags], vec![Byte(1)], vec![Some(1_u8)], 0.1_f64));
+    assert_written_as_before(vec![Extension(1, &[7; 8]), Extension(3, &[7; 300])]);
+    assert_written_as_before([Odd(0), Odd(40)]);
 }
 
 fn converted<T: DeserializeOwned + Debug + PartialEq>(value: impl Serialize) -> T {

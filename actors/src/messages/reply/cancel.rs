@@ -4,7 +4,8 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::sync::SetOnce;
 
-use super::{CallSlot, CallState, PendingAnswer, Relayed, RemoteReply, Reply, Side};
+use super::remote::{Relayed, RemoteReply};
+use super::{CallState, PendingAnswer, Reply, Side, complete};
 use crate::carrier::{CancelWatcher, Carrier};
 use crate::error::{CallError, Lost};
 use crate::mailbox::sync::{Ordering, fence};
@@ -46,7 +47,7 @@ impl<T: Send + 'static> Reply<T> {
         let flag = match &self.0 {
             Side::Local(slot) => slot.about().cancelled.flag(),
             Side::Remote(remote) => {
-                remote.carrier.watch_cancel(remote.call, Arc::<RemoteReply<T>>::downgrade(remote));
+                remote.carrier.watch_cancel(remote.call, Arc::<RemoteReply>::downgrade(remote));
                 remote.cancelled.flag()
             }
             Side::Spent => return,
@@ -61,13 +62,16 @@ impl<T: Send + 'static> Reply<T> {
 
 impl<T> PendingAnswer<T> {
     /// Stops waiting, and tells the holder of the reply.
+    #[inline(never)]
     pub(crate) fn abandon(&mut self) {
-        self.release_with(|carrier, call| _ = carrier.cancel(call));
+        self.0.abandon();
+        self.call_state().released(|carrier, call| _ = carrier.cancel(call));
     }
 
     /// Stops waiting for a reply whose holder has no work to stop, without telling other nodes.
     pub(crate) fn release(&mut self) {
-        self.release_with(|_, _| {});
+        self.0.abandon();
+        self.call_state().released(|_, _| {});
     }
 
     /// Tells the holder of the reply that no answer is needed, and keeps waiting.
@@ -75,21 +79,21 @@ impl<T> PendingAnswer<T> {
         self.call_state().cancelled.set();
         // Pairs with the fence in `mark_sent`.
         fence(Ordering::SeqCst);
-        pass_on(self.0.slot());
-    }
-
-    fn release_with(&mut self, notify: impl FnOnce(&dyn Carrier, CallId)) {
-        self.0.abandon();
-        fence(Ordering::SeqCst);
-        self.call_state().cancelled.set_if_awaited();
-        if let Some((carrier, call)) = self.call_state().sent_as() {
-            notify(carrier, call);
-            carrier.forget(call);
-        }
+        pass_on(self.call_state(), &|error| complete(self.0.slot(), Err(error)));
     }
 }
 
 impl CallState {
+    /// Called after the slot was abandoned.
+    fn released(&self, notify: fn(&dyn Carrier, CallId)) {
+        fence(Ordering::SeqCst);
+        self.cancelled.set_if_awaited();
+        if let Some((carrier, call)) = self.sent_as() {
+            notify(carrier, call);
+            carrier.forget(call);
+        }
+    }
+
     /// Releases the number of the call if its reply has left this node.
     pub(super) fn forget(&self) {
         if let Some((carrier, call)) = self.sent_as() {
@@ -105,22 +109,22 @@ impl CallState {
 }
 
 /// Passes a cancellation on if the reply has left this node.
-pub(super) fn pass_on<T>(slot: &CallSlot<T>) {
-    if let Some((carrier, call)) = slot.about().sent_as()
+pub(super) fn pass_on(state: &CallState, complete_with: &dyn Fn(CallError)) {
+    if let Some((carrier, call)) = state.sent_as()
         && !carrier.cancel(call)
     {
         carrier.forget(call);
-        drop(slot.complete(Err(CallError::Unknown(Lost::Dropped))));
+        complete_with(CallError::Unknown(Lost::Dropped));
     }
 }
 
-impl<T> CancelWatcher for RemoteReply<T> {
+impl CancelWatcher for RemoteReply {
     fn cancelled(&self) {
         self.cancelled.set();
     }
 }
 
-impl<T> CancelWatcher for Relayed<T> {
+impl CancelWatcher for Relayed {
     fn cancelled(&self) {
         let number = self.number.load(Ordering::Acquire);
         let call = CallId { origin: self.carrier.node(), number };

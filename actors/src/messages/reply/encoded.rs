@@ -1,15 +1,21 @@
 //! Replies in messages.
+//!
+//! An answer uses the same codec as the message with its reply, so that a cold protocol needs no more
+//! than the erased one.
 
 use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
+use super::remote::{EncodeAnswer, Leaving, RemoteReply, encode_answer};
 use super::{Reply, Side};
 use crate::id::NodeId;
 use crate::interchange::{self, Extension, extension, is_reading};
+use crate::wire::erased::is_erased;
 use crate::wire::{CallId, REPLY, Wire, detached, note_skipped, with_decoding, with_encoding};
 
 enum EncodedReply {
@@ -18,11 +24,16 @@ enum EncodedReply {
     ForProcess(u64),
 }
 
-// These are not part of the traits, whose methods are compiled again for each format.
-impl<T: Wire> Reply<T> {
-    fn encoded(&self) -> Result<EncodedReply, Cow<'static, str>> {
+/// A call whose reply has arrived. Most belong to the sending node, whose id is omitted.
+type ReceivedCall = (Option<NodeId>, u64);
+
+impl Leaving<'_> {
+    fn encoded(self) -> Result<EncodedReply, Cow<'static, str>> {
+        let is_detached = matches!(&self, Self::Local(call, _) if call.state().is_detached());
+        let mut leaving = self;
         let encoded = with_encoding(|context| {
-            let CallId { origin, number } = self.register(context)?;
+            let leaving = std::mem::replace(&mut leaving, Self::Spent);
+            let CallId { origin, number } = leaving.register(context)?;
             Ok(match context.carrier.interchange() {
                 Some(_) => EncodedReply::ForProcess(number),
                 None if origin == context.carrier.node() => EncodedReply::ForNode(None, number),
@@ -30,19 +41,34 @@ impl<T: Wire> Reply<T> {
             })
         });
         match encoded {
-            Err(_) if detached::is_encoding() && self.is_detached() => {
-                Ok(EncodedReply::ForNode(None, 0))
-            }
+            Err(_) if is_detached && detached::is_encoding() => Ok(EncodedReply::ForNode(None, 0)),
             encoded => encoded,
         }
     }
 
-    fn decoded(origin: Option<NodeId>, number: u64) -> Result<Self, &'static str> {
-        let decoded = with_decoding(|context| {
-            Ok(Self::received(context, CallId { origin: origin.unwrap_or(context.from), number }))
-        });
-        decoded.or_else(|why| detached::reply().ok_or(why))
+    fn serialize<S: Serializer>(self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.encoded().map_err(ser::Error::custom)?.serialize(serializer)
     }
+}
+
+impl<T: Wire> Reply<T> {
+    /// Creates the reply for a call that was read by a `D`.
+    fn decoded<'de, D: Deserializer<'de>>(call: &ReceivedCall) -> Result<Self, D::Error> {
+        let encode = const {
+            if is_erased::<D>() { encode_answer::<T, true> } else { encode_answer::<T, false> }
+        };
+        match received(call, encode) {
+            Ok(remote) => Ok(Self(Side::Remote(remote))),
+            Err(why) => detached::reply().ok_or_else(|| de::Error::custom(why)),
+        }
+    }
+}
+
+fn received(call: &ReceivedCall, encode: EncodeAnswer) -> Result<Arc<RemoteReply>, &'static str> {
+    with_decoding(|context| {
+        let call = CallId { origin: call.0.unwrap_or(context.from), number: call.1 };
+        Ok(RemoteReply::new(context, call, encode))
+    })
 }
 
 impl Serialize for EncodedReply {
@@ -58,7 +84,9 @@ impl Serialize for EncodedReply {
 
 impl<T: Wire> Serialize for Reply<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.encoded().map_err(ser::Error::custom)?.serialize(serializer)
+        let leaving =
+            if const { is_erased::<S>() } { self.leaving_cold() } else { self.leaving_hot() };
+        leaving.serialize(serializer)
     }
 }
 
@@ -66,7 +94,7 @@ impl<'de, T: Wire> Deserialize<'de> for Reply<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if is_reading() {
             let number = u64::from_le_bytes(extension(deserializer, interchange::REPLY)?);
-            return Self::decoded(None, number).map_err(de::Error::custom);
+            return Self::decoded::<D>(&(None, number));
         }
         deserializer.deserialize_newtype_struct(REPLY, ReplyVisitor(PhantomData))
     }
@@ -82,14 +110,13 @@ impl<'de, T: Wire> Visitor<'de> for ReplyVisitor<T> {
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, call: D) -> Result<Reply<T>, D::Error> {
-        let (origin, number) = <(Option<NodeId>, u64)>::deserialize(call)?;
-        Reply::decoded(origin, number).map_err(de::Error::custom)
+        Reply::decoded::<D>(&ReceivedCall::deserialize(call)?)
     }
 
     /// Called while its type is traced: the type of the answer is part of the protocol.
     fn visit_seq<A: SeqAccess<'de>>(self, mut seen: A) -> Result<Reply<T>, A::Error> {
         if let Some(answer) = seen.next_element::<T>()? {
-            note_skipped(&answer);
+            note_skipped(&&answer);
         }
         Ok(Reply(Side::Spent))
     }

@@ -15,6 +15,7 @@ use super::{Asked, Error, Source, Token};
 pub(crate) struct Erased<'a, 'de>(pub(crate) &'a mut dyn Source<'de>);
 
 impl<'de> Erased<'_, 'de> {
+    #[inline(never)]
     fn any<V: Visitor<'de>>(self, asked: Asked, visitor: V) -> Result<V::Value, Error> {
         let token = self.0.next(asked)?;
         self.visit(token, visitor)
@@ -45,10 +46,16 @@ impl<'de> Erased<'_, 'de> {
         self.end(value)
     }
 
-    /// Visits the fields of a struct or a variant, with or without their names. A visitor that was
-    /// written by hand may also take a single value.
-    fn fields<V: Visitor<'de>>(mut self, asked: Asked, visitor: V) -> Result<V::Value, Error> {
-        let value = match self.0.next(asked)?.widest() {
+    /// Visits a map, or the fields of a struct or a variant with or without their names. A visitor that
+    /// was written by hand may also take a single value.
+    #[inline(never)]
+    fn fields<V: Visitor<'de>>(self, asked: Asked, visitor: V) -> Result<V::Value, Error> {
+        let token = self.0.next(asked)?;
+        self.parts(token, visitor)
+    }
+
+    fn parts<V: Visitor<'de>>(mut self, token: Token<'de>, visitor: V) -> Result<V::Value, Error> {
+        let value = match token.widest() {
             Token::Unit => return visitor.visit_unit(),
             Token::Bool(value) => return visitor.visit_bool(value),
             Token::U64(value) => return visitor.visit_u64(value),
@@ -63,12 +70,13 @@ impl<'de> Erased<'_, 'de> {
     }
 
     /// Visits a sequence. Bytes are one, too.
+    #[inline(never)]
     fn elements<V: Visitor<'de>>(self, asked: Asked, visitor: V) -> Result<V::Value, Error> {
         match self.0.next(asked)? {
             Token::Bytes(bytes) => {
                 SeqDeserializer::new(bytes.iter().copied()).deserialize_any(visitor)
             }
-            token => self.visit(token, visitor),
+            token => self.parts(token, visitor),
         }
     }
 
@@ -115,7 +123,6 @@ impl<'de> Deserializer<'de> for Erased<'_, 'de> {
         deserialize_i16 "i16" Token::I16(1),
         deserialize_i32 "i32" Token::I32(1),
         deserialize_i64 "i64" Token::I64(1),
-        deserialize_u8 "u8" Token::U8(1),
         deserialize_u16 "u16" Token::U16(1),
         deserialize_u32 "u32" Token::U32(1),
         deserialize_u64 "u64" Token::U64(1),
@@ -125,6 +132,13 @@ impl<'de> Deserializer<'de> for Erased<'_, 'de> {
         // The size of a UUID.
         deserialize_bytes "bytes" Token::Bytes(&[0; 16]),
         deserialize_byte_buf "bytes" Token::Bytes(&[0; 16]),
+    }
+
+    fn deserialize_u8<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.0.byte() {
+            Some(byte) => visitor.visit_u8(byte),
+            None => self.any(Asked::Value("u8", Token::U8(1)), visitor),
+        }
     }
 
     fn deserialize_i128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -179,7 +193,7 @@ impl<'de> Deserializer<'de> for Erased<'_, 'de> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.any(Asked::Map, visitor)
+        self.fields(Asked::Map, visitor)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
@@ -226,6 +240,7 @@ impl<'de> Deserializer<'de> for Erased<'_, 'de> {
         self.fields(Asked::Struct(name, fields), visitor)
     }
 
+    #[inline(never)]
     fn deserialize_enum<V: Visitor<'de>>(
         mut self,
         name: &'static str,
@@ -245,6 +260,7 @@ impl<'de> Deserializer<'de> for Erased<'_, 'de> {
 impl<'de> SeqAccess<'de> for Erased<'_, 'de> {
     type Error = Error;
 
+    #[inline(never)]
     fn next_element_seed<S: DeserializeSeed<'de>>(
         &mut self,
         seed: S,
@@ -270,16 +286,19 @@ impl<'de> MapAccess<'de> for Entries<'_, 'de> {
         self.0.next_element_seed(seed)
     }
 
+    #[inline(never)]
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        match self.0.0.advance() {
-            true => seed.deserialize(self.0.again()),
-            false => Err(Error::new("a key has no value")),
-        }
+        self.0.next_element_seed(seed)?.ok_or_else(no_value)
     }
 
     fn size_hint(&self) -> Option<usize> {
         Some(self.0.0.remaining()? / 2)
     }
+}
+
+#[cold]
+fn no_value() -> Error {
+    Error::new("a key has no value")
 }
 
 impl<'de> EnumAccess<'de> for Erased<'_, 'de> {

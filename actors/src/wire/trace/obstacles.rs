@@ -7,12 +7,11 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use scoped_tls::scoped_thread_local;
-use serde::Serialize;
 
 use super::{Trace, skips::Skips};
 use crate::engine::Engine;
 use crate::wire::Wire;
-use crate::wire::erased::Erased;
+use crate::wire::erased::{Decode, Encode, Source};
 
 /// What to do about a type that serde can derive and nodes cannot exchange.
 pub const INSTEAD: &str = "use a plain enum or struct, or send the value as text";
@@ -30,10 +29,17 @@ pub(super) enum Asks {
 
 /// Returns the parts of `T` that cannot be sent between nodes, each with the attribute to remove.
 pub(crate) fn obstacles<T: Wire>(engine: &Engine) -> Vec<String> {
-    obstacles_of(engine, |walker| T::deserialize(walker).map(|value| note_skipped(&value)).is_ok())
+    obstacles_of(engine, |walker| {
+        let mut value = None::<T>;
+        let is_made = value.decode_from(walker).is_ok();
+        if let Some(value) = &value {
+            note_skipped(&value);
+        }
+        is_made
+    })
 }
 
-fn obstacles_of(engine: &Engine, make: fn(Erased<'_, '_>) -> bool) -> Vec<String> {
+fn obstacles_of(engine: &Engine, make: fn(&mut dyn Source<'_>) -> bool) -> Vec<String> {
     let skipped = RefCell::default();
     let mut trace = Trace { is_thorough: true, ..Trace::default() };
     SKIPPED.set(&skipped, || trace.explore(engine, make));
@@ -57,7 +63,7 @@ pub(crate) fn described<T: ?Sized>(error: postcard::Error) -> String {
     described_as(std::any::type_name::<T>(), error)
 }
 
-fn described_as(name: &str, error: postcard::Error) -> String {
+pub(crate) fn described_as(name: &str, error: postcard::Error) -> String {
     let attributes = match error {
         postcard::Error::WontImplement => {
             "`#[serde(untagged)]`, `#[serde(tag = ..)]` or a `serde_json::Value`"
@@ -71,10 +77,10 @@ fn described_as(name: &str, error: postcard::Error) -> String {
 }
 
 /// Notes the fields that an artificial value leaves out.
-pub(crate) fn note_skipped<T: Serialize>(value: &T) {
+pub(crate) fn note_skipped(value: &dyn Encode) {
     if SKIPPED.is_set() {
-        // References and payloads can only be written as part of a message; they leave nothing out.
-        let _ = value.serialize(Skips);
+        // What cannot be written leaves nothing out.
+        let _ = value.encode_to(&mut Skips::default());
     }
 }
 

@@ -4,6 +4,7 @@ use serde::Deserialize;
 
 use super::{Change, Translation};
 use crate::wire::erased::{Asked, Error, Source, Token};
+use crate::wire::positional::take_value;
 use crate::wire::shape::What;
 use crate::wire::trace::{ACTOR_REF, PAYLOAD, REPLY};
 
@@ -12,7 +13,7 @@ const EMPTY_VALUES_MAX: usize = 4_096;
 
 pub(crate) struct Reader<'de> {
     translation: &'de Translation,
-    pub(crate) rest: &'de [u8],
+    pub(super) rest: &'de [u8],
     /// The place of the next value in the sender's shape, as far as that goes.
     at: Option<usize>,
     /// The name of a field or the number of a variant, which comes before the next value.
@@ -80,26 +81,8 @@ impl<'de> Reader<'de> {
 
     /// Reads a value without parts, given its name in a shape.
     fn value(&mut self, name: &str) -> Result<Token<'de>, Error> {
-        Ok(match name {
-            "unit" => Token::Unit,
-            "bool" => Token::Bool(self.read()?),
-            "u8" => Token::U8(self.read()?),
-            "u16" => Token::U16(self.read()?),
-            "u32" => Token::U32(self.read()?),
-            "u64" => Token::U64(self.read()?),
-            "u128" => Token::Wide(self.read::<u128>()?.to_be_bytes()),
-            "i8" => Token::I8(self.read()?),
-            "i16" => Token::I16(self.read()?),
-            "i32" => Token::I32(self.read()?),
-            "i64" => Token::I64(self.read()?),
-            "i128" => Token::Wide(self.read::<i128>()?.to_be_bytes()),
-            "f32" => Token::F32(self.read()?),
-            "f64" => Token::F64(self.read()?),
-            "char" => Token::Char(self.read()?),
-            "text" => Token::Text(self.read()?),
-            "bytes" => Token::Bytes(self.read()?),
-            _ => return Err(cannot_skip()),
-        })
+        let value = take_value(name, &mut self.rest).ok_or_else(cannot_skip)?;
+        value.map_err(|error| Error::new(&error.to_string()))
     }
 
     /// Skips a field that only the sender has.
@@ -202,6 +185,10 @@ impl<'de> Source<'de> for Reader<'de> {
             }
             _ => Ok(()),
         }
+    }
+
+    fn finish(&mut self) -> Result<(), Error> {
+        Error::unless_empty(self.rest)
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::any::Any;
 use std::fmt;
+use std::ops::ControlFlow;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::NodeId;
-use mobula_actors::{Actor, Context, Fault, Protocol, SpawnError, wire};
+use mobula_actors::{Fault, Protocol, Receive, SpawnError, wire};
 use tokio::sync::SetOnce;
 
 use super::{Extension, WeakNode};
@@ -18,7 +19,7 @@ use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Peers;
 use crate::observe::table::StatusTable;
 use crate::observe::timeline::TimelineBar;
-use crate::protocol::{Received, module_id};
+use crate::protocol::module_id;
 
 /// The number of messages that may wait for an extension.
 const WAITING_MAX: usize = 65_536;
@@ -57,11 +58,8 @@ impl Extensions {
 
     /// Starts the actors that receive the messages of the extensions. Messages wait until the
     /// extensions have started.
-    pub(crate) async fn receive(&self, peers: &Arc<Peers>) -> Result<(), SpawnError> {
-        for part in &self.0 {
-            part.clone().receive(peers).await?;
-        }
-        Ok(())
+    pub(crate) fn receive(&self, peers: &Arc<Peers>) -> Result<(), SpawnError> {
+        self.0.iter().try_for_each(|part| part.clone().receive(peers))
     }
 
     /// # Errors
@@ -128,8 +126,7 @@ impl PeerEvents for Extensions {
 trait Part: Send + Sync {
     fn name(&self) -> &'static str;
     fn extension(self: Arc<Self>) -> Arc<dyn Any + Send + Sync>;
-    fn receive<'a>(self: Arc<Self>, peers: &'a Arc<Peers>)
-    -> BoxFuture<'a, Result<(), SpawnError>>;
+    fn receive(self: Arc<Self>, peers: &Arc<Peers>) -> Result<(), SpawnError>;
     fn start(&self, node: WeakNode) -> BoxFuture<'_, Result<(), Fault>>;
     fn started(&self) -> &SetOnce<()>;
     fn status(&self) -> BoxFuture<'_, Option<Vec<u8>>>;
@@ -157,19 +154,12 @@ impl<S: Extension> Part for Running<S> {
         self.extension.clone()
     }
 
-    fn receive<'a>(
-        self: Arc<Self>,
-        peers: &'a Arc<Peers>,
-    ) -> BoxFuture<'a, Result<(), SpawnError>> {
-        Box::pin(async move {
-            if let Some(probe) = self.extension.probe() {
-                peers.engine.set_probe(probe);
-            }
-            let receiver = Receiver::<S>::spec((self, Arc::downgrade(peers))).mailbox(WAITING_MAX);
-            let receiver = peers.system.spawn(receiver).await?;
-            peers.engine.export_as(module_id::<S::Msg>(peers.id), &receiver);
-            Ok(())
-        })
+    fn receive(self: Arc<Self>, peers: &Arc<Peers>) -> Result<(), SpawnError> {
+        if let Some(probe) = self.extension.probe() {
+            peers.engine.set_probe(probe);
+        }
+        let receiver = Receiver { running: self, peers: Arc::downgrade(peers) };
+        peers.system.spawn_receiver(module_id::<S::Msg>(peers.id), WAITING_MAX, receiver)
     }
 
     fn start(&self, node: WeakNode) -> BoxFuture<'_, Result<(), Fault>> {
@@ -228,24 +218,18 @@ struct Receiver<S> {
     peers: Weak<Peers>,
 }
 
-impl<S: Extension> Actor for Receiver<S> {
-    type Args = (Arc<Running<S>>, Weak<Peers>);
-    type Msg = Received<S::Msg>;
+impl<S: Extension> Receive for Receiver<S> {
+    type Msg = S::Msg;
 
-    async fn start((running, peers): Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
-        Ok(Self { running, peers })
-    }
-
-    async fn handle(&mut self, msg: Self::Msg, _: &mut Context<Self>) -> Result<(), Fault> {
+    async fn receive(&mut self, from: NodeId, message: S::Msg) -> ControlFlow<()> {
         self.running.started.wait().await;
-        let Received { from, message } = msg;
         let missing = S::right(&message)
             .filter(|right| !self.peers.upgrade().is_some_and(|peers| peers.grants(from, *right)));
         match missing {
             Some(missing) => wire::discarding(rights::reason(missing), || drop(message)),
             None => self.running.extension.handle(from, message).await,
         }
-        Ok(())
+        ControlFlow::Continue(())
     }
 }
 

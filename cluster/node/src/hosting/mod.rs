@@ -29,6 +29,7 @@ use mobula_actors::demand::GrantedDevices;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Hosted, Local, Order, Request, Seed, start_here};
 use mobula_actors::{Control, Exit, Restart, Settings, SpawnError};
+use mobula_decisions::machine::SharedSort;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::SetOnce;
 
@@ -99,7 +100,7 @@ impl Hosting {
         let Offer { total, kinds, labels } = offer;
         let listed = kinds.keys().filter(|kind| **kind != BUNDLE_KIND);
         let mut kind_names: Vec<String> = listed.map(|kind| (*kind).to_owned()).collect();
-        kind_names.sort_unstable();
+        kind_names.shared_sort();
         let hosting = Arc::new_cyclic(|me| Self {
             me: me.clone(),
             peers: routing.peers.clone(),

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use mobula_actors::carrier::Address;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
+use mobula_decisions::machine::SharedSort;
 use parking_lot::Mutex;
 
 use super::VIEW_INTERVAL;
@@ -102,7 +103,7 @@ fn hosts(mut members: Vec<Member>, label: &String, before: &View) -> (Vec<NodeId
     members.retain(|member| {
         member.standing != Standing::Gone && (member.labels.contains(label) || was_host(member))
     });
-    members.sort_by_key(|host| host.node);
+    members.shared_sort_by_key(|host| host.node);
     let staying = members.iter().filter(|host| !host.draining && !was_draining(host));
     (members.iter().map(|host| host.node).collect(), staying.map(|host| host.node).collect())
 }

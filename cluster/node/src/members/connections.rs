@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use mobula_actors::id::{NodeId, PeerKey};
 use mobula_decisions::gossip::MemberView;
+use mobula_decisions::machine::SharedSort;
 use mobula_net::Link;
 use tokio::time::{sleep, timeout};
 
@@ -148,7 +149,7 @@ impl Peers {
         let missing = gossip.members().filter(|it| !it.connected && !it.state.is_gone());
         let missing = missing.filter(|it| it.address.is_empty()).map(|it| (it.boot, it.key));
         let mut older: Vec<_> = missing.filter(|it| *it < (self.id.boot, self.id.key)).collect();
-        older.sort_unstable();
+        older.shared_sort();
         older.into_iter().rev().map(|(_, key)| (key, String::new())).collect()
     }
 

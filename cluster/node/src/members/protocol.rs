@@ -25,7 +25,7 @@ pub(crate) enum MemberMsg {
     KeepAlive,
 }
 
-protocol!(MemberMsg = "mobula.members/1");
+protocol!(MemberMsg = "mobula.members/1", cold);
 
 impl NodeProtocol for MemberMsg {
     type Module = Peers;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use mobula_actors::demand::amounts::PARTS_PREFIX;
 use mobula_decisions::gossip::{COUNTERS_MAX, CounterRecord, DeviceRecord, Record};
+use mobula_decisions::machine::SharedSort;
 use mobula_decisions::placement::{Capacity, Device, TAGS_MAX, Tags};
 
 // Each node rejects tags that would not fit into its record.
@@ -22,7 +23,7 @@ pub(crate) fn figures(total: &Capacity, free: &Capacity, tags: &Tags) -> Record 
     let fractions = free.counters.keys().filter(|name| !total.counters.contains_key(*name));
     let room = COUNTERS_MAX.saturating_sub(total.counters.len());
     let mut names: Vec<_> = total.counters.keys().chain(fractions.take(room)).collect();
-    names.sort_unstable();
+    names.shared_sort();
     let counter = |name: &String| {
         let [total, free] = [total, free].map(|it| it.counters.get(name).copied().unwrap_or(0));
         CounterRecord { name: name.clone(), total, free }

@@ -30,7 +30,7 @@ pub(crate) enum RevocationMsg {
     List { list: Payload },
 }
 
-protocol!(RevocationMsg = "mobula.revocations/1");
+protocol!(RevocationMsg = "mobula.revocations/1", cold);
 
 /// Every member may send revocations, since a list is accepted by its signature.
 impl NodeProtocol for RevocationMsg {

@@ -24,7 +24,7 @@ pub(crate) enum MonitorMsg {
     Absent { number: u64 },
 }
 
-protocol!(MonitorMsg = "mobula.monitors/1");
+protocol!(MonitorMsg = "mobula.monitors/1", cold);
 
 impl NodeProtocol for MonitorMsg {
     type Module = Monitors;

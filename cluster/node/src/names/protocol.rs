@@ -29,7 +29,7 @@ pub(crate) enum NameMsg {
     Lost { name: String, lost: Stamp, winner: Stamp, known: Reply<()> },
 }
 
-protocol!(NameMsg = "mobula.names/1");
+protocol!(NameMsg = "mobula.names/1", cold);
 
 impl NodeProtocol for NameMsg {
     type Module = Names;

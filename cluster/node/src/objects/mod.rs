@@ -23,6 +23,7 @@ use std::sync::{Arc, Weak};
 use futures::future::join_all;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::NodeId;
+use mobula_decisions::machine::SharedSort;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
@@ -220,7 +221,7 @@ impl Objects {
         let mut others = self.peers.membership.members();
         others.retain(|other| other.node != self.peers.id && other.standing == Standing::Alive);
         others.retain(|other| !other.is_visitor());
-        others.sort_by_key(|other| Reverse(other.memory_bytes.1));
+        others.shared_sort_by_key(|other| Reverse(other.memory_bytes.1));
         let mut others = others.into_iter().map(|other| other.node);
         let (mut made, mut why) = (
             Vec::new(),

@@ -37,7 +37,7 @@ pub(crate) enum ObjectMsg {
     Pulled { object: ObjectId, forwards: bool, unneeded: Reply<()> },
 }
 
-protocol!(ObjectMsg = "mobula.objects/1");
+protocol!(ObjectMsg = "mobula.objects/1", cold);
 
 /// One object, as held by another node.
 #[derive(Clone, Copy, Serialize, Deserialize)]

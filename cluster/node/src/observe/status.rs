@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use mobula_actors::id::NodeId;
 use mobula_actors::{Reply, protocol};
+use mobula_decisions::machine::SharedSort;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
@@ -120,7 +121,7 @@ pub(crate) enum StatusQuery {
     Query { name: String, query: Vec<u8>, answer: Reply<Option<Vec<u8>>> },
 }
 
-protocol!(StatusQuery = "mobula.status/1");
+protocol!(StatusQuery = "mobula.status/1", cold);
 
 /// The only messages that an observer may send.
 impl NodeProtocol for StatusQuery {
@@ -174,7 +175,7 @@ pub(crate) fn is_status_query(me: NodeId, from: NodeId, head: &MessageHead) -> b
 
 fn store(store: &Store) -> StoreStatus {
     let mut largest = store.objects();
-    largest.sort_by_key(|object| Reverse(object.bytes));
+    largest.shared_sort_by_key(|object| Reverse(object.bytes));
     largest.truncate(OBJECTS_TOLD_MAX);
     largest.iter_mut().for_each(|object| object.leases.truncate(HOLDERS_TOLD_MAX));
     StoreStatus { usage: store.usage(), largest }
@@ -206,7 +207,7 @@ fn known_nodes(cluster: &Cluster) -> Vec<NodeStatus> {
     // Every script and command that has ever joined would otherwise be listed.
     let membership = &cluster.peers.membership;
     nodes.retain(|status| status.standing != Standing::Gone || !membership.is_visitor(status.node));
-    nodes.sort_unstable_by_key(|status| status.node);
+    nodes.shared_sort_by_key(|status| status.node);
     nodes
 }
 

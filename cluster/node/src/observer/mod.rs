@@ -13,6 +13,7 @@ use futures::{StreamExt, stream};
 use mobula_actors::id::NodeId;
 use mobula_actors::wire::Wire;
 use mobula_actors::{CallError, Engine, Protocol, Reply, Why};
+use mobula_decisions::machine::SharedSort;
 use mobula_net::{DialOutcome, Net};
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -211,7 +212,7 @@ impl Observer {
                 Err(_) => silent.push(node),
             }
         }
-        silent.sort_unstable();
+        silent.shared_sort();
         Ok(ExtensionStatus::new(nodes, silent))
     }
 
@@ -284,7 +285,7 @@ impl Observer {
                 None => silent.push(node),
             }
         }
-        silent.sort_unstable();
+        silent.shared_sort();
         Ok((nodes, silent))
     }
 

@@ -63,6 +63,7 @@ impl<A: Actor> Gang<A> {
 impl<A: Actor> Actor for Gang<A> {
     type Args = GangArgs<A>;
     type Msg = GangMsg<A::Msg>;
+    const IS_BOXED: bool = true;
 
     async fn start(args: Self::Args, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let node = Node::of(ctx)?;

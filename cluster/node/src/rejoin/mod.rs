@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mobula_actors::SpawnBoxed;
+use mobula_decisions::machine::SharedSort;
 use mobula_net::split_address;
 use tokio::sync::SetOnce;
 
@@ -140,7 +141,9 @@ impl Node {
         members.retain(|it| it.standing != Standing::Gone || connected.contains(&it.node));
         members.retain(|it| !it.is_visitor() && split_address(&it.address).is_ok());
         // Members that are connected but count as dead here are the side of a partition that has won.
-        members.sort_by_key(|it| (it.standing != Standing::Gone, !connected.contains(&it.node)));
+        members.shared_sort_by_key(|it| {
+            (it.standing != Standing::Gone, !connected.contains(&it.node))
+        });
         members.into_iter().take(REJOIN_SEEDS_MAX).map(|it| it.address).collect()
     }
 }

@@ -28,7 +28,7 @@ pub(crate) enum RoutingMsg {
     Checkpoint { actor: ActorId, epoch: Epoch, sequence: u64, state: Payload, stored: Reply<()> },
 }
 
-protocol!(RoutingMsg = "mobula.routing/1");
+protocol!(RoutingMsg = "mobula.routing/1", cold);
 
 impl NodeProtocol for RoutingMsg {
     type Module = Routing;

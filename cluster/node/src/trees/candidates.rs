@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use futures::future::join_all;
 use mobula_actors::id::NodeId;
 use mobula_decisions::council::{COUNCIL_MEMBERS_MIN, Council, Input};
+use mobula_decisions::machine::SharedSort;
 
 use crate::members::member::{Member, Standing};
 use crate::trees::Trees;
@@ -80,7 +81,7 @@ impl Trees {
                 && kinds.iter().all(|kind| member.kinds.contains(kind))
         });
         let mut hosts: Vec<NodeId> = hosts.map(|member| member.node).collect();
-        hosts.sort_unstable();
+        hosts.shared_sort();
         hosts
     }
 }

@@ -19,6 +19,7 @@ use mobula_actors::carrier::Carrier;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Order, Request, Started, TreePath};
 use mobula_actors::{Exit, SpawnBoxed, SpawnError};
+use mobula_decisions::machine::SharedSort;
 use mobula_supervision::PreviousChild;
 use serde::{Deserialize, Serialize};
 
@@ -197,7 +198,7 @@ impl Trees {
         orphans.retain(|(home, orphan)| {
             after.is_none_or(|after| *orphan.child > *after) && self.peers.membership.is_gone(*home)
         });
-        orphans.sort_unstable_by(|(_, a), (_, b)| a.child.cmp(&b.child));
+        orphans.shared_sort_by(|(_, a), (_, b)| a.child.cmp(&b.child));
         orphans.truncate(ORPHANS_PER_ANSWER);
         orphans.into_iter().map(|(_, orphan)| orphan).collect()
     }

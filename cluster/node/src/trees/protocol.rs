@@ -34,7 +34,7 @@ pub(crate) enum TreeMsg {
     Root { name: String, request: RootRequest },
 }
 
-protocol!(TreeMsg = "mobula.trees/1");
+protocol!(TreeMsg = "mobula.trees/1", cold);
 
 impl NodeProtocol for TreeMsg {
     type Module = Trees;

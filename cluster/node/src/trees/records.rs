@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_decisions::council::{Charter, Council, Input, Stamp};
+use mobula_decisions::machine::SharedSort;
 use mobula_supervision::PreviousChild;
 use serde::{Deserialize, Serialize};
 
@@ -89,7 +90,7 @@ impl Trees {
             council.facts(ADDED).flat_map(|bytes| postcard::from_bytes(bytes)).collect()
         };
         let mut added: Vec<Added> = self.councils.read(id, decode).unwrap_or_default();
-        added.sort_by_key(|added| added.at);
+        added.shared_sort_by_key(|added| added.at);
         let children = &mut stored.parts.children;
         let original = children.len();
         for Added { child, .. } in added {

@@ -71,7 +71,7 @@ pub struct Loans {
 /// A request of a borrower, to be passed to [`Loans::answer`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LoanMsg(pub(super) Ask);
-protocol!(LoanMsg = "mobula.loans/1");
+protocol!(LoanMsg = "mobula.loans/1", cold);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Ask {

@@ -1,46 +1,29 @@
 //! The actor on the node that represents a child process.
 
-use std::any::Any;
-use std::convert::Infallible;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
-use mobula_actors::carrier::Carrier;
-use mobula_actors::demand::{DeviceKind, DeviceShare, Share};
+use mobula_actors::demand::DeviceShare;
 use mobula_actors::wire::{self, discarding};
-use mobula_actors::{
-    Actor, ActorRef, Context, Exit, Fault, Kind, Protocol, SpawnBoxed, Spec, Why, Wire,
-};
+use mobula_actors::{Actor, ActorRef, Context, Exit, Fault, Kind, Protocol, Spec, Why, Wire};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{oneshot, watch};
 
-use super::frames::{Hello, SAVE, START, STOP};
-use super::launch::Launcher;
-use super::link::Link;
-use super::program::{Prepared, Program, Programs, Source};
-use super::references::References;
+use super::frames::{SAVE, START};
+use super::program::Program;
+use super::session::{Session, program_for, serve_store};
 use super::visible::seen;
-use super::watchdog::{Stage, Watchdog};
-use crate::store::{Store, StoreMsg};
-
-/// Messages from a child that its node accepts at a time.
-pub const CREDIT: u32 = 256;
+use super::watchdog::Stage;
+use crate::store::StoreMsg;
 
 /// An actor that runs in a child process, understands `M`, and is started with an `A`.
 ///
 /// Use [`InProcess::process`](super::InProcess::process) for a Rust actor, [`Program::spec`] for
 /// any program, and [`Process::hosted`] for a program that nodes host by name.
 pub struct Process<M, A = ()> {
-    link: Arc<Link>,
-    carrier: Arc<dyn Carrier>,
-    stage: watch::Receiver<Stage>,
-    /// Dropping this also ends the actor in its process.
-    _run: oneshot::Sender<Infallible>,
-    /// What a program that was made for this actor needs.
-    _needs: Option<Box<dyn Any + Send + Sync>>,
+    session: Session,
     takes: PhantomData<fn(M, A)>,
 }
 
@@ -106,57 +89,19 @@ impl<M: Protocol, A: Wire> Kind for Process<M, A> {
 impl<M: Protocol, A: Wire> Actor for Process<M, A> {
     type Args = ProcessArgs<A>;
     type Msg = M;
+    const IS_BOXED: bool = true;
 
     /// Returns when the child is ready.
     async fn start(args: ProcessArgs<A>, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let ProcessArgs { kind, program, args } = args;
-        let programs = ctx.engine().attached::<Programs>();
-        let not_hosted = || {
-            Fault::new(format!(
-                "this node hosts no program named {kind:?}: add it with `NodeBuilder::host_program`"
-            ))
-        };
-        let source = program.map(Source::Fixed).or_else(|| programs.find(kind));
-        let (program, program_needs) = match source.ok_or_else(not_hosted)? {
-            Source::Fixed(program) => (program, None),
-            Source::Made(prepare) => {
-                let preparing = prepare(ctx.engine(), &args).ok_or_else(not_hosted)?;
-                let Prepared { program, needs } = preparing.await?;
-                (Arc::new(program), Some(needs))
-            }
-        };
-        let args = program_needs.is_none().then_some(args);
-        let launcher = ctx.engine().attached::<Launcher>();
-        let entered =
-            programs.workers.join(&launcher, &program, ctx.id(), ctx.devices(), needs(ctx)).await;
-        let (worker, socket) = entered
-            .map_err(|error| Fault::new(format!("cannot start {}: {error}", program.name())))?;
-        let references = References::of_node(Arc::new(ctx.me()));
-        let link = Link::new(ctx.engine().clone(), references, Hello::new(CREDIT));
-        let (told, stage) = watch::channel(Stage::Connecting);
-        let (here, run) = oneshot::channel();
-        let watchdog = Watchdog {
-            actor: ctx.id(),
-            program: program.clone(),
-            link: link.clone(),
-            worker,
-            stage: told,
-            keep: Box::new(ctx.keeper()),
-            end: Box::new(ctx.ender()),
-            run,
-        };
-        ctx.outlast(ctx.engine().runtime().clone().spawn_boxed(watchdog.run(socket)));
-        let carrier: Arc<dyn Carrier> = link.clone();
-        let mut process =
-            Self { link, carrier, stage, _run: here, _needs: program_needs, takes: PhantomData };
-        process.reaches(|stage| !matches!(stage, Stage::Connecting), ctx).await?;
-        // Each run needs its own, since a child can end it.
-        let store = match Store::of(ctx.engine()) {
-            Some(store) => Some(ctx.spawn(store.store_actor()).await?),
-            None => None,
-        };
+        let program = program_for(ctx.engine(), kind, program, &args)?;
+        let (program, needs) = program.await?;
+        let args = needs.is_none().then_some(args);
+        let session = Session::connect(&program, needs, ctx).await?;
+        let mut process = Self { session, takes: PhantomData };
+        let store = serve_store(ctx).await?;
         process.begin(&program, kind, args.as_ref(), store, ctx)?;
-        process.reaches(|stage| matches!(stage, Stage::Ready), ctx).await?;
+        process.session.reaches(|stage| matches!(stage, Stage::Ready), ctx).await?;
         Ok(process)
     }
 
@@ -164,10 +109,8 @@ impl<M: Protocol, A: Wire> Actor for Process<M, A> {
     async fn handle(&mut self, message: M, ctx: &mut Context<Self>) -> Result<(), Fault> {
         let mut rest = ctx.take_rest();
         let message = Unsent(Some(message));
-        if !self.link.try_spend() {
-            let asked = Instant::now();
-            self.link.spend().await;
-            rest = rest.map(|rest| rest.saturating_sub(asked.elapsed()));
+        if !self.session.link.try_spend() {
+            rest = self.session.wait_for_credit(rest).await;
         }
         message.leave(self, rest);
         Ok(())
@@ -175,40 +118,16 @@ impl<M: Protocol, A: Wire> Actor for Process<M, A> {
 
     /// The child sends its state when it is able to, not here.
     fn checkpoint(&self) -> Option<Result<Bytes, Fault>> {
-        self.link.out.push(SAVE, 0, &[]);
+        self.session.link.out.push(SAVE, 0, &[]);
         None
     }
 
-    /// Returns when the actor has ended in its process, and the process too if no other actor uses
-    /// it.
     async fn stop(mut self, exit: &Exit) {
-        self.link.tell(STOP, 0, exit);
-        // An error means that it has ended.
-        let _ = self.stage.wait_for(|stage| matches!(stage, Stage::Over(_))).await;
+        self.session.stop(exit).await;
     }
 }
 
 impl<M: Protocol, A: Wire> Process<M, A> {
-    /// Waits until the child reaches a stage. If it ends earlier, its exit is the reason why the
-    /// start failed.
-    async fn reaches(
-        &mut self,
-        far: impl Fn(&Stage) -> bool,
-        ctx: &mut Context<Self>,
-    ) -> Result<(), Fault> {
-        let there = |stage: &Stage| far(stage) || matches!(stage, Stage::Over(_));
-        let exit = match self.stage.wait_for(there).await.as_deref() {
-            Ok(Stage::Over(exit)) => exit.clone(),
-            Ok(_) => return Ok(()),
-            Err(_) => Exit::Killed,
-        };
-        Err(match exit {
-            Exit::Failed(fault) | Exit::InitFailed(fault) => fault,
-            Exit::Ignored => ctx.ignore(),
-            exit => Fault::new(exit.to_string()),
-        })
-    }
-
     fn begin(
         &self,
         program: &Program,
@@ -232,8 +151,8 @@ impl<M: Protocol, A: Wire> Process<M, A> {
             store,
             devices: if devices.len() > 1 { devices } else { Vec::new() },
         };
-        let mut start = wire::encode(&self.carrier, &start_frame)?;
-        self.link.out.push(START, 0, &start.head);
+        let mut start = wire::encode_cold(&self.session.carrier, &start_frame)?;
+        self.session.link.out.push(START, 0, &start.head);
         start.sent();
         Ok(())
     }
@@ -241,18 +160,10 @@ impl<M: Protocol, A: Wire> Process<M, A> {
 
 impl<M, A> fmt::Debug for Process<M, A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Process").field("stage", &*self.stage.borrow()).finish_non_exhaustive()
+        f.debug_struct("Process")
+            .field("stage", &*self.session.stage.borrow())
+            .finish_non_exhaustive()
     }
-}
-
-/// The resources of the process. If its device is the CPU, the memory of the device is included.
-fn needs<A: Actor>(ctx: &Context<A>) -> Share {
-    let mut share = ctx.share();
-    let device = ctx.device().filter(|device| device.kind == DeviceKind::Cpu);
-    if let (Some(device), true) = (device, share.memory_bytes > 0) {
-        share.memory_bytes = share.memory_bytes.saturating_add(device.vram_bytes);
-    }
-    share
 }
 
 /// A message that is not on its way yet. The child may end before it is: then it has not run.
@@ -263,19 +174,23 @@ impl<M: Protocol> Unsent<M> {
     fn leave<A>(mut self, process: &Process<M, A>, rest: Option<Duration>) {
         let Some(message) = self.0.take() else { return };
         if rest.is_some_and(|rest| rest.is_zero()) {
-            process.link.unspend();
+            process.session.link.unspend();
             return discarding(|| Why::Expired, || drop(message));
         }
-        match wire::pass_on(&process.carrier, &message) {
-            Ok(outgoing) => process.link.message(0, rest, outgoing),
+        match wire::pass_on(&process.session.carrier, &message) {
+            Ok(outgoing) => process.session.link.message(0, rest, outgoing),
             Err(why) => {
-                tracing::warn!(target: "mobula::process", %why, protocol = M::NAME, "cannot send a message to the actor's process");
-                process.link.unspend();
+                warn_unsent(M::NAME, &why);
+                process.session.link.unspend();
                 let said = || Why::Incompatible("it cannot be sent to the actor's process".into());
                 discarding(said, || drop(message));
             }
         }
     }
+}
+
+fn warn_unsent(protocol: &str, why: &Why) {
+    tracing::warn!(target: "mobula::process", %why, protocol, "cannot send a message to the actor's process");
 }
 
 impl<M> Drop for Unsent<M> {

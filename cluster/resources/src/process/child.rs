@@ -32,7 +32,7 @@ use super::launch::{SHARED_SOCKET_VARIABLE, SOCKET_VARIABLE, inherited};
 use super::link::{Link, THERE, address};
 use super::references::References;
 use super::socket::Incoming;
-use super::{PROCESS_SUFFIX, actor};
+use super::{PROCESS_SUFFIX, session};
 use crate::store::{Store, StoreMsg};
 
 /// Messages that the actor of a Rust child receives at a time; the others wait on its node.
@@ -237,7 +237,7 @@ impl Child<'_> {
     /// Starts the requested actor. `None` if it has already ended and reported its exit.
     fn begin(&self, start: &[u8]) -> Result<Option<RunningActor>, String> {
         let carrier = self.link.carrier().ok_or("the connection to the node is closed")?;
-        let start_frame: StartFrame = wire::decode(&carrier, THERE, start, Payloads::new())?;
+        let start_frame: StartFrame = wire::decode_cold(&carrier, THERE, start, Payloads::new())?;
         let kind = start_frame.kind.strip_suffix(PROCESS_SUFFIX).unwrap_or(&start_frame.kind);
         let hosted = self.kinds.iter().find(|hosted| hosted.kind == kind).ok_or_else(|| {
             format!("this program cannot run actors of kind {kind:?}: add `Hosted::of` for it to the call of `process::serve`")
@@ -306,7 +306,7 @@ impl Child<'_> {
             credit: 1,
         };
         let delivered = inbound.map_or(Err(Why::Stopped), |inbound| {
-            inbound.deliver(&carrier, inbox, actor::CREDIT as usize)
+            inbound.deliver(&carrier, inbox, session::CREDIT as usize)
         });
         if let Err(why) = delivered {
             eprintln!("cannot deliver a message: {why}");
@@ -357,7 +357,7 @@ impl NodeReporter {
 
     fn keep(&self, sequence: u64, state: Payload, tell: Box<dyn FnOnce() + Send>) {
         let Some(carrier) = self.link.carrier() else { return };
-        let Ok(mut state) = wire::encode(&carrier, &state) else { return };
+        let Ok(mut state) = wire::encode_cold(&carrier, &state) else { return };
         let mut stored = self.stored.lock();
         if stored.len() >= STORED_MAX {
             stored.pop_front();

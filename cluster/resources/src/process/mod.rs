@@ -116,6 +116,7 @@ mod reader;
 mod references;
 mod running;
 mod segments;
+mod session;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -142,12 +143,12 @@ use kind::PROCESS_SUFFIX;
 
 /// Limits and defaults of process actors.
 pub mod limits {
-    pub use super::actor::CREDIT;
     pub use super::frames::FRAME_BYTES_MAX;
     pub use super::link::CALLS_MAX;
     pub use super::objects::OBJECTS_MAX;
     pub use super::program::{FILES_DEFAULT, PYTHON_SILENCE_DEFAULT, SILENCE_DEFAULT};
     pub use super::references::REFERENCES_MAX;
     pub use super::segments::{INLINE_BYTES_MAX, PAYLOAD_BYTES_MAX, SEGMENTS_MAX};
+    pub use super::session::CREDIT;
     pub use super::socket::UNREAD_BYTES_MAX;
 }

@@ -13,12 +13,12 @@ use mobula_actors::{Exit, Fault, together};
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, watch};
 
-use super::actor::CREDIT;
 use super::frames::{
     self, DOWN, ENDED, Ended, Frame, HELLO, Hello, KEPT, LOG, Line, MESSAGE, MONITOR, PONG,
     ProtocolError, READY, STATE, STOP,
 };
 use super::link::{Link, THERE, address};
+use super::session::CREDIT;
 use super::socket::Incoming;
 use super::watchdog::{Keep, Stage};
 
@@ -159,7 +159,7 @@ impl Reader {
 
     fn keep(&self, frame: &Frame<'_>) -> Result<(), ProtocolError> {
         let Some(carrier) = self.link.carrier() else { return Ok(()) };
-        let state = wire::decode::<Payload>(&carrier, THERE, frame.body, Payloads::new());
+        let state = wire::decode_cold::<Payload>(&carrier, THERE, frame.body, Payloads::new());
         let state = state.map_err(|text| ProtocolError::Body(frame.kind, text))?;
         let (number, link) = (frame.number, Arc::downgrade(&self.link));
         let stored = move || {

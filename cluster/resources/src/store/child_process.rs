@@ -39,7 +39,7 @@ pub(crate) enum StoreMsg {
         reply: Reply<Result<Payload, ObjectError>>,
     },
 }
-protocol!(StoreMsg = "mobula.store/1");
+protocol!(StoreMsg = "mobula.store/1", cold);
 
 /// Serves the store of a node to one of its child processes.
 pub(crate) struct StoreActor {
@@ -50,6 +50,7 @@ pub(crate) struct StoreActor {
 impl Actor for StoreActor {
     type Args = Store;
     type Msg = StoreMsg;
+    const IS_BOXED: bool = true;
 
     async fn start(store: Store, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(Self { store, slots: Arc::new(Semaphore::new(IN_FLIGHT_MAX)) })

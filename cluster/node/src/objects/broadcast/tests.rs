@@ -187,7 +187,7 @@ impl NodeProtocol for OlderMsg {
 async fn an_owner_of_an_older_release_sends_its_objects_itself() {
     let audience = Audience::new(1, BROADCAST_BYTES_MIN).await;
     let owner = objects(&audience.nodes[0]);
-    owner.peers.receive::<OlderMsg>(&owner).await.unwrap();
+    owner.peers.receive::<OlderMsg>(&owner).unwrap();
     let service = objects(&audience.nodes[1]).peers.module(owner.peers.id).unwrap();
     let refused = service.call(|source| ObjectMsg::Source { object: audience.object.id(), source });
     assert!(matches!(refused.await, Err(CallError::Rejected(Why::Incompatible(_)))));

@@ -10,7 +10,7 @@ pub(crate) struct Bundle;
 /// A bundle needs no messages.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct BundleMsg;
-protocol!(BundleMsg = "mobula.bundle/1");
+protocol!(BundleMsg = "mobula.bundle/1", cold);
 
 impl Kind for Bundle {
     const NAME: &'static str = BUNDLE_KIND;
@@ -19,6 +19,7 @@ impl Kind for Bundle {
 impl Actor for Bundle {
     type Args = ();
     type Msg = BundleMsg;
+    const IS_BOXED: bool = true;
 
     async fn start((): (), _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(Self)

@@ -37,7 +37,7 @@ pub(super) enum KeeperMsg {
     Status(Reply<ReservationStatus>),
     Release(Reply<()>),
 }
-protocol!(KeeperMsg = "mobula.reservation/1");
+protocol!(KeeperMsg = "mobula.reservation/1", cold);
 
 /// The bundles that are placed, by their index.
 struct Bundles {
@@ -54,6 +54,7 @@ struct Placed(Arc<dyn Child>);
 impl Actor for Keeper {
     type Args = (u64, ReservationSpec);
     type Msg = KeeperMsg;
+    const IS_BOXED: bool = true;
 
     async fn start((id, spec): Self::Args, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let (node, me) = (Node::of(ctx)?, ctx.me());

@@ -7,6 +7,7 @@ use mobula_actors::demand::{Place, Within};
 use mobula_actors::id::{Epoch, NodeId};
 use mobula_actors::spawner::Request;
 use mobula_actors::{Exit, NameError, SpawnError};
+use mobula_decisions::machine::SharedSort;
 use mobula_decisions::placement::{BACKOFF_MAX, Capacity, Verdict, sample};
 
 use super::ReservationStatus;
@@ -80,7 +81,7 @@ impl Placer {
             }));
         }
         let mut nodes: Vec<_> = nodes.into_iter().flatten().collect();
-        nodes.sort_unstable();
+        nodes.shared_sort();
         nodes.dedup();
         let only = match request.settings.place {
             Place::Here => Some(self.peers.id),
