@@ -27,7 +27,7 @@ pub struct Pipelines(Mutex<VecDeque<Arc<Listed>>>);
 #[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PipelinesMsg;
-protocol!(PipelinesMsg = "mobula.pipelines/1");
+protocol!(PipelinesMsg = "mobula.pipelines/1", cold);
 
 /// One run of a pipeline. It counts as cancelled if only the list has it and it has no result.
 pub(crate) struct Listed {

@@ -54,6 +54,14 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     })
 }
 
+/// Like [`decode`], for what a Python process has sent. This reader needs much less code for each type.
+#[cfg(feature = "python")]
+pub(crate) fn decode_sent<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    mobula_actors::interchange::read(bytes).map_err(|error| {
+        JournalError::Unreadable(format!("not a valid {}: {error}", std::any::type_name::<T>()))
+    })
+}
+
 pub(crate) fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     SystemRandom::new().fill(&mut bytes).expect("the operating system provides random numbers");

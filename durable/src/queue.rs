@@ -117,7 +117,7 @@ pub(crate) enum LineMsg {
     /// Admits all holders again. A workflow that has been erased answers by leaving.
     Sweep,
 }
-protocol!(LineMsg = "mobula.queue/1");
+protocol!(LineMsg = "mobula.queue/1", cold);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum LineEvent {

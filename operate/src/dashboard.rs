@@ -56,7 +56,7 @@ pub struct Dashboard {
 #[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct DashboardMsg;
-protocol!(DashboardMsg = "mobula.dashboard/1");
+protocol!(DashboardMsg = "mobula.dashboard/1", cold);
 
 impl Dashboard {
     /// Listens on `HOST:PORT`, or on loopback if `address` is only a port. Any address other than

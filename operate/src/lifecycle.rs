@@ -28,7 +28,7 @@ pub(crate) struct Probes {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ProbesMsg;
-protocol!(ProbesMsg = "mobula.lifecycle/1");
+protocol!(ProbesMsg = "mobula.lifecycle/1", cold);
 
 impl Probes {
     pub(crate) fn new(address: String, nodes: usize, metrics: Option<Metrics>) -> Self {

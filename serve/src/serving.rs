@@ -35,7 +35,7 @@ pub type ServiceTable = Serving;
 /// Announces a replica on the receiving node that is replaced if that node is drained.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Movable(pub(crate) ActorId, pub(crate) Reply<()>);
-protocol!(Movable = "mobula.serve/1");
+protocol!(Movable = "mobula.serve/1", cold);
 
 impl Serving {
     /// Lists a service if the node has this part.

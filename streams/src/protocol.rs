@@ -18,7 +18,7 @@ pub struct StreamsMsg {
     pub(crate) stream: String,
     pub(crate) request: Request,
 }
-protocol!(StreamsMsg = "mobula.streams/1");
+protocol!(StreamsMsg = "mobula.streams/1", cold);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {

@@ -173,7 +173,7 @@ pub(crate) enum JobMsg {
     Ask(Bytes, Reply<Result<Value, TaskError>>),
 }
 // Questions and answers are pickles, so the node counts this among the protocols that need the right `code`.
-protocol!(JobMsg = "mobula.tasks.job/1");
+protocol!(JobMsg = "mobula.tasks.job/1", cold);
 
 /// The functions that answer the requests of drivers to other features, by name.
 pub(crate) type Handlers = HashMap<&'static str, Handler>;

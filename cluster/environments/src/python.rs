@@ -45,7 +45,7 @@ pub struct Loan {
 /// These services exchange no messages.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PythonMsg;
-protocol!(PythonMsg = "mobula.python/1");
+protocol!(PythonMsg = "mobula.python/1", cold);
 
 impl Python {
     /// The label of the nodes that have this service. Older ones would ignore an environment.

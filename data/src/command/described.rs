@@ -109,7 +109,7 @@ struct PythonStage {
 pub(super) enum StageMsg {
     Apply(Batch, Reply<Batch>),
 }
-protocol!(StageMsg = "mobula.data.python/1");
+protocol!(StageMsg = "mobula.data.python/1", cold);
 
 impl Site<'_> {
     /// Returns the cores of the nodes that run stages: of all together, and of the smallest one.

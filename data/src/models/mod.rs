@@ -38,7 +38,7 @@ pub enum EmbedderMsg {
     /// Returns the batch with its embeddings.
     Embed(Batch, Reply<Batch>),
 }
-protocol!(EmbedderMsg = "mobula.data.embedder/1");
+protocol!(EmbedderMsg = "mobula.data.embedder/1", cold);
 
 /// The model of an [`Embedder`], and how it is applied.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -111,6 +111,7 @@ impl Embedder {
 impl Actor for Embedder {
     type Args = Model;
     type Msg = EmbedderMsg;
+    const IS_BOXED: bool = true;
     const RUN: Run = Run::Blocking;
 
     async fn start(model: Model, context: &mut Context<Self>) -> Result<Self, Fault> {

@@ -60,13 +60,14 @@ impl Drop for Claim<'_> {
 enum ClaimMsg {
     Has(usize, Reply<bool>),
 }
-protocol!(ClaimMsg = "mobula.data.claims/1");
+protocol!(ClaimMsg = "mobula.data.claims/1", cold);
 
 struct Responder(Pieces);
 
 impl Actor for Responder {
     type Args = Pieces;
     type Msg = ClaimMsg;
+    const IS_BOXED: bool = true;
 
     async fn start(pieces: Pieces, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(Self(pieces))

@@ -47,6 +47,7 @@ pub(crate) enum Input<M> {
 
 impl<M: Protocol> Protocol for Input<M> {
     const NAME: &'static str = M::NAME;
+    const IS_COLD: bool = M::IS_COLD;
 }
 
 /// An encoded message whose answer is encoded too, so that it can be stored.

@@ -13,7 +13,7 @@ use mobula_actors::Fault;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use crate::codec::{Name, decode, encode_unbounded};
+use crate::codec::{Name, decode, decode_sent, encode_unbounded};
 use crate::crash_test::plan::{CrashRun, Plan};
 use crate::crash_test::script::{Action, Process};
 use crate::entity::input::{EntityError, Request};
@@ -78,7 +78,7 @@ struct Parent {
 /// # Errors
 /// Fails if that description cannot be read.
 pub fn crash_test() -> Result<(), Fault> {
-    let Test { declared, kind, input, budget, script, seed } = decode(&receive()?)?;
+    let Test { declared, kind, input, budget, script, seed } = decode_sent(&receive()?)?;
     let mut plan = Plan::new(&kind, input);
     plan.budget = budget;
     for (at, scripted) in script {

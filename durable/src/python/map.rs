@@ -23,7 +23,7 @@ pub(super) enum MapMsg {
     Change(Change, Reply<()>),
     Scan(Scan, Reply<Found>),
 }
-protocol!(MapMsg = "mobula.map/1");
+protocol!(MapMsg = "mobula.map/1", cold);
 
 /// Its parts take effect together, in this order.
 #[derive(Serialize, Deserialize)]

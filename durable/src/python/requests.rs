@@ -11,7 +11,7 @@ use serde_bytes::ByteBuf;
 use serde_json::{Value, json};
 
 use super::map::{Map, MapMsg};
-use crate::codec::{Name, decode, encode_unbounded};
+use crate::codec::{Name, decode_sent, encode_unbounded};
 use crate::entity::client::{EntityRef, read_answer};
 use crate::entity::input::EntityError;
 use crate::error::JournalError;
@@ -102,12 +102,12 @@ async fn carry_out(node: &Node, request: Request) -> Result<Value, Refusal> {
             text(answer.map_err(|error| Refusal { status: "refused", error })?)
         }
         Action::Change(change) => {
-            let change = decode(&bytes(&change)?)?;
+            let change = decode_sent(&bytes(&change)?)?;
             // Repeating a change has no further effect.
             json!(map().query(|reply| MapMsg::Change(change, reply)).await?)
         }
         Action::Scan(scan) => {
-            let scan = decode(&bytes(&scan)?)?;
+            let scan = decode_sent(&bytes(&scan)?)?;
             text(encode_unbounded(&map().query(|reply| MapMsg::Scan(scan, reply)).await?)?)
         }
         Action::Clear => json!(node.erase::<Map>(name).await.map_err(EntityError::Call)?),

@@ -162,7 +162,7 @@ pub(crate) enum SchedulerMsg {
     Remove,
     Due,
 }
-protocol!(SchedulerMsg = "mobula.schedule/1");
+protocol!(SchedulerMsg = "mobula.schedule/1", cold);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum SchedulerEvent {

@@ -30,7 +30,7 @@ const READ_INTERVAL: Duration = Duration::from_millis(100);
 /// A sink receives only stored messages.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum NoMessage {}
-protocol!(NoMessage = "mobula.sink/1");
+protocol!(NoMessage = "mobula.sink/1", cold);
 
 type Deliver<T> = Arc<dyn Fn(Effect<T>) -> BoxFuture<'static, Result<(), Fault>> + Send + Sync>;
 

@@ -86,7 +86,7 @@ pub(crate) enum FlowMsg {
     /// Answered with the events after a position, or with none after a few seconds.
     Read(u64, Reply<Read>),
 }
-protocol!(FlowMsg = "mobula.workflow/1");
+protocol!(FlowMsg = "mobula.workflow/1", cold);
 
 /// The commands that callers may send, under the names that earlier releases compare.
 #[derive(Clone, Serialize, Deserialize)]

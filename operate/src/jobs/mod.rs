@@ -36,6 +36,7 @@ kind!(Submission = "mobula.code.job");
 impl Actor for Submission {
     type Args = JobSpec;
     type Msg = NoMessage;
+    const IS_BOXED: bool = true;
 
     async fn start(mut spec: JobSpec, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let node = Node::of(ctx)?;

@@ -49,7 +49,7 @@ pub(crate) enum JobMsg {
     /// The answer is whether the update was accepted. Repeating an update has no effect.
     Update(Token, Update, Reply<bool>),
 }
-protocol!(JobMsg = "mobula.jobs/1");
+protocol!(JobMsg = "mobula.jobs/1", cold);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Update {
@@ -72,7 +72,7 @@ pub(crate) struct Attempt {
 /// The protocol of actors that do all their work when they start.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct NoMessage;
-protocol!(NoMessage = "mobula.job-step/1");
+protocol!(NoMessage = "mobula.job-step/1", cold);
 
 /// The exit status as a shell reports it, or why there is none.
 pub(crate) type Outcome = Result<u8, String>;

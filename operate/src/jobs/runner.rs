@@ -33,6 +33,7 @@ impl Actor for Runner {
     /// The job, and the number of the attempt.
     type Args = (JobSpec, u32);
     type Msg = NoMessage;
+    const IS_BOXED: bool = true;
 
     async fn start((spec, number): Self::Args, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let (node, mut holder) = (Node::of(ctx)?, ctx.me());
@@ -58,6 +59,7 @@ impl Actor for Runner {
 impl Actor for Reservation {
     type Args = ();
     type Msg = NoMessage;
+    const IS_BOXED: bool = true;
 
     async fn start((): (), _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(Self)

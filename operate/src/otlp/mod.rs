@@ -55,7 +55,7 @@ struct ExportThread {
 #[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OtlpMsg;
-protocol!(OtlpMsg = "mobula.otlp/1");
+protocol!(OtlpMsg = "mobula.otlp/1", cold);
 
 impl OtlpExporter {
     /// Exports to the collector at `http://HOST:PORT`, once a second and when the node stops. With

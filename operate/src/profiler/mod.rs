@@ -43,7 +43,7 @@ pub(crate) struct Target {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ProfilerMsg;
-protocol!(ProfilerMsg = "mobula.profiler/1");
+protocol!(ProfilerMsg = "mobula.profiler/1", cold);
 
 impl Profiler {
     /// Returns a profile that is newer than `after_us`, or begins one unless another is in progress.

@@ -66,7 +66,7 @@ pub struct Recorder {
 #[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RecorderMsg(pub(crate) Request);
-protocol!(RecorderMsg = "mobula.recorder/1");
+protocol!(RecorderMsg = "mobula.recorder/1", cold);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {

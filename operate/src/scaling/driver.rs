@@ -36,7 +36,7 @@ pub(super) struct Config {
 
 #[derive(Serialize, Deserialize)]
 struct Round;
-protocol!(Round = "mobula.autoscaler/1");
+protocol!(Round = "mobula.autoscaler/1", cold);
 
 struct Driver {
     config: Config,
@@ -62,6 +62,7 @@ pub(super) fn spawn(node: Node, config: Config) -> BoxFuture<'static, Result<(),
 impl Actor for Driver {
     type Args = Config;
     type Msg = Round;
+    const IS_BOXED: bool = true;
 
     async fn start(config: Config, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         if config.policy.nodes_min > config.policy.nodes_max {

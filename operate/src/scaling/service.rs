@@ -38,7 +38,7 @@ pub(super) enum ScalingMsg {
     /// Begins to drain the node, unless it has been given work since its last report.
     Drain(Reply<()>),
 }
-protocol!(ScalingMsg = "mobula.scaling/1");
+protocol!(ScalingMsg = "mobula.scaling/1", cold);
 
 impl Scaling {
     pub(super) fn new(start_driver: StartDriver) -> Self {

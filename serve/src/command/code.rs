@@ -121,6 +121,7 @@ impl Source {
 impl Actor for PythonServer {
     type Args = (Source, Interface, ServerCommand);
     type Msg = ProxyMsg;
+    const IS_BOXED: bool = true;
 
     async fn start(
         (source, interface, command): Self::Args,

@@ -28,7 +28,7 @@ pub(crate) enum ReportMsg {
     Report(Report, Reply<Roster>),
     Leave { follower: u64 },
 }
-protocol!(ReportMsg = "mobula.serve.reports/2");
+protocol!(ReportMsg = "mobula.serve.reports/2", cold);
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Report {
@@ -62,6 +62,7 @@ pub(crate) struct Receiver(mpsc::Sender<ReportMsg>);
 impl Actor for Receiver {
     type Args = mpsc::Sender<ReportMsg>;
     type Msg = ReportMsg;
+    const IS_BOXED: bool = true;
 
     async fn start(controller: Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(Self(controller))

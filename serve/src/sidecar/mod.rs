@@ -62,6 +62,7 @@ impl ServerCommand {
 impl Actor for Sidecar {
     type Args = ServerCommand;
     type Msg = ProxyMsg;
+    const IS_BOXED: bool = true;
 
     async fn start(command: ServerCommand, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         Self::launch(None, (), &command, ctx).await

@@ -71,7 +71,7 @@ enum ProcessMsg {
         reply: Reply<Answer>,
     },
 }
-protocol!(ProcessMsg = "mobula.streams.worker/1");
+protocol!(ProcessMsg = "mobula.streams.worker/1", cold);
 
 #[derive(Serialize, Deserialize)]
 struct Answer {

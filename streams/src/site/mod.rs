@@ -44,6 +44,7 @@ pub(crate) struct StreamSite {
 impl Actor for StreamSite {
     type Args = Arc<Post>;
     type Msg = SiteMsg;
+    const IS_BOXED: bool = true;
 
     async fn start(post: Arc<Post>, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let children = Children {

@@ -44,6 +44,7 @@ pub(super) struct StreamReader {
 impl Actor for StreamReader {
     type Args = (Arc<Post>, usize);
     type Msg = ReaderMsg;
+    const IS_BOXED: bool = true;
 
     async fn start((post, number): Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
         let (plan, unread) =

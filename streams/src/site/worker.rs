@@ -31,6 +31,7 @@ struct Share {
 impl Actor for StreamWorker {
     type Args = (Arc<Post>, usize);
     type Msg = WorkerMsg;
+    const IS_BOXED: bool = true;
 
     async fn start((post, number): Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
         let shares = post.graph.stages.iter().enumerate().map(|(number, stage)| Share {

@@ -36,6 +36,7 @@ struct Load {
 impl Actor for StreamWriter {
     type Args = (Arc<Post>, usize);
     type Msg = WriterMsg;
+    const IS_BOXED: bool = true;
 
     async fn start((post, sink): Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(Self { post, sink, connection: None })

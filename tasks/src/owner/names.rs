@@ -48,7 +48,7 @@ struct Holder(NodeId);
 
 #[derive(Serialize, Deserialize)]
 struct GetOwner(Reply<NodeId>);
-protocol!(GetOwner = "mobula.tasks.name/2");
+protocol!(GetOwner = "mobula.tasks.name/2", cold);
 
 impl Owner {
     /// Keeps the actor and its name until it is killed or its job ends. Returns false if the name
@@ -178,6 +178,7 @@ fn is_alive(actor: &Arc<Source>) -> bool {
 impl Actor for Holder {
     type Args = NodeId;
     type Msg = GetOwner;
+    const IS_BOXED: bool = true;
 
     async fn start(owner: NodeId, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(Self(owner))

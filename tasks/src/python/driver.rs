@@ -139,6 +139,7 @@ struct Job {
 impl Actor for Job {
     type Args = Self;
     type Msg = JobMsg;
+    const IS_BOXED: bool = true;
 
     async fn start(job: Self, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(job)

@@ -114,6 +114,7 @@ pub(super) async fn environment_of(job: &ActorRef<JobMsg>) -> Result<Environment
 impl Actor for Variant {
     type Args = Self;
     type Msg = JobMsg;
+    const IS_BOXED: bool = true;
 
     async fn start(variant: Self, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(variant)

@@ -17,7 +17,7 @@ pub(crate) struct Reserver(SetOnce<WeakNode>);
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Reserve(ReservationSpec, Reply<Result<Reservation, SpawnError>>);
 // Because of this prefix, a sender needs the right to send code.
-protocol!(Reserve = "mobula.code.reserver/1");
+protocol!(Reserve = "mobula.code.reserver/1", cold);
 
 /// Has a lasting node make the reservation.
 pub(super) async fn reserve_detached(

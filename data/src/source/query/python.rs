@@ -43,7 +43,7 @@ enum QueryMsg {
     /// Asks for the next event. After a `Read`, it brings the rows, or nothing at the end of the table.
     Resume(Option<Batch>, Reply<Event>),
 }
-protocol!(QueryMsg = "mobula.data.query/1");
+protocol!(QueryMsg = "mobula.data.query/1", cold);
 
 #[derive(Serialize, Deserialize)]
 struct Request {

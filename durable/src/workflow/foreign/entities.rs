@@ -38,7 +38,7 @@ pub(crate) enum ForeignMsg {
     Call(Invocation, Reply<MethodAnswer>),
     Tell(Invocation),
 }
-protocol!(ForeignMsg = "mobula.entity.foreign/1");
+protocol!(ForeignMsg = "mobula.entity.foreign/1", cold);
 
 impl Entity for ForeignEntity {
     /// Each host has a kind of its own.

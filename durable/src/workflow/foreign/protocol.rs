@@ -59,7 +59,7 @@ pub(super) enum WorkerMsg {
         reply: Reply<Handled>,
     },
 }
-protocol!(WorkerMsg = "mobula.workflow.worker/1");
+protocol!(WorkerMsg = "mobula.workflow.worker/1", cold);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Description {

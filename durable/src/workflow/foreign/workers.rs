@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::pool::{Pool, Seat};
 use super::protocol::{Attempted, Begin, Handled, Invocation, Told, Turned, WorkerMsg};
 use super::{END_PATIENCE, entities};
-use crate::codec::{Name, decode, encode_unbounded};
+use crate::codec::{Name, decode_sent, encode_unbounded};
 use crate::entity::input::{EntityError, Request};
 use crate::limits::{BACKOFF_MIN, REQUEST_TIMEOUT};
 use crate::workflow::step_run::StepRun;
@@ -199,7 +199,7 @@ impl Link {
             Self::Seat(seat) => seat.actor(),
             Self::Tester(tester) => {
                 let message = detached::request(message, encode_unbounded);
-                let answer = message.and_then(|message| decode(&tester.exchange(message)));
+                let answer = message.and_then(|message| decode_sent(&tester.exchange(message)));
                 return answer
                     .map_err(|why| CallError::Unknown(Lost::Undecodable(why.to_string())));
             }

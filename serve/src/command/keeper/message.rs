@@ -19,7 +19,7 @@ pub(in crate::command) enum KeeperMsg {
     Copy(String, Box<Versions<Code>>, Reply<Result<(), String>>),
 }
 // Because of this prefix, a sender needs the right to send code.
-protocol!(KeeperMsg = "mobula.code.services/1");
+protocol!(KeeperMsg = "mobula.code.services/1", cold);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(in crate::command) enum Order {

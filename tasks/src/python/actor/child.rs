@@ -47,6 +47,7 @@ impl Kind for PythonActor {
 impl Actor for PythonActor {
     type Args = ActorArgs;
     type Msg = LeaseMsg;
+    const IS_BOXED: bool = true;
 
     /// The constructor runs later, because children start one after another, and constructors may
     /// wait for each other.

@@ -52,7 +52,7 @@ pub(crate) struct Founder(SetOnce<WeakNode>);
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Found(String, Blueprint, Reply<Result<bool, TaskError>>);
 // Because of this prefix, a sender needs the right to send code.
-protocol!(Found = "mobula.code.founder/1");
+protocol!(Found = "mobula.code.founder/1", cold);
 
 impl Detached {
     /// Returns once all children are constructed, or false if the name is taken.

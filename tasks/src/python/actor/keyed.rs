@@ -73,6 +73,7 @@ pub(crate) fn router(owner: Arc<Owner>, job: ActorRef<JobMsg>) -> Arc<Source> {
 impl Actor for Router {
     type Args = Self;
     type Msg = LeaseMsg;
+    const IS_BOXED: bool = true;
 
     async fn start(router: Self, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(router)
@@ -129,6 +130,7 @@ impl Kind for PythonKey {
 impl Actor for PythonKey {
     type Args = String;
     type Msg = KeyMsg;
+    const IS_BOXED: bool = true;
 
     async fn start(_: String, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(Self(ctx.take_restored().unwrap_or_default()))

@@ -210,6 +210,7 @@ async fn decline_all(mut grant: Grant) {
 impl Actor for DetachedJob {
     type Args = Self;
     type Msg = JobMsg;
+    const IS_BOXED: bool = true;
 
     async fn start(job: Self, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(job)

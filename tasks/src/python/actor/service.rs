@@ -44,7 +44,7 @@ pub(crate) enum ActorServiceMsg {
     Handle(ActorId, Reply<Option<(ObjectRef, Address)>>),
 }
 // Because of this prefix, a sender needs the right to send code.
-protocol!(ActorServiceMsg = "mobula.code.actors/1");
+protocol!(ActorServiceMsg = "mobula.code.actors/1", cold);
 
 impl ActorService {
     pub(crate) fn new(owner: Arc<SetOnce<Arc<Owner>>>, host: Arc<Host>, pool: Arc<Pool>) -> Self {

@@ -144,6 +144,7 @@ impl<M: Protocol> Target for ActorRef<M> {
 impl Actor for Exposed {
     type Args = Self;
     type Msg = LeaseMsg;
+    const IS_BOXED: bool = true;
 
     async fn start(exposed: Self, _: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(exposed)

@@ -62,6 +62,7 @@ pub(super) async fn start<M: Protocol>(
 impl<M: Protocol> Actor for Proxy<M> {
     type Args = Link;
     type Msg = M;
+    const IS_BOXED: bool = true;
 
     async fn start(mut link: Link, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         link.watch(Box::new(ctx.ender()));
