@@ -39,9 +39,10 @@ macro_rules! modules {
 mod quick {
     modules! {
         test_actor test_actors test_backend test_cluster test_executor test_pack test_programs
-        test_segments test_supervised test_tasks test_values test_wire
+        test_segments test_supervised test_tasks test_wire
     }
 
+    #[cfg(all(feature = "mdns", feature = "relay"))]
     #[cfg(not(any(feature = "durable", feature = "pipelines", feature = "serve")))]
     modules!(test_missing_features);
 
@@ -65,7 +66,7 @@ mod features {
         test_ray test_ray_actors test_ray_command test_ray_scheduling test_ray_tasks test_released
         test_research test_served_classes test_served_types test_services_on_cluster test_serving
         test_shortcuts test_sql test_streams test_streams_nodes test_streams_states test_surviving
-        test_tensors test_training test_tutorials test_types test_windows test_workflow_crashes
+        test_tensors test_training test_tutorials test_types test_values test_windows test_workflow_crashes
         test_workflow_replays test_workflow_values test_workflows
     }
 }

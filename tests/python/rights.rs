@@ -8,20 +8,24 @@ use mobula::actors::id::ActorId;
 use mobula::cluster::{Rights, Verb};
 use mobula::extension::{carrier, engine};
 use mobula::prelude::*;
-use mobula::testing::{PATIENCE, eventually};
+use mobula::testing::PATIENCE;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::interop::Nodes;
 
-/// The messages of a driver's job, as all releases send them. Their answers are never read.
+/// The messages of a driver's job, as all releases send them.
 #[derive(Serialize, Deserialize)]
 enum JobMsg {
-    Setup(Reply<()>),
+    Setup(Reply<Unread>),
     Output(Bytes, Reply<()>),
-    Environment(Reply<()>),
-    Ask(Bytes, Reply<()>),
+    Environment(Reply<Unread>),
+    Ask(Bytes, Reply<Unread>),
 }
 protocol!(JobMsg = "mobula.tasks.job/1");
+
+/// An answer of unknown shape, which therefore fits every other.
+#[derive(Debug, Serialize)]
+struct Unread;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_member_with_the_right_to_code_reaches_a_driver() {
@@ -45,16 +49,16 @@ async fn only_a_member_with_the_right_to_code_reaches_a_driver() {
         denied.extend(is_denied(answer).then_some(actor));
     }
     let [actor] = denied[..] else { panic!("one job was expected: {denied:?}") };
-    for request in [JobMsg::Setup, JobMsg::Environment, |it| JobMsg::Output("text".into(), it)] {
-        assert!(is_denied(job(&limited, driver, actor).call(request).timeout(PATIENCE).await));
-    }
+    let found = job(&limited, driver, actor);
+    assert!(is_denied(found.call(JobMsg::Setup).timeout(PATIENCE).await));
+    assert!(is_denied(found.call(JobMsg::Environment).timeout(PATIENCE).await));
+    assert!(is_denied(found.call(|it| JobMsg::Output("text".into(), it)).timeout(PATIENCE).await));
 
     let rights = Rights::of([Verb::Message, Verb::Start]).kinds([Rights::CODE]);
     let member = nodes.member(rights, 4).await;
     let ask = |reply| JobMsg::Ask(pickle_that_creates(&permitted), reply);
-    job(&member, driver, actor).call(ask).timeout(PATIENCE).await.unwrap_err();
-    eventually(async || permitted.exists()).await;
-    assert!(!forbidden.exists());
+    let answer = job(&member, driver, actor).call(ask).timeout(PATIENCE).await;
+    assert!(permitted.exists() && !forbidden.exists(), "{answer:?}");
 
     drop(program.stdin.take());
     assert!(program.wait().await.unwrap().success());
@@ -71,6 +75,12 @@ fn pickle_that_creates(folder: &Path) -> Bytes {
     format!("(Vmodule\ncos\nmkdir\n(V{}\ntRt.", folder.display()).into()
 }
 
-fn is_denied(answer: Result<(), CallError>) -> bool {
+fn is_denied<T>(answer: Result<T, CallError>) -> bool {
     matches!(answer, Err(CallError::Rejected(Why::Denied(why))) if why.contains("may not send code"))
+}
+
+impl<'de> Deserialize<'de> for Unread {
+    fn deserialize<D: serde::Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
+        Err(serde::de::Error::custom("the answer is not read"))
+    }
 }

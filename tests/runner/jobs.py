@@ -6,6 +6,7 @@ import os
 import re
 import signal
 import subprocess
+import sys
 import tempfile
 import threading
 import time
@@ -16,6 +17,8 @@ from typing import NamedTuple
 
 #: A job that takes longer is ended, so that its output is seen.
 JOB_SECONDS_MAX = 30 * 60
+#: Linux shares the cores evenly among sessions, so in one of its own a job would not outrank niced compilers.
+OWN_GROUP = {"process_group": 0} if sys.version_info >= (3, 11) else {"start_new_session": True}
 
 
 class Job(NamedTuple):
@@ -64,9 +67,7 @@ class Queue:
         with tempfile.TemporaryFile() as log:
             began = time.monotonic()
             streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
-            process = subprocess.Popen(
-                job.command, cwd=job.folder, env=job.variables, start_new_session=True, **streams
-            )
+            process = subprocess.Popen(job.command, cwd=job.folder, env=job.variables, **OWN_GROUP, **streams)
             self.running.add(process.pid)
             limit = threading.Timer(JOB_SECONDS_MAX, kill, [process.pid])
             limit.daemon = True

@@ -70,7 +70,7 @@ def run(tier: Tier, only: str, at_once: int) -> bool:
     if not jobs:
         sys.exit(f"FAILED: no job of this tier has {only!r} in its name")
     built = time.monotonic()
-    print(f"\n{'':6} {'time':>6} {'cores':>6} {'tests':>5}")
+    print(f"\n{'':6} {'time':>6} {'CPU':>6} {'tests':>5}")
     results = [show(result) for result in Queue(at_once).run(jobs)]
     skipped = [line for result in results for line in skips.lines(result.output)]
     skips_are_fine = skips.report(skipped)
@@ -123,7 +123,8 @@ def urgency(job: Job) -> int:
 
 def show(result: Result) -> Result:
     verdict, tests = "ok" if result.has_passed else "FAILED", sum(result.counts())
-    print(f"{verdict:6} {result.seconds:4.0f} s {result.processor_seconds:4.0f} s {tests:5}  {result.job.name}")
+    times = f"{result.seconds:4.0f} s {result.processor_seconds:4.0f} s"
+    print(f"{verdict:6} {times} {tests:5}  {result.job.name}")
     for line in skips.lines(result.output) if result.has_passed else [result.output]:
         print(line)
     return result

@@ -11,7 +11,12 @@ import re
 from collections import Counter
 
 #: With CI=true, a test may lack only what begins with one of these.
-EXPECTED_IN_CI: tuple[str, ...] = (
+EXPECTED_IN_CI = (
+    # The part `llm` of `.ci/run` has it.
+    "llama-server",
+    # PyPI's builds for Linux bring gigabytes of CUDA. The step "python training" uses Debian's instead.
+    "torch",
+    "transformers",
 )
 
 

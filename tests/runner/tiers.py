@@ -1,7 +1,7 @@
 """Which tests belong to which tier.
 
-Every test program of the workspace is in `quick`, `features` or `rigs`, and a new one is in `features` until it
-is named here. `sql` runs some of them again, with DataFusion compiled in.
+Every test program of the workspace is in `quick`, `features` or `rigs`, and a new one is in `features`
+until it is named here. `sql` runs some of them again, with DataFusion compiled in.
 """
 
 from __future__ import annotations
@@ -55,6 +55,9 @@ QUICK_TESTS_OF_THE_ROOT = ["cli", "cluster", "corpus", "fraud", "python", "tidy"
 #: These two have further tests with the other features.
 ALSO_WITH_FEATURES = ["fraud", "python"]
 RIGS = ["faults", "gpu_check", "recover", "scale", "siege", "simulate", "upgrade_probe"]
+EXAMPLES = tuple(
+    "accounts agents carts counter digits fraud fraud_stream payments photos service shop tutorial".split()
+)
 RIVALS = [f"rivals-{name}" for name in ("data", "durable", "harness", "serve", "streams", "tasks")]
 
 QUICK_FEATURES = "cli cuda fuzz keyed mdns operate ractor relay tasks test-util".split()
@@ -108,7 +111,7 @@ TIERS = {
         lambda name: not is_quick_python_test(name),
         "requirements.txt",
         doc_tests="",
-        examples=tuple("accounts agents carts counter digits fraud fraud_stream photos service".split()),
+        examples=EXAMPLES,
     ),
     "sql": Tier(
         "pipelines with DataFusion compiled in, as the features `sql` and `full` have it",
@@ -124,4 +127,23 @@ TIERS = {
 #: The jobs that take longest, in that order. They start first, so that none of them runs alone at the end.
 LONGEST = [
     "documentation",
+    "test_manual",
+    "test_agents_langgraph",
+    "test_agents_openai",
+    "test durable",
+    "test_agents_pydantic",
+    "test cluster",
+    "test sim",
+    "test_streams_nodes",
+    "test_sql",
+    "test data",
+    "test_services_on_cluster",
+    "test_launched",
+    "test operate",
+    "test_workflow_crashes",
+    "test_training",
+    "mobula-net",
+    "test_supervised",
+    "test_cluster",
+    "test behaviour",
 ]

@@ -1,6 +1,6 @@
-"""A program with only the Cargo features `cli,cuda,operate,tasks` runs tasks, and says how to get the rest.
+"""A program with only `features=tasks,relay,mdns` runs tasks, and says how to get the rest.
 
-Against a program with more features, these tests fail.
+The quick tier builds it so. Against a program with other features, these tests fail.
 """
 
 import subprocess
@@ -14,7 +14,8 @@ from support import PATIENCE_S, Launched, TestCase, WithNode, get
 
 
 def remedy(feature, choice=None):
-    pip = f"pip install ./python --config-settings features=tasks,{choice or feature}"
+    # The command keeps what is installed.
+    pip = f"pip install ./python --config-settings features=tasks,{choice or feature},relay,mdns"
     return f"the feature `{feature}`: in a checkout of Mobula, run `{pip}`, or `cargo install"
 
 
@@ -98,7 +99,7 @@ class Programs(TestCase):
         done = self.run_program("import mobula; mobula.init(journal='shop.db')")
         self.assertIn(remedy("durable"), done.stderr)
 
-    def test_a_launched_cluster_runs_tasks_and_actors_and_has_remedies_for_its_flags(self):
+    def test_a_launched_cluster_runs_tasks_and_actors_and_has_a_remedy_for_its_journal(self):
         cluster = Launched(self.folder, self.addCleanup, f"--python={sys.executable}", "--cpus=1", nodes=2)
         script = """
             import mobula
@@ -113,7 +114,6 @@ class Programs(TestCase):
         output, errors = cluster.python(script)
         self.assertEqual(output, "42\n")
         self.assertIn("with 2 nodes for Python", errors)
-        invitation, _ = cluster.run("mobula", "invite")
-        for flag, feature in [("--journal=shop.db", "durable"), ("--relayed", "relay")]:
-            _, errors = cluster.run("mobula", "node", flag, status=1, MOBULA_INVITATION=invitation.strip())
-            self.assertIn(remedy(feature), errors)
+        invited = {"MOBULA_INVITATION": cluster.run("mobula", "invite")[0].strip()}
+        _, errors = cluster.run("mobula", "node", "--journal=shop.db", status=1, **invited)
+        self.assertIn(remedy("durable"), errors)

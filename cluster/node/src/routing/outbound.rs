@@ -441,7 +441,7 @@ fn lane_of(actor: ActorId, message: &Outgoing) -> Lane {
 }
 
 fn is_final(why: &Why) -> bool {
-    matches!(why, Why::TooLarge { .. } | Why::Incompatible(_) | Why::Stopped)
+    matches!(why, Why::TooLarge { .. } | Why::Incompatible(_) | Why::Denied(_) | Why::Stopped)
 }
 
 fn why_of(why: mobula_net::Why) -> Why {
