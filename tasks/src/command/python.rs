@@ -207,7 +207,10 @@ async fn serve_driver(node: &Node, socket: UnixStream) -> Result<(), Fault> {
     let members = node.members();
     if members.len() > 1 && !members.iter().any(driver::runs_python) {
         node.stop().await;
-        return Err(Fault::new("no node of the cluster runs Python: start one with `mobula node`"));
+        return Err(Fault::new(
+            "no node of the cluster runs Python: start one with `mobula node`; if its rights are \
+             limited, they must include `start` and `--kinds code`",
+        ));
     }
     let owner = owner_of(node).ok_or(TaskError::Stopped)?;
     let _drivers = serve_socket(node, None)?;
