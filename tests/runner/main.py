@@ -31,7 +31,7 @@ def main() -> int:
         if arguments.skips:
             return int(not skips.report(skips.lines(arguments.skips.read_text(errors="replace"))))
         elif arguments.install:
-            install(tier.requirements, arguments.install)
+            install(tier.requirements or "requirements.txt", arguments.install)
         elif arguments.no_run:
             prepare(tier)
         else:
@@ -106,8 +106,8 @@ def jobs_of(tier: Tier, programs: list[cargo.Program]) -> list[Job]:
         else:
             name = target.package if target.kind == "lib" else " ".join(target)
             jobs.append(Job(name, [path, threads], folder, variables))
-    if tier.doc_tests is not None:
-        command = ["cargo", "test", "--locked", *tier.flags, "--doc", "--", threads, *tier.doc_tests.split()]
+    if tier.has_doc_tests:
+        command = ["cargo", "test", "--locked", *tier.flags, "--doc", "--", threads]
         jobs.append(Job("documentation", command, str(ROOT), {**os.environ, **python}))
     return jobs
 

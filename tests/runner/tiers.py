@@ -29,8 +29,8 @@ class Tier:
     has_python_test: Callable[[str], bool] = lambda _: False
     #: The file in `python/tests` that lists the packages for these tests.
     requirements: str | None = None
-    #: The filter for the examples in the documentation: empty for all of them, and `None` for none.
-    doc_tests: str | None = None
+    #: Whether it tests the examples in the documentation.
+    has_doc_tests: bool = False
     #: The examples that the manual and the later steps of `.ci/run` run as programs.
     examples: tuple[str, ...] = ()
 
@@ -110,7 +110,7 @@ TIERS = {
         is_of_features,
         lambda name: not is_quick_python_test(name),
         "requirements.txt",
-        doc_tests="",
+        has_doc_tests=True,
         examples=EXAMPLES,
     ),
     "sql": Tier(
@@ -119,7 +119,7 @@ TIERS = {
         lambda target: target.package == "mobula-data" or target == ("mobula", "test", "python"),
         lambda name: name.endswith(("::test_data", "::test_sql")),
         "requirements.txt",
-        doc_tests="ipeline",
+        has_doc_tests=True,
     ),
     "rigs": Tier("the unit tests of the rigs and of the benchmarks against rivals", EVERYTHING, is_rig),
 }
