@@ -93,6 +93,12 @@ impl<M: Send + 'static> Cell<M> {
     #[inline(always)]
     pub(crate) fn push_in_order(&self, mut envelope: Envelope<M>) -> Result<(), Envelope<M>> {
         envelope.attach_span(self);
+        self.push_untraced(envelope)
+    }
+
+    /// Like [`push_in_order`](Self::push_in_order), without the current span.
+    #[inline(always)]
+    pub(crate) fn push_untraced(&self, envelope: Envelope<M>) -> Result<(), Envelope<M>> {
         if self.queue.is_awaited() {
             return Err(envelope);
         }

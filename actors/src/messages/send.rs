@@ -14,10 +14,11 @@ use std::time::Duration;
 
 use tokio::task::coop::poll_proceed;
 
-use crate::cell::Envelope;
+use crate::cell::{Cell as ActorCell, Envelope};
 use crate::error::{Rejected, Why};
 use crate::messages::deadline::{DEADLINE_DEFAULT, DEADLINE_MAX, Deadline};
 use crate::messages::delivery::Delivery;
+use crate::observe::is_traced;
 use crate::reference::{ActorRef, Route};
 use crate::wire::Outgoing;
 
@@ -49,6 +50,20 @@ impl<M: Send + 'static> SendMessage<M> {
     #[inline(always)]
     pub(crate) fn new(target: &ActorRef<M>, message: M) -> Self {
         let Route::Local(cell) = &target.0 else { return Self::send_remote(target, message) };
+        if is_traced() {
+            return Self::send_traced(target, cell, (message,));
+        }
+        match cell.push_untraced(Envelope::new(message, 0)) {
+            Ok(()) => Self(None),
+            Err(envelope) => Self::waiting(target.clone(), envelope.into_message(cell), None),
+        }
+    }
+
+    /// Taking the span can panic. If the caller had to drop the message then, every send would copy it
+    /// through the stack.
+    #[cold]
+    #[inline(never)]
+    fn send_traced(target: &ActorRef<M>, cell: &ActorCell<M>, (message,): (M,)) -> Self {
         match cell.push_in_order(Envelope::new(message, 0)) {
             Ok(()) => Self(None),
             Err(envelope) => Self::waiting(target.clone(), envelope.into_message(cell), None),
