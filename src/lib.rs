@@ -130,7 +130,7 @@ pub use mobula_node as node;
 pub use mobula_node::Node;
 #[cfg(feature = "net")]
 #[doc(inline)]
-pub use mobula_node::testing;
+pub use mobula_node::{check, testing};
 #[cfg(feature = "operate")]
 pub use mobula_operate as operate;
 #[cfg(feature = "device")]
@@ -322,8 +322,8 @@ pub mod prelude {
     pub use mobula_actors::id::{ActorId, Epoch, NodeId};
     pub use mobula_actors::{
         Actor, ActorRef, CallError, Context, Down, Exit, Fault, Group, Kind, Lost, Payload,
-        Protocol, Rejected, Reply, ReplyStream, Run, SpawnError, Spec, StreamSender, Why, kind,
-        protocol,
+        Protocol, Rejected, Reply, ReplyStream, Run, SpawnError, Spec, StreamSender, Why, Wire,
+        kind, protocol,
     };
     pub use mobula_supervision::{Strategy, Supervisor, SupervisorSpec, Tree};
     pub use serde::{Deserialize, Serialize};

@@ -8,7 +8,12 @@ use crate::context::Context;
 use crate::exit::{Exit, Fault};
 use crate::settings::Run;
 use crate::spec::Spec;
+use crate::wire::stored::encode_state;
 use crate::wire::{Protocol, Wire};
+
+/// The type of the state of an actor that saves none.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(crate) struct NoState;
 
 /// A type that owns its state and handles one message at a time.
 ///
@@ -84,31 +89,36 @@ pub trait Actor: Sized + Send + 'static {
         ctx: &mut Context<Self>,
     ) -> impl Future<Output = Result<(), Fault>> + Send;
 
-    /// Returns the state from which the next run should start, or `None` if there is none.
-    /// [`Context::restored`] decodes these bytes with postcard. Called on supervised actors every
-    /// 1,000 messages, 10 s after a message, and after [`Context::checkpoint_now`].
+    /// Returns the state from which the next run should start, or `None` (the default) if there is none.
+    /// [`Context::restored`] gives it back. Called on supervised and keyed actors every 1,000 messages,
+    /// 10 s after a message, after [`Context::checkpoint_now`], and before they move or sleep.
+    ///
+    /// The state is stored with the names of its fields, so the next run may be of a version of the
+    /// program that has further fields with `#[serde(default)]`, or fewer. It can contain references.
     ///
     /// # Examples
     /// ```
-    /// use bytes::Bytes;
-    /// # use mobula_actors::{Actor, Context, Engine, Fault, Reply};
-    ///
-    /// struct Total(u64);
+    /// # use mobula_actors::{Actor, Context, Engine, Fault, Reply, Wire};
+    /// # use serde::{Deserialize, Serialize};
+    /// #[derive(Default, Serialize, Deserialize)]
+    /// struct Total {
+    ///     cents: u64,
+    /// }
     ///
     /// impl Actor for Total {
     ///     type Args = ();
     /// #   type Msg = Reply<u64>;
     ///
     ///     async fn start(_: (), ctx: &mut Context<Self>) -> Result<Self, Fault> {
-    ///         Ok(Self(ctx.restored()?.unwrap_or(0)))
+    ///         Ok(ctx.restored()?.unwrap_or_default())
     ///     }
     ///
     /// #   async fn handle(&mut self, reply: Reply<u64>, _: &mut Context<Self>) -> Result<(), Fault> {
-    /// #       reply.send(self.0);
+    /// #       reply.send(self.cents);
     /// #       Ok(())
     /// #   }
-    ///     fn checkpoint(&self) -> Option<Result<Bytes, Fault>> {
-    ///         Some(postcard::to_allocvec(&self.0).map(Bytes::from).map_err(Fault::from))
+    ///     fn saved_state(&self) -> Option<&impl Wire> {
+    ///         Some(self)
     ///     }
     /// }
     /// # #[tokio::main(flavor = "current_thread")]
@@ -118,8 +128,17 @@ pub trait Actor: Sized + Send + 'static {
     /// # Ok(())
     /// # }
     /// ```
+    fn saved_state(&self) -> Option<&impl Wire> {
+        None::<&NoState>
+    }
+
+    /// Returns the [state](Self::saved_state) as bytes. Implement this instead of that method for a format
+    /// of your own. [`Context::restored`] then decodes the bytes with postcard, which has no names, so it
+    /// cannot tell whether their type has changed.
+    ///
+    /// A fault is logged as an error, and the actor neither moves nor sleeps until it has a checkpoint.
     fn checkpoint(&self) -> Option<Result<Bytes, Fault>> {
-        None
+        self.saved_state().map(|state| encode_state(&state))
     }
 
     /// Called when the run ends in an orderly way. Not called after a panic, a fault or a kill:

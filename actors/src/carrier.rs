@@ -89,6 +89,12 @@ pub trait Carrier: Send + Sync + 'static {
         None
     }
 
+    /// Whether it takes messages and answers that are encoded with names.
+    #[doc(hidden)]
+    fn takes_names(&self) -> bool {
+        false
+    }
+
     /// Returns the address with the currently known location and home.
     fn present(&self, to: &Address) -> Address {
         *to
@@ -127,6 +133,11 @@ pub trait Carrier: Send + Sync + 'static {
 
     /// Asks the actor at `to` to end.
     fn stop(&self, to: &Address, exit: Exit, kill: bool);
+
+    /// Asks the actor at `to` to handle its waiting messages and to end. By default it is only stopped.
+    fn drain(&self, to: &Address) {
+        self.stop(to, Exit::Shutdown, false);
+    }
 }
 
 impl fmt::Debug for dyn Carrier {
@@ -164,6 +175,27 @@ pub struct Forwarded {
     /// The time after which the message must not be handled; `None` for casts.
     pub deadline: Option<Instant>,
     pub(crate) _message: Box<dyn Any + Send>,
+}
+
+impl Forwarded {
+    /// Keeps `message` until what was encoded of it has been sent or dropped.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(
+        outgoing: Outgoing,
+        deadline: Option<Instant>,
+        message: Box<dyn Any + Send>,
+    ) -> Self {
+        Self { outgoing, deadline, _message: message }
+    }
+
+    /// Takes back the replies of the encoded message, and returns the original.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_message(self) -> Box<dyn Any + Send> {
+        drop(self.outgoing);
+        self._message
+    }
 }
 
 impl fmt::Debug for Forwarded {

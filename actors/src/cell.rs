@@ -19,7 +19,9 @@ mod control;
 mod ending;
 mod envelope;
 mod inspect;
+mod leaving;
 mod links;
+mod reports;
 mod signal;
 mod starting;
 mod state;
@@ -29,11 +31,14 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-pub use crate::cell::control::Control;
+pub use crate::cell::control::{Activity, Control};
 pub(crate) use crate::cell::envelope::{Envelope, Metadata};
+pub(crate) use crate::cell::leaving::Held;
 pub(crate) use crate::cell::signal::Signal;
 pub(crate) use crate::cell::starting::{StartReceiver, StartSender};
-use crate::cell::state::{AWAKE, KILLED, Phase, RETIRED, SIGNALLED, STOPPING};
+use crate::cell::state::{
+    AWAKE, CLOSED, HOLDING, KILLED, LEAVING, Phase, RETIRED, SIGNALLED, STAYS, STOPPING,
+};
 pub(crate) use crate::cell::state::{CellState, Supervision};
 use crate::error::{Rejected, Why};
 use crate::id::{ActorId, Epoch};
@@ -211,7 +216,8 @@ impl<M: Send + 'static> Cell<M> {
         &self,
         consumer: &mut Consumer<'_, Envelope<M>>,
     ) -> Option<Envelope<M>> {
-        if self.flags.load(Ordering::Acquire) & (AWAKE | SIGNALLED | KILLED) != AWAKE {
+        const DETOURS: u32 = SIGNALLED | KILLED | LEAVING | HOLDING;
+        if self.flags.load(Ordering::Acquire) & (AWAKE | DETOURS) != AWAKE {
             return None;
         }
         consumer.take()

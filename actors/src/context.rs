@@ -3,6 +3,8 @@
 mod attach;
 pub(crate) mod checkpoint;
 pub(crate) mod fill;
+mod monitors;
+mod pipe;
 pub(crate) mod port;
 pub(crate) mod receipts;
 pub(crate) mod relations;
@@ -10,31 +12,31 @@ mod stand_in;
 pub(crate) mod timer;
 
 use std::any::Any;
+use std::collections::HashMap;
 use std::fmt;
-use std::future::{Future, IntoFuture, poll_fn};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::future::{Future, poll_fn};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
+
 use tokio::task::{AbortHandle, JoinHandle};
 
 use crate::actor::Actor;
-use crate::cell::{Cell, CellState, Control, Envelope, Metadata, Signal};
+use crate::cell::{Cell, CellState, Control, Envelope, Metadata};
 use crate::context::checkpoint::Checkpointing;
 use crate::context::receipts::Receipts;
 use crate::context::relations::Relations;
 use crate::demand::{DeviceShare, GrantedDevices, Share};
 use crate::engine::Engine;
 use crate::error::Why;
-use crate::exit::{Down, Exit, Fault};
+use crate::exit::{Exit, Fault};
 use crate::id::{ActorId, Epoch};
 use crate::messages::delivery::LocalSend;
-use crate::monitor::Monitor;
+
 use crate::observe::{IS_OBSERVED, Origin};
 use crate::reference::{ActorRef, Route};
 use crate::runtime::background::SpawnBoxed;
-use crate::runtime::panics::{catch_panic, panic_text};
+use crate::runtime::departure::Departing;
 
 /// The number of messages from timers and pipes that may exceed the capacity of a mailbox.
 pub const OWED_MESSAGES_MAX: usize = 256;
@@ -60,6 +62,13 @@ pub(crate) struct ColdState {
     pub(crate) outlasting: Vec<JoinHandle<()>>,
     /// Keeps the monitors of this run active.
     watching: Option<Arc<()>>,
+    /// Keep the monitors on each actor active.
+    monitored: HashMap<ActorId, Arc<()>>,
+    /// Each running pipe has a clone. It is also set by ports and streams, whose messages are results too.
+    pipes: Option<Arc<()>>,
+    /// The number of handled messages that came from timers.
+    pub(crate) ticks: u64,
+    departing: Option<Box<Departing>>,
     /// The sequence number of the last checkpoint.
     pub(crate) checkpoints: u64,
     pub(crate) on_stored: Option<Box<dyn FnMut(u64, &mut dyn Any) + Send + Sync>>,
@@ -194,126 +203,9 @@ impl<A: Actor> Context<A> {
         Fault::new("the actor is not needed")
     }
 
-    /// Delivers `notice(down)` once when the current run of `target` has ended, ahead of waiting
-    /// messages; immediately if there is no run.
-    ///
-    /// # Examples
-    /// ```
-    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docs/counter.rs"));
-    /// use mobula_actors::{ActorRef, Down, Exit};
-    ///
-    /// /// Ends when a counter has ended.
-    /// struct Watcher;
-    ///
-    /// impl Actor for Watcher {
-    ///     type Args = ActorRef<CounterMsg>;
-    ///     type Msg = Down;
-    ///
-    ///     async fn start(counter: Self::Args, ctx: &mut Context<Self>) -> Result<Self, Fault> {
-    ///         ctx.monitor(&counter, |down| down);
-    ///         Ok(Self)
-    ///     }
-    ///
-    ///     async fn handle(&mut self, down: Down, ctx: &mut Context<Self>) -> Result<(), Fault> {
-    ///         println!("{} ended: {}", down.actor, down.exit);
-    ///         ctx.stop();
-    ///         Ok(())
-    ///     }
-    /// }
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let engine = Engine::new(1, tokio::runtime::Handle::current());
-    /// # let counter = engine.spawn(Counter::spec(0)).await?;
-    /// # let watcher = engine.spawn(Watcher::spec(counter.clone())).await?;
-    /// # let (ended, down) = tokio::sync::oneshot::channel();
-    /// # watcher.on_down(Box::new(|down| drop(ended.send(down.exit))));
-    /// # counter.kill();
-    /// # assert_eq!(down.await?, Exit::Normal);
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn monitor<M: Send + 'static>(
-        &mut self,
-        target: &ActorRef<M>,
-        notice: impl FnOnce(Down) -> A::Msg + Send + 'static,
-    ) {
-        let (cell, epoch) = (Arc::downgrade(&self.cell), self.epoch());
-        let watching = self.token();
-        let on_down = Box::new(move |down| {
-            if let Some(cell) = cell.upgrade() {
-                // `notice` is code of the watcher, so it runs in the task of the watcher.
-                cell.signal_run(epoch, cell.notice(move || notice(down)));
-            }
-        });
-        target.watch(Monitor { on_down, watcher: Some(watching) });
-    }
-
     /// Returns a token that expires with this run.
     pub(crate) fn token(&mut self) -> Weak<()> {
         Arc::downgrade(self.cold().watching.get_or_insert_with(Arc::default))
-    }
-
-    /// Runs `future` concurrently with the mailbox and delivers its result as a message. The future
-    /// is dropped when the run ends. If it panics, the run ends.
-    ///
-    /// # Examples
-    /// ```
-    /// # use mobula_actors::{Actor, Context, Engine, Fault, Reply};
-    /// # async fn download(page: u32) -> String { format!("page {page}") }
-    /// enum Msg {
-    ///     Get(u32, Reply<String>),
-    ///     Downloaded(String, Reply<String>),
-    /// }
-    ///
-    /// # struct Browser;
-    /// # impl Actor for Browser {
-    /// # type Args = ();
-    /// # type Msg = Msg;
-    /// # async fn start(_: (), _: &mut Context<Self>) -> Result<Self, Fault> { Ok(Self) }
-    /// async fn handle(&mut self, msg: Msg, ctx: &mut Context<Self>) -> Result<(), Fault> {
-    ///     match msg {
-    ///         // The actor handles other messages during the download.
-    ///         Msg::Get(page, reply) => ctx.pipe(download(page), |text| Msg::Downloaded(text, reply)),
-    ///         Msg::Downloaded(text, reply) => reply.send(text),
-    ///     }
-    ///     Ok(())
-    /// }
-    /// # }
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let engine = Engine::new(1, tokio::runtime::Handle::current());
-    /// # let browser = engine.spawn(Browser::spec(())).await?;
-    /// # assert_eq!(browser.call(|reply| Msg::Get(3, reply)).await?, "page 3");
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn pipe<T: Send + 'static>(
-        &mut self,
-        future: impl IntoFuture<Output = T, IntoFuture: Send + 'static>,
-        message: impl FnOnce(T) -> A::Msg + Send + 'static,
-    ) {
-        self.spawn_pipe(future, message);
-    }
-
-    pub(crate) fn spawn_pipe<T: Send + 'static>(
-        &mut self,
-        future: impl IntoFuture<Output = T, IntoFuture: Send + 'static>,
-        message: impl FnOnce(T) -> A::Msg + Send + 'static,
-    ) -> AbortHandle {
-        let (cell, epoch) = (Arc::downgrade(&self.cell), self.epoch());
-        let made = catch_panic(future.into_future());
-        self.spawn_task(async move {
-            let made = made.await.map(|value| catch_unwind(AssertUnwindSafe(|| message(value))));
-            let Some(cell) = cell.upgrade() else { return };
-            match made {
-                Ok(Ok(message)) => deliver_owed(cell, Envelope::of_run(message, epoch)).await,
-                Ok(Err(panic)) => {
-                    let exit = Exit::Panicked(panic_text(&*panic));
-                    cell.signal_run(epoch, Signal::Stop(exit));
-                }
-                Err(exit) => cell.signal_run(epoch, Signal::Stop(exit)),
-            }
-        })
     }
 
     /// Runs `task` until the run ends.
@@ -323,20 +215,6 @@ impl<A: Actor> Context<A> {
     ) -> AbortHandle {
         let task = self.engine().runtime().spawn_boxed(task);
         self.cold().keep(task)
-    }
-
-    /// Returns the latest checkpoint of an earlier run, if there is one.
-    ///
-    /// # Errors
-    /// Returns a fault if the bytes are not a valid `S`. Return it from `start` to let the start
-    /// fail.
-    pub fn restored<S: DeserializeOwned>(&mut self) -> Result<Option<S>, Fault> {
-        let Some(bytes) = self.take_restored() else { return Ok(None) };
-        match postcard::take_from_bytes(&bytes) {
-            Ok((state, [])) => Ok(Some(state)),
-            Ok(_) => Err(Fault::new("the checkpoint has extra bytes at the end")),
-            Err(error) => Err(Fault::new(format!("the checkpoint cannot be decoded: {error}"))),
-        }
     }
 
     /// Returns the share of a device that satisfies the demand of this actor; `None` if it demanded
@@ -400,14 +278,19 @@ fn end_tasks(cell: &CellState, cold: &mut ColdState) {
     }
 }
 
-/// Delivers a message from a timer or a pipe.
-pub(crate) async fn deliver_owed<M: Send + 'static>(cell: Arc<Cell<M>>, envelope: Envelope<M>) {
-    // If even this margin is used up, the actor is slower than its own timers, and waiting slows
-    // them down.
-    if let Err((envelope, Why::Full)) = cell.push_beyond(envelope, OWED_MESSAGES_MAX) {
-        let mut send = LocalSend::new(cell, envelope);
-        // Fails only if the actor has ended.
-        let _ = poll_fn(|cx| send.poll(cx)).await;
+/// Delivers a message from a timer or a pipe, or returns it if the mailbox is closed.
+pub(crate) async fn push_owed<M: Send + 'static>(
+    cell: &Arc<Cell<M>>,
+    envelope: Envelope<M>,
+) -> Option<M> {
+    match cell.push_beyond(envelope, OWED_MESSAGES_MAX).err()? {
+        // If even this margin is used up, the actor is slower than its own timers, and waiting slows
+        // them down.
+        (envelope, Why::Full) => {
+            let mut send = LocalSend::new(cell.clone(), envelope);
+            poll_fn(|cx| send.poll(cx)).await.err().map(|(message, _)| message)
+        }
+        (envelope, _) => Some(envelope.message),
     }
 }
 

@@ -10,6 +10,7 @@
 //!   are asked by the parent, so that each ends before its parent does.
 
 mod attached;
+mod drain;
 pub(crate) mod inspect;
 mod names;
 pub(crate) mod receiver;

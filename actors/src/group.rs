@@ -1,7 +1,7 @@
 //! Process groups: named sets of equivalent actors, on one node or in the whole cluster.
 //!
 //! Invariants:
-//! - **PG-1** A member is the current run of an actor and leaves the group when that run ends.
+//! - **PG-1** A member leaves the group when its current run ends, unless that is because it moves.
 //! - **PG-2** A watcher is notified of all changes since its last notice. A member that joined and
 //!   left in between is not mentioned.
 //! - **PG-3** No user code runs under a lock of the group.
@@ -11,6 +11,7 @@
 mod balance;
 mod calls;
 mod cluster;
+mod moves;
 mod watch;
 
 use std::any::Any;
@@ -30,11 +31,14 @@ pub use crate::group::cluster::{GroupBroadcast, GroupCarrier, GroupReplica};
 pub use crate::group::watch::GroupChange;
 use crate::group::watch::Watcher;
 use crate::id::{ActorId, NodeId, PeerKey};
-use crate::monitor::Monitor;
+
 use crate::reference::{ActorRef, Route};
 
 /// The maximum number of members of a group.
 pub const GROUP_MEMBERS_MAX: usize = 4_096;
+
+/// How long a node keeps announcing a member that has moved away, until all have heard from its new node.
+const HANDOVER_OVERLAP: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// A failed attempt to join a group. Nothing has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -193,8 +197,8 @@ impl<M: Send + 'static> Group<M> {
         &self.0.name
     }
 
-    /// Adds `actor` until it leaves or its current run ends. Does nothing if it is already a
-    /// member.
+    /// Adds `actor` until it leaves or its current run ends. It stays a member when it moves. Does
+    /// nothing if it is already a member.
     ///
     /// # Errors
     /// Returns [`GroupError`]; nothing has changed.
@@ -219,13 +223,7 @@ impl<M: Send + 'static> Group<M> {
             state.add(actor, me, Some(token))
         };
         idle.iter().for_each(Watcher::wake);
-        let (group, token) = (self.clone(), member.clone());
-        let on_down = Box::new(move |_| {
-            if let Some(token) = token.upgrade() {
-                group.0.take(id, me, |member| Arc::ptr_eq(&token, &member.token));
-            }
-        });
-        actor.watch(Monitor { on_down, watcher: Some(member) });
+        self.follow(actor, member, false);
         // An actor that had already ended has been removed by now.
         let joined = self.0.state().member(id).is_some_and(|member| member.by.contains(&me));
         if joined { Ok(()) } else { Err(GroupError::Ended) }
@@ -256,6 +254,14 @@ impl<M: Send + 'static> Group<M> {
 impl<M: Send + 'static> State<M> {
     fn member(&self, id: ActorId) -> Option<&Member<M>> {
         self.members.iter().find(|member| member.actor.id() == id)
+    }
+
+    /// Replaces the reference to a member.
+    fn replace(&mut self, actor: &ActorRef<M>) {
+        let mut members = Arc::make_mut(&mut self.members).iter_mut();
+        if let Some(member) = members.find(|member| member.actor.id() == actor.id()) {
+            member.actor = actor.clone();
+        }
     }
 
     /// Adds a membership on the node `by`; `token` is set if that is this node. Returns the

@@ -36,6 +36,7 @@ mod actor;
 pub mod carrier;
 mod cell;
 mod context;
+mod dead_letters;
 pub mod demand;
 mod engine;
 mod error;
@@ -58,11 +59,14 @@ mod spec;
 pub mod wire;
 
 pub use actor::{Actor, Kind};
+#[doc(hidden)]
+pub use cell::Activity;
 pub use cell::Control;
 pub use context::Context;
 pub use context::fill::Fill;
 pub use context::receipts::CheckpointError;
 pub use context::timer::Timer;
+pub use dead_letters::{DeadLetter, DeadLetters};
 pub use demand::device::DeviceLost;
 pub use engine::inspect::{Actors, Inspection, RunState};
 #[doc(hidden)]
@@ -88,6 +92,8 @@ pub use metrics;
 pub use reference::ActorRef;
 pub use retry::Retry;
 pub use runtime::background::SpawnBoxed;
+#[doc(hidden)]
+pub use runtime::departure::Departure;
 pub use runtime::watchdog::Stuck;
 pub use settings::{OnPartition, OnRestart, Restart, Run, Settings, Shutdown};
 pub use spec::{Again, Once, Spec};
@@ -105,6 +111,7 @@ pub mod limits {
     };
     pub use crate::context::port::PORT_MESSAGES;
     pub use crate::context::timer::PERIOD_MIN;
+    pub use crate::dead_letters::DEAD_LETTERS_MAX;
     pub use crate::demand::{COUNTERS_MAX, LABELS_MAX, NAME_BYTES_MAX};
     pub use crate::group::GROUP_MEMBERS_MAX;
     pub use crate::messages::deadline::{DEADLINE_DEFAULT, DEADLINE_MAX};

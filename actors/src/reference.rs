@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use crate::carrier::{Address, Carrier};
@@ -28,7 +28,7 @@ use crate::messages::reply::{CallState, Reply};
 use crate::messages::send::SendMessage;
 use crate::monitor::{Monitor, OnDown};
 use crate::reference::exported::ExportedCell;
-use crate::wire::{NotPushed, Outgoing, Protocol, encode_message, push_message};
+use crate::wire::{Mode, NotPushed, Outgoing, Protocol, encode_message, push_message};
 
 /// The address of an actor that takes messages of type `M`. It is cheap to clone, and has the same
 /// type wherever the actor runs.
@@ -62,11 +62,14 @@ pub(crate) struct RemoteActor<M> {
     /// The value of `Engine::exports_changes` when the actor was last found to be absent from this
     /// node.
     absent_at: AtomicU64,
-    pub(crate) encode: fn(&Arc<dyn Carrier>, &M) -> Result<Outgoing, Why>,
+    /// The receiver of the last message needed names.
+    needs_names: AtomicBool,
+    pub(crate) encode: fn(&Arc<dyn Carrier>, &M, Mode) -> Result<Outgoing, Why>,
     push: Push<M>,
 }
 
-type Push<M> = fn(&Arc<dyn Carrier>, &Address, &M, Option<Instant>) -> Result<(), Box<NotPushed>>;
+type Push<M> =
+    fn(&Arc<dyn Carrier>, &Address, &M, Option<Instant>, &AtomicBool) -> Result<(), Box<NotPushed>>;
 
 impl<M: Send + 'static> ActorRef<M> {
     /// Returns the id of the actor.
@@ -190,8 +193,8 @@ impl<M: Send + 'static> ActorRef<M> {
         }
     }
 
-    /// Asks the actor to end after its current message. Waiting messages are refused, even those
-    /// that were sent before.
+    /// Asks the actor to end after its current message. Waiting messages become dead letters, even
+    /// those that were sent before; use [`drain`](Self::drain) to have them handled.
     ///
     /// # Examples
     /// ```
@@ -210,6 +213,36 @@ impl<M: Send + 'static> ActorRef<M> {
     /// ```
     pub fn stop(&self) {
         self.end(Exit::Shutdown, false);
+    }
+
+    /// Asks the actor to accept no more messages, to handle the waiting ones and its pipes, and to end.
+    /// The future completes when its `stop` hook has run, and returns how the run has ended:
+    /// [`Exit::Shutdown`] if all went well, and [`Exit::NoProc`] if there was no run. It has no time
+    /// limit, and dropping it does not call the drain off.
+    ///
+    /// A permanent child is restarted by its supervisor, so later messages wait for its next run.
+    ///
+    /// # Examples
+    /// ```
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docs/counter.rs"));
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let engine = Engine::new(1, tokio::runtime::Handle::current());
+    /// let counter = engine.spawn(Counter::spec(0)).await?;
+    /// counter.cast(CounterMsg::Add(1))?;
+    /// assert_eq!(counter.drain().await, mobula_actors::Exit::Shutdown);
+    /// assert_eq!(counter.inspect().map(|it| it.handled), Some(1));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn drain(&self) -> impl Future<Output = Exit> + Send + use<M> {
+        let (sender, ended) = tokio::sync::oneshot::channel();
+        self.on_down(Box::new(move |down| drop(sender.send(down.exit))));
+        match self.locate() {
+            Ok(cell) => cell.depart(crate::Departure::Drain),
+            Err(remote) => remote.carrier.drain(&remote.address),
+        }
+        async move { ended.await.unwrap_or(Exit::NoProc) }
     }
 
     /// Ends the actor at the next point where its handler waits.
@@ -306,6 +339,7 @@ impl<M: Protocol> ActorRef<M> {
             carrier,
             engine,
             absent_at: AtomicU64::new(u64::MAX),
+            needs_names: AtomicBool::new(false),
             encode: encode_message::<M>,
             push: push_message::<M>,
         })))
@@ -352,7 +386,7 @@ impl<M: Send + 'static> RemoteActor<M> {
         message: &M,
         deadline: Option<Instant>,
     ) -> Result<(), Box<NotPushed>> {
-        (self.push)(&self.carrier, &self.address, message, deadline)
+        (self.push)(&self.carrier, &self.address, message, deadline, &self.needs_names)
     }
 }
 

@@ -4,6 +4,7 @@ mod actor_task;
 pub(crate) mod alarm;
 pub(crate) mod background;
 pub(crate) mod clock;
+pub(crate) mod departure;
 pub(crate) mod launch;
 pub(crate) mod message_loop;
 pub(crate) mod panics;

@@ -102,6 +102,12 @@ pub trait Watch: Send + Sync + 'static {
     fn lease(&self) -> Option<LeaseCheck> {
         None
     }
+
+    /// Returns the size of the largest checkpoint that it can keep.
+    #[doc(hidden)]
+    fn checkpoint_bytes_max(&self) -> usize {
+        crate::limits::CHECKPOINT_BYTES_MAX
+    }
 }
 
 /// Returns whether a lease is still valid. Internal: no promise of stability.
@@ -269,6 +275,11 @@ pub trait Child: Send + Sync + 'static {
     fn node(&self) -> Option<NodeId>;
     /// Asks the child to end.
     fn stop(&self, exit: Exit);
+    /// Asks the child to accept no more messages, to handle the waiting ones, and to end. By default it
+    /// is only stopped.
+    fn drain(&self) {
+        self.stop(Exit::Shutdown);
+    }
     /// Kills the child.
     fn kill(&self);
     /// Releases the cell: a next run would start on a new one.
@@ -370,6 +381,10 @@ impl Child for Local {
 
     fn stop(&self, exit: Exit) {
         self.0.stop(exit);
+    }
+
+    fn drain(&self) {
+        self.0.depart(crate::Departure::DrainForGood);
     }
 
     fn kill(&self) {

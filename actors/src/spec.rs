@@ -13,7 +13,8 @@ use crate::error::Why;
 use crate::reference::ActorRef;
 use crate::settings::{OnPartition, OnRestart, Restart, Run, Settings, Shutdown};
 use crate::spawner::Arrivals;
-use crate::wire::{Outgoing, Protocol, encode, encode_cold};
+use crate::wire::Outgoing;
+use crate::wire::stored::encode_args;
 
 /// Marks a [`Spec`] whose actor can be started many times with cloned arguments.
 #[derive(Debug)]
@@ -289,7 +290,7 @@ impl<A: Actor, R> Spec<A, R> {
         self.settings.place = place;
         self.portable = Some(Portable {
             kind: A::kind(&self.args),
-            encode: if A::Msg::IS_COLD { encode_cold } else { encode },
+            encode: encode_args,
             export: Engine::export_movable,
             refer: ActorRef::at,
         });

@@ -11,16 +11,22 @@
 //! - **W-3** If a message is dropped without being handled, its replies return `Rejected`. A reply
 //!   that another actor has forwarded returns `Unknown`, because its original message was handled.
 
+mod analysis;
 mod decoding;
 #[doc(hidden)]
 pub mod detached;
 mod discard;
 mod encoding;
 pub(crate) mod erased;
+#[doc(hidden)]
+pub mod named;
+mod offline;
 mod outgoing;
 mod payload;
 mod positional;
 mod shape;
+#[doc(hidden)]
+pub mod stored;
 mod trace;
 mod translation;
 
@@ -37,14 +43,21 @@ use smallvec::SmallVec;
 use crate::carrier::Carrier;
 use crate::engine::Engine;
 use crate::id::NodeId;
+#[doc(hidden)]
+pub use crate::wire::analysis::Analysis;
+pub(crate) use crate::wire::analysis::{note_answer, sample};
+#[doc(hidden)]
+pub use crate::wire::decoding::Reading;
 pub(crate) use crate::wire::decoding::{
     DecodeContext, Place, decode_into, decode_message, is_decoding_message_pack, with_decoding,
 };
 pub use crate::wire::decoding::{decode, decode_cold, sender};
 pub use crate::wire::discard::discarding;
 pub(crate) use crate::wire::discard::{discarding_by, unanswered};
+#[doc(hidden)]
+pub use crate::wire::encoding::pass_on_named;
 pub(crate) use crate::wire::encoding::{
-    EncodeContext, NotPushed, encode_message, push_message, with_encoding,
+    EncodeContext, Mode, NotPushed, encode_answer_as, encode_message, push_message, with_encoding,
 };
 pub use crate::wire::encoding::{encode, encode_cold, pass_on, when_sent};
 pub use crate::wire::outgoing::Outgoing;
@@ -86,9 +99,9 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Wire for T {}
 /// protocol!(FeedMsg = "shop.feed/1");
 /// ```
 ///
-/// Between nodes, messages contain neither names nor types. What needs them to be read cannot be
-/// sent: `#[serde(untagged)]`, `#[serde(tag = ..)]`, `#[serde(flatten)]`,
-/// `#[serde(skip_serializing_if = ..)]` and `serde_json::Value`.
+/// A message is read as it was written, or it is refused with its type and field. Two nodes send
+/// values by position once they have proved that their types are the same, and otherwise with names.
+/// So a type can have any attribute of serde, and can differ between versions of a program.
 ///
 /// Without a protocol, references cannot be sent. The compiler names the missing line:
 ///
@@ -138,7 +151,7 @@ macro_rules! protocol {
 pub struct Schema {
     name: &'static str,
     message: TypeId,
-    trace: fn(&Engine) -> Shape,
+    sampler: analysis::Sampler,
     obstacles: fn(&Engine) -> Vec<String>,
 }
 
@@ -150,7 +163,7 @@ impl Schema {
             &Self {
                 name: M::NAME,
                 message: TypeId::of::<M>(),
-                trace: Shape::of::<M>,
+                sampler: sample::<M>,
                 obstacles: trace::obstacles::<M>,
             }
         }
@@ -171,11 +184,17 @@ impl Schema {
     /// Creates the shape of the messages, which can take milliseconds.
     #[must_use]
     pub fn shape(&self, engine: &Engine) -> Shape {
-        (self.trace)(engine)
+        self.analysis(engine).shape.clone()
     }
 
-    /// Returns the parts of the messages that cannot be sent between nodes, each with the serde
-    /// attribute that prevents it. This takes as long as [`shape`](Self::shape).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn analysis(&self, engine: &Engine) -> Arc<Analysis> {
+        Analysis::cached(engine, self.message, self.sampler)
+    }
+
+    /// Returns the parts of the messages that cannot be sent by position, each with the serde attribute
+    /// that prevents it. Nodes of earlier releases know no other way. This can take milliseconds.
     #[must_use]
     pub fn obstacles(&self, engine: &Engine) -> Vec<String> {
         (self.obstacles)(engine)
@@ -200,20 +219,6 @@ pub struct CallId {
 /// The payloads of a message by index. A single one needs no allocation.
 pub type Payloads = SmallVec<[Bytes; 1]>;
 
-/// How a connection encodes its messages.
-#[derive(Clone, Copy)]
-enum Format {
-    Postcard,
-    MessagePack,
-}
-
-impl Format {
-    #[inline]
-    fn of(carrier: &Arc<dyn Carrier>) -> Self {
-        if carrier.interchange().is_some() { Self::MessagePack } else { Self::Postcard }
-    }
-}
-
 // The carrier of the innermost message that is being encoded or decoded.
 scoped_thread_local!(static CARRIER: Arc<dyn Carrier>);
 
@@ -224,4 +229,4 @@ pub fn engine() -> Option<Engine> {
     CARRIER.is_set().then(|| CARRIER.with(|carrier| carrier.engine()))
 }
 
-const OUTSIDE: &str = "references and replies can only be serialised as part of a message";
+const OUTSIDE: &str = "references and replies can only be serialised in a message or a checkpoint";

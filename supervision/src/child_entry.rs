@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Child, Order, Request, Spawner, TaskHandle, TreePath};
-use mobula_actors::{Engine, Exit, Reply, Restart, Settings, Shutdown, SpawnBoxed, SpawnError};
+use mobula_actors::{
+    Engine, Exit, OnRestart, Reply, Restart, Settings, Shutdown, SpawnBoxed, SpawnError,
+};
 use tokio::task::AbortHandle;
 
 use crate::directory::Reference;
@@ -67,6 +69,8 @@ pub(crate) struct Starting {
     pub(crate) is_first: bool,
     /// The run ended before its start was reported.
     pub(crate) early_end: Option<Exit>,
+    /// The previous spec of a child that starts with a new one.
+    pub(crate) fallback: Option<Recipe>,
     /// What the start is waiting for.
     pub(crate) waits: Option<String>,
 }
@@ -163,7 +167,7 @@ impl ChildEntry {
                 (self.epoch, adopted_from) = (epoch, Some(node));
             }
         }
-        let epoch = self.epoch;
+        let (epoch, has_moved) = (self.epoch, self.last_exit.as_deref() == Some(&Exit::Drained));
         let request = Request {
             seed,
             order: Order {
@@ -174,6 +178,7 @@ impl ChildEntry {
                 parent: Some(resources.reports.supervisor()),
                 path: run.path,
                 adopted_from,
+                on_restart: if has_moved { OnRestart::Keep } else { settings.on_restart },
                 ..Order::new(&settings)
             },
             settings,
@@ -204,7 +209,29 @@ impl ChildEntry {
         }
     }
 
-    fn is_temporary(&self) -> bool {
+    pub(crate) fn settings(&self) -> Option<&Settings> {
+        self.recipe.as_ref().map(|recipe| &*recipe.settings)
+    }
+
+    /// Changes the spec of the next runs, and returns the previous one.
+    pub(crate) fn set_recipe(&mut self, recipe: Recipe) -> Option<Recipe> {
+        self.profile = Arc::new(Profile { shutdown: recipe.settings.shutdown, ..*self.profile });
+        self.recipe.replace(recipe)
+    }
+
+    /// Changes the spec, and lets a child that is running continue with it (UP-1).
+    pub(crate) fn replace(&mut self, recipe: Recipe, is_running: bool, on_start: OnStart) {
+        let previous = self.set_recipe(recipe);
+        let Some(handle) = self.handle.clone().filter(|_| is_running) else {
+            return on_start(Ok(None));
+        };
+        let starting = self.starting();
+        starting.fallback = starting.fallback.take().or(previous);
+        starting.on_start = Some(on_start);
+        handle.stop(Exit::Drained);
+    }
+
+    pub(crate) fn is_temporary(&self) -> bool {
         let restart = self.recipe.as_ref().map(|recipe| recipe.settings.restart);
         restart.is_none_or(|restart| restart == Restart::Temporary)
     }
@@ -223,6 +250,22 @@ impl ChildEntry {
                 self.arm(timeout, ChildReport::Overdue, resources);
             }
             Shutdown::Infinity => handle.stop(Exit::Shutdown),
+        }
+    }
+
+    /// Lets the run handle its waiting messages, if it is one that can. Returns whether it does.
+    pub(crate) fn ask_to_drain(&self) -> bool {
+        let Profile { shutdown, is_supervisor, .. } = *self.profile;
+        let can = !self.is_starting() && !is_supervisor && shutdown != Shutdown::Brutal;
+        self.handle.as_ref().filter(|_| can).inspect(|handle| handle.drain()).is_some()
+    }
+
+    /// Like [`stop`](Self::stop), after the run has had `time` for its waiting messages.
+    pub(crate) fn drain(&mut self, time: Duration, resources: &Resources<'_>) {
+        if self.ask_to_drain() {
+            self.arm(time, ChildReport::Undrained, resources);
+        } else {
+            self.stop(resources);
         }
     }
 

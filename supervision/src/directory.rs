@@ -5,10 +5,12 @@ use std::any::Any;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use mobula_actors::ActorRef;
 use mobula_actors::carrier::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
 use crate::orphans::Orphans;
 use crate::previous::{PreviousChild, PreviousChildren};
@@ -21,6 +23,8 @@ pub struct Directory {
     entries: Mutex<HashMap<String, Reference>>,
     pub(crate) orphans: Orphans,
     pub(crate) previous_children: PreviousChildren,
+    /// The supervisors that are being drained, by their paths, and when their time is up.
+    pub(crate) drains: Mutex<Vec<(String, Instant)>>,
     /// Set if the tree outlives its node.
     pub(crate) replication: OnceLock<Box<dyn Replication>>,
 }
@@ -50,6 +54,14 @@ impl Directory {
 
     pub(crate) fn get<M: Send + 'static>(&self, path: &str) -> Option<ActorRef<M>> {
         self.entries().get(path)?.downcast_ref::<ActorRef<M>>().cloned()
+    }
+
+    /// Returns how long the children of the supervisor with this path may still handle their messages.
+    pub(crate) fn time_to_drain(&self, supervisor: &str) -> Option<Duration> {
+        let drains = self.drains.lock();
+        let above = drains.iter().filter(|(path, _)| supervisor.starts_with(path));
+        let left = above.map(|(_, end)| end.saturating_duration_since(Instant::now())).max();
+        left.filter(|left| !left.is_zero())
     }
 
     pub(crate) async fn flush(&self) {

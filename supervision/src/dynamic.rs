@@ -139,7 +139,8 @@ impl Supervisor {
         if self.is_dynamic() {
             return Key(actor.number);
         }
-        self.keys += 1;
+        // The room between two keys is for children that a later spec puts there.
+        self.keys += 1 << 20;
         Key(self.keys)
     }
 
@@ -153,6 +154,16 @@ impl Supervisor {
             }
         }
         self.arm_all(longest, Report::AllOverdue);
+    }
+
+    /// Lets all children handle their waiting messages, and stops those that remain after `time`.
+    pub(crate) fn drain_all(&mut self, time: Duration) {
+        for (_, entry) in self.entries.iter_mut() {
+            if !entry.ask_to_drain() {
+                entry.ask_to_stop();
+            }
+        }
+        self.arm_all(time, Report::AllUndrained);
     }
 
     pub(crate) fn all_overdue(&mut self) {

@@ -34,7 +34,8 @@ pub enum SuperviseError {
     /// that cannot move; nothing has been started.
     #[error("the tree cannot outlive its node: {0}")]
     Bound(String),
-    /// The cluster already has a tree with this name; nothing has been started.
+    /// The cluster already has a tree with this name. It takes this spec once all nodes that have tried
+    /// to start it agree on that.
     #[error("the cluster already has a tree named {name:?}; its root is on node {node}")]
     Exists {
         /// The name of the tree.

@@ -37,11 +37,16 @@ impl Supervisor {
                     entry.start(Run { epoch, after, keep, avoid, path, previous }, &resources);
                 }
                 Decision::Stop { child } => {
-                    if let Some(entry) = self.entries.get_mut(&child) {
-                        entry.stop(&resources);
+                    let Some(entry) = self.entries.get_mut(&child) else { continue };
+                    match self.args.directory.time_to_drain(&self.args.path) {
+                        Some(time) => entry.drain(time, &resources),
+                        None => entry.stop(&resources),
                     }
                 }
-                Decision::StopAll => self.stop_all(),
+                Decision::StopAll => match self.args.directory.time_to_drain(&self.args.path) {
+                    Some(time) => self.drain_all(time),
+                    None => self.stop_all(),
+                },
                 Decision::Release { child } => {
                     if let Some(entry) = self.entries.get_mut(&child) {
                         entry.release();
@@ -60,6 +65,7 @@ impl Supervisor {
                 }
                 Decision::GiveUp(exit) => {
                     if exit.is_abnormal() {
+                        self.args.report_giving_up(&exit, self.last_failure.as_ref());
                         let id = self.args.own_path();
                         self.args.emit(|| Event::GaveUp { id: id.into(), exit: exit.clone() });
                     }
@@ -72,6 +78,7 @@ impl Supervisor {
     pub(crate) fn apply(&mut self, report: Report) {
         let (child, epoch, what) = match report {
             Report::Child { child, epoch, what } => (child, epoch, what),
+            Report::AllUndrained => return self.stop_all(),
             Report::AllOverdue => return self.all_overdue(),
             Report::AllStillThere => return self.all_still_there(),
         };
@@ -95,6 +102,13 @@ impl Supervisor {
             ChildReport::Waits(_) => {}
             // The timer may expire while the run ends.
             _ if self.plan.state(child) != Some(ChildState::Stopping) => {}
+            ChildReport::Undrained => {
+                tracing::warn!(
+                    target: "mobula::supervision", child = self.args.name(entry),
+                    "the time of a drain is up before a child has finished: give the drain more time"
+                );
+                entry.stop(&resources);
+            }
             ChildReport::Overdue => entry.kill(&resources),
             ChildReport::StillThere => self.zombie(child),
         }
@@ -103,7 +117,7 @@ impl Supervisor {
     fn started(&mut self, child: Key, started: Started) {
         let is_dynamic = self.is_dynamic();
         let Some(entry) = self.entries.get_mut(&child) else { return };
-        let Starting { on_start, early_end, .. } = entry.start_is_over();
+        let Starting { on_start, early_end, fallback, .. } = entry.start_is_over();
         let (actor, epoch, node) = (entry.actor, entry.epoch, started.child.node());
         entry.is_up(started.child);
         let reference = started.reference.map(Reference::from);
@@ -111,6 +125,9 @@ impl Supervisor {
             self.args.directory.insert(self.args.path_of(&entry.id), reference.clone());
         }
         self.args.emit(|| Event::Started { id: self.args.name(entry), actor, epoch, node });
+        if fallback.is_some() {
+            self.adopt_rules(child);
+        }
         let decisions = self.plan.started(child);
         self.execute(decisions);
         if let Some(on_start) = on_start {
@@ -123,15 +140,21 @@ impl Supervisor {
 
     fn start_failed(&mut self, child: Key, error: Option<SpawnError>) {
         let Some(entry) = self.entries.get_mut(&child) else { return };
-        let Starting { on_start, is_first, .. } = entry.start_is_over();
+        let Starting { on_start, is_first, fallback, .. } = entry.start_is_over();
         let exit = error.as_ref().map_or(Exit::Killed, exit_of);
         // A child that is not needed now may be needed later.
         let is_removed = is_first && exit != Exit::Ignored;
         if error.is_some() {
+            self.last_failure = Some((entry.id.clone(), entry.actor, exit.clone()));
             entry.last_exit = Some(Box::new(exit.clone()));
             let (id, epoch) = (|| self.args.name(entry), entry.epoch);
             self.args.emit(|| Event::StartFailed { id: id(), epoch, exit: exit.clone() });
         }
+        // A new spec that does not start is no failure of the child (UP-1).
+        let exit = fallback.map_or(exit, |recipe| {
+            entry.set_recipe(recipe);
+            Exit::Drained
+        });
         let end = self.end_of(exit);
         let decisions = self.decide(|plan| plan.start_failed(child, end));
         self.execute(decisions);
@@ -151,6 +174,9 @@ impl Supervisor {
         if !matches!(self.plan.state(child), Some(ChildState::Running | ChildState::Stopping)) {
             return;
         }
+        if self.plan.state(child) == Some(ChildState::Running) && !self.plan.is_ending() {
+            self.last_failure = Some((entry.id.clone(), entry.actor, exit.clone()));
+        }
         entry.disarm();
         entry.last_exit = Some(Box::new(exit.clone()));
         let (id, actor, epoch) = (|| self.args.name(entry), entry.actor, entry.epoch);
@@ -165,11 +191,16 @@ impl Supervisor {
     }
 
     pub(crate) fn add(&mut self, child: ChildSpec, on_start: OnStart) -> Key {
+        self.add_at(None, child, on_start)
+    }
+
+    /// Adds a child with this key, or after all others.
+    pub(crate) fn add_at(&mut self, key: Option<Key>, child: ChildSpec, on_start: OnStart) -> Key {
         let id = child.id.clone();
         let prepared = child.prepare(&self.args);
         let previous = self.args.directory.previous_children.find(|| self.args.path_of(&id));
         let actor = previous.map_or_else(|| self.args.spawner.next_id(), |(actor, _)| actor);
-        let key = self.next_key(actor);
+        let key = key.unwrap_or_else(|| self.next_key(actor));
         self.plan.add(key, rules(&prepared.recipe.settings, self.args.spec.backoff));
         if let Some((_, last)) = previous {
             self.plan.resume(key, last);
@@ -196,7 +227,7 @@ impl Supervisor {
 }
 
 /// Returns the rules for a child whose supervisor has this back-off.
-fn rules(settings: &Settings, backoff: Option<(Duration, Duration)>) -> Rules {
+pub(crate) fn rules(settings: &Settings, backoff: Option<(Duration, Duration)>) -> Rules {
     let Settings { restart, significant, .. } = *settings;
     if restart == Restart::Temporary {
         return Rules { restart, significant, code: None, infra: None };

@@ -55,6 +55,7 @@ pub mod strategy;
 mod supervisor;
 mod supervisor_args;
 mod tree;
+mod update;
 
 #[doc(hidden)]
 pub use directory::Replication;

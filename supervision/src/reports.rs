@@ -29,6 +29,8 @@ pub(crate) enum Report {
     Child { child: Key, epoch: Epoch, what: ChildReport },
     /// The shutdown timeout of children that stop together has expired.
     AllOverdue,
+    /// The time to drain children that stop together is up.
+    AllUndrained,
     /// The grace period of killed children has expired.
     AllStillThere,
 }
@@ -43,6 +45,8 @@ pub(crate) enum ChildReport {
     Dropped(u64),
     /// The ordered start is waiting, for this reason.
     Waits(String),
+    /// The time to drain it is up.
+    Undrained,
     /// The shutdown timeout has expired.
     Overdue,
     /// The grace period after a kill has expired.

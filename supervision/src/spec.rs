@@ -81,6 +81,7 @@ pub struct SupervisorSpec {
     pub(crate) name: Option<String>,
     pub(crate) store: Option<Arc<dyn TreeStore>>,
     on_cluster: bool,
+    is_fixed: bool,
     restart: Restart,
     significant: bool,
     /// The depth of nested supervisors, including this one.
@@ -103,6 +104,7 @@ impl SupervisorSpec {
             name: None,
             store: None,
             on_cluster: false,
+            is_fixed: false,
             restart: Restart::Permanent,
             significant: false,
             levels: 1,
@@ -249,6 +251,10 @@ impl SupervisorSpec {
     /// the tree. Running children continue, and the others start from their checkpoints. References
     /// to all of them stay valid.
     ///
+    /// Each node that starts the tree, or is told that it exists, declares a spec for it. When all of
+    /// them declare the same new one, as at the end of a deploy, the tree takes it. Unchanged children
+    /// keep running, and changed ones restart with their state.
+    ///
     /// Such a tree cannot contain other supervisors or use [`only_if`](Self::only_if), and its
     /// children must be able to run on other nodes. Children that are added at run time outlive
     /// the root if they can, too. The hook of [`on_event`](Self::on_event) stays on the first node.
@@ -260,6 +266,20 @@ impl SupervisorSpec {
     pub fn on_cluster(mut self) -> Self {
         self.on_cluster = true;
         self
+    }
+
+    /// Keeps this spec from changing a tree on the cluster that exists. Internal: no promise of stability.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fixed(mut self) -> Self {
+        self.is_fixed = true;
+        self
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_fixed(&self) -> bool {
+        self.is_fixed
     }
 
     /// Whether the tree outlives the node on which it is started.

@@ -209,11 +209,27 @@ impl Plan {
         if self.shuts_down { self.end(Exit::Shutdown) } else { Vec::new() }
     }
 
-    /// Adds a stopped child. The key must be larger than all keys before it.
+    /// Adds a stopped child. The key must be unused, and gives its place in the start order.
     pub fn add(&mut self, key: Key, rules: Rules) {
         let sibling = self.children.values().next_back().map(|sibling| &sibling.rules);
         let shared = sibling.filter(|sibling| ***sibling == rules).cloned();
         self.children.insert(key, Child::new(shared.unwrap_or_else(|| rules.into())));
+    }
+
+    pub(crate) fn change(
+        &mut self,
+        strategy: Strategy,
+        (max, period): (u32, Duration),
+        auto_shutdown: AutoShutdown,
+    ) {
+        (self.strategy, self.auto_shutdown) = (strategy, auto_shutdown);
+        self.intensity = Intensity::new(max, period);
+    }
+
+    pub(crate) fn change_rules(&mut self, key: Key, rules: Rules) {
+        if let Some(child) = self.children.get_mut(&key) {
+            child.rules = rules.into();
+        }
     }
 
     /// Sets the epoch of the last run of a new child that the previous incarnation of the tree had.

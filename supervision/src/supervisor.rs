@@ -31,6 +31,7 @@ use crate::reports::{Report, ReportSender};
 use crate::spec::{ChildSpec, INFRA_MAX, INFRA_PERIOD, SupervisorSpec};
 use crate::strategy::{Key, Plan, Strategy};
 use crate::supervisor_args::SupervisorArgs;
+use crate::update::Update;
 
 /// The maximum number of children of one supervisor, static and added ones together.
 pub const CHILDREN_MAX: usize = 1_000_000;
@@ -55,6 +56,8 @@ pub enum Msg {
     Delete { id: String, reply: Reply<Result<(), TreeError>> },
     /// List the children, at most this many of a dynamic supervisor.
     Snapshot { dynamic_max: usize, reply: Reply<Snapshot> },
+    /// Change to another version of the spec.
+    Update(Box<Update>),
     /// Count the children.
     Count(Reply<Counts>),
     /// Get the directory of the tree and the path of this supervisor.
@@ -80,6 +83,8 @@ pub struct Supervisor {
     /// The time of the plan at `started_at`. Stored restarts lie before it.
     pub(crate) clock_offset: Duration,
     pub(crate) exit: Option<Exit>,
+    /// The child that has last ended by itself or failed to start, and how.
+    pub(crate) last_failure: Option<(Box<str>, ActorId, Exit)>,
 }
 
 impl Supervisor {
@@ -131,6 +136,7 @@ impl Actor for Supervisor {
             Msg::Restart { id, reply } => self.restart(&id, reply),
             Msg::Delete { id, reply } => reply.send(self.delete(&id)),
             Msg::Snapshot { dynamic_max, reply } => reply.send(self.snapshot(dynamic_max)),
+            Msg::Update(update) => self.update(*update),
             Msg::Count(reply) => reply.send(self.counts()),
             Msg::Place(reply) => {
                 let SupervisorArgs { directory, path, .. } = &self.args;
@@ -167,6 +173,7 @@ impl Supervisor {
             started_at: Instant::now(),
             clock_offset: Duration::ZERO,
             exit: None,
+            last_failure: None,
         }
     }
 

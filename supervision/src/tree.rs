@@ -22,6 +22,9 @@ use crate::supervisor_args::SupervisorArgs;
 /// The timeout for answers. Starts and stops have shorter limits of their own.
 const ANSWER_WITHIN: Duration = Duration::from_secs(86_400);
 
+/// How long the children of a tree may take to stop when the time of its drain is up.
+const STOP_AFTER_DRAIN: Duration = Duration::from_secs(25);
+
 /// Starts a tree on `engine`. `spawner` starts its children, on this node or on others. Returns
 /// when all static children have started.
 ///
@@ -326,6 +329,23 @@ impl Tree {
             let _ = ended.await;
             self.directory.orphans.wait_until_ended().await;
         }
+    }
+
+    /// Like [`stop`](Self::stop), but each child first handles the messages that it has accepted, and its
+    /// pipes. It accepts no more from the moment when its turn has come. After `timeout`, the remaining
+    /// children are stopped as usual, and their waiting messages are dead letters.
+    pub async fn drain(&self, timeout: Duration) {
+        let timeout = timeout.min(mobula_actors::DEADLINE_MAX);
+        self.draining(timeout, self.stop(timeout + STOP_AFTER_DRAIN)).await;
+    }
+
+    /// Gives the children that stop during `work` up to `timeout` for their waiting messages.
+    pub(crate) async fn draining<T>(&self, timeout: Duration, work: impl Future<Output = T>) -> T {
+        let entry = (self.path.clone(), tokio::time::Instant::now() + timeout);
+        self.directory.drains.lock().push(entry.clone());
+        let result = work.await;
+        self.directory.drains.lock().retain(|other| *other != entry);
+        result
     }
 
     /// Ends the supervisor because a newer root has taken its place. Its children are killed.

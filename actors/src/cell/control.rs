@@ -3,12 +3,23 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use crate::cell::{Cell, RETIRED, Signal};
+use crate::cell::{CLOSED, Cell, RETIRED, STAYS, Signal};
+use crate::engine::Engine;
 use crate::engine::inspect::Inspection;
 use crate::exit::Exit;
 use crate::id::{ActorId, Epoch};
 use crate::mailbox::sync::Ordering;
 use crate::monitor::Monitor;
+use crate::runtime::departure::Departure;
+
+/// What a run has done so far. Internal: no promise of stability.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Activity {
+    /// A number that changes with each message that it handles, except those of its timers.
+    pub messages: u64,
+    /// Whether one of its pipes is running.
+    pub has_pipes: bool,
+}
 
 /// Controls an actor without knowing its message type.
 pub trait Control: Send + Sync + 'static {
@@ -44,6 +55,29 @@ pub trait Control: Send + Sync + 'static {
     fn inspect(&self) -> Inspection;
     /// For a downcast by code that knows the message type.
     fn as_any_arc(self: Arc<Self>) -> Arc<dyn Any + Send + Sync>;
+
+    /// Asks the run to end without losing its work.
+    #[doc(hidden)]
+    fn depart(&self, how: Departure) {
+        let is_move = matches!(how, Departure::Move | Departure::MoveNow);
+        self.stop(if is_move { Exit::Drained } else { Exit::Shutdown });
+    }
+
+    /// Whether the run has refused the last request to move, because its checkpoint has failed.
+    #[doc(hidden)]
+    fn stays(&self) -> bool {
+        false
+    }
+
+    /// Calls `report` when the run is between two messages. It is dropped if the run ends first.
+    #[doc(hidden)]
+    fn probe(&self, _report: Box<dyn FnOnce(Activity) + Send>) {}
+
+    /// Whether the actor runs on the runtime of this engine.
+    #[doc(hidden)]
+    fn runs_on(&self, _engine: &Engine) -> bool {
+        false
+    }
 }
 
 impl<M: Send + 'static> Control for Cell<M> {
@@ -60,7 +94,7 @@ impl<M: Send + 'static> Control for Cell<M> {
     }
 
     fn has_ended(&self) -> bool {
-        self.queue.is_closed()
+        self.flags.load(Ordering::Acquire) & CLOSED != 0
     }
 
     fn nudge(&self) {
@@ -68,7 +102,7 @@ impl<M: Send + 'static> Control for Cell<M> {
     }
 
     fn backlog(&self) -> usize {
-        self.queue.len()
+        self.queue.len() + self.held_count()
     }
 
     fn capacity(&self) -> usize {
@@ -105,10 +139,35 @@ impl<M: Send + 'static> Control for Cell<M> {
     }
 
     fn inspect(&self) -> Inspection {
-        self.inspection(self.queue.len(), self.queue.capacity())
+        self.inspection(self.backlog(), self.queue.capacity())
     }
 
     fn as_any_arc(self: Arc<Self>) -> Arc<dyn Any + Send + Sync> {
         self
+    }
+
+    fn depart(&self, how: Departure) {
+        let restarts = self.supervision().is_some_and(|it| it.restart.after(&Exit::Shutdown));
+        let how = if how == Departure::Drain && !restarts { Departure::DrainForGood } else { how };
+        if how == Departure::DrainForGood {
+            // The task is woken below.
+            let _ = self.queue.close();
+        }
+        if !self.state.signal(None, Signal::Depart(how)) && how == Departure::DrainForGood {
+            self.retire();
+        }
+        self.wake();
+    }
+
+    fn stays(&self) -> bool {
+        self.flags.load(Ordering::Acquire) & STAYS != 0
+    }
+
+    fn probe(&self, report: Box<dyn FnOnce(Activity) + Send>) {
+        self.signal(Signal::Probe(report));
+    }
+
+    fn runs_on(&self, engine: &Engine) -> bool {
+        Arc::ptr_eq(self.engine().scheduler(), engine.scheduler())
     }
 }

@@ -7,7 +7,8 @@ use tokio::task::JoinHandle;
 
 use crate::carrier::BoxFuture;
 use crate::cell::{
-    Cell, CellState, Control, Envelope, KILLED, Phase, RETIRED, SIGNALLED, STOPPING,
+    CLOSED, Cell, CellState, Control, Envelope, Held, KILLED, LEAVING, Phase, RETIRED, SIGNALLED,
+    STAYS, STOPPING,
 };
 use crate::error::Why;
 use crate::exit::{Down, Exit};
@@ -21,7 +22,10 @@ impl<M: Send + 'static> Cell<M> {
     /// Reports that the run has ended, after its state was dropped (K-2). If the start had failed,
     /// the spawner is notified instead of the supervisor.
     pub(crate) fn end_run(&self, exit: &Exit) {
-        self.state.end_run(exit, &|| self.close());
+        if self.queue.is_closed() {
+            self.flags.fetch_or(RETIRED, Ordering::SeqCst);
+        }
+        self.state.end_run(exit, self.backlog(), &|| self.close());
     }
 
     /// Closes the cell for good (K-3). Idempotent.
@@ -47,12 +51,13 @@ impl<M: Send + 'static> Cell<M> {
         self.engine().unexport(self.id, std::ptr::from_ref(self).cast());
         // The task is woken below.
         let _ = self.queue.close();
+        self.flags.fetch_or(CLOSED, Ordering::SeqCst);
         let (mut waiting, next) = (Vec::<(Box<dyn Any + Send>, _)>::new(), self.epoch().next());
         self.take_waiting(&mut consumer, usize::MAX, &mut |envelope| match envelope
             .refusal(next, self.engine())
         {
             None => waiting.push((Box::new(envelope.message), envelope.deadline_ms)),
-            Some(why) => self.discard(envelope, why),
+            Some(why) => self.refuse(envelope, why),
         });
         drop(consumer);
         self.retire();
@@ -62,7 +67,7 @@ impl<M: Send + 'static> Cell<M> {
     /// Drops the messages that are waiting for the next run, and counts them. Messages that arrive
     /// in the meantime are kept for it.
     pub(crate) fn drop_waiting(&self) -> u64 {
-        let waiting = self.queue.len();
+        let waiting = self.backlog();
         let consumer = self.queue.consumer();
         consumer.map_or(0, |mut consumer| self.drain(&mut consumer, waiting, || Why::Restarted))
     }
@@ -74,7 +79,20 @@ impl<M: Send + 'static> Cell<M> {
         messages_max: usize,
         why: fn() -> Why,
     ) -> u64 {
-        self.take_waiting(consumer, messages_max, &mut |envelope| self.discard(envelope, why))
+        let mut dead = 0;
+        let count = self.take_waiting(consumer, messages_max, &mut |envelope| {
+            dead += u64::from(!envelope.is_tick());
+            self.discard(envelope, why);
+        });
+        self.report_dead_letters(why(), dead);
+        count
+    }
+
+    /// Drops a message that must not be handled.
+    #[cold]
+    pub(crate) fn refuse(&self, envelope: Envelope<M>, why: fn() -> Why) {
+        self.report_dead_letters(why(), u64::from(!envelope.is_tick()));
+        self.discard(envelope, why);
     }
 
     #[inline(never)]
@@ -86,7 +104,8 @@ impl<M: Send + 'static> Cell<M> {
     ) -> u64 {
         let mut count = 0;
         while count < messages_max as u64 {
-            match consumer.pop() {
+            match self.take_held().and_then(Held::typed).map_or_else(|| consumer.pop(), Pop::Value)
+            {
                 Pop::Value(mut envelope) => {
                     envelope.return_credit(self.engine());
                     taken(envelope);
@@ -119,7 +138,7 @@ impl CellState {
         })
     }
 
-    fn end_run(&self, exit: &Exit, close: &dyn Fn()) {
+    fn end_run(&self, exit: &Exit, waiting: usize, close: &dyn Fn()) {
         let epoch = self.epoch();
         let (signals, monitors, names, supervision, restarting, alive, began) = {
             let mut inner = self.inner();
@@ -134,13 +153,14 @@ impl CellState {
             if exit.is_abnormal() {
                 inner.cold().last_exit = Some(Box::new(exit.clone()));
             }
-            self.flags.fetch_and(!(KILLED | STOPPING | SIGNALLED), Ordering::SeqCst);
+            self.flags
+                .fetch_and(!(KILLED | STOPPING | SIGNALLED | LEAVING | STAYS), Ordering::SeqCst);
             let signals = inner.take(|cold| &mut cold.signals);
             let monitors = inner.take(|cold| &mut cold.monitors);
             let names = inner.take(|cold| &mut cold.names);
             (signals, monitors, names, supervision, restarting, inner.alive, began)
         };
-        tracing::debug!(actor = %self.id, kind = self.kind_info.kind, %epoch, %exit, "run ended");
+        self.report_end(exit, alive, waiting);
         self.discard(signals, || Why::Stopped);
         if let (Some(meter), true) = (&self.kind_info.meter, began) {
             meter.run_ended(exit);
@@ -167,6 +187,7 @@ impl CellState {
         let signals = {
             let mut inner = self.inner();
             inner.phase = Phase::Ended;
+            self.flags.fetch_or(CLOSED, Ordering::SeqCst);
             self.flags.fetch_and(!SIGNALLED, Ordering::SeqCst);
             inner.take(|cold| &mut cold.signals)
         };

@@ -28,6 +28,8 @@ pub(crate) type Metadata = Envelope<()>;
 const LOCAL: u32 = 1 << 31;
 /// The message is for one run only. Its epoch is stored in place of the deadline.
 const FOR_ONE_RUN: u32 = LOCAL | 1 << 30;
+/// Set beside the epoch if a timer has sent the message.
+const TICK: u32 = 1 << 31;
 /// The tag for "no span".
 const NO_SPAN: u32 = !FOR_ONE_RUN;
 /// Set in the tag of a message from another node, whose credit is stored with its span.
@@ -42,7 +44,22 @@ impl<M> Envelope<M> {
 
     /// Creates a message that is only delivered to the run `epoch`.
     pub(crate) fn of_run(message: M, epoch: Epoch) -> Self {
-        Self { message, deadline_ms: epoch.0 as u32, credit: FOR_ONE_RUN | NO_SPAN }
+        Self { message, deadline_ms: epoch.0 as u32 & !TICK, credit: FOR_ONE_RUN | NO_SPAN }
+    }
+
+    /// Like [`of_run`](Self::of_run), for a timer, whose messages are not worth waiting for.
+    pub(crate) fn tick(message: M, epoch: Epoch) -> Self {
+        Self { message, deadline_ms: epoch.0 as u32 | TICK, credit: FOR_ONE_RUN | NO_SPAN }
+    }
+
+    #[inline]
+    pub(crate) fn is_tick(&self) -> bool {
+        self.credit >= FOR_ONE_RUN && self.deadline_ms & TICK != 0
+    }
+
+    /// Whether a pipe, a port or a stream of one run has sent the message.
+    pub(crate) fn is_result(&self) -> bool {
+        self.credit >= FOR_ONE_RUN && !self.is_tick()
     }
 
     #[inline(always)]
@@ -61,7 +78,7 @@ impl<M> Envelope<M> {
     #[inline]
     pub(crate) fn refusal(&self, epoch: Epoch, engine: &Engine) -> Option<fn() -> Why> {
         if self.credit >= FOR_ONE_RUN {
-            return (self.deadline_ms != epoch.0 as u32).then_some(|| Why::Stopped);
+            return ((self.deadline_ms ^ epoch.0 as u32) & !TICK != 0).then_some(|| Why::Stopped);
         }
         engine.has_passed(self.deadline_ms).then_some(|| Why::Expired)
     }

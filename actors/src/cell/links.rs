@@ -1,6 +1,6 @@
 //! The effect of linked actors on a run.
 
-use crate::cell::{Cell, KILLED, SIGNALLED};
+use crate::cell::{Cell, HOLDING, KILLED, SIGNALLED};
 use crate::exit::Exit;
 use crate::id::Epoch;
 use crate::mailbox::sync::Ordering;
@@ -22,8 +22,8 @@ impl<M: Send + 'static> Cell<M> {
         self.flags.fetch_or(TRAPPING, Ordering::SeqCst);
     }
 
-    /// Whether a signal is pending.
+    /// Whether a signal is pending, or a message that comes before those in the queue.
     pub(crate) fn is_signalled(&self) -> bool {
-        self.flags.load(Ordering::Acquire) & (SIGNALLED | KILLED) != 0
+        self.flags.load(Ordering::Acquire) & (SIGNALLED | KILLED | HOLDING) != 0
     }
 }

@@ -2,14 +2,19 @@
 
 use std::any::Any;
 
-use crate::cell::{Cell, CellState, KILLED, Phase, SIGNALLED, STOPPING};
+use crate::cell::{Activity, Cell, CellState, KILLED, LEAVING, Phase, SIGNALLED, STAYS, STOPPING};
 use crate::exit::Exit;
 use crate::id::Epoch;
 use crate::mailbox::sync::Ordering;
+use crate::runtime::departure::Departure;
 
 pub(crate) enum Signal {
     /// Ends the run after the current message.
     Stop(Exit),
+    /// Ends the run without losing its work.
+    Depart(Departure),
+    /// Asks what the run has done, when it is between two messages.
+    Probe(Box<dyn FnOnce(Activity) + Send>),
     /// A message that overtakes the queue. The closure is code of the actor, and stores the message in
     /// an `Option` of its type.
     Notice(Box<dyn FnOnce(&mut dyn Any) + Send>),
@@ -33,21 +38,29 @@ impl<M: Send + 'static> Cell<M> {
 impl CellState {
     /// Queues a signal for the run `epoch`, or else for the current run or the one that is about to start.
     pub(super) fn signal(&self, epoch: Option<Epoch>, signal: Signal) -> bool {
+        let signal = match signal {
+            Signal::Stop(Exit::Drained) => Signal::Depart(Departure::Move),
+            signal => signal,
+        };
         let mut inner = self.inner();
         let wanted = match epoch {
             Some(epoch) => inner.phase == Phase::Running && self.epoch() == epoch,
             None => matches!(inner.phase, Phase::Running | Phase::Starting),
         };
-        let mut set = SIGNALLED;
-        if matches!(signal, Signal::Stop(_)) {
-            set |= STOPPING;
-        }
+        let set = match signal {
+            Signal::Stop(_) => SIGNALLED | STOPPING,
+            Signal::Depart(_) => SIGNALLED | LEAVING,
+            _ => SIGNALLED,
+        };
         let repeated = set & STOPPING & self.flags.load(Ordering::Relaxed) != 0;
         if repeated || !wanted {
             // The signal is an argument, so it is dropped after the lock.
             return false;
         }
         inner.cold().signals.push_back(signal);
+        if set & LEAVING != 0 {
+            self.flags.fetch_and(!STAYS, Ordering::SeqCst);
+        }
         self.flags.fetch_or(set, Ordering::SeqCst);
         true
     }

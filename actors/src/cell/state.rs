@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::task::JoinHandle;
 
-use crate::cell::{Signal, StartSender};
+use crate::cell::{Held, Signal, StartSender};
 use crate::engine::Engine;
 use crate::exit::Exit;
 use crate::id::{ActorId, Epoch};
@@ -23,6 +23,14 @@ pub(super) const AWAKE: u32 = 4;
 pub(super) const STOPPING: u32 = 8;
 /// There is no next run.
 pub(super) const RETIRED: u32 = 16;
+/// The cell has ended for good. Its queue is closed earlier if it is drained.
+pub(super) const CLOSED: u32 = 32;
+/// The run has been asked to depart.
+pub(super) const LEAVING: u32 = 64;
+/// Some messages wait outside the queue.
+pub(super) const HOLDING: u32 = 128;
+/// The run was asked to move, and has refused.
+pub(super) const STAYS: u32 = 256;
 
 /// The order of the fields matters; see [`Cell`](super::Cell).
 #[repr(C)]
@@ -59,6 +67,7 @@ pub(super) struct ColdState {
     /// How the start failed, if there was no sender yet.
     pub(super) start_failure: Option<Box<Exit>>,
     pub(super) signals: VecDeque<Signal>,
+    pub(super) held: VecDeque<Held>,
     pub(super) monitors: Vec<Monitor>,
     pub(super) names: Vec<String>,
     pub(super) kill: Option<Exit>,
@@ -75,6 +84,7 @@ impl ColdState {
             start_sender,
             start_failure,
             signals,
+            held,
             monitors,
             names,
             kill,
@@ -83,7 +93,7 @@ impl ColdState {
             exported,
         } = self;
         matches!((start_sender, start_failure, kill, last_exit), (None, None, None, None))
-            && signals.len() + monitors.len() + names.len() + pipes.len() == 0
+            && signals.len() + held.len() + monitors.len() + names.len() + pipes.len() == 0
             && !exported
     }
 }

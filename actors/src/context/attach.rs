@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures_core::Stream;
 
@@ -12,6 +13,9 @@ use crate::context::Context;
 use crate::id::Epoch;
 use crate::messages::delivery::LocalSend;
 use crate::runtime::panics::catch_panic;
+
+/// How often a stream looks whether a departure has been called off.
+const DEPARTURE_CHECK: Duration = Duration::from_millis(20);
 
 impl<A: Actor> Context<A> {
     /// Delivers each item of `stream` as the message `map(Some(item))`, and `map(None)` at the end.
@@ -28,6 +32,7 @@ impl<A: Actor> Context<A> {
         S: Stream<Item: Send> + Send + 'static,
     {
         let (cell, epoch) = (Arc::downgrade(&self.cell), self.epoch());
+        self.cold().expect_results();
         let feeding = catch_panic(feed(cell.clone(), epoch, stream, map));
         self.spawn_task(async move {
             if let (Err(exit), Some(cell)) = (feeding.await, cell.upgrade()) {
@@ -45,6 +50,10 @@ async fn feed<M: Send + 'static, S: Stream<Item: Send>>(
 ) {
     let mut stream = pin!(stream);
     loop {
+        // A run that departs must not be given ever more work.
+        while cell.upgrade().is_some_and(|cell| cell.is_leaving()) {
+            tokio::time::sleep(DEPARTURE_CHECK).await;
+        }
         let item = poll_fn(|cx| stream.as_mut().poll_next(cx)).await;
         let is_last = item.is_none();
         let Some(cell) = cell.upgrade() else { return };

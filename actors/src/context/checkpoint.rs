@@ -4,16 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 
 use crate::actor::Actor;
 use crate::cell::Signal;
 use crate::context::Context;
 use crate::context::receipts::{CheckpointError, Receipts};
+use crate::engine::Engine;
+use crate::exit::Fault;
 use crate::id::ActorId;
 use crate::messages::reply::Reply;
 use crate::runtime::alarm::wake_by;
 use crate::runtime::clock::{LAG_MAX, Moment};
 use crate::spawner::Notice;
+use crate::wire::{Place, stored};
 
 /// The number of messages between two checkpoints.
 pub const CHECKPOINT_MESSAGES: u32 = 1_000;
@@ -23,6 +27,34 @@ pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 pub const CHECKPOINT_BYTES_MAX: usize = 16 << 20;
 
 impl<A: Actor> Context<A> {
+    /// Returns the latest checkpoint of an earlier run, if there is one. It returns it once.
+    ///
+    /// The state is what [`Actor::saved_state`] has returned, or what [`Actor::checkpoint`] has encoded
+    /// with postcard. In the first case, `S` may be another version of its type.
+    ///
+    /// # Errors
+    /// Returns a fault with the type and the field if the checkpoint is not a valid `S`. Return it from
+    /// `start` to let the start fail; the checkpoint is kept.
+    pub fn restored<S: DeserializeOwned>(&mut self) -> Result<Option<S>, Fault> {
+        let Some(bytes) = self.take_restored() else { return Ok(None) };
+        let mut state = None;
+        let read = stored::decode_state(self.engine(), Place::cold(&mut state), &bytes);
+        read.map(|()| state).map_err(|why| undecodable(&why))
+    }
+
+    /// Like [`restored`](Self::restored), for bytes of [`Actor::checkpoint`] in a format of your own.
+    /// `decode` can deserialise the references in them.
+    ///
+    /// # Errors
+    /// Returns the error of `decode`.
+    pub fn restored_with<S, E>(
+        &mut self,
+        decode: impl FnOnce(&[u8]) -> Result<S, E>,
+    ) -> Result<Option<S>, E> {
+        let bytes = self.take_restored();
+        bytes.map(|bytes| stored::restoring(self.engine(), || decode(&bytes))).transpose()
+    }
+
     /// Takes a checkpoint after the current message, and returns its sequence number.
     pub fn checkpoint_now(&mut self) -> u64 {
         self.checkpoint.wanted = true;
@@ -100,7 +132,7 @@ impl<A: Actor> Context<A> {
     }
 
     fn checkpoint_failed(&mut self, error: CheckpointError) {
-        warn_not_stored(self.id(), &error);
+        report_not_stored(self.id(), std::any::type_name::<A>(), &error);
         let cold = self.cold();
         if let Some(receipts) = &cold.receipts {
             receipts.fail(cold.checkpoints + 1, error);
@@ -162,14 +194,35 @@ pub(crate) fn checkpoint_if_due<A: Actor>(actor: &A, ctx: &mut Context<A>) {
 
 /// Sends the state to the supervisor.
 pub(crate) fn take_checkpoint<A: Actor>(actor: &A, ctx: &mut Context<A>) {
+    try_checkpoint(actor, ctx, false);
+}
+
+/// Takes the checkpoint of a run that moves. Returns `false` if that has failed, and the run stays (DP-2).
+pub(crate) fn take_last_checkpoint<A: Actor>(actor: &A, ctx: &mut Context<A>) -> bool {
+    let cell = ctx.cell.clone();
+    if !try_checkpoint(actor, ctx, true) && ctx.cold().stay(&cell) {
+        report_stay(cell.id());
+        return false;
+    }
+    report_dropped_pipes(cell.id(), ctx.cold().running_pipes());
+    true
+}
+
+/// Returns `false` if the actor has a state that could not be sent.
+fn try_checkpoint<A: Actor>(actor: &A, ctx: &mut Context<A>, is_last: bool) -> bool {
     ctx.checkpoint.wanted = false;
     ctx.checkpoint.messages = 0;
-    let Some(supervision) = ctx.cell.supervision() else { return };
-    let state = match state_of(actor) {
+    let Some(supervision) = ctx.cell.supervision() else { return true };
+    let max = if is_last { supervision.watch.checkpoint_bytes_max() } else { CHECKPOINT_BYTES_MAX };
+    let state = match state_of(ctx.engine(), &|| actor.checkpoint(), max) {
         Ok(state) => state,
         // Most actors take no checkpoints.
-        Err(CheckpointError::NoState) if !ctx.tracks_checkpoints() => return,
-        Err(error) => return ctx.checkpoint_failed(error),
+        Err(CheckpointError::NoState) if !ctx.tracks_checkpoints() => return true,
+        Err(error) => {
+            let has_no_state = error == CheckpointError::NoState;
+            ctx.checkpoint_failed(error);
+            return has_no_state;
+        }
     };
     let sequence = ctx.cold().checkpoints + 1;
     ctx.cold().checkpoints = sequence;
@@ -190,17 +243,37 @@ pub(crate) fn take_checkpoint<A: Actor>(actor: &A, ctx: &mut Context<A>) {
             }
         }),
     });
+    true
 }
 
-fn warn_not_stored(actor: ActorId, error: &CheckpointError) {
-    tracing::warn!(%actor, "a checkpoint was not stored: {error}");
+fn report_not_stored(actor: ActorId, kind: &str, error: &CheckpointError) {
+    tracing::error!(target: "mobula::actors", %actor, kind, "a checkpoint was not stored: {error}");
 }
 
-fn state_of(actor: &impl Actor) -> Result<Bytes, CheckpointError> {
-    let state =
-        actor.checkpoint().ok_or(CheckpointError::NoState)?.map_err(CheckpointError::Failed)?;
-    if state.len() > CHECKPOINT_BYTES_MAX {
-        return Err(CheckpointError::TooLarge { bytes: state.len(), max: CHECKPOINT_BYTES_MAX });
+fn report_stay(actor: ActorId) {
+    tracing::error!(target: "mobula::actors", %actor, "an actor stays where it is, because it would lose its state");
+}
+
+fn report_dropped_pipes(actor: ActorId, pipes: usize) {
+    if pipes > 0 {
+        tracing::warn!(target: "mobula::actors", %actor, pipes, "an actor had to move before its pipes had ended");
+    }
+}
+
+#[cold]
+fn undecodable(why: &str) -> Fault {
+    Fault::new(format!("the checkpoint cannot be decoded: {why}"))
+}
+
+fn state_of(
+    engine: &Engine,
+    checkpoint: &dyn Fn() -> Option<Result<Bytes, Fault>>,
+    max: usize,
+) -> Result<Bytes, CheckpointError> {
+    let state = stored::storing(engine, checkpoint).ok_or(CheckpointError::NoState)?;
+    let state = state.map_err(CheckpointError::Failed)?;
+    if state.len() > max {
+        return Err(CheckpointError::TooLarge { bytes: state.len(), max });
     }
     Ok(state)
 }

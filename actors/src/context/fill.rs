@@ -96,7 +96,8 @@ impl<A: Actor> Future for Fill<'_, A> {
         let this = self.get_mut();
         let cell = this.ctx.cell.clone();
         loop {
-            if this.batch.len() >= this.most || cell.is_signalled() {
+            let is_moving = this.ctx.cold_ref().is_some_and(|cold| cold.is_moving());
+            if this.batch.len() >= this.most || cell.is_signalled() || is_moving {
                 return this.end();
             }
             // The run releases its queue when the handler first returns `Pending`, which is now.
@@ -115,7 +116,11 @@ impl<A: Actor> Future for Fill<'_, A> {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
-                Pop::Empty if this.batch.len() >= this.least || this.has_waited(cx) => {
+                Pop::Empty
+                    if this.batch.len() >= this.least
+                        || cell.is_leaving()
+                        || this.has_waited(cx) =>
+                {
                     return this.end();
                 }
                 Pop::Empty if consumer.sleep() => return Poll::Pending,

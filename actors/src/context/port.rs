@@ -41,6 +41,7 @@ impl<A: Actor> Context<A> {
     ) -> ActorRef<O> {
         let (to, epoch) = (Arc::downgrade(&self.cell), self.epoch());
         let engine = self.engine().clone();
+        self.cold().expect_results();
         let port = Port { to, epoch, map, takes: PhantomData };
         let spec = Port::spec(port).mailbox(PORT_MESSAGES);
         let parent = Some(self.id());

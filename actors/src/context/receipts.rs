@@ -20,10 +20,10 @@ pub enum CheckpointError {
     #[error("the actor has no supervisor: start it as a child of a tree")]
     Unsupervised,
     /// [`Actor::checkpoint`](crate::Actor::checkpoint) returned `None`.
-    #[error("the actor returned no state: implement `Actor::checkpoint`")]
+    #[error("the actor returned no state: implement `Actor::saved_state`")]
     NoState,
     /// [`Actor::checkpoint`](crate::Actor::checkpoint) returned this fault.
-    #[error("`Actor::checkpoint` failed: {0}")]
+    #[error("the state could not be encoded: {0}")]
     Failed(Fault),
     /// The state exceeds the size limit.
     #[error("the state has {bytes} bytes and the limit is {max}: keep large data in objects")]

@@ -5,6 +5,7 @@
 //! - **Y-2** If one of two linked runs ends abnormally, the other ends with the same exit. No other
 //!   run is affected.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use tokio::sync::oneshot;
@@ -26,7 +27,14 @@ use crate::spec::Spec;
 #[derive(Default)]
 pub(crate) struct Relations {
     children: Vec<ChildHandle>,
-    links: Vec<(ActorId, Weak<()>)>,
+    links: Vec<Link>,
+}
+
+struct Link {
+    other: ActorId,
+    /// Expires when the other run has ended.
+    bond: Weak<()>,
+    is_undone: Arc<AtomicBool>,
 }
 
 struct ChildHandle {
@@ -82,30 +90,42 @@ impl<A: Actor> Context<A> {
     pub fn link<M: Send + 'static>(&mut self, other: &ActorRef<M>) {
         let (them, me) = (other.id(), self.id());
         let links = &mut self.relations().links;
-        let cold_ref = links.iter().any(|(id, bond)| *id == them && bond.strong_count() > 0);
-        if cold_ref || them == me {
+        let exists = links.iter().any(|link| link.other == them && link.bond.strong_count() > 0);
+        if exists || them == me {
             return;
         }
         if links.len() == links.capacity() {
-            links.retain(|(_, bond)| bond.strong_count() > 0);
+            links.retain(|link| link.bond.strong_count() > 0);
         }
-        // Dropped when the other run has ended.
-        let bond = Arc::new(());
-        links.push((them, Arc::downgrade(&bond)));
+        // The run may have been dropped when its end is passed on, so `unlink` has a flag of its own.
+        let (bond, is_undone) = (Arc::new(()), Arc::new(AtomicBool::new(false)));
+        links.push(Link { other: them, bond: Arc::downgrade(&bond), is_undone: is_undone.clone() });
         let to_them = other.fate(Arc::downgrade(&bond));
         let alive = Some(Arc::downgrade(&bond));
-        let (me, epoch) = (Arc::downgrade(&self.cell), self.epoch());
+        let (me, epoch, undone) = (Arc::downgrade(&self.cell), self.epoch(), is_undone.clone());
         other.watch(Monitor {
             on_down: Box::new(move |down| {
                 drop(bond);
-                if let Some(cell) = me.upgrade() {
+                if let Some(cell) = me.upgrade().filter(|_| !undone.load(Ordering::SeqCst)) {
                     cell.exit_linked(epoch, &down.exit);
                 }
             }),
             watcher: Some(self.token()),
         });
-        let on_down = Box::new(move |down: crate::exit::Down| to_them(&down.exit));
+        let on_down = Box::new(move |down: crate::exit::Down| {
+            if !is_undone.load(Ordering::SeqCst) {
+                to_them(&down.exit);
+            }
+        });
         self.cell.watch(Monitor { on_down, watcher: alive });
+    }
+
+    /// Undoes the [link](Self::link) that this run has made to `other`, in both directions. Does nothing if
+    /// there is none. A link that `other` has made to this run is for `other` to undo.
+    pub fn unlink<M: Send + 'static>(&mut self, other: &ActorRef<M>) {
+        for link in self.relations().links.extract_if(.., |link| link.other == other.id()) {
+            link.is_undone.store(true, Ordering::SeqCst);
+        }
     }
 
     /// Prevents exits of linked actors from ending this one. Used by supervisors, which are

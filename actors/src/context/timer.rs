@@ -15,7 +15,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::actor::Actor;
 use crate::cell::{Cell, Envelope, Signal};
-use crate::context::{Context, deliver_owed};
+use crate::context::{Context, push_owed};
 use crate::id::Epoch;
 use crate::runtime::panics::catch_panic;
 
@@ -83,7 +83,14 @@ impl<A: Actor> Context<A> {
     /// # }
     /// ```
     pub fn after(&mut self, delay: Duration, message: A::Msg) -> Timer {
-        Timer(self.spawn_pipe(tokio::time::sleep(delay), move |()| message))
+        let (cell, epoch) = (std::sync::Arc::downgrade(&self.cell), self.epoch());
+        let due = tokio::time::sleep(delay);
+        Timer(self.spawn_task(async move {
+            due.await;
+            if let Some(cell) = cell.upgrade() {
+                push_owed(&cell, Envelope::tick(message, epoch)).await;
+            }
+        }))
     }
 
     /// Delivers a new message every `period` (at least 1 ms), the first after one period. A tick is
@@ -159,7 +166,7 @@ async fn tick<M: Send + 'static>(
         if cell.queue().positions_popped() < last {
             continue;
         }
-        deliver_owed(cell.clone(), Envelope::of_run(message(), epoch)).await;
+        push_owed(&cell, Envelope::tick(message(), epoch)).await;
         last = cell.queue().positions_claimed();
     }
 }

@@ -15,7 +15,7 @@ use crate::group::{Group, GroupError, Member, Shared};
 use crate::id::{ActorId, NodeId};
 use crate::reference::ActorRef;
 use crate::wire::{
-    Outgoing, PAYLOADS_PER_MESSAGE_MAX, Payloads, Protocol, Schema, decode, encode_message,
+    Mode, Outgoing, PAYLOADS_PER_MESSAGE_MAX, Payloads, Protocol, Schema, decode, encode_message,
 };
 
 /// The number of other nodes up to which a message is sent to each member directly.
@@ -84,8 +84,9 @@ pub(super) struct ClusterLink<M> {
     pub(super) group_carrier: Arc<dyn GroupCarrier>,
     carrier: Arc<dyn Carrier>,
     schema: &'static Schema,
-    encode: fn(&Arc<dyn Carrier>, &M) -> Result<Outgoing, Why>,
+    encode: fn(&Arc<dyn Carrier>, &M, Mode) -> Result<Outgoing, Why>,
     address: fn(&ActorRef<M>, &Arc<dyn Carrier>) -> Option<Address>,
+    refer: fn(&Engine, Arc<dyn Carrier>, Address) -> ActorRef<M>,
 }
 
 impl Engine {
@@ -105,6 +106,7 @@ impl Engine {
             schema: Schema::of::<M>(),
             encode: encode_message::<M>,
             address: ActorRef::<M>::address,
+            refer: ActorRef::at,
         };
         let group = self.group_with(name, Some(link))?;
         let replica = group.0.clone();
@@ -120,6 +122,11 @@ impl<M: Send + 'static> ClusterLink<M> {
 
     pub(super) fn address(&self, actor: &ActorRef<M>) -> Option<Address> {
         (self.address)(actor, &self.carrier)
+    }
+
+    /// Returns a reference that follows `actor` to other nodes.
+    pub(super) fn movable(&self, actor: &ActorRef<M>) -> Option<ActorRef<M>> {
+        Some((self.refer)(&self.carrier.engine(), self.carrier.clone(), self.address(actor)?))
     }
 
     /// Sends one copy of the message to each of many nodes. Returns the members that it does not
@@ -139,11 +146,11 @@ impl<M: Send + 'static> ClusterLink<M> {
             return None;
         }
         // A message that cannot be encoded or needs an answer is sent to each member directly.
-        let mut outgoing = (self.encode)(&self.carrier, &message()).ok()?;
+        let mut outgoing = (self.encode)(&self.carrier, &message(), Mode::POSITIONAL).ok()?;
         // The message itself takes one more payload.
         let fits = outgoing.len() <= SPREAD_BYTES_MAX
             && outgoing.payloads.len() < PAYLOADS_PER_MESSAGE_MAX;
-        if !outgoing.calls.is_empty() || !fits {
+        if !outgoing.calls.is_empty() || outgoing.is_named || !fits {
             return None;
         }
         let (head, payloads) =

@@ -140,9 +140,16 @@ impl<M: Send + 'static> Request<M> {
 
     #[cold]
     fn poll_delivery(&mut self, cx: &mut Context<'_>) -> Option<Box<CallError>> {
-        let Poll::Ready(delivered) = self.waiting.as_mut()?.poll(cx) else { return None };
+        let waiting = self.waiting.as_mut()?;
+        let may_be_left = waiting.may_be_left(&self.target);
+        let Poll::Ready(delivered) = waiting.poll(cx) else { return None };
         self.waiting = None;
         let (message, why) = delivered.err()?;
+        if may_be_left && why == Why::Stopped && self.target.cell().is_none() {
+            let attempt = Attempt::new(Expiry::AtDeadline, self.deadline.timeout, None);
+            self.waiting = Some(Box::new(Delivery::remote(self.target.clone(), message, attempt)));
+            return self.poll_delivery(cx);
+        }
         drop(message);
         Some(Box::new(CallError::Rejected(why)))
     }

@@ -10,9 +10,9 @@ use crate::carrier::{Address, BoxFuture, Carrier};
 use crate::cell::{Cell, Envelope};
 use crate::error::Why;
 use crate::mailbox::{PushError, Waiter};
-use crate::reference::ActorRef;
+use crate::reference::{ActorRef, Route};
 use crate::runtime::clock::now;
-use crate::wire::Outgoing;
+use crate::wire::{Mode, Outgoing};
 
 /// Whether a message is dropped if it was not handled before the deadline of its sender.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,6 +45,7 @@ pub(crate) struct Attempt {
     encoded: Option<Outgoing>,
     /// Waits for capacity on the way.
     transfer: Option<Transfer>,
+    needs_names: bool,
     expiry: Expiry,
     deadline: Instant,
 }
@@ -112,6 +113,11 @@ impl<M: Send + 'static> Delivery<M> {
         }
     }
 
+    /// Whether the message waits for a mailbox here, which `target` may leave for another node.
+    pub(crate) fn may_be_left(&self, target: &ActorRef<M>) -> bool {
+        matches!((self, &target.0), (Self::Local(_), Route::Remote(_)))
+    }
+
     /// Creates a delivery to an actor that is not on this node.
     #[inline(never)]
     pub(crate) fn remote(target: ActorRef<M>, message: M, attempt: Attempt) -> Self {
@@ -167,21 +173,25 @@ impl<M: Send + 'static> Delivery<M> {
 impl<M: Send + 'static> RemoteSend<M> {
     /// Sends the message, or returns the cell of the actor if that is on this node now.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Arc<Cell<M>>>, Why>> {
-        if self.attempt.transfer.is_none() {
-            let remote = match self.target.locate() {
-                Ok(cell) => return Poll::Ready(Ok(Some(cell.into_owned()))),
-                Err(remote) => remote,
-            };
-            let encode = || (remote.encode)(&remote.carrier, &self.message);
-            self.attempt.begin(&remote.carrier, &remote.address, &encode)?;
+        loop {
+            if self.attempt.transfer.is_none() {
+                let remote = match self.target.locate() {
+                    Ok(cell) => return Poll::Ready(Ok(Some(cell.into_owned()))),
+                    Err(remote) => remote,
+                };
+                let encode = |mode| (remote.encode)(&remote.carrier, &self.message, mode);
+                self.attempt.begin(&remote.carrier, &remote.address, &encode)?;
+            }
+            if let Some(result) = ready!(self.attempt.poll(cx)) {
+                return Poll::Ready(result.map(|()| None));
+            }
         }
-        self.attempt.poll(cx).map_ok(|()| None)
     }
 }
 
 impl Attempt {
     pub(crate) fn new(expiry: Expiry, timeout: Duration, encoded: Option<Outgoing>) -> Self {
-        Self { encoded, transfer: None, expiry, deadline: now() + timeout }
+        Self { encoded, transfer: None, needs_names: false, expiry, deadline: now() + timeout }
     }
 
     fn expires(&self) -> Option<Instant> {
@@ -193,12 +203,15 @@ impl Attempt {
         &mut self,
         carrier: &Arc<dyn Carrier>,
         to: &Address,
-        encode: &dyn Fn() -> Result<Outgoing, Why>,
+        encode: &dyn Fn(Mode) -> Result<Outgoing, Why>,
     ) -> Result<(), Why> {
+        let encode = || encode(Mode::with_names(self.needs_names));
         let mut outgoing = self.encoded.take().map_or_else(encode, Ok)?;
         match carrier.push(to, &mut outgoing, self.expires()) {
             Ok(()) => {}
-            Err(why @ (Why::TooLarge { .. } | Why::Incompatible(_))) => return Err(why),
+            Err(why @ (Why::TooLarge { .. } | Why::Incompatible(_))) if !outgoing.lacks_names() => {
+                return Err(why);
+            }
             Err(_) => {
                 let is_call = self.expires().is_some();
                 self.transfer = Some(carrier.clone().send(*to, outgoing, self.deadline, is_call));
@@ -207,8 +220,15 @@ impl Attempt {
         Ok(())
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Why>> {
-        let Some(transfer) = &mut self.transfer else { return Poll::Ready(Ok(())) };
-        transfer.as_mut().poll(cx).map_err(|(_, why)| why)
+    /// Returns `None` if the message has to be encoded again, with names.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<(), Why>>> {
+        let Some(transfer) = &mut self.transfer else { return Poll::Ready(Some(Ok(()))) };
+        Poll::Ready(match ready!(transfer.as_mut().poll(cx)) {
+            Err((outgoing, _)) if outgoing.lacks_names() => {
+                (self.transfer, self.needs_names) = (None, true);
+                None
+            }
+            result => Some(result.map_err(|(_, why)| why)),
+        })
     }
 }

@@ -143,7 +143,14 @@ impl<M: Send + 'static> WaitingSend<M> {
             let (timeout, encoded) = (self.deadline.timeout, &mut self.encoded);
             self.delivery = Delivery::new(self.target.clone(), message, timeout, encoded);
         }
+        let may_be_left = self.delivery.may_be_left(&self.target);
         match self.delivery.poll(cx) {
+            Poll::Ready(Err((message, Why::Stopped)))
+                if may_be_left && self.target.cell().is_none() =>
+            {
+                self.message = Some(message);
+                self.poll(cx)
+            }
             Poll::Ready(result) => {
                 Poll::Ready(result.map_err(|(message, why)| Rejected { message, why }))
             }

@@ -18,7 +18,7 @@ use crate::reference::keyed::{KeyResolver, KeyRoute};
 use crate::reference::{ActorRef, Route};
 use crate::wire::{ACTOR_REF, Protocol, made_up_reference, with_decoding, with_encoding};
 
-/// The encoded address. Fields that equal the sending node are omitted.
+/// The encoded address. By position, fields that equal the sending node are omitted.
 #[derive(Serialize, Deserialize)]
 struct WireAddress {
     actor: ActorId,
@@ -80,7 +80,11 @@ fn encoded(
     with_encoding(|context| match (context.carrier.interchange(), key) {
         (Some(interchange), _) => interchange.lend(actor).map(EncodedRef::ForProcess),
         (None, Some(key)) => WireAddress::of_key(actor.id(), key),
-        (None, None) => WireAddress::of(address(context.carrier), context.carrier.node()),
+        (None, None) => {
+            // Bytes with names may be kept, and be passed on by other nodes.
+            let sender = (!context.mode.is_named).then(|| context.carrier.node());
+            WireAddress::of(address(context.carrier), sender)
+        }
     })
 }
 
@@ -112,9 +116,9 @@ impl WireAddress {
         })
     }
 
-    fn of(address: Option<Address>, here: NodeId) -> Result<EncodedRef, Why> {
+    fn of(address: Option<Address>, sender: Option<NodeId>) -> Result<EncodedRef, Why> {
         let Address { actor, epoch, node, home } = address.ok_or_else(group_stays)?;
-        let elsewhere = |node| (node != here).then_some(node);
+        let elsewhere = |node| (Some(node) != sender).then_some(node);
         let home = elsewhere(home).map_or(Home::Sender, Home::Node);
         Ok(EncodedRef::ForNode(Self { actor, epoch, node: elsewhere(node), home }))
     }
@@ -140,7 +144,7 @@ fn group_stays() -> Why {
 impl Serialize for EncodedRef {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Self::ForNode(address) => address.serialize(serializer),
+            Self::ForNode(address) => serializer.serialize_newtype_struct(ACTOR_REF, address),
             Self::ForProcess(number) => {
                 Extension(REFERENCE, &number.to_le_bytes()).serialize(serializer)
             }

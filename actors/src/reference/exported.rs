@@ -8,8 +8,9 @@ use crate::carrier::{Carrier, ExportedActor, Forwarded, InboundMessage};
 use crate::cell::{Cell, CellState, Control, Envelope};
 use crate::error::Why;
 use crate::messages::deadline::DEADLINE_MAX;
+use crate::reference::ActorRef;
 use crate::runtime::clock::now;
-use crate::wire::{Outgoing, Place, Protocol, Schema, decode_message, encode_message};
+use crate::wire::{Mode, Outgoing, Place, Protocol, Schema, decode_message, encode_message};
 
 /// The entry of an actor in the export table.
 pub(crate) struct ExportedCell<M>(pub(crate) Arc<Cell<M>>);
@@ -46,8 +47,10 @@ impl<M: Protocol> ExportedActor for ExportedCell<M> {
     }
 
     fn vacate(&self, carrier: &Arc<dyn Carrier>) -> Vec<Forwarded> {
+        // Their receiver may run another version of the program.
+        let mode = Mode::with_names(carrier.takes_names());
         forwarded(&self.0, self.0.vacate(), &|message| {
-            encode_message::<M>(carrier, message.downcast_ref().ok_or(Why::Stopped)?)
+            encode_message::<M>(carrier, message.downcast_ref().ok_or(Why::Stopped)?, mode)
         })
     }
 
@@ -85,13 +88,18 @@ impl<M: Send + 'static> Cell<M> {
             return Ok(());
         }
         metadata.release_span(self);
-        let why: fn() -> Why = if self.has_ended() { || Why::Stopped } else { || Why::Full };
+        let why: fn() -> Why =
+            if self.queue().is_closed() { || Why::Stopped } else { || Why::Full };
         self.discard_with(&mut || *message = None, why);
         Err(why())
     }
 }
 
 impl CellState {
+    fn deadline(&self, deadline_ms: u32) -> Option<Instant> {
+        (deadline_ms != 0).then(|| now() + self.engine().until(deadline_ms))
+    }
+
     /// Converts the deadline of a message from another node.
     #[inline]
     pub(crate) fn remote_deadline_ms(&self, deadline: Option<Instant>) -> u32 {
@@ -107,15 +115,38 @@ fn forwarded(
 ) -> Vec<Forwarded> {
     let mut forwarded = Vec::new();
     for (message, deadline_ms) in waiting {
-        let deadline = (deadline_ms != 0).then(|| now() + cell.engine().until(deadline_ms));
+        let deadline = cell.deadline(deadline_ms);
         match encode(&*message) {
             Ok(outgoing) => forwarded.push(Forwarded { outgoing, deadline, _message: message }),
             Err(why) => {
-                let actor = cell.id();
-                tracing::debug!(%actor, %why, "a waiting message cannot be moved with its actor");
+                cell.report_dead_letters(why, 1);
                 cell.discard(message, || Why::Stopped);
             }
         }
     }
     forwarded
+}
+
+/// For an actor whose messages wait elsewhere, too. Internal: no promise of stability.
+impl<M: Send + 'static> ActorRef<M> {
+    /// Enqueues a message with its deadline, even beyond the capacity. Returns it if the actor has ended.
+    #[doc(hidden)]
+    pub fn pass(&self, message: M, deadline: Option<Instant>) -> Option<M> {
+        let Some(cell) = self.cell() else { return Some(message) };
+        let mut envelope = Envelope::new(message, cell.remote_deadline_ms(deadline));
+        envelope.attach_span(&cell);
+        let refused = cell.push_beyond(envelope, usize::MAX).err();
+        refused.map(|(envelope, _)| envelope.into_message(&cell))
+    }
+
+    /// Closes an actor that is between two runs, and returns its waiting messages with their deadlines.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_waiting(&self) -> Vec<(M, Option<Instant>)> {
+        let Some(cell) = self.cell() else { return Vec::new() };
+        let typed = |(message, deadline_ms): (Box<dyn Any + Send>, u32)| {
+            Some((*message.downcast().ok()?, cell.deadline(deadline_ms)))
+        };
+        cell.vacate().into_iter().filter_map(typed).collect()
+    }
 }

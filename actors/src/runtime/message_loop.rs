@@ -15,13 +15,14 @@ use tracing::{Instrument, Span};
 
 use crate::actor::Actor;
 use crate::carrier::BoxFuture;
-use crate::cell::{Cell, CellState, Envelope, Metadata, Signal};
-use crate::context::checkpoint::{after_message, checkpoint_if_due};
+use crate::cell::{Cell, CellState, Control, Envelope, Held, Metadata, Signal};
+use crate::context::checkpoint::{after_message, checkpoint_if_due, take_last_checkpoint};
 use crate::context::{ColdState, Context};
 use crate::error::Why;
 use crate::exit::{Exit, Fault};
-use crate::mailbox::{Consumer, Rest};
+use crate::mailbox::{Consumer, Pop, Rest};
 use crate::observe::Origin;
+use crate::runtime::departure::{Departure, Step, Waiting};
 use crate::runtime::run::{Running, stop_run};
 
 /// The number of messages that an actor handles before it yields.
@@ -121,11 +122,25 @@ fn poll_idle<A: Actor>(
         if let Some(signal) = cell.take_signal() {
             *turn += 1;
             match signal {
+                // A run that moves keeps its state for the next one, even if it is stopped meanwhile.
+                Signal::Stop(exit)
+                    if !exit.is_abnormal() && ctx.cold_ref().is_some_and(ColdState::is_moving) =>
+                {
+                    ctx.cold().depart(Departure::MoveNow, 0);
+                    continue;
+                }
                 Signal::Stop(exit) => return Poll::Ready(Err(Box::new(exit))),
                 signal => match handle_signal(ctx, signal) {
                     Some(message) => return Poll::Ready(Ok(Some(message))),
                     None => continue,
                 },
+            }
+        }
+        if cell.is_leaving_or_holding() {
+            *turn += 1;
+            match depart(actor.as_ref(), ctx, consumer) {
+                Poll::Ready(Ok(None)) => continue,
+                next => return next,
             }
         }
         match consumer.rest() {
@@ -139,12 +154,59 @@ fn poll_idle<A: Actor>(
     }
 }
 
+/// Takes the next step of a departure, or a message that an earlier one has held. The result is as for
+/// `poll_idle`.
+#[cold]
+fn depart<A: Actor>(
+    actor: Option<&A>,
+    ctx: &mut Context<A>,
+    consumer: &mut Consumer<'_, Envelope<A::Msg>>,
+) -> Poll<Result<Option<A::Msg>, Box<Exit>>> {
+    let cell = ctx.cell.clone();
+    Poll::Ready(match ctx.cold().next_step(&cell, &mut (&*cell, consumer)) {
+        Step::Handle(held) => Ok(held.typed().and_then(|envelope| admit(ctx, envelope))),
+        Step::Again => Ok(None),
+        Step::Wait => return Poll::Pending,
+        Step::End(Exit::Drained) if actor.is_some_and(|it| !take_last_checkpoint(it, ctx)) => {
+            Ok(None)
+        }
+        Step::End(exit) => Err(Box::new(exit)),
+    })
+}
+
+impl<M: Send + 'static> Waiting for (&Cell<M>, &mut Consumer<'_, Envelope<M>>) {
+    fn len(&self) -> usize {
+        self.0.queue().len()
+    }
+
+    fn pop(&mut self) -> Option<Held> {
+        loop {
+            match self.1.pop() {
+                Pop::Value(envelope) => return Some(Held::of(envelope)),
+                Pop::Busy => std::thread::yield_now(),
+                Pop::Empty => return None,
+            }
+        }
+    }
+}
+
 /// Handles a signal, which can result in a message.
 #[cold]
 fn handle_signal<A: Actor>(ctx: &mut Context<A>, signal: Signal) -> Option<A::Msg> {
     let mut message = None::<A::Msg>;
     let is_receipt = matches!(signal, Signal::Stored(_));
-    make_message(signal, ctx.cold_mut(), &mut message);
+    match signal {
+        Signal::Depart(Departure::Postpone) => {
+            let cell = ctx.cell.clone();
+            ctx.cold().postpone(&cell);
+        }
+        Signal::Depart(how) => {
+            let waiting = ctx.cell.backlog();
+            ctx.cold().depart(how, waiting);
+        }
+        Signal::Probe(report) => report(ColdState::activity(ctx.cold_ref(), &ctx.cell)),
+        signal => make_message(signal, ctx.cold_mut(), &mut message),
+    }
     // This message must not cause another checkpoint, or there would be no end.
     ctx.checkpoint.skipped |= is_receipt && message.is_some();
     message
@@ -159,8 +221,8 @@ fn make_message(signal: Signal, cold: Option<&mut ColdState>, message: &mut dyn 
                 notice(sequence, message);
             }
         }
-        // A stop is handled by the caller, and a start never arrives during a run.
-        Signal::Stop(_) | Signal::Start(_) => {}
+        // A start never arrives during a run, and the callers handle the others.
+        Signal::Stop(_) | Signal::Depart(_) | Signal::Probe(_) | Signal::Start(_) => {}
     }
 }
 
@@ -179,13 +241,21 @@ pub(crate) fn admit<A: Actor>(ctx: &mut Context<A>, envelope: Envelope<A::Msg>) 
 }
 
 fn refusal<A: Actor>(ctx: &mut Context<A>, mut metadata: Metadata) -> Option<fn() -> Why> {
-    if metadata.has_span() {
-        return ctx.refusal_traced(metadata);
+    let is_tick = metadata.is_tick();
+    let why = if metadata.has_span() {
+        ctx.refusal_traced(metadata)
+    } else {
+        let engine = ctx.cell.engine();
+        metadata.return_credit(engine);
+        ctx.deadline_ms = metadata.expiry_ms();
+        metadata.refusal(ctx.epoch(), engine)
+    };
+    match why {
+        None if is_tick => ctx.cold().ticks += 1,
+        Some(why) if !is_tick => ctx.cell.report_dead_letters(why(), 1),
+        _ => {}
     }
-    let engine = ctx.cell.engine();
-    metadata.return_credit(engine);
-    ctx.deadline_ms = metadata.expiry_ms();
-    metadata.refusal(ctx.epoch(), engine)
+    why
 }
 
 /// Handles a message in a span that continues the trace of its sender. The tuple makes the caller copy

@@ -10,7 +10,7 @@ use crate::actor::Actor;
 use crate::carrier::BoxFuture;
 use crate::cell::{Cell, CellState, StartSender};
 use crate::context::checkpoint::take_checkpoint;
-use crate::context::{Context, Given};
+use crate::context::{ColdState, Context, Given};
 use crate::exit::{Exit, Fault};
 use crate::id::Epoch;
 use crate::settings::OnRestart;
@@ -105,7 +105,8 @@ pub(super) async fn stop_run<A: Actor>(running: &mut Running<A>, exit: Box<Exit>
     if exit.is_abnormal() {
         return exit;
     }
-    if let (Exit::Drained, Some(actor)) = (&*exit, &running.actor) {
+    let has_departed = running.ctx.cold_ref().is_some_and(ColdState::is_moving);
+    if let (Exit::Drained, Some(actor), false) = (&*exit, &running.actor, has_departed) {
         // The next run, on another node, starts from this state.
         take_checkpoint(actor, &mut running.ctx);
     }

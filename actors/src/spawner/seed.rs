@@ -18,7 +18,8 @@ use crate::runtime::launch::launch;
 use crate::runtime::run::Start;
 use crate::settings::{Restart, Run, Settings};
 use crate::spec::{Again, Once, Spec};
-use crate::wire::{Outgoing, Payloads, Protocol, decode, decode_cold};
+use crate::wire::stored::decode_args;
+use crate::wire::{Analysis, Outgoing, Protocol, Schema};
 
 /// The seed of a spec. Its arguments are cloned for each run, or used once.
 struct SpecSeed<A: Actor> {
@@ -142,7 +143,11 @@ pub struct Hosted {
     /// The protocol of its actors.
     pub protocol: &'static str,
     decode: Arc<Decode>,
+    analyse: fn(&Engine) -> Analyses,
 }
+
+/// The analyses of the messages, the arguments and the saved state of a kind.
+type Analyses = (Arc<Analysis>, Arc<Analysis>, Option<Arc<Analysis>>);
 
 type Decode =
     dyn Fn(&Arc<dyn Carrier>, NodeId, &[u8]) -> Result<Arc<dyn Seed>, String> + Send + Sync;
@@ -162,13 +167,27 @@ impl Hosted {
         complete: impl Fn(A::Args) -> A::Args + Send + Sync + 'static,
     ) -> Self {
         let decode = move |carrier: &_, from, bytes: &_| {
-            let decode = if A::Msg::IS_COLD { decode_cold } else { decode };
-            let args = complete(decode(carrier, from, bytes, Payloads::new())?);
+            let args = decode_args(carrier, from, bytes);
+            let args = complete(args.map_err(|why| unreadable_args(name, &why))?);
             // `anywhere` makes the actor reachable from other nodes.
             Ok(seed_of::<A, Once>(A::spec(args).temporary().anywhere(), None).0)
         };
         let protocol = A::Msg::NAME;
-        Self { kind: name, protocol, decode: Arc::new(decode) }
+        let analyse = |engine: &Engine| {
+            (
+                Schema::of::<A::Msg>().analysis(engine),
+                Analysis::of::<A::Args>(engine),
+                Analysis::of_state::<A>(engine),
+            )
+        };
+        Self { kind: name, protocol, decode: Arc::new(decode), analyse }
+    }
+
+    /// Internal: no promise of stability.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn analyses(&self, engine: &Engine) -> Analyses {
+        (self.analyse)(engine)
     }
 
     /// Creates the seed for a request of another node.
@@ -189,4 +208,8 @@ impl fmt::Debug for Hosted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Hosted({})", self.kind)
     }
+}
+
+fn unreadable_args(kind: &str, why: &str) -> String {
+    format!("the arguments of {kind} cannot be read: {why}")
 }

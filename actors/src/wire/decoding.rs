@@ -1,21 +1,38 @@
 //! Decodes values, with a context for the references, replies and payloads in them.
 
 use std::any::type_name;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use scoped_tls::scoped_thread_local;
 use serde::de::DeserializeOwned;
 
 use super::erased::{Decode, Error};
-use super::trace::described;
+use super::offline::Offline;
+use super::trace::{described, trace};
 use super::translation::{Reader, Translation};
-use super::{CARRIER, Format, OUTSIDE, Payloads, Protocol, discarding, positional};
+use super::{CARRIER, OUTSIDE, Payloads, Protocol, Shape, discarding, named, positional};
 use crate::carrier::{Carrier, InboundMessage};
 use crate::error::Why;
 use crate::id::{ActorId, NodeId};
 use crate::interchange;
+
+/// How the bytes of a value are read. Internal: no promise of stability.
+#[derive(Clone, Debug, Default)]
+pub enum Reading {
+    /// By position, as the type asks for them.
+    #[default]
+    Positional,
+    /// By position, from an earlier release whose types have other fields.
+    Translated(Arc<Translation>),
+    /// By their names. The answers to their replies have names as well.
+    Named,
+    /// They have names, but their writer has the same type. So they are read by position, like its later
+    /// messages, which also serves a type that is written and read under different names.
+    SameType,
+}
 
 /// The context of a value that is being decoded.
 pub(crate) struct DecodeContext<'a> {
@@ -23,6 +40,10 @@ pub(crate) struct DecodeContext<'a> {
     pub(crate) from: NodeId,
     /// The actor that receives the message.
     pub(crate) to: Option<ActorId>,
+    /// The value is read by its names.
+    pub(crate) is_named: bool,
+    /// The value is a checkpoint.
+    pub(crate) is_stored: bool,
     pub(super) payloads: &'a mut Payloads,
 }
 
@@ -31,6 +52,8 @@ struct DecodeState {
     from: NodeId,
     to: Option<ActorId>,
     payloads: Payloads,
+    is_named: bool,
+    is_stored: bool,
     /// The reason of a failure, since postcard does not keep the text of errors.
     refusal: Option<&'static str>,
 }
@@ -47,7 +70,32 @@ pub(crate) trait DecodeHot: Decode {
     fn read_postcard(&mut self, head: &[u8]) -> Result<(), String>;
 }
 
+/// The shapes that reading by names has needed, by the address of the function that makes their values.
+#[derive(Default)]
+struct Shapes(Mutex<HashMap<usize, Shape>>);
+
 scoped_thread_local!(static DECODING: RefCell<DecodeState>);
+scoped_thread_local!(static NEXT: Cell<Reading>);
+
+impl Reading {
+    /// Returns the reading for bytes with names.
+    #[must_use]
+    pub fn with_names(is_same_type: bool) -> Self {
+        if is_same_type { Self::SameType } else { Self::Named }
+    }
+
+    /// Runs `deliver`, and reads the first value that it decodes in this way.
+    #[inline]
+    pub fn apply<R>(self, deliver: impl FnOnce() -> R) -> R {
+        NEXT.set(&Cell::new(self), deliver)
+    }
+
+    /// Returns the reading for the value that is about to be decoded.
+    #[inline]
+    fn take() -> Self {
+        if NEXT.is_set() { NEXT.with(Cell::take) } else { Self::Positional }
+    }
+}
 
 /// Decodes a value that was sent by `from`.
 ///
@@ -98,16 +146,54 @@ pub(crate) fn decode_into(
     head: &[u8],
     payloads: Payloads,
 ) -> Result<(), String> {
-    let context = RefCell::new(DecodeState { from, to, payloads, refusal: None });
+    let context = RefCell::new(DecodeState::new(from, to, payloads));
     let refused = || Why::Incompatible("the rest of the message could not be decoded".into());
-    let translation = Translation::take();
-    let read = || place.read(Format::of(carrier), translation.as_deref(), head);
+    let reading = Reading::take();
+    let read = || place.read(carrier, &reading, head);
     let read = || CARRIER.set(carrier, || DECODING.set(&context, read));
     // Code of the type may panic on unexpected bytes, which must not end the node (W-2).
     match discarding(refused, || catch_unwind(AssertUnwindSafe(read))) {
         Ok(Ok(())) => Ok(()),
+        Ok(Err(text)) if context.borrow().is_named => Err(text),
         Ok(Err(text)) => Err(context.borrow().refusal.map_or(text, Into::into)),
         Err(_) => Err("its type panicked during decoding".into()),
+    }
+}
+
+/// Runs `trace` with a context of its own, since another value may be in the middle of its decoding.
+pub(super) fn outside_decoding(carrier: &Arc<dyn Carrier>, trace: impl FnOnce()) {
+    let state = RefCell::new(DecodeState::new(carrier.node(), None, Payloads::new()));
+    CARRIER.set(carrier, || DECODING.set(&state, trace));
+}
+
+/// Runs `decode` with the context of a checkpoint.
+pub(super) fn in_stored_context<R>(carrier: &Arc<dyn Carrier>, decode: impl FnOnce() -> R) -> R {
+    let state = DecodeState::new(carrier.node(), None, Payloads::new());
+    let state = RefCell::new(DecodeState { is_stored: true, ..state });
+    CARRIER.set(carrier, || DECODING.set(&state, decode))
+}
+
+/// Reads a value by its names, and returns the places of the fields that its type leaves out.
+pub(super) fn try_reading(
+    carrier: &Arc<dyn Carrier>,
+    bytes: &[u8],
+    value: &mut dyn Decode,
+    shape: &Shape,
+) -> Result<Vec<String>, String> {
+    let payloads = Payloads::from_elem(bytes::Bytes::new(), super::PAYLOADS_PER_MESSAGE_MAX);
+    let state = RefCell::new(DecodeState::new(carrier.node(), None, payloads));
+    let read = || {
+        CARRIER
+            .set(carrier, || DECODING.set(&state, || named::read(bytes, value, &|| shape.clone())))
+    };
+    catch_unwind(AssertUnwindSafe(read))
+        .unwrap_or_else(|_| Err("its type panicked during decoding".into()))
+}
+
+impl DecodeState {
+    #[inline]
+    fn new(from: NodeId, to: Option<ActorId>, payloads: Payloads) -> Self {
+        Self { from, to, payloads, is_named: false, is_stored: false, refusal: None }
     }
 }
 
@@ -122,20 +208,61 @@ impl<'a> Place<'a> {
         Self::Cold(type_name::<T>(), value)
     }
 
-    /// `translation` is for postcard from a release whose types have other fields.
     #[inline(always)]
     fn read(
         self,
-        format: Format,
-        translation: Option<&Translation>,
+        carrier: &Arc<dyn Carrier>,
+        reading: &Reading,
         head: &[u8],
     ) -> Result<(), String> {
-        match (self, format, translation) {
-            (place, _, Some(translation)) => read_translated(translation, head, place.erased()),
-            (Self::Hot(value), Format::Postcard, _) => value.read_postcard(head),
-            (Self::Cold(name, value), Format::Postcard, _) => positional::read(name, head, value),
-            (place, Format::MessagePack, _) => interchange::fill(head, place.erased()),
+        match reading {
+            Reading::Positional if carrier.interchange().is_none() => self.read_positional(head),
+            _ => self.read_slowly(carrier, reading, head),
         }
+    }
+
+    #[inline(never)]
+    fn read_slowly(
+        self,
+        carrier: &Arc<dyn Carrier>,
+        reading: &Reading,
+        head: &[u8],
+    ) -> Result<(), String> {
+        match reading {
+            Reading::Positional => interchange::fill(head, self.erased()),
+            Reading::Translated(translation) => {
+                let mut reader = Reader::new(translation, head);
+                self.erased().decode_from(&mut reader).map_err(Error::into_text)
+            }
+            Reading::SameType => match named::to_positional(head) {
+                Ok(positional) => self.read_positional(&positional),
+                Err(_) => self.read_named(carrier, head),
+            },
+            Reading::Named => self.read_named(carrier, head),
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn read_positional(self, head: &[u8]) -> Result<(), String> {
+        match self {
+            Self::Hot(value) => value.read_postcard(head),
+            Self::Cold(name, value) => positional::read(name, head, value),
+        }
+    }
+
+    pub(super) fn read_named(self, carrier: &Arc<dyn Carrier>, head: &[u8]) -> Result<(), String> {
+        DECODING.with(|state| state.borrow_mut().is_named = true);
+        let value = self.erased();
+        let make = value.maker();
+        let shape = || {
+            let (engine, key) = (carrier.engine(), make as usize);
+            let shapes = engine.attached::<Shapes>();
+            let shapes = || shapes.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let known = shapes().get(&key).cloned();
+            let shape = known.unwrap_or_else(|| trace(&Offline::beside(&engine), &make));
+            shapes().entry(key).or_insert(shape).clone()
+        };
+        named::read(head, value, &shape).map(drop)
     }
 
     fn erased(self) -> &'a mut dyn Decode {
@@ -158,15 +285,6 @@ impl<T: DeserializeOwned> DecodeHot for Option<T> {
             }
         }
     }
-}
-
-#[cold]
-fn read_translated(
-    translation: &Translation,
-    head: &[u8],
-    value: &mut dyn Decode,
-) -> Result<(), String> {
-    value.decode_from(&mut Reader::new(translation, head)).map_err(Error::into_text)
 }
 
 #[cold]
@@ -216,9 +334,12 @@ fn in_context(body: &mut dyn FnMut(&mut DecodeContext<'_>) -> Option<&'static st
         return;
     }
     DECODING.with(|read| {
-        let DecodeState { from, to, payloads, refusal } = &mut *read.borrow_mut();
-        let refused = CARRIER
-            .with(|carrier| body(&mut DecodeContext { carrier, from: *from, to: *to, payloads }));
+        let state = &mut *read.borrow_mut();
+        let DecodeState { from, to, is_named, is_stored, ref mut payloads, ref mut refusal } =
+            *state;
+        let refused = CARRIER.with(|carrier| {
+            body(&mut DecodeContext { carrier, from, to, is_named, is_stored, payloads })
+        });
         *refusal = refused.or(*refusal);
     });
 }

@@ -4,16 +4,17 @@ use std::any::type_name;
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use scoped_tls::scoped_thread_local;
 use serde::Serialize;
 use smallvec::SmallVec;
 
-use super::erased::Encode;
+use super::erased::{Encode, Error};
 use super::outgoing::{Rollbacks, WhenSent};
-use super::trace::described;
-use super::{CARRIER, CallId, Format, OUTSIDE, Outgoing, Payloads, Protocol, Schema, positional};
+use super::positional::Hot;
+use super::{CARRIER, CallId, OUTSIDE, Outgoing, Payloads, Protocol, Schema, named, positional};
 use crate::carrier::{Address, Carrier};
 use crate::error::Why;
 use crate::interchange;
@@ -28,9 +29,29 @@ pub(crate) struct EncodeContext<'a> {
     pub(crate) carrier: &'a Arc<dyn Carrier>,
     pub(crate) calls: &'a mut SmallVec<[CallId; 1]>,
     pub(crate) rollbacks: &'a mut Rollbacks,
+    pub(crate) mode: Mode,
+    pub(super) payloads: &'a mut Payloads,
+}
+
+/// How a value is encoded, unless its carrier has an interchange.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Mode {
+    pub(crate) is_named: bool,
     /// The message was not handled on this node, but only forwarded.
     pub(crate) is_forwarded: bool,
-    pub(super) payloads: &'a mut Payloads,
+    /// The value is a checkpoint.
+    pub(crate) is_stored: bool,
+}
+
+impl Mode {
+    pub(crate) const POSITIONAL: Self =
+        Self { is_named: false, is_forwarded: false, is_stored: false };
+    pub(crate) const NAMED: Self = Self { is_named: true, ..Self::POSITIONAL };
+
+    #[inline]
+    pub(crate) fn with_names(is_named: bool) -> Self {
+        Self { is_named, ..Self::POSITIONAL }
+    }
 }
 
 /// A message that could not be pushed.
@@ -47,7 +68,7 @@ pub(crate) struct NotPushed {
 struct EncodeState {
     /// Without its head, which the serializer holds.
     outgoing: Outgoing,
-    is_forwarded: bool,
+    mode: Mode,
     /// The reason of a failure, since postcard does not keep the text of errors.
     refusal: Option<Why>,
 }
@@ -66,7 +87,7 @@ pub fn encode<T: Serialize + ?Sized>(
     carrier: &Arc<dyn Carrier>,
     value: &T,
 ) -> Result<Outgoing, Why> {
-    encode_as(false, None, carrier, Value::Hot(&value))
+    encode_as(Mode::POSITIONAL, None, carrier, Value::Hot(&value))
 }
 
 /// Like [`encode`], with less code for each type and less speed.
@@ -78,7 +99,7 @@ pub fn encode_cold<T: Serialize + ?Sized>(
     carrier: &Arc<dyn Carrier>,
     value: &T,
 ) -> Result<Outgoing, Why> {
-    encode_as(false, None, carrier, Value::Cold(type_name::<T>(), &value))
+    encode_as(Mode::POSITIONAL, None, carrier, Value::Cold(type_name::<T>(), &value))
 }
 
 /// Like [`encode`], for a message that is forwarded without being handled on this node. If it is
@@ -87,7 +108,18 @@ pub fn encode_cold<T: Serialize + ?Sized>(
 /// # Errors
 /// As for [`encode`].
 pub fn pass_on<M: Protocol>(carrier: &Arc<dyn Carrier>, message: &M) -> Result<Outgoing, Why> {
-    encode_as(true, None, carrier, Value::of(&message))
+    encode_as(Mode { is_forwarded: true, ..Mode::POSITIONAL }, None, carrier, Value::of(&message))
+}
+
+/// Like [`pass_on`], with names.
+///
+/// # Errors
+/// As for [`encode`].
+pub fn pass_on_named<M: Protocol>(
+    carrier: &Arc<dyn Carrier>,
+    message: &M,
+) -> Result<Outgoing, Why> {
+    encode_erased(carrier, &message, Mode { is_forwarded: true, ..Mode::NAMED })
 }
 
 /// Runs `action` when the message that is being encoded has been sent, which may be much later or never.
@@ -104,19 +136,51 @@ pub fn when_sent(action: impl Fn() + Send + Sync + 'static) {
 pub(crate) fn encode_message<M: Protocol>(
     carrier: &Arc<dyn Carrier>,
     message: &M,
+    mode: Mode,
 ) -> Result<Outgoing, Why> {
-    encode_as(false, Some(Schema::of::<M>()), carrier, Value::of(&message))
+    encode_somehow(mode, Some(Schema::of::<M>()), carrier, Value::of(&message))
+}
+
+/// Like [`encode`], for an answer.
+#[inline]
+pub(crate) fn encode_answer_as<T: Serialize, const IS_COLD: bool>(
+    carrier: &Arc<dyn Carrier>,
+    answer: &T,
+    mode: Mode,
+) -> Result<Outgoing, Why> {
+    let value = if IS_COLD { Value::Cold(type_name::<T>(), &answer) } else { Value::Hot(&answer) };
+    encode_somehow(mode, None, carrier, value)
+}
+
+pub(super) fn encode_erased(
+    carrier: &Arc<dyn Carrier>,
+    value: &dyn Encode,
+    mode: Mode,
+) -> Result<Outgoing, Why> {
+    encode_as(mode, None, carrier, Value::Cold("it", value))
+}
+
+/// Runs `encode` with the context of a checkpoint, and also returns what that context has refused.
+pub(super) fn in_storing_context<R>(
+    carrier: &Arc<dyn Carrier>,
+    encode: impl FnOnce() -> R,
+) -> (R, Option<Why>) {
+    let state = EncodeState::new(Mode { is_stored: true, ..Mode::NAMED });
+    let result = CARRIER.set(carrier, || ENCODING.set(&state, encode));
+    (result, state.into_inner().refusal)
 }
 
 /// Encodes a message and [pushes](Carrier::push) it. This is faster than the two steps, because the
-/// encoded message is not moved, and its buffer is reused.
+/// encoded message is not moved, and its buffer is reused. `needs_names` remembers what the receiver of
+/// the last message needed.
 pub(crate) fn push_message<M: Protocol>(
     carrier: &Arc<dyn Carrier>,
     to: &Address,
     message: &M,
     deadline: Option<Instant>,
+    needs_names: &AtomicBool,
 ) -> Result<(), Box<NotPushed>> {
-    push(carrier, to, Schema::of::<M>(), Value::of(&message), deadline)
+    push(carrier, to, Schema::of::<M>(), Value::of(&message), deadline, needs_names)
 }
 
 /// A value with its type erased. All else about encoding is the same for all types.
@@ -134,7 +198,7 @@ trait EncodeHot: Encode {
 
 impl<T: Serialize + ?Sized> EncodeHot for &T {
     fn write_postcard(&self, head: &mut Vec<u8>) -> Result<(), String> {
-        postcard::to_extend(*self, Append(head)).map(drop).map_err(described::<T>)
+        T::serialize(self, Hot(head)).map_err(Error::into_text)
     }
 }
 
@@ -145,13 +209,34 @@ impl<'a> Value<'a> {
     }
 
     #[inline(always)]
-    fn write(self, format: Format, head: &mut Vec<u8>) -> Result<(), String> {
-        match (self, format) {
-            (Self::Hot(value), Format::Postcard) => value.write_postcard(head),
-            (Self::Cold(name, value), Format::Postcard) => positional::write(name, value, head),
-            (Self::Hot(value), Format::MessagePack) => interchange::append(value, head),
-            (Self::Cold(_, value), Format::MessagePack) => interchange::append(value, head),
+    fn write(
+        self,
+        carrier: &Arc<dyn Carrier>,
+        mode: Mode,
+        head: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        match self {
+            _ if carrier.interchange().is_some() => interchange::append(self.erased(), head),
+            _ if mode.is_named => named::write(self.erased(), head),
+            Self::Hot(value) => value.write_postcard(head),
+            Self::Cold(name, value) => positional::write(name, value, head),
         }
+    }
+
+    fn erased(self) -> &'a dyn Encode {
+        match self {
+            Self::Hot(value) => value,
+            Self::Cold(_, value) => value,
+        }
+    }
+}
+
+impl EncodeState {
+    #[inline(always)]
+    fn new(mode: Mode) -> RefCell<Self> {
+        let Mode { is_named, .. } = mode;
+        let outgoing = Outgoing { is_named, needs_names: is_named, ..Outgoing::default() };
+        RefCell::new(Self { outgoing, mode, refusal: None })
     }
 }
 
@@ -161,31 +246,69 @@ fn push(
     schema: &'static Schema,
     message: Value<'_>,
     deadline: Option<Instant>,
+    needs_names: &AtomicBool,
 ) -> Result<(), Box<NotPushed>> {
-    let mut state = RefCell::<EncodeState>::default();
-    // Fails only during thread shutdown.
-    let mut head = SPARE.try_with(Cell::take).unwrap_or_default();
-    write(carrier, message, &state, &mut head).map_err(|why| NotPushed { why, encoded: None })?;
-    let outgoing = &mut state.get_mut().outgoing;
-    (outgoing.head, outgoing.schema) = (head, Some(schema));
-    if let Err(why) = carrier.push(to, outgoing, deadline) {
-        return Err(Box::new(NotPushed { why, encoded: Some(std::mem::take(outgoing)) }));
+    let mut is_named = needs_names.load(Ordering::Relaxed);
+    loop {
+        let mode = Mode::with_names(is_named);
+        let mut state = EncodeState::new(mode);
+        // Fails only during thread shutdown.
+        let mut head = SPARE.try_with(Cell::take).unwrap_or_default();
+        if let Err(why) = write(carrier, message, mode, &state, &mut head) {
+            if !names_may_help(carrier, mode, &why) {
+                return Err(Box::new(NotPushed { why, encoded: None }));
+            }
+            is_named = true;
+            continue;
+        }
+        let outgoing = &mut state.get_mut().outgoing;
+        (outgoing.head, outgoing.schema) = (head, Some(schema));
+        if let Err(why) = carrier.push(to, outgoing, deadline) {
+            if !outgoing.lacks_names() {
+                return Err(Box::new(NotPushed { why, encoded: Some(std::mem::take(outgoing)) }));
+            }
+            is_named = true;
+            continue;
+        }
+        if is_named {
+            needs_names.store(outgoing.needs_names, Ordering::Relaxed);
+        }
+        if outgoing.head.capacity() <= SPARE_BYTES_MAX {
+            let _ = SPARE.try_with(|spare| spare.set(std::mem::take(&mut outgoing.head)));
+        }
+        return Ok(());
     }
-    if outgoing.head.capacity() <= SPARE_BYTES_MAX {
-        let _ = SPARE.try_with(|spare| spare.set(std::mem::take(&mut outgoing.head)));
-    }
-    Ok(())
 }
 
-fn encode_as(
-    is_forwarded: bool,
+/// Encodes a value in this mode, or else with names.
+fn encode_somehow(
+    mode: Mode,
     schema: Option<&'static Schema>,
     carrier: &Arc<dyn Carrier>,
     value: Value<'_>,
 ) -> Result<Outgoing, Why> {
-    let state = RefCell::new(EncodeState { is_forwarded, ..EncodeState::default() });
+    match encode_as(mode, schema, carrier, value) {
+        Err(why) if names_may_help(carrier, mode, &why) => {
+            encode_as(Mode { is_named: true, ..mode }, schema, carrier, value)
+        }
+        encoded => encoded,
+    }
+}
+
+#[cold]
+fn names_may_help(carrier: &Arc<dyn Carrier>, failed: Mode, why: &Why) -> bool {
+    !failed.is_named && matches!(why, Why::Incompatible(_)) && carrier.takes_names()
+}
+
+fn encode_as(
+    mode: Mode,
+    schema: Option<&'static Schema>,
+    carrier: &Arc<dyn Carrier>,
+    value: Value<'_>,
+) -> Result<Outgoing, Why> {
+    let state = EncodeState::new(mode);
     let mut head = Vec::with_capacity(BYTES_USUAL);
-    write(carrier, value, &state, &mut head)?;
+    write(carrier, value, mode, &state, &mut head)?;
     Ok(Outgoing { head, schema, ..state.into_inner().outgoing })
 }
 
@@ -194,12 +317,12 @@ fn encode_as(
 fn write(
     carrier: &Arc<dyn Carrier>,
     value: Value<'_>,
+    mode: Mode,
     state: &RefCell<EncodeState>,
     head: &mut Vec<u8>,
 ) -> Result<(), Why> {
     head.clear();
-    let written =
-        CARRIER.set(carrier, || ENCODING.set(state, || value.write(Format::of(carrier), head)));
+    let written = CARRIER.set(carrier, || ENCODING.set(state, || value.write(carrier, mode, head)));
     written.map_err(|text| state.borrow_mut().refusal.take().unwrap_or(Why::Incompatible(text)))
 }
 
@@ -234,11 +357,10 @@ fn in_context(body: &mut dyn FnMut(&mut EncodeContext<'_>) -> Result<(), Why>) -
         return None;
     }
     ENCODING.with(|state| {
-        let EncodeState { outgoing, is_forwarded, refusal } = &mut *state.borrow_mut();
-        let (Outgoing { payloads, calls, rollbacks, .. }, is_forwarded) = (outgoing, *is_forwarded);
-        let result = CARRIER.with(|carrier| {
-            body(&mut EncodeContext { carrier, calls, rollbacks, is_forwarded, payloads })
-        });
+        let EncodeState { outgoing, mode, refusal } = &mut *state.borrow_mut();
+        let (Outgoing { payloads, calls, rollbacks, .. }, mode) = (outgoing, *mode);
+        let result = CARRIER
+            .with(|carrier| body(&mut EncodeContext { carrier, calls, rollbacks, mode, payloads }));
         result.err().map(|why| refusal.insert(why).to_string())
     })
 }

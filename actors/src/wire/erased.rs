@@ -15,7 +15,7 @@ use serde::de::{self, DeserializeOwned, Expected, Unexpected};
 pub(crate) use self::deserializer::Erased;
 #[cfg(test)]
 pub(crate) use self::serializer::Emitter;
-pub(crate) use self::serializer::{Encode, Part, Sink};
+pub(crate) use self::serializer::{Encode, Part, Sink, Variant};
 use super::decoding::extra_bytes;
 
 /// Whether `C` is the serialiser or the deserialiser of this module, or a helper of serde within it. Those of
@@ -28,6 +28,11 @@ pub(crate) const fn is_erased<C>() -> bool {
 pub(crate) trait Decode {
     /// Reads a value that must be all that `source` has.
     fn decode_from(&mut self, source: &mut dyn Source<'_>) -> Result<(), Error>;
+
+    /// Returns a function that reads another value of the type, and says whether it was accepted.
+    fn maker(&self) -> fn(&mut dyn Source<'_>) -> bool {
+        |_| false
+    }
 }
 
 impl<T: DeserializeOwned> Decode for Option<T> {
@@ -37,6 +42,10 @@ impl<T: DeserializeOwned> Decode for Option<T> {
         source.finish()?;
         *self = Some(value);
         Ok(())
+    }
+
+    fn maker(&self) -> fn(&mut dyn Source<'_>) -> bool {
+        |source| None::<T>.decode_from(source).is_ok()
     }
 }
 
@@ -149,6 +158,27 @@ impl Token<'_> {
             Self::U64(value) => Some(value.into()),
             Self::I64(value) => Some(value.into()),
             _ => None,
+        }
+    }
+
+    /// Returns the name that the type of a value without parts has in a shape.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Bool(_) => "bool",
+            Self::U8(_) => "u8",
+            Self::U16(_) => "u16",
+            Self::U32(_) => "u32",
+            Self::U64(_) => "u64",
+            Self::I8(_) => "i8",
+            Self::I16(_) => "i16",
+            Self::I32(_) => "i32",
+            Self::I64(_) => "i64",
+            Self::F32(_) => "f32",
+            Self::F64(_) => "f64",
+            Self::Char(_) => "char",
+            Self::Text(_) => "text",
+            Self::Bytes(_) => "bytes",
+            _ => "unit",
         }
     }
 

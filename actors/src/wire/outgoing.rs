@@ -7,6 +7,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::{CallId, Payloads, Schema};
+use crate::error::Why;
 
 /// A registration that encoding has made.
 pub(crate) trait Rollback: Send + Sync {
@@ -43,6 +44,13 @@ pub struct Outgoing {
     pub calls: SmallVec<[CallId; 1]>,
     /// The protocol of a message to an actor; `None` for answers and arguments.
     pub schema: Option<&'static Schema>,
+    /// Whether `head` is encoded with names. Only a carrier that takes names gets such a message.
+    #[doc(hidden)]
+    pub is_named: bool,
+    /// Set by the carrier if the receiver must get names. If it has refused a message without them for
+    /// that reason, the sender encodes it again.
+    #[doc(hidden)]
+    pub needs_names: bool,
     pub(super) rollbacks: Rollbacks,
 }
 
@@ -77,6 +85,18 @@ impl Outgoing {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Asks the sender to encode the message with names, and returns the refusal for this one.
+    #[doc(hidden)]
+    pub fn ask_for_names(&mut self) -> Why {
+        self.needs_names = true;
+        Why::Incompatible("its receiver may have another version of its type".into())
+    }
+
+    /// Whether the message was refused because it has no names.
+    pub(crate) fn lacks_names(&self) -> bool {
+        self.needs_names && !self.is_named
     }
 
     /// Marks the message as sent, which keeps its calls registered.

@@ -26,6 +26,8 @@ enum EncodedPayload {
     Behind(u32),
     /// The bytes are part of the message.
     Here,
+    /// The bytes are part of a checkpoint.
+    Stored,
     /// The bytes are in this segment of shared memory.
     Shared(u64),
 }
@@ -37,6 +39,9 @@ impl EncodeContext<'_> {
             let Some(segment) = interchange.share(payload) else { return Ok(EncodedPayload::Here) };
             self.rollbacks.push(Arc::new(SharedPayload { carrier: self.carrier.clone(), segment }));
             return Ok(EncodedPayload::Shared(segment));
+        }
+        if self.mode.is_stored {
+            return Ok(EncodedPayload::Stored);
         }
         if self.payloads.len() >= PAYLOADS_PER_MESSAGE_MAX {
             return Err(Why::Incompatible(format!(
@@ -65,7 +70,8 @@ impl Rollback for SharedPayload {
 impl Serialize for Payload {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match with_encoding(|context| context.carry(&self.0)).map_err(ser::Error::custom)? {
-            EncodedPayload::Behind(index) => index.serialize(serializer),
+            EncodedPayload::Behind(index) => serializer.serialize_newtype_struct(PAYLOAD, &index),
+            EncodedPayload::Stored => RawBytes(&self.0).serialize(serializer),
             EncodedPayload::Here => RawBytes(&self.0).serialize(serializer),
             EncodedPayload::Shared(segment) => {
                 let place = [segment.to_le_bytes(), (self.0.len() as u64).to_le_bytes()];
@@ -79,6 +85,9 @@ impl<'de> Deserialize<'de> for Payload {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if is_reading() {
             return deserializer.deserialize_any(Inline);
+        }
+        if with_decoding(|context| Ok(context.is_stored)) == Ok(true) {
+            return deserializer.deserialize_bytes(Inline);
         }
         deserializer.deserialize_newtype_struct(PAYLOAD, Indexed)
     }

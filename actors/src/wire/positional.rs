@@ -1,16 +1,20 @@
 //! Postcard as a sink and a source, for protocols that are not worth a codec of their own.
 //!
 //! Invariants:
-//! - **PZ-1** The bytes are those that the crate `postcard` writes, and the same bytes are refused.
+//! - **PZ-1** The bytes are those that the crate `postcard` writes, and the same bytes are refused. A
+//!   value that leaves out a field is not written.
 
+mod hot;
 #[cfg(test)]
 mod tests;
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+pub(super) use self::hot::Hot;
 use super::encoding::Append;
 use super::erased::{Asked, Decode, Encode, Error, Part, Sink, Source, Token};
+use super::named::skipped;
 use super::trace::described_as;
 
 /// Appends a value of the type `name` to `bytes`.
@@ -52,10 +56,16 @@ pub(super) fn take_value<'de>(
     })
 }
 
-fn take<'de, T: Deserialize<'de>>(rest: &mut &'de [u8]) -> Result<T, postcard::Error> {
+pub(super) fn take<'de, T: Deserialize<'de>>(rest: &mut &'de [u8]) -> Result<T, postcard::Error> {
     let value;
     (value, *rest) = postcard::take_from_bytes(rest)?;
     Ok(value)
+}
+
+/// Appends a value without parts.
+pub(super) fn append_value(bytes: &mut Vec<u8>, value: Token<'_>) {
+    // Such a value can always be written to memory.
+    let _ = Writer { name: "", bytes }.value(value);
 }
 
 struct Writer<'a> {
@@ -105,12 +115,12 @@ impl Sink for Writer<'_> {
             | Part::StructVariant(variant, _) => self.append(variant.number),
             Part::Seq(Some(len)) | Part::MaybeBytes(len) | Part::Map(Some(len)) => self.append(len),
             Part::Seq(None) | Part::Map(None) => Err(postcard::Error::SerializeSeqLengthUnknown),
+            Part::SkippedField(field) => return Err(skipped(field)),
             Part::UnitStruct
             | Part::NewtypeStruct(_)
             | Part::Tuple(_)
             | Part::Struct(..)
             | Part::Field(_)
-            | Part::SkippedField(_)
             | Part::FieldsEnd
             | Part::ElementsEnd(_) => Ok(()),
         };

@@ -14,6 +14,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::trace::REPLY;
+
 /// The maximum size of an encoded shape. Types with a larger one are not compared.
 pub const SHAPE_BYTES_MAX: usize = 32 << 10;
 /// The maximum depth of a shape.
@@ -86,6 +88,43 @@ impl Shape {
         &self.0
     }
 
+    /// Whether every part is known, and the shape is small enough to be sent.
+    pub(super) fn is_complete(&self) -> bool {
+        // The replies with which a stream grants more items have no end, and bring no new type.
+        let is_grant = |around: &[Node]| {
+            matches!(around, [reply, grants, list, _]
+                if reply.name == REPLY && grants.name == "Grants" && list.what == What::List)
+        };
+        let unknown = self.0.iter().filter(|node| node.what == What::Unknown).count();
+        let grants = self.0.windows(4).filter(|it| is_grant(it) && it[3].what == What::Unknown);
+        unknown == grants.count() && Self::decode(&self.encode()).as_ref() == Some(self)
+    }
+
+    /// Returns the places that are unknown although a value has them, such as those behind a date.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hidden_fields(&self) -> Vec<String> {
+        let hidden =
+            self.0.iter().filter(|node| node.what == What::Unknown && !node.label.is_empty());
+        hidden.map(|node| quoted(&node.label)).collect()
+    }
+
+    /// Returns the nodes from the field `name` on, of a struct or a variant that has exactly `fields`.
+    pub(super) fn field(&self, fields: &[&str], name: &str) -> Option<&[Node]> {
+        let mut candidates =
+            (0..self.0.len()).filter(|&at| self.0[at].parts as usize == fields.len());
+        candidates.find_map(|at| {
+            let (mut walk, mut found) = (Walk(&self.0[at + 1..]), None);
+            for field in fields {
+                // The labels of a struct with aliases are not those of its parts.
+                walk.0.first().filter(|part| part.label == *field && part.what != What::Unknown)?;
+                found = found.or_else(|| (*field == name).then_some(walk.0));
+                walk.skip(1);
+            }
+            found
+        })
+    }
+
     /// Returns a shape that is compatible with everything.
     #[must_use]
     pub fn unknown() -> Self {
@@ -128,6 +167,12 @@ impl fmt::Debug for Shape {
         let root = self.0.first().map_or("", |root| &root.name);
         write!(f, "Shape({root}, {} places)", self.0.len())
     }
+}
+
+/// Continues a hash with FNV-1a, which is the same in all builds. It is no defence against an attacker.
+pub(super) fn fnv(hash: u64, bytes: &[u8]) -> u64 {
+    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    bytes.iter().fold(hash ^ 0xcbf2_9ce4_8422_2325, mix)
 }
 
 /// Whether the nodes form one tree in preorder within the depth limit.
@@ -206,7 +251,7 @@ pub(super) fn quoted(label: &str) -> String {
 }
 
 /// Escapes and shortens a name, which may have been received from another node.
-fn shown(name: &str) -> String {
+pub(super) fn shown(name: &str) -> String {
     name.escape_debug().take(64).collect()
 }
 

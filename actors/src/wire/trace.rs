@@ -1,8 +1,8 @@
 //! Derives the shape of a type by deserialising artificial values.
 //!
 //! The deserialiser records what the type asks for. One pass sees one variant of each enum, so the
-//! passes are repeated until all variants have been seen. A type that rejects the artificial value,
-//! such as a text that must be a date, ends a pass; the parts after it may remain unknown.
+//! passes are repeated until all variants have been seen. A text that the type rejects is tried again as a
+//! date, a URL and so on. If it takes none of them, the pass ends, and the parts after it remain unknown.
 //!
 //! The crate `serde-reflection` (0.6) cannot replace this: each nested enum must be named to it by
 //! hand, and it fails on a generic type that is used with two different arguments.
@@ -19,6 +19,7 @@ mod walker;
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
 use scoped_tls::scoped_thread_local;
 use serde::de::DeserializeOwned;
@@ -27,8 +28,11 @@ use self::obstacles::Asks;
 pub use self::obstacles::INSTEAD;
 pub(crate) use self::obstacles::{described, described_as, note_skipped, obstacles};
 use self::walker::Walker;
+use super::decoding::outside_decoding;
 use super::erased::{Decode, Source};
+use super::offline::Offline;
 use super::shape::{DEPTH_MAX, Node, Shape, What};
+use crate::carrier::Carrier;
 use crate::cell::Cell;
 use crate::engine::Engine;
 use crate::id::ActorId;
@@ -55,14 +59,18 @@ impl Shape {
     /// changed.
     #[must_use]
     pub fn of<T: DeserializeOwned>(engine: &Engine) -> Self {
-        Self::of_made(engine, make::<T>)
+        trace(&Offline::beside(engine), &None::<T>.maker())
     }
+}
 
-    fn of_made(engine: &Engine, make: fn(&mut dyn Source<'_>) -> bool) -> Self {
-        let mut trace = Trace::default();
-        trace.explore(engine, make);
-        trace.shape()
-    }
+/// Derives the shape of the type that `make` reads. The made-up values belong to `carrier`.
+pub(super) fn trace(
+    carrier: &Arc<dyn Carrier>,
+    make: &dyn Fn(&mut dyn Source<'_>) -> bool,
+) -> Shape {
+    let mut trace = Trace::default();
+    outside_decoding(carrier, || trace.explore(&carrier.engine(), make));
+    trace.shape()
 }
 
 /// Creates a reference to an actor that has ended, for a type that is being traced.
@@ -71,10 +79,6 @@ pub(crate) fn made_up_reference<M: Send + 'static>() -> Option<ActorRef<M>> {
     let engine = TRACING.is_set().then(|| TRACING.with(Clone::clone))?;
     let nobody = ActorId { origin: 0, number: 0 };
     Some(ActorRef(Route::Local(Cell::ended(engine, nobody))))
-}
-
-fn make<T: DeserializeOwned>(walker: &mut dyn Source<'_>) -> bool {
-    None::<T>.decode_from(walker).is_ok()
 }
 
 #[derive(Default)]
@@ -86,6 +90,8 @@ struct Trace {
     chosen: Vec<usize>,
     /// The innermost of these places whose value was rejected.
     refused: Option<usize>,
+    /// The place that got a sample last in this pass, unless the type has asked for more since.
+    sampled: Option<usize>,
     /// Options, lists and texts are also made empty, to see what their type does with that.
     is_thorough: bool,
     /// The places that ask for what messages do not contain.
@@ -99,6 +105,8 @@ struct Place {
     parts: Vec<usize>,
     parent: Option<usize>,
     depth: usize,
+    /// The number of samples that it has rejected.
+    rejected: usize,
     /// A value of it was created.
     made: bool,
     /// It is completely known, or cannot be explored further.
@@ -120,7 +128,7 @@ impl std::error::Error for Ended {}
 impl Trace {
     /// Lets `make` deserialise values until all parts of their type have been seen. It returns whether the
     /// type has accepted the value.
-    fn explore(&mut self, engine: &Engine, make: fn(&mut dyn Source<'_>) -> bool) {
+    fn explore(&mut self, engine: &Engine, make: &dyn Fn(&mut dyn Source<'_>) -> bool) {
         self.add(None, "");
         for _ in 0..READINGS_MAX {
             self.begin();
@@ -128,6 +136,9 @@ impl Trace {
             let read = || make(&mut Walker::new(self));
             let ended = catch_unwind(AssertUnwindSafe(|| TRACING.set(engine, read)));
             let failed = !matches!(ended, Ok(true));
+            if failed && self.tries_another_sample() {
+                continue;
+            }
             if self.is_complete(0) || !self.goes_on(failed) {
                 break;
             }
@@ -138,6 +149,19 @@ impl Trace {
         self.news = false;
         self.chosen.clear();
         self.refused = None;
+        self.sampled = None;
+    }
+
+    /// Whether the pass has ended at a sample, and there is another one to try.
+    fn tries_another_sample(&mut self) -> bool {
+        let Some(place) = self.sampled.map(|at| &mut self.places[at]) else { return false };
+        let has_more = place.rejected < walker::SAMPLES.len();
+        place.rejected += usize::from(has_more);
+        // A place that takes anything must be visited again, and so must those around it.
+        let around = self.sampled.filter(|_| has_more);
+        let around = Vec::from_iter(std::iter::successors(around, |&at| self.places[at].parent));
+        around.into_iter().for_each(|at| self.places[at].closed = false);
+        has_more
     }
 
     /// Whether another pass can find more. If this one found nothing new, the next one makes
@@ -169,6 +193,7 @@ impl Trace {
             parts: Vec::new(),
             parent,
             depth,
+            rejected: 0,
             made: false,
             closed: false,
         });

@@ -1,6 +1,6 @@
-//! Lets a node read the messages of a release whose structs have more or fewer fields.
+//! Reads the messages of an earlier release of Mobula whose structs have more or fewer fields.
 //!
-//! Messages contain no names, but the receiver has the shape of the sender. It reads a struct that differs
+//! They contain no names, but the receiver has the shape of the sender. It reads a struct that differs
 //! as a map with the sender's names, so serde fills in defaults and skips what it does not know. Answers
 //! are read without a shape, so a call whose answer differs is refused before it runs.
 
@@ -8,18 +8,12 @@ mod reader;
 #[cfg(test)]
 mod tests;
 
-use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
-use std::sync::Arc;
-
-use scoped_tls::scoped_thread_local;
 
 pub(super) use self::reader::Reader;
 use super::shape::{Misfit, Node, Shape, What, misfit, quoted};
 use super::trace::REPLY;
-
-scoped_thread_local!(static NEXT: Cell<Option<Arc<Translation>>>);
 
 /// How the messages of another release are read.
 pub struct Translation {
@@ -65,17 +59,6 @@ impl Translation {
         let Comparison { changes, changed_types, unseen, .. } = comparison;
         unseen.into_iter().for_each(|at| theirs.nodes[at].what = What::Unknown);
         Ok(Self { theirs, changes, changed_types })
-    }
-
-    /// Runs `deliver`, and translates the first message that it decodes.
-    pub fn apply<R>(self: Arc<Self>, deliver: impl FnOnce() -> R) -> R {
-        NEXT.set(&Cell::new(Some(self)), deliver)
-    }
-
-    /// Returns the translation for the message that is about to be decoded.
-    #[inline]
-    pub(super) fn take() -> Option<Arc<Self>> {
-        if NEXT.is_set() { NEXT.with(Cell::take) } else { None }
     }
 }
 

@@ -128,6 +128,7 @@ mod tests {
             directory: Directory::of(&node, "idle"),
             activations: Activations::new("idle".into()),
             introduced: true.into(),
+            hurries: false.into(),
             service: |_, _| None,
         };
         for shard in 0..=Shard::MAX {

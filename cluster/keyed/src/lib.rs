@@ -7,7 +7,10 @@
 //!
 //! Programs use this crate as `mobula::keyed`. The manual, with an example, is `docs/guides/actors/keyed.md`.
 
+mod deletion;
+mod handover;
 mod introduction;
+mod keeper;
 pub mod limits;
 mod protocol;
 mod replica;
@@ -19,4 +22,5 @@ pub mod sharding;
 mod shards;
 mod takeover;
 
+pub use deletion::delete;
 pub use service::{Keyed, KeyedBuilder, KeyedNode, KeyedStatus};

@@ -12,7 +12,8 @@ pub const STATE_BYTES_MAX: usize = 512 << 10;
 pub const WAITING_MAX: usize = keys::WAITING_MAX;
 /// How long an actor stays in memory without a message, by default.
 pub const IDLE_DEFAULT: Duration = Duration::from_secs(120);
-/// How long an actor that moves may take to finish its messages before it is killed.
+/// How long an actor that moves waits for its pipes before it goes on serving where it is. It tries again when
+/// they have ended.
 pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a node looks for changes among the hosts of a kind.
 pub const VIEW_INTERVAL: Duration = keys::VIEW_INTERVAL;

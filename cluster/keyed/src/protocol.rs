@@ -4,10 +4,11 @@ use std::marker::PhantomData;
 
 use mobula_actors::id::NodeId;
 use mobula_actors::{Kind, Protocol, Reply};
+use mobula_node::keys::Mail;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use crate::sharding::Shard;
+use crate::sharding::{Place, Shard};
 
 /// The size from which no further entry is added to a message.
 pub(crate) const PAGE_BYTES: usize = 256 << 10;
@@ -29,7 +30,7 @@ impl<A: Kind> Protocol for KeyedMsg<A> {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Stop the actors of these shards in order. The answer is the highest term that the receiver
+    /// What earlier releases have in the place of `HandOver`: stop the actors of these shards in order. The answer is the highest term that the receiver
     /// has seen, or `None` if its view disagrees.
     Release { shards: Vec<Shard>, hosts: Vec<NodeId>, reply: Reply<Option<u64>> },
     /// Accept no more writes of earlier terms. The answer lists the shards of which the receiver has
@@ -41,13 +42,52 @@ pub(crate) enum Request {
     Store { updates: Vec<Update>, reply: Reply<Vec<Shard>> },
     /// Drop these shards, which are complete on two other nodes in the given terms.
     Discard { shards: Vec<(Shard, u64)>, reply: Reply<()> },
+    /// Let the keys of these shards leave. The answer is as for `Release`, with those that are not done yet.
+    HandOver { shards: Vec<Shard>, hosts: Vec<NodeId>, reply: Reply<Option<(u64, Vec<Leaver>)>> },
+    /// List the keys of these shards that are still leaving.
+    Leavers { shards: Vec<Shard>, reply: Reply<Vec<Leaver>> },
+    /// Store the checkpoint of a leaving key. The answer is `None` until the receiver serves it in `term`.
+    Confirm { key: String, entry: Entry, term: u64, reply: Reply<Option<bool>> },
+    /// Take messages that follow their key. The answer says whether the receiver has.
+    Pass { parcel: Parcel, mail: Mail, reply: Reply<bool> },
+    /// Delete the checkpoint of a key that sleeps.
+    Delete { key: String, reply: Reply<Deletion> },
 }
+
+/// A key whose actor, checkpoint or messages are still on a previous owner of its shard.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Leaver {
+    pub(crate) hash: u64,
+    /// Its actor cannot move yet, and wants the messages that wait at the owner.
+    pub(crate) stays: bool,
+}
+
+/// What accompanies messages that follow their key.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Parcel {
+    pub(crate) key: String,
+    /// One for each message.
+    pub(crate) places: Vec<Option<Place>>,
+    /// The groups that its actor had joined.
+    pub(crate) groups: Vec<String>,
+    /// They go from the owner to an actor that stays.
+    pub(crate) is_back: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Deletion {
+    Done { had_state: bool },
+    Active,
+    Moving,
+}
+
+/// The term of the owner that wrote a checkpoint, and a counter.
+pub(crate) type Version = (u64, u64);
 
 /// The latest checkpoint of a key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry {
-    /// The term of the owner that wrote it, and a counter.
-    pub(crate) version: (u64, u64),
+    pub(crate) version: Version,
     /// `None` after the actor has deleted its state.
     pub(crate) state: Option<ByteBuf>,
 }

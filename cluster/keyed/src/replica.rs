@@ -8,14 +8,15 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use mobula_actors::id::NodeId;
-use serde_bytes::ByteBuf;
 
-use crate::protocol::{Entry, Page};
+use crate::protocol::{Entry, Page, Version};
 
 /// Tells an actor that its checkpoint is stored.
 pub(crate) type Acknowledge = Box<dyn FnOnce() + Send>;
 /// The keys that the backup has yet to get, and who waits for each.
 pub(crate) type Changes = BTreeMap<String, Vec<Acknowledge>>;
+
+pub(crate) type Awaited = BTreeMap<u64, BTreeMap<NodeId, bool>>;
 
 #[derive(Default)]
 pub(crate) struct Replica {
@@ -40,6 +41,8 @@ pub(crate) struct Ownership {
     pub(crate) backup: Option<NodeId>,
     pub(crate) progress: Progress,
     pub(crate) changes: Changes,
+    /// By the hash of each key that has yet to arrive: the hosts that it is leaving, and whether it stays there.
+    pub(crate) awaited: Awaited,
 }
 
 /// How far the backup is from having the whole shard.
@@ -84,20 +87,16 @@ impl Replica {
         }
     }
 
-    /// Stores a checkpoint, unless the ownership in which its actor started has ended.
-    pub(crate) fn write(
-        &mut self,
-        since: u64,
-        key: &str,
-        state: Option<ByteBuf>,
-        stored: Acknowledge,
-    ) {
-        let Some(ownership) = self.ownership.as_mut().filter(|held| held.since == since) else {
-            return;
-        };
+    /// Returns the version of the next checkpoint of a key, if this node owns the shard.
+    pub(crate) fn next_version(&self, key: &str) -> Option<Version> {
         let (term, count) = self.entries.get(key).map_or((0, 0), |entry| entry.version);
-        let version = (ownership.term.max(term), count.saturating_add(1));
-        self.entries.insert(key.to_owned(), Entry { version, state });
+        Some((self.ownership.as_ref()?.term.max(term), count.saturating_add(1)))
+    }
+
+    /// Stores a checkpoint and has it replicated, if this node owns the shard.
+    pub(crate) fn write(&mut self, key: &str, entry: Entry, stored: Acknowledge) {
+        let Some(ownership) = &mut self.ownership else { return };
+        self.entries.insert(key.to_owned(), entry);
         ownership.changes.entry(key.to_owned()).or_default().push(stored);
     }
 
@@ -129,9 +128,10 @@ mod tests {
         let mut replica = Replica::default();
         assert!(replica.promise(1, old));
         replica.ownership = Some(Ownership { term: 1, since: 1, ..Ownership::default() });
-        replica.write(1, "before", None, Box::new(|| ()));
+        let entry = Entry { version: (1, 1), state: None };
+        replica.write("before", entry.clone(), Box::new(|| ()));
         assert!(!replica.promise(1, new) && replica.promise(2, new) && !replica.promise(1, old));
-        replica.write(1, "after", None, Box::new(|| ()));
+        replica.write("after", entry, Box::new(|| ()));
         assert_eq!(replica.entries.keys().collect::<Vec<_>>(), ["before"]);
     }
 }

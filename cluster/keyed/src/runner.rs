@@ -1,27 +1,27 @@
-//! Runs the actor of one key: starts it from its checkpoint, restarts it, and stops it when it is
+//! Runs the actor of one key: starts it from its checkpoint, restarts it, and lets it depart when it is
 //! idle or has to move.
 
-use std::pin::pin;
+use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use mobula_actors::carrier::BoxFuture;
-use mobula_actors::spawner::{IntoSeed, Local, Notice, Order, Request, Site, Watch, start_here};
-use mobula_actors::{ActorRef, Control, Engine, Exit, Fault, Kind, SpawnError, Why};
-use parking_lot::Mutex;
-use serde_bytes::ByteBuf;
-use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use mobula_actors::spawner::{IntoSeed, Local, Order, Request, Site, start_here};
+use mobula_actors::{Activity, ActorRef, Control, Departure, Engine, Kind, SpawnError, Why};
+use mobula_node::keys;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
 
-use crate::limits::{HANDOVER_TIMEOUT, STATE_BYTES_MAX, VIEW_INTERVAL};
-use crate::replica::Acknowledge;
-use crate::sharding::{Activate, Event, Inbox, Shard};
+use crate::keeper::{Keeper, Running};
+use crate::limits::{HANDOVER_TIMEOUT, VIEW_INTERVAL};
+use crate::sharding::{Activate, Inbox, Shard};
 use crate::shards::{HANDOVER_POLL, Replicas, Shards};
 
-/// The number of messages in the actor's own mailbox. Further ones stay in the inbox, so that they can
-/// follow the key to another node.
+/// The number of messages in the actor's own mailbox. Further ones stay in the inbox, which has the limit.
 const MAILBOX_MESSAGES: usize = 64;
+/// How often an actor is looked at within its idle time.
+const IDLE_PROBES: u32 = 4;
 
 pub(crate) struct Runner<A: Kind> {
     pub(crate) engine: Engine,
@@ -30,15 +30,41 @@ pub(crate) struct Runner<A: Kind> {
     pub(crate) shards: Weak<Shards<A>>,
 }
 
+/// One run of the actor of a key.
+struct Run<'a, A: Kind> {
+    shards: &'a Shards<A>,
+    keeper: &'a Keeper,
+    inbox: &'a Inbox<A::Msg>,
+    control: Arc<dyn Control>,
+    actor: ActorRef<A::Msg>,
+}
+
+/// How long an actor that is asked to depart may take.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Urgency {
+    /// It can go on serving here, if its pipes take long or its checkpoint fails.
+    MayStay,
+    /// Its node is being drained, so it waits for its pipes and takes no more messages.
+    Draining,
+    /// The next owner cannot send messages back, so it must go even if its checkpoint fails.
+    Soon,
+    Now,
+}
+
 impl<A: Kind<Args = String>> Activate<A::Msg> for Runner<A> {
     fn run<'a>(&'a self, key: &'a str, inbox: &'a Inbox<A::Msg>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            // The shard is still on its way to this node.
-            let Some(running) = self.enter(inbox.shard, key) else {
-                return sleep(VIEW_INTERVAL).await;
+            let Some(shards) = self.shards.upgrade() else { return sleep(VIEW_INTERVAL).await };
+            let is_known = self.replicas.get(inbox.shard).entries.contains_key(key);
+            let may_start = is_known || shards.is_complete(inbox.shard);
+            // Otherwise the shard or the key is still on its way to this node.
+            let Some(running) = may_start.then(|| Running::enter(&self.replicas, key)).flatten()
+            else {
+                return Box::pin(shards.wait_for_key(inbox)).await;
             };
-            if let Err(error) = self.serve(&running.0, inbox).await {
+            if let Err(error) = self.serve(&shards, &running.0, inbox).await {
                 tracing::error!(target: "mobula::keyed", kind = A::NAME, key, %error, "a keyed actor did not start");
+                inbox.take_groups();
                 inbox.reject(|| {
                     Why::Denied("the actor failed to start; see the log of its node".into())
                 });
@@ -49,33 +75,38 @@ impl<A: Kind<Args = String>> Activate<A::Msg> for Runner<A> {
     fn retains(&self, shard: Shard) -> bool {
         self.replicas.get(shard).serving().is_some()
     }
+
+    fn pass_on<'a>(&'a self, inbox: &'a Inbox<A::Msg>) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let Some(shards) = self.shards.upgrade() else { return false };
+            shards.pass_to_owner(inbox).await
+        })
+    }
 }
 
 impl<A: Kind<Args = String>> Runner<A> {
-    fn enter(&self, shard: Shard, key: &str) -> Option<Running> {
-        let is_known = self.replicas.get(shard).entries.contains_key(key);
-        (is_known || self.shards.upgrade()?.is_complete(shard))
-            .then(|| Running::enter(&self.replicas, shard, key))?
-    }
-
-    async fn serve(&self, keeper: &Arc<Keeper>, inbox: &Inbox<A::Msg>) -> Result<(), SpawnError> {
-        let (control, actor) = Box::pin(self.start(keeper, None)).await?;
-        let mut work = pin!(async {
-            self.feed(inbox, &actor, &*control).await;
-            if timeout(HANDOVER_TIMEOUT, keeper.wind_down(&*control)).await.is_err() {
-                tracing::warn!(target: "mobula::keyed", kind = A::NAME, key = keeper.key, "a keyed actor did not stop in time and is killed");
-            }
-        });
+    async fn serve(
+        &self,
+        shards: &Shards<A>,
+        keeper: &Arc<Keeper>,
+        inbox: &Inbox<A::Msg>,
+    ) -> Result<(), SpawnError> {
+        let mut previous = None;
         loop {
+            let (control, actor) = Box::pin(self.start(keeper, previous.take())).await?;
+            let run = Run { shards, keeper, inbox, control, actor };
+            if let Some(node) = shards.directory.node() {
+                keys::rejoin(&node, &run.actor, &inbox.take_groups());
+            }
             tokio::select! {
                 biased;
-                () = &mut work => return Ok(()),
                 () = keeper.ended.notified() => {}
+                never = run.work(self.idle) => match never {},
             }
-            if control.backlog() == 0 {
+            if !Box::pin(run.finish()).await {
                 return Ok(());
             }
-            Box::pin(self.start(keeper, Some(&control))).await?;
+            previous = Some(run.control);
         }
     }
 
@@ -83,16 +114,16 @@ impl<A: Kind<Args = String>> Runner<A> {
     async fn start(
         &self,
         keeper: &Arc<Keeper>,
-        previous: Option<&Arc<dyn Control>>,
+        previous: Option<Arc<dyn Control>>,
     ) -> Result<(Arc<dyn Control>, ActorRef<A::Msg>), SpawnError> {
         let (seed, settings) =
             A::spec(keeper.key.clone()).mailbox(2 * MAILBOX_MESSAGES).into_seed();
         let mut order = Order::new(&settings);
-        order.id = previous.map_or_else(|| self.engine.next_id(), |control| control.id());
-        order.epoch = previous.map_or(order.epoch, |control| control.epoch().next());
+        order.id = previous.as_ref().map_or_else(|| self.engine.next_id(), |control| control.id());
+        order.epoch = previous.as_ref().map_or(order.epoch, |control| control.epoch().next());
         order.checkpoint = keeper.checkpoint();
         order.watch = Some(keeper.clone());
-        let previous = previous.map(|control| Arc::new(Local(control.clone())) as _);
+        let previous = previous.map(|control| Arc::new(Local(control)) as _);
         let request = Request { seed, settings, order, previous, avoid: Vec::new() };
         let control = start_here(&self.engine, &request).await?;
         *keeper.control.lock() = Some(control.clone());
@@ -101,120 +132,174 @@ impl<A: Kind<Args = String>> Runner<A> {
         let actor = actor.and_then(|actor| actor.downcast().ok()).ok_or(SpawnError::Stopping)?;
         Ok((control, *actor))
     }
+}
 
-    /// Passes messages to the actor until it is idle or evicted.
-    async fn feed(&self, inbox: &Inbox<A::Msg>, actor: &ActorRef<A::Msg>, control: &dyn Control) {
-        loop {
-            while control.backlog() >= MAILBOX_MESSAGES && !inbox.is_evicted() {
+impl<A: Kind> Run<'_, A> {
+    /// Feeds the actor, and asks it to depart when it is idle or evicted. The caller sees its end.
+    async fn work(&self, idle: Duration) -> Infallible {
+        while !self.inbox.is_evicted() {
+            tokio::select! {
+                biased;
+                () = self.feed(|| self.inbox.is_evicted()) => {}
+                () = self.fall_idle(idle) => Box::pin(self.depart()).await,
+            }
+        }
+        Box::pin(async {
+            tokio::select! {
+                never = self.leave() => never,
+                never = self.keep_confirming() => never,
+            }
+        })
+        .await
+    }
+
+    /// Passes messages to the actor until `is_done`, which is asked whenever the inbox changes.
+    async fn feed(&self, is_done: impl Fn() -> bool) {
+        while !is_done() {
+            if self.control.backlog() >= MAILBOX_MESSAGES {
                 sleep(Duration::from_millis(1)).await;
-            }
-            match timeout(self.idle, inbox.next()).await {
-                Ok(Event::Message(message)) => {
-                    // The actor has filled the rest of its mailbox itself; this exceeds the capacity.
-                    if let Err(refused) = actor.cast(message) {
-                        actor.notify(refused.message);
-                    }
+            } else if let Some(queued) = self.inbox.pop() {
+                if let Some(refused) = self.actor.pass(queued.message, queued.deadline) {
+                    // The actor was drained, and the next one gets the message.
+                    self.inbox.put_back(vec![(refused, queued.deadline)], Vec::new());
+                    return std::future::pending().await;
                 }
-                Err(_) if control.backlog() > 0 => {}
-                _ => return,
+            } else {
+                self.inbox.changed().await;
             }
         }
     }
-}
 
-/// Takes the place of a supervisor: keeps the checkpoints of one key and learns of its ends.
-struct Keeper {
-    replicas: Arc<Replicas>,
-    shard: Shard,
-    key: String,
-    /// The ownership in which the actor started.
-    since: u64,
-    control: Mutex<Option<Arc<dyn Control>>>,
-    ended: Notify,
-    /// Each checkpoint holds a clone until it is acknowledged.
-    unacknowledged: Arc<()>,
-}
-
-impl Keeper {
-    fn checkpoint(&self) -> Option<Bytes> {
-        let replica = self.replicas.get(self.shard);
-        Some(Bytes::copy_from_slice(replica.entries.get(&self.key)?.state.as_ref()?))
+    /// Returns when the actor has done nothing for `idle`, has no pipe, and is in no group.
+    async fn fall_idle(&self, idle: Duration) {
+        let (mut before, mut quiet) = (None, 0);
+        while quiet < IDLE_PROBES || !self.groups().is_empty() {
+            sleep(idle / IDLE_PROBES).await;
+            let now = self.activity().await.filter(|activity| !activity.has_pipes);
+            quiet = if now.is_some() && now == before { IDLE_PROBES.min(quiet + 1) } else { 0 };
+            before = now;
+        }
     }
 
-    fn write(&self, state: Option<ByteBuf>, stored: Acknowledge) {
-        let pending = self.unacknowledged.clone();
-        let stored = Box::new(move || {
-            stored();
-            drop(pending);
-        });
-        self.replicas.get(self.shard).write(self.since, &self.key, state, stored);
-        self.replicas.changed.notify_one();
-    }
-
-    /// Stops the actor with a last checkpoint, once it has handled and answered its messages.
-    async fn wind_down(&self, control: &dyn Control) {
-        loop {
+    async fn leave(&self) -> Infallible {
+        // No node follows one that stops with its keys, so this is the last chance for their messages.
+        while self.shards.activations.is_stopping()
+            && !self.inbox.is_leaving()
+            && self.control.backlog() > 0
+        {
             sleep(HANDOVER_POLL).await;
-            if control.backlog() == 0 && Arc::strong_count(&self.unacknowledged) == 1 {
-                control.stop(Exit::Drained);
-                sleep(VIEW_INTERVAL).await;
+        }
+        loop {
+            self.depart().await;
+            self.inbox.set_staying(true);
+            tokio::select! {
+                () = self.feed(|| false) => {}
+                () = self.next_chance() => {}
+            }
+            self.inbox.set_staying(false);
+        }
+    }
+
+    /// Asks the actor to end with a checkpoint. Returns only if it stays.
+    async fn depart(&self) {
+        self.control.depart(Departure::Move);
+        let mut asked = Instant::now();
+        loop {
+            sleep(VIEW_INTERVAL).await;
+            let (stays, is_slow) = (self.control.stays(), asked.elapsed() >= HANDOVER_TIMEOUT);
+            let how = match self.urgency() {
+                Urgency::MayStay | Urgency::Draining if stays => return,
+                Urgency::MayStay if is_slow => Departure::Postpone,
+                Urgency::Soon if stays || is_slow => Departure::MoveNow,
+                Urgency::Now => Departure::MoveNow,
+                _ => continue,
+            };
+            self.control.depart(how);
+            asked = Instant::now();
+            if how == Departure::MoveNow {
+                return std::future::pending().await;
             }
         }
     }
 
-    fn refuse(&self, bytes: usize) {
-        let fault = format!(
-            "its checkpoint has {bytes} bytes; the limit is {STATE_BYTES_MAX}: split the state over several keys"
-        );
-        if let Some(control) = &*self.control.lock() {
-            control.kill(Exit::Failed(Fault::new(fault)));
+    /// Returns when an actor that has stayed should try again.
+    async fn next_chance(&self) {
+        let earliest = Instant::now() + HANDOVER_TIMEOUT;
+        loop {
+            sleep(4 * VIEW_INTERVAL).await;
+            match self.urgency() {
+                Urgency::Soon | Urgency::Now => return,
+                _ if Instant::now() < earliest => {}
+                Urgency::MayStay if self.activity().await.is_some_and(|it| it.has_pipes) => {}
+                Urgency::MayStay | Urgency::Draining => return,
+            }
         }
     }
-}
 
-impl Watch for Keeper {
-    fn notice(&self, notice: Notice) {
-        match notice {
-            Notice::Checkpoint { state, .. } if state.len() > STATE_BYTES_MAX => {
-                self.refuse(state.len())
-            }
-            Notice::Checkpoint { state, stored, .. } => {
-                self.write(Some(ByteBuf::from(state)), stored)
-            }
-            Notice::Ended { exit, .. } => {
-                if exit == Exit::Normal && self.checkpoint().is_some() {
-                    self.write(None, Box::new(|| ()));
-                } else if exit.is_abnormal() && exit != Exit::Killed {
-                    tracing::warn!(target: "mobula::keyed", key = self.key, %exit, "a keyed actor returns to its last checkpoint");
-                }
-                self.ended.notify_one();
-            }
-            _ => {}
+    fn urgency(&self) -> Urgency {
+        let Shards { directory, activations, me, hurries, .. } = self.shards;
+        if !self.inbox.is_evicted() {
+            Urgency::MayStay
+        } else if hurries.load(Ordering::SeqCst) || activations.is_stopping() || self.is_orphaned()
+        {
+            Urgency::Now
+        } else if !self.inbox.is_leaving() || self.shards.current_owner(self.inbox.shard).is_none()
+        {
+            Urgency::Soon
+        } else if directory.view().staying.contains(me) {
+            Urgency::MayStay
+        } else {
+            Urgency::Draining
         }
     }
-}
 
-/// Counts an actor as running in its shard, and ends it when dropped.
-struct Running(Arc<Keeper>);
-
-impl Running {
-    fn enter(replicas: &Arc<Replicas>, shard: Shard, key: &str) -> Option<Self> {
-        let mut replica = replicas.get(shard);
-        let since = replica.serving()?.since;
-        replica.running += 1;
-        let (replicas, key) = (replicas.clone(), key.to_owned());
-        let (control, ended, unacknowledged) = Default::default();
-        Some(Self(Arc::new(Keeper { replicas, shard, key, since, control, ended, unacknowledged })))
+    /// Whether another node has taken the shard without a handover, so that no checkpoint counts any more.
+    fn is_orphaned(&self) -> bool {
+        !self.keeper.is_owner() && !self.inbox.is_leaving()
     }
-}
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        let control = self.0.control.lock().take();
-        if let Some(control) = control {
-            control.retire();
-            control.kill(Exit::Killed);
+    async fn keep_confirming(&self) -> Infallible {
+        loop {
+            sleep(VIEW_INTERVAL).await;
+            if self.inbox.is_leaving() {
+                self.shards.confirm_state(self.keeper).await;
+            }
         }
-        self.0.replicas.get(self.0.shard).running -= 1;
+    }
+
+    /// Waits until the last checkpoint of the ended run is safe. Returns whether another run follows here.
+    async fn finish(&self) -> bool {
+        let groups = self.groups();
+        loop {
+            if !self.inbox.is_evicted()
+                && (self.control.backlog() > 0 || self.inbox.has_work())
+                && !self.control.has_ended()
+            {
+                return true;
+            }
+            if self.keeper.unconfirmed().is_none() || self.is_orphaned() {
+                self.inbox.put_back(self.actor.take_waiting(), groups);
+                return false;
+            }
+            sleep(5 * HANDOVER_POLL).await;
+            if self.inbox.is_leaving() {
+                self.shards.confirm_state(self.keeper).await;
+            }
+        }
+    }
+
+    /// Waits until the actor is between two messages. Returns `None` if it has ended.
+    async fn activity(&self) -> Option<Activity> {
+        let (sender, activity) = oneshot::channel();
+        self.control.probe(Box::new(move |activity| {
+            // This fails if the runner has turned to something else.
+            let _ = sender.send(activity);
+        }));
+        activity.await.ok()
+    }
+
+    fn groups(&self) -> Vec<String> {
+        let node = self.shards.directory.node();
+        node.map(|node| keys::groups_of(&node, self.control.id())).unwrap_or_default()
     }
 }

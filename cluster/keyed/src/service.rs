@@ -1,12 +1,16 @@
 //! The service that hosts a kind of keyed actors on a node.
 
 use std::fmt;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
 use mobula_actors::{ActorRef, Fault, Kind, SpawnBoxed};
 use mobula_net::Verb;
+use mobula_node::check::Description;
+use mobula_node::keys::time_for_pipes;
 use mobula_node::{Extension, NoNode, Node, NodeBuilder, StatusTable, WeakNode, extension};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -87,7 +91,7 @@ impl KeyedNode for Node {
     }
 }
 
-fn label<A: Kind>() -> String {
+pub(crate) fn label<A: Kind>() -> String {
     format!("keyed:{}", A::NAME)
 }
 
@@ -111,13 +115,32 @@ impl<A: Kind> Keyed<A> {
                 status.keys += replica.entries.len();
                 settled &= view.owner(shard) == Some(shards.me)
                     && held.backup == view.backup(shard, shards.me)
-                    && held.progress == Progress::Done;
+                    && held.progress == Progress::Done
+                    && held.awaited.is_empty();
             } else {
                 status.copies += replica.entries.len();
             }
             status.unsettled_shards += usize::from(!settled);
         }
         status
+    }
+
+    /// Waits until all keys have moved away. The last host handles their waiting messages instead.
+    async fn emptied(&self, directory: &Directory) {
+        loop {
+            tokio::time::sleep(VIEW_INTERVAL).await;
+            let share = self.share();
+            if share.hosts == 0 && !self.activations.has_messages() {
+                return;
+            }
+            if share.hosts > 0
+                && share.keys + share.copies + share.unsettled_shards == 0
+                && self.activations.count() == 0
+            {
+                directory.send_away().await;
+                return self.activations.drained().await;
+            }
+        }
     }
 }
 
@@ -140,7 +163,15 @@ impl<A: Kind<Args = String>> Extension for Keyed<A> {
             directory: Directory::of(&node, self.activations.label()),
             activations: self.activations.clone(),
             introduced: false.into(),
+            hurries: false.into(),
             service: Node::extension_on::<Self>,
+        });
+        let (copies, activations) = (replicas.clone(), Arc::downgrade(&self.activations));
+        shards.directory.has_strays.get_or_init(|| {
+            Box::new(move |shard| {
+                let is_served = copies.get(shard).serving().is_some();
+                !is_served && activations.upgrade().is_some_and(|it| it.has_inbox_in(shard))
+            })
         });
         let engine = extension::engine(&node).clone();
         let runner =
@@ -150,6 +181,7 @@ impl<A: Kind<Args = String>> Extension for Keyed<A> {
         Handle::current().spawn_boxed(shards.clone().get_introduced());
         Handle::current().spawn_boxed(shards.clone().keep_balanced());
         Handle::current().spawn_boxed(shards.clone().keep_replicated());
+        Handle::current().spawn_boxed(shards.clone().follow_leavers());
         Ok(())
     }
 
@@ -157,6 +189,10 @@ impl<A: Kind<Args = String>> Extension for Keyed<A> {
         if let Some(shards) = self.shards.get() {
             shards.answer(from, message.0);
         }
+    }
+
+    fn describe(&self, program: &mut Description) {
+        program.actors::<A>(&format!("keyed {}", A::NAME));
     }
 
     async fn status(&self) -> KeyedStatus {
@@ -176,14 +212,21 @@ impl<A: Kind<Args = String>> Extension for Keyed<A> {
         vec![table]
     }
 
-    async fn drain(&self, _: Duration) {
-        loop {
-            tokio::time::sleep(VIEW_INTERVAL).await;
-            let share = self.share();
-            if share.hosts == 0 || share.keys + share.copies + share.unsettled_shards == 0 {
-                return self.activations.drained().await;
-            }
+    async fn drain(&self, timeout: Duration) {
+        let Some(shards) = self.shards.get() else { return };
+        let mut emptied = pin!(self.emptied(&shards.directory));
+        if tokio::time::timeout(time_for_pipes(timeout), &mut emptied).await.is_ok() {
+            return;
         }
+        shards.hurries.store(true, Ordering::SeqCst);
+        let keys = self.activations.count();
+        if keys > 0 {
+            tracing::warn!(
+                target: "mobula::keyed", kind = A::NAME, keys,
+                "the time of a drain is nearly up, and keyed actors are still busy: give the drain more time"
+            );
+        }
+        emptied.await;
     }
 
     async fn stop(&self) {

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{Kind, Reply, SpawnBoxed};
+use mobula_actors::{ActorRef, Kind, Reply, SpawnBoxed};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -22,6 +22,8 @@ pub(crate) struct Replicas {
     shards: Vec<Mutex<Replica>>,
     /// There is something to replicate.
     pub(crate) changed: Notify,
+    /// Keys may have begun to be awaited.
+    pub(crate) awaits: Notify,
 }
 
 impl Default for Replicas {
@@ -29,6 +31,7 @@ impl Default for Replicas {
         Self {
             shards: (0..=Shard::MAX).map(|_| Mutex::default()).collect(),
             changed: Notify::new(),
+            awaits: Notify::new(),
         }
     }
 }
@@ -46,9 +49,10 @@ pub(crate) struct Shards<A: Kind> {
     pub(crate) activations: Arc<Activations<A::Msg>>,
     /// Whether the view has included all hosts that the peers knew.
     pub(crate) introduced: AtomicBool,
+    /// Whether the time of a drain is nearly up.
+    pub(crate) hurries: AtomicBool,
     /// Returns the service of the kind on a node.
-    pub(crate) service:
-        fn(&mobula_node::Node, NodeId) -> Option<mobula_actors::ActorRef<KeyedMsg<A>>>,
+    pub(crate) service: fn(&mobula_node::Node, NodeId) -> Option<ActorRef<KeyedMsg<A>>>,
 }
 
 impl<A: Kind> Shards<A> {
@@ -58,7 +62,7 @@ impl<A: Kind> Shards<A> {
         host: NodeId,
         request: impl FnOnce(Reply<T>) -> Request,
     ) -> Option<T> {
-        let service = (self.service)(&self.directory.node()?, host)?;
+        let service = self.service_on(host)?;
         let call = service.call(|reply| request(reply).into());
         let gone = async {
             while self.directory.view().hosts.contains(&host) {
@@ -73,9 +77,33 @@ impl<A: Kind> Shards<A> {
         }
     }
 
+    pub(crate) fn service_on(&self, host: NodeId) -> Option<ActorRef<KeyedMsg<A>>> {
+        (self.service)(&self.directory.node()?, host)
+    }
+
     pub(crate) fn answer(self: &Arc<Self>, from: NodeId, request: Request) {
-        self.activations.mentions.note(from);
+        // Only hosts send the other requests.
+        if !matches!(request, Request::Delete { .. }) {
+            self.activations.mentions.note(from);
+        }
         match request {
+            Request::HandOver { shards, hosts, reply } if self.agrees(&shards, &hosts) => {
+                self.let_go(&shards);
+                let this = self.clone();
+                Handle::current().spawn_boxed(async move {
+                    let leavers = this.slow_leavers(&shards).await;
+                    reply.send(Some((this.highest_term(&shards), leavers)));
+                });
+            }
+            Request::HandOver { reply, .. } => reply.send(None),
+            Request::Leavers { shards, reply } => reply.send(self.activations.leavers(&shards)),
+            Request::Confirm { key, entry, term, reply } => {
+                self.store_confirmed(from, &key, entry, term, reply)
+            }
+            Request::Pass { parcel, mail, reply } => {
+                reply.send(self.receive_parcel(from, parcel, mail))
+            }
+            Request::Delete { key, reply } => self.delete(&key, reply),
             Request::Release { shards, hosts, reply } => {
                 let this = self.clone();
                 Handle::current()
@@ -118,10 +146,16 @@ impl<A: Kind> Shards<A> {
         granted.then_some(shards)
     }
 
-    async fn release(&self, shards: &[Shard], hosts: &[NodeId]) -> Option<u64> {
+    /// Whether a node that sees these hosts may take the shards.
+    fn agrees(&self, shards: &[Shard], hosts: &[NodeId]) -> bool {
         let view = self.directory.view();
-        let misses_a_host = view.hosts.iter().any(|host| !hosts.contains(host));
-        if misses_a_host || shards.iter().any(|shard| view.owner(*shard) == Some(self.me)) {
+        view.hosts.iter().all(|host| hosts.contains(host))
+            && shards.iter().all(|shard| view.owner(*shard) != Some(self.me))
+    }
+
+    /// Gives shards to a node of an earlier release, which waits for all their actors.
+    async fn release(&self, shards: &[Shard], hosts: &[NodeId]) -> Option<u64> {
+        if !self.agrees(shards, hosts) {
             return None;
         }
         for shard in shards {
@@ -156,11 +190,12 @@ impl<A: Kind> Shards<A> {
         change: impl FnOnce(&mut Replica),
     ) -> bool {
         let mut replica = self.replicas.get(shard);
+        let was_serving = replica.serving().is_some();
         if !replica.promise(term, node) {
             return false;
         }
         change(&mut replica);
-        let has_stale_actors = replica.ownership.is_none() && replica.running > 0;
+        let has_stale_actors = was_serving && replica.ownership.is_none();
         drop(replica);
         if has_stale_actors {
             self.activations.evict(|other| other == shard);

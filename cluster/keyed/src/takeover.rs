@@ -5,9 +5,10 @@ use std::sync::Arc;
 use futures::future::join_all;
 use mobula_actors::Kind;
 use mobula_actors::id::NodeId;
+use mobula_node::keys::is_earlier_release;
 
 use crate::limits::VIEW_INTERVAL;
-use crate::protocol::Request;
+use crate::protocol::{Leaver, Request};
 use crate::replica::{Ownership, Progress};
 use crate::sharding::{Shard, View};
 use crate::shards::Shards;
@@ -45,17 +46,40 @@ impl<A: Kind> Shards<A> {
 
     async fn take_over(&self, shards: &[Shard], view: &View) -> Option<()> {
         let others = || view.hosts.iter().copied().filter(|host| *host != self.me);
-        let release =
-            |reply| Request::Release { shards: shards.to_vec(), hosts: view.hosts.clone(), reply };
-        let released = join_all(others().map(|host| self.ask(host, release))).await;
-        let terms: Vec<u64> = released.into_iter().map(Option::flatten).collect::<Option<_>>()?;
-        let term = terms.into_iter().fold(self.highest_term(shards), u64::max).saturating_add(1);
+        let released =
+            join_all(others().map(|host| self.ask_to_hand_over(host, shards, view))).await;
+        let (mut term, mut leavers) = (self.highest_term(shards), Vec::new());
+        for (host, answer) in others().zip(released) {
+            let (highest, keys) = answer?;
+            term = term.max(highest);
+            leavers.push((host, keys));
+        }
+        let term = term.saturating_add(1);
         self.claim(shards.to_vec(), term, self.me)?;
         let merged = join_all(others().map(|host| self.claim_and_merge(host, shards, term))).await;
         merged.into_iter().collect::<Option<()>>()?;
-        shards.iter().for_each(|shard| self.begin_serving(*shard, term, view));
+        leavers.push((self.me, self.activations.leavers(shards)));
+        shards.iter().for_each(|shard| self.begin_serving(*shard, term, view, &leavers));
         self.replicas.changed.notify_one();
+        self.replicas.awaits.notify_one();
         Some(())
+    }
+
+    /// Returns the highest term that `host` has seen, and the keys that are still leaving it.
+    async fn ask_to_hand_over(
+        &self,
+        host: NodeId,
+        shards: &[Shard],
+        view: &View,
+    ) -> Option<(u64, Vec<Leaver>)> {
+        let (shards, hosts) = (shards.to_vec(), view.hosts.clone());
+        if is_earlier_release(&self.directory.node()?, host) {
+            return Some((
+                self.ask(host, |reply| Request::Release { shards, hosts, reply }).await??,
+                Vec::new(),
+            ));
+        }
+        self.ask(host, |reply| Request::HandOver { shards, hosts, reply }).await?
     }
 
     async fn claim_and_merge(&self, host: NodeId, shards: &[Shard], term: u64) -> Option<()> {
@@ -75,9 +99,16 @@ impl<A: Kind> Shards<A> {
         Some(())
     }
 
-    fn begin_serving(&self, shard: Shard, term: u64, view: &View) {
+    fn begin_serving(
+        &self,
+        shard: Shard,
+        term: u64,
+        view: &View,
+        leavers: &[(NodeId, Vec<Leaver>)],
+    ) {
         let mut replica = self.replicas.get(shard);
-        if replica.promised != Some((term, self.me)) {
+        // This node may have let the shard go meanwhile, and its next owner does not ask again.
+        if replica.promised != Some((term, self.me)) || !self.directory.owns(shard) {
             return;
         }
         let ownership = replica
@@ -87,5 +118,11 @@ impl<A: Kind> Shards<A> {
         ownership.released = false;
         ownership.consulted.clone_from(&view.hosts);
         ownership.progress = Progress::default();
+        ownership.awaited.clear();
+        for (host, leavers) in leavers {
+            for leaver in leavers.iter().filter(|leaver| leaver.hash as Shard == shard) {
+                ownership.awaited.entry(leaver.hash).or_default().insert(*host, leaver.stays);
+            }
+        }
     }
 }

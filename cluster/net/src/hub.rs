@@ -230,6 +230,10 @@ impl Hub {
         }
     }
 
+    pub(super) fn linked(&self) -> Vec<PeerKey> {
+        self.links().map.keys().copied().collect()
+    }
+
     fn links(&self) -> MutexGuard<'_, Links> {
         self.links.lock()
     }

@@ -15,6 +15,8 @@ use super::limits::{MEMBERS_MAX, QUARANTINE, STRIKES_MAX, STRIKES_WITHIN};
 #[derive(Debug, Default)]
 pub(super) struct Strikes {
     members: BTreeMap<PeerKey, Record>,
+    /// While a test separates this node from others, the peers on its side.
+    pub(super) side: Option<Vec<PeerKey>>,
 }
 
 #[derive(Debug, Default)]
@@ -52,6 +54,7 @@ impl Strikes {
     /// Whether a member is in quarantine.
     pub(super) fn is_out(&self, key: &PeerKey, now: Instant) -> bool {
         self.members.get(key).is_some_and(|record| record.is_out(now))
+            || self.side.as_ref().is_some_and(|side| !side.contains(key))
     }
 
     /// The members in quarantine.

@@ -1,6 +1,7 @@
 //! Builds a node that joins a cluster.
 
 mod peer_to_peer;
+pub(crate) mod rehearsal;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -23,6 +24,7 @@ use crate::members::peers::origin_of;
 use crate::members::seeds::{Seeds, with_ip};
 use crate::objects::shared_memory::SharedMemory;
 use crate::programs::Programs;
+use crate::routing::encodings::NAMES;
 use crate::routing::inbound::NetworkHandler;
 use crate::routing::shapes::SHAPES;
 use crate::running::assemble;
@@ -240,7 +242,7 @@ impl NodeBuilder {
     /// it reaches: here libp2p and the actors of all modules. A boxed future is compiled once.
     #[inline(never)]
     fn start_boxed(self) -> BoxFuture<'static, Result<Node, NodeError>> {
-        Box::pin(self.start_node())
+        Box::pin(async move { self.unless_rehearsing().await?.start_node().await })
     }
 
     async fn start_node(mut self) -> Result<Node, NodeError> {
@@ -255,7 +257,7 @@ impl NodeBuilder {
         config.listen = self.listen.clone();
         config.announce = self.announce.clone();
         (config.relay, config.relayed, config.mdns) = (self.relay, self.relayed, self.mdns);
-        config.features = SHAPES;
+        config.features = SHAPES | NAMES;
         let id = NodeId { key: config.identity.peer_key(), boot: config.boot };
         let runtime = System::start()?;
         let engine = Engine::new(origin_of(id), Handle::current());

@@ -90,6 +90,7 @@ impl Cluster {
     fn connect_modules(&self) {
         self.routing.watch_with(Arc::downgrade(&self.monitors));
         self.routing.host_with(Arc::downgrade(&self.hosting) as Weak<_>);
+        self.hosting.groups.get_or_init(|| Arc::downgrade(&self.groups));
         self.hosting.leave_orphans_to(Arc::downgrade(&self.trees));
         self.peers.serve(Arc::downgrade(&self.routing) as Weak<_>, self.listeners());
     }

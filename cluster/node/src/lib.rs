@@ -27,6 +27,8 @@ mod around;
 #[cfg(feature = "net")]
 mod builder;
 #[cfg(feature = "net")]
+pub mod check;
+#[cfg(feature = "net")]
 mod cluster;
 #[cfg(feature = "net")]
 mod config;
@@ -73,6 +75,7 @@ mod rejoin;
 mod routing;
 #[cfg(feature = "net")]
 mod running;
+mod stopping;
 #[cfg(feature = "net")]
 pub mod testing;
 #[cfg(feature = "net")]
@@ -269,6 +272,9 @@ impl Node {
     fn start_tree(&self, spec: SupervisorSpec) -> BoxFuture<'_, Result<Tree, SuperviseError>> {
         #[cfg(feature = "net")]
         if let Some(clustered) = &self.0.cluster {
+            if let Err(rehearsed) = self.rehearse_tree(&spec) {
+                return Box::pin(std::future::ready(Err(rehearsed)));
+            }
             return Box::pin(clustered.placer.supervise(spec));
         }
         if spec.is_on_cluster() {
@@ -286,6 +292,13 @@ impl Node {
     #[must_use]
     pub fn inspect(&self, actor: impl Into<ActorId>) -> Option<Inspection> {
         self.0.engine.inspect(actor)
+    }
+
+    /// Subscribes to the messages that this node accepts and that are never handled; see
+    /// [`Engine::dead_letters`].
+    #[must_use]
+    pub fn dead_letters(&self) -> mobula_actors::DeadLetters {
+        self.0.engine.dead_letters()
     }
 
     /// Inspects all actors of this node, including supervisors and the node's own actors; see
@@ -318,6 +331,7 @@ impl Node {
     ) -> Result<ActorRef<A::Msg>, SpawnError> {
         #[cfg(feature = "net")]
         if let Some(clustered) = &self.0.cluster {
+            builder::rehearsal::end_before_actor();
             return clustered.spawn(spec).await;
         }
         self.0.engine.spawn(spec).await
@@ -342,36 +356,7 @@ impl Node {
     ///
     /// Trees [on the cluster](SupervisorSpec::on_cluster) do not end: another node continues them.
     pub async fn stop(&self) {
-        self.stop_in_order().await;
-    }
-
-    /// Boxed, so that it is compiled only in this crate.
-    #[inline(never)]
-    fn stop_in_order(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            #[cfg(feature = "net")]
-            if let Some(clustered) = &self.0.cluster {
-                self.drain(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
-                let extensions = &clustered.cluster.extensions;
-                extensions.stop(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
-                clustered.cluster.trees.hand_over().await;
-                clustered.cluster.trees.release_trees();
-            }
-            let trees = self.0.trees.take();
-            for tree in trees.iter().rev() {
-                tree.stop(STOP_TIMEOUT).await;
-            }
-            #[cfg(feature = "net")]
-            if let Some(clustered) = &self.0.cluster {
-                clustered.dismiss_hosted().await;
-            }
-            self.0.engine.stop();
-            #[cfg(feature = "net")]
-            if let Some(clustered) = &self.0.cluster {
-                clustered.leave().await;
-            }
-            self.0.end();
-        })
+        self.stop_in_order(None).await;
     }
 }
 

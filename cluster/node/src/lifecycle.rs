@@ -3,7 +3,8 @@
 //! 1. It reports that it is not ready.
 //! 2. Its [entrances](Entrance) close, and finish their open requests.
 //! 3. It is drained.
-//! 4. It stops.
+//! 4. The actors that remain handle their waiting messages.
+//! 5. It stops.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -66,8 +67,9 @@ pub(crate) struct Lifecycle {
 
 impl Node {
     /// Shuts the node down without losing a request: it stops being [ready](Self::is_ready), its
-    /// entrances finish their open requests, it is [drained](Self::drain) for up to `drain_timeout`,
-    /// and it [stops](Self::stop). Several callers share one shutdown.
+    /// entrances finish their open requests, it is [drained](Self::drain), the actors that remain
+    /// handle their waiting messages and run their `stop` hooks, and it [stops](Self::stop). What is not
+    /// done after `drain_timeout` is cut short and logged. Several callers share one shutdown.
     ///
     /// # Cancel safety
     /// The node stays in the step that it has reached. Call [`stop`](Self::stop) to skip the rest.
@@ -97,6 +99,7 @@ impl Node {
     /// # }
     /// ```
     pub async fn shut_down_on_signal(&self, drain_timeout: Duration) -> Result<(), ShutdownError> {
+        crate::builder::rehearsal::end();
         let lifecycle = &self.0.lifecycle;
         let (mut signals, mut requested) = (Signals::new()?, lifecycle.requested.subscribe());
         tokio::select! {
@@ -176,14 +179,16 @@ impl Node {
         Box::pin(async move {
             let entrances = self.0.lifecycle.entrances.lock().clone();
             join_all(entrances.iter().map(|entrance| entrance.close())).await;
+            let deadline =
+                tokio::time::Instant::now() + drain_timeout.min(mobula_actors::DEADLINE_MAX);
             if self.cluster().is_some() {
                 let drained = self.drain(drain_timeout).await;
                 tracing::info!(
-                    target: "mobula::node", moved = drained.moved, remaining = drained.left,
-                    "drained the node"
+                                    target: "mobula::node", moved = drained.moved, remaining = drained.left,
+                                    "drained the node"
                 );
             }
-            self.stop().await;
+            self.stop_in_order(Some(deadline)).await;
         })
     }
 }

@@ -110,10 +110,6 @@ impl Clustered {
         reference::<A>(self.placer.clone().place(request).await?)
     }
 
-    pub(crate) async fn dismiss_hosted(&self) {
-        self.cluster.hosting.dismiss_hosted().await;
-    }
-
     /// Called when the node is dropped: the hosted actors end with it, and their homes must not
     /// take that for an ordinary end.
     pub(crate) fn fall_silent(&self) {

@@ -70,6 +70,14 @@ impl Child for DurableChild {
         self.child.stop(if self.departure.get().is_some() { Exit::Drained } else { exit });
     }
 
+    fn drain(&self) {
+        if self.stays() || self.departure.get().is_some() {
+            self.stop(Exit::Shutdown)
+        } else {
+            self.child.drain()
+        }
+    }
+
     fn kill(&self) {
         if self.stays() { self.detach() } else { self.child.kill() }
     }

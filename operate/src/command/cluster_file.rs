@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use mobula_node::NodeConfig;
+use mobula_node::check::Rehearsal;
 use serde::Deserialize;
 
 use crate::error::{Context, Result};
@@ -77,6 +79,20 @@ impl ClusterFile {
         };
         let program = program.map_or_else(installed, |name| format!("./{name}"));
         format!("{}\nexec {program} {}\n", lines.join("\n"), args.join(" "))
+    }
+
+    /// Returns the script that lets the copied `program` rehearse. It gets neither a key nor an address.
+    pub(super) fn check_script(&self, program: &str) -> String {
+        let own =
+            self.env.iter().filter(|(name, _)| !NodeConfig::VARIABLES.contains(&name.as_str()));
+        let variables: String =
+            own.map(|(name, value)| format!("export {name}={}; ", quote(value))).collect();
+        let args: Vec<_> = self.args.iter().map(|arg| quote(arg)).collect();
+        format!(
+            "{variables}{}=\"$PWD/check\" exec ./{program} {}",
+            Rehearsal::VARIABLE,
+            args.join(" ")
+        )
     }
 
     fn variables(&self, host: &Host) -> [(&'static str, String); 10] {

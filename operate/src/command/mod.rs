@@ -1,5 +1,6 @@
 //! The subcommands of `mobula` that start and watch a cluster.
 
+mod check;
 mod cluster_file;
 mod connect;
 mod job_client;
@@ -28,10 +29,12 @@ pub use node::{OperateArgs, start_driver, start_member};
 pub enum Command {
     /// Runs several nodes of a program on this machine, with a dashboard.
     Run(run::RunArgs),
+    /// Lists what the deploy of a new program would refuse, lose or change. Exits with 1 on the first two.
+    Check(check::CheckArgs),
     /// Starts a cluster on other hosts over ssh, or updates it one node at a time.
     Up(up::UpArgs),
     /// Drains and stops the nodes that `mobula up` has started.
-    #[command(mut_arg("restart", |flag| flag.hide(true)))]
+    #[command(mut_arg("restart", |flag| flag.hide(true)), mut_arg("no_check", |flag| flag.hide(true)))]
     Down(up::UpArgs),
     /// Prints the Kubernetes objects of a cluster.
     Manifest(manifest::ManifestArgs),
@@ -64,6 +67,7 @@ impl Command {
         match self {
             Self::Run(args) => return run::run(args).await,
             Self::Submit(args) => return submit::submit(args).await,
+            Self::Check(args) => return check::check(args).await,
             Self::Up(args) => up::up(args).await?,
             Self::Down(args) => up::down(args).await?,
             Self::Manifest(args) => manifest::manifest(&args)?,

@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
-use mobula_command::{PYTHON_MARK, STATE_DEFAULT};
+use mobula_command::{ConnectArgs, PYTHON_MARK, STATE_DEFAULT};
 use mobula_net::{Certificate, Identity};
+use mobula_node::check::{Finding, Rehearsal};
 
+use super::check::{findings, no_answer};
 use super::cluster_file::{ClusterFile, Host};
 use super::render::note;
 use crate::error::{Context, OperateError, Result};
@@ -29,6 +31,9 @@ pub struct UpArgs {
     /// their hosts.
     #[arg(long)]
     restart: bool,
+    /// Deploys a new program even if `mobula check` finds that something would be refused or lost.
+    #[arg(long)]
+    no_check: bool,
 }
 
 struct Deployment {
@@ -36,6 +41,7 @@ struct Deployment {
     state: StateDir,
     program: Option<Program>,
     restart: bool,
+    checks: bool,
 }
 
 struct Program {
@@ -58,7 +64,9 @@ pub(super) async fn up(args: UpArgs) -> Result<()> {
     let program = file.program.as_deref().map(Program::read).transpose()?;
     let path = args.state_of(&file);
     let (state, _lock) = StateDir::claim(&path)?;
-    Deployment { file, state, program, restart: args.restart }.apply().await?;
+    Deployment { file, state, program, restart: args.restart, checks: !args.no_check }
+        .apply()
+        .await?;
     note(&format!("the cluster is up; see it with `mobula dash --state {}`", path.display()));
     Ok(())
 }
@@ -66,6 +74,9 @@ pub(super) async fn up(args: UpArgs) -> Result<()> {
 pub(super) async fn down(args: UpArgs) -> Result<()> {
     if args.restart {
         return Err(OperateError::new("to restart the nodes, run `mobula up --restart`"));
+    }
+    if args.no_check {
+        return Err(OperateError::new("`--no-check` belongs to `mobula up`"));
     }
     let mut file = ClusterFile::load(&args.file)?;
     // Spares stop last, or an autoscaler could start them again.
@@ -105,6 +116,9 @@ impl Deployment {
             |wanted| hosts.iter().filter(move |(_, step)| *step == wanted).map(|(node, _)| node);
         // An autoscaler may start a spare at once, but must not get an update that has yet to succeed.
         let is_update = with(Step::Update).next().is_some();
+        if let Some(node) = with(Step::Update).next().filter(|_| self.checks) {
+            self.check(node).await?;
+        }
         let (late, early) = with(Step::StandBy).partition(|_| is_update);
         stand_by(early).await?;
         // A node waits for the others, so all are started before the first is waited for.
@@ -122,6 +136,44 @@ impl Deployment {
         }
         if self.program.is_none() && with(Step::Keep).next().is_some() {
             note("if Python files or packages have changed on the hosts, add --restart");
+        }
+        Ok(())
+    }
+
+    /// Runs `mobula check` with the program on a host, where it has all that it needs.
+    async fn check(&self, node: &RemoteNode) -> Result<()> {
+        let Some(program) = &self.program else { return Ok(()) };
+        // Any other program would not stop by itself.
+        let mark = Rehearsal::VARIABLE.as_bytes();
+        if !program.bytes.windows(mark.len()).any(|bytes| bytes == mark) {
+            return Ok(note(
+                "the deploy is not checked: the program is a script, or of an earlier release of Mobula",
+            ));
+        }
+        let rehearse = async |question: Vec<u8>| {
+            let receive = receive(Rehearsal::QUESTION, &question, "600");
+            let (run, answer) = (self.file.check_script(&program.name), Rehearsal::ANSWER);
+            let script = format!(
+                "rm -rf check; mkdir check; cd check; {receive}; cd ..; ({run}) >check/log 2>&1 </dev/null || true; if [ -e check/{answer} ]; then od -An -v -tu1 check/{answer}; else echo ended; tail check/log; fi; rm -r check"
+            );
+            let output = node.run(&script, &question).await?;
+            output
+                .split_whitespace()
+                .map(str::parse)
+                .collect::<Result<_, _>>()
+                .map_err(|_| no_answer(output.trim_start_matches("ended")))
+        };
+        let findings =
+            match findings(&ConnectArgs::of_state(self.state.path.clone()), rehearse).await {
+                Ok(findings) => findings,
+                // The hosts may be reachable by ssh alone.
+                Err(error) => return Ok(note(&format!("the deploy is not checked: {error}"))),
+            };
+        findings.iter().for_each(|finding| note(&finding.to_string()));
+        if findings.iter().any(Finding::is_harmful) {
+            return Err(OperateError::new(
+                "no node was replaced: change the program, or add --no-check to deploy it as it is",
+            ));
         }
         Ok(())
     }

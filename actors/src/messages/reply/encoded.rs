@@ -13,10 +13,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
 use super::remote::{EncodeAnswer, Leaving, RemoteReply, encode_answer};
 use super::{Reply, Side};
-use crate::id::NodeId;
+use crate::id::{ActorId, NodeId};
 use crate::interchange::{self, Extension, extension, is_reading};
 use crate::wire::erased::is_erased;
-use crate::wire::{CallId, REPLY, Wire, detached, note_skipped, with_decoding, with_encoding};
+use crate::wire::{
+    CallId, REPLY, Wire, detached, note_answer, note_skipped, sample, with_decoding, with_encoding,
+};
 
 enum EncodedReply {
     /// Most calls belong to the sending node, whose id is omitted.
@@ -74,7 +76,9 @@ fn received(call: &ReceivedCall, encode: EncodeAnswer) -> Result<Arc<RemoteReply
 impl Serialize for EncodedReply {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Self::ForNode(origin, number) => (origin, number).serialize(serializer),
+            Self::ForNode(origin, number) => {
+                serializer.serialize_newtype_struct(REPLY, &(origin, number))
+            }
             Self::ForProcess(number) => {
                 Extension(interchange::REPLY, &number.to_le_bytes()).serialize(serializer)
             }
@@ -117,7 +121,8 @@ impl<'de, T: Wire> Visitor<'de> for ReplyVisitor<T> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut seen: A) -> Result<Reply<T>, A::Error> {
         if let Some(answer) = seen.next_element::<T>()? {
             note_skipped(&&answer);
+            note_answer(&&answer, sample::<T>);
         }
-        Ok(Reply(Side::Spent))
+        Ok(Reply::pair(ActorId { origin: 0, number: 0 }).0)
     }
 }

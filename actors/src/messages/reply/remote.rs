@@ -12,8 +12,8 @@ use crate::error::{CallError, Lost, Why};
 use crate::id::{ActorId, NodeId};
 use crate::mailbox::sync::{AtomicU64, Ordering, fence};
 use crate::wire::{
-    CallId, DecodeContext, EncodeContext, Outgoing, Payloads, Place, REPLIES_PER_MESSAGE_MAX,
-    Rollback, Wire, decode_into, encode, encode_cold, unanswered,
+    CallId, DecodeContext, EncodeContext, Mode, Outgoing, Payloads, Place, REPLIES_PER_MESSAGE_MAX,
+    Rollback, Wire, decode_into, encode_answer_as, unanswered,
 };
 
 /// The reply to a caller on another node.
@@ -26,10 +26,12 @@ pub(super) struct RemoteReply {
     target: Option<ActorId>,
     /// The reply came directly from the node of the caller.
     direct: bool,
+    /// Nothing proves that the caller has the same type for the answer.
+    needs_names: bool,
     pub(super) cancelled: Signal,
 }
 
-pub(super) type EncodeAnswer = fn(&Arc<dyn Carrier>, &dyn Any) -> Result<Outgoing, Why>;
+pub(super) type EncodeAnswer = fn(&Arc<dyn Carrier>, &dyn Any, Mode) -> Result<Outgoing, Why>;
 
 /// Decodes an answer and gives it to a remote reply.
 type PassAnswer = fn(EncodedAnswer<'_>, &RemoteReply) -> Result<(), CallError>;
@@ -117,11 +119,12 @@ impl RemoteReply {
         let (carrier, target) = (context.carrier.clone(), context.to);
         let (sent, direct) = (AtomicU64::new(0), call.origin == context.from);
         let cancelled = Signal::default();
-        Arc::new(Self { carrier, call, encode, sent, target, direct, cancelled })
+        let needs_names = context.is_named || (!direct && carrier.takes_names());
+        Arc::new(Self { carrier, call, encode, sent, target, direct, needs_names, cancelled })
     }
 
     pub(super) fn answer(&self, value: &dyn Any) {
-        let answer = (self.encode)(&self.carrier, value)
+        let answer = (self.encode)(&self.carrier, value, Mode::with_names(self.needs_names))
             .map_err(|why| CallError::Unknown(Lost::Undecodable(why.to_string())));
         self.carrier.reply(self.call, answer);
     }
@@ -148,13 +151,18 @@ impl Leaving<'_> {
 
     /// Registers the reply for sending, and returns its call number.
     pub(super) fn register(self, context: &mut EncodeContext<'_>) -> Result<CallId, Why> {
+        if context.mode.is_stored {
+            return Err(Why::Incompatible(
+                "a reply cannot be stored: give it `#[serde(skip)]`".into(),
+            ));
+        }
         if context.calls.len() >= REPLIES_PER_MESSAGE_MAX {
             return Err(Why::TooManyCalls);
         }
         let call = match self {
             Self::Local(call, answer) => {
                 let id = context.carrier.register(answer)?;
-                if context.is_forwarded {
+                if context.mode.is_forwarded {
                     call.state().is_local.store(false, Ordering::Release);
                 }
                 mark_sent(&*call, context.carrier, id);
@@ -201,7 +209,7 @@ fn relay(
         remote: remote.clone(),
         carrier: context.carrier.clone(),
         number: AtomicU64::new(0),
-        is_forwarded: context.is_forwarded,
+        is_forwarded: context.mode.is_forwarded,
         pass,
     });
     let call = context.carrier.register(relayed.clone())?;
@@ -216,11 +224,12 @@ fn relay(
 pub(super) fn encode_answer<T: Wire, const IS_COLD: bool>(
     carrier: &Arc<dyn Carrier>,
     answer: &dyn Any,
+    mode: Mode,
 ) -> Result<Outgoing, Why> {
     let Some(answer) = answer.downcast_ref::<T>() else {
         unreachable!("a reply takes answers of one type")
     };
-    if IS_COLD { encode_cold(carrier, answer) } else { encode(carrier, answer) }
+    encode_answer_as::<T, IS_COLD>(carrier, answer, mode)
 }
 
 #[inline(never)]

@@ -1,7 +1,7 @@
 //! Finds what serde can derive and postcard cannot carry, so that it is named before it fails.
 //!
-//! The bytes between nodes contain no names and no types. A type that asks for them cannot be read,
-//! and a field that is left out shifts those behind it.
+//! Nodes of earlier releases send neither names nor types. A type that asks for them cannot be read
+//! there, and a field that is left out shifts those behind it.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use crate::wire::Wire;
 use crate::wire::erased::{Decode, Encode, Source};
 
 /// What to do about a type that serde can derive and nodes cannot exchange.
-pub const INSTEAD: &str = "use a plain enum or struct, or send the value as text";
+pub const INSTEAD: &str = "use a plain enum or struct, or upgrade Mobula on all nodes";
 
 scoped_thread_local!(static SKIPPED: RefCell<BTreeSet<String>>);
 
@@ -42,7 +42,7 @@ pub(crate) fn obstacles<T: Wire>(engine: &Engine) -> Vec<String> {
 fn obstacles_of(engine: &Engine, make: fn(&mut dyn Source<'_>) -> bool) -> Vec<String> {
     let skipped = RefCell::default();
     let mut trace = Trace { is_thorough: true, ..Trace::default() };
-    SKIPPED.set(&skipped, || trace.explore(engine, make));
+    SKIPPED.set(&skipped, || trace.explore(engine, &make));
     let unreadable = trace.unreadable.iter().map(|&(at, asks)| {
         let place = trace.path(at);
         match asks {
@@ -73,7 +73,7 @@ pub(crate) fn described_as(name: &str, error: postcard::Error) -> String {
         }
         other => return other.to_string(),
     };
-    format!("{name} contains {attributes}, which cannot be sent between nodes: {INSTEAD}")
+    format!("{name} contains {attributes}, which cannot be sent by position: {INSTEAD}")
 }
 
 /// Notes the fields that an artificial value leaves out.

@@ -11,6 +11,21 @@ const UNNAMED: [&str; 64] = [""; 64];
 /// Tuples with more parts are treated as arrays.
 const TUPLE_MAX: usize = 16;
 
+/// What is offered to a type that asks for a text or takes anything, until it accepts one.
+pub(super) const SAMPLES: [Token<'static>; 11] = [
+    Token::Text("a"),
+    Token::Text("1"),
+    Token::Text("2001-02-03T04:05:06Z"),
+    Token::Text("2001-02-03T04:05:06"),
+    Token::Text("2001-02-03"),
+    Token::Text("04:05:06"),
+    Token::Text("https://example.com/"),
+    Token::Text("00000000-0000-0000-0000-000000000001"),
+    Token::Text("1.2.3"),
+    Token::U64(1),
+    Token::Bool(true),
+];
+
 /// One pass over a type.
 pub(super) struct Walker<'t> {
     trace: &'t mut Trace,
@@ -44,8 +59,8 @@ impl<'t> Walker<'t> {
         match asked {
             Asked::Value(name, made_up) => self.leaf(What::Value, name, made_up),
             Asked::Text => {
-                let text = if self.trace.is_thorough { "" } else { "a" };
-                self.leaf(What::Value, "text", Token::Text(text))
+                let sample = self.sample();
+                self.leaf(What::Value, "text", sample)
             }
             Asked::UnitStruct(name) => self.leaf(What::Struct, name, Token::Unit),
             Asked::UnitVariant => self.leaf(What::Variant, "", Token::Unit),
@@ -65,9 +80,21 @@ impl<'t> Walker<'t> {
             Asked::Seq => self.elements(What::List, &[""]).map(|()| Token::Seq),
             Asked::Map => self.elements(What::Map, &["key", "value"]).map(|()| Token::Map),
             Asked::Enum(name, variants) => self.choose_variant(name, variants),
-            // Messages are not self-describing, so types that need this cannot be sent.
+            // Such a place stays unknown, so its type is sent with names.
+            Asked::Any if !self.trace.is_thorough => {
+                self.trace.places[self.at].closed = true;
+                Ok(self.sample())
+            }
             Asked::Any => self.unreadable(self.at, Asks::Type),
             Asked::Identifier => self.identifier(),
+        }
+    }
+
+    fn sample(&mut self) -> Token<'static> {
+        self.trace.sampled = Some(self.at);
+        match self.trace.places[self.at].rejected % SAMPLES.len() {
+            0 if self.trace.is_thorough => Token::Text(""),
+            number => SAMPLES[number],
         }
     }
 
@@ -150,6 +177,7 @@ impl<'t> Walker<'t> {
 
 impl<'de> Source<'de> for Walker<'_> {
     fn next(&mut self, asked: Asked) -> Result<Token<'de>, Error> {
+        self.trace.sampled = None;
         match self.variant.take() {
             Some(number) => Ok(Token::U32(number)),
             None => self.walk(asked).map_err(|ended| Error::new(&ended.to_string())),

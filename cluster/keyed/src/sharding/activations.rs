@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use futures::FutureExt;
 use mobula_actors::carrier::BoxFuture;
-use mobula_actors::{Fault, Protocol, SpawnBoxed, Why};
+use mobula_actors::{Engine, Fault, Protocol, SpawnBoxed, Why};
 use mobula_node::Node;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -17,7 +17,7 @@ use tokio::sync::SetOnce;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use super::inbox::Inbox;
+use super::inbox::{HostedKind, Inbox, Queued};
 use super::mentions::Mentions;
 use super::reference::forward;
 use super::{Directory, Shard, shard_of};
@@ -35,16 +35,32 @@ pub trait Activate<M>: Send + Sync + 'static {
     fn retains(&self, _shard: Shard) -> bool {
         false
     }
+
+    /// Offers the messages of a key that is not served here to its owner, and leaves those that were not
+    /// taken in the inbox. Returns `false` to have them sent like new messages, which is the default.
+    fn pass_on<'a>(&'a self, _inbox: &'a Inbox<M>) -> BoxFuture<'a, bool> {
+        Box::pin(std::future::ready(false))
+    }
 }
 
 /// The active keys of a kind. A key has at most one activation on a node at a time.
 pub struct Activations<M> {
-    label: String,
-    active: Mutex<HashMap<String, (Arc<Inbox<M>>, AbortHandle)>>,
+    kind: Arc<HostedKind>,
+    pub(super) table: Mutex<Table<M>>,
     started: SetOnce<Started<M>>,
     stopping: AtomicBool,
     pub(crate) mentions: Mentions,
 }
+
+pub(super) struct Table<M> {
+    pub(super) active: HashMap<String, Activation<M>>,
+    /// The number of entries of `active` in each shard.
+    pub(super) in_shard: Vec<usize>,
+    /// The keys whose shards have been handed over, by their hashes.
+    pub(super) leaving: HashMap<u64, Vec<Activation<M>>>,
+}
+
+pub(super) type Activation<M> = (Arc<Inbox<M>>, AbortHandle);
 
 struct Started<M> {
     activate: Arc<dyn Activate<M>>,
@@ -57,8 +73,9 @@ impl<M: Protocol> Activations<M> {
     /// Creates the table for the kind whose hosts have `label`.
     #[must_use]
     pub fn new(label: String) -> Arc<Self> {
-        let (active, stopping, mentions) = Default::default();
-        Arc::new(Self { label, active, started: SetOnce::new(), stopping, mentions })
+        let (table, stopping, mentions) = Default::default();
+        let kind = Arc::new(HostedKind { label, engine: OnceLock::new() });
+        Arc::new(Self { kind, table, started: SetOnce::new(), stopping, mentions })
     }
 
     /// Begins to serve keys on the current runtime. Messages wait until then.
@@ -71,13 +88,13 @@ impl<M: Protocol> Activations<M> {
         activate: Arc<dyn Activate<M>>,
     ) -> Result<(), Fault> {
         let me = node.and_then(|node| node.members().into_iter().next());
-        if me.is_some_and(|me| !me.labels.contains(&self.label)) {
+        if me.is_some_and(|me| !me.labels.contains(&self.kind.label)) {
             return Err(Fault::new(format!(
                 "cannot publish the label {:?}: a node has at most 32 labels of 256 bytes each",
-                self.label
+                self.label()
             )));
         }
-        let directory = node.map(|node| Directory::of(node, &self.label));
+        let directory = node.map(|node| Directory::of(node, self.label()));
         if let Some(directory) = &directory {
             Handle::current().spawn_boxed(self.clone().follow(directory.clone()));
         }
@@ -87,18 +104,19 @@ impl<M: Protocol> Activations<M> {
 
     /// Returns the label of the hosts.
     pub fn label(&self) -> &str {
-        &self.label
+        &self.kind.label
     }
 
     /// Returns the number of active keys.
     pub fn count(&self) -> usize {
-        self.active.lock().len()
+        let table = self.table.lock();
+        table.active.len() + table.leaving.len()
     }
 
     /// Activates a key if it belongs to this node, and makes it look for stored work. Returns
     /// whether a new activation was started.
     pub fn wake(self: &Arc<Self>, key: &str) -> bool {
-        let is_new = !self.active.lock().contains_key(key);
+        let is_new = !self.table.lock().active.contains_key(key);
         self.is_local(shard_of(key)) && self.with_inbox(key, Inbox::wake).is_some() && is_new
     }
 
@@ -125,14 +143,17 @@ impl<M: Protocol> Activations<M> {
     /// Aborts all activations.
     pub fn close(&self) {
         self.stopping.store(true, Ordering::SeqCst);
-        let active = std::mem::take(&mut *self.active.lock());
-        active.into_values().for_each(|(_, task)| task.abort());
+        let Table { active, leaving, .. } = std::mem::take(&mut *self.table.lock());
+        active
+            .into_values()
+            .chain(leaving.into_values().flatten())
+            .for_each(|(_, task)| task.abort());
     }
 
     /// Asks the activations of some shards to return.
     pub fn evict(&self, is_leaving: impl Fn(Shard) -> bool) {
         let leaving: Vec<bool> = (0..=Shard::MAX).map(is_leaving).collect();
-        for (inbox, _) in self.active.lock().values() {
+        for (inbox, _) in self.table.lock().active.values() {
             if leaving[usize::from(inbox.shard)] {
                 inbox.set_evicted(true);
             }
@@ -151,7 +172,18 @@ impl<M: Protocol> Activations<M> {
     ) -> Result<(), M> {
         // A node that stops drops the closure, and the message with it.
         let push = || self.with_inbox(key, |inbox| inbox.push(message, deadline));
-        mobula_actors::wire::discarding(|| Why::Unreachable, push).unwrap_or(Ok(()))
+        mobula_actors::wire::discarding(|| Why::Unreachable, push).unwrap_or_else(|| {
+            self.kind.report_lost(key, || Why::Stopped, 1);
+            Ok(())
+        })
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn report_to(&self, engine: &Engine) {
+        self.kind.engine.get_or_init(|| engine.clone());
     }
 
     fn with_inbox<R>(
@@ -159,20 +191,27 @@ impl<M: Protocol> Activations<M> {
         key: &str,
         change: impl FnOnce(&Inbox<M>) -> R,
     ) -> Option<R> {
-        let mut active = self.active.lock();
-        if self.stopping.load(Ordering::SeqCst) {
-            return None;
+        let mut table = self.table.lock();
+        (!self.is_stopping()).then(|| self.with_inbox_of(&mut table, key, change))
+    }
+
+    pub(super) fn with_inbox_of<R>(
+        self: &Arc<Self>,
+        table: &mut Table<M>,
+        key: &str,
+        change: impl FnOnce(&Inbox<M>) -> R,
+    ) -> R {
+        if let Some((inbox, _)) = table.active.get(key) {
+            return change(inbox);
         }
-        if let Some((inbox, _)) = active.get(key) {
-            return Some(change(inbox));
-        }
-        let inbox = Arc::new(Inbox::new(shard_of(key)));
+        let inbox = Arc::new(Inbox::new(self.kind.clone(), key));
         let result = change(&inbox);
         let runtime =
             self.started.get().map_or_else(Handle::current, |started| started.runtime.clone());
-        let task = runtime.spawn_boxed(self.clone().serve(key.to_owned(), inbox.clone()));
-        active.insert(key.to_owned(), (inbox, task.abort_handle()));
-        Some(result)
+        let task = runtime.spawn_boxed(self.clone().serve(inbox.clone()));
+        table.in_shard[usize::from(inbox.shard)] += 1;
+        table.active.insert(key.to_owned(), (inbox, task.abort_handle()));
+        result
     }
 
     fn is_local(&self, shard: Shard) -> bool {
@@ -182,26 +221,39 @@ impl<M: Protocol> Activations<M> {
         })
     }
 
-    async fn serve(self: Arc<Self>, key: String, inbox: Arc<Inbox<M>>) {
-        let Started { activate, directory, .. } = self.started.wait().await;
-        while self.renew(&key, &inbox) {
-            if let Some(directory) = directory.as_ref().filter(|_| !self.is_local(inbox.shard)) {
-                Box::pin(self.forward_waiting(directory, &key, &inbox)).await;
-            } else if AssertUnwindSafe(activate.run(&key, &inbox)).catch_unwind().await.is_err() {
-                tracing::error!(target: "mobula::keyed", kind = self.label, key, "an activation panicked");
+    async fn serve(self: Arc<Self>, inbox: Arc<Inbox<M>>) {
+        let (Started { activate, directory, .. }, key) = (self.started.wait().await, &*inbox.key);
+        while self.renew(&inbox) {
+            if let Some(directory) = directory.as_ref().filter(|_| !self.runs_here(&inbox)) {
+                Box::pin(self.forward_waiting(&**activate, directory, &inbox)).await;
+            } else if AssertUnwindSafe(activate.run(key, &inbox)).catch_unwind().await.is_err() {
+                tracing::error!(target: "mobula::keyed", kind = self.label(), key, "an activation panicked");
                 inbox.reject(|| Why::Restarted);
             }
         }
     }
 
+    fn runs_here(&self, inbox: &Inbox<M>) -> bool {
+        !inbox.is_leaving() && self.is_local(inbox.shard)
+    }
+
     /// Prepares the inbox for another activation, or removes the key if there is nothing to do.
-    fn renew(&self, key: &str, inbox: &Inbox<M>) -> bool {
-        let mut active = self.active.lock();
-        if self.stopping.load(Ordering::SeqCst) || !inbox.has_work() {
-            active.remove(key);
+    fn renew(&self, inbox: &Arc<Inbox<M>>) -> bool {
+        let mut table = self.table.lock();
+        if inbox.is_leaving() {
+            let has_work = inbox.has_work();
+            if !has_work {
+                table.forget_leaver(inbox);
+            }
+            return has_work;
+        }
+        if self.is_stopping() || !inbox.has_work() {
+            if table.active.remove(&*inbox.key).is_some() {
+                table.in_shard[usize::from(inbox.shard)] -= 1;
+            }
             // After a burst of keys, the table must not keep memory for those that sleep.
-            if active.capacity() > 8 * active.len().max(SPARE_KEYS) {
-                active.shrink_to_fit();
+            if table.active.capacity() > 8 * table.active.len().max(SPARE_KEYS) {
+                table.active.shrink_to_fit();
             }
             return false;
         }
@@ -210,14 +262,24 @@ impl<M: Protocol> Activations<M> {
         true
     }
 
-    async fn forward_waiting(&self, directory: &Arc<Directory>, key: &str, inbox: &Inbox<M>) {
+    async fn forward_waiting(
+        &self,
+        activate: &dyn Activate<M>,
+        directory: &Directory,
+        inbox: &Inbox<M>,
+    ) {
         // Without a pause, two nodes with different views would pass messages back and forth.
         sleep(VIEW_INTERVAL).await;
+        if self.runs_here(inbox) || activate.pass_on(inbox).await {
+            return;
+        }
+        inbox.take_groups();
         for _ in 0..inbox.len() {
-            if !self.is_local(inbox.shard)
-                && let Some((message, deadline)) = inbox.pop()
+            if !self.runs_here(inbox)
+                && let Some(Queued { message, deadline, .. }) = inbox.pop()
+                && let Err(why) = forward(directory, &inbox.key, message, deadline).await
             {
-                forward(directory, key, message, deadline).await;
+                inbox.report_lost(|| why, 1);
             }
         }
     }
@@ -237,8 +299,18 @@ impl<M: Protocol> Activations<M> {
     }
 }
 
+impl<M> Default for Table<M> {
+    fn default() -> Self {
+        Self {
+            active: HashMap::new(),
+            in_shard: vec![0; usize::from(Shard::MAX) + 1],
+            leaving: HashMap::new(),
+        }
+    }
+}
+
 impl<M> fmt::Debug for Activations<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Activations({})", self.label)
+        write!(f, "Activations({})", self.kind.label)
     }
 }

@@ -36,6 +36,7 @@ impl<M: Protocol> Prepare for Gateway<M> {
             if engine.exported(id).is_some() {
                 return Err(SpawnError::Refused(format!("{} was added twice", self.0.label())));
             }
+            self.0.report_to(engine);
             let gateway =
                 engine.spawn(Self::spec(self.0.clone()).mailbox(MAILBOX_MESSAGES)).await?;
             engine.export_as(id, &gateway);

@@ -1,9 +1,11 @@
 //! The messages that wait for one key. They outlive a single activation.
 
 use std::collections::VecDeque;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use mobula_actors::{Why, wire};
+use mobula_actors::{Engine, Why, wire};
+use mobula_node::keys::{dead_letter, hash_of};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -24,16 +26,49 @@ pub enum Event<M> {
 /// The queue of one key. It has a single consumer.
 #[derive(Debug)]
 pub struct Inbox<M> {
+    pub(crate) key: Box<str>,
+    pub(crate) hash: u64,
     pub(crate) shard: Shard,
+    kind: Arc<HostedKind>,
     state: Mutex<State<M>>,
     changed: Notify,
 }
 
+/// What all inboxes of a kind have in common.
+#[derive(Debug)]
+pub(super) struct HostedKind {
+    pub(super) label: String,
+    /// Gets the dead letters. Keys without a node have none.
+    pub(super) engine: OnceLock<Engine>,
+}
+
+/// The place of a message that follows its key: the term of the owner that accepted it, and its position
+/// in the queue there.
+pub(crate) type Place = (u64, u64);
+
+#[derive(Debug)]
+pub(crate) struct Queued<M> {
+    pub(crate) message: M,
+    pub(crate) deadline: Option<Instant>,
+    pub(crate) place: Option<Place>,
+}
+
+/// All that follows a key to its next owner, except for its state.
+#[derive(Debug)]
+pub(crate) struct Luggage<M> {
+    pub(crate) messages: VecDeque<Queued<M>>,
+    pub(crate) groups: Vec<String>,
+}
+
 #[derive(Debug)]
 struct State<M> {
-    messages: VecDeque<(M, Option<Instant>)>,
+    waiting: Luggage<M>,
     woken: bool,
     evicted: bool,
+    /// The term in which the key was here, once its shard has been handed over.
+    left_in: Option<u64>,
+    /// Its actor cannot follow the shard yet, and so gets its messages back.
+    stays: bool,
 }
 
 impl<M> Inbox<M> {
@@ -52,13 +87,13 @@ impl<M> Inbox<M> {
             if let Some(message) = self.try_next() {
                 return Event::Message(message);
             }
-            self.changed.notified().await;
+            self.changed().await;
         }
     }
 
     /// Returns the next message that has not expired.
     pub fn try_next(&self) -> Option<M> {
-        self.pop().map(|(message, _)| message)
+        self.pop().map(|queued| queued.message)
     }
 
     /// Whether the activation should return.
@@ -66,9 +101,10 @@ impl<M> Inbox<M> {
         self.state.lock().evicted
     }
 
-    /// Refuses all waiting messages.
+    /// Refuses all waiting messages. They are dead letters.
     pub fn reject(&self, why: fn() -> Why) {
-        let messages = std::mem::take(&mut self.state.lock().messages);
+        let messages = std::mem::take(&mut self.state.lock().waiting.messages);
+        self.report_lost(why, messages.len());
         wire::discarding(why, || drop(messages));
     }
 
@@ -77,29 +113,41 @@ impl<M> Inbox<M> {
         std::mem::take(&mut self.state.lock().woken)
     }
 
-    pub(super) fn new(shard: Shard) -> Self {
-        let state = State { messages: VecDeque::new(), woken: false, evicted: false };
-        Self { shard, state: Mutex::new(state), changed: Notify::new() }
+    pub(super) fn new(kind: Arc<HostedKind>, key: &str) -> Self {
+        let waiting = Luggage::default();
+        let state = State { waiting, woken: false, evicted: false, left_in: None, stays: false };
+        let (hash, state) = (hash_of(key), Mutex::new(state));
+        Self { key: key.into(), hash, shard: hash as Shard, kind, state, changed: Notify::new() }
+    }
+
+    /// Waits until there may be something new.
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
     }
 
     pub(super) fn push(&self, message: M, deadline: Option<Instant>) -> Result<(), M> {
-        let mut state = self.state.lock();
-        if state.messages.len() >= WAITING_MAX {
+        let messages = &mut self.state.lock().waiting.messages;
+        if messages.len() >= WAITING_MAX {
             return Err(message);
         }
-        state.messages.push_back((message, deadline));
+        messages.push_back(Queued { message, deadline, place: None });
         self.changed.notify_one();
         Ok(())
     }
 
-    pub(super) fn pop(&self) -> Option<(M, Option<Instant>)> {
+    pub(crate) fn pop(&self) -> Option<Queued<M>> {
         loop {
-            let (message, deadline) = self.state.lock().messages.pop_front()?;
-            if deadline.is_none_or(|deadline| deadline > Instant::now()) {
-                return Some((message, deadline));
+            let queued = self.state.lock().waiting.messages.pop_front()?;
+            if queued.deadline.is_none_or(|deadline| deadline > Instant::now()) {
+                return Some(queued);
             }
-            wire::discarding(|| Why::Expired, || drop(message));
+            self.report_lost(|| Why::Expired, 1);
+            wire::discarding(|| Why::Expired, || drop(queued));
         }
+    }
+
+    pub(crate) fn report_lost(&self, why: impl FnOnce() -> Why, messages: usize) {
+        self.kind.report_lost(&self.key, why, messages);
     }
 
     pub(super) fn wake(&self) {
@@ -113,17 +161,128 @@ impl<M> Inbox<M> {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.state.lock().messages.len()
+        self.state.lock().waiting.messages.len()
     }
 
-    pub(super) fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         let state = self.state.lock();
-        state.woken || !state.messages.is_empty()
+        state.woken || !state.waiting.is_empty()
+    }
+}
+
+/// How the contents of an inbox follow their key.
+impl<M> Inbox<M> {
+    pub(super) fn leave(&self, term: u64) {
+        self.state.lock().left_in = Some(term);
+        self.set_evicted(true);
+    }
+
+    /// Whether the shard has been handed over. Later messages for the key then go to another inbox.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.state.lock().left_in.is_some()
+    }
+
+    pub(crate) fn stays(&self) -> bool {
+        self.state.lock().stays
+    }
+
+    pub(crate) fn set_staying(&self, stays: bool) {
+        self.state.lock().stays = stays;
+    }
+
+    /// Puts what a run has not handled in front of all other messages.
+    pub(crate) fn put_back(&self, unhandled: Vec<(M, Option<Instant>)>, groups: Vec<String>) {
+        let waiting = &mut self.state.lock().waiting;
+        // A run has begun, so nothing earlier is still on its way.
+        waiting.messages.iter_mut().for_each(|queued| queued.place = None);
+        for (message, deadline) in unhandled.into_iter().rev() {
+            waiting.messages.push_front(Queued { message, deadline, place: None });
+        }
+        waiting.groups.extend(groups);
+    }
+
+    pub(crate) fn take_groups(&self) -> Vec<String> {
+        std::mem::take(&mut self.state.lock().waiting.groups)
+    }
+
+    /// Takes everything. The messages of a key that leaves get their places.
+    pub(crate) fn take_luggage(&self) -> Luggage<M> {
+        let mut state = self.state.lock();
+        let mut luggage = std::mem::take(&mut state.waiting);
+        for (position, queued) in (0..).zip(&mut luggage.messages) {
+            queued.place = queued.place.or(state.left_in.map(|term| (term, position)));
+        }
+        luggage
+    }
+
+    /// Restores what could not be passed on.
+    pub(crate) fn restore(&self, mut luggage: Luggage<M>) {
+        let waiting = &mut self.state.lock().waiting;
+        std::mem::swap(waiting, &mut luggage);
+        waiting.add(luggage);
+    }
+
+    /// Adds what has followed the key to this node, even beyond the limit of the inbox.
+    pub(crate) fn receive(&self, luggage: Luggage<M>) {
+        self.state.lock().waiting.add(luggage);
+        self.changed.notify_one();
+    }
+}
+
+impl<M> Luggage<M> {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.messages.is_empty() && self.groups.is_empty()
+    }
+
+    /// Messages with a place go before all that have a later one or none. The others go to the end.
+    fn add(&mut self, other: Self) {
+        for queued in other.messages {
+            let is_earlier = |it: &Queued<M>| {
+                queued.place.is_none_or(|new| it.place.is_some_and(|it| it <= new))
+            };
+            self.messages.insert(self.messages.partition_point(is_earlier), queued);
+        }
+        self.groups.extend(other.groups);
+    }
+}
+
+impl<M> Default for Luggage<M> {
+    fn default() -> Self {
+        Self { messages: VecDeque::new(), groups: Vec::new() }
+    }
+}
+
+impl HostedKind {
+    pub(super) fn report_lost(&self, key: &str, why: impl FnOnce() -> Why, messages: usize) {
+        if let Some(engine) = self.engine.get().filter(|_| messages > 0) {
+            engine.report_dead_letter(dead_letter(&self.label, key, why(), messages as u64));
+        }
     }
 }
 
 impl<M> Drop for Inbox<M> {
     fn drop(&mut self) {
         self.reject(|| Why::Unreachable);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn luggage(messages: &[(char, Option<Place>)]) -> Luggage<char> {
+        let queued = |&(message, place)| Queued { message, deadline: None, place };
+        Luggage { messages: messages.iter().map(queued).collect(), groups: Vec::new() }
+    }
+
+    #[test]
+    fn messages_of_earlier_owners_come_first_in_whatever_order_they_arrive() {
+        let kind = Arc::new(HostedKind { label: String::new(), engine: OnceLock::new() });
+        let inbox = Inbox::new(kind, "anna");
+        inbox.push('e', None).unwrap();
+        inbox.receive(luggage(&[('d', Some((2, 0)))]));
+        inbox.receive(luggage(&[('c', Some((1, 2))), ('f', None)]));
+        inbox.receive(luggage(&[('a', Some((1, 0))), ('b', Some((1, 1)))]));
+        assert_eq!(String::from_iter(std::iter::from_fn(|| inbox.try_next())), "abcdef");
     }
 }

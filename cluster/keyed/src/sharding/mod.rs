@@ -9,11 +9,13 @@
 mod activations;
 mod gateway;
 mod inbox;
+mod leaving;
 mod mentions;
 mod reference;
 
 pub use activations::{Activate, Activations};
 pub use gateway::host;
 pub use inbox::{Event, Inbox};
+pub(crate) use inbox::{Luggage, Place, Queued};
 pub use mobula_node::keys::{Directory, Shard, View, check_key, shard_of};
 pub use reference::reference;

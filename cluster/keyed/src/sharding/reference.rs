@@ -48,17 +48,21 @@ pub(super) async fn forward<M: Protocol>(
     key: &str,
     message: M,
     deadline: Option<Instant>,
-) {
+) -> Result<(), Why> {
     let to = KeyAddress { label: directory.label().to_owned(), key: key.to_owned(), variant: None };
     let encoded = directory.node().and_then(|node| {
         let carrier = KeyCarrier::new(&node, &to, Some(Schema::of::<Addressed<M>>()))?;
-        Some((wire::pass_on(&extension::carrier(&node)?, &message).ok()?, carrier))
+        Some((wire::pass_on_named(&extension::carrier(&node)?, &message), carrier))
     });
-    if let Some((outgoing, carrier)) = encoded {
-        let until = deadline.unwrap_or_else(|| Instant::now() + mobula_actors::DEADLINE_DEFAULT);
-        if let Err((_, why)) = carrier.deliver(outgoing, until, deadline).await {
-            tracing::warn!(target: "mobula::keyed", key, %why, "a message could not follow its key to another node");
-        }
-    }
+    let until = deadline.unwrap_or_else(|| Instant::now() + mobula_actors::DEADLINE_DEFAULT);
+    let sent = match encoded {
+        Some((Ok(outgoing), carrier)) => carrier
+            .deliver_past_route(None, outgoing, until, deadline)
+            .await
+            .map_err(|(_, why)| why),
+        Some((Err(why), _)) => Err(why),
+        None => Err(Why::Unreachable),
+    };
     wire::discarding(|| Why::Unreachable, || drop(message));
+    sent
 }

@@ -45,6 +45,16 @@ pub fn hosted(node: &Node, kind: &str) -> Option<Hosted> {
     node.cluster()?.hosting.kinds.get(kind).cloned()
 }
 
+/// Returns encoded arguments in a form that every member can read, which is without names as long as a
+/// node of an earlier release is connected.
+#[must_use]
+pub fn args_for_all(node: &Node, args: Vec<u8>) -> Vec<u8> {
+    match node.cluster() {
+        Some(cluster) => cluster.routing.args_for_all(args),
+        None => args,
+    }
+}
+
 /// Waits until all extensions of the node have started, which they do one after the other. Never
 /// await this in [`Extension::start`](super::Extension::start).
 pub fn started(node: &Node) -> impl Future<Output = ()> + Send + use<> {

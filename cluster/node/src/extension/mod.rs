@@ -25,12 +25,13 @@ use mobula_actors::{ActorRef, Fault, Protocol};
 use mobula_net::Verb;
 
 pub use self::internals::{
-    carrier, code_right, engine, fenced, hosted, joined, prepare, reaches_majority, set_authority,
-    started,
+    args_for_all, carrier, code_right, engine, fenced, hosted, joined, prepare, reaches_majority,
+    set_authority, started,
 };
 pub(crate) use self::running::Extensions;
 use crate::builder::NodeBuilder;
 pub use crate::builder::Prepare;
+use crate::check::{Description, Finding};
 pub use crate::hosting::exclusive::{OwnershipAuthority, Permit};
 pub use crate::observe::table::{StatusTable, StatusValue};
 pub use crate::observe::timeline::TimelineBar;
@@ -156,6 +157,17 @@ pub trait Extension: Send + Sync + 'static {
         None
     }
 
+    /// Adds the types that the extension sends or stores, and facts about it, for `mobula check`. This is
+    /// also called on an instance that is never started.
+    fn describe(&self, _program: &mut Description) {}
+
+    /// Says what a deploy of this instance would do to a running version with these
+    /// [facts](Description::fact). `mobula check` calls this instead of [`start`](Self::start), and it must
+    /// change nothing.
+    fn findings(&self, _running: &Description) -> impl Future<Output = Vec<Finding>> + Send {
+        ready(Vec::new())
+    }
+
     /// Called once the node runs, before the first message. The extension must not store a [`Node`],
     /// because the node would then never end.
     ///
@@ -238,10 +250,13 @@ impl Node {
         self.id() == Some(peer) || link.is_some_and(|link| link.may_start(kind, || [0; 5]).is_ok())
     }
 
-    /// Returns the [tables](Extension::tables) of all extensions on this node.
+    /// Returns the [tables](Extension::tables) of all extensions on this node, and that of its dead
+    /// letters if it has any.
     pub async fn extension_tables(&self) -> Vec<StatusTable> {
         let Some(cluster) = self.cluster() else { return Vec::new() };
-        cluster.extensions.tables().await
+        let mut tables = cluster.extensions.tables().await;
+        tables.extend(crate::observe::table::dead_letters(&self.0.engine));
+        tables
     }
 
     /// Returns the [details](Extension::details) that the extensions on this node have for a name.

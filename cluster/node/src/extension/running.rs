@@ -15,6 +15,7 @@ use tokio::sync::SetOnce;
 use super::{Extension, WeakNode};
 use crate::Node;
 use crate::access::rights;
+use crate::check::{Description, Finding};
 use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Peers;
 use crate::observe::table::StatusTable;
@@ -50,6 +51,14 @@ impl Extensions {
     pub(super) async fn details(&self, name: &str) -> Vec<StatusTable> {
         let tables = futures::future::join_all(self.0.iter().map(|part| part.details(name))).await;
         tables.into_iter().flatten().filter(|table| !table.rows.is_empty()).collect()
+    }
+
+    pub(crate) fn describe(&self, program: &mut Description) {
+        self.0.iter().for_each(|part| part.describe(program));
+    }
+
+    pub(crate) async fn findings(&self, running: &Description) -> Vec<Finding> {
+        futures::future::join_all(self.0.iter().map(|part| part.findings(running))).await.concat()
     }
 
     pub(super) fn timeline(&self) -> Vec<TimelineBar> {
@@ -134,6 +143,8 @@ trait Part: Send + Sync {
     fn details<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Vec<StatusTable>>;
     fn timeline(&self) -> Vec<TimelineBar>;
     fn query(&self, query: Bytes) -> BoxFuture<'_, Option<Bytes>>;
+    fn describe(&self, program: &mut Description);
+    fn findings<'a>(&'a self, running: &'a Description) -> BoxFuture<'a, Vec<Finding>>;
     fn report_metrics(&self);
     fn node_died(&self, node: NodeId);
     fn drain(&self, timeout: Duration) -> BoxFuture<'_, ()>;
@@ -193,6 +204,14 @@ impl<S: Extension> Part for Running<S> {
 
     fn query(&self, query: Bytes) -> BoxFuture<'_, Option<Bytes>> {
         Box::pin(self.extension.query(query))
+    }
+
+    fn describe(&self, program: &mut Description) {
+        self.extension.describe(program);
+    }
+
+    fn findings<'a>(&'a self, running: &'a Description) -> BoxFuture<'a, Vec<Finding>> {
+        Box::pin(self.extension.findings(running))
     }
 
     fn report_metrics(&self) {

@@ -14,7 +14,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use mobula_actors::carrier::{Address, Carrier};
+use mobula_actors::carrier::{Address, Carrier, InboundMessage};
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::wire::PAYLOADS_PER_MESSAGE_MAX;
 use mobula_actors::{
@@ -224,6 +224,10 @@ impl Groups {
         }
         if is_new {
             all().for_each(|(by, joined)| replica.enter(by, joined.member));
+            // These have moved here.
+            let own = self.exchange.announced.members_of(name).into_iter();
+            own.filter(|it| it.protocol == M::NAME)
+                .for_each(|it| replica.enter(self.peers.id, it.member));
             if replicas.len() == replicas.capacity() {
                 replicas.retain(|_, replica| replica.strong_count() > 0);
             }
@@ -231,6 +235,15 @@ impl Groups {
             self.uses_changed.notify_one();
         }
         Ok(group)
+    }
+
+    /// The groups that an actor has joined on this node.
+    pub(crate) fn joined_by(&self, actor: ActorId) -> Vec<String> {
+        self.exchange.announced.groups_of(actor)
+    }
+
+    pub(super) fn replica(&self, group: &str) -> Option<Arc<dyn GroupReplica>> {
+        self.exchange.heard().replica(group)
     }
 
     /// The groups that are in use on this node, and whether members have joined them here.
@@ -367,8 +380,35 @@ impl Groups {
             if refused > 0 {
                 tracing::debug!(target: "mobula::node", group, refused, "some members of a group refused a message");
             }
+        } else {
+            self.deliver_without_replica(&message);
         }
         self.pass_on(message);
+    }
+
+    /// Delivers a message to the members that have moved to this node, which itself does not use the group.
+    fn deliver_without_replica(
+        &self,
+        GroupMessage { origin, group, protocol, head, payloads, .. }: &GroupMessage,
+    ) {
+        let carrier: Arc<dyn Carrier> = self.routing.clone();
+        for Joined { member, .. } in self.exchange.announced.members_of(group) {
+            let actor = self.peers.engine.exported(member.actor);
+            let Some(actor) = actor.filter(|actor| actor.schema().name() == protocol) else {
+                continue;
+            };
+            let payloads = payloads.iter().map(|payload| payload.0.clone()).collect();
+            let inbox = InboundMessage {
+                from: *origin,
+                head: &head.0,
+                payloads,
+                deadline: None,
+                credit: 0,
+            };
+            if let Err(why) = actor.deliver(&carrier, inbox, 0) {
+                self.routing.cast_lost(member.actor, Some(protocol), &why);
+            }
+        }
     }
 
     /// Forwards a message to a few nodes, each of which forwards it to its share of the others.

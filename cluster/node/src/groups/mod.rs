@@ -8,6 +8,8 @@
 #[cfg(feature = "net")]
 pub(crate) mod exchange;
 #[cfg(feature = "net")]
+mod moves;
+#[cfg(feature = "net")]
 mod partners;
 #[cfg(feature = "net")]
 pub(crate) mod protocol;
@@ -22,7 +24,8 @@ use crate::Node;
 
 impl Node {
     /// Returns the cluster-wide group with this name, which has no members if nobody has joined it. A
-    /// member is the current run of an actor on any node. It leaves when that run ends, when
+    /// member is the current run of an actor on any node. It stays when it moves, and leaves when that run ends
+    /// otherwise, when
     /// [`Group::leave`] is called on the node where it joined, or when that node ends.
     ///
     /// A handle to a group is cheap. A group without handles and without members on this node takes no

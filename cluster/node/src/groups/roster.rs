@@ -10,7 +10,7 @@
 //!   bytes. Announcements beyond these limits are rejected.
 //! - **RO-3** The known members of a node are removed when that incarnation of the node ends.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mobula_actors::GroupError;
 use mobula_actors::carrier::Address;
@@ -67,7 +67,7 @@ struct Own {
     /// The number of the last change.
     last: u64,
     joined: BTreeMap<u64, Joined>,
-    numbers: HashMap<(String, ActorId), u64>,
+    numbers: BTreeMap<(ActorId, String), u64>,
     /// The number of each departure, and the number of the member that left.
     left: VecDeque<(u64, u64)>,
     /// Departures up to this number have been dropped.
@@ -82,12 +82,15 @@ impl Announced {
         member: Address,
     ) -> Result<(), GroupError> {
         let mut own = self.own();
+        if own.numbers.contains_key(&(member.actor, group.to_owned())) {
+            return Ok(());
+        }
         if own.joined.len() >= GROUP_JOINS_MAX {
             return Err(GroupError::TooMany);
         }
         own.last += 1;
         let number = own.last;
-        own.numbers.insert((group.to_owned(), member.actor), number);
+        own.numbers.insert((member.actor, group.to_owned()), number);
         let (group, protocol) = (group.to_owned(), protocol.to_owned());
         own.joined.insert(number, Joined { number, group, protocol, member });
         Ok(())
@@ -95,7 +98,7 @@ impl Announced {
 
     pub(crate) fn left(&self, group: &str, member: ActorId) {
         let mut own = self.own();
-        let Some(number) = own.numbers.remove(&(group.to_owned(), member)) else { return };
+        let Some(number) = own.numbers.remove(&(member, group.to_owned())) else { return };
         own.joined.remove(&number);
         own.last += 1;
         let end = own.last;
@@ -105,6 +108,18 @@ impl Announced {
         {
             own.forgotten = end;
         }
+    }
+
+    /// Returns the groups that an actor has joined here.
+    pub(crate) fn groups_of(&self, actor: ActorId) -> Vec<String> {
+        let own = self.own();
+        let from_it = own.numbers.range((actor, String::new())..).map(|(key, _)| key);
+        from_it.take_while(|(member, _)| *member == actor).map(|(_, group)| group.clone()).collect()
+    }
+
+    /// Returns the members that have joined a group here.
+    pub(crate) fn members_of(&self, group: &str) -> Vec<Joined> {
+        self.own().joined.values().filter(|joined| joined.group == group).cloned().collect()
     }
 
     /// The groups that have members here.

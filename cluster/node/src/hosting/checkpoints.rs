@@ -1,17 +1,22 @@
 //! Sends the states of hosted actors to their homes (J-4 of `hosting`).
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::{Payload, SpawnBoxed};
 
 use crate::hosting::Hosting;
+use crate::members::member::{Member, Standing};
 use crate::routing::protocol::RoutingMsg;
 
 /// How long a home may take to confirm a checkpoint.
 pub const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a checkpoint waits for the next root of its tree.
+const NEXT_HOME_TIMEOUT: Duration = Duration::from_secs(10);
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 /// The state of a hosted actor, to be stored by its home.
 pub(crate) struct Checkpoint {
@@ -54,19 +59,18 @@ impl Hosting {
         });
     }
 
-    async fn send_checkpoint(&self, home: NodeId, checkpoint: Checkpoint) {
+    async fn send_checkpoint(&self, mut home: NodeId, checkpoint: Checkpoint) {
         let Checkpoint { actor, epoch, sequence, state, stored } = checkpoint;
-        let Some(service) = self.peers.module(home) else { return };
-        let held = service
-            .call(|stored| RoutingMsg::Checkpoint {
-                actor,
-                epoch,
-                sequence,
-                state: Payload(state),
-                stored,
-            })
-            .timeout(CHECKPOINT_TIMEOUT)
-            .await;
+        let held = loop {
+            let Some(service) = self.peers.module(home) else { return };
+            let state = Payload(state.clone());
+            let request = |stored| RoutingMsg::Checkpoint { actor, epoch, sequence, state, stored };
+            let held = service.call(request).timeout(CHECKPOINT_TIMEOUT).await;
+            match if held.is_ok() { None } else { self.next_home(actor, home).await } {
+                Some(next) => home = next,
+                None => break held,
+            }
+        };
         match held {
             Ok(()) => stored(),
             Err(why) => tracing::warn!(
@@ -74,5 +78,26 @@ impl Hosting {
                 "a checkpoint was not confirmed: if this repeats, see the log of the actor's home node"
             ),
         }
+    }
+
+    /// Waits for the node that takes the tree of an actor over, if its `home` is leaving or has gone.
+    async fn next_home(&self, actor: ActorId, home: NodeId) -> Option<NodeId> {
+        let began = Instant::now();
+        while began.elapsed() < NEXT_HOME_TIMEOUT {
+            let (now, is_on_cluster) = self.running().get(&actor).map(|run| {
+                (run.home, run.position.as_ref().is_some_and(|it| it.tree.founder.is_none()))
+            })?;
+            let stays =
+                |it: &Member| it.node == home && it.standing == Standing::Alive && !it.draining;
+            if now != home {
+                return Some(now);
+            } else if !is_on_cluster
+                || self.peers.link(home).is_some() && self.peers.members().iter().any(stays)
+            {
+                return None;
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        None
     }
 }

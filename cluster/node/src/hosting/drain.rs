@@ -1,7 +1,7 @@
 //! Moves the actors that a node hosts for others to other nodes before it leaves.
 //!
 //! Actors that a supervisor elsewhere would start again continue on other nodes while this node is
-//! still alive. Each of them ends after its current message and hands its state to its home, and
+//! still alive. Each of them ends after its current message and its pipes, and hands its state to its home, and
 //! its waiting messages follow it (`forwarding`). The remaining actors end with the node, and their
 //! homes deal with that.
 //!
@@ -11,7 +11,7 @@
 //!   such capacity stay.
 //! - **DR-2** The end of a moving actor is reported to its home once the home holds its last state.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,7 +20,8 @@ use mobula_actors::carrier::BoxFuture;
 use mobula_actors::demand::PlaceStrategy;
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::limits::SHUTDOWN_DEFAULT;
-use mobula_actors::{Control, Exit};
+use mobula_actors::{Control, Departure, Exit};
+use tokio::time::Instant;
 
 use crate::Node;
 use crate::hosting::{HostedRun, Hosting};
@@ -31,15 +32,24 @@ pub const MOVING_MAX: usize = 64;
 /// How often a drain checks its progress without a notification.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
+/// Returns the part of a drain's time in which actors wait for their pipes. The rest is for moving them.
+#[must_use]
+pub fn time_for_pipes(timeout: Duration) -> Duration {
+    timeout - (timeout / 5).min(Duration::from_secs(2))
+}
+
 /// The result of draining a node: what became of the actors that it hosted for others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Drained {
     /// The number of actors that have left.
     pub moved: usize,
     /// The number of actors that remain, because no supervisor would start them again, no node had
-    /// the capacity, or the time was up.
+    /// the capacity, their checkpoint failed, or the time was up.
     pub left: usize,
 }
+
+/// The actors that have been asked to leave, and are still here.
+type Going = BTreeMap<ActorId, Arc<dyn Control>>;
 
 /// An actor that would be started again elsewhere.
 struct Movable {
@@ -55,13 +65,16 @@ impl Node {
     /// anywhere and are not temporary. Returns when no more actors can move, or after `timeout`.
     /// Call [`stop`](Self::stop) afterwards.
     ///
-    /// An actor that moves handles its current message, is asked for its
-    /// [`checkpoint`](mobula_actors::Actor::checkpoint), and ends with [`Exit::Drained`], which
+    /// An actor that moves handles its current message, waits for its pipes, is asked for its
+    /// [state](mobula_actors::Actor::saved_state), and ends with [`Exit::Drained`], which
     /// does not count as a restart. Its next run starts from that state and finds the waiting
     /// messages in its mailbox, in their order. In the meantime, calls and sends wait within their
     /// deadlines, and a `cast` is refused with [`Why::Moving`](mobula_actors::Why::Moving).
     /// Messages can be lost only if a node or a connection fails in the meantime, or if the next
     /// run fails to start; their calls then return an error.
+    ///
+    /// An actor whose checkpoint fails stays. Shortly before `timeout`, actors stop waiting for their
+    /// pipes. Both are logged, and so are actors that are still busy when the time is up.
     ///
     /// Actors that belong to this node's own trees, or were started by it, stay until the node
     /// stops. Children of trees on the cluster are the exception and move as well.
@@ -96,13 +109,17 @@ impl Hosting {
     pub(crate) async fn drain(&self, timeout: Duration) -> Drained {
         self.draining.store(true, Ordering::SeqCst);
         self.publish();
-        let (mut going, mut moved) = (HashSet::new(), 0);
+        let (mut going, mut moved, began) = (Going::new(), 0, Instant::now());
         let all_gone = async {
             loop {
                 let changed = self.peers.changed.notified();
                 moved += self.remove_moved(&mut going);
+                let moving = Vec::from_iter(going.values().filter(|it| !it.stays()).cloned());
+                if began.elapsed() >= time_for_pipes(timeout) {
+                    moving.iter().for_each(|control| control.depart(Departure::MoveNow));
+                }
                 // More actors are selected once half of the moving ones have left.
-                if going.len() <= MOVING_MAX / 2 && !self.ask_to_leave(&mut going) {
+                if moving.len() <= MOVING_MAX / 2 && !self.ask_to_leave(&mut going) {
                     return;
                 }
                 // The loop checks again after a change and after a timeout alike.
@@ -112,6 +129,12 @@ impl Hosting {
         // Actors that are still here after the timeout are counted below.
         let _ = tokio::time::timeout(timeout, all_gone).await;
         moved += self.remove_moved(&mut going);
+        for (actor, control) in going.iter().filter(|(_, control)| !control.stays()) {
+            tracing::warn!(
+                target: "mobula::node", %actor, kind = control.kind(), waiting = control.backlog(),
+                "the time of a drain is up before an actor has moved: give the drain more time"
+            );
+        }
         Drained { moved, left: self.hosted_for_others() }
     }
 
@@ -124,17 +147,19 @@ impl Hosting {
     }
 
     /// Removes the actors that have left from `going` and returns their number.
-    fn remove_moved(&self, going: &mut HashSet<ActorId>) -> usize {
+    fn remove_moved(&self, going: &mut Going) -> usize {
         let (running, before) = (self.running(), going.len());
-        going.retain(|actor| running.contains_key(actor));
+        going.retain(|actor, _| running.contains_key(actor));
         before - going.len()
     }
 
     /// Asks as many actors to leave as may move now (DR-1). Returns `false` if none is moving.
-    fn ask_to_leave(&self, going: &mut HashSet<ActorId>) -> bool {
+    fn ask_to_leave(&self, going: &mut Going) -> bool {
         let is_going =
-            |movable: &Movable| movable.request.is_none() || going.contains(&movable.actor);
-        let (first, staying): (Vec<_>, Vec<_>) = self.movable().into_iter().partition(is_going);
+            |movable: &Movable| movable.request.is_none() || going.contains_key(&movable.actor);
+        let mut movable = self.movable();
+        movable.retain(|it| !(going.contains_key(&it.actor) && it.control.stays()));
+        let (first, staying): (Vec<_>, Vec<_>) = movable.into_iter().partition(is_going);
         let (on_their_way, more) = (first.len(), MOVING_MAX.saturating_sub(first.len()));
         // The needs of actors that are already moving take precedence.
         let both = first.into_iter().chain(staying.into_iter().take(more));
@@ -144,7 +169,8 @@ impl Hosting {
         let found =
             self.peers.membership.with_candidates(figures, |_, view| placeable(&requests, view));
         let found = found.into_iter().filter_map(|at| movable.get(at));
-        let next = found.filter(|control| going.insert(control.id()));
+        let next =
+            found.filter(|control| going.insert(control.id(), Arc::clone(control)).is_none());
         on_their_way + next.map(|control| control.stop(Exit::Drained)).count() > 0
     }
 
@@ -190,12 +216,18 @@ impl Hosting {
 
     /// Ends the actors that this node hosts, because it is leaving. Their homes see that the node
     /// has left, and not an ordinary end, which would mean that the actors had finished their work.
-    pub(crate) async fn dismiss_hosted(&self) {
+    /// With `deadline`, they first handle their waiting messages.
+    pub(crate) async fn dismiss_hosted(&self, deadline: Option<Instant>) {
         self.leave();
         let hosted: Vec<_> = {
             let running = self.running();
             running.values().filter_map(|hosted| hosted.control.clone()).collect()
         };
+        if let Some(deadline) = deadline {
+            hosted.iter().for_each(|control| control.depart(Departure::DrainForGood));
+            // Those that have not ended by then are stopped.
+            let _ = tokio::time::timeout_at(deadline, self.all_ended()).await;
+        }
         hosted.iter().for_each(|control| control.stop(Exit::Shutdown));
         if tokio::time::timeout(SHUTDOWN_DEFAULT, self.all_ended()).await.is_err() {
             hosted.iter().for_each(|control| control.kill(Exit::Killed));

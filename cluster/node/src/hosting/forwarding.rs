@@ -10,28 +10,26 @@
 //!   can reach the actor there.
 //! - **FW-2** If a forwarded message does not arrive, its calls are answered all the same.
 
-use std::collections::HashMap;
-use std::iter::Peekable;
+use std::collections::{BTreeSet, HashMap};
+
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::join_all;
-use mobula_actors::carrier::{Carrier, ExportedActor, Forwarded, InboundMessage};
+use mobula_actors::carrier::{ExportedActor, Forwarded};
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::Arrivals;
-use mobula_actors::wire::{self, CallId, PAYLOADS_PER_MESSAGE_MAX, Schema};
-use mobula_actors::{CallError, Payload, Why};
+use mobula_actors::wire::{self, Schema};
+use mobula_actors::{CallError, Why};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::access::code::sender_denied;
 use crate::hosting::Hosting;
 use crate::hosting::protocol::HostingMsg;
-use crate::routing::Routing;
+use crate::routing::mail::{Mail, Received, Waited};
 use crate::routing::protocol::RoutingMsg;
 use crate::routing::routes::Route;
-use crate::routing::shapes::Heard;
-use mobula_net::Lane;
 
 /// How long a home waits for a mailbox to be forwarded. The capacity stays reserved in the
 /// meantime.
@@ -39,9 +37,8 @@ pub(crate) const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for the nodes that have sent to the actor. Casts from a node that does not
 /// answer may be lost.
 const SENDERS_TIMEOUT: Duration = Duration::from_millis(500);
-/// The largest number of messages in a batch, and their largest size without the last message.
-const BATCH_MESSAGES_MAX: usize = 256;
-const BATCH_BYTES_MAX: usize = 48 << 10;
+/// With up to so many connections, all peers are notified of a move, since any may be about to send.
+const NOTIFY_ALL_MAX: usize = 16;
 /// The bytes that a node stores for actors that have not started yet; messages beyond this are
 /// refused.
 pub const WAITED_BYTES_MAX: usize = 64 << 20;
@@ -67,40 +64,14 @@ pub(crate) struct MailboxBatch {
     messages: Vec<Waited>,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Waited {
-    /// The time left until the deadline, in microseconds; `None` for casts.
-    rest_us: Option<u64>,
-    calls: Vec<CallId>,
-    head: Vec<u8>,
-    payloads: Vec<Payload>,
-}
-
-impl Waited {
-    fn new(message: &mut Forwarded) -> Self {
-        let rest = message.deadline.map(|end| end.saturating_duration_since(Instant::now()));
-        let outgoing = &mut message.outgoing;
-        Self {
-            rest_us: rest.map(|rest| u64::try_from(rest.as_micros()).unwrap_or(u64::MAX)),
-            calls: outgoing.calls.to_vec(),
-            head: std::mem::take(&mut outgoing.head),
-            payloads: std::mem::take(&mut outgoing.payloads).into_iter().map(Payload).collect(),
-        }
-    }
-
-    fn bytes(&self) -> usize {
-        self.head.len() + self.payloads.iter().map(|payload| payload.0.len()).sum::<usize>()
-    }
-}
-
 /// A batch that is stored until its actor starts. Messages that are left when it is dropped are
 /// refused (FW-2).
 struct Kept {
     hosting: Weak<Hosting>,
-    from: NodeId,
-    batch: MailboxBatch,
-    /// The sender's shape of the protocol. The sender may be gone when the actor starts.
-    heard: Option<Heard>,
+    actor: ActorId,
+    received: Option<Received>,
+    /// The groups that the actor had joined on its previous node.
+    groups: Vec<String>,
     /// Whether the sender had the right `code`.
     may_send_code: bool,
 }
@@ -108,8 +79,9 @@ struct Kept {
 impl Drop for Kept {
     fn drop(&mut self) {
         let Some(hosting) = self.hosting.upgrade() else { return };
-        let left = self.batch.messages.drain(..);
-        hosting.routing.refuse(left.flat_map(|message| message.calls), &Why::Stopped);
+        if let Some(received) = self.received.take() {
+            hosting.routing.refuse_mail(received.mail, self.actor, &Why::Stopped);
+        }
     }
 }
 
@@ -130,22 +102,39 @@ impl Hosting {
     pub(crate) async fn forward(self: Arc<Self>, home: NodeId, order: Move) {
         let Move { actor, epoch, .. } = order;
         let Some(inbound) = self.between_runs(actor, epoch) else { return };
-        self.notify_senders(actor, home).await;
+        tokio::join!(self.notify_senders(actor, home), self.send_groups(order));
         // Senders on this node ask the home as well.
         self.routing.routes().learn(actor, Route::Unknown);
         let Some(carrier) = self.peers.carrier() else { return };
         let mut waiting = inbound.vacate(&carrier).into_iter().peekable();
         while waiting.peek().is_some() {
-            let batch = next_batch(&mut waiting);
-            if let Err(why) = self.send_batch(order, inbound.schema(), batch).await {
+            let mut batch = Mail::next_batch(&mut waiting);
+            if let Err(error) = self.send_batch(order, inbound.schema(), &mut batch).await {
                 tracing::warn!(
-                    target: "mobula::node", %actor, to = %order.to, %why,
+                    target: "mobula::node", %actor, to = %order.to, %error,
                     "waiting messages could not be forwarded to an actor's new node and are lost: check the network to it"
                 );
-                break;
+                // A batch with an unknown outcome may be handled, so its callers must not retry.
+                batch.retain(|_| matches!(error, CallError::Rejected(_)));
+                for lost in batch.into_iter().chain(waiting) {
+                    self.routing.cast_lost(actor, Some(inbound.schema().name()), &Why::Unreachable);
+                    wire::discarding(|| Why::Stopped, || drop(lost));
+                }
+                return;
             }
         }
-        wire::discarding(|| Why::Stopped, || drop(waiting));
+    }
+
+    async fn send_groups(&self, Move { actor, to, reservation, .. }: Move) {
+        let groups = self.groups.get().and_then(Weak::upgrade).map(|all| all.joined_by(actor));
+        let Some((groups, service)) = groups.filter(|it| !it.is_empty()).zip(self.peers.module(to))
+        else {
+            return;
+        };
+        let told = service.call(|taken| HostingMsg::Groups { reservation, actor, groups, taken });
+        if let Err(error) = told.timeout(SENDERS_TIMEOUT).await {
+            tracing::warn!(target: "mobula::node", %actor, %to, %error, "an actor moves without its groups");
+        }
     }
 
     /// Returns the actor if its cell waits here for a run like this one.
@@ -159,9 +148,16 @@ impl Hosting {
     /// Notifies the nodes that have sent to an actor here that it moves. Their answers arrive after
     /// the messages that were already in transit.
     async fn notify_senders(&self, actor: ActorId, home: NodeId) {
+        let mut senders = self.peers.linked();
+        if senders.len() > NOTIFY_ALL_MAX {
+            senders.clear();
+        }
+        senders.retain(|node| self.peers.membership.is_living(*node));
+        let senders = BTreeSet::from_iter(
+            senders.into_iter().chain(self.routing.receive_credit.senders(actor)),
+        );
         // The home already knows about the move.
-        let senders =
-            self.routing.receive_credit.senders(actor).into_iter().filter(|node| *node != home);
+        let senders = senders.into_iter().filter(|node| *node != home);
         let told = senders.filter_map(|node| self.peers.module(node)).map(|service| async move {
             let told = service.call(|known| RoutingMsg::Moved { actor, known });
             told.timeout(SENDERS_TIMEOUT).await
@@ -173,55 +169,39 @@ impl Hosting {
         &self,
         order: Move,
         schema: &Schema,
-        mut waiting: Vec<Forwarded>,
+        batch: &mut Vec<Forwarded>,
     ) -> Result<(), CallError> {
         let Move { actor, to, reservation, .. } = order;
-        let sent = async {
-            let link = self.peers.open_link(to, FORWARD_TIMEOUT).await;
-            let (link, service) = link.zip(self.peers.module(to)).ok_or(Why::Unreachable)?;
-            // Large messages use the other lane, where the shape must precede them as well.
-            let protocol = self.routing.introduce(&link, Lane::Call, Some(schema), None)?;
-            if protocol != 0 {
-                self.routing.introduce(&link, Lane::Bulk, Some(schema), None)?;
-            }
-            let own = waiting.iter().flat_map(|message| &message.outgoing.calls);
-            for call in own.filter(|call| call.origin == self.peers.id) {
-                self.routing.calls.sent(call.number, to);
-            }
-            let messages = waiting.iter_mut().map(Waited::new).collect();
+        let service = self.peers.module(to).ok_or(CallError::Rejected(Why::Unreachable))?;
+        let hand_over = |Mail { protocol, messages }| async move {
             let batch = MailboxBatch { reservation, actor, protocol, messages };
             let told = service.call(|taken| HostingMsg::Waited { batch, taken });
-            Ok(told.timeout(FORWARD_TIMEOUT).await)
+            told.timeout(FORWARD_TIMEOUT).await.map(|()| true)
         };
-        match sent.await.map_err(CallError::Rejected).flatten() {
-            Ok(()) => {
-                for message in &mut waiting {
-                    message.outgoing.sent();
-                    self.routing.handed_on(&message.outgoing.calls, to);
-                }
-                Ok(())
-            }
-            Err(why) => {
-                if matches!(why, CallError::Rejected(_)) {
-                    wire::discarding(|| Why::Stopped, || drop(waiting));
-                }
-                Err(why)
-            }
-        }
+        self.routing.send_mail((to, actor), schema, batch, hand_over).await.map(drop)
     }
 
     /// Stores messages that waited for an actor on its previous node.
     pub(crate) fn keep_mailbox(&self, from: NodeId, batch: MailboxBatch) {
-        let (actor, reservation) = (batch.actor, batch.reservation);
+        let MailboxBatch { reservation, actor, protocol, messages } = batch;
+        let received = self.routing.receive_mail(from, Mail { protocol, messages });
+        self.keep(from, (reservation, actor), Some(received), Vec::new());
+    }
+
+    /// Stores what an actor brings along with its reservation.
+    pub(crate) fn keep(
+        &self,
+        from: NodeId,
+        (reservation, actor): (u128, ActorId),
+        received: Option<Received>,
+        groups: Vec<String>,
+    ) {
         let is_expected = self.reserved(reservation).is_some_and(|(id, _)| id == actor);
-        let heard =
-            u32::try_from(batch.protocol).ok().and_then(|n| self.routing.shapes.heard(from, n));
         let may_send_code = self.peers.has_code_right(from);
-        let kept = Kept { hosting: self.me.clone(), from, batch, heard, may_send_code };
+        let kept = Kept { hosting: self.me.clone(), actor, received, groups, may_send_code };
         let mut all = self.forwarding.kept();
-        let bytes = |kept: &Kept| kept.batch.messages.iter().map(Waited::bytes).sum::<usize>();
-        let held: usize = all.values().flatten().map(bytes).sum();
-        if is_expected && held.saturating_add(bytes(&kept)) <= WAITED_BYTES_MAX {
+        let held: usize = all.values().flatten().map(Kept::bytes).sum();
+        if is_expected && held.saturating_add(kept.bytes()) <= WAITED_BYTES_MAX {
             all.entry(reservation).or_default().push(kept);
             return;
         }
@@ -251,54 +231,26 @@ impl Hosting {
 }
 
 impl Kept {
+    fn bytes(&self) -> usize {
+        let names: usize = self.groups.iter().map(|name| name.len() + size_of::<String>()).sum();
+        names + self.received.as_ref().map_or(0, |received| received.mail.bytes())
+    }
+
     fn unpack(mut self, inbound: &dyn ExportedActor) {
         let Some(hosting) = self.hosting.upgrade() else { return };
-        let (from, messages) = (self.from, std::mem::take(&mut self.batch.messages));
-        if !self.may_send_code && hosting.routing.takes_code(inbound) {
-            let calls = messages.into_iter().flat_map(|message| message.calls);
-            return hosting.routing.refuse(calls, &sender_denied());
+        let (routing, schema, control) = (&hosting.routing, inbound.schema(), inbound.control());
+        let is_denied = !self.may_send_code && routing.takes_code(inbound);
+        let groups = hosting.groups.get().and_then(Weak::upgrade).filter(|_| !is_denied);
+        if let Some((groups, home)) = groups.zip(hosting.home_of(self.actor)) {
+            groups.rejoin(&*control, schema.name(), home, &self.groups);
         }
-        let own = hosting.routing.shapes.own(inbound.schema(), &hosting.peers.system);
-        let understood = match &self.heard {
-            _ if self.batch.protocol == 0 => Ok(None),
-            Some(heard) => heard.judge(&own),
-            None => Err("its sender has not announced its shape".into()),
-        };
-        let carrier: Arc<dyn Carrier> = hosting.routing.clone();
-        let extra = Routing::extra(inbound.control().capacity());
-        for Waited { rest_us, calls, head, payloads } in messages {
-            let rest = rest_us.map(Duration::from_micros);
-            let deadline = rest.and_then(|rest| Instant::now().checked_add(rest));
-            let payloads = payloads.into_iter().map(|payload| payload.0).collect();
-            let inbox = InboundMessage { from, head: &head, payloads, deadline, credit: 0 };
-            let deliver = || inbound.deliver(&carrier, inbox, extra);
-            let delivered = match understood.clone() {
-                Ok(None) => deliver(),
-                Ok(Some(translation)) => hosting.routing.translating(from, translation, deliver),
-                Err(why) => Err(Why::Incompatible(why)),
-            };
-            if let Err(why) = delivered {
-                hosting.routing.refuse(calls.into_iter(), &why);
-            }
+        let Some(received) = self.received.take() else { return };
+        if is_denied {
+            return routing.refuse_mail(received.mail, self.actor, &sender_denied());
         }
+        // They have all been accepted, so the capacity of the new mailbox must not refuse any.
+        routing.open_mail(received, (self.actor, schema), &mut |_, carrier, inbox| {
+            inbound.deliver(carrier, inbox, usize::MAX)
+        });
     }
-}
-
-/// Takes the next batch of messages.
-fn next_batch(waiting: &mut Peekable<impl Iterator<Item = Forwarded>>) -> Vec<Forwarded> {
-    let (mut batch, mut bytes, mut payloads) = (Vec::new(), 0, 0);
-    let fits = |payloads: usize| {
-        move |message: &Forwarded| {
-            payloads + message.outgoing.payloads.len() <= PAYLOADS_PER_MESSAGE_MAX
-        }
-    };
-    while batch.len() < BATCH_MESSAGES_MAX
-        && bytes < BATCH_BYTES_MAX
-        && let Some(message) = waiting.next_if(fits(payloads))
-    {
-        bytes += message.outgoing.len();
-        payloads += message.outgoing.payloads.len();
-        batch.push(message);
-    }
-    batch
 }

@@ -28,12 +28,13 @@ use std::time::Duration;
 use mobula_actors::demand::GrantedDevices;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Hosted, Local, Order, Request, Seed, start_here};
-use mobula_actors::{Control, Exit, Restart, Settings, SpawnError};
+use mobula_actors::{Control, Departure, Exit, Restart, Settings, SpawnError};
 use mobula_decisions::machine::SharedSort;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::SetOnce;
 
 use crate::access::code::is_code_kind;
+use crate::groups::exchange::Groups;
 use crate::hosting::capacity::Books;
 use crate::hosting::checkpoints::Checkpoint;
 use crate::hosting::exclusive::OwnershipAuthority;
@@ -53,6 +54,7 @@ pub(crate) struct Hosting {
     pub(crate) routing: Arc<Routing>,
     /// Takes care of the actors whose home is dead.
     trees: OnceLock<Weak<Trees>>,
+    pub(crate) groups: OnceLock<Weak<Groups>>,
     pub(crate) authority: SetOnce<Arc<dyn OwnershipAuthority>>,
     books: Mutex<Books>,
     running: Mutex<HashMap<ActorId, HostedRun>>,
@@ -106,6 +108,7 @@ impl Hosting {
             peers: routing.peers.clone(),
             routing,
             trees: OnceLock::new(),
+            groups: OnceLock::new(),
             authority: SetOnce::new(),
             forwarding: Forwarding::default(),
             kind_names,
@@ -366,6 +369,17 @@ impl Hosting {
         };
         if let Some(control) = control {
             end(&*control, exit, kill);
+        }
+    }
+
+    /// Drains an actor: the run `epoch`, after which none follows, or else the current run.
+    pub(crate) fn drain_hosted(&self, actor: ActorId, epoch: Option<Epoch>) {
+        match (self.peers.engine.exported(actor).map(|inbound| inbound.control()), epoch) {
+            (Some(control), None) => control.depart(Departure::Drain),
+            (Some(control), Some(epoch)) if control.epoch() == epoch => {
+                control.depart(Departure::DrainForGood)
+            }
+            _ => self.end_hosted(actor, epoch, Exit::Shutdown, false),
         }
     }
 

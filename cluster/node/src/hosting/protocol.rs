@@ -18,8 +18,9 @@ use crate::hosting::RunRequest;
 use crate::hosting::forwarding::{MailboxBatch, Move};
 use crate::hosting::position::TreePosition;
 use crate::hosting::reservation::{owner_of, owner_of_key};
-use crate::members::peers::origin_of;
+use crate::members::peers::{Peers, origin_of};
 use crate::protocol::NodeProtocol;
+use crate::routing::encodings::takes_names;
 use mobula_decisions::placement::{
     BUNDLE_KIND, Capacity, Claimant, Dimension, GANG_MEMBERS_MAX, Verdict,
 };
@@ -53,8 +54,11 @@ pub(crate) enum HostingMsg {
     Probe { claimant: Claimant, attainable: Reply<Option<Capacity>> },
     /// Makes or renews a claim. The answer says whether the node keeps it.
     Claim { claimant: Claimant, demands: Vec<Demand>, kept: Reply<bool> },
+    /// Lets an actor handle its waiting messages and end: the given run, which is its last, or the current.
+    Drain { actor: ActorId, epoch: Option<Epoch> },
+    /// Names the groups that an actor which is about to start here has joined on the sender.
+    Groups { reservation: u128, actor: ActorId, groups: Vec<String>, taken: Reply<()> },
 }
-
 protocol!(HostingMsg = "mobula.hosting/1");
 
 /// Everything a node needs to start an actor for another.
@@ -90,6 +94,16 @@ pub(crate) enum Unreserved {
     Denied(Denied),
 }
 
+impl HostingMsg {
+    /// Returns the request to drain an actor on `node`. A node of an earlier release can only stop it.
+    pub(crate) fn drain(peers: &Peers, node: NodeId, actor: ActorId, epoch: Option<Epoch>) -> Self {
+        if peers.link(node).is_some_and(|link| !takes_names(&link)) {
+            return Self::End { actor, epoch, exit: Exit::Shutdown, kill: false };
+        }
+        Self::Drain { actor, epoch }
+    }
+}
+
 impl NodeProtocol for HostingMsg {
     type Module = Hosting;
 
@@ -98,11 +112,13 @@ impl NodeProtocol for HostingMsg {
             // These are answered with a refusal of their own.
             Self::Reserve { .. } | Self::Start(_) | Self::Probe { .. } | Self::Claim { .. } => None,
             // A home may end the actors that it has started.
-            Self::End { epoch: None, actor, .. } => {
+            Self::End { epoch: None, actor, .. } | Self::Drain { epoch: None, actor } => {
                 (hosting.home_of(*actor) != Some(from)).then_some(Verb::End)
             }
             Self::Waited { .. } => Some(Verb::Message),
+            Self::Groups { .. } => Some(Verb::Name),
             Self::End { epoch: Some(_), .. }
+            | Self::Drain { epoch: Some(_), .. }
             | Self::Retire { .. }
             | Self::Release { .. }
             | Self::Forward { .. } => None,
@@ -115,16 +131,19 @@ impl NodeProtocol for HostingMsg {
                 hosting.is_order_of(from, *reservation, *actor, *epoch)
             }
             Self::Start(order) => hosting.is_start_of(from, order),
-            Self::End { actor, epoch: Some(_), .. } | Self::Retire { actor, .. } => {
-                hosting.is_home(from, *actor).map(drop)
-            }
+            Self::End { actor, epoch: Some(_), .. }
+            | Self::Drain { actor, epoch: Some(_) }
+            | Self::Retire { actor, .. } => hosting.is_home(from, *actor).map(drop),
             Self::Forward { order, .. } => hosting.is_home(from, order.actor).map(drop),
             Self::Release { reservation: id }
             | Self::Probe { claimant: Claimant { id, .. }, .. }
             | Self::Claim { claimant: Claimant { id, .. }, .. } => {
                 is_made_by(from, *id).then_some(()).ok_or(Violation::NotHeld)
             }
-            Self::End { epoch: None, .. } | Self::Waited { .. } => Ok(()),
+            Self::End { epoch: None, .. }
+            | Self::Drain { epoch: None, .. }
+            | Self::Waited { .. }
+            | Self::Groups { .. } => Ok(()),
         }
     }
 
@@ -138,7 +157,8 @@ impl NodeProtocol for HostingMsg {
             Self::Release { reservation } => hosting.cancel(reservation),
             Self::Start(order) => start(hosting, from, *order),
             // Other nodes cannot end the modules of this node.
-            Self::End { actor, .. } if actor.number == 0 => {}
+            Self::End { actor, .. } | Self::Drain { actor, .. } if actor.number == 0 => {}
+            Self::Drain { actor, epoch } => hosting.drain_hosted(actor, epoch),
             Self::End { actor, epoch, exit, kill } => hosting.end_hosted(actor, epoch, exit, kill),
             Self::Retire { actor, epoch } => hosting.retire_hosted(actor, epoch),
             Self::Forward { order, done } => {
@@ -151,6 +171,10 @@ impl NodeProtocol for HostingMsg {
             }
             Self::Waited { batch, taken } => {
                 hosting.keep_mailbox(from, batch);
+                taken.send(());
+            }
+            Self::Groups { reservation, actor, groups, taken } => {
+                hosting.keep(from, (reservation, actor), None, groups);
                 taken.send(());
             }
             Self::Probe { claimant, attainable } => {

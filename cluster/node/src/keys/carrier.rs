@@ -10,11 +10,13 @@ use std::time::{Duration, Instant};
 
 use mobula_actors::carrier::{Address, Answer, BoxFuture, Carrier, KeyAddress, KeyRoute, Monitor};
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::wire::{CallId, Outgoing, Schema};
+use mobula_actors::wire::{CallId, Outgoing, Schema, named};
 use mobula_actors::{CallError, Engine, Exit, Why};
+use serde::Serialize;
 
 use super::directory::Directory;
-use super::view::{Shard, digest};
+use super::routes::Route;
+use super::view::{Shard, View, digest};
 use super::{KEY_BYTES_MAX, VIEW_INTERVAL, WAITING_MAX};
 use crate::{Node, extension};
 
@@ -39,6 +41,7 @@ pub fn check_key(key: &str) -> Result<(), String> {
 
 /// Sends messages to the gateway on the owner of one key. Each is preceded by the backup of its shard
 /// and by the key.
+#[derive(Clone)]
 pub struct KeyCarrier {
     node: Arc<dyn Carrier>,
     directory: Arc<Directory>,
@@ -46,6 +49,13 @@ pub struct KeyCarrier {
     hash: u64,
     variant: Option<u8>,
     schema: Option<&'static Schema>,
+}
+
+/// What precedes a message. The gateway reads both as one struct.
+#[derive(Serialize)]
+struct Prefix<'a> {
+    backup: Option<NodeId>,
+    key: &'a str,
 }
 
 impl KeyCarrier {
@@ -70,25 +80,74 @@ impl KeyCarrier {
         (Arc::new(self), Address { actor, epoch: Epoch(1), node, home: node })
     }
 
-    fn offer(&self, message: &mut Outgoing, deadline: Option<Instant>) -> Result<(), Why> {
-        check_key(&self.key).map_err(Why::Incompatible)?;
-        let (view, shard) = (self.directory.view(), self.hash as Shard);
-        let gateway = self.directory.gateway(view.owner(shard).ok_or(Why::NoRoute)?);
-        if gateway.node == self.node() && self.is_congested(gateway.actor) {
-            return Err(Why::Full);
-        }
-        let addressed = self.address(view.backup(shard, gateway.node), &message.head)?;
-        let bare = std::mem::replace(&mut message.head, addressed);
-        message.schema = self.schema;
-        self.node.push(&gateway, message, deadline).inspect_err(|_| message.head = bare)
+    /// Reports a cast to this key that was accepted and cannot be delivered.
+    pub(super) fn report_lost(&self, why: Why) {
+        self.engine().report_dead_letter(super::dead_letter(
+            self.directory.label(),
+            &self.key,
+            why,
+            1,
+        ));
     }
 
-    fn address(&self, backup: Option<NodeId>, message: &[u8]) -> Result<Vec<u8>, Why> {
-        let room = Vec::with_capacity(PREFIX_BYTES + self.key.len() + message.len());
-        let mut bytes = postcard::to_extend(&(backup, &self.key), room)
-            .map_err(|error| Why::Incompatible(error.to_string()))?;
-        bytes.extend(self.variant);
-        bytes.extend_from_slice(message);
+    /// Offers a message to the owner of the key, behind the earlier ones of this node (KR-1).
+    fn offer(&self, message: &mut Outgoing, deadline: Option<Instant>) -> Result<(), Why> {
+        check_key(&self.key).map_err(Why::Incompatible)?;
+        let shard = self.hash as Shard;
+        let mut route = self.directory.route(shard);
+        let view = self.directory.view();
+        let owner = view.owner(shard).ok_or(Why::NoRoute)?;
+        match *route {
+            Route::To(last) if last != owner && view.hosts.contains(&last) => {
+                *route = self.directory.change_route(shard, last);
+                route.hold(self, message)
+            }
+            Route::Changing(_) => route.hold(self, message),
+            _ => {
+                *route = Route::To(owner);
+                self.offer_to(owner, &view, message, deadline)
+            }
+        }
+    }
+
+    fn offer_to(
+        &self,
+        host: NodeId,
+        view: &View,
+        message: &mut Outgoing,
+        deadline: Option<Instant>,
+    ) -> Result<(), Why> {
+        // The type that the hosts receive is not known for a reference that came in a message.
+        if self.schema.is_none() && !message.is_named {
+            return Err(message.ask_for_names());
+        }
+        let gateway = self.directory.gateway(host);
+        if host == self.node() && self.is_congested(gateway.actor) {
+            return Err(Why::Full);
+        }
+        let addressed = self
+            .address(view.backup(self.hash as Shard, host), message)
+            .map_err(Why::Incompatible)?;
+        let bare = std::mem::replace(&mut message.head, addressed);
+        message.schema = self.schema;
+        let pushed =
+            self.node.push(&gateway, message, deadline).inspect_err(|_| message.head = bare);
+        message.needs_names |= self.schema.is_none();
+        pushed
+    }
+
+    fn address(&self, backup: Option<NodeId>, message: &Outgoing) -> Result<Vec<u8>, String> {
+        let prefix = Prefix { backup, key: &self.key };
+        let mut bytes = if message.is_named {
+            named::struct_before(&prefix, "message", self.variant)?
+        } else {
+            let room = Vec::with_capacity(PREFIX_BYTES + self.key.len() + message.head.len());
+            let mut bytes =
+                postcard::to_extend(&prefix, room).map_err(|error| error.to_string())?;
+            bytes.extend(self.variant);
+            bytes
+        };
+        bytes.extend_from_slice(&message.head);
         Ok(bytes)
     }
 
@@ -99,21 +158,51 @@ impl KeyCarrier {
             .is_some_and(|actor| actor.control().backlog() >= WAITING_MAX)
     }
 
+    /// Offers a message until it is accepted, without regard to the other messages of this node. It goes
+    /// to `host` as long as that lives, and otherwise to the owner.
+    ///
+    /// # Errors
+    /// Returns the message and the last refusal.
+    pub async fn deliver_past_route(
+        &self,
+        host: Option<NodeId>,
+        message: Outgoing,
+        until: Instant,
+        deadline: Option<Instant>,
+    ) -> Result<(), (Outgoing, Why)> {
+        let offer = |message: &mut Outgoing| {
+            let view = self.directory.view();
+            let host = host
+                .filter(|host| view.hosts.contains(host))
+                .or_else(|| view.owner(self.hash as Shard));
+            self.offer_to(host.ok_or(Why::NoRoute)?, &view, message, deadline)
+        };
+        Self::keep_offering(message, until, &offer).await
+    }
+
     /// Offers the message until it is accepted. The owner can change in the meantime.
     ///
     /// # Errors
     /// Returns the message and the last refusal.
     pub async fn deliver(
         &self,
-        mut message: Outgoing,
+        message: Outgoing,
         until: Instant,
         deadline: Option<Instant>,
     ) -> Result<(), (Outgoing, Why)> {
+        Self::keep_offering(message, until, &|message| self.offer(message, deadline)).await
+    }
+
+    async fn keep_offering(
+        mut message: Outgoing,
+        until: Instant,
+        offer: &(dyn Fn(&mut Outgoing) -> Result<(), Why> + Sync),
+    ) -> Result<(), (Outgoing, Why)> {
         loop {
-            let Err(why) = self.offer(&mut message, deadline) else { return Ok(()) };
+            let Err(why) = offer(&mut message) else { return Ok(()) };
             let pause = match why {
                 Why::TooLarge { .. } | Why::Incompatible(_) => return Err((message, why)),
-                Why::Full | Why::NoCredit => RETRY_PAUSE,
+                Why::Full | Why::NoCredit | Why::Moving => RETRY_PAUSE,
                 _ => VIEW_INTERVAL,
             };
             if Instant::now() + pause >= until {
@@ -143,6 +232,10 @@ impl Carrier for KeyCarrier {
 
     fn cancel(&self, call: CallId) -> bool {
         self.node.cancel(call)
+    }
+
+    fn takes_names(&self) -> bool {
+        true
     }
 
     fn present(&self, to: &Address) -> Address {

@@ -1,15 +1,18 @@
 //! Finds the hosts of a kind by their labels.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use mobula_actors::Engine;
 use mobula_actors::carrier::Address;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_decisions::machine::SharedSort;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::VIEW_INTERVAL;
+use super::routes::Route;
 use super::view::{Shard, View, digest};
 use crate::access::code::is_code_kind;
 use crate::{Member, Node, Standing, WeakNode, extension};
@@ -18,7 +21,6 @@ use crate::{Member, Node, Standing, WeakNode, extension};
 const CACHED_MAX: usize = 1_024;
 
 /// The current [`View`] of the nodes with one label.
-#[derive(Debug)]
 pub struct Directory {
     label: String,
     /// The origin in the ids of all its keys.
@@ -26,13 +28,18 @@ pub struct Directory {
     node: WeakNode,
     me: Option<NodeId>,
     cached: Mutex<(Option<Instant>, Arc<View>)>,
+    routes: Vec<Mutex<Route>>,
+    /// Set on a host. It says whether messages for a shard wait here that have yet to reach its owner.
+    pub has_strays: OnceLock<Box<dyn Fn(Shard) -> bool + Send + Sync>>,
 }
+
+type Directories = Mutex<HashMap<String, Arc<Directory>>>;
 
 impl Directory {
     /// Returns the directory that `node` keeps for a label.
     #[must_use]
     pub fn of(node: &Node, label: &str) -> Arc<Self> {
-        let all = extension::engine(node).attached::<Mutex<HashMap<String, Arc<Self>>>>();
+        let all = extension::engine(node).attached::<Directories>();
         let mut all = all.lock();
         if let Some(directory) = all.get(label) {
             return directory.clone();
@@ -41,9 +48,24 @@ impl Directory {
             all.retain(|_, directory| Arc::strong_count(directory) > 1);
         }
         let (origin, cached) = (digest(&[label.as_bytes()]), Mutex::default());
-        let directory =
-            Self { label: label.to_owned(), origin, node: node.downgrade(), me: node.id(), cached };
+        let directory = Self {
+            label: label.to_owned(),
+            origin,
+            node: node.downgrade(),
+            me: node.id(),
+            cached,
+            routes: (0..=Shard::MAX).map(|_| Mutex::default()).collect(),
+            has_strays: OnceLock::new(),
+        };
         all.entry(label.to_owned()).or_insert_with(|| Arc::new(directory)).clone()
+    }
+
+    pub(super) fn existing(engine: &Engine, label: &str) -> Option<Arc<Self>> {
+        engine.attached::<Directories>().lock().get(label).cloned()
+    }
+
+    pub(super) fn route(&self, shard: Shard) -> MutexGuard<'_, Route> {
+        self.routes[usize::from(shard)].lock()
     }
 
     /// Returns the label of the hosts.
@@ -92,6 +114,12 @@ impl Directory {
     /// Returns the address of the gateway on a host.
     pub(super) fn gateway(&self, node: NodeId) -> Address {
         Address { actor: gateway_of(self.origin, node), epoch: Epoch(1), node, home: node }
+    }
+}
+
+impl fmt::Debug for Directory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Directory({})", self.label)
     }
 }
 

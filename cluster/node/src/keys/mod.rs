@@ -3,6 +3,8 @@
 
 mod carrier;
 mod directory;
+mod handover;
+mod routes;
 mod view;
 
 use std::time::Duration;
@@ -11,8 +13,12 @@ use mobula_actors::carrier::KeyResolver;
 
 pub use self::carrier::{KeyCarrier, check_key};
 pub use self::directory::{Directory, gateway_id};
-pub use self::view::{Shard, View, shard_of};
+pub use self::handover::{actor_of_key, dead_letter, groups_of, is_earlier_release, rejoin};
+pub(crate) use self::routes::KeyMsg;
+pub use self::view::{Shard, View, hash_of, shard_of};
 use crate::Node;
+pub use crate::hosting::drain::time_for_pipes;
+pub use crate::routing::mail::Mail;
 
 /// The maximum length of a key.
 pub const KEY_BYTES_MAX: usize = 255;
@@ -21,8 +27,12 @@ pub const WAITING_MAX: usize = 1_024;
 /// How often a node looks for changes among the hosts of a kind.
 pub const VIEW_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Lets the node decode references to keys.
+/// Lets the node decode references to keys, and keep the messages to them in order.
 pub(crate) fn attach(node: &Node) {
+    if let Some(cluster) = node.cluster() {
+        // This fails only if the node is stopping.
+        let _ = cluster.peers.receive::<KeyMsg>(&cluster.peers);
+    }
     let weak = node.downgrade();
     node.0.engine.attached::<KeyResolver>().0.get_or_init(|| {
         Box::new(move |key| Some(KeyCarrier::new(&weak.upgrade()?, key, None)?.into_route()))

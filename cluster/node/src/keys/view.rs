@@ -10,7 +10,13 @@ pub type Shard = u8;
 /// Returns the shard of a key.
 #[must_use]
 pub fn shard_of(key: &str) -> Shard {
-    digest(&[key.as_bytes()]) as Shard
+    hash_of(key) as Shard
+}
+
+/// Returns the hash of a key, whose lowest byte is its shard.
+#[must_use]
+pub fn hash_of(key: &str) -> u64 {
+    digest(&[key.as_bytes()])
 }
 
 /// Returns a hash that is the same on all nodes.

@@ -1,5 +1,6 @@
 //! Status queries: what a node answers to observers.
 
+mod check;
 pub(crate) mod status;
 pub(crate) mod table;
 pub(crate) mod timeline;

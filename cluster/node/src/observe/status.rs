@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::Node;
 use crate::access::authority::Violation;
+use crate::check::{Finding, Outline, Rehearsal};
 use crate::cluster::Cluster;
 use crate::members::member::{Member, Standing};
 use crate::members::records::{free, total};
@@ -119,6 +120,10 @@ pub(crate) enum StatusQuery {
     Service { name: String, status: Reply<Option<Vec<u8>>> },
     /// Passes an encoded query to a service; the answer is `None` if the node does not have it.
     Query { name: String, query: Vec<u8>, answer: Reply<Option<Vec<u8>>> },
+    /// Requests the types of this node's program.
+    Outline { outline: Reply<Outline> },
+    /// Asks what the deploy of a program would do here, and which of its trees have their roots here.
+    Judge { new: Box<Rehearsal>, findings: Reply<(Vec<Finding>, Vec<String>)> },
 }
 
 protocol!(StatusQuery = "mobula.status/1", cold);
@@ -145,6 +150,16 @@ impl NodeProtocol for StatusQuery {
             Self::Objects { objects } => objects.send(store(&cluster.objects.store)),
             Self::Pending { demand } => demand.send(cluster.pending.unplaced()),
             Self::Service { name, status } => status.send(cluster.extensions.status(&name).await),
+            Self::Outline { outline } => {
+                if let Some(own) = super::check::outline(cluster).await {
+                    outline.send(own)
+                }
+            }
+            Self::Judge { new, findings } => {
+                if let Some(found) = super::check::judge(cluster, *new).await {
+                    findings.send(found)
+                }
+            }
             Self::Query { name, query, answer } => {
                 answer.send(cluster.extensions.query(&name, query.into()).await.map(Vec::from));
             }

@@ -116,3 +116,18 @@ impl From<Duration> for StatusValue {
         Self::Duration(duration)
     }
 }
+
+/// Returns the latest dead letters of a node, if it has had any.
+pub(crate) fn dead_letters(engine: &mobula_actors::Engine) -> Option<StatusTable> {
+    let mut table = StatusTable::new("Dead letters", ["Receiver", "Messages", "Reason"]);
+    for letter in engine.recent_dead_letters() {
+        let place =
+            letter.refused_by.map(|node| format!("refused by node {node}: ")).unwrap_or_default();
+        table.push([
+            letter.receiver.into(),
+            letter.messages.into(),
+            format!("{place}{}", letter.why).into(),
+        ]);
+    }
+    Some(table).filter(|table| !table.rows.is_empty())
+}

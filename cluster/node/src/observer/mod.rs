@@ -3,6 +3,7 @@
 //! An observer is admitted like any member, and declares in its hello that it is not a node (OV-1 to OV-3
 //! of `status`). It listens on no address and hosts nothing.
 
+mod check;
 mod connect;
 
 use std::collections::{BTreeMap, HashMap};

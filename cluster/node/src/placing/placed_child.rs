@@ -27,6 +27,11 @@ impl Child for PlacedChild {
         self.routing.peers.tell(self.node, HostingMsg::End { actor, epoch, exit, kill: false });
     }
 
+    fn drain(&self) {
+        let peers = &self.routing.peers;
+        peers.tell(self.node, HostingMsg::drain(peers, self.node, self.actor, Some(self.epoch)));
+    }
+
     fn kill(&self) {
         let (actor, epoch) = (self.actor, Some(self.epoch));
         self.routing

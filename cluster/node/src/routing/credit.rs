@@ -11,11 +11,13 @@
 //!   [`CREDIT_START`] messages of each sender.
 //! - **Q-3** The credit to and from a node ends on both sides with the connection to it.
 
+use std::any::TypeId;
 use std::collections::{BTreeSet, HashSet};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use mobula_actors::id::{ActorId, NodeId};
+use mobula_actors::wire::Schema;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -36,17 +38,19 @@ pub(crate) struct SendCredit(Mutex<Table<NodeId, Table<ActorId, Arc<SendWindow>>
 pub(crate) struct SendWindow {
     left: AtomicU32,
     more: Notify,
-    /// The node of the actor has confirmed that the shape of its protocol fits.
-    understood: AtomicBool,
+    /// A type of messages that the node takes by position, and the target of their frames.
+    proof: OnceLock<(TypeId, u64)>,
 }
 
 impl SendWindow {
-    pub(crate) fn is_understood(&self) -> bool {
-        self.understood.load(Ordering::Relaxed)
+    /// Returns the target for messages of this type, if they can be sent by position without more ado.
+    #[inline]
+    pub(crate) fn proved(&self, schema: &Schema) -> Option<u64> {
+        self.proof.get().filter(|(of, _)| *of == schema.message()).map(|(_, target)| *target)
     }
 
-    pub(crate) fn understood(&self) {
-        self.understood.store(true, Ordering::Relaxed);
+    pub(crate) fn prove(&self, schema: &Schema, target: u64) {
+        self.proof.get_or_init(|| (schema.message(), target));
     }
 
     /// Spends credit for one message. Returns false if there is none.
@@ -89,7 +93,7 @@ impl SendCredit {
         let send_window = Arc::new(SendWindow {
             left: AtomicU32::new(CREDIT_START),
             more: Notify::new(),
-            understood: AtomicBool::new(false),
+            proof: OnceLock::new(),
         });
         actors.insert(actor, send_window.clone());
         Some(send_window)

@@ -2,14 +2,15 @@
 //!
 //! Invariants:
 //! - **I-1** Only actors in the export table can receive a message.
-//! - **I-2** If a message is not run, each of its calls is answered with the reason.
+//! - **I-2** If a message is not run, each of its calls is answered with the reason. A cast becomes a
+//!   dead letter.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mobula_actors::carrier::{Carrier, ExportedActor, InboundMessage};
 use mobula_actors::id::{ActorId, NodeId};
-use mobula_actors::wire::{INSTEAD, REPLIES_PER_MESSAGE_MAX, Schema, Translation};
+use mobula_actors::wire::{INSTEAD, REPLIES_PER_MESSAGE_MAX, Reading, Schema};
 use mobula_actors::{Control, Engine, Why};
 use mobula_net::{Link, MessageRef, Verb};
 use tracing::{Span, info_span};
@@ -20,7 +21,9 @@ use crate::access::rights::denied;
 use crate::observe::status::is_status_query;
 use crate::routing::Routing;
 use crate::routing::credit::CreditGrant;
+use crate::routing::encodings::takes_names;
 use crate::routing::frames::{self, GONE, GoneHead, MessageHead};
+use crate::routing::shapes::Heard;
 
 /// Delivers consecutive messages of one connection. They usually go to the same actor, and casts
 /// often have the same head, so both are remembered.
@@ -50,6 +53,8 @@ struct Target {
     extra: usize,
     /// Its credit line; 0 before the first message.
     line: u32,
+    /// The target of the last frame that it was allowed to decode, and how.
+    reading: Option<(u64, Reading)>,
 }
 
 /// Why a message does not enter a mailbox.
@@ -72,10 +77,10 @@ impl<'a> Dispatcher<'a> {
         let Self { sender, carrier, .. } = self;
         let (head, behind) = split_head(&mut self.head, message.head)?;
         let (large, payloads) = head.parts.cut(behind, message.payload())?;
-        let (target, translation) = match sender.admit(head, message.target, &mut self.target) {
+        let target = match sender.admit(head, message.target, &mut self.target) {
             Ok(admitted) => admitted,
             Err(refusal) => {
-                sender.refuse(head, *refusal);
+                sender.refuse(head, message.target, *refusal);
                 return Some(());
             }
         };
@@ -85,9 +90,9 @@ impl<'a> Dispatcher<'a> {
         let (from, body, credit) = (sender.node, large.as_deref().unwrap_or(behind), target.line);
         let inbox = InboundMessage { from, head: body, payloads, deadline, credit };
         let deliver = || target.inbound.deliver_in(span, carrier, inbox, target.extra);
-        let delivered = match translation {
-            None => deliver(),
-            Some(translation) => sender.routing.translating(from, translation, deliver),
+        let delivered = match &target.reading {
+            None | Some((_, Reading::Positional)) => deliver(),
+            Some((_, reading)) => sender.routing.reading(from, reading.clone(), deliver),
         };
         if let Err(why) = delivered {
             sender.not_accepted(head, target, why);
@@ -120,14 +125,14 @@ fn split_head<'a, 'h>(
 
 impl Sender<'_> {
     /// Checks that the sender may send this message, and charges its credit line. `shape` is the
-    /// sender's number for the protocol, or 0 once that is known to fit.
+    /// target of the frame.
     #[inline]
     fn admit<'t>(
         &self,
         head: &MessageHead,
         shape: u64,
         last: &'t mut Option<Target>,
-    ) -> Result<(&'t Target, Option<Arc<Translation>>), Box<Refusal>> {
+    ) -> Result<&'t Target, Box<Refusal>> {
         let Self { routing, node, link } = self;
         if link.terms().observer && !is_status_query(routing.peers.id, *node, head) {
             return Err(Refusal::Violation(Violation::Meddles).into());
@@ -141,11 +146,14 @@ impl Sender<'_> {
         if !link.may_send_code() && routing.takes_code(&*target.inbound) {
             return Err(Refusal::Rejected(sender_denied()).into());
         }
-        let understood = routing.understands(*node, shape, &*target.inbound);
-        let translation = understood.map_err(|text| Refusal::Rejected(Why::Incompatible(text)))?;
+        if target.reading.as_ref().is_none_or(|(last, _)| *last != shape) {
+            let reading = routing.understands(link, shape, &*target.inbound);
+            let reading = reading.map_err(|text| Refusal::Rejected(Why::Incompatible(text)))?;
+            target.reading = Some((shape, reading));
+        }
         plausible(head.actor, head.epoch, target.control.epoch()).map_err(Refusal::Violation)?;
         self.charge(target).map_err(Refusal::NoCredit)?;
-        Ok((target, translation))
+        Ok(target)
     }
 
     /// The modules of a node need no credit, but their messages are limited in rate.
@@ -161,15 +169,17 @@ impl Sender<'_> {
     }
 
     #[cold]
-    fn refuse(&self, head: &MessageHead, refusal: Refusal) {
+    fn refuse(&self, head: &MessageHead, shape: u64, refusal: Refusal) {
         let (routing, from, actor) = (self.routing, self.node, head.actor);
+        let heard = routing.shapes.heard(from, shape as u32);
+        let protocol = heard.as_ref().map(Heard::name);
         match refusal {
             Refusal::Absent => {
-                routing.refuse(head.calls(from), &self.absence(actor));
+                self.tell(head, protocol, &self.absence(actor));
                 routing.push_control(from, frames::bare(GONE, &GoneHead { actor }));
             }
             Refusal::Rejected(why) => {
-                routing.refuse(head.calls(from), &why);
+                self.tell(head, protocol, &why);
                 if actor.number != 0 {
                     routing.grant(&CreditGrant { node: from, actor, messages: 1 });
                 }
@@ -182,25 +192,33 @@ impl Sender<'_> {
         }
     }
 
+    /// Tells the sender why its message is not handled (I-2).
+    fn tell(&self, head: &MessageHead, protocol: Option<&str>, why: &Why) {
+        self.routing.refuse(head.calls(self.node), why);
+        if head.calls.is_empty() {
+            self.routing.cast_refused(self.node, head.actor, protocol, why);
+        }
+    }
+
     /// Refuses a message that could not be decoded, or that the mailbox did not accept.
     #[cold]
     fn not_accepted(&self, head: &MessageHead, target: &Target, mut why: Why) {
         let from = self.node;
-        if let Why::Incompatible(text) = &mut why {
+        if let (Why::Incompatible(text), false) = (&mut why, takes_names(self.link)) {
             self.explain(target.inbound.schema(), text);
         }
         tracing::debug!(target: "mobula::node", %from, actor = %head.actor, %why, "refused a message");
-        self.routing.refuse(head.calls(from), &why);
+        self.tell(head, Some(target.inbound.schema().name()), &why);
         self.routing.return_credit(target.line);
     }
 
-    /// Adds what is known about a protocol of which a message could not be decoded.
+    /// Adds what is known about a protocol whose message from an earlier release could not be decoded.
     fn explain(&self, schema: &Schema, text: &mut String) {
         let Routing { shapes, peers, .. } = self.routing;
         if shapes.differs(self.node, schema.name()) {
             text.push_str("; its sender and its receiver do not have the same variants");
         }
-        match &shapes.own(schema, &peers.system).obstacles {
+        match shapes.own(schema, &peers.system).obstacles(schema, &peers.system) {
             // The text about all such types gives way to the one that names the field.
             Some(why) if text.ends_with(INSTEAD) => *text = format!("{}: {why}", schema.name()),
             Some(why) => {
@@ -237,7 +255,7 @@ impl Target {
             let inbound = engine.exported(actor)?;
             let control = inbound.control();
             let extra = Routing::extra(control.capacity());
-            *last = Some(Self { at, actor, inbound, control, extra, line: 0 });
+            *last = Some(Self { at, actor, inbound, control, extra, line: 0, reading: None });
         }
         last.as_mut()
     }

@@ -13,10 +13,12 @@
 //! CHUNK     bulk     –                                     –                the next part of an object
 //! TRACED    call     a W3C `traceparent`, then the same as in `MESSAGE`
 //! CANCEL    call     call number                           –                –
+//! REFUSED   control  actor, protocol, why                  –                –
 //! ```
 //!
-//! The target of a `MESSAGE` is the number of its protocol until the receiver has confirmed that the shape
-//! fits, and 0 from then on. The target of a `CHUNK` is the number that its receiver gave to the object. A
+//! The target of a `MESSAGE` is the number of its protocol. A node of an earlier release gets 0 once it has
+//! confirmed the shape. [`NAMED`] is added to the target of a message or an answer that has names.
+//! The target of a `CHUNK` is the number that its receiver gave to the object. A
 //! receiver may skip a frame of an unknown kind if the high bit of the kind is set.
 
 mod encoded_head;
@@ -45,6 +47,11 @@ pub(crate) const CHUNK: u8 = 9;
 pub(crate) const TRACED: u8 = 10;
 /// It only saves work, so it is a kind that may be skipped.
 pub(crate) const CANCEL: u8 = 0x90;
+/// It only informs, so it may be skipped too.
+pub(crate) const REFUSED: u8 = 0x91;
+
+/// The bit of a target that says that the value is encoded with names.
+pub(crate) const NAMED: u64 = 1 << 32;
 
 /// An encoded message up to this size is part of the frame's head. A larger one is the first part of the
 /// payload.
@@ -94,6 +101,14 @@ pub(crate) struct HandedHead {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct CancelHead {
     pub(crate) number: u64,
+}
+
+/// Reports that a cast of the receiver will not be handled.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RefusedHead {
+    pub(crate) actor: ActorId,
+    pub(crate) protocol: Option<String>,
+    pub(crate) why: mobula_actors::Why,
 }
 
 /// Describes a protocol of the sender under a number that does not change.
@@ -242,6 +257,29 @@ fn unframe(message: Message, parts: &Parts, body_bytes: usize, outgoing: &mut Ou
     outgoing.payloads = payloads;
 }
 
+/// Returns a message or an answer with its value converted by `convert`; `None` if that fails.
+pub(crate) fn converted(
+    message: &Message,
+    convert: impl Fn(&[u8]) -> Option<Vec<u8>>,
+) -> Option<Message> {
+    let rebuilt = |parts: &mut Parts, behind: &[u8]| {
+        let (large, payloads) = parts.cut(behind, message.payload.clone())?;
+        let mut outgoing = Outgoing::default();
+        (outgoing.head, outgoing.payloads) =
+            (convert(large.as_deref().unwrap_or(behind))?, payloads);
+        *parts = Parts::of(&outgoing);
+        Some(outgoing)
+    };
+    let (mut outgoing, head) = if message.kind == REPLY {
+        let (mut head, behind) = split::<ReplyHead>(&message.head)?;
+        (rebuilt(&mut head.parts, behind)?, encode(&head))
+    } else {
+        let (mut head, behind) = split::<MessageHead>(&message.head)?;
+        (rebuilt(&mut head.parts, behind)?, encode(&head))
+    };
+    Some(frame(message.kind, &head, &mut outgoing))
+}
+
 /// Decodes a frame that consists only of a head.
 pub(crate) fn whole<T: DeserializeOwned>(message: &Message) -> Option<T> {
     let (head, behind) = split(&message.head)?;
@@ -292,6 +330,7 @@ pub(crate) fn samples(actor: ActorId, node: NodeId) -> Vec<Message> {
         bare(CREDIT, &CreditHead { actor, messages: 9 }),
         bare(GONE, &GoneHead { actor }),
         bare(HANDED, &HandedHead { number: 1, to: node }),
+        bare(REFUSED, &RefusedHead { actor, protocol: None, why: Why::NoRoute }),
         bare(SHAPE, &ShapeHead { number: 1, name: "test.target/1".into() }),
         bare(FITS, &FitsHead { number: 1, misfit: Some("why".into()) }),
         Message {

@@ -15,7 +15,7 @@ use crate::routing::Routing;
 use crate::routing::dispatch::Dispatcher;
 use crate::routing::frames::{
     self, CANCEL, CHUNK, CREDIT, CreditHead, FITS, GONE, GOSSIP, GoneHead, HANDED, HandedHead,
-    MESSAGE, MessageHead, REPLY, ReplyHead, SHAPE, TRACED,
+    MESSAGE, MessageHead, NAMED, REFUSED, REPLY, ReplyHead, SHAPE, TRACED,
 };
 use mobula_decisions::gossip::Input;
 use mobula_net::{DialOutcome, Inbound, Link, Message, MessageBatch, MessageRef, may_skip};
@@ -137,8 +137,9 @@ impl NetworkHandler {
             GONE => routing.not_there(from, &message),
             HANDED => routing.handed(from, &message),
             CANCEL => routing.cancel_received(from, &message),
-            SHAPE => routing.said(from, &message),
-            FITS => routing.compared(from, &message),
+            REFUSED => routing.refused_there(from, &message),
+            SHAPE => routing.said(link, &message),
+            FITS => routing.compared(link, &message),
             CHUNK => self.objects.upgrade().and_then(|objects| objects.chunk_came(from, &message)),
             GOSSIP if !routing.peers.limiter.allows(from.key, Instant::now()) => {
                 routing.peers.accuse(from, &Violation::Flood);
@@ -168,7 +169,7 @@ impl Routing {
             Ok(()) => {
                 let (large, payloads) = head.parts.cut(behind, payload)?;
                 let body = large.as_deref().unwrap_or(behind);
-                self.answer_here(from, head.number, body, payloads);
+                self.answer_here((from, head.number), frame.target & NAMED != 0, body, payloads);
             }
             Err(_) if !behind.is_empty() || !payload.is_empty() => return None,
             Err(error) => self.calls.fail(head.number, error),
@@ -212,7 +213,8 @@ impl Routing {
         };
         let Some((head, _)) = head.and_then(frames::split::<MessageHead>) else { return };
         if head.calls.is_empty() {
-            tracing::debug!(target: "mobula::node", actor = %head.actor, "lost a cast because its connection ended");
+            let protocol = self.shapes.name_of(message.target as u32);
+            self.cast_lost(head.actor, protocol, &Why::Unreachable);
         }
         self.refuse(head.calls(self.peers.id), &Why::Unreachable);
     }

@@ -4,7 +4,8 @@
 //! spends [`credit`] and queues the message on a connection as one of the [`frames`]. [`inbound`]
 //! receives, and [`dispatch`] fills the mailboxes. [`calls`] stores the calls that wait for an answer,
 //! [`backlog`] counts the frames that wait for a full connection, and [`shapes`] checks that both nodes
-//! have compatible versions of a protocol ([`shape_exchange`]). [`answers`] sends what cannot be refused,
+//! have compatible versions of a protocol ([`shape_exchange`]). [`encodings`] chooses between
+//! positions and names. [`mail`] carries the messages that follow an actor. [`answers`] sends what cannot be refused,
 //! and [`outbox`] holds frames while a connection is being opened.
 
 mod answers;
@@ -13,9 +14,12 @@ pub(crate) mod calls;
 pub(crate) mod cancel;
 pub(crate) mod children;
 pub(crate) mod credit;
+mod dead_letters;
 mod dispatch;
+pub(crate) mod encodings;
 pub(crate) mod frames;
 pub(crate) mod inbound;
+pub(crate) mod mail;
 pub(crate) mod outbound;
 mod outbox;
 pub(crate) mod protocol;
@@ -32,7 +36,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use mobula_actors::carrier::Carrier;
 use mobula_actors::carrier::ExportedActor;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::wire::{CallId, Payloads};
+use mobula_actors::wire::stored::NodeCarrier;
+use mobula_actors::wire::{CallId, Payloads, Reading};
 use mobula_actors::{CallError, Control, Exit, Why};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -119,6 +124,7 @@ impl Routing {
             message_bytes_max,
         });
         routing.return_credit_of_taken_messages();
+        routing.peers.engine.attached::<NodeCarrier>().0.get_or_init(|| routing.me.clone() as _);
         routing
     }
 
@@ -225,9 +231,17 @@ impl Routing {
         }
     }
 
-    pub(crate) fn answer_here(&self, from: NodeId, number: u64, body: &[u8], payloads: Payloads) {
+    pub(crate) fn answer_here(
+        &self,
+        call: (NodeId, u64),
+        is_named: bool,
+        body: &[u8],
+        payloads: Payloads,
+    ) {
+        let (from, number) = call;
         if let (Some(answer), Some(carrier)) = (self.calls.take(number), self.peers.carrier()) {
-            answer.answer(&carrier, from, body, payloads);
+            let answer = || answer.answer(&carrier, from, body, payloads);
+            if is_named { Reading::Named.apply(answer) } else { answer() }
         }
     }
 

@@ -117,7 +117,12 @@ impl Carrier for Routing {
             match &mut answer {
                 Ok(outgoing) => {
                     let payloads = std::mem::take(&mut outgoing.payloads);
-                    self.answer_here(self.peers.id, call.number, &outgoing.head, payloads);
+                    self.answer_here(
+                        (self.peers.id, call.number),
+                        outgoing.is_named,
+                        &outgoing.head,
+                        payloads,
+                    );
                     outgoing.sent();
                 }
                 Err(error) => self.calls.fail(call.number, error.clone()),
@@ -135,6 +140,10 @@ impl Carrier for Routing {
                 self.push_surely(call.origin, Lane::Call, frames::bare(REPLY, &head));
             }
         }
+    }
+
+    fn takes_names(&self) -> bool {
+        true
     }
 
     fn present(&self, to: &Address) -> Address {
@@ -170,6 +179,12 @@ impl Carrier for Routing {
         }
         if let Ok((node, _)) = self.find(to) {
             self.peers.tell(node, HostingMsg::End { actor: to.actor, epoch: None, exit, kill });
+        }
+    }
+
+    fn drain(&self, to: &Address) {
+        if let Ok((node, _)) = self.find(to) {
+            self.peers.tell(node, HostingMsg::drain(&self.peers, node, to.actor, None));
         }
     }
 }
@@ -250,6 +265,9 @@ impl Routing {
         if !self.peers.request_link(node) || deadline.is_some() || is_code {
             return Err(Why::Unreachable);
         }
+        if outgoing.schema.is_some() && !outgoing.is_named {
+            return Err(outgoing.ask_for_names());
+        }
         if self.hold_cast((node, epoch), to.actor, lane, outgoing)? {
             return Ok(());
         }
@@ -301,7 +319,12 @@ impl Routing {
         if !link.may_send_code() && outgoing.schema.is_some_and(|it| is_code_protocol(it.name())) {
             return Err(Why::Denied(receiver_denied(*node).into()));
         }
-        let number = self.introduce(link, lane, outgoing.schema, window.as_deref())?;
+        let proved =
+            window.as_deref().zip(outgoing.schema).and_then(|(it, schema)| it.proved(schema));
+        let (target, with_names) = match proved {
+            Some(target) if !outgoing.is_named => (target, None),
+            _ => self.prepare(link, lane, outgoing, window.as_deref())?,
+        };
         // A call is recorded as sent before it is sent, so that its answer finds it.
         self.record_sent(&outgoing.calls, *node);
         let rest_us = deadline.map(|deadline| {
@@ -314,7 +337,13 @@ impl Routing {
             (kind, head) = (TRACED, EncodedHead::traced(&parent));
         }
         head.message(to, rest_us, outgoing, &self.peers.id);
-        frames::push(link, lane, (kind, number), &head, outgoing).map_err(why_of)?;
+        if let Err(why) = frames::push(link, lane, (kind, target), &head, outgoing) {
+            // The next attempt may go to a node that takes names.
+            if let Some(head) = with_names {
+                outgoing.head = head;
+            }
+            return Err(why_of(why));
+        }
         outgoing.sent();
         self.handed_on(&outgoing.calls, *node);
         Ok(())
@@ -363,6 +392,7 @@ impl Routing {
         if mailbox.backlog() >= mailbox.capacity() && !mailbox.has_ended() {
             return Err(Why::Full);
         }
+        let reading = self.reading_here(outgoing, &*inbound)?;
         let payloads = outgoing.payloads.clone();
         let inbox = InboundMessage {
             from: self.peers.id,
@@ -373,7 +403,7 @@ impl Routing {
         };
         self.record_sent(&outgoing.calls, self.peers.id);
         // Other senders may have taken the room since the check.
-        inbound.deliver(&carrier, inbox, usize::MAX)?;
+        reading.apply(|| inbound.deliver(&carrier, inbox, usize::MAX))?;
         outgoing.sent();
         Ok(())
     }

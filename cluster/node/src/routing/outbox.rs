@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use mobula_actors::Why;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::wire::{Outgoing, Schema};
+use mobula_actors::wire::{Outgoing, Schema, named};
 use mobula_net::{Lane, Link, Message};
 use parking_lot::Mutex;
 
@@ -17,7 +17,8 @@ use crate::members::peers::Table;
 use crate::routing::Routing;
 use crate::routing::calls::CALLS_MAX;
 use crate::routing::credit::CREDIT_START;
-use crate::routing::frames::{self, EncodedHead, MESSAGE};
+use crate::routing::encodings::takes_names;
+use crate::routing::frames::{self, EncodedHead, MESSAGE, NAMED};
 
 /// No more casts are held for a node once it has this many frames or bytes.
 const CASTS_MAX: usize = 1_024;
@@ -68,7 +69,8 @@ impl Routing {
         held.admit_cast(actor)?;
         let mut head = EncodedHead::default();
         head.message(&EncodedHead::to(actor, epoch), None, outgoing, &self.peers.id);
-        let message = frames::frame(MESSAGE, &head, outgoing);
+        let target = if outgoing.is_named { NAMED } else { 0 };
+        let message = Message { target, ..frames::frame(MESSAGE, &head, outgoing) };
         held.push(Frame { lane, message, cast: Some((actor, outgoing.schema)) });
         drop(outbox);
         outgoing.sent();
@@ -137,6 +139,12 @@ impl Routing {
 
     fn release(&self, link: &Link, frame: Frame) {
         let Frame { lane, mut message, cast } = frame;
+        if message.target & NAMED != 0 && !takes_names(link) {
+            match frames::converted(&message, |value| named::to_positional(value).ok()) {
+                Some(by_position) => message = by_position,
+                None => return self.refuse_unsent(message),
+            }
+        }
         let Some((actor, schema)) = cast else {
             if let Err(refused) = link.push(lane, message) {
                 self.push_later(link.clone(), lane, refused);
@@ -147,7 +155,7 @@ impl Routing {
             self.send_credit.send_window(link.node(), actor).is_some_and(|window| window.spend())
         };
         match self.introduce(link, lane, schema, None) {
-            Ok(number) if actor.number == 0 || spend() => message.target = number,
+            Ok(introduced) if actor.number == 0 || spend() => message.target |= introduced.number,
             _ => return self.refuse_unsent(message),
         }
         if let Err(refused) = link.push(lane, message) {

@@ -1,13 +1,15 @@
 //! Checks that two nodes have compatible versions of a protocol.
 //!
 //! Before its first message of a protocol to another node, a node sends the protocol's number, name and
-//! shape (`SHAPE`). The frames of the messages carry that number until the receiver has compared the shape
-//! with that of the destination's protocol and has reported the result (`FITS`). From then on, the messages
-//! carry no number and need no lookup, and incompatible messages are refused by their sender. If the shapes
-//! differ only in added fields, the receiver reports nothing, and translates each message by its number.
+//! fingerprint (`SHAPE`). The frames of the messages carry that number. They have names until the receiver
+//! has reported that its actor's protocol has the same fingerprint (`FITS`).
+//!
+//! Nodes of earlier releases know only positions, and send and expect the whole shape. Once it fits, their
+//! messages carry no number, and incompatible ones are refused by their sender. If the shapes differ only
+//! in added fields, the receiver reports nothing, and translates each message by its number.
 //!
 //! Invariants:
-//! - **SP-1** If a peer supports shapes, none of its messages is decoded before its shape has been found to
+//! - **SP-1** If a peer supports shapes, none of its messages is read by position before its shape has been found to
 //!   fit the protocol of the receiving actor, or to have a translation.
 //! - **SP-2** An incompatible message is refused with the protocol, the position of the difference, and the
 //!   type that each side has there. The message has not run.
@@ -16,14 +18,18 @@
 
 use std::any::TypeId;
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use mobula_actors::Engine;
 use mobula_actors::id::NodeId;
-use mobula_actors::wire::{Fit, INSTEAD, Misfit, SHAPE_BYTES_MAX, Schema, Shape, Translation};
+use mobula_actors::wire::{
+    Analysis, Fit, INSTEAD, Misfit, Reading, SHAPE_BYTES_MAX, Schema, Shape, Translation,
+};
 use parking_lot::{Mutex, MutexGuard};
+
+use crate::routing::encodings::other_protocol;
 
 /// The bit in the hello of nodes that support shapes.
 pub(crate) const SHAPES: u64 = 1;
@@ -57,10 +63,8 @@ struct Table {
 pub(crate) struct Own {
     pub(crate) number: u32,
     pub(crate) name: &'static str,
-    shape: Shape,
-    pub(crate) encoded: Bytes,
-    /// What of its messages cannot be sent, and what to do about it.
-    pub(crate) obstacles: Option<String>,
+    pub(crate) analysis: Arc<Analysis>,
+    obstacles: OnceLock<Option<String>>,
 }
 
 /// The state of a protocol of this node at another node.
@@ -95,6 +99,12 @@ pub(crate) enum Heard {
         name: String,
         why: String,
     },
+    /// The sender takes names. `is_reported` is set once it has been told whether the types are the same.
+    Fingerprint {
+        name: String,
+        fingerprint: Option<u64>,
+        is_reported: bool,
+    },
     /// `bytes` is the size of its shape.
     Translated {
         name: String,
@@ -104,7 +114,7 @@ pub(crate) enum Heard {
 }
 
 /// Whether the messages of a protocol may be decoded, and how.
-pub(crate) type Verdict = Result<Option<Arc<Translation>>, String>;
+pub(crate) type Verdict = Result<Reading, String>;
 
 /// Whether messages under a number may be decoded.
 #[derive(Debug)]
@@ -121,17 +131,16 @@ impl Shapes {
             return own.clone();
         }
         // Runs code of the message type, so it must not hold the lock.
-        let shape = schema.shape(engine);
-        let (encoded, obstacles) = (shape.encode().into(), obstacles(schema, engine));
+        let (name, analysis) = (schema.name(), schema.analysis(engine));
         let mut table = self.table();
         let number = u32::try_from(table.own.len() + 1).unwrap_or(u32::MAX);
-        let own = || {
-            if let Some(why) = &obstacles {
-                tracing::warn!(target: "mobula::node", protocol = schema.name(), "{why}");
-            }
-            Arc::new(Own { number, name: schema.name(), shape, encoded, obstacles })
-        };
+        let own = || Arc::new(Own { number, name, analysis, obstacles: OnceLock::new() });
         table.own.entry(schema.message()).or_insert_with(own).clone()
+    }
+
+    /// Returns the name of a protocol of this node.
+    pub(crate) fn name_of(&self, number: u32) -> Option<&'static str> {
+        self.table().own.values().find(|own| own.number == number).map(|own| own.name)
     }
 
     /// Returns how messages of `own` are sent to `node`. Calls `say` to send the shape if `node` does not
@@ -183,7 +192,14 @@ impl Shapes {
 
     /// Records the shape of a protocol that `node` uses. Returns `None` if a correct node would not send
     /// it.
-    pub(crate) fn said(&self, node: NodeId, number: u32, name: String, shape: &[u8]) -> Option<()> {
+    pub(crate) fn said(
+        &self,
+        node: NodeId,
+        number: u32,
+        name: String,
+        shape: &[u8],
+        takes_names: bool,
+    ) -> Option<()> {
         if number == 0 || name.len() > NAME_BYTES_MAX || shape.len() > SHAPE_BYTES_MAX {
             return None;
         }
@@ -196,13 +212,19 @@ impl Shapes {
         if heard.len() >= PROTOCOLS_MAX || waiting + shape.len() > SHAPES_BYTES_MAX {
             return None;
         }
-        // Copied, because the received bytes are part of a larger buffer.
-        heard.insert(number, Heard::Said { name, shape: Bytes::copy_from_slice(shape) });
+        let said = if takes_names {
+            let fingerprint = shape.try_into().ok().map(u64::from_le_bytes);
+            Heard::Fingerprint { name, fingerprint, is_reported: false }
+        } else {
+            // Copied, because the received bytes are part of a larger buffer.
+            Heard::Said { name, shape: Bytes::copy_from_slice(shape) }
+        };
+        heard.insert(number, said);
         Some(())
     }
 
     /// Returns whether a message that `node` sent under `number` may be decoded as one of `own` (SP-1).
-    pub(crate) fn judge(&self, node: NodeId, number: u32, own: &Own) -> Judged {
+    pub(crate) fn judge(&self, node: NodeId, number: u32, own: &Own, is_named: bool) -> Judged {
         let mut table = self.table();
         let known = |verdict| Judged { verdict, is_news: false };
         let heard = table.heard.get_mut(&node).and_then(|heard| heard.get_mut(&number));
@@ -212,11 +234,15 @@ impl Shapes {
         if let Err(why) = heard.names(own) {
             return known(Err(why));
         }
-        let is_news = matches!(heard, Heard::Said { .. });
-        if let Heard::Said { shape, .. } = heard {
-            *heard = compare(own, shape);
-        }
-        Judged { verdict: heard.judge(own), is_news }
+        let is_news = match heard {
+            Heard::Said { shape, .. } => {
+                *heard = compare(own, shape);
+                true
+            }
+            Heard::Fingerprint { is_reported, .. } => !std::mem::replace(is_reported, true),
+            _ => false,
+        };
+        Judged { verdict: heard.judge(own, is_named), is_news }
     }
 
     /// Returns what `node` has sent about a protocol, for messages that may be decoded after it has
@@ -232,9 +258,9 @@ impl Shapes {
         heard.any(|heard| matches!(heard, Heard::Fits { name, appended: true } if name == protocol))
     }
 
-    /// Counts a message that was refused because of its shape.
-    pub(crate) fn refused(&self) {
-        self.refused.fetch_add(1, Ordering::Relaxed);
+    /// Counts a message that was refused because of its shape, and returns how many there have been.
+    pub(crate) fn refused(&self) -> u64 {
+        self.refused.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     pub(crate) fn refused_count(&self) -> u64 {
@@ -255,12 +281,21 @@ impl Shapes {
 
 impl Heard {
     /// Returns an error that explains the difference if it does not fit `own`.
-    pub(crate) fn judge(&self, own: &Own) -> Verdict {
+    pub(crate) fn judge(&self, own: &Own, is_named: bool) -> Verdict {
         self.names(own)?;
         match self {
-            Self::Said { shape, .. } => compare(own, shape).judge(own),
-            Self::Fits { .. } => Ok(None),
-            Self::Translated { translation, .. } => Ok(Some(translation.clone())),
+            Self::Fingerprint { fingerprint, .. } => {
+                match fingerprint.is_some() && *fingerprint == own.analysis.fingerprint {
+                    is_same if is_named => Ok(Reading::with_names(is_same)),
+                    true => Ok(Reading::Positional),
+                    false => {
+                        Err(format!("{}: actors of one node have different types for it", own.name))
+                    }
+                }
+            }
+            Self::Said { shape, .. } => compare(own, shape).judge(own, is_named),
+            Self::Fits { .. } => Ok(Reading::Positional),
+            Self::Translated { translation, .. } => Ok(Reading::Translated(translation.clone())),
             Self::Misfits { why, .. } => Err(why.clone()),
         }
     }
@@ -269,13 +304,13 @@ impl Heard {
         if self.name() == own.name {
             return Ok(());
         }
-        let theirs: String = self.name().escape_debug().take(NAME_BYTES_MAX).collect();
-        Err(format!("the message belongs to {theirs}, but its receiver uses {}", own.name))
+        Err(other_protocol(self.name(), own.name))
     }
 
-    fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         match self {
-            Self::Said { name, .. }
+            Self::Fingerprint { name, .. }
+            | Self::Said { name, .. }
             | Self::Fits { name, .. }
             | Self::Misfits { name, .. }
             | Self::Translated { name, .. } => name,
@@ -292,25 +327,50 @@ impl Heard {
     }
 }
 
-/// Names the parts of a protocol that cannot be sent. Messages without them can be, so this refuses none.
-fn obstacles(schema: &Schema, engine: &Engine) -> Option<String> {
-    let found = schema.obstacles(engine);
-    let parts = || found.iter().take(OBSTACLES_TOLD_MAX).map(String::as_str).collect::<Vec<_>>();
-    (!found.is_empty())
-        .then(|| format!("this cannot be sent between nodes: {}; {INSTEAD}", parts().join(", ")))
+impl Own {
+    /// Returns why the protocol must not be used with a node of an earlier release.
+    pub(crate) fn doubt(&self) -> Option<String> {
+        let doubt = self.analysis.doubt.as_ref()?;
+        Some(format!(
+            "{}: a node of an earlier release cannot take part, because {doubt}",
+            self.name
+        ))
+    }
+
+    /// Names the parts that cannot be sent by position. Messages without them can be, so this refuses none.
+    pub(crate) fn obstacles(&self, schema: &Schema, engine: &Engine) -> Option<&str> {
+        let describe = || {
+            let mut found = schema.obstacles(engine);
+            found.truncate(OBSTACLES_TOLD_MAX);
+            (!found.is_empty()).then(|| {
+                format!("this cannot be sent by position: {}; {INSTEAD}", found.join(", "))
+            })
+        };
+        self.obstacles.get_or_init(describe).as_deref()
+    }
 }
 
-/// Compares two shapes. Both sides see the text of an error, so it names sender and receiver.
+/// Compares the shape from an earlier release. Both sides see the text of an error, so it names sender and receiver.
 fn compare(own: &Own, encoded: &[u8]) -> Heard {
     let name = own.name.to_owned();
     let Some(theirs) = Shape::decode(encoded) else {
         let why = format!("{name}: the shape from the sender is malformed");
         return Heard::Misfits { name, why };
     };
-    if let Ok(fit) = own.shape.fit(&theirs) {
+    if let Some(why) = own.doubt() {
+        return Heard::Misfits { name, why };
+    }
+    let (hidden, known) = (theirs.hidden_fields(), own.analysis.shape.hidden_fields());
+    if hidden.len() > known.len() {
+        tracing::warn!(
+            target: "mobula::node", protocol = name, fields = hidden.join(", "),
+            "a node of an earlier release does not tell the types of these fields: do not change them until all nodes are upgraded"
+        );
+    }
+    if let Ok(fit) = own.analysis.shape.fit(&theirs) {
         return Heard::Fits { name, appended: fit == Fit::Appended };
     }
-    match Translation::new(&own.shape, &theirs) {
+    match Translation::new(&own.analysis.shape, &theirs) {
         Ok(it) => Heard::Translated { name, translation: Arc::new(it), bytes: encoded.len() },
         Err(Misfit { place, ours, theirs }) => {
             let why =
@@ -321,147 +381,4 @@ fn compare(own: &Own, encoded: &[u8]) -> Heard {
 }
 
 #[cfg(test)]
-mod tests {
-    use mobula_actors::id::PeerKey;
-    use mobula_actors::protocol;
-    use serde::{Deserialize, Serialize};
-    use tokio::runtime::Handle;
-
-    use super::*;
-
-    #[derive(Serialize, Deserialize)]
-    enum Old {
-        Add(i64),
-    }
-    protocol!(Old = "test.sum/1");
-
-    mod other {
-        use super::{Deserialize, Serialize, protocol};
-        #[derive(Serialize, Deserialize)]
-        pub(crate) enum Old {
-            Add(u64),
-        }
-        protocol!(Old = "test.sum/1");
-    }
-
-    mod newer {
-        use super::{Deserialize, Serialize, protocol};
-        #[derive(Serialize, Deserialize)]
-        pub(crate) enum Old {
-            Add(i64),
-            Sub(i64),
-        }
-        protocol!(Old = "test.sum/1");
-    }
-
-    fn node(number: u8) -> NodeId {
-        NodeId { key: PeerKey([number; 32]), boot: 1 }
-    }
-
-    fn own<M: mobula_actors::Protocol>(shapes: &Shapes) -> Arc<Own> {
-        shapes.own(Schema::of::<M>(), &Engine::new(1, Handle::current()))
-    }
-
-    /// Returns how a node that has `Old` judges the messages of `M`.
-    async fn judged<M: mobula_actors::Protocol>() -> (Shapes, Judged) {
-        let (sender, receiver) = (Shapes::default(), Shapes::default());
-        let said = own::<M>(&sender);
-        let shape = said.encoded.clone();
-        receiver.said(node(1), said.number, said.name.into(), &shape).unwrap();
-        let judged = receiver.judge(node(1), said.number, &own::<Old>(&receiver));
-        (receiver, judged)
-    }
-
-    /// SP-1, SP-2.
-    #[tokio::test]
-    async fn compatible_messages_are_accepted_and_others_are_refused_with_both_views() {
-        let fits = |judged| matches!(judged, Judged { verdict: Ok(None), is_news: true });
-        let (receiver, equal) = judged::<Old>().await;
-        assert!(fits(equal));
-        assert!(!receiver.differs(node(1), "test.sum/1"));
-        assert!(!receiver.judge(node(1), 1, &own::<Old>(&receiver)).is_news, "reported once");
-        let (receiver, appended) = judged::<newer::Old>().await;
-        assert!(fits(appended));
-        assert!(receiver.differs(node(1), "test.sum/1"));
-        let (_, other) = judged::<other::Old>().await;
-        let why = "test.sum/1: Old.Add.0 is i64 for its receiver and u64 for its sender";
-        assert_eq!((other.verdict.unwrap_err().as_str(), other.is_news), (why, true));
-    }
-
-    #[tokio::test]
-    async fn an_unknown_number_is_refused_and_so_is_another_protocol() {
-        let (receiver, _) = judged::<Old>().await;
-        let mine = own::<Old>(&receiver);
-        assert!(receiver.judge(node(1), 7, &mine).verdict.is_err());
-        assert!(receiver.judge(node(2), 1, &mine).verdict.is_err());
-        receiver.said(node(1), 2, "test.other/1".into(), &mine.encoded).unwrap();
-        let why = receiver.judge(node(1), 2, &mine).verdict.unwrap_err();
-        assert!(why.contains("test.other/1") && why.contains("test.sum/1"), "{why}");
-        receiver.said(node(1), 3, "test.sum/1".into(), b"no shape").unwrap();
-        assert!(receiver.judge(node(1), 3, &mine).verdict.is_err());
-    }
-
-    #[tokio::test]
-    async fn a_shape_is_sent_once_for_each_connection() {
-        let shapes = Shapes::default();
-        let mine = own::<Old>(&shapes);
-        let mut said = 0;
-        let mut introduce = |again| {
-            shapes.introduce(node(1), &mine, again, || {
-                said += 1;
-                Ok::<_, ()>(())
-            })
-        };
-        assert_eq!(introduce(false), Ok(Standing::Said));
-        assert_eq!(introduce(false), Ok(Standing::Said));
-        assert_eq!(introduce(true), Ok(Standing::Said));
-        shapes.answered(node(1), mine.number, Some("no".into()));
-        assert_eq!(introduce(true), Ok(Standing::Misfits("no".into())));
-        shapes.end(node(1));
-        assert_eq!(introduce(false), Ok(Standing::Said));
-        shapes.answered(node(1), mine.number, None);
-        assert_eq!(introduce(false), Ok(Standing::Fits));
-        assert_eq!(said, 3);
-        // A shape that could not be sent is sent with the next message.
-        assert_eq!(shapes.introduce(node(2), &mine, false, || Err(1)), Err(1));
-        assert_eq!(shapes.introduce(node(2), &mine, false, || Ok::<_, ()>(())), Ok(Standing::Said));
-    }
-
-    #[derive(Serialize, Deserialize)]
-    struct Note {
-        #[serde(skip_serializing_if = "Option::is_none")]
-        text: Option<String>,
-        number: u8,
-    }
-    protocol!(Note = "test.note/1");
-
-    #[tokio::test]
-    async fn what_cannot_be_sent_is_named_when_its_protocol_is_first_used() {
-        let shapes = Shapes::default();
-        let why = own::<Note>(&shapes).obstacles.clone().unwrap();
-        assert!(why.contains("Note.text has `#[serde(skip_serializing_if = ..)]`"), "{why}");
-        assert!(why.ends_with(INSTEAD), "{why}");
-        assert_eq!(own::<Old>(&shapes).obstacles, None);
-    }
-
-    /// SP-3.
-    #[tokio::test]
-    async fn the_shapes_of_a_node_are_limited() {
-        let shapes = Shapes::default();
-        let say = |number: u32, shape: &[u8]| shapes.said(node(1), number, "name".into(), shape);
-        assert_eq!(say(0, b""), None);
-        assert_eq!(say(1, &vec![0; SHAPE_BYTES_MAX + 1]), None);
-        assert_eq!(shapes.said(node(1), 1, "n".repeat(NAME_BYTES_MAX + 1), b""), None);
-        let most = (SHAPES_BYTES_MAX / SHAPE_BYTES_MAX) as u32;
-        for number in 1..=most {
-            assert_eq!(say(number, &vec![0; SHAPE_BYTES_MAX]), Some(()));
-        }
-        assert_eq!(say(most + 1, b"x"), None);
-        shapes.end(node(1));
-        for number in 1..=PROTOCOLS_MAX as u32 {
-            assert_eq!(say(number, b"x"), Some(()));
-        }
-        assert_eq!(say(PROTOCOLS_MAX as u32 + 1, b"x"), None);
-        assert_eq!(shapes.said(node(2), 1, "name".into(), b"x"), Some(()));
-    }
-}
+mod tests;

@@ -1,4 +1,5 @@
-//! Selects the nodes that store a tree: those that host the kinds of all its children.
+//! Selects the nodes that store a tree: those that host the kinds of all its children, except for kinds
+//! that their own declaration of the tree no longer has.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,7 @@ impl Trees {
             let Some(root) = self.councils.tree_root(&id) else { continue };
             // The lock is held so that `require_kind` cannot be undone by an outdated list.
             let kinds = root.kinds.lock();
-            self.step_council(&id, Input::Eligible(self.other_hosts(&members, &kinds)));
+            self.step_council(&id, Input::Eligible(self.other_hosts(&members, &root, &kinds)));
         }
     }
 
@@ -51,9 +52,9 @@ impl Trees {
             return Ok(());
         }
         let members = self.peers.members();
-        let needed = self.other_hosts(&members, &kinds).len().min(COUNCIL_MEMBERS_MIN - 1);
+        let needed = self.other_hosts(&members, root, &kinds).len().min(COUNCIL_MEMBERS_MIN - 1);
         kinds.insert(kind.to_owned());
-        let eligible = self.other_hosts(&members, &kinds);
+        let eligible = self.other_hosts(&members, root, &kinds);
         if eligible.len() < needed {
             kinds.remove(kind);
             return Err(format!("host its kind {kind:?} on at least {COUNCIL_MEMBERS_MIN} nodes"));
@@ -72,13 +73,23 @@ impl Trees {
         join_all(ruled.iter().map(|id| self.councils.flush(id))).await;
     }
 
-    fn other_hosts(&self, members: &[Member], kinds: &BTreeSet<String>) -> Vec<NodeId> {
+    fn other_hosts(
+        &self,
+        members: &[Member],
+        root: &TreeRoot,
+        kinds: &BTreeSet<String>,
+    ) -> Vec<NodeId> {
+        let (spec, declarers) = (root.spec.lock().clone(), root.declarers.lock());
+        let has_dropped = |member: &Member, kind: &String| {
+            declarers.get(&member.node).is_some_and(|declared| !declared.contains(kind))
+                && spec.parts.children.iter().any(|child| child.kind == *kind)
+        };
         let hosts = members.iter().filter(|member| {
             member.node != self.peers.id
                 && member.standing == Standing::Alive
                 && !member.draining
                 && !member.is_visitor()
-                && kinds.iter().all(|kind| member.kinds.contains(kind))
+                && kinds.iter().all(|kind| member.kinds.contains(kind) || has_dropped(member, kind))
         });
         let mut hosts: Vec<NodeId> = hosts.map(|member| member.node).collect();
         hosts.shared_sort();

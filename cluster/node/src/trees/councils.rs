@@ -367,14 +367,15 @@ impl Trees {
             let now = self.peers.membership.now();
             let rest = self.councils.due().map(|due| due.since(now));
             tokio::select! {
-                () = &mut second => {
-                    second.set(self.peers.each_second.notified());
-                    self.look_for_members();
-                }
-                () = self.councils.candidates.notified() => self.look_for_members(),
-                () = tokio::time::sleep(rest.unwrap_or_default()), if rest.is_some() => {}
-                () = rescheduled => continue,
-            }
+                            () = &mut second => {
+                                second.set(self.peers.each_second.notified());
+                                self.look_for_members();
+            self.follow_declarations();
+                            }
+                            () = self.councils.candidates.notified() => self.look_for_members(),
+                            () = tokio::time::sleep(rest.unwrap_or_default()), if rest.is_some() => {}
+                            () = rescheduled => continue,
+                        }
             let now = self.peers.membership.now();
             let is_due =
                 |seat: &CouncilSeat| seat.council.poll_timeout().is_some_and(|due| due <= now);

@@ -3,11 +3,14 @@
 //! One node starts a tree, even if several try at the same time ([`claims`]). Its [`councils`], chosen
 //! from the [`candidates`], store what it needs to start again ([`stored_spec`], [`records`]) and elect
 //! the next root. [`root`] starts the tree or takes it over; the [`orphans`] are children that continue
-//! until then. Through a [`handle`], any node sends [`requests`] to the current root.
+//! until then. Through a [`handle`], any node sends [`requests`] to the current root. The root makes [`updates`]
+//! when the [`declarations`] of the nodes have [`changes`].
 
 mod candidates;
+pub(crate) mod changes;
 pub(crate) mod claims;
 pub(crate) mod councils;
+mod declarations;
 pub(crate) mod handle;
 pub(crate) mod lines;
 pub(crate) mod orphans;
@@ -18,6 +21,7 @@ pub(crate) mod root;
 pub(crate) mod root_spawner;
 pub(crate) mod stored_root;
 pub(crate) mod stored_spec;
+mod updates;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
@@ -42,6 +46,7 @@ pub(crate) struct Trees {
     hosting: Arc<Hosting>,
     councils: Councils,
     claims: Claims,
+    declarations: declarations::Declarations,
     /// The names of the trees that have a [`stored_root`] here.
     stored: Mutex<BTreeSet<String>>,
     /// The trees that were started or taken over by this node.
@@ -59,6 +64,7 @@ impl Trees {
             hosting,
             councils: Councils::default(),
             claims: Claims::default(),
+            declarations: declarations::Declarations::default(),
             stored: Mutex::default(),
             started: Arc::default(),
             placer: OnceLock::new(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mobula_actors::id::{ActorId, Epoch, NodeId};
-use mobula_actors::{Reply, SpawnBoxed, protocol};
+use mobula_actors::{Payload, Reply, SpawnBoxed, protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::access::authority::Violation;
@@ -32,6 +32,10 @@ pub(crate) enum TreeMsg {
     Council { id: CouncilId, said: Box<Message<NodeId>> },
     /// Carries a request for the root of the tree with this name.
     Root { name: String, request: RootRequest },
+    /// Tells a root that the sender has declared a spec. The answer says why it is not applied yet.
+    Declared { name: String, differs: Reply<Option<String>> },
+    /// Asks for the spec that the receiver has declared for a tree.
+    Declaration { id: CouncilId, spec: Reply<Option<Payload>> },
 }
 
 protocol!(TreeMsg = "mobula.trees/1", cold);
@@ -45,6 +49,8 @@ impl NodeProtocol for TreeMsg {
             | Self::Claim { .. }
             | Self::Orphans { .. }
             | Self::Adopt { .. }
+            | Self::Declared { .. }
+            | Self::Declaration { .. }
             | Self::Council { .. } => Some(Verb::Start),
             Self::Root { request, .. } => Some(request.right()),
         }
@@ -59,6 +65,8 @@ impl NodeProtocol for TreeMsg {
             | Self::Orphans { .. }
             | Self::Adopt { .. }
             | Self::Council { .. }
+            | Self::Declared { .. }
+            | Self::Declaration { .. }
             | Self::Root { .. } => Ok(()),
         }
     }
@@ -79,6 +87,17 @@ impl NodeProtocol for TreeMsg {
                 adopted.send(trees.adopt_here(from, actor, epoch));
             }
             Self::Council { id, said } => trees.council_said(from, &id, *said),
+            Self::Declared { name, differs } => {
+                let runtime = trees.peers.system.runtime().clone();
+                runtime.spawn_boxed(async move { differs.send(trees.declared(&name).await) });
+            }
+            Self::Declaration { id, spec } => {
+                let declared = trees.declarations.of(&id);
+                let declared = declared.filter(|it| {
+                    !it.has_code() || trees.peers.has_code_right(from) || from == trees.peers.id
+                });
+                spec.send(declared.map(|it| Payload(it.encode())));
+            }
             Self::Root { name, request } => {
                 let runtime = trees.peers.system.runtime().clone();
                 runtime.spawn_boxed(async move { trees.answer(&name, request).await });

@@ -14,7 +14,7 @@ use crate::access::code::is_code_kind;
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
 use crate::trees::root::SPEC;
-use crate::trees::stored_spec::{StoredChild, StoredSpec};
+use crate::trees::stored_spec::{StoredChild, StoredSpec, decode_with_args, encode_with_args};
 
 /// The prefix of the keys under which the specs of added children are stored.
 const ADDED: &str = "added/";
@@ -25,6 +25,12 @@ struct Added {
     /// Determines the start order.
     at: Stamp,
     child: StoredChild,
+}
+
+impl Added {
+    fn children(&mut self) -> &mut [StoredChild] {
+        std::slice::from_mut(&mut self.child)
+    }
 }
 
 /// The identity of a child, as its council stores it.
@@ -54,7 +60,7 @@ pub(super) fn encoded(record: &impl Serialize) -> Bytes {
 
 /// Whether these records name a child of a code kind.
 pub(super) fn has_code(charter: &Charter<NodeId>) -> bool {
-    let specs = charter.facts(SPEC).flat_map(|bytes| postcard::from_bytes::<StoredSpec>(bytes));
+    let specs = charter.facts(SPEC).flat_map(|bytes| StoredSpec::decode(bytes));
     let added = charter.facts(ADDED).flat_map(|bytes| postcard::from_bytes::<Added>(bytes));
     let mut children = specs.flat_map(|spec| spec.parts.children).chain(added.map(|it| it.child));
     children.any(|child| is_code_kind(&child.kind))
@@ -75,7 +81,18 @@ impl Trees {
     pub(super) fn record_added(&self, id: &CouncilId, child: StoredChild) {
         let Some(at) = self.councils.read(id, Council::stamp) else { return };
         let key = spec_of(&child.id);
-        self.step_council(id, Input::Write(key, encoded(&Added { at, child })));
+        self.step_council(
+            id,
+            Input::Write(key, encode_with_args(Added { at, child }, Added::children)),
+        );
+    }
+
+    /// Removes the spec of an added child that has become part of the tree's spec.
+    pub(super) fn erase_added(&self, id: &CouncilId, child: &str) {
+        let keys = [spec_of(child)];
+        if self.councils.fact(id, &keys[0]).is_some() {
+            self.change_council(id, |council, now, out| council.remove(now, &keys, out));
+        }
     }
 
     /// Removes all records of a child, except its entry in the original spec of the tree.
@@ -87,7 +104,10 @@ impl Trees {
     /// Extends the original spec of a tree by the children that were added at run time.
     pub(super) fn restore_added(&self, id: &CouncilId, stored: &mut StoredSpec) {
         let decode = |council: &Council<NodeId>| {
-            council.facts(ADDED).flat_map(|bytes| postcard::from_bytes(bytes)).collect()
+            council
+                .facts(ADDED)
+                .flat_map(|bytes| decode_with_args(bytes, Added::children))
+                .collect()
         };
         let mut added: Vec<Added> = self.councils.read(id, decode).unwrap_or_default();
         added.shared_sort_by_key(|added| added.at);

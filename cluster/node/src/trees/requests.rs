@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::trees::Trees;
 use crate::trees::lines::{TREE_LINES_MAX, TreeLine, line};
+use crate::trees::root::TreeRoot;
 
 /// The state of a tree on the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +24,9 @@ pub struct TreeStatus {
     pub replicas: usize,
     /// The root, followed by its children in start order. After 1,000 lines, one more line counts the rest.
     pub lines: Vec<TreeLine>,
+    /// Set while a node declares a spec for the tree that is not applied. It says what differs, and why.
+    #[serde(default)]
+    pub spec_differs: Option<String>,
 }
 
 /// A node that is not the root drops the request, and the sender looks for the root again.
@@ -52,7 +56,9 @@ impl Trees {
         // The handle of a root that has stepped down answers as if the tree were empty.
         let is_current = || !root.has_stepped_down() && self.councils.rules(&id);
         match request {
-            RootRequest::Status(reply) => reply_if(reply, self.status(tree).await, is_current),
+            RootRequest::Status(reply) => {
+                reply_if(reply, self.status(tree, &root).await, is_current)
+            }
             RootRequest::Child(child, reply) => {
                 reply_if(reply, self.address(tree, &child).await, is_current)
             }
@@ -74,11 +80,12 @@ impl Trees {
         }
     }
 
-    async fn status(&self, tree: &Tree) -> TreeStatus {
+    async fn status(&self, tree: &Tree, root: &TreeRoot) -> TreeStatus {
+        let spec_differs = root.following.lock().differs.clone();
         let root = self.peers.id;
         let outline = tree.outline(TREE_LINES_MAX).await;
         let lines = outline.iter().map(|branch| line(root, branch)).collect();
-        TreeStatus { root, replicas: tree.copies(), lines }
+        TreeStatus { root, replicas: tree.copies(), lines, spec_differs }
     }
 
     async fn address(&self, tree: &Tree, id: &str) -> Option<Address> {

@@ -6,7 +6,7 @@
 //! - **RE-2** A node that leaves, is dropped, or is declared dead ends no child of such a tree: the
 //!   next root of the tree finds the children that are still running.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -27,9 +27,10 @@ use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
 use crate::trees::orphans::{makers, previous_children};
 use crate::trees::protocol::TreeMsg;
-use crate::trees::records::encoded;
-use crate::trees::root_spawner::RootSpawner;
+
+use crate::trees::root_spawner::{RootSpawner, Stage};
 use crate::trees::stored_spec::StoredSpec;
+use crate::trees::updates::Following;
 use mobula_decisions::council::{COUNCIL_MEMBERS_MAX, COUNCIL_MEMBERS_MIN, Input};
 
 /// How long a tree waits for its council before it starts without one.
@@ -50,22 +51,44 @@ pub(super) const SPEC: &str = "spec";
 pub(crate) struct TreeRoot {
     /// The kinds of all children.
     pub(crate) kinds: Mutex<BTreeSet<String>>,
-    /// The ids of the children in the spec with which the tree was first started.
-    pub(super) original: BTreeSet<String>,
+    /// The spec, without the children that were added at run time.
+    pub(super) spec: Mutex<Arc<StoredSpec>>,
+    /// The children that have records in the council.
+    pub(super) children: Mutex<HashMap<String, Stage>>,
+    /// The nodes that have declared a spec, with its kinds.
+    pub(super) declarers: Mutex<BTreeMap<NodeId, BTreeSet<String>>>,
+    pub(super) following: Mutex<Following>,
     tree: OnceLock<Tree>,
     /// Whether another node continues the tree. If so, events at this root do not end any children.
     has_stepped_down: AtomicBool,
 }
 
 impl TreeRoot {
-    fn new(spec: &StoredSpec, original: BTreeSet<String>) -> Arc<Self> {
-        let kinds = Mutex::new(spec.kinds());
+    /// `all` is `spec` with the children that were added at run time.
+    fn new(spec: StoredSpec, all: &StoredSpec) -> Arc<Self> {
         Arc::new(Self {
-            kinds,
-            original,
+            kinds: Mutex::new(all.kinds()),
+            spec: Mutex::new(Arc::new(spec)),
+            children: Mutex::default(),
+            declarers: Mutex::default(),
+            following: Mutex::default(),
             tree: OnceLock::new(),
             has_stepped_down: AtomicBool::new(false),
         })
+    }
+
+    /// Whether a child belongs to the spec, and was not added at run time.
+    pub(super) fn declares(&self, child: &str) -> bool {
+        self.spec.lock().child(child).is_some()
+    }
+
+    /// Has the council keep records of a child. Returns whether it had none.
+    pub(super) fn record(&self, child: &str) -> bool {
+        self.children.lock().insert(child.to_owned(), Stage::Owned).is_none()
+    }
+
+    pub(super) fn forget(&self, child: &str) {
+        self.children.lock().remove(child);
     }
 
     /// Returns the tree once all its children have started.
@@ -155,8 +178,8 @@ impl Trees {
         stored.parts.children.retain(|child| {
             let has_ended =
                 child.settings.restart == Restart::Temporary && !running.contains(&child.id);
-            let is_known = root.original.contains(&child.id)
-                || self.hosting.kinds.contains_key(child.kind.as_str());
+            let is_known =
+                root.declares(&child.id) || self.hosting.kinds.contains_key(child.kind.as_str());
             if has_ended || !is_known {
                 self.erase_child(id, &child.id);
             }
@@ -180,18 +203,36 @@ impl Placer {
         let name = name.to_owned();
         let stored = StoredSpec::of(trees, &spec).map_err(SuperviseError::Bound)?;
         let id = CouncilId { name: name.clone(), started: trees.peers.engine.next_id() };
-        let exists = |node| SuperviseError::Exists { name: name.clone(), node };
-        let claimed = trees.claim(&id).await.map_err(exists)?;
+        let is_declared = !spec.is_fixed() && Tree::check_spec(&spec).is_ok();
+        let exists = async |node| {
+            if is_declared {
+                trees.declare_to(node, &name, stored.clone()).await;
+            }
+            SuperviseError::Exists { name: name.clone(), node }
+        };
+        let claimed = match trees.claim(&id).await {
+            Ok(claimed) => claimed,
+            Err(node) => return Err(exists(node).await),
+        };
         if let Err(Minority { seen, known }) = trees.peers.most_are_there().await {
             let others = "the others may already have this tree: try again when most nodes answer";
             let why = format!("its node reaches {seen} of {known} nodes, and {others}");
             return Err(SuperviseError::Bound(why));
         }
-        let root = TreeRoot::new(&stored, stored.ids());
-        let founded = claimed.redeem(|| trees.found_council(&id, root.clone())).map_err(exists)?;
+        let root = TreeRoot::new(stored.clone(), &stored);
+        let founded = match claimed.redeem(|| trees.found_council(&id, root.clone())) {
+            Ok(founded) => founded,
+            Err(node) => return Err(exists(node).await),
+        };
         if !founded {
             let why = "its node is in too many councils: start the tree on another node";
             return Err(SuperviseError::Bound(why.into()));
+        }
+        if is_declared {
+            trees.declarations.declare(&name, stored.clone(), Some(id.started));
+        }
+        if spec.is_fixed() {
+            root.following.lock().settle();
         }
         self.announce(&id, &stored).await;
         let orphans = trees.find_orphans_of(&name, &stored).await;
@@ -200,6 +241,7 @@ impl Placer {
         let tree = self.raise(&id, &root, &stored, spec, former).await;
         trees.routing.children.drop_inherited(inherited);
         if tree.is_err() {
+            trees.declarations.withdraw(&id);
             trees.step_council(&id, Input::Close);
         } else {
             trees.end_others(orphans);
@@ -210,7 +252,7 @@ impl Placer {
     /// Waits until the council holds the spec, if there are enough nodes for a council (RE-1).
     async fn announce(&self, id: &CouncilId, stored: &StoredSpec) {
         let trees = &self.trees;
-        trees.have_kept(id, SPEC.into(), encoded(stored), Box::new(|| {}));
+        trees.have_kept(id, SPEC.into(), stored.encode(), Box::new(|| {}));
         let others = trees.peers.everybody().await;
         let settled = async {
             let mut looks = tokio::time::interval(LOOK_AGAIN);
@@ -255,6 +297,7 @@ impl Placer {
         trees.peers.system.runtime().spawn_boxed(async move {
             ended.wait().await;
             if let Some(trees) = weak.upgrade().filter(|_| !root.has_stepped_down()) {
+                trees.declarations.withdraw(&id);
                 // A tree that ends by itself or is stopped ends for the whole cluster.
                 trees.step_council(&id, Input::Close);
             }
@@ -295,11 +338,20 @@ impl Placer {
     ) -> Result<Tree, String> {
         let trees = &self.trees;
         let spec = trees.councils.fact(id, SPEC).ok_or("the council does not hold its spec")?;
-        let mut stored: StoredSpec =
-            postcard::from_bytes(&spec).map_err(|error| error.to_string())?;
-        let original = stored.ids();
+        let mut spec = StoredSpec::decode(&spec)?;
+        if let Some(declared) = trees.declarations.of(id) {
+            let before = spec.encode();
+            spec.mend(trees, &declared).iter().for_each(|removed| trees.erase_child(id, removed));
+            if spec.encode() != before {
+                trees.have_kept(id, SPEC.into(), spec.encode(), Box::new(|| {}));
+            }
+        }
+        let mut stored = spec.clone();
         trees.restore_added(id, &mut stored);
-        let root = TreeRoot::new(&stored, original);
+        let root = TreeRoot::new(spec, &stored);
+        // The members stay until this root has asked what they declare.
+        let members = trees.councils.read(id, |council| council.concerns()).unwrap_or_default();
+        root.declarers.lock().extend(members.into_iter().map(|member| (member, BTreeSet::new())));
         trees.councils.set_root(id, root.clone());
         let recorded = trees.recorded_children(id, term, &stored, inherited);
         let orphans = trees.find_orphans_of(&id.name, &stored).await;
@@ -309,6 +361,7 @@ impl Placer {
         trees.leave_out_lost(id, &root, &mut stored, &former);
         let tree = self.raise(id, &root, &stored, stored.spec(trees)?, former).await;
         let tree = tree.map_err(|error| error.to_string())?;
+        trees.follow_declarations();
         trees.end_others(orphans);
         Ok(tree)
     }

@@ -3,7 +3,6 @@
 //! Invariant **RW-1**: a child that is added at run time is recorded from its successful start until it has
 //! stopped for good, so the next root neither loses it nor starts it a second time.
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -13,7 +12,6 @@ use mobula_actors::spawner::{Child, Notice, Request, Spawner, Started, TreePath,
 use mobula_actors::{Control, Exit, SpawnError};
 use mobula_decisions::council::Council;
 use mobula_supervision::ChildParts;
-use parking_lot::Mutex;
 
 use crate::placing::NodeSpawner;
 use crate::trees::Trees;
@@ -30,13 +28,12 @@ pub(super) struct RootSpawner {
     spawner: NodeSpawner,
     id: CouncilId,
     root: Arc<TreeRoot>,
-    /// The children that have records in the council.
-    children: Arc<Mutex<HashMap<String, Stage>>>,
+
     has_warned: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+pub(super) enum Stage {
     /// This root has yet to start the child. If that fails, the next attempt needs the records.
     Inherited,
     /// The records are removed when the child stops.
@@ -51,8 +48,8 @@ impl RootSpawner {
         stored: &StoredSpec,
     ) -> Self {
         let children = stored.ids().into_iter().map(|child| (child, Stage::Inherited));
-        let children = Arc::new(Mutex::new(children.collect()));
-        Self { spawner, id, root, children, has_warned: Arc::default() }
+        *root.children.lock() = children.collect();
+        Self { spawner, id, root, has_warned: Arc::default() }
     }
 
     fn trees(&self) -> &Arc<Trees> {
@@ -61,7 +58,7 @@ impl RootSpawner {
 
     async fn start_and_record(&self, mut request: Request) -> Result<Started, SpawnError> {
         let child = request.order.path.as_ref().map(|path| path.child.clone()).unwrap_or_default();
-        let stage = self.children.lock().get(&child).copied();
+        let stage = self.root.children.lock().get(&child).copied();
         let is_recorded = stage.is_some();
         let added = if is_recorded { None } else { self.add(&child, &request) };
         if !is_recorded && added.is_none() {
@@ -74,7 +71,7 @@ impl RootSpawner {
         } else {
             self.spawner.start(request).await?
         };
-        self.children.lock().insert(child, Stage::Owned);
+        self.root.children.lock().insert(child, Stage::Owned);
         if let Some(added) = added {
             self.trees().record_added(&self.id, added);
         }
@@ -93,7 +90,7 @@ impl RootSpawner {
                 | SpawnError::Stopping
                 | SpawnError::Start(Exit::Killed)),
             ) => Exit::NoCapacity(error.to_string()),
-            Err(error) if !self.root.original.contains(child) => {
+            Err(error) if !self.root.declares(child) => {
                 tracing::warn!(
                     target: "mobula::node", tree = self.id.name, child, %error,
                     "an added child did not start after a take-over: restart or remove it"
@@ -117,10 +114,10 @@ impl RootSpawner {
     fn add(&self, child: &str, request: &Request) -> Option<StoredChild> {
         let stored =
             self.storable(child, request).inspect_err(|why| self.warn_once(child, why)).ok()?;
-        self.children.lock().insert(child.to_owned(), Stage::Owned);
+        self.root.children.lock().insert(child.to_owned(), Stage::Owned);
         if let Some(state) = request.order.checkpoint.clone() {
             self.trees().have_kept(&self.id, state_of(child), state, Box::new(|| {}));
-        } else if self.root.original.contains(child) {
+        } else if self.root.declares(child) {
             // A new child must not inherit the state of a deleted one with the same id.
             self.trees().erase_child(&self.id, child);
         }
@@ -131,7 +128,7 @@ impl RootSpawner {
         if child.is_empty() || child.contains('/') {
             return Err("it belongs to a nested supervisor: start that as a separate tree".into());
         }
-        if self.children.lock().len() >= STORED_CHILDREN_MAX {
+        if self.root.children.lock().len() >= STORED_CHILDREN_MAX {
             return Err(format!("a tree stores {STORED_CHILDREN_MAX} children: use several trees"));
         }
         let parts = ChildParts {
@@ -177,13 +174,13 @@ impl Spawner for RootSpawner {
     }
 
     fn child_stopped(&self, path: &TreePath) {
-        let mut children = self.children.lock();
+        let mut children = self.root.children.lock();
         let is_final = |stage: &Stage| *stage == Stage::Owned || self.root.tree().is_some();
         if children.get(&path.child).is_some_and(is_final) && !self.root.has_stepped_down() {
             children.remove(&path.child);
             drop(children);
             // The next root starts all children of the original spec, from their checkpoints.
-            if !self.root.original.contains(&path.child) {
+            if !self.root.declares(&path.child) {
                 self.trees().erase_child(&self.id, &path.child);
             }
         }
@@ -229,6 +226,12 @@ impl Child for RootChild {
     fn stop(&self, exit: Exit) {
         if !self.root.has_stepped_down() {
             self.child.stop(exit);
+        }
+    }
+
+    fn drain(&self) {
+        if !self.root.has_stepped_down() {
+            self.child.drain();
         }
     }
 

@@ -1,23 +1,29 @@
 //! The spec of a tree in the form that its council stores, and its conversion back into a spec on
 //! another node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use crate::access::code::is_code_kind;
+use crate::members::member::Standing;
 use crate::routing::Routing;
+use crate::routing::shapes::NAME_BYTES_MAX;
 use crate::trees::Trees;
+use crate::trees::changes::Elements;
+use crate::trees::records::encoded;
 use bytes::Bytes;
 use mobula_actors::carrier::Carrier;
 use mobula_actors::id::NodeId;
 use mobula_actors::spawner::{Hosted, Order, Planted, Seed, Site};
-use mobula_actors::wire::Outgoing;
+use mobula_actors::wire::{Outgoing, stored};
 use mobula_actors::{Control, Engine, Settings, SpawnError, Why};
 use mobula_supervision::{ChildParts, Parts, SupervisorSpec};
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// The spec of a tree with its types erased.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct StoredSpec {
     pub(crate) parts: Parts<StoredChild>,
 }
@@ -41,15 +47,79 @@ impl StoredSpec {
         Ok(Self { parts })
     }
 
-    /// Restores the spec on a node that hosts all its kinds.
+    pub(crate) fn encode(&self) -> Bytes {
+        encode_with_args(self.clone(), |spec| &mut spec.parts.children)
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
+        decode_with_args(bytes, |spec: &mut Self| &mut spec.parts.children)
+    }
+
+    /// Restores the spec.
     ///
     /// # Errors
-    /// Returns an error if this node does not host one of the kinds.
-    pub(crate) fn spec(&self, trees: &Arc<Trees>) -> Result<SupervisorSpec, String> {
-        let child = |StoredChild { id, kind, by, args, settings }: StoredChild| {
-            Ok::<_, String>(ChildParts { id, seed: seed(trees, &kind, by, args)?, settings })
+    /// Returns an error if too many kinds have been named that this node does not host.
+    pub(crate) fn spec(&self, trees: &Trees) -> Result<SupervisorSpec, String> {
+        Ok(self.parts.clone().try_map(|child| child.into_parts(trees))?.into())
+    }
+
+    /// Makes the spec one that this node can start, with the help of its own declaration. Returns the
+    /// children that it has removed, because no node has their kinds any more.
+    pub(super) fn mend(&mut self, trees: &Trees, declared: &Self) -> Vec<String> {
+        let (tree, members) = (self.parts.name.clone(), trees.peers.members());
+
+        let is_gone = |child: &mut StoredChild| {
+            !declared.kinds().contains(&child.kind)
+                && !members.iter().any(|member| {
+                    member.standing == Standing::Suspect
+                        || (member.standing == Standing::Alive
+                            && member.kinds.contains(&child.kind))
+                })
         };
-        Ok(self.parts.clone().try_map(child)?.into())
+        let removed =
+            Vec::from_iter(self.parts.children.extract_if(.., is_gone).map(|child| child.id));
+        for child in &removed {
+            tracing::warn!(target: "mobula::node", tree, child, "a child is removed: no node hosts or declares its kind any more");
+        }
+        for child in &mut self.parts.children {
+            let Some(own) = declared.child(&child.id).filter(|own| own.kind == child.kind) else {
+                continue;
+            };
+            if let Err(why) = child.is_readable_like(trees, own) {
+                tracing::error!(target: "mobula::node", tree, child = child.id, "a child takes the arguments that this node declares: {why}");
+                (child.by, child.args) = (own.by, own.args.clone());
+            }
+        }
+        removed
+    }
+
+    pub(super) fn child(&self, id: &str) -> Option<&StoredChild> {
+        self.parts.children.iter().find(|child| child.id == id)
+    }
+
+    pub(super) fn by_id(&self) -> BTreeMap<&str, &StoredChild> {
+        self.parts.children.iter().map(|child| (&*child.id, child)).collect()
+    }
+
+    /// Replaces the child with the same id, or else puts it before another one or at the end.
+    pub(super) fn put(&mut self, child: StoredChild, before: Option<&str>) {
+        let children = &mut self.parts.children;
+        let place = |id| children.iter().position(|other| Some(&*other.id) == id);
+        match (place(Some(&child.id)), place(before)) {
+            (Some(own), _) => children[own] = child,
+            (None, next) => children.insert(next.unwrap_or(children.len()), child),
+        }
+    }
+
+    /// Returns all but the children.
+    pub(super) fn rules(&self) -> Parts<()> {
+        let Parts { strategy, intensity, backoff, auto_shutdown, .. } = self.parts;
+        Parts { name: None, strategy, intensity, backoff, auto_shutdown, children: Vec::new() }
+    }
+
+    pub(super) fn take_rules_of(&mut self, other: &Self) {
+        self.parts =
+            Parts { children: std::mem::take(&mut self.parts.children), ..other.parts.clone() };
     }
 
     pub(crate) fn ids(&self) -> BTreeSet<String> {
@@ -86,6 +156,66 @@ impl StoredChild {
             settings,
         })
     }
+
+    /// A kind that this node does not host can only start on other nodes.
+    pub(super) fn into_parts(self, trees: &Trees) -> Result<ChildParts, String> {
+        let Self { id, kind, by, args, settings } = self;
+        let hosted = trees.hosting.kinds.get(kind.as_str()).cloned();
+        let kind = hosted.as_ref().map_or_else(|| interned(kind), |hosted| Ok(hosted.kind))?;
+        let seed =
+            Sealed { kind, hosted, routing: Arc::downgrade(&trees.routing), by, args: args.into() };
+        Ok(ChildParts { id, seed: Arc::new(seed), settings })
+    }
+
+    /// Checks that this node reads the arguments as they were written. `own` has those that it would write.
+    fn is_readable_like(&self, trees: &Trees, own: &Self) -> Result<(), String> {
+        let Some(hosted) = trees.hosting.kinds.get(self.kind.as_str()) else { return Ok(()) };
+        if stored::names(&self.args).is_none() && !self.has_args_of(own, Elements::InOrder) {
+            return Err("an earlier release has stored others, whose type is not known".into());
+        }
+        let carrier: Arc<dyn Carrier> = trees.routing.clone();
+        hosted.seed(&carrier, self.by, &self.args).map(drop)
+    }
+}
+
+/// Encodes a record that has children. Earlier releases read only its first part, so the arguments stand
+/// there by position, and follow once more with names.
+pub(super) fn encode_with_args<T: Serialize>(
+    mut record: T,
+    children: fn(&mut T) -> &mut [StoredChild],
+) -> Bytes {
+    let take_names = |child: &mut StoredChild| {
+        let positional = stored::by_position(&child.args).unwrap_or_else(|_| child.args.clone());
+        std::mem::replace(&mut child.args, positional)
+    };
+    let named = Vec::from_iter(children(&mut record).iter_mut().map(take_names));
+    encoded(&(record, named))
+}
+
+pub(super) fn decode_with_args<T: DeserializeOwned>(
+    bytes: &[u8],
+    children: fn(&mut T) -> &mut [StoredChild],
+) -> Result<T, String> {
+    let (mut record, rest) = postcard::take_from_bytes(bytes).map_err(|error| error.to_string())?;
+    let named: Vec<Vec<u8>> = postcard::from_bytes(rest).unwrap_or_default();
+    children(&mut record).iter_mut().zip(named).for_each(|(child, args)| child.args = args);
+    Ok(record)
+}
+
+/// Returns the name of a kind that this program does not have. It is never freed.
+fn interned(kind: String) -> Result<&'static str, String> {
+    const KINDS_MAX: usize = 4_096;
+    static KINDS: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
+    let mut kinds = KINDS.lock();
+    if let Some(known) = kinds.get(&*kind) {
+        return Ok(known);
+    }
+    if kinds.len() >= KINDS_MAX || kind.len() > NAME_BYTES_MAX {
+        return Err(format!("this node does not host {kind:?}"));
+    }
+    let kind = kind.leak();
+    kinds.insert(kind);
+    Ok(kind)
 }
 
 pub(super) fn seed(
@@ -96,12 +226,19 @@ pub(super) fn seed(
 ) -> Result<Arc<dyn Seed>, String> {
     let hosted = trees.hosting.kinds.get(kind).cloned();
     let hosted = hosted.ok_or_else(|| format!("this node does not host {kind:?}"))?;
-    Ok(Arc::new(Sealed { hosted, routing: Arc::downgrade(&trees.routing), by, args: args.into() }))
+    Ok(Arc::new(Sealed {
+        kind: hosted.kind,
+        hosted: Some(hosted),
+        routing: Arc::downgrade(&trees.routing),
+        by,
+        args: args.into(),
+    }))
 }
 
 /// The seed of a child whose arguments are stored as bytes and decoded for each run.
 struct Sealed {
-    hosted: Hosted,
+    kind: &'static str,
+    hosted: Option<Hosted>,
     routing: Weak<Routing>,
     by: NodeId,
     args: Bytes,
@@ -111,13 +248,17 @@ impl Sealed {
     fn open(&self) -> Result<Arc<dyn Seed>, SpawnError> {
         let routing = self.routing.upgrade().ok_or(SpawnError::Stopping)?;
         let carrier: Arc<dyn Carrier> = routing;
-        self.hosted.seed(&carrier, self.by, &self.args).map_err(SpawnError::Refused)
+        let hosted =
+            self.hosted.as_ref().ok_or_else(|| format!("this node does not host {:?}", self.kind));
+        hosted
+            .and_then(|hosted| hosted.seed(&carrier, self.by, &self.args))
+            .map_err(SpawnError::Refused)
     }
 }
 
 impl Seed for Sealed {
     fn kind(&self) -> &'static str {
-        self.hosted.kind
+        self.kind
     }
 
     fn plant(&self, engine: &Engine, order: Order) -> Result<Planted, SpawnError> {
@@ -137,6 +278,12 @@ impl Seed for Sealed {
     }
 
     fn encode(&self, carrier: &Arc<dyn Carrier>) -> Option<Result<Outgoing, Why>> {
+        // Their reader may know fields that this node does not.
+        if stored::names(&self.args).is_some() || self.hosted.is_none() {
+            let mut outgoing = Outgoing::default();
+            outgoing.head = self.args.to_vec();
+            return Some(Ok(outgoing));
+        }
         match self.open() {
             Ok(seed) => seed.encode(carrier),
             Err(why) => Some(Err(Why::Incompatible(why.to_string()))),

@@ -212,7 +212,10 @@ impl Extension for Founder {
 }
 
 async fn found(node: &Node, name: &str, blueprint: &Blueprint) -> Result<bool, TaskError> {
-    let tree = match blueprint.start(node, |spec| spec.named(tree_name(name)).on_cluster()).await {
+    let tree = match blueprint
+        .start(node, |spec| spec.named(tree_name(name)).on_cluster().fixed())
+        .await
+    {
         Ok(tree) => tree,
         Err(SuperviseError::Exists { .. }) => return Ok(false),
         Err(error) => return Err(blueprint.explain(error)),

@@ -41,7 +41,7 @@ impl Node {
         let id = self.admit_reservation(&spec)? | LASTING;
         let keeper = Keeper::spec((id, spec)).anywhere().significant();
         let keeper = keeper.backoff(RESTART_AFTER, RESTART_AFTER).transient();
-        let tree = Supervisor::spec(Strategy::OneForOne).named(name_of(id)).on_cluster();
+        let tree = Supervisor::spec(Strategy::OneForOne).named(name_of(id)).on_cluster().fixed();
         let tree = tree.intensity(RESTARTS_MAX, Duration::from_secs(60));
         let tree = tree.auto_shutdown(AutoShutdown::AnySignificant).child("keeper", keeper);
         let tree = self.supervise(tree).await.map_err(|error| match error {

@@ -1,4 +1,4 @@
-//! Helpers for tests: clusters inside the test's process, and waiting for conditions.
+//! Helpers for tests: clusters inside the test's process, changes to them, and waiting for conditions.
 //!
 //! A test that waits for a condition passes as soon as it can, and does not fail on a busy machine.
 //! All waits here panic after [`PATIENCE`], and name the line of the test.
@@ -16,12 +16,17 @@
 //! # }
 //! ```
 
+mod changes;
+mod schedule;
+
 use std::fmt::Display;
 use std::panic::Location;
 use std::time::{Duration, Instant};
 
 use mobula_net::{Certificate, ClusterKey, Identity, Rights};
 
+pub use self::changes::Program;
+pub use self::schedule::{Schedule, Step};
 use crate::{Node, NodeBuilder, Standing};
 
 /// How long the helpers of this module wait. Only what hangs should take that long.
@@ -34,6 +39,7 @@ const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(24);
 #[derive(Debug)]
 pub struct Cluster {
     key: ClusterKey,
+    processes: parking_lot::Mutex<Vec<changes::Process>>,
 }
 
 /// The result of one check of a condition: a `bool`, an `Option` or a `Result`.
@@ -52,7 +58,7 @@ impl Cluster {
     /// Creates a cluster with a new key and no nodes.
     #[must_use]
     pub fn new() -> Self {
-        Self { key: ClusterKey::generate() }
+        ClusterKey::generate().into()
     }
 
     /// Returns the key of the cluster, with which a test can admit a node that has fewer rights.
@@ -107,10 +113,14 @@ impl Cluster {
     }
 }
 
+// A panic leaves the list of processes whole.
+impl std::panic::UnwindSafe for Cluster {}
+impl std::panic::RefUnwindSafe for Cluster {}
+
 /// Admits further nodes to an existing cluster, for example from a child process of the test.
 impl From<ClusterKey> for Cluster {
     fn from(key: ClusterKey) -> Self {
-        Self { key }
+        Self { key, processes: parking_lot::Mutex::default() }
     }
 }
 

@@ -1,0 +1,82 @@
+//! Deletes the state of a key without starting its actor.
+
+use mobula_actors::{CallError, DEADLINE_DEFAULT, Kind, Reply, Why};
+use mobula_node::Node;
+use mobula_node::keys::hash_of;
+use tokio::time::{Instant, sleep};
+
+use crate::limits::VIEW_INTERVAL;
+use crate::protocol::{Deletion, Entry, Request};
+use crate::service::{Keyed, label};
+use crate::sharding::{Directory, shard_of};
+use crate::shards::Shards;
+
+/// Deletes the checkpoint of a key, and returns whether it had one. The next message starts a new actor.
+///
+/// This is for a key whose actor cannot start, for example because it cannot read its state. An actor that
+/// runs deletes its own state with `ctx.stop()`.
+///
+/// # Errors
+/// Returns [`CallError::Rejected`] if the actor is running, if this node lacks the right `checkpoint`, or
+/// if no host serves the key within 5 s.
+///
+/// # Examples
+/// ```no_run
+/// # async fn run<Cart: mobula_actors::Kind<Args = String>>(node: mobula_node::Node) -> Result<(), mobula_actors::CallError> {
+/// let had_state = mobula_keyed::delete::<Cart>(&node, "anna").await?;
+/// # Ok(())
+/// # }
+/// ```
+pub async fn delete<A: Kind<Args = String>>(node: &Node, key: &str) -> Result<bool, CallError> {
+    let (directory, until) =
+        (Directory::of(node, &label::<A>()), Instant::now() + DEADLINE_DEFAULT);
+    loop {
+        let owner = directory.view().owner(shard_of(key));
+        let why = match owner.and_then(|owner| node.extension_on::<Keyed<A>>(owner)) {
+            Some(host) => match host
+                .call(|reply| Request::Delete { key: key.to_owned(), reply }.into())
+                .await?
+            {
+                Deletion::Done { had_state } => return Ok(had_state),
+                Deletion::Active => {
+                    Why::Denied("the actor of the key is running: let it call `ctx.stop()`".into())
+                }
+                Deletion::Moving => Why::Moving,
+            },
+            None => Why::NoRoute,
+        };
+        // An actor that fails to start counts as running for a moment.
+        if Instant::now() >= until {
+            return Err(CallError::Rejected(why));
+        }
+        sleep(VIEW_INTERVAL).await;
+    }
+}
+
+impl<A: Kind> Shards<A> {
+    /// Answers once the backup knows of the deletion.
+    pub(crate) fn delete(&self, key: &str, reply: Reply<Deletion>) {
+        let shard = shard_of(key);
+        let is_complete = self.is_complete(shard);
+        let refusal = self.activations.unless_active(key, || {
+            let replica = self.replicas.get(shard);
+            let is_here =
+                replica.serving().is_some_and(|held| !held.awaited.contains_key(&hash_of(key)));
+            let Some(version) = replica.next_version(key).filter(|_| is_here && is_complete) else {
+                return Err(Deletion::Moving);
+            };
+            if replica.entries.get(key).is_none_or(|entry| entry.state.is_none()) {
+                return Err(Deletion::Done { had_state: false });
+            }
+            Ok((replica, version))
+        });
+        match refusal.unwrap_or(Err(Deletion::Active)) {
+            Ok((mut replica, version)) => {
+                let stored = Box::new(move || reply.send(Deletion::Done { had_state: true }));
+                replica.write(key, Entry { version, state: None }, stored);
+                self.replicas.changed.notify_one();
+            }
+            Err(answer) => reply.send(answer),
+        }
+    }
+}

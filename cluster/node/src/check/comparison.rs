@@ -1,0 +1,170 @@
+//! Lets one version of a program read made-up values of another. Internal: no promise of stability.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Described, Description, Effect, Finding, Part};
+
+/// The number of findings that are kept of one type.
+const FINDINGS_MAX: usize = 10;
+
+/// A [`Description`] as it is sent to the other version.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outline {
+    types: Vec<Samples>,
+    facts: BTreeMap<String, String>,
+}
+
+/// Made-up values of one type, with names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Samples {
+    subject: String,
+    part: Part,
+    protocol: String,
+    values: Vec<Vec<u8>>,
+    /// Each with the reply to which it belongs.
+    answers: Vec<(String, Vec<u8>)>,
+}
+
+/// Which version has written the values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// The one that runs.
+    OldToNew,
+    /// The one that is to be deployed.
+    NewToOld,
+}
+
+/// What a new program has found out, and what the running nodes need to see of it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Rehearsal {
+    /// Its types.
+    pub outline: Outline,
+    /// The names and the encoded specs of its trees on the cluster.
+    pub trees: Vec<(String, Vec<u8>)>,
+    /// What it makes of the types of the running nodes.
+    pub findings: Vec<Finding>,
+}
+
+impl Rehearsal {
+    /// The variable that makes a program rehearse. It names a directory with the two files below.
+    pub const VARIABLE: &str = "MOBULA_CHECK";
+    /// The file with the outlines of the running nodes. Its name has the version of its format.
+    pub const QUESTION: &str = "running-1";
+    /// The file that the program writes.
+    pub const ANSWER: &str = "rehearsal-1";
+}
+
+impl Description {
+    pub(crate) fn outline(&self) -> Outline {
+        let samples =
+            |((subject, part), Described { protocol, analysis }): (&(String, Part), &Described)| {
+                Samples {
+                    subject: subject.clone(),
+                    part: *part,
+                    protocol: (*protocol).to_owned(),
+                    values: analysis.values(&self.engine),
+                    answers: analysis.answers(&self.engine),
+                }
+            };
+        Outline { types: self.types.iter().map(samples).collect(), facts: self.facts.clone() }
+    }
+
+    /// Returns the facts of another version, for the extensions of this one.
+    pub(crate) fn facts_of(&self, other: &Outline) -> Self {
+        Self { engine: self.engine.clone(), types: BTreeMap::new(), facts: other.facts.clone() }
+    }
+
+    /// Reads the values of another version as this one would.
+    pub(crate) fn read(&self, other: &Outline, direction: Direction) -> Vec<Finding> {
+        let has = |subject: &String| self.types.keys().any(|(own, _)| own == subject);
+        // The nodes of another program in the same cluster are not being replaced.
+        let is_related = other.types.iter().any(|theirs| has(&theirs.subject));
+        let mut findings = BTreeSet::new();
+        for theirs in &other.types {
+            match self.types.get(&(theirs.subject.clone(), theirs.part)) {
+                Some(own) => findings
+                    .extend(self.read_type(own, theirs, direction).into_iter().take(FINDINGS_MAX)),
+                None if direction == Direction::OldToNew => {
+                    findings.extend(theirs.missing(has(&theirs.subject), is_related))
+                }
+                None => {}
+            }
+        }
+        findings.into_iter().collect()
+    }
+
+    fn read_type(
+        &self,
+        own: &Described,
+        theirs: &Samples,
+        direction: Direction,
+    ) -> BTreeSet<Finding> {
+        let (reader, writer) = match direction {
+            Direction::OldToNew => ("the new program", "the running one"),
+            Direction::NewToOld => ("the running program", "the new one"),
+        };
+        let refused = |what: &str, why: String| {
+            Finding::new(
+                Effect::Refused,
+                theirs.title(),
+                format!("{reader} would refuse {what} of {writer}: {why}"),
+            )
+        };
+        if own.protocol != theirs.protocol {
+            let why = format!("they belong to {}, and it takes {}", theirs.protocol, own.protocol);
+            return BTreeSet::from([refused("all messages", why)]);
+        }
+        let is_state = matches!(theirs.part, Part::Checkpoints | Part::Stored);
+        let mut findings = BTreeSet::new();
+        for value in &theirs.values {
+            match own.analysis.try_reading(&self.engine, value) {
+                Err(why) => findings.extend([refused("a value", why)]),
+                Ok(ignored) if is_state && direction == Direction::OldToNew => {
+                    let lost = |field| {
+                        Finding::new(
+                            Effect::Lost,
+                            theirs.title(),
+                            format!("the new program has no field {field}"),
+                        )
+                    };
+                    findings.extend(ignored.into_iter().map(lost));
+                }
+                Ok(_) => {}
+            }
+        }
+        for (reply, answer) in &theirs.answers {
+            let why = own.analysis.try_reading_answer(&self.engine, reply, answer).err();
+            findings.extend(why.map(|why| refused("an answer", why)));
+        }
+        findings
+    }
+}
+
+impl Samples {
+    fn title(&self) -> String {
+        let part = match self.part {
+            Part::Messages => "messages",
+            Part::Arguments => "arguments",
+            Part::Checkpoints => "checkpoints",
+            Part::Stored => "state",
+        };
+        format!("{part} of {}", self.subject)
+    }
+
+    /// Describes that the new program lacks this type.
+    fn missing(&self, has_subject: bool, is_related: bool) -> Option<Finding> {
+        let (effect, text) = match self.part {
+            Part::Checkpoints | Part::Stored if has_subject => {
+                (Effect::Lost, "the new program has no `saved_state` for it")
+            }
+            Part::Stored if is_related => (Effect::Lost, "the new program does not keep it"),
+            Part::Messages if is_related => {
+                (Effect::Changed, "the new program does not receive them")
+            }
+            _ => return None,
+        };
+        Some(Finding::new(effect, self.title(), text))
+    }
+}

@@ -1,0 +1,43 @@
+//! The answers of a running node to `mobula check`.
+
+use std::sync::Arc;
+
+use crate::check::{Description, Direction, Finding, Outline, Rehearsal};
+use crate::cluster::Cluster;
+
+/// Returns the types of this node.
+pub(super) async fn outline(cluster: Arc<Cluster>) -> Option<Outline> {
+    described(cluster, |own| own.outline()).await
+}
+
+/// Returns what this node makes of the types of a new program, and the names of its trees whose roots are here.
+pub(super) async fn judge(
+    cluster: Arc<Cluster>,
+    new: Rehearsal,
+) -> Option<(Vec<Finding>, Vec<String>)> {
+    let Rehearsal { outline, trees, .. } = new;
+    let mut findings =
+        described(cluster.clone(), move |own| own.read(&outline, Direction::NewToOld)).await?;
+    let mut roots = Vec::new();
+    for (name, spec) in trees {
+        if let Some(changes) = cluster.trees.findings(&name, &spec) {
+            findings.extend(changes);
+            roots.push(name);
+        }
+    }
+    Some((findings, roots))
+}
+
+/// This runs code of the user's types, which must not hold up the runtime of the network.
+async fn described<T: Send + 'static>(
+    cluster: Arc<Cluster>,
+    work: impl FnOnce(Description) -> T + Send + 'static,
+) -> Option<T> {
+    let runtime = cluster.peers.engine.runtime().clone();
+    let describe = move || {
+        let mut own = Description::of_kinds(&cluster.peers.engine, cluster.hosting.kinds.values());
+        cluster.extensions.describe(&mut own);
+        work(own)
+    };
+    runtime.spawn_blocking(describe).await.ok()
+}

@@ -1,0 +1,227 @@
+//! Adds, drains, replaces, kills, pauses and separates the nodes of a test.
+
+use std::fmt;
+use std::sync::{Arc, mpsc};
+
+use mobula_actors::Fault;
+use mobula_actors::carrier::BoxFuture;
+use mobula_supervision::SuperviseError;
+use tokio::runtime::{Builder, Runtime};
+
+use super::{Cluster, PATIENCE, eventually};
+use crate::{Node, NodeBuilder, Standing};
+
+/// One version of the program that the nodes of a test run.
+///
+/// # Examples
+/// ```
+/// # mod mobula { pub use mobula_node::testing; }
+/// use mobula::testing::{Cluster, Program};
+///
+/// # #[tokio::main]
+/// # async fn main() {
+/// let (cluster, program) = (Cluster::new(), Program::new(|node| node.label("shop")));
+/// let (first, second) = (cluster.add(&program).await, cluster.add(&program).await);
+/// let third = cluster.replace(&first, &program).await;
+/// cluster.kill(&second);
+/// assert_eq!(cluster.nodes()[0].id(), third.id());
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Program {
+    configure: Arc<dyn Fn(NodeBuilder) -> NodeBuilder + Send + Sync>,
+    main: Arc<dyn Fn(Node) -> BoxFuture<'static, Result<(), Fault>> + Send + Sync>,
+}
+
+/// A node that [`Cluster::add`] has started. Like a process, it has threads of its own.
+pub(super) struct Process {
+    node: Node,
+    pub(super) program: Program,
+    runtime: Option<Runtime>,
+    /// Its threads wait until these are dropped.
+    pauses: Vec<mpsc::Sender<()>>,
+}
+
+impl Program {
+    /// Creates a program whose nodes `configure` builds.
+    pub fn new(configure: impl Fn(NodeBuilder) -> NodeBuilder + Send + Sync + 'static) -> Self {
+        Self { configure: Arc::new(configure), main: Arc::new(|_| Box::pin(async { Ok(()) })) }
+    }
+
+    /// Runs `main` on each node once it has joined.
+    #[must_use]
+    pub fn then<F>(self, main: impl Fn(Node) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), Fault>> + Send + 'static,
+    {
+        let (before, main) = (self.main, Arc::new(main));
+        let both = move |node: Node| {
+            let (before, main) = (before(node.clone()), main.clone());
+            Box::pin(async move {
+                before.await?;
+                main(node).await
+            }) as BoxFuture<'static, _>
+        };
+        Self { main: Arc::new(both), ..self }
+    }
+
+    /// Lets each node start or declare this tree on the cluster.
+    #[must_use]
+    pub fn with_tree(self, spec: mobula_supervision::SupervisorSpec) -> Self {
+        self.then(move |node| {
+            let spec = spec.clone();
+            async move {
+                match node.supervise(spec).await {
+                    Ok(_) | Err(SuperviseError::Exists { .. }) => Ok(()),
+                    Err(error) => Err(error.into()),
+                }
+            }
+        })
+    }
+}
+
+impl Cluster {
+    /// Starts a node that joins those that were added before, and returns when its program has run. Its
+    /// actors share one thread.
+    ///
+    /// # Panics
+    /// Panics if the node does not start or join, or if its program fails.
+    pub async fn add(&self, program: &Program) -> Node {
+        let others = self.nodes();
+        let builder =
+            (program.configure)(self.member().join(others.iter().flat_map(Node::addresses)));
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtime =
+            runtime.unwrap_or_else(|error| panic!("there is no thread for a node: {error}"));
+        let handle = runtime.handle().clone();
+        let node = match handle.spawn(builder.start()).await {
+            Ok(Ok(node)) => node,
+            failed => {
+                runtime.shutdown_background();
+                panic!("a node did not start: {failed:?}")
+            }
+        };
+        let process = Process {
+            node: node.clone(),
+            program: program.clone(),
+            runtime: Some(runtime),
+            pauses: Vec::new(),
+        };
+        self.processes.lock().push(process);
+        eventually(async || {
+            others
+                .iter()
+                .all(|other| other.is_fenced() || (knows(other, &node) && knows(&node, other)))
+        })
+        .await;
+        match handle.spawn((program.main)(node.clone())).await {
+            Ok(Ok(())) => node,
+            failed => panic!("the program of a node has failed: {failed:?}"),
+        }
+    }
+
+    /// Returns the nodes that were [added](Self::add) and have not ended, the oldest first.
+    #[must_use]
+    pub fn nodes(&self) -> Vec<Node> {
+        self.processes.lock().iter().map(|process| process.node.clone()).collect()
+    }
+
+    /// [Shuts a node down](Node::shut_down) as SIGTERM does, with all the time that it needs.
+    ///
+    /// # Panics
+    /// Like all methods that take a node, this panics unless it is one of [`nodes`](Self::nodes).
+    pub async fn drain(&self, node: &Node) {
+        let (runtime, own) = (self.with(node, |_| node.0.engine.runtime().clone()), node.clone());
+        if let Err(error) = runtime.spawn(async move { own.shut_down(PATIENCE).await }).await {
+            panic!("a node did not shut down: {error}");
+        }
+        self.kill(node);
+    }
+
+    /// Adds a node with `program` and then drains `node`, as one step of a rolling deploy does.
+    pub async fn replace(&self, node: &Node, program: &Program) -> Node {
+        let new = self.add(program).await;
+        self.drain(node).await;
+        new
+    }
+
+    /// Ends a node at once and without a word to the others, as SIGKILL does.
+    pub fn kill(&self, node: &Node) {
+        self.with(node, |_| cut_off(node, None));
+        let ended =
+            Vec::from_iter(self.processes.lock().extract_if(.., |it| it.node.id() == node.id()));
+        drop(ended);
+    }
+
+    /// Stops the threads of a node until [`heal`](Self::heal), as SIGSTOP does. Its connections stay open.
+    pub fn pause(&self, node: &Node) {
+        self.with(node, |process| {
+            for runtime in [node.0.engine.runtime(), node.0.system.runtime()] {
+                let (pause, end) = mpsc::channel();
+                process.pauses.push(pause);
+                // Nothing is sent, so this returns when the sender is dropped.
+                runtime.spawn(async move { end.recv() });
+            }
+        });
+    }
+
+    /// Separates `side` from all other nodes until [`heal`](Self::heal). The connections between them are
+    /// closed, and new ones are refused.
+    pub fn partition(&self, side: &[Node]) {
+        for node in side {
+            self.with(node, |_| cut_off(node, Some(side)));
+        }
+    }
+
+    /// Ends all pauses and partitions. A node that the others have declared dead meanwhile is
+    /// [fenced](Node::is_fenced) when it hears of that.
+    pub fn heal(&self) {
+        for process in self.processes.lock().iter_mut() {
+            process.pauses.clear();
+            process
+                .node
+                .cluster()
+                .and_then(|cluster| cluster.peers.net(|net| net.admit_only(None)));
+        }
+    }
+
+    pub(super) fn with<R>(&self, node: &Node, change: impl FnOnce(&mut Process) -> R) -> R {
+        match self.processes.lock().iter_mut().find(|process| process.node.id() == node.id()) {
+            Some(process) => change(process),
+            None => panic!("{node:?} has ended, or was not started by `Cluster::add`"),
+        }
+    }
+}
+
+/// Whether `node` sees that `other` lives, and what it offers.
+pub(super) fn knows(node: &Node, other: &Node) -> bool {
+    let is_other = |it: &crate::NodeStatus| {
+        Some(it.node) == other.id() && it.standing == Standing::Alive && it.record_age.is_some()
+    };
+    node.statuses().iter().any(is_other)
+}
+
+fn cut_off(node: &Node, side: Option<&[Node]>) {
+    let kept = side.unwrap_or_default().iter().filter_map(Node::id).map(|id| id.key).collect();
+    node.cluster().and_then(|cluster| cluster.peers.net(|net| net.admit_only(Some(kept))));
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.pauses.clear();
+        // The node ends with the runtime of its actors.
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+impl fmt::Debug for Program {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Program")
+    }
+}
+
+impl fmt::Debug for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.node.fmt(f)
+    }
+}

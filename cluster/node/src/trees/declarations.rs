@@ -1,0 +1,189 @@
+//! Finds out which spec a tree should have.
+//!
+//! Each node that starts a tree on the cluster, or is told that it exists, *declares* a spec for it.
+//!
+//! Invariant **TD-1**: a root changes its tree only when all living nodes that have declared it agree. So
+//! nothing changes in the middle of a deploy, whichever node restarts, and a rollback is one more deploy.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use mobula_actors::Payload;
+use mobula_actors::id::{ActorId, NodeId};
+use mobula_net::Verb;
+use parking_lot::Mutex;
+
+use crate::members::member::{Member, Standing};
+use crate::routing::encodings::takes_names;
+use crate::trees::Trees;
+use crate::trees::changes::{Change, Elements, described};
+use crate::trees::councils::CouncilId;
+use crate::trees::protocol::TreeMsg;
+use crate::trees::root::{FOUND_WITHIN, TreeRoot};
+use crate::trees::stored_spec::StoredSpec;
+
+/// The declarations of this node, by the name of the tree.
+#[derive(Default)]
+pub(crate) struct Declarations(Mutex<BTreeMap<String, Declaration>>);
+
+struct Declaration {
+    spec: Arc<StoredSpec>,
+    /// The tree for which it holds, once that is known. A later tree of the same name is another one.
+    tree: Option<ActorId>,
+}
+
+/// What the nodes want of a tree.
+pub(super) enum Verdict {
+    Unchanged,
+    Agreed(Arc<StoredSpec>, Vec<Change>),
+    /// The reason why a spec that differs is not applied.
+    Disputed(String),
+    /// A node has not answered.
+    Unknown,
+}
+
+impl Declarations {
+    pub(super) fn declare(&self, name: &str, spec: StoredSpec, tree: Option<ActorId>) {
+        self.0.lock().insert(name.to_owned(), Declaration { spec: Arc::new(spec), tree });
+    }
+
+    pub(super) fn of(&self, id: &CouncilId) -> Option<Arc<StoredSpec>> {
+        let mut all = self.0.lock();
+        let declaration = all.get_mut(&id.name)?;
+        if *declaration.tree.get_or_insert(id.started) == id.started {
+            return Some(declaration.spec.clone());
+        }
+        None
+    }
+
+    pub(super) fn withdraw(&self, id: &CouncilId) {
+        let mut all = self.0.lock();
+        if all.get(&id.name).is_some_and(|declaration| declaration.tree == Some(id.started)) {
+            all.remove(&id.name);
+        }
+    }
+}
+
+impl Trees {
+    /// Declares the spec of a tree that exists, and waits until its root has heard of that.
+    pub(super) async fn declare_to(&self, root: NodeId, name: &str, spec: StoredSpec) {
+        self.declarations.declare(name, spec, None);
+        let Some(service) = self.peers.module(root) else { return };
+        let told = service.call(|differs| TreeMsg::Declared { name: name.to_owned(), differs });
+        match told.timeout(2 * FOUND_WITHIN).await {
+            Ok(None) => {}
+            Ok(Some(why)) => tracing::warn!(target: "mobula::node", tree = name, "{why}"),
+            // The next root asks all nodes when it starts.
+            Err(_) if self.peers.link(root).is_some_and(|link| !takes_names(&link)) => {
+                tracing::warn!(
+                    target: "mobula::node", tree = name,
+                    "the root of the tree is of an earlier release: it keeps its spec until that node is replaced"
+                )
+            }
+            Err(error) => {
+                tracing::debug!(target: "mobula::node", tree = name, %error, "no root has heard of a spec yet")
+            }
+        }
+    }
+
+    /// Asks all nodes for their declarations, and compares them with the spec of a tree (TD-1).
+    pub(super) async fn survey(&self, id: &CouncilId, root: &TreeRoot) -> Verdict {
+        let current = root.spec.lock().clone();
+        let mut members = self.peers.members();
+        members.retain(|it| it.standing != Standing::Gone && !it.is_visitor());
+        let answers =
+            join_all(members.iter().map(|member| self.declaration_of(member, id, &current))).await;
+        let (mut declared, mut earlier, mut is_complete) = (Vec::new(), 0, true);
+        for (member, answer) in members.iter().zip(answers) {
+            match answer {
+                Answer::Spec(spec) => declared.push((member.node, spec)),
+                Answer::EarlierRelease => earlier += 1,
+                Answer::Abstains => {}
+                Answer::Silent => is_complete = false,
+            }
+        }
+        let mut declarers = root.declarers.lock();
+        declarers.retain(|_, _| !is_complete);
+        declarers.extend(declared.iter().map(|(node, spec)| (*node, spec.kinds())));
+        drop(declarers);
+        self.look_for_members();
+        let declared = Vec::from_iter(declared.into_iter().map(|(_, spec)| spec));
+        if is_complete { judge(&current, &declared, earlier) } else { Verdict::Unknown }
+    }
+
+    async fn declaration_of(
+        &self,
+        member: &Member,
+        id: &CouncilId,
+        current: &StoredSpec,
+    ) -> Answer {
+        let node = member.node;
+        if node == self.peers.id {
+            return self.declarations.of(id).map_or(Answer::Abstains, Answer::Spec);
+        }
+        let Some(link) = self.peers.open_link(node, FOUND_WITHIN).await else {
+            return Answer::Silent;
+        };
+        if link.may(Verb::Start).and(link.may(Verb::End)).is_err() {
+            return Answer::Abstains;
+        }
+        if !takes_names(&link) {
+            let hosts = current.kinds().iter().any(|kind| member.kinds.contains(kind));
+            return if hosts { Answer::EarlierRelease } else { Answer::Abstains };
+        }
+        let Some(service) = self.peers.module(node) else { return Answer::Silent };
+        match service
+            .call(|spec| TreeMsg::Declaration { id: id.clone(), spec })
+            .timeout(FOUND_WITHIN)
+            .await
+        {
+            Ok(Some(Payload(bytes))) => match StoredSpec::decode(&bytes) {
+                // The root would start that code with its own rights (CR-2).
+                Ok(spec) if (spec.has_code() || current.has_code()) && !link.may_send_code() => {
+                    Answer::Abstains
+                }
+                Ok(spec)
+                    if spec.kinds().iter().any(|kind| link.may_start(kind, || [0; 5]).is_err()) =>
+                {
+                    Answer::Abstains
+                }
+                Ok(spec) => Answer::Spec(Arc::new(spec)),
+                Err(_) => Answer::Silent,
+            },
+            Ok(None) => Answer::Abstains,
+            Err(_) => Answer::Silent,
+        }
+    }
+}
+
+enum Answer {
+    Spec(Arc<StoredSpec>),
+    Abstains,
+    /// It may have declared the tree, and cannot be asked.
+    EarlierRelease,
+    Silent,
+}
+
+fn judge(current: &StoredSpec, declared: &[Arc<StoredSpec>], earlier: usize) -> Verdict {
+    // An order of elements that all nodes have is not one of chance.
+    let elements = |id: &str| {
+        let children = Vec::from_iter(declared.iter().filter_map(|spec| spec.child(id)));
+        let is_shared =
+            children.windows(2).all(|pair| pair[0].has_args_of(pair[1], Elements::InOrder));
+        if is_shared { Elements::InOrder } else { Elements::InAnyOrder }
+    };
+    let mut differing = declared.iter().map(|spec| (spec, current.changes(spec, elements)));
+    let Some((next, changes)) = differing.find(|(_, changes)| !changes.is_empty()) else {
+        return Verdict::Unchanged;
+    };
+    let agreeing = declared.iter().filter(|spec| next.changes(spec, elements).is_empty()).count();
+    let all = declared.len() + earlier;
+    if agreeing == all {
+        return Verdict::Agreed(next.clone(), changes);
+    }
+    Verdict::Disputed(format!(
+        "{agreeing} of {all} nodes declare a spec that differs from that of the tree, which changes when all agree: {}",
+        described(&changes)
+    ))
+}

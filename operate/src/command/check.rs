@@ -1,0 +1,93 @@
+//! `mobula check`: what the deploy of a program would do to a running cluster.
+//!
+//! The program gets the types of the running nodes in a file, and leaves its answer in another. So it needs
+//! no key, and one that does not know about checks cannot join the cluster.
+
+use std::ffi::OsString;
+use std::process::{ExitCode, Stdio};
+use std::time::Duration;
+
+use clap::Args;
+use mobula_command::ConnectArgs;
+use mobula_net::{Rights, Verb};
+use mobula_node::check::{Finding, Rehearsal};
+use mobula_node::{NodeConfig, Observer};
+use tokio::process::Command;
+
+use super::connect::CONNECT_TIMEOUT;
+use super::render;
+use crate::error::{Context, OperateError, Result};
+
+/// How long the nodes may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+/// The exit code if the check itself has failed.
+const NOT_CHECKED: u8 = 2;
+
+/// The arguments of `mobula check`.
+#[derive(Debug, Args)]
+pub struct CheckArgs {
+    #[command(flatten)]
+    cluster: ConnectArgs,
+    /// Print the result as one JSON object.
+    #[arg(long)]
+    json: bool,
+    /// The time that the program may take to start its node, in seconds.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    timeout: u64,
+    /// The new program and its arguments. It runs up to where it would start an actor.
+    #[arg(required = true, trailing_var_arg = true, value_name = "PROGRAM")]
+    command: Vec<OsString>,
+}
+
+pub(super) async fn check(args: CheckArgs) -> Result<ExitCode> {
+    let findings =
+        match findings(&args.cluster, async |question| rehearse(&args, question).await).await {
+            Ok(findings) => findings,
+            Err(error) => {
+                render::note(&error.to_string());
+                return Ok(NOT_CHECKED.into());
+            }
+        };
+    let is_safe = !findings.iter().any(Finding::is_harmful);
+    let text = match args.json {
+        true => format!("{}\n", serde_json::json!({ "is_safe": is_safe, "findings": findings })),
+        false => findings.iter().map(|finding| format!("{finding}\n")).collect(),
+    };
+    render::write(text).map(|_| if is_safe { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Compares a cluster with a program. `rehearse` gives that the question, and returns its answer.
+pub(super) async fn findings(
+    cluster: &ConnectArgs,
+    rehearse: impl AsyncFnOnce(Vec<u8>) -> Result<Vec<u8>>,
+) -> Result<Vec<Finding>> {
+    let builder = cluster.builder(Rights::of([Verb::Members])).map_err(OperateError::new)?;
+    let observer: Observer =
+        builder.observe(CONNECT_TIMEOUT).await.context("cannot reach the cluster")?;
+    let running = observer.outlines(ANSWER_TIMEOUT).await.context("cannot ask the cluster")?;
+    let answer =
+        rehearse(postcard::to_allocvec(&running).context("cannot encode the types")?).await?;
+    let rehearsal = postcard::from_bytes(&answer).context("the program's answer cannot be read")?;
+    observer.judge(rehearsal, ANSWER_TIMEOUT).await.context("cannot ask the cluster")
+}
+
+async fn rehearse(args: &CheckArgs, question: Vec<u8>) -> Result<Vec<u8>> {
+    let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
+    std::fs::write(directory.path().join(Rehearsal::QUESTION), question)
+        .context("cannot write a temporary file")?;
+    let mut command = Command::new(&args.command[0]);
+    NodeConfig::VARIABLES.iter().fold(&mut command, Command::env_remove);
+    command.args(&args.command[1..]).env(Rehearsal::VARIABLE, directory.path());
+    let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
+    let said = match tokio::time::timeout(Duration::from_secs(args.timeout), output).await {
+        Ok(output) => output.context(format!("cannot run {}", args.command[0].display()))?.stderr,
+        Err(_) => format!("it was ended after {} s", args.timeout).into(),
+    };
+    std::fs::read(directory.path().join(Rehearsal::ANSWER))
+        .map_err(|_| no_answer(&String::from_utf8_lossy(&said)))
+}
+
+pub(super) fn no_answer(said: &str) -> OperateError {
+    let why = "the program has not described its node: it must start one, and be built with this release of Mobula";
+    OperateError::new(format!("{why}\n{}", said.trim()).trim_end())
+}

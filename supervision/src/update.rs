@@ -1,0 +1,135 @@
+//! Changes a running supervisor to another version of its spec. Internal: no promise of stability.
+//!
+//! Invariant **UP-1**: a child whose spec changes ends like one that moves, so it keeps its state, its
+//! waiting messages and its references. If it does not start with the new spec, it starts with the old one.
+
+use std::time::Duration;
+
+use mobula_actors::Reply;
+
+use crate::administration::answer;
+use crate::directory::Reference;
+use crate::error::TreeError;
+use crate::execution::rules;
+use crate::spec::{ChildParts, ChildSpec, Parts, SupervisorSpec};
+use crate::strategy::{ChildState, Key};
+use crate::supervisor::{Msg, Supervisor};
+use crate::tree::Tree;
+
+type Started = Reply<Result<Reference, TreeError>>;
+
+/// One step from the spec that a supervisor has to another.
+#[derive(Debug)]
+pub enum Update {
+    /// Take the strategy and the limits of restarts. The children are ignored.
+    Rules(Parts<()>, Reply<()>),
+    /// Start a child in the place before another one, or restart the one with its id (UP-1).
+    Child { child: ChildSpec, before: Option<String>, reply: Started },
+}
+
+impl Tree {
+    /// Checks a spec as a start would.
+    #[doc(hidden)]
+    pub fn check_spec(spec: &SupervisorSpec) -> Result<(), crate::SpecError> {
+        spec.check()
+    }
+
+    /// Changes the strategy and the limits of restarts.
+    #[doc(hidden)]
+    pub async fn update_rules(&self, rules: Parts<()>) -> Result<(), TreeError> {
+        self.ask(|reply| Msg::Update(Box::new(Update::Rules(rules, reply)))).await
+    }
+
+    /// Starts a child before the one with the id `before`. If the child exists, it is restarted with this spec.
+    #[doc(hidden)]
+    pub async fn update_child(
+        &self,
+        child: ChildParts,
+        before: Option<String>,
+    ) -> Result<(), TreeError> {
+        let child = ChildSpec::new(child.id, child.seed, child.settings);
+        match self
+            .ask(|reply| Msg::Update(Box::new(Update::Child { child, before, reply })))
+            .await?
+        {
+            Ok(_) | Err(TreeError::Unreachable(_) | TreeError::Ignored(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Removes a child, which first gets `timeout` for its waiting messages.
+    #[doc(hidden)]
+    pub async fn remove_child(&self, id: &str, timeout: Duration) -> Result<(), TreeError> {
+        match self.draining(timeout, self.terminate(id)).await.and(self.delete(id).await) {
+            Err(TreeError::Unknown(_)) => Ok(()),
+            result => result,
+        }
+    }
+}
+
+impl Supervisor {
+    pub(crate) fn update(&mut self, update: Update) {
+        match update {
+            Update::Rules(parts, reply) => {
+                let spec = std::sync::Arc::make_mut(&mut self.args.spec);
+                (spec.strategy, spec.intensity) = (parts.strategy, parts.intensity);
+                (spec.backoff, spec.auto_shutdown) = (parts.backoff, parts.auto_shutdown);
+                self.plan.change(parts.strategy, parts.intensity, parts.auto_shutdown);
+                for (key, entry) in self.entries.iter_mut() {
+                    if let Some(settings) = entry.settings() {
+                        self.plan.change_rules(key, rules(settings, parts.backoff));
+                    }
+                }
+                reply.send(());
+            }
+            Update::Child { child, before, reply } => match self.ids.get(&child.id) {
+                Some(key) => self.replace(*key, child, reply),
+                None => {
+                    let key = before.and_then(|id| self.key_before(&id));
+                    let on_start = answer(child.id.clone(), reply);
+                    let key = self.add_at(key, child, on_start);
+                    let decisions = self.plan.start(key);
+                    self.execute(decisions);
+                }
+            },
+        }
+    }
+
+    fn replace(&mut self, key: Key, child: ChildSpec, reply: Started) {
+        let (on_start, recipe) =
+            (answer(child.id.clone(), reply), child.prepare(&self.args).recipe);
+        let Some(entry) = self.entries.get_mut(&key) else { return };
+        // A temporary child has only one run.
+        if entry.is_temporary() {
+            return on_start(Ok(None));
+        }
+        let is_running = self.plan.state(key) == Some(ChildState::Running);
+        if is_running || self.plan.state(key) == Some(ChildState::Stopped) {
+            entry.replace(recipe, is_running, on_start);
+            if !is_running {
+                self.adopt_rules(key);
+            }
+        } else {
+            on_start(Err(mobula_actors::SpawnError::Refused(
+                "it is being started or stopped".into(),
+            )));
+        }
+    }
+
+    /// Lets the plan treat a child as its current spec says.
+    pub(crate) fn adopt_rules(&mut self, key: Key) {
+        if let Some(settings) = self.entries.get(&key).and_then(|entry| entry.settings()) {
+            self.plan.change_rules(key, rules(settings, self.args.spec.backoff));
+        }
+    }
+
+    /// Returns an unused key between that of a child and the one before it, if there is one.
+    fn key_before(&self, id: &str) -> Option<Key> {
+        let next = *self.ids.get(id)?;
+        let Key(previous) =
+            self.ids.values().copied().filter(|key| *key < next).max().unwrap_or(Key(0));
+        // Most of the room is left for further children in the same place.
+        let key = Key(previous + ((next.0 - previous) / 16).max(1));
+        (key < next).then_some(key)
+    }
+}
