@@ -130,8 +130,8 @@ impl Source {
     }
 
     fn uses(&self, word: &str) -> bool {
-        // A reserved name such as "mobula.priority" is no use of the crate.
-        self.code().any(|line| words(&line.replace("\"mobula.", "")).any(|found| found == word))
+        // A reserved name such as "mobula.priority", or the target of a log line, is no use of the crate.
+        self.code().any(|line| words(&line.replace("\"mobula", "")).any(|found| found == word))
     }
 }
 

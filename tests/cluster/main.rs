@@ -5,6 +5,8 @@
 mod added;
 mod calls;
 mod cases;
+#[cfg(feature = "keyed")]
+mod changes;
 mod code;
 #[cfg(feature = "process")]
 mod crashes;

@@ -4,7 +4,7 @@
 use mobula::actors::{CallError, Why};
 use mobula::prelude::*;
 
-use crate::support::{PATIENCE, cluster, eventually};
+use crate::support::{PATIENCE, cluster};
 
 /// One version of a protocol, with an actor that takes it: all of one name.
 macro_rules! version {
@@ -81,39 +81,27 @@ async fn a_variant_that_the_receiver_lacks_is_refused_and_the_others_go_on() {
     let sum = nodes[0].lookup::<newer::SumMsg>("sum").await.unwrap();
     sum.send(newer::SumMsg::Add(5)).await.unwrap();
     let text = why(sum.call(newer::SumMsg::Double).within(PATIENCE).await);
-    assert!(text.starts_with("test.sum/1: ") && text.ends_with("the same variants"), "{text}");
+    assert!(text.starts_with("test.sum/1: SumMsg.Double: unknown variant"), "{text}");
     assert_eq!(sum.call(newer::SumMsg::Get).within(PATIENCE).await, Ok(5));
 }
 
 /// SP-2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_shape_is_refused_before_it_is_decoded_and_then_by_its_sender() {
+async fn a_number_of_another_type_is_read_if_it_fits_and_refused_otherwise() {
     let (nodes, actor) = pair::<other::Sum>().await;
     let sum = nodes[0].lookup::<old::SumMsg>("sum").await.unwrap();
-    let text = why(sum.call(old::SumMsg::Get).within(PATIENCE).await);
-    let both = "SumMsg.Add.0 is u64 for its receiver and i64 for its sender";
-    assert_eq!(text, format!("test.sum/1: {both}"));
-    // What is cast before the sender knows is counted, the rest comes back.
-    let refused = nodes[1].incompatible();
-    assert!(refused >= 1);
-    eventually("the sender knows", || match sum.cast(old::SumMsg::Add(1)) {
-        Err(rejected) => {
-            assert!(matches!(rejected.message, old::SumMsg::Add(1)));
-            matches!(rejected.why, Why::Incompatible(text) if text.contains(both))
-        }
-        Ok(()) => false,
-    })
-    .await;
-    let known = nodes[1].incompatible();
-    for _ in 0..10 {
-        assert!(sum.send(old::SumMsg::Add(1)).await.is_err());
+    let mut dead_letters = nodes[0].dead_letters();
+    for number in [101, -1] {
+        sum.send(old::SumMsg::Add(number)).await.unwrap();
     }
-    assert_eq!(nodes[1].incompatible(), known, "nothing more is sent");
-    assert_eq!(actor.call(other::SumMsg::Get).within(PATIENCE).await, Ok(0));
-    // Its own version is understood as ever.
-    let same = nodes[0].lookup::<other::SumMsg>("sum").await.unwrap();
-    same.send(other::SumMsg::Add(7)).await.unwrap();
-    assert_eq!(same.call(other::SumMsg::Get).within(PATIENCE).await, Ok(7));
+    let refused = dead_letters.next().await.unwrap().why.to_string();
+    assert!(refused.contains("test.sum/1: SumMsg.Add: ") && refused.contains("-1"), "{refused}");
+    assert_eq!(sum.call(old::SumMsg::Get).within(PATIENCE).await, Ok(101));
+    assert_eq!(nodes[1].incompatible(), 1);
+
+    actor.send(other::SumMsg::Add(u64::MAX - 101)).await.unwrap();
+    let answer = sum.call(old::SumMsg::Get).within(PATIENCE).await;
+    assert!(matches!(answer, Err(CallError::Unknown(Lost::Undecodable { .. }))), "{answer:?}");
 }
 
 /// A release whose `Payment` may have a further field, with an actor that keeps the last one.
@@ -173,9 +161,9 @@ async fn a_message_with_an_added_field_passes_both_ways() {
         let payment = after::Payment { merchant: "shop".into(), cents };
         assert_eq!(till.call(|reply| after::TillMsg::Pay(payment, receipt(), reply)).await, Ok(3));
     }
-    let refused = why(till.call(after::TillMsg::Last).await.map(|last| last.cents));
-    assert!(refused.contains("TillMsg.Last.0 is one answer for its receiver"), "{refused}");
-    assert_eq!((till.call(after::TillMsg::Total).await, nodes[1].incompatible()), (Ok(210), 1));
+    let last = till.call(after::TillMsg::Last).await;
+    assert_eq!(last, Ok(after::Payment { merchant: String::new(), cents: 20 }));
+    assert_eq!((till.call(after::TillMsg::Total).await, nodes[1].incompatible()), (Ok(210), 0));
 
     let (nodes, actor) = pair::<after::Till>().await;
     let till = nodes[0].lookup::<before::TillMsg>("sum").await.unwrap();
@@ -183,51 +171,4 @@ async fn a_message_with_an_added_field_passes_both_ways() {
     assert_eq!(till.call(pay).await, Ok(3));
     let last = actor.call(after::TillMsg::Last).await;
     assert_eq!(last, Ok(after::Payment { merchant: String::new(), cents: 7 }));
-}
-
-/// A value without a tag: only a format with types could carry it.
-#[derive(Serialize, Deserialize)]
-#[serde(untagged)]
-enum Loose {
-    Number(i64),
-}
-
-#[derive(Serialize, Deserialize)]
-enum LooseMsg {
-    Add(Loose, Reply<i64>),
-    Get(Reply<i64>),
-}
-protocol!(LooseMsg = "test.loose/1");
-
-struct LooseSum(i64);
-
-impl Actor for LooseSum {
-    type Args = ();
-    type Msg = LooseMsg;
-
-    async fn start((): (), _: &mut Context<Self>) -> Result<Self, Fault> {
-        Ok(Self(0))
-    }
-
-    async fn handle(&mut self, msg: LooseMsg, _: &mut Context<Self>) -> Result<(), Fault> {
-        match msg {
-            LooseMsg::Add(Loose::Number(n), reply) => {
-                self.0 += n;
-                reply.send(self.0);
-            }
-            LooseMsg::Get(reply) => reply.send(self.0),
-        }
-        Ok(())
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_that_cannot_travel_is_refused_with_its_field_and_the_others_go_on() {
-    let (nodes, actor) = pair::<LooseSum>().await;
-    let add = |reply| LooseMsg::Add(Loose::Number(5), reply);
-    assert_eq!(actor.call(add).within(PATIENCE).await, Ok(5));
-    let sum = nodes[0].lookup::<LooseMsg>("sum").await.unwrap();
-    let text = why(sum.call(add).within(PATIENCE).await);
-    assert!(text.starts_with("test.loose/1: ") && text.contains("LooseMsg.Add.0 has"), "{text}");
-    assert_eq!(sum.call(LooseMsg::Get).within(PATIENCE).await, Ok(5));
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Source, crate_paths};
 
 /// The modules of `cluster/node/src`, each built on those before it.
-const ORDER: [&str; 25] = [
+const ORDER: [&str; 27] = [
     "error",
     "programs",
     "access",
@@ -18,6 +18,7 @@ const ORDER: [&str; 25] = [
     "objects",
     "hosting",
     "placing",
+    "check",
     "trees",
     "observe",
     "extension",
@@ -30,6 +31,7 @@ const ORDER: [&str; 25] = [
     "lifecycle",
     "observer",
     "lib",
+    "stopping",
     "keys",
 ];
 

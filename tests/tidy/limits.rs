@@ -35,6 +35,7 @@ pub(crate) fn all() -> Vec<(&'static str, String)> {
         ("actors::CHECKPOINT_BYTES_MAX", bytes(actors::CHECKPOINT_BYTES_MAX)),
         ("actors::PAYLOADS_PER_MESSAGE_MAX", count(actors::PAYLOADS_PER_MESSAGE_MAX)),
         ("actors::REPLIES_PER_MESSAGE_MAX", count(actors::REPLIES_PER_MESSAGE_MAX)),
+        ("actors::DEAD_LETTERS_MAX", count(actors::DEAD_LETTERS_MAX)),
         ("actors::SHAPE_BYTES_MAX", bytes(actors::SHAPE_BYTES_MAX)),
         ("actors::SPANS_MAX", count(actors::SPANS_MAX)),
         ("actors::COUNTERS_MAX", count(actors::COUNTERS_MAX)),

@@ -60,8 +60,8 @@ pub const LEASE: &str = "mobula.tasks.lease/1";
 const CHECKED_BY_THEIR_HANDLERS: &str = "tasks/1 tasks.name/2";
 
 /// The node's own protocols start an actor only after a check of its kind.
-const OF_THE_NODE: &str = "bundle/1 groups/1 hosting/1 loans/1 members/1 monitors/1 names/1 objects/1 \
-    reservation/1 revocations/1 routing/1 status/1 store/1 trees/1";
+const OF_THE_NODE: &str = "bundle/1 groups/1 hosting/1 keys/1 loans/1 members/1 monitors/1 names/1 \
+    objects/1 reservation/1 revocations/1 routing/1 status/1 store/1 trees/1";
 
 /// These carry only data: JSON, MessagePack, Arrow or Rust's types. At most, they choose among the
 /// public methods of code that is already there.
