@@ -54,7 +54,7 @@ CORE = [
 QUICK_TESTS_OF_THE_ROOT = ["cli", "cluster", "corpus", "fraud", "python", "tidy"]
 #: These two have further tests with the other features.
 ALSO_WITH_FEATURES = ["fraud", "python"]
-RIGS = ["faults", "gpu_check", "recover", "scale", "siege", "simulate", "upgrade_probe"]
+RIGS = ["faults", "gpu_check", "recover", "scale", "siege", "simulate", "upgrade_ledger", "upgrade_probe"]
 EXAMPLES = tuple(
     "accounts agents carts counter digits fraud fraud_stream payments photos service shop tutorial".split()
 )

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Checks that nodes of this checkout form one cluster with those of each release that speaks its wire.
 
-It builds probe.rs against each of them, with $CARGO if that is set. The releases come from the git history
-and are kept in the target folder. All nodes listen on loopback.
+It builds probe.rs and ledger.rs against each of them, with $CARGO if that is set. The releases come
+from the git history and are kept in the target folder. All nodes listen on loopback.
 """
 
 from __future__ import annotations
@@ -36,8 +36,12 @@ edition = "2024"
 name = "probe-{version}"
 path = {probe}
 
+[[bin]]
+name = "probe-{version}-ledger"
+path = {ledger}
+
 [dependencies]
-mobula.path = {mobula}
+mobula = {{ path = {mobula}, features = ["keyed"] }}
 bytes = {{ version = "1", default-features = false }}
 postcard = {{ version = "1", default-features = false, features = ["alloc"] }}
 serde = {{ version = "1", default-features = false }}
@@ -80,6 +84,12 @@ def main() -> None:
         for first, other in itertools.permutations([release, CHECKOUT]):
             with ExitStack() as stack:
                 check(probes, first, other, stack)
+    if releases:
+        with ExitStack() as stack:
+            check_ledger(probes, releases, stack)
+
+
+
 
 
 def check(probes: dict[str, Path], first: str, other: str, stack: ExitStack) -> None:
@@ -114,6 +124,47 @@ def check(probes: dict[str, Path], first: str, other: str, stack: ExitStack) -> 
         print(f"ok: {first} home, {other} peer, {version} worker: joins, spawns, calls; children {children}")
 
 
+def check_ledger(probes: dict[str, Path], releases: list[str], stack: ExitStack) -> None:
+    """Hosts of all versions are replaced one by one while a client writes, and then their types change."""
+    cluster_key = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "cluster.key"
+    hosts: list[Node] = []
+
+    def start(version: str, role: str) -> Node:
+        seeds = [host.ask("address") for host in hosts]
+        node = Node([f"{probes[version]}-ledger", str(cluster_key), role, *seeds])
+        stack.callback(node.kill)
+        return node
+
+    def settle() -> None:
+        for host in hosts:
+            host.expect("settled", f"Some({len(hosts)})", PATIENCE_S)
+
+    for version in [*releases, CHECKOUT, CHECKOUT][:3]:
+        hosts.append(start(version, "old"))
+        settle()
+    for host in hosts:
+        host.expect("declare", "ok")
+    client = start(CHECKOUT, "client")
+    client.expect("stored", "true", PATIENCE_S)
+    client.expect("write", 15)
+    deploys = [(CHECKOUT, "old"), (CHECKOUT, "new"), (CHECKOUT, "old"), (releases[-1], "old")]
+    for number, (version, role) in enumerate(deploys):
+        for _ in range(3):
+            hosts.append(start(version, role))
+            hosts[-1].expect("declare", "ok")
+            settle()
+            hosts.pop(0).expect("leave", "ok")
+            settle()
+            client.expect("stored", "true", PATIENCE_S)
+        failures = client.ask("failures")
+        # A host of a release may fail the calls that are under way when its actors move.
+        if failures != "0" and number in (1, 2):
+            raise SystemExit(f"FAILED: {failures} calls failed in the deploy of the {role} types")
+        print(f"ok: all hosts replaced by {version} with the {role} types; {failures} calls failed")
+    client.expect("compare", [])
+    print("ok: each account has all entries that it has answered, once and in order")
+
+
 def compatible_releases() -> list[str]:
     ours = wire_versions()
     releases = [release for release in RELEASES if ours & wire_versions(release)]
@@ -140,6 +191,7 @@ def build(versions: list[str]) -> dict[str, Path]:
     for version in versions:
         mobula = ROOT if version == CHECKOUT else unpack(version)
         paths = {"mobula": json.dumps(str(mobula)), "probe": json.dumps(str(PROBE))}
+        paths["ledger"] = json.dumps(str(PROBE.with_name("ledger.rs")))
         (workspace / version).mkdir(parents=True, exist_ok=True)
         (workspace / version / "Cargo.toml").write_text(PACKAGE.format(version=version, **paths))
     members = f'[workspace]\nresolver = "3"\nmembers = {json.dumps(versions)}\n'
