@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use mobula::prelude::*;
 use mobula::serve::{Failure, Http, Listener, Service, Serving};
 use mobula::supervision::SuperviseError;
@@ -33,8 +32,8 @@ impl Actor for Dispenser {
         Ok(())
     }
 
-    fn checkpoint(&self) -> Option<Result<Bytes, Fault>> {
-        Some(postcard::to_allocvec(&self.issued).map(Bytes::from).map_err(Fault::from))
+    fn saved_state(&self) -> Option<&impl Wire> {
+        Some(&self.issued)
     }
 }
 
