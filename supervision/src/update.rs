@@ -48,12 +48,17 @@ impl Tree {
         before: Option<String>,
     ) -> Result<(), TreeError> {
         let child = ChildSpec::new(child.id, child.seed, child.settings);
-        match self
-            .ask(|reply| Msg::Update(Box::new(Update::Child { child, before, reply })))
-            .await?
-        {
-            Ok(_) | Err(TreeError::Unreachable(_) | TreeError::Ignored(_)) => Ok(()),
-            Err(error) => Err(error),
+        loop {
+            let (child, before) = (child.clone(), before.clone());
+            match self
+                .ask(|reply| Msg::Update(Box::new(Update::Child { child, before, reply })))
+                .await?
+            {
+                Ok(_) | Err(TreeError::Unreachable(_) | TreeError::Ignored(_)) => return Ok(()),
+                // It is being restarted or moved.
+                Err(TreeError::Busy(_)) => tokio::time::sleep(Duration::from_millis(50)).await,
+                Err(error) => return Err(error),
+            }
         }
     }
 
@@ -96,23 +101,20 @@ impl Supervisor {
     }
 
     fn replace(&mut self, key: Key, child: ChildSpec, reply: Started) {
-        let (on_start, recipe) =
-            (answer(child.id.clone(), reply), child.prepare(&self.args).recipe);
+        let (id, recipe) = (child.id.clone(), child.prepare(&self.args).recipe);
         let Some(entry) = self.entries.get_mut(&key) else { return };
         // A temporary child has only one run.
         if entry.is_temporary() {
-            return on_start(Ok(None));
+            return answer(id, reply)(Ok(None));
         }
         let is_running = self.plan.state(key) == Some(ChildState::Running);
         if is_running || self.plan.state(key) == Some(ChildState::Stopped) {
-            entry.replace(recipe, is_running, on_start);
+            entry.replace(recipe, is_running, answer(id, reply));
             if !is_running {
                 self.adopt_rules(key);
             }
         } else {
-            on_start(Err(mobula_actors::SpawnError::Refused(
-                "it is being started or stopped".into(),
-            )));
+            reply.send(Err(TreeError::Busy(id)));
         }
     }
 

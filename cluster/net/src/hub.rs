@@ -230,8 +230,12 @@ impl Hub {
         }
     }
 
-    pub(super) fn linked(&self) -> Vec<PeerKey> {
-        self.links().map.keys().copied().collect()
+    /// Returns the peers whose links have to be closed.
+    pub(super) fn admit_only(&self, side: Option<Vec<PeerKey>>) -> Vec<PeerKey> {
+        self.strikes().side = side;
+        let mut peers = Vec::from_iter(self.links().map.keys().copied());
+        peers.retain(|peer| self.is_out(peer));
+        peers
     }
 
     fn links(&self) -> MutexGuard<'_, Links> {

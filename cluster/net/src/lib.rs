@@ -445,14 +445,10 @@ impl Net {
         self.close(peer, false);
     }
 
-    /// Closes and refuses the connections of all peers but these, until it is called with `None`. This is
-    /// for tests. Internal: no promise of stability.
+    /// Closes and refuses the connections of all peers but these, for tests. `None` undoes that.
     #[doc(hidden)]
     pub fn admit_only(&self, side: Option<Vec<PeerKey>>) {
-        self.hub.strikes().side = side;
-        for peer in self.hub.linked().iter().filter(|peer| self.hub.is_out(peer)) {
-            self.close(peer, false);
-        }
+        self.hub.admit_only(side).iter().for_each(|peer| self.close(peer, false));
     }
 
     /// The members that are quarantined because they repeatedly violated the protocol.

@@ -19,8 +19,9 @@ impl Node {
                 self.drain(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
                 let extensions = &clustered.cluster.extensions;
                 extensions.stop(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
-                clustered.cluster.trees.hand_over().await;
+                let paused = clustered.cluster.trees.hand_over().await;
                 clustered.cluster.trees.release_trees();
+                drop(paused);
             }
             for tree in self.0.trees.take().iter().rev() {
                 match deadline {

@@ -217,6 +217,42 @@ class Surviving(Nodes):
         carts = [items for items, _ in get([Cart.keyed(key).add.remote("milk") for key in keys])]
         self.assertEqual(carts, [[key, "tea", "milk"] for key in keys])
 
+    def test_a_ledger_loses_nothing_through_joins_drains_a_deploy_and_a_rollback(self):
+        def account_class(has_note):
+            @mobula.actor(checkpoint=True)
+            class Account:
+                def __init__(self):
+                    self.numbers = []
+                    if has_note:
+                        self.note = ""
+
+                def book(self, number, seconds):
+                    threading.Event().wait(seconds)
+                    self.numbers.append(number)
+
+                def read(self):
+                    return self.numbers
+
+            return Account
+
+        self.grow_to(2)
+        self.join()
+        old, new, chance = account_class(False), account_class(True), random.Random(7)
+        supervised, refs, count = old.remote(), [], 0
+        for version, change in [(old, "join"), (new, "drain"), (new, "join"), (old, "drain")]:
+            accounts = [supervised, *(version.keyed(key) for key in range(8))]
+            for account in accounts:
+                # The first call is still running when its actor has to move.
+                seconds = [chance.choice([0.5, 4]), *(chance.random() / 100 for _ in range(19))]
+                refs += [account.book.remote(count + at, wait) for at, wait in enumerate(seconds)]
+            count += 20
+            if change == "join":
+                self.grow_to(3)
+            else:
+                self.end(next(iter(self.nodes)), SIGTERM)
+        get(refs)
+        self.assertEqual(get([account.read.remote() for account in accounts]), [list(range(count))] * 9)
+
     def test_the_classes_in_the_state_of_a_key_are_those_of_its_caller(self):
         self.grow_to(1)
         self.admit("script")

@@ -17,7 +17,7 @@ const KEYS: usize = 6;
 /// The seeds mostly wait, so several run together.
 const SEEDS_AT_A_TIME: usize = 6;
 
-/// KH-1, KH-2, KR-1, MA-1, DP-1.
+/// KH-1, KH-2, KR-1, MA-1, DP-1, RE-3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn planned_changes_lose_no_message_no_state_and_no_call() {
     each_seed(|seed| run(seed, false)).await;

@@ -25,6 +25,8 @@ use tokio::time::Instant;
 
 use crate::Node;
 use crate::hosting::{HostedRun, Hosting};
+use crate::members::member::{Member, Standing};
+use crate::routing::successors::SUCCESSION_TIMEOUT;
 use mobula_decisions::placement::{BUNDLE_KIND, Request, Where, placeable};
 
 /// The number of actors of a drained node that may move at the same time.
@@ -119,7 +121,10 @@ impl Hosting {
                     moving.iter().for_each(|control| control.depart(Departure::MoveNow));
                 }
                 // More actors are selected once half of the moving ones have left.
-                if moving.len() <= MOVING_MAX / 2 && !self.ask_to_leave(&mut going) {
+                if moving.len() <= MOVING_MAX / 2
+                    && !self.ask_to_leave(&mut going)
+                    && !self.expects_movable()
+                {
                     return;
                 }
                 // The loop checks again after a change and after a timeout alike.
@@ -172,6 +177,21 @@ impl Hosting {
         let next =
             found.filter(|control| going.insert(control.id(), Arc::clone(control)).is_none());
         on_their_way + next.map(|control| control.stop(Exit::Drained)).count() > 0
+    }
+
+    /// Whether an actor cannot move yet, because it is starting or its tree is being taken over.
+    fn expects_movable(&self) -> bool {
+        let (membership, me) = (&self.peers.membership, self.peers.id);
+        let stays = |it: &Member| {
+            it.node != me && it.standing == Standing::Alive && !it.draining && !it.is_visitor()
+        };
+        let runs = Vec::from_iter(self.running().values().filter(|run| run.moves).map(|run| {
+            let is_on_cluster = run.position.as_ref().is_some_and(|it| it.tree.founder.is_none());
+            (run.control.is_none(), is_on_cluster.then_some(run.home))
+        }));
+        let is_orphan = |home| membership.is_gone_since_less_than(home, SUCCESSION_TIMEOUT);
+        runs.into_iter().any(|(is_starting, home)| is_starting || home.is_some_and(is_orphan))
+            && self.peers.members().iter().any(stays)
     }
 
     /// Returns the actors here that their homes would start elsewhere.

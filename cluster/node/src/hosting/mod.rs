@@ -93,6 +93,8 @@ pub(crate) struct HostedRun {
     pub(crate) moves: bool,
     /// Whether its home would start it again at all.
     restarts: bool,
+    /// The run has ended by a move, and its cell waits for the next one.
+    pub(crate) has_moved: bool,
     pub(crate) sending: bool,
     pub(crate) waiting: Option<Checkpoint>,
 }
@@ -258,6 +260,7 @@ impl Hosting {
             kind: seed.kind(),
             moves: *moves,
             restarts: order.watch.is_some() && order.restart != Restart::Temporary,
+            has_moved: false,
             sending: false,
             waiting: None,
         };

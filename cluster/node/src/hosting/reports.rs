@@ -28,6 +28,11 @@ impl Watch for HostWatch {
         let Some(hosting) = self.hosting.upgrade() else { return };
         match notice {
             Notice::Ended { actor, epoch, exit } => {
+                if let Some(run) =
+                    hosting.running().get_mut(&actor).filter(|run| run.epoch == epoch)
+                {
+                    run.has_moved = exit == Exit::Drained;
+                }
                 hosting.release(actor, epoch);
                 // The home is read only after the release, so that a later adopter finds that the
                 // run has ended (OP-2).
@@ -62,7 +67,13 @@ impl Watch for HostWatch {
 
 impl Hosting {
     /// Reports an end to the home of the actor until the home confirms it (J-3).
-    async fn report_end(self: Arc<Self>, home: NodeId, actor: ActorId, epoch: Epoch, exit: Exit) {
+    pub(crate) async fn report_end(
+        self: Arc<Self>,
+        home: NodeId,
+        actor: ActorId,
+        epoch: Epoch,
+        exit: Exit,
+    ) {
         if matches!(exit, Exit::Drained | Exit::Normal) {
             self.state_is_held(actor).await;
         }

@@ -29,7 +29,7 @@ pub(crate) mod shape_exchange;
 pub(crate) mod shapes;
 pub(crate) mod successors;
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -88,8 +88,8 @@ pub(crate) struct Routing {
     outbox: Outbox,
     route_cache: RouteCache,
     routes: Mutex<Routes>,
-    /// Actors whose home is being asked for their location.
-    locating: Mutex<HashSet<ActorId>>,
+    /// Actors whose home is being asked for their location, and whether they have moved since.
+    locating: Mutex<HashMap<ActorId, bool>>,
     changes: Arc<Changes>,
     /// Monitors actors on other nodes for users.
     monitors: OnceLock<Weak<Monitors>>,
@@ -175,7 +175,7 @@ impl Routing {
     fn end_link(&self, node: NodeId) {
         // Cached routes contain the connection.
         self.route_cache.forget();
-        self.shapes.end(node);
+
         self.send_credit.end(node);
         self.changes.note();
         self.receive_credit.end(node);
@@ -184,11 +184,9 @@ impl Routing {
     /// Returns whether no lookup of this actor is in progress, and marks one as started.
     fn locating(&self, actor: ActorId) -> bool {
         let mut locating = self.locating.lock();
-        locating.len() < LOCATING_MAX && locating.insert(actor)
-    }
-
-    fn located(&self, actor: ActorId) {
-        self.locating.lock().remove(&actor);
+        let is_new = locating.len() < LOCATING_MAX && !locating.contains_key(&actor);
+        locating.extend(is_new.then_some((actor, false)));
+        is_new
     }
 
     pub(crate) fn route(&self, actor: ActorId) -> Option<Route> {
@@ -258,6 +256,7 @@ impl PeerEvents for Routing {
     }
 
     fn disconnected(&self, peer: NodeId) {
+        self.shapes.end(peer);
         self.end_link(peer);
         self.calls.fail_all(peer);
     }
@@ -271,13 +270,16 @@ impl PeerEvents for Routing {
     fn retired(&self, peer: NodeId) {
         self.receive_credit.remember(peer, |actor| self.hosted(actor).is_some());
         self.end_link(peer);
+        self.shapes.end(peer);
     }
 
     fn died(&self, peer: NodeId) {
         self.settle_outbox(peer);
         self.receive_credit.remember(peer, |_| false);
         self.routes().node_is_gone(peer);
-        self.disconnected(peer);
+        // Its last messages may still be on their way, so its shapes end only with the connection.
+        self.end_link(peer);
+        self.calls.fail_all(peer);
         self.cancellations.node_is_gone(peer);
         self.successors.node_is_gone(peer);
     }

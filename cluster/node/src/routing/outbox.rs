@@ -19,6 +19,7 @@ use crate::routing::calls::CALLS_MAX;
 use crate::routing::credit::CREDIT_START;
 use crate::routing::encodings::takes_names;
 use crate::routing::frames::{self, EncodedHead, MESSAGE, NAMED};
+use crate::routing::protocol::RoutingMsg;
 
 /// No more casts are held for a node once it has this many frames or bytes.
 const CASTS_MAX: usize = 1_024;
@@ -27,6 +28,8 @@ const CAST_BYTES_MAX: usize = 1 << 20;
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// How long a stopping node waits for the connections that held frames need.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long it waits for a node to confirm that it has read them. One that hangs never does.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 /// Answers are held for this many nodes that gossip has not announced yet, and for this long.
 const UNKNOWN_MAX: usize = 64;
 const UNKNOWN_TTL: Duration = Duration::from_secs(30);
@@ -79,13 +82,11 @@ impl Routing {
         Ok(true)
     }
 
-    /// Holds a frame about a call. In a small cluster it is dropped: the connection has broken, and
-    /// both sides have ended the call.
+    /// Holds a frame about a call. In a small cluster, that is a call which has followed its actor to a node
+    /// that has just joined, or one that both sides have ended, since their connection has broken.
     pub(super) fn hold_answer(&self, node: NodeId, message: Message) {
-        if !self.peers.membership.connects_on_demand() {
-            return;
-        }
-        let is_known = self.peers.membership.is_living(node);
+        let (is_known, connects_on_demand) =
+            (self.peers.membership.is_living(node), self.peers.membership.connects_on_demand());
         let mut outbox = self.outbox.0.lock();
         if self.peers.link(node).is_some() {
             drop(outbox);
@@ -95,7 +96,8 @@ impl Routing {
             let unknown_since = (!is_known).then(Instant::now);
             let held =
                 outbox.entry(node).or_insert_with(|| Held { unknown_since, ..Held::default() });
-            let bytes_max = if is_known { ANSWER_BYTES_MAX } else { CAST_BYTES_MAX };
+            let bytes_max =
+                if is_known && connects_on_demand { ANSWER_BYTES_MAX } else { CAST_BYTES_MAX };
             if held.count < CALLS_MAX && held.bytes < bytes_max {
                 held.push(Frame { lane: Lane::Call, message, cast: None });
             }
@@ -131,10 +133,23 @@ impl Routing {
         }
     }
 
-    /// Waits a short time until the held frames are on their links.
+    /// Waits a short time until the other nodes have read what this one has sent. The news that it has left
+    /// would otherwise overtake its last answers.
     pub(crate) async fn flush_outbox(&self) {
         let nodes: Vec<NodeId> = self.outbox.0.lock().keys().copied().collect();
         join_all(nodes.into_iter().map(|node| self.peers.open_link(node, FLUSH_TIMEOUT))).await;
+        let can_confirm =
+            |node: &NodeId| self.peers.link(*node).is_some_and(|link| takes_names(&link));
+        let modules = self
+            .peers
+            .linked()
+            .into_iter()
+            .filter(can_confirm)
+            .filter_map(|node| self.peers.module(node));
+        join_all(modules.map(|module| async move {
+            module.call(|read| RoutingMsg::Flush { read }).timeout(CONFIRM_TIMEOUT).await
+        }))
+        .await;
     }
 
     fn release(&self, link: &Link, frame: Frame) {

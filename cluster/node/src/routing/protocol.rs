@@ -26,6 +26,8 @@ pub(crate) enum RoutingMsg {
     Succeeded { of: NodeId, known: Reply<()> },
     /// The state of an actor whose home is the receiver.
     Checkpoint { actor: ActorId, epoch: Epoch, sequence: u64, state: Payload, stored: Reply<()> },
+    /// Is answered when the receiver has read all that the sender has put on the call lane before.
+    Flush { read: Reply<()> },
 }
 
 protocol!(RoutingMsg = "mobula.routing/1", cold);
@@ -38,7 +40,7 @@ impl NodeProtocol for RoutingMsg {
             Self::Locate { .. } => Some(Verb::Locate),
             Self::Checkpoint { .. } => Some(Verb::Checkpoint),
             Self::Succeeded { .. } => Some(Verb::Start),
-            Self::Moved { .. } | Self::Ended { .. } => None,
+            Self::Moved { .. } | Self::Ended { .. } | Self::Flush { .. } => None,
         }
     }
 
@@ -48,13 +50,17 @@ impl NodeProtocol for RoutingMsg {
                 routing.children.is_host(from, *actor, *epoch)
             }
             // That it succeeds another node is believed once that one is dead (HE-1).
-            Self::Locate { .. } | Self::Moved { .. } | Self::Succeeded { .. } => Ok(()),
+            Self::Locate { .. }
+            | Self::Moved { .. }
+            | Self::Succeeded { .. }
+            | Self::Flush { .. } => Ok(()),
         }
     }
 
     async fn handle(self, from: NodeId, routing: Arc<Routing>) {
         match self {
             Self::Locate { actor, next, reply } => routing.answer_locate(actor, next, reply),
+            Self::Flush { read } => read.send(()),
             Self::Moved { actor, known } => {
                 routing.moved(from, actor);
                 known.send(());

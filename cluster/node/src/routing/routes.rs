@@ -89,6 +89,7 @@ impl Routes {
 impl Routing {
     /// Handles a report that an actor on `by` continues on another node, which its home can name.
     pub(crate) fn moved(&self, by: NodeId, actor: ActorId) {
+        self.locating.lock().entry(actor).and_modify(|has_moved| *has_moved = true);
         self.routes().not_there(actor, by);
         self.peers.changed.notify_waiters();
     }
@@ -102,10 +103,15 @@ impl Routing {
         let homes = self.homes(&to);
         self.peers.system.runtime().spawn_boxed(async move {
             let route = routing.ask_where(to.actor, &homes).await;
-            routing.located(to.actor);
-            // Without an answer, waiting sends try again after a pause.
-            if let Some(route) = route {
+            let mut locating = routing.locating.lock();
+            // An answer from before a move would lead to a node that has passed the mailbox on.
+            let is_outdated = locating.remove(&to.actor) == Some(true);
+            if let Some(route) = route.filter(|_| !is_outdated) {
                 routing.routes().learn(to.actor, route);
+            }
+            drop(locating);
+            // Without an answer, waiting sends try again after a pause.
+            if route.is_some() {
                 routing.peers.changed.notify_waiters();
             }
         });

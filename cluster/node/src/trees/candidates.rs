@@ -2,16 +2,24 @@
 //! that their own declaration of the tree no longer has.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures::future::join_all;
 use mobula_actors::id::NodeId;
 use mobula_decisions::council::{COUNCIL_MEMBERS_MIN, Council, Input};
 use mobula_decisions::machine::SharedSort;
 
+use tokio::sync::OwnedRwLockWriteGuard;
+use tokio::time::timeout;
+
 use crate::members::member::{Member, Standing};
+use crate::routing::successors::SUCCESSION_TIMEOUT;
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
-use crate::trees::root::TreeRoot;
+use crate::trees::root::{LOOK_AGAIN, TreeRoot};
+
+/// How long a root that leaves waits for the children that it is starting.
+const STARTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Trees {
     /// Whether this node knows, for each of these nodes, which kinds it hosts or that it is gone.
@@ -64,13 +72,27 @@ impl Trees {
     }
 
     /// Waits until other nodes can continue the trees whose roots are here without the vote of this node.
-    pub(crate) async fn hand_over(&self) {
+    /// The roots start no child until the result is dropped.
+    pub(crate) async fn hand_over(&self) -> Vec<OwnedRwLockWriteGuard<()>> {
+        let taken_over = async {
+            while self.councils.is_between_roots(|node| self.peers.membership.is_living(*node)) {
+                tokio::time::sleep(LOOK_AGAIN).await;
+            }
+        };
+        // The election may need the vote of this node, or make it the root.
+        let _ = timeout(SUCCESSION_TIMEOUT, taken_over).await;
+        let roots = self.councils.roots().into_iter();
+        // A start that waits for room would never end.
+        let starts =
+            roots.map(|(root, _)| timeout(STARTS_TIMEOUT, root.starts.clone().write_owned()));
+        let paused = join_all(starts).await.into_iter().flatten().collect();
         self.look_for_members();
         let ruled = self.councils.ruled();
         for id in &ruled {
             self.change_council(id, Council::hand_over);
         }
         join_all(ruled.iter().map(|id| self.councils.flush(id))).await;
+        paused
     }
 
     fn other_hosts(

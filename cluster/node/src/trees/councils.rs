@@ -195,6 +195,19 @@ impl Councils {
         trees.filter(is_running).map(Council::root).max()
     }
 
+    /// Whether one of the trees is about to get a new root, or has not started on this node yet.
+    pub(crate) fn is_between_roots(&self, lives: impl Fn(&NodeId) -> bool) -> bool {
+        self.seats().values().any(|CouncilSeat { council, tree_root, .. }| {
+            let is_starting = || {
+                tree_root
+                    .as_ref()
+                    .is_none_or(|root| root.tree().is_none() && !root.has_stepped_down())
+            };
+            let is_vacant = || !lives(&council.root().1) && council.could_elect(&lives);
+            !council.is_out() && if council.rules() { is_starting() } else { is_vacant() }
+        })
+    }
+
     /// Adds a council if there is none for this id. Returns `false` if the limit is reached.
     fn admit(&self, id: &CouncilId, council: impl FnOnce() -> Council<NodeId>) -> bool {
         let mut seats = self.seats();

@@ -72,7 +72,14 @@ impl ClusterTree {
     /// # Errors
     /// Fails if the tree cannot be reached, or if this node lacks the right `members`.
     pub async fn status(&self) -> Result<TreeStatus, ClusterTreeError> {
-        self.ask(TREE_REQUEST_TIMEOUT, RootRequest::Status).await
+        let status = self.ask(TREE_REQUEST_TIMEOUT, RootRequest::Status).await?;
+        let root = self.trees()?.peers.module(status.root).ok_or(ClusterTreeError::NoCluster)?;
+        let message = |reply| TreeMsg::Root {
+            name: self.name.clone(),
+            request: RootRequest::SpecDiffers(reply),
+        };
+        // A root of an earlier release refuses this, and one that has just left has nothing more to say.
+        Ok(TreeStatus { spec_differs: root.call(message).await.ok().flatten(), ..status })
     }
 
     /// Returns a reference to a child, or `None` if there is no such child or it has stopped. The reference

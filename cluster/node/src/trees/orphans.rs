@@ -7,7 +7,8 @@
 //! - **OP-1** An orphan ends after [`ORPHAN_GRACE`], or as soon as its tree has started without it,
 //!   unless it has been adopted. An orphan that a dead root started after that asks the living
 //!   root.
-//! - **OP-2** Only a run that is still active and whose home is dead is adopted. From then on, its
+//! - **OP-2** Only a run whose home is dead is adopted, and only if it is still active or waits to move.
+//!   From then on, its
 //!   end and its checkpoints are reported to the new home.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,29 +101,33 @@ impl Hosting {
         in_tree.collect()
     }
 
-    /// Returns the active runs of a tree on this node, each with its home.
+    /// Returns the runs of a tree on this node that can be adopted, each with its home.
     fn running_of(&self, tree: &TreeId) -> Vec<(NodeId, Orphan)> {
         let running = self.running();
         let runs = running.iter().filter_map(|(actor, hosted)| {
             let position = hosted.position.as_ref().filter(|position| position.tree == *tree)?;
             let TreePosition { child, made_by, .. } = (**position).clone();
             let orphan = Orphan { child, actor: *actor, epoch: hosted.epoch, made_by };
-            self.is_running(*actor, hosted).then_some((hosted.home, orphan))
+            (hosted.has_moved || self.is_running(*actor, hosted)).then_some((hosted.home, orphan))
         });
         runs.collect()
     }
 
-    /// Assigns a new home to an active run. Returns `false` if the run has ended.
-    fn adopt(&self, successor: NodeId, actor: ActorId, epoch: Epoch) -> bool {
+    /// Assigns a new home to a run. Returns `false` if it has ended, other than by a move.
+    fn adopt(self: &Arc<Self>, successor: NodeId, actor: ActorId, epoch: Epoch) -> bool {
         let mut running = self.running();
         let Some(hosted) = running.get_mut(&actor).filter(|hosted| hosted.epoch == epoch) else {
             return false;
         };
-        let is_running = self.is_running(actor, hosted);
-        if is_running {
+        let continues = hosted.has_moved || self.is_running(actor, hosted);
+        if continues {
             hosted.home = successor;
         }
-        is_running
+        if hosted.has_moved {
+            let report = self.clone().report_end(successor, actor, epoch, Exit::Drained);
+            self.peers.system.runtime().spawn_boxed(report);
+        }
+        continues
     }
 
     pub(crate) fn home_of(&self, actor: ActorId) -> Option<NodeId> {
@@ -213,8 +218,13 @@ impl Trees {
 
     /// Ends the orphans that a tree has not adopted by the time it has started (OP-1).
     pub(crate) fn end_others(&self, found: Vec<(NodeId, Orphan)>) {
+        let newest =
+            BTreeSet::from_iter(previous_children(&found).into_iter().map(|it| (it.actor, it.run)));
         for (node, Orphan { actor, epoch, .. }) in found {
-            if self.routing.children.find(actor) != Some(Ok((node, epoch))) {
+            // An adopted run may have ended since, and its messages then wait for the next one.
+            let is_adopted = newest.contains(&(actor, Some((epoch, node))))
+                && self.routing.children.epoch(actor) >= Some(epoch);
+            if !is_adopted {
                 let exit = Exit::Shutdown;
                 self.peers
                     .tell(node, HostingMsg::End { actor, epoch: Some(epoch), exit, kill: false });

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::trees::Trees;
 use crate::trees::lines::{TREE_LINES_MAX, TreeLine, line};
-use crate::trees::root::TreeRoot;
 
 /// The state of a tree on the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +24,8 @@ pub struct TreeStatus {
     /// The root, followed by its children in start order. After 1,000 lines, one more line counts the rest.
     pub lines: Vec<TreeLine>,
     /// Set while a node declares a spec for the tree that is not applied. It says what differs, and why.
-    #[serde(default)]
+    // Earlier releases would refuse an answer with another field, so it is asked for on its own.
+    #[serde(skip)]
     pub spec_differs: Option<String>,
 }
 
@@ -36,12 +36,13 @@ pub(crate) enum RootRequest {
     Child(String, Reply<Option<Address>>),
     Remove(String, Reply<()>),
     Stop(Duration, Reply<()>),
+    SpecDiffers(Reply<Option<String>>),
 }
 
 impl RootRequest {
     pub(crate) fn right(&self) -> Verb {
         match self {
-            Self::Status(_) => Verb::Members,
+            Self::Status(_) | Self::SpecDiffers(_) => Verb::Members,
             Self::Child(..) => Verb::Find,
             Self::Remove(..) | Self::Stop(..) => Verb::End,
         }
@@ -56,8 +57,9 @@ impl Trees {
         // The handle of a root that has stepped down answers as if the tree were empty.
         let is_current = || !root.has_stepped_down() && self.councils.rules(&id);
         match request {
-            RootRequest::Status(reply) => {
-                reply_if(reply, self.status(tree, &root).await, is_current)
+            RootRequest::Status(reply) => reply_if(reply, self.status(tree).await, is_current),
+            RootRequest::SpecDiffers(reply) => {
+                reply_if(reply, root.following.lock().differs.clone(), is_current)
             }
             RootRequest::Child(child, reply) => {
                 reply_if(reply, self.address(tree, &child).await, is_current)
@@ -80,12 +82,11 @@ impl Trees {
         }
     }
 
-    async fn status(&self, tree: &Tree, root: &TreeRoot) -> TreeStatus {
-        let spec_differs = root.following.lock().differs.clone();
+    async fn status(&self, tree: &Tree) -> TreeStatus {
         let root = self.peers.id;
         let outline = tree.outline(TREE_LINES_MAX).await;
         let lines = outline.iter().map(|branch| line(root, branch)).collect();
-        TreeStatus { root, replicas: tree.copies(), lines, spec_differs }
+        TreeStatus { root, replicas: tree.copies(), lines, spec_differs: None }
     }
 
     async fn address(&self, tree: &Tree, id: &str) -> Option<Address> {

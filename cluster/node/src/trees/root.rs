@@ -5,6 +5,8 @@
 //!   tree counts as stored once its council holds it as well.
 //! - **RE-2** A node that leaves, is dropped, or is declared dead ends no child of such a tree: the
 //!   next root of the tree finds the children that are still running.
+//! - **RE-3** A root that leaves in order has no child on its way between two nodes. A child that ends for a
+//!   move from then on waits for the next root, with its messages.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,6 +21,7 @@ use mobula_supervision::{
     PreviousChild, Replication, SuperviseError, SupervisorSpec, Tree, resume, supervise,
 };
 use parking_lot::Mutex;
+use tokio::sync::RwLock;
 
 use crate::hosting::position::TreeId;
 use crate::members::quorum::Minority;
@@ -36,7 +39,7 @@ use mobula_decisions::council::{COUNCIL_MEMBERS_MAX, COUNCIL_MEMBERS_MIN, Input}
 /// How long a tree waits for its council before it starts without one.
 const COUNCIL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the tree checks its council while it waits.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(10);
 /// How long other nodes may take to answer whether a tree exists.
 pub(crate) const FOUND_WITHIN: Duration = Duration::from_secs(3);
 /// The first pause between two attempts to take a tree over; it doubles after each attempt.
@@ -58,6 +61,8 @@ pub(crate) struct TreeRoot {
     /// The nodes that have declared a spec, with its kinds.
     pub(super) declarers: Mutex<BTreeMap<NodeId, BTreeSet<String>>>,
     pub(super) following: Mutex<Following>,
+    /// Each start holds this for reading. A root that is about to leave holds it for writing (RE-3).
+    pub(super) starts: Arc<RwLock<()>>,
     tree: OnceLock<Tree>,
     /// Whether another node continues the tree. If so, events at this root do not end any children.
     has_stepped_down: AtomicBool,
@@ -72,6 +77,7 @@ impl TreeRoot {
             children: Mutex::default(),
             declarers: Mutex::default(),
             following: Mutex::default(),
+            starts: Arc::default(),
             tree: OnceLock::new(),
             has_stepped_down: AtomicBool::new(false),
         })

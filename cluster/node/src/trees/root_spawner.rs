@@ -168,6 +168,11 @@ impl Spawner for RootSpawner {
     fn start(&self, request: Request) -> BoxFuture<'static, Result<Started, SpawnError>> {
         let this = self.clone();
         Box::pin(async move {
+            let starts = this.root.starts.clone();
+            let _keeps_the_root_here = starts.read().await;
+            if this.root.has_stepped_down() {
+                return Err(SpawnError::Stopping);
+            }
             let Started { child, reference } = this.start_and_record(request).await?;
             Ok(Started { child: Arc::new(RootChild { child, root: this.root }), reference })
         })

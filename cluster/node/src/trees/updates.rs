@@ -143,6 +143,11 @@ impl Trees {
         root.kinds.lock().extend(next.kinds());
         let mut result = Ok(());
         for change in changes {
+            // The next root goes on from here.
+            if self.hosting.is_draining() {
+                self.store_spec(id, root);
+                return Ok(());
+            }
             result = self
                 .make(id, root, tree, next, change)
                 .await

@@ -43,7 +43,7 @@ pub(crate) struct PythonKey(Bytes);
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum KeyMsg {
     Call(ActorRef<JobMsg>, Assignment),
-    /// Waits in the mailbox during a call, since a key with an empty one is put to sleep after a while.
+    /// Has no effect. Earlier releases kept a key awake with it.
     Busy,
 }
 // Because of this prefix, callers and the hosts that copy states need the right to send code.
@@ -140,8 +140,7 @@ impl Actor for PythonKey {
         let KeyMsg::Call(job, Assignment { id, mut inputs, reply }) = message else {
             return Ok(());
         };
-        // A full mailbox serves the same purpose.
-        let _ = ctx.me().cast(KeyMsg::Busy);
+
         inputs.insert(inputs.len().min(KEY_INPUT + 1), Value::inline(self.0.clone()));
         let service = ActorService::of(&Node::of(ctx)?)?;
         // Boxed, because the task of every key has room for this future.

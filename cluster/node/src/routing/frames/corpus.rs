@@ -41,6 +41,7 @@ fn shapes() -> Vec<(String, Shape)> {
         of::<ObjectMsg>(engine),
         of::<RevocationMsg>(engine),
         of::<StatusQuery>(engine),
+        of::<crate::keys::KeyMsg>(engine),
     ]
 }
 
@@ -117,6 +118,11 @@ fn others() -> Vec<(&'static str, Lane, Message)> {
         ("gone", Lane::Control, bare(GONE, &GoneHead { actor: actor() })),
         ("handed", Lane::Call, bare(HANDED, &HandedHead { number: 7, to: node(4) })),
         ("cancel", Lane::Call, bare(CANCEL, &CancelHead { number: 7 })),
+        (
+            "refused",
+            Lane::Control,
+            bare(REFUSED, &RefusedHead { actor: actor(), protocol: None, why: Why::Stopped }),
+        ),
         ("shape", Lane::Call, Message { payload, ..bare(SHAPE, &shape) }),
         ("fits", Lane::Control, bare(FITS, &fits(None))),
         ("fits-not", Lane::Control, bare(FITS, &fits(Some("why")))),
