@@ -65,6 +65,7 @@ start_hosts
 cat >cluster.toml <<'TOML'
 name = "shop"
 program = "app"
+args = ["shop"]
 directory = "/run/user's nodes"
 ssh_command = ["ssh", "-F", "/run/ssh_config"]
 host = [
@@ -89,6 +90,8 @@ echo "An update goes node by node, and a broken one is undone."
 program "exec '$fixture' shop # second version"
 expect 0 '*a: draining*a: started*b: draining*b: started*' up
 expect 0 '*a: draining*a: started*b: draining*b: started*' up --restart
+cp "$fixture" app
+expect 0 '*unchecked: trees: the check ends*a: draining*b: started*' up
 expect 1 '*mobula up --restart*' down --restart
 program 'echo broken build; exit 1'
 expect 1 '*broken build*a: the update was stopped*' up

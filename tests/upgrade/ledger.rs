@@ -94,7 +94,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
                 Err(error) => error.to_string(),
             },
             ("settled", _) => {
-                let share = node.keyed_status::<Account>().or(node.keyed_status::<new::Account>());
+                let share =
+                    node.keyed_status::<Account>().or_else(|| node.keyed_status::<new::Account>());
                 format!("{:?}", share.filter(|it| it.unsettled_shards == 0).map(|it| it.hosts))
             }
             ("stored", _) => {

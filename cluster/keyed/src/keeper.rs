@@ -81,7 +81,7 @@ impl Keeper {
         let version = replica
             .next_version(&self.key)
             .filter(|_| is_owner)
-            .unwrap_or((term, count.saturating_add(1)));
+            .unwrap_or_else(|| (term, count.saturating_add(1)));
         if is_owner {
             let entry = Entry { version, state: state.as_deref().map(ByteBuf::from) };
             let writes = self.writes.clone();

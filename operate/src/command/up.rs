@@ -146,9 +146,10 @@ impl Deployment {
         // Any other program would not stop by itself.
         let mark = Rehearsal::VARIABLE.as_bytes();
         if !program.bytes.windows(mark.len()).any(|bytes| bytes == mark) {
-            return Ok(note(
+            note(
                 "the deploy is not checked: the program is a script, or of an earlier release of Mobula",
-            ));
+            );
+            return Ok(());
         }
         let rehearse = async |question: Vec<u8>| {
             let receive = receive(Rehearsal::QUESTION, &question, "600");
@@ -167,7 +168,10 @@ impl Deployment {
             match findings(&ConnectArgs::of_state(self.state.path.clone()), rehearse).await {
                 Ok(findings) => findings,
                 // The hosts may be reachable by ssh alone.
-                Err(error) => return Ok(note(&format!("the deploy is not checked: {error}"))),
+                Err(error) => {
+                    note(&format!("the deploy is not checked: {error}"));
+                    return Ok(());
+                }
             };
         findings.iter().for_each(|finding| note(&finding.to_string()));
         if findings.iter().any(Finding::is_harmful) {

@@ -13,7 +13,10 @@ const ADDITIONS: [(&str, &[&str]); 8] = [
     ("crash-test", &["crash-test"]),
     (
         "operate",
-        &["run", "up", "down", "manifest", "submit", "dash", "top", "logs", "why", "profile"],
+        &[
+            "run", "check", "up", "down", "manifest", "submit", "dash", "top", "logs", "why",
+            "profile",
+        ],
     ),
     (if cfg!(feature = "tasks") { "operate" } else { "tasks" }, &["node"]),
     ("serve", &["serve", "llm"]),

@@ -16,7 +16,7 @@ enum WriterMsg {
     /// Writes the number when a pipe has ended.
     Later(u32),
     /// Monitors and links both actors, and undoes that for the first.
-    Watch(ActorRef<WriterMsg>, ActorRef<WriterMsg>, Reply<()>),
+    Watch(ActorRef<Self>, ActorRef<Self>, Reply<()>),
 }
 protocol!(WriterMsg = "test.writer/1");
 

@@ -19,10 +19,10 @@ enum RoomMsg {
     Say(u32),
     Wait,
     Join(String, Reply<()>),
-    Invite(ActorRef<RoomMsg>, Reply<()>),
+    Invite(ActorRef<Self>, Reply<()>),
     /// Makes checkpoints fail until `CAN_SAVE`.
     Spoil,
-    Read(Reply<(NodeId, Vec<u32>, Vec<ActorRef<RoomMsg>>)>),
+    Read(Reply<(NodeId, Vec<u32>, Vec<ActorRef<Self>>)>),
 }
 protocol!(RoomMsg = "test.room/1");
 

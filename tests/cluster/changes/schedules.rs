@@ -91,9 +91,9 @@ async fn run(seed: u64, has_failures: bool) {
 async fn copies_are_made(cluster: &Cluster) {
     let nodes = cluster.nodes();
     eventually(async || {
-        let shares = nodes
-            .iter()
-            .map(|node| node.keyed_status::<Account>().or(node.keyed_status::<new::Account>()));
+        let shares = nodes.iter().map(|node| {
+            node.keyed_status::<Account>().or_else(|| node.keyed_status::<new::Account>())
+        });
         shares.flatten().all(|share| share.hosts == nodes.len() && share.unsettled_shards == 0)
     })
     .await;

@@ -74,6 +74,7 @@ macro_rules! version {
             pub struct Order { pub goods: Goods, pub tier: Tier, $($field)* pub cents: $cents }
 
             #[derive(Serialize, Deserialize)]
+            #[expect(clippy::large_enum_variant, reason = "the size does not matter here")]
             pub enum $name {
                 #[serde(skip)]
                 #[expect(dead_code, reason = "it only shifts the numbers of the others")]

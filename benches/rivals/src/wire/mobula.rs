@@ -24,8 +24,23 @@ pub(super) enum Msg {
     Count(Reply<u64>),
     /// More of its kind.
     Spawn(u64, Reply<Vec<ActorRef<Self>>>),
+    /// Never sent.
+    Loose(Loose),
 }
 mobula::protocol!(Msg = "rivals.echo/1");
+
+/// With the variable `RIVALS_NAMES`, this takes any value, so that all messages travel with names.
+#[derive(Serialize)]
+pub(super) struct Loose;
+
+impl<'de> Deserialize<'de> for Loose {
+    fn deserialize<D: serde::Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        match std::env::var_os("RIVALS_NAMES") {
+            Some(_) => input.deserialize_any(serde::de::IgnoredAny).map(|_| Self),
+            None => <()>::deserialize(input).map(|()| Self),
+        }
+    }
+}
 
 struct Echo {
     node: Node,
@@ -42,7 +57,7 @@ impl Actor for Echo {
 
     async fn handle(&mut self, msg: Msg, _: &mut Context<Self>) -> Result<(), Fault> {
         match msg {
-            Msg::Cast(_) => self.casts += 1,
+            Msg::Cast(_) | Msg::Loose(_) => self.casts += 1,
             Msg::Bring(object) => {
                 object.get().await?;
                 self.casts += 1;

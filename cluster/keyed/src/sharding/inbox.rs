@@ -210,7 +210,7 @@ impl<M> Inbox<M> {
         let mut state = self.state.lock();
         let mut luggage = std::mem::take(&mut state.waiting);
         for (position, queued) in (0..).zip(&mut luggage.messages) {
-            queued.place = queued.place.or(state.left_in.map(|term| (term, position)));
+            queued.place = queued.place.or_else(|| state.left_in.map(|term| (term, position)));
         }
         luggage
     }

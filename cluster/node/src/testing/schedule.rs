@@ -1,7 +1,7 @@
 //! Changes of a cluster in an order that follows from a seed.
 
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mobula_decisions::machine::Rng;
 
@@ -14,6 +14,9 @@ const NODES_MIN: usize = 3;
 const NODES_MAX: usize = 5;
 /// The longest pause or partition. It is long enough for a node to be declared dead.
 const OUTAGE_MAX: Duration = Duration::from_secs(12);
+
+/// How long after an outage a node can still be declared dead because of it.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A list of changes for a cluster of three nodes. If a test fails while it exists, it prints its seed.
 ///
@@ -162,7 +165,14 @@ impl Cluster {
                 .iter()
                 .all(|one| nodes.iter().all(|other| one.id() == other.id() || knows(one, other)))
         };
-        eventually(async || node.is_fenced() || is_whole()).await;
+        let mut whole_since = Instant::now();
+        let is_decided = async || {
+            if !is_whole() {
+                whole_since = Instant::now();
+            }
+            node.is_fenced() || whole_since.elapsed() >= VERDICT_TIMEOUT
+        };
+        eventually(is_decided).await;
         if node.is_fenced() {
             self.restart(node).await;
         }

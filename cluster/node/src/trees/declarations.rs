@@ -125,7 +125,7 @@ impl Trees {
         let Some(link) = self.peers.open_link(node, FOUND_WITHIN).await else {
             return Answer::Silent;
         };
-        if link.may(Verb::Start).and(link.may(Verb::End)).is_err() {
+        if link.may(Verb::Start).is_err() || link.may(Verb::End).is_err() {
             return Answer::Abstains;
         }
         if !takes_names(&link) {

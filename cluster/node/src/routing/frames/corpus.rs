@@ -151,6 +151,7 @@ fn again(message: &Message) -> Option<Message> {
         GONE => whole::<GoneHead>(message).and_then(|_| head::<GoneHead>(message)),
         HANDED => whole::<HandedHead>(message).and_then(|_| head::<HandedHead>(message)),
         CANCEL => whole::<CancelHead>(message).and_then(|_| head::<CancelHead>(message)),
+        REFUSED => whole::<RefusedHead>(message).and_then(|_| head::<RefusedHead>(message)),
         SHAPE => Shape::decode(&message.payload).and_then(|_| head::<ShapeHead>(message)),
         FITS => whole::<FitsHead>(message).and_then(|_| head::<FitsHead>(message)),
         CHUNK => Some(message.head.clone()),
