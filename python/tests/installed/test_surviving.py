@@ -240,7 +240,7 @@ class Surviving(Nodes):
         old, new, chance = account_class(False), account_class(True), random.Random(7)
         supervised, refs, count = old.remote(), [], 0
         for version, change in [(old, "join"), (new, "drain"), (new, "join"), (old, "drain")]:
-            accounts = [supervised, *(version.keyed(key) for key in range(8))]
+            accounts = [supervised, *(version.keyed(str(key)) for key in range(8))]
             for account in accounts:
                 # The first call is still running when its actor has to move.
                 seconds = [chance.choice([0.5, 4]), *(chance.random() / 100 for _ in range(19))]
