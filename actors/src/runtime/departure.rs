@@ -7,6 +7,7 @@
 //! - **DP-3** A run that is drained handles the messages that waited when it was asked, and its pipes.
 
 use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
 
 use crate::cell::{CellState, Held};
 use crate::exit::Exit;
@@ -31,8 +32,9 @@ pub(crate) struct Departing {
     pub(crate) how: Departure,
     /// The number of waiting messages that it has yet to handle.
     owed: usize,
-    /// What pipes, ports and streams have delivered, which no other run can handle.
-    results: VecDeque<Held>,
+    /// What pipes, ports and streams have delivered, which no other run can handle. The mutex only makes
+    /// the context `Sync`, which a message need not be.
+    results: Mutex<VecDeque<Held>>,
     search: Search,
 }
 
@@ -69,7 +71,7 @@ impl Departing {
             Departure::Drain | Departure::DrainForGood => waiting,
         };
         let search = if has_results { Search::First } else { Search::Done };
-        Self { how, owed, results: VecDeque::new(), search }
+        Self { how, owed, results: Mutex::default(), search }
     }
 
     pub(crate) fn drain_instead(&mut self, waiting: usize) {
@@ -77,7 +79,7 @@ impl Departing {
     }
 
     pub(crate) fn has_results(&self) -> bool {
-        !self.results.is_empty()
+        !self.results.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
     pub(crate) fn is_move(&self) -> bool {
@@ -98,7 +100,7 @@ impl Departing {
                 None => self.owed = 0,
             }
         }
-        if let Some(result) = self.results.pop_front() {
+        if let Some(result) = self.results().pop_front() {
             return Step::Handle(result);
         }
         let waits = pipes > 0 && self.how != Departure::MoveNow;
@@ -113,11 +115,15 @@ impl Departing {
         }
     }
 
+    fn results(&mut self) -> &mut VecDeque<Held> {
+        self.results.get_mut().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn search(&mut self, cell: &CellState, mailbox: &mut dyn Waiting, next: Search) -> Step {
         let waiting = mailbox.len();
         for message in std::iter::from_fn(|| mailbox.pop()).take(waiting) {
             if message.metadata.is_result() {
-                self.results.push_back(message);
+                self.results().push_back(message);
             } else {
                 cell.hold(message);
             }
