@@ -3,7 +3,10 @@
 //! Each node that starts a tree on the cluster, or is told that it exists, *declares* a spec for it.
 //!
 //! Invariant **TD-1**: a root changes its tree only when all living nodes that have declared it agree. So
-//! nothing changes in the middle of a deploy, whichever node restarts, and a rollback is one more deploy.
+//! nothing changes while old and new nodes run together, and a rollback is one more deploy.
+//!
+//! A spec without children does not count for a tree that has some, since programs use one to ask where a
+//! root is.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -108,8 +111,20 @@ impl Trees {
         declarers.extend(declared.iter().map(|(node, spec)| (*node, spec.kinds())));
         drop(declarers);
         self.look_for_members();
-        let declared = Vec::from_iter(declared.into_iter().map(|(_, spec)| spec));
-        if is_complete { judge(&current, &declared, earlier) } else { Verdict::Unknown }
+        if !is_complete {
+            return Verdict::Unknown;
+        }
+        let has_children = |spec: &StoredSpec| !spec.parts.children.is_empty();
+        let (declared, empty): (Vec<_>, Vec<_>) = declared
+            .into_iter()
+            .map(|(_, spec)| spec)
+            .partition(|spec| has_children(spec) || !has_children(&current));
+        match judge(&current, &declared, earlier) {
+            Verdict::Unchanged if !empty.is_empty() => Verdict::Disputed(
+                "a spec without children does not replace one that has some: stop the tree to remove them all".into(),
+            ),
+            verdict => verdict,
+        }
     }
 
     async fn declaration_of(
