@@ -59,7 +59,7 @@ mod quick {
 #[cfg(any(feature = "full", feature = "wheel"))]
 mod features {
     modules! {
-        test_agents_langgraph test_agents_openai test_agents_pydantic test_asgi test_crash_test
+        test_agents_langgraph test_agents_openai test_agents_pydantic test_asgi test_chat test_crash_test
         test_dashboard test_dask test_data test_data_rows test_data_types test_drivers test_entities
         test_environments test_joblib test_launched test_libraries test_llama test_llm test_manual
         test_manual_runner test_mcp test_mistakes test_operating test_placement test_post_training

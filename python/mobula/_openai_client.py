@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from email.utils import mktime_tz, parsedate_tz
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
-from time import monotonic, sleep
+from time import monotonic, sleep, time
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
@@ -21,10 +23,11 @@ BUSY_STATUSES = (429, 503)
 TRANSIENT_STATUSES = (408, 409, 429)
 # The longest pause before a request that has not run is sent again.
 PAUSE_MAX_S = 5.0
+RETRY_AFTER_S_MAX = 3_600.0
 # Servers close idle connections, and a request that crossed such a close would count as lost.
 IDLE_MAX_S = 2.0
 
-# For each host, the connection that this thread keeps, and when it was last used.
+# For each scheme and host, the connection that this thread keeps, and when it was last used.
 _kept = threading.local()
 
 
@@ -63,28 +66,27 @@ class ModelServer(NamedTuple):
                 return json.loads(text)
             if response.status not in BUSY_STATUSES or monotonic() > deadline:
                 raise NoAnswer(f"{response.status}: {_error_message(text)}")
-            advice = response.getheader("retry-after", "")
-            sleep(min(float(advice) if advice.isdigit() else 1.0, PAUSE_MAX_S))
+            advice = retry_after(dict(response.getheaders()))
+            sleep(min(1.0 if advice is None else advice, PAUSE_MAX_S))
 
     def _exchange(self, body: bytes, timeout: float) -> tuple[HTTPResponse, bytes]:
         """Sends a request over the connection that this thread keeps, and reads the whole response."""
-        parts = urlsplit(self.url)
-        connection, last_used = vars(_kept).pop(parts.netloc, (None, 0.0))
+        origin = "://".join(urlsplit(self.url)[:2])
+        connection, last_used = vars(_kept).pop(origin, (None, 0.0))
         if connection is None:
             connection = self.connection(timeout)
-        elif monotonic() - last_used > IDLE_MAX_S:
+        elif monotonic() - last_used > IDLE_MAX_S or connection.timeout != timeout:
             # The next request opens it again.
             connection.close()
-        # Pipelines do not send the query of a base URL.
-        server = self._replace(url=parts._replace(query="").geturl())
+            connection.timeout = timeout
         try:
             # Rows have no cache to return to, so an empty key lets each take the first free replica.
-            response = server.post(connection, body, affinity_key="")
+            response = self.post(connection, body, affinity_key="")
             text = response.read()
         except (OSError, HTTPException) as error:
             connection.close()
             raise NoAnswer(f"{self.url} has not answered: {error}") from None
-        vars(_kept)[parts.netloc] = connection, monotonic()
+        vars(_kept)[origin] = connection, monotonic()
         return response, text
 
 
@@ -101,8 +103,21 @@ def is_refused_for_good(status: int) -> bool:
     return 400 <= status < 500 and status not in TRANSIENT_STATUSES
 
 
+def retry_after(headers: Mapping[str, str]) -> float | None:
+    """The seconds that `retry-after-ms` or `Retry-After` asks for, up to an hour. None if neither does."""
+    found = {name.lower(): value for name, value in headers.items()}
+    for name, unit_s in ("retry-after-ms", 0.001), ("retry-after", 1.0):
+        with suppress(KeyError, ValueError):
+            if (seconds := float(found[name]) * unit_s) >= 0:
+                return min(seconds, RETRY_AFTER_S_MAX)
+    with suppress(ValueError, OverflowError):
+        if date := parsedate_tz(found.get("retry-after", "")):
+            return min(max(mktime_tz(date) - time(), 0.0), RETRY_AFTER_S_MAX)
+    return None
+
+
 def chunks(response: HTTPResponse) -> Iterator[dict[str, Any]]:
-    """Yields the JSON of each event of a streamed answer, which is complete only if `[DONE]` follows."""
+    """Yields the JSON of each event of a streamed answer. Only a finish reason says that it is complete."""
     for line in response:
         name, _, data = line.strip().partition(b":")
         if name not in (b"data", b"error"):
@@ -110,10 +125,9 @@ def chunks(response: HTTPResponse) -> Iterator[dict[str, Any]]:
         if data.strip() == b"[DONE]":
             return
         chunk = json.loads(data)
-        if name == b"error" or "error" in chunk:
+        if name == b"error" or chunk.get("error"):
             raise NoAnswer(f"the model has failed while it answered: {chunk.get('error', chunk)}")
         yield chunk
-    raise NoAnswer("the answer of the model was cut off")
 
 
 def _error_message(text: bytes) -> str:

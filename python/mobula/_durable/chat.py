@@ -8,17 +8,18 @@ import socket
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from http.client import HTTPConnection, HTTPResponse
+from http.client import HTTPConnection, HTTPException, HTTPResponse
 from typing import Any, Optional
 from urllib.parse import quote
 
 from .._errors import MobulaError
-from .._openai_client import ModelServer, NoAnswer, chunks, is_refused_for_good, locate
+from .._openai_client import ModelServer, NoAnswer, chunks, locate
 from .attempts import StepRun, current_step
 from .errors import Fatal
+from .providers import Failure, TextWriter, charge, check_finish, default_timeout, joined, most_tokens
 
-# How long a server may stay silent.
-SILENCE_S_MAX = 600.0
+# The timeout of the step cannot interrupt a thread that is still connecting.
+CONNECT_S_MAX = 60.0
 ERROR_BYTES_MAX = 2_000
 # What the text has besides the request: the template of a model may add a system prompt of its own.
 TEMPLATE_TOKENS = 64
@@ -56,7 +57,7 @@ class Chat:
         server: Any,
         api_key: str | None,
         messages: Sequence[Mapping[str, Any]] | str,
-        max_tokens: int,
+        max_tokens: int | None,
         fields: dict[str, Any],
         conversation: str,
     ) -> None:
@@ -65,16 +66,17 @@ class Chat:
             raise TypeError(f"`flow.chat` takes a pool of `mobula.llm`, its name or a URL, not {server!r}")
         if api_key is not None and not _is_url(self.server):
             raise TypeError("`api_key` is for a URL: a pool of this cluster needs none")
-        if type(max_tokens) is not int or max_tokens < 1:
-            raise ValueError(f"`max_tokens` must be a whole number from 1 on, not {max_tokens!r}")
-        for name in fields.keys() & {"n", "stream", "stream_options", "max_completion_tokens"}:
-            raise TypeError(f"`flow.chat` takes no `{name}`: it streams one answer of up to `max_tokens`")
+        for name in fields.keys() & {"n", "stream", "stream_options"}:
+            raise TypeError(f"`flow.chat` takes no `{name}`: it streams one answer")
+        for name in fields.keys() & {"timeout", "retries", "pauses", "queue"}:
+            raise TypeError(f"`{name}` is an option of the step: use `flow.options({name}=...).chat(...)`")
+        fields = dict(fields)
+        name, limit = _limit(max_tokens, fields.pop("max_completion_tokens", None))
         messages = [{"role": "user", "content": messages}] if isinstance(messages, str) else list(messages)
         streamed = {"stream": True, "stream_options": {"include_usage": True}}
-        request = {**fields, "messages": messages, "max_tokens": max_tokens, **streamed}
-        self.body = json.dumps(request, ensure_ascii=False, separators=(",", ":")).encode(errors="replace")
-        # No token is shorter than a byte.
-        self.most_tokens = max_tokens + len(self.body) + TEMPLATE_TOKENS
+        self.body = _encoded({**fields, "messages": messages, name: limit, **streamed})
+        self.most_tokens = limit + most_tokens(self.body) + TEMPLATE_TOKENS
+        self.timeout = default_timeout(limit)
         self.api_key, self.conversation = api_key, conversation
 
     async def complete(self) -> Completion:
@@ -88,29 +90,60 @@ class Chat:
                     opened.shutdown(socket.SHUT_RDWR)
 
     def _ask(self, run: StepRun, sockets: list[socket.socket]) -> Completion:
+        body: bytes | None = self.body
+        while body is not None:
+            server, connection = self._connect(run)
+            with closing(connection):
+                sockets.append(connection.sock)
+                run._check_running()
+                with server.post(connection, body, affinity_key=quote(self.conversation)) as response:
+                    if response.status == 200:
+                        return _read_answer(response)
+                    text = _text_of_error(response)
+            wants_other_limit = response.status == 400 and "max_completion_tokens" in text
+            body = _with_other_limit(body) if wants_other_limit else None
+        failure = Failure.of_status(response.status, dict(response.getheaders()))
+        failure.report()
+        raise (Fatal if failure.is_final else ChatError)(f"the model answered {response.status}: {text}")
+
+    def _connect(self, run: StepRun) -> tuple[ModelServer, HTTPConnection]:
         try:
-            server, connection = self._connect()
+            url, key = (self.server, self.api_key) if _is_url(self.server) else _entrance(self.server)
+            server = ModelServer(url, key)
+            connection = server.connection(CONNECT_S_MAX)
+            connection.connect()
         except BaseException:
             _entrances.pop(self.server, None)
             run.spent("tokens", 0)
             raise
-        with closing(connection):
-            sockets.append(connection.sock)
-            run._check_running()
-            response = server.post(connection, self.body, affinity_key=quote(self.conversation))
-            if response.status != 200:
-                raise _refusal(response, run)
-            try:
-                return _read_answer(response, run)
-            except NoAnswer as error:
-                raise ChatError(str(error)) from None
-
-    def _connect(self) -> tuple[ModelServer, HTTPConnection]:
-        url, key = (self.server, self.api_key) if _is_url(self.server) else _entrance(self.server)
-        server = ModelServer(url, key)
-        connection = server.connection(SILENCE_S_MAX)
-        connection.connect()
+        # From here on, the timeout of the step is the only one.
+        connection.sock.settimeout(None)
         return server, connection
+
+
+def _limit(max_tokens: Any, max_completion_tokens: Any) -> tuple[str, int]:
+    """Returns the name and the value of the field that limits the answer."""
+    if (max_tokens is None) == (max_completion_tokens is None):
+        raise TypeError("`flow.chat` needs one limit: either `max_tokens` or `max_completion_tokens`")
+    name, limit = (
+        ("max_completion_tokens", max_completion_tokens) if max_tokens is None else ("max_tokens", max_tokens)
+    )
+    if type(limit) is not int or limit < 1:
+        raise ValueError(f"`{name}` must be a whole number from 1 on, not {limit!r}")
+    return name, limit
+
+
+def _with_other_limit(body: bytes) -> bytes | None:
+    """Renames `max_tokens`, which OpenAI's reasoning models refuse. Returns None if the request has none."""
+    request = json.loads(body)
+    if "max_tokens" not in request:
+        return None
+    request["max_completion_tokens"] = request.pop("max_tokens")
+    return _encoded(request)
+
+
+def _encoded(request: dict[str, Any]) -> bytes:
+    return json.dumps(request, ensure_ascii=False, separators=(",", ":")).encode(errors="replace")
 
 
 def _is_url(server: str) -> bool:
@@ -123,35 +156,38 @@ def _entrance(pool: str) -> tuple[str, str]:
     return entrance
 
 
-def _refusal(response: HTTPResponse, run: StepRun) -> Exception:
-    status, text = response.status, response.read(ERROR_BYTES_MAX).decode(errors="replace")
-    if status < 500 or status == 503:
-        run.spent("tokens", 0)
-    return (Fatal if is_refused_for_good(status) else ChatError)(f"the model answered {status}: {text}")
+def _text_of_error(response: HTTPResponse) -> str:
+    try:
+        return response.read(ERROR_BYTES_MAX).decode(errors="replace")
+    except (OSError, HTTPException):
+        # The status alone says what the request has cost.
+        return response.reason
 
 
-def _read_answer(response: HTTPResponse, run: StepRun) -> Completion:
+def _read_answer(response: HTTPResponse) -> Completion:
     if "text/event-stream" not in response.getheader("Content-Type", ""):
         raise Fatal("the server does not stream its answer: is this the base URL of OpenAI's API?")
-    answer, pieces, calls = Completion(), [], dict[int, dict[str, Any]]()
-    for chunk in chunks(response):
-        if usage := chunk.get("usage"):
-            answer.prompt_tokens, answer.completion_tokens = (
-                usage["prompt_tokens"],
-                usage["completion_tokens"],
-            )
-        for choice in chunk.get("choices") or ():
-            delta = choice.get("delta") or {}
-            answer.finish_reason = choice.get("finish_reason") or answer.finish_reason
-            if text := delta.get("content"):
-                pieces.append(text)
-                run.write(text)
-            for call in delta.get("tool_calls") or ():
-                _add_to_call(calls, call)
-    if answer.prompt_tokens is not None and answer.completion_tokens is not None:
-        run.spent("tokens", answer.prompt_tokens + answer.completion_tokens)
-    answer.text, answer.tool_calls = "".join(pieces), list(calls.values())
-    return answer
+    pieces, calls, usage, reason = [], dict[int, dict[str, Any]](), dict[str, Any](), ""
+    writer = TextWriter()
+    try:
+        for chunk in chunks(response):
+            usage = chunk.get("usage") or usage
+            for choice in chunk.get("choices") or ():
+                delta = choice.get("delta") or {}
+                reason = choice.get("finish_reason") or reason
+                if text := delta.get("content"):
+                    pieces.append(text)
+                    writer.write(text)
+                for call in delta.get("tool_calls") or ():
+                    _add_to_call(calls, call)
+    except NoAnswer as error:
+        raise ChatError(str(error)) from None
+    # Some servers report the usage so far with each piece, which is not the bill of a cut answer.
+    check_finish(reason)
+    counts = usage.get("prompt_tokens"), usage.get("completion_tokens")
+    # Some providers count the tokens of reasoning only in the total.
+    charge(max(usage.get("total_tokens") or 0, 0 if None in counts else sum(filter(None, counts))))
+    return Completion(joined("".join(pieces)), joined(list(calls.values())), reason, *counts)
 
 
 def _add_to_call(calls: dict[int, dict[str, Any]], part: dict[str, Any]) -> None:

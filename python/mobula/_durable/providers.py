@@ -8,15 +8,12 @@ from __future__ import annotations
 
 import json
 import socket
-import time
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
-from email.utils import mktime_tz, parsedate_tz
 from typing import Any, NamedTuple
 
 from .._errors import MobulaError
-from .._openai_client import is_refused_for_good
+from .._openai_client import is_refused_for_good, retry_after
 from .attempts import current_step
 from .errors import Fatal, described, leaves
 from .limits import COUNT_MAX
@@ -30,7 +27,6 @@ RETRIES = 10
 # The default timeout grows with the limit of the answer, so that it cuts no long answer short.
 TIMEOUT_S = 600.0
 TIMEOUT_S_PER_TOKEN = 0.1
-RETRY_AFTER_S_MAX = 3_600.0
 # Providers scale an image down, so that its size in bytes says little about its tokens.
 IMAGE_TOKENS = 5_000
 # A second of strongly compressed speech has 1,000 characters in Base64, and costs up to about 32 tokens.
@@ -190,19 +186,6 @@ def most_tokens(request: Any) -> int:
             errors="replace"
         )
     return len(text) - sum(size - _tokens_of_medium(kind, size) for kind, size in _media(request))
-
-
-def retry_after(headers: Mapping[str, str]) -> float | None:
-    """The seconds that `retry-after-ms` or `Retry-After` asks for, up to an hour. None if neither does."""
-    found = {name.lower(): value for name, value in headers.items()}
-    for name, unit_s in ("retry-after-ms", 0.001), ("retry-after", 1.0):
-        with suppress(KeyError, ValueError):
-            if (seconds := float(found[name]) * unit_s) >= 0:
-                return min(seconds, RETRY_AFTER_S_MAX)
-    with suppress(ValueError, OverflowError):
-        if date := parsedate_tz(found.get("retry-after", "")):
-            return min(max(mktime_tz(date) - time.time(), 0.0), RETRY_AFTER_S_MAX)
-    return None
 
 
 def _failure_of(error: BaseException) -> Failure:

@@ -72,6 +72,7 @@ class Entry(NamedTuple):
     is_reported: bool
     #: When it arrived, by `time.time`.
     at: float
+    headers: object
 
 
 @dataclass
@@ -154,15 +155,19 @@ class Handler(BaseHTTPRequestHandler):
         request, at = json.loads(body), time.time()
         talk = self.server.conversations[self.path.split("/")[1]]
         self.server.requests.append(request)
+
+        def record(outcome, billed=0, is_reported=True):
+            talk.ledger.append(Entry(request, outcome, billed, is_reported, at, self.headers))
+
         if talk.is_reasoning and "max_tokens" in request:
-            talk.ledger.append(Entry(request, 400, 0, True, at))
+            record(400)
             message = "`max_tokens` is not supported by this model, which takes `max_completion_tokens`"
             return self.refuse(400, message=message, param="max_tokens", code="unsupported_parameter")
         messages = request.get("messages") or messages_of(request["input"])
         number, said, mishap = talk.next_turn(messages)
         if isinstance(mishap, (int, list, tuple)):
             status, headers = (mishap, {}) if isinstance(mishap, int) else mishap
-            talk.ledger.append(Entry(request, status, 0, True, at))
+            record(status)
             return self.refuse(status, headers, message="as asked")
 
         limit = next((request[it] for it in LIMITS if request.get(it)), 10**6)
@@ -172,7 +177,7 @@ class Handler(BaseHTTPRequestHandler):
         is_reported = not talk.omits_usage and bool(
             is_asked or "input" in request or not request.get("stream")
         )
-        talk.ledger.append(Entry(request, mishap or "answered", sum(usage), is_reported and not mishap, at))
+        record(mishap or "answered", sum(usage), is_reported and not mishap)
         self.server.bills.append(sum(usage))
         if self.server.folder:
             note(self.server.folder, f"model-{number}", self.headers["x-pid"])
@@ -181,7 +186,7 @@ class Handler(BaseHTTPRequestHandler):
         self.send_answer(request, answer, mishap, talk.splits)
 
     def send_answer(self, request, answer, mishap=None, splits=False):
-        whole, events = (as_response if "input" in request else as_completion)(request["model"], answer)
+        whole, events = (as_response if "input" in request else as_completion)(request.get("model"), answer)
         if request.get("stream"):
             parts = [event_of(it) for it in events]
             half = parts[: max(1, (len(parts) - 2) // 2)]

@@ -1,12 +1,11 @@
-"""`mobula.CrashTest`, and `flow.chat` with a scripted server."""
+"""`mobula.CrashTest`, also with `flow.chat`."""
 
 import json
-import threading
 import unittest
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from unittest.mock import Mock
 
 import mobula
+from agents_model import Model
 from bank_app import DAY, Account, chat, moody, payday, send_mail, tally
 
 
@@ -43,70 +42,24 @@ class Crashes(unittest.TestCase):
             self.assertRaisesRegex(AssertionError, why, test.run, check)
 
 
-class Model(BaseHTTPRequestHandler):
-    """Does what the next word of its script says, and answers in full after the last."""
-
-    def do_POST(self):
-        self.server.requests.append((self.headers, self.rfile.read(int(self.headers["content-length"]))))
-        way = self.server.script.pop(0) if self.server.script else "usage"
-        self.send_response(int(way) if way.isdigit() else 200)
-        self.send_header("content-type", "text/event-stream")
-        self.end_headers()
-        call = {"index": 0, "id": "7", "function": {"name": "look", "arguments": '{"a"'}}
-        rest = {"index": 0, "function": {"arguments": ": 1}"}}
-        deltas = [{"content": "Hel"}, {"content": "lo", "tool_calls": [call]}, {"tool_calls": [rest]}]
-        chunks = [{"choices": [{"delta": it}]} for it in deltas] + [{"choices": [{"finish_reason": "stop"}]}]
-        chunks += [{"choices": [], "usage": {"prompt_tokens": 9, "completion_tokens": 2}}] * (way == "usage")
-        lines = [*map(json.dumps, chunks), "[DONE]"][: 1 if way == "cut" else None]
-        self.wfile.write("".join(f"data: {line}\n\n" for line in lines).encode())
-
-    def log_message(self, *_):
-        pass
-
-
 class Chat(unittest.TestCase):
-    def setUp(self):
-        self.server = ThreadingHTTPServer(("127.0.0.1", 0), Model)
-        self.server.requests, self.server.script = [], []
-        threading.Thread(target=self.server.serve_forever, args=[0.01]).start()
-        self.addCleanup(self.server.server_close)
-        self.addCleanup(self.server.shutdown)
-        self.request = f"http://127.0.0.1:{self.server.server_port}/v1", "Hi"
-
-    def runs(self, *script, **options):
-        runs = []
+    def runs(self, budget):
+        """Returns each run with the requests that it has sent."""
+        talk, runs = Model(None, self.addCleanup).conversation(["Hello there"]), []
 
         def keep(run):
-            runs.append((run, len(self.server.requests)))
-            self.sent, self.server.requests, self.server.script = self.server.requests, [], list(script)
+            runs.append((run, talk.ledger.copy()))
+            talk.ledger.clear()
 
-        self.server.script = list(script)
-        mobula.CrashTest(chat, self.request, **options).run(keep)
+        mobula.CrashTest(chat, (talk.url, "Hi"), budget={"tokens": budget}).run(keep)
         return runs
 
-    def reservation(self):
-        return 20 + len(self.sent[0][1]) + 64
-
     def test_the_budget_is_charged_with_the_usage_and_with_the_reservations_of_lost_calls(self):
-        runs = self.runs(budget={"tokens": 1_000})
-        self.assertEqual({run.used["tokens"] for run, _ in runs}, {11, 11 + self.reservation()})
-        function = {"name": "look", "arguments": '{"a": 1}'}
-        answer = mobula.Completion(
-            "Hello", [{"id": "7", "type": "function", "function": function}], "stop", 9, 2
-        )
-        self.assertTrue(all(run.result == answer for run, _ in runs))
-        self.assertEqual(self.sent[0][0]["X-Affinity-Key"], "test")
-        for run, calls in self.runs(budget={"tokens": self.reservation()}):
-            self.assertLessEqual(calls, 1)
-            self.assertLessEqual(run.used["tokens"], self.reservation())
-
-    def test_what_a_failure_costs_and_whether_it_is_retried(self):
-        for script, calls, reservations, usage in [
-            (["429", "503"], 3, 0, 11),
-            (["cut"], 2, 1, 11),
-            (["silent"], 1, 1, 0),
-            (["400"], 1, 0, 0),
-        ]:
-            run, made = self.runs(*script)[0]
-            self.assertEqual((made, run.used["tokens"]), (calls, reservations * self.reservation() + usage))
-        self.assertIn("the model answered 400", str(run.error))
+        runs = self.runs(1_000)
+        (entry,) = runs[0][1]
+        reservation = 20 + len(json.dumps(entry.request, separators=(",", ":"))) + 64
+        self.assertEqual({run.used["tokens"] for run, _ in runs}, {entry.billed, entry.billed + reservation})
+        self.assertEqual({run.result.text for run, _ in runs}, {"Hello there"})
+        for run, ledger in self.runs(reservation):
+            self.assertLessEqual(len(ledger), 1)
+            self.assertLessEqual(run.used["tokens"], reservation)
