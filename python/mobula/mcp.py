@@ -117,8 +117,9 @@ async def call(
 
     In a workflow, this is a step with `once` unless the tool declares itself read-only or idempotent. A call
     that has certainly not arrived is tried again `retries` times (10), and then raises `StepFailed`, as does
-    one that the server refuses. `timeout` limits each attempt. Anywhere else, the call is sent once, and
-    raises `mobula.Fatal` if it is refused, or else the error of the SDK.
+    one that the server turns away. After any other failure, a `once` step is in doubt. `timeout` limits each
+    attempt. Anywhere else, the call is sent once, and raises `mobula.Fatal` if it is refused before the tool
+    could run, or else the error of the SDK.
 
         result = await mobula.mcp.call(url, "Account_deposit", {"key": "anna", "cents": 5})
         print(result.structured_content)

@@ -14,6 +14,7 @@ from pydantic import ValidationError
 
 from .._durable.errors import EntityError, EntityFailed, WorkflowError, described
 from .._runtime.errors import ActorDiedError
+from .client import is_repeatable
 from .tools import Tool
 
 LOOPBACK = ("127.0.0.1", "localhost", "[::1]")
@@ -50,7 +51,8 @@ async def _call(tool: Tool, given: Mapping[str, Any]) -> types.CallToolResult:
         results = await tool.function(arguments)
     except Exception as error:
         log.warning("the tool `%s` has failed", tool.name, exc_info=not isinstance(error, WorkflowError))
-        if isinstance(error, (EntityError, ActorDiedError)) and not isinstance(error, EntityFailed):
+        is_lost = isinstance(error, (EntityError, ActorDiedError)) and not isinstance(error, EntityFailed)
+        if is_lost or (type(error) is WorkflowError and not is_repeatable(tool.listing)):
             # A result would tell the caller that the outcome is known.
             raise MCPError(types.INTERNAL_ERROR, f"the tool may have run: {described(error)}") from None
         return _failure(described(error))
@@ -58,7 +60,11 @@ async def _call(tool: Tool, given: Mapping[str, Any]) -> types.CallToolResult:
         content = tool.render(results)
     except ValueError as error:
         why = _problems(error) if isinstance(error, ValidationError) else described(error)
-        return _failure(f"the tool has run, but its result does not fit its type: {why}")
+        problem = f"the tool has run, but its result does not fit its type: {why}"
+        if not is_repeatable(tool.listing):
+            # The caller would take a failure for a call without effect, and might make it again.
+            raise MCPError(types.INTERNAL_ERROR, problem) from None
+        return _failure(problem)
     text = types.TextContent(type="text", text=json.dumps(content, ensure_ascii=False))
     return types.CallToolResult(content=[text], structured_content=content)
 

@@ -45,6 +45,9 @@ class Counter:
         self.count += amount
         return self.count
 
+    def misreport(self) -> int:
+        return "done"
+
     def crash(self) -> None:
         os._exit(1)
 

@@ -1,6 +1,7 @@
 """Entities, actors and workflows as MCP tools, and tools as steps."""
 
 import asyncio
+import json
 import os
 import re
 import shutil
@@ -50,6 +51,9 @@ class OnCluster(TestCase):
         cls.addClassCleanup(mobula.shutdown)
         cls.counter = app.Counter.options(name="counter", restarts=5).remote()
         mobula.get(cls.counter.add.remote(0), timeout=PATIENCE_S)
+        from mcp_bank import Bank
+
+        cls.bank = Bank(cls.addClassCleanup)
 
     @classmethod
     def serve(cls, *command):
@@ -73,6 +77,7 @@ class OnCluster(TestCase):
     def test_only_typed_methods_and_chosen_actions_are_listed(self):
         tools = {it.name: it for it in with_client(self.url, lambda client: client.list_tools()).tools}
         names = "Account_deposit Account_balance Account_echo counter_add counter_crash Counter_add"
+        names += " counter_misreport"
         names += " refund_start refund_status case_start case_status case_signal_clerk case_cancel"
         self.assertCountEqual(tools, names.split())
         deposit = tools["Account_deposit"]
@@ -142,6 +147,59 @@ class OnCluster(TestCase):
     def test_an_actor_that_dies_in_a_call_leaves_it_in_doubt(self):
         run = self.start("crash", "counter_crash")
         self.assertRaisesRegex(mobula.WorkflowStuck, "in doubt", run.result, PATIENCE_S)
+
+    def test_a_result_of_the_wrong_type_leaves_a_call_in_doubt(self):
+        run = self.start("misreport", "counter_misreport")
+        self.assertRaisesRegex(
+            mobula.WorkflowStuck, "in doubt.*does not fit its type", run.result, PATIENCE_S
+        )
+
+    def pay(self, id, plan, url=None):
+        self.bank.plans[id] = plan
+        return self.start(id, "pay", url=url or self.bank.url, id=id)
+
+    def test_no_error_after_the_effect_repeats_a_call_or_reports_it_as_not_done(self):
+        # With -32020, the SDK would send the call again, and -32601 comes with the status 404.
+        runs = [self.pay(f"after{plan}", plan) for plan in ("invalid", -32601, -32020, 400, 408, 409)]
+        for run in [*runs, self.pay("after-old", "invalid", self.bank.old_url)]:
+            with self.subTest(run.id):
+                self.assertRaisesRegex(mobula.WorkflowStuck, "in doubt", run.result, PATIENCE_S)
+                self.assertEqual(self.bank.payments[run.id], 1)
+
+    def test_outside_a_workflow_only_a_call_that_has_not_run_is_fatal(self):
+        """A `once` step that calls a tool takes `Fatal` to mean that it has had no effect."""
+        from mcp import MCPError
+
+        self.bank.plans.update(outside="invalid", slow="slow")
+        self.assertRaises(MCPError, asyncio.run, mobula.mcp.call(self.bank.url, "pay", {"id": "outside"}))
+        self.assertRaises(mobula.Fatal, asyncio.run, mobula.mcp.call(self.url, "absent"))
+        slow = mobula.mcp.call(self.bank.url, "pay", {"id": "slow"}, timeout=0.3)
+        self.assertRaises(TimeoutError, asyncio.run, slow)
+
+    def test_a_call_outlasts_its_session_and_may_take_two_rounds(self):
+        for run in self.pay("expired", "expired", self.bank.old_url), self.pay("continued", "continued"):
+            self.assertEqual((run.result(PATIENCE_S), self.bank.payments[run.id]), ({"cents": 5}, 1))
+        self.assertNotIn("expired", self.bank.plans)
+
+    def settle(self, run, value, status=0):
+        self.assertRaisesRegex(mobula.WorkflowStuck, "in doubt", run.result, PATIENCE_S)
+        command = "mobula", "flows", "--journal=tools.db", "settle", run.id, "--done", json.dumps(value)
+        return "".join(self.cluster.run(*command, status=status))
+
+    def test_a_call_is_settled_with_the_value_of_the_tool_or_with_the_whole_result(self):
+        wrapped = self.start("wrapped", "Account_deposit", "tools/call 502", key="settled")
+        plain, whole = self.pay("plain", "invalid"), self.pay("whole", "invalid")
+        for wrong in None, {"cents": "many"}:
+            self.assertIn("cannot be taken as a value of the tool 'pay'", self.settle(plain, wrong, status=1))
+        for run, value, result in [
+            (wrapped, 7, {"result": 7}),
+            (plain, {"cents": 7}, {"cents": 7}),
+            (whole, {"content": [], "structuredContent": {"cents": 7}}, {"cents": 7}),
+        ]:
+            self.settle(run, value)
+            eventually(lambda: run.status().status == "completed")  # noqa: B023
+            self.assertEqual(run.result(PATIENCE_S), result)
+        self.assertEqual([self.bank.payments[it] for it in ("plain", "whole")], [1, 1])
 
     def test_a_call_that_has_not_arrived_is_repeated_or_fails_without_doubt(self):
         run = self.start("busy", "Account_deposit", "tools/list 503 tools/call 429", key="busy")
