@@ -35,14 +35,15 @@ class Call:
 
     async def as_steps(self, flow: Flow, retries: int) -> dict[str, Any]:
         step, pause = f"mcp {self.name}", PAUSE_S_MIN
+        calling = flow.options(name=step)._depending_on(self.arguments)
         for attempt in range(retries + 1):
             if attempt and flow.patched("mobula.mcp-pauses"):
                 await flow.sleep(pause)
                 pause = min(2 * pause, PAUSE_S_MAX)
             # This step also waits for a server that is away, which a step with `once` cannot do.
             if await flow.options(name=f"find {step}", retries=retries).step(self.is_repeatable):
-                return await flow.options(name=step, retries=retries).step(self.send_repeatable)
-            once = flow.options(name=step, once=True)._settled_by(self.settled)
+                return await calling.options(retries=retries).step(self.send_repeatable)
+            once = calling.options(once=True)._settled_by(self.settled)
             if (result := await once.step(self.send_once)) is not None:
                 return dict(result)
         raise StepFailed("the server has not taken the call", step)
