@@ -25,6 +25,11 @@ WHOLE, IN_PARTS = b"\0", b"\1"
 def wait(plan: Plan[T], method: str) -> T:
     """Carries out a plan, and blocks meanwhile."""
     check_may_block(f"{method}()", f"a{method}()")
+    return block(plan)
+
+
+def block(plan: Plan[T]) -> T:
+    """Like `wait`, for a caller that has no other form and blocks its thread anyway."""
     try:
         requests = next(plan)
         while True:

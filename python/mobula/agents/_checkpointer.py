@@ -7,6 +7,8 @@ percent-encoded, a value is a MessagePack list, and `typed` is the pair that Lan
     v/NAMESPACE/CHANNEL/VERSION           the typed value of a channel, which checkpoints share
     w/NAMESPACE/CHECKPOINT/TASK/NUMBER    task, path, and a list of index, channel and typed value
     t/STEP/TASK                           the text that a finished task has streamed in a step of a workflow
+    o/SUPERSTEP/CALL/COUNT                a call of a `once` function, as `_graph_once.py` describes
+    q/PLACE                               a run that has or awaits its turn, as `_graph_turns.py` describes
 
 `NUMBER` is the count of a task's ordinary writes, or the negative index of a special one.
 """
@@ -112,7 +114,7 @@ class Checkpointer(BaseCheckpointSaver):  # type: ignore[misc]
         return f"{int(str(current or 0).partition('.')[0]) + 1:016}.{secrets.token_hex(8)}"
 
     def _get(self, config: Config) -> Plan[CheckpointTuple | None]:
-        exact = _config(_thread_of(config), _namespace_of(config), get_checkpoint_id(config))
+        exact = _config(_thread_of(config), namespace_of(config), get_checkpoint_id(config))
         for record in (yield from self._find(exact, None, None, 1)):
             return (yield from self._load(_thread_of(config), record))
         return None
@@ -161,7 +163,7 @@ class Checkpointer(BaseCheckpointSaver):  # type: ignore[misc]
         )
 
     def _put(self, config: Config, checkpoint: Config, metadata: Config, versions: Config) -> Plan[Config]:
-        thread, namespace, id = _thread_of(config), _namespace_of(config), checkpoint["id"]
+        thread, namespace, id = _thread_of(config), namespace_of(config), checkpoint["id"]
         rest, encode = dict(checkpoint), self.serde.dumps_typed
         values = rest.pop("channel_values")
         entries = {
@@ -177,7 +179,7 @@ class Checkpointer(BaseCheckpointSaver):  # type: ignore[misc]
     def _put_writes(
         self, config: Config, writes: Writes, task: str, path: str, further: Mapping[str, bytes]
     ) -> Plan[None]:
-        prefix = key_of("w", _namespace_of(config), get_checkpoint_id(config), task, "")
+        prefix = key_of("w", namespace_of(config), get_checkpoint_id(config), task, "")
         put, ordinary = dict(further), []
         for index, (channel, value) in enumerate(writes):
             write = [WRITES_IDX_MAP.get(channel, index), channel, self.serde.dumps_typed(value)]
@@ -201,14 +203,14 @@ def key_of(*parts: object) -> str:
     return "/".join(quote(str(part), safe="") for part in parts)
 
 
+def namespace_of(config: Config) -> str:
+    return config["configurable"].get("checkpoint_ns") or ""
+
+
 def _thread_of(config: Config | None) -> Any:
     if (thread := (config or {}).get("configurable", {}).get("thread_id")) is None:
         raise ValueError("checkpoints are found by their thread: pass {'configurable': {'thread_id': ...}}")
     return thread
-
-
-def _namespace_of(config: Config) -> str:
-    return config["configurable"].get("checkpoint_ns") or ""
 
 
 def _config(thread: str, namespace: str, id: str | None) -> Config:

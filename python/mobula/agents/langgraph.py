@@ -6,36 +6,43 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Mapping
+import inspect
+from collections.abc import AsyncIterator, Awaitable, Collection, Mapping
+from contextlib import asynccontextmanager
 from copy import copy
-from dataclasses import dataclass
-from typing import Any, Callable, NamedTuple
+from itertools import count
+from typing import Any, Callable, Optional, TypeVar
 
 try:
     from langchain_core.runnables.config import merge_configs
+    from langchain_core.tools import StructuredTool, Tool
     from langgraph.channels import UntrackedValue
-    from langgraph.errors import GraphRecursionError, InvalidUpdateError
     from langgraph.graph.state import CompiledStateGraph, StateGraph
     from langgraph.types import Command
 except ImportError as error:
     raise ImportError(f"this adapter needs LangGraph ({error}): pip install 'mobula[langgraph]'") from error
 
 from .._durable.attempts import current_step
-from .._durable.errors import Fatal, StepFailed, described
+from .._durable.errors import Fatal, StepFailed
 from .._durable.flow import Flow, current_flow
+from .._durable.limits import checked_name
+from .._durable.providers import MAX_TOKENS, default_timeout
 from .._durable.queues import Queue
-from .._durable.steps import Duration
-from .._openai_client import is_refused_for_good
-from ._checkpoint_attempt import AttemptCheckpointer, Meter
+from .._durable.steps import Duration, milliseconds
 from ._checkpointer import Checkpointer
+from ._graph_execution import EMPTY, GraphRun, number_of
+from ._graph_meter import Limits
+from ._graph_once import guarded
+from ._graph_turns import Turn
 
-__all__ = ["Checkpointer", "run"]
+__all__ = ["Checkpointer", "once", "run"]
 
-# LangGraph numbers the checkpoints of a thread, and an empty thread has this number.
-EMPTY = -2
-# The input and the edges from START each have a checkpoint before the first node runs.
-PRELUDE = 2
-SUPERSTEPS_DEFAULT = 10_000
+Marked = TypeVar("Marked")
+
+# The patch for the steps with which the runs on a named thread take turns.
+TAKES_TURNS = "mobula.langgraph-turns"
+# Any other exception leaves the workflow stuck, and its corrected code needs the checkpoints and the turn.
+ENDS_THE_GRAPH = (StepFailed, Fatal, asyncio.CancelledError)
 
 
 async def run(
@@ -47,21 +54,31 @@ async def run(
     queue: Queue | None = None,
     retries: int | None = None,
     timeout: Duration | None = None,
+    pauses: tuple[Duration, Duration] | None = None,
+    model_timeout: Duration | None = None,
+    stream: bool = True,
     on_interrupt: Callable[[Any], Awaitable[Any]] | None = None,
     thread: str | None = None,
+    retired: Collection[str] = (),
     config: Mapping[str, Any] | None = None,
     context: Any = None,
 ) -> Any:
     """Runs a graph in a workflow, with one step for each superstep, and returns its output.
 
-    Finished nodes are not repeated after a crash, and the text of models goes to the workflow's stream.
+    Finished nodes are not repeated after a crash. `queue`, `retries`, `timeout` and `pauses` are the options
+    of each step, and `config` and `context` are passed to the graph.
+
     `tokens` is the most that one model call can use, and `calls` is the most calls in one superstep. Each
-    attempt reserves their product; without `tokens`, the last superstep may overdraw the budget. `queue`,
-    `retries` and `timeout` are the options of each step, and `config` and `context` are passed to the graph.
+    attempt reserves their product; without `tokens`, the last superstep may overdraw the budget. A call may
+    take `model_timeout` (600 s, and 0.1 s for each of the `tokens` or else of 4,096). Its text goes to the
+    workflow's stream, unless `stream` is false.
 
     An `interrupt` gets the value of the next signal "resume", or else the result of `on_interrupt(value)`,
     which is code of the workflow. The checkpoints are deleted when the graph ends, fails or is cancelled,
-    unless they belong to a `thread` that later runs continue. Raises `StepFailed` and `OverBudget`.
+    unless they belong to a `thread` that later runs continue. The runs on one thread take turns.
+
+    The workflow is stuck if it has used a node or a channel that the graph no longer has, unless `retired`
+    has its name. Raises `StepFailed` and `OverBudget`.
 
         @mobula.workflow("support/1")
         async def support(flow: mobula.Flow, question: str) -> str:
@@ -72,122 +89,91 @@ async def run(
         raise RuntimeError(
             "`run` belongs in the code of a workflow: elsewhere, compile with `Checkpointer()`"
         )
-    _check_options(state, tokens, calls, thread, config or {})
-    graph = _compiled(graph)
+    _check_options(state, thread, retired, config or {})
+    graph, limits = _compiled(graph), _limits(tokens, calls, model_timeout, stream)
     # Even one token keeps the graph from going on once the budget is used up.
-    reserve = {"tokens": (tokens or 1) * calls}
-    steps = flow.options(name="graph", reserve=reserve, queue=queue, retries=retries, timeout=timeout)
-    key, start = await flow.options(name="open graph").step(_open, thread)
+    steps = flow.options(name="graph", reserve={"tokens": (tokens or 1) * calls}, queue=queue)
+    steps = steps.options(retries=retries, timeout=timeout, pauses=pauses)
+    async with _own_thread(flow) if thread is None else _named_thread(flow, thread) as (name, start):
+        this = GraphRun(flow, graph, name, start, merge_configs(config), context, limits, retired)
+        return await this.drive(steps, state, on_interrupt or (lambda _: flow.signal("resume")))
+
+
+def once(function: Marked) -> Marked:
+    """Returns a copy of a tool, a node or another function whose calls a graph in a workflow never repeats.
+
+    A node that runs again gets the stored result of the call. After a crash in the call, or any exception but
+    `Fatal`, the workflow is stuck until `mobula flows settle` says what has happened; its `--done` takes what
+    the function would have returned. Outside a workflow, the function is only called. Raises `TypeError` for
+    anything but a function, or a tool that was made from one.
+
+        @mobula.agents.langgraph.once
+        @tool
+        def pay(cents: int) -> str: ...
+    """
+    marked: Any = function
+    if isinstance(marked, (StructuredTool, Tool)):
+        forms = {"func": marked.func, "coroutine": marked.coroutine}
+        marked = marked.model_copy(update={key: _once(it, marked.name) for key, it in forms.items() if it})
+    else:
+        marked = _once(marked, getattr(marked, "__name__", ""))
+    result: Marked = marked
+    return result
+
+
+def _once(function: Any, name: str) -> Callable[..., Any]:
+    is_lazy = inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
+    if is_lazy or not inspect.isroutine(function):
+        raise TypeError(
+            f"`once` takes a function that returns its result, or a tool from `@tool`, not {function!r}: "
+            "put it on the function that has the effect"
+        )
+    return guarded(function, checked_name(name, "the name of a `once` function"))
+
+
+@asynccontextmanager
+async def _own_thread(flow: Flow) -> AsyncIterator[tuple[str, int]]:
+    key, start = await flow.options(name="open graph").step(_open, None)
     # With the id in its name, a fork of the workflow cannot advance the original's graph.
-    name = f"{flow.id}/{key}" if thread is None else thread
-    execution = _Execution(graph, state, name, start, merge_configs(config), context, tokens, calls)
-    forget = flow.options(name="close graph", despite_cancel=True)
+    name = f"{flow.id}/{key}"
+    async with _closing(flow, lambda: Checkpointer().adelete_thread(name)):
+        yield name, start
+
+
+@asynccontextmanager
+async def _named_thread(flow: Flow, thread: str) -> AsyncIterator[tuple[str, int]]:
+    if not flow.patched(TAKES_TURNS):
+        yield thread, (await flow.options(name="open graph").step(_open, thread))[1]
+        return
+    with Turn(flow, thread) as turn:
+
+        async def take() -> Optional[int]:  # noqa: UP045
+            return (await _open(thread))[1] if await turn.ask() else None
+
+        async with _closing(flow, turn.leave):
+            for times in count():
+                if (start := await flow.options(name="open graph").step(take)) is not None:
+                    break
+                await turn.wait(times)
+            yield thread, start
+
+
+@asynccontextmanager
+async def _closing(flow: Flow, close: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
+    last = flow.options(name="close graph", despite_cancel=True, returns=None)
     try:
-        output = await execution.drive(steps, on_interrupt or (lambda _: flow.signal("resume")))
-    except (StepFailed, Fatal, asyncio.CancelledError):
-        # Any other exception leaves the workflow stuck, and its corrected code needs the checkpoints.
-        if thread is None:
-            await forget.step(Checkpointer().adelete_thread, name)
+        yield
+    except ENDS_THE_GRAPH:
+        await last.step(close)
         raise
-    if thread is None:
-        await forget.step(Checkpointer().adelete_thread, name)
-    return output
-
-
-class _Stop(NamedTuple):
-    """The stored result of a superstep. Values are as LangGraph's serializer returns them."""
-
-    checkpoint: int
-    interrupts: dict[str, tuple[str, bytes]]
-    #: Empty until the graph has ended.
-    output: list[tuple[str, bytes]]
-
-
-@dataclass
-class _Execution:
-    graph: CompiledStateGraph
-    state: Any
-    thread: str
-    #: The number of the latest checkpoint before this run.
-    start: int
-    config: dict[str, Any]
-    context: Any
-    tokens: int | None
-    calls: int
-
-    async def drive(self, steps: Flow, answer: Callable[[Any], Awaitable[Any]]) -> Any:
-        stop, decode = _Stop(self.start, {}, []), self.graph.checkpointer.serde.loads_typed
-        while not stop.output:
-            answers = {id: await answer(decode(value)) for id, value in stop.interrupts.items()}
-            stop = await steps.step(self.attempt, stop.checkpoint, answers)
-        return decode(stop.output[0])
-
-    async def attempt(self, checkpoint: int, answers: dict[str, Any]) -> _Stop:
-        meter = Meter(current_step(), self.tokens, self.calls)
-        graph = copy(self.graph)
-        graph.checkpointer = AttemptCheckpointer(meter)
-        graph.checkpointer.serde = self.graph.checkpointer.serde
-        if meter.step.attempt > 1:
-            await graph.checkpointer.repeat_texts(self.thread)
-        try:
-            return await self.advance(graph, meter, checkpoint, answers)
-        except Exception as error:
-            if _is_final(error):
-                raise Fatal(described(error)) from error
-            raise
-        finally:
-            meter.end()
-
-    async def advance(self, graph: Any, meter: Meter, checkpoint: int, answers: dict[str, Any]) -> _Stop:
-        place = merge_configs(self.config, {"configurable": {"thread_id": self.thread}})
-        goal = max(checkpoint, self.start + PRELUDE) + 1
-        found = await graph.aget_state(place)
-        if not checkpoint <= (number := _number_of(found.metadata)) <= goal:
-            raise Fatal(f"the thread {self.thread!r} was deleted, or belongs to another run")
-        # An earlier attempt may have finished the superstep, and the next one needs a step of its own.
-        if number < goal:
-            limit = {**(graph.config or {}), **self.config}.get("recursion_limit", SUPERSTEPS_DEFAULT)
-            # LangGraph starts counting again whenever it resumes.
-            if goal - self.start - PRELUDE > limit:
-                raise Fatal(f"the graph has reached its `recursion_limit` of {limit} supersteps")
-            own = {"callbacks": [meter], "recursion_limit": max(limit - (number - self.start), 1)}
-            # An answer that an earlier attempt has used would be taken for the node's next interrupt.
-            open = {it.id: answers[it.id] for it in found.interrupts if it.id in answers}
-            input = self.state if number == self.start else Command(resume=open) if open else None
-            # This mode makes models stream.
-            options = {"stream_mode": "messages", "interrupt_after": "*", "durability": "sync"}
-            async for _ in graph.astream(input, merge_configs(place, own), context=self.context, **options):
-                pass
-            found = await graph.aget_state(place)
-        encode = graph.checkpointer.serde.dumps_typed
-        output = [] if found.tasks else [encode(_output_of(graph, found.values))]
-        return _Stop(_number_of(found.metadata), {it.id: encode(it.value) for it in found.interrupts}, output)
+    await last.step(close)
 
 
 async def _open(thread: str | None) -> tuple[str, int]:
-    latest = (
-        None if thread is None else await Checkpointer().aget_tuple({"configurable": {"thread_id": thread}})
-    )
-    return current_step().key, _number_of(latest and latest.metadata)
-
-
-def _number_of(metadata: Mapping[str, Any] | None) -> int:
-    return int(metadata["step"]) if metadata else EMPTY
-
-
-def _output_of(graph: CompiledStateGraph, values: Any) -> Any:
-    if isinstance(graph.stream_channels, str):
-        return values
-    if isinstance(graph.output_channels, str):
-        return values.get(graph.output_channels)
-    return {name: values[name] for name in graph.output_channels if name in values}
-
-
-def _is_final(error: Exception) -> bool:
-    """Whether another attempt would fail in the same way, as when a provider refuses the request."""
-    status = getattr(error, "status_code", None)
-    is_refused = isinstance(status, int) and is_refused_for_good(status)
-    return is_refused or isinstance(error, (GraphRecursionError, InvalidUpdateError))
+    if thread is None:
+        return current_step().key, EMPTY
+    latest = await Checkpointer().aget_tuple({"configurable": {"thread_id": thread}})
+    return current_step().key, number_of(latest and latest.metadata)
 
 
 def _compiled(graph: StateGraph | CompiledStateGraph) -> CompiledStateGraph:
@@ -207,16 +193,24 @@ def _compiled(graph: StateGraph | CompiledStateGraph) -> CompiledStateGraph:
     return compiled
 
 
-def _check_options(
-    state: Any, tokens: int | None, calls: int, thread: Any, config: Mapping[str, Any]
-) -> None:
-    if state is None or isinstance(state, Command):
-        raise TypeError("`run` takes the input of the graph, and resumes it by itself")
+def _limits(tokens: int | None, calls: int, model_timeout: Duration | None, stream: bool) -> Limits:
     for name, number in ("tokens", 1 if tokens is None else tokens), ("calls", calls):
         if type(number) is not int or number < 1:
             raise ValueError(f"`{name}` must be a whole number from 1 on, not {number!r}")
     if tokens is None and calls != 1:
         raise ValueError("`calls` acts only together with `tokens`")
+    if model_timeout is None:
+        model_timeout = default_timeout(tokens or MAX_TOKENS)
+    if not (timeout_ms := milliseconds(model_timeout, "model_timeout")):
+        raise ValueError(f"`model_timeout` must be at least a millisecond, not {model_timeout!r}")
+    return Limits(tokens, calls, timeout_ms / 1_000, stream)
+
+
+def _check_options(state: Any, thread: Any, retired: Collection[str], config: Mapping[str, Any]) -> None:
+    if state is None or isinstance(state, Command):
+        raise TypeError("`run` takes the input of the graph, and resumes it by itself")
+    if isinstance(retired, str) or not all(isinstance(it, str) for it in retired):
+        raise TypeError(f"`retired` must be a list of the names of nodes and channels, not {retired!r}")
     if thread is not None and not isinstance(thread, str):
         raise TypeError(f"`thread` must be a string, not {thread!r}")
     for name in "thread_id", "checkpoint_id", "checkpoint_ns", "run_id":

@@ -1,0 +1,230 @@
+"""Drives a graph from the code of a workflow, with one step for each superstep."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Collection, Mapping
+from copy import copy
+from dataclasses import dataclass, field, replace
+from typing import Any, Callable, NamedTuple, Optional
+
+from langchain_core.runnables.config import merge_configs
+from langgraph.errors import GraphRecursionError, InvalidUpdateError, NodeTimeoutError
+from langgraph.graph.state import CompiledStateGraph
+from langgraph.managed.base import is_managed_value
+from langgraph.types import Command
+
+from .._durable.attempts import current_step
+from .._durable.errors import Fatal, StepFailed, described
+from .._durable.flow import Flow
+from .._durable.providers import Failure
+from . import _graph_parts as parts
+from ._checkpoint_attempt import AttemptCheckpointer
+from ._graph_gate import Gate
+from ._graph_meter import Limits, Meter, current_meter
+from ._graph_once import Guard, current_guard
+from ._graph_parts import Part
+from ._graph_records import Doubt, Records
+
+# LangGraph numbers the checkpoints of a thread, and an empty thread has this number.
+EMPTY = -2
+# The input and the edges from START each have a checkpoint before the first node runs.
+PRELUDE = 2
+SUPERSTEPS_DEFAULT = 10_000
+# The patch for the step that looks for a call in doubt after a failure or a cancellation.
+CHECKS_ONCE = "mobula.langgraph-once"
+
+Typed = tuple[str, bytes]
+
+
+class Stop(NamedTuple):
+    """The stored result of a superstep. Values are as LangGraph's serializer returns them."""
+
+    checkpoint: int
+    interrupts: dict[str, Typed]
+    #: Empty until the graph has ended.
+    output: list[Typed]
+    #: The parts of the graph that this superstep was the first to use or to make due.
+    used: tuple[Part, ...] = ()
+    #: The superstep has not come to its end, and needs the same answers again.
+    is_postponed: bool = False
+    doubt: Optional[Doubt] = None  # noqa: UP045
+
+
+@dataclass
+class GraphRun:
+    flow: Flow
+    graph: CompiledStateGraph
+    thread: str
+    #: The number of the latest checkpoint before this run.
+    start: int
+    config: dict[str, Any]
+    context: Any
+    limits: Limits
+    retired: Collection[str]
+    #: What the recorded supersteps have used.
+    used: set[Part] = field(default_factory=set)
+    #: What a step has just found to be gone. This is not recorded, so that other code gets to look again.
+    gone: list[Part] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        self.offered, self.serde = parts.offered_by(self.graph), self.graph.checkpointer.serde
+        self.checkpoint = self.start
+
+    async def drive(self, steps: Flow, state: Any, answer: Callable[[Any], Awaitable[Any]]) -> Any:
+        stop, decode = Stop(self.start, {}, []), self.serde.loads_typed
+        while not stop.output:
+            if not stop.is_postponed:
+                answers = {id: await answer(decode(value)) for id, value in stop.interrupts.items()}
+            stop = await self._superstep(steps, state if self.checkpoint == self.start else None, answers)
+            self.used.update(stop.used)
+            if gone := self.gone or parts.missing(stop.used, self.offered, self.retired):
+                self.flow._get_stuck(*parts.complaint(gone))
+            if stop.doubt:
+                await self._records(self.checkpoint).settle(self.flow, stop.doubt)
+            self.checkpoint = stop.checkpoint
+        return decode(stop.output[0])
+
+    async def _find_doubt(self) -> Doubt | None:
+        """Looks for a `once` call without an outcome in a superstep that has failed or was cancelled."""
+        if not self.flow.patched(CHECKS_ONCE):
+            return None
+        check = self.flow.options(name="check graph", despite_cancel=True)
+        return await check.step(self._records(self.checkpoint).load)
+
+    async def _superstep(self, steps: Flow, state: Any, answers: dict[str, Any]) -> Stop:
+        try:
+            return await steps.step(self._attempt, self.checkpoint, state, answers)
+        except StepFailed:
+            if doubt := await self._find_doubt():
+                return _postponed(self.checkpoint, doubt)
+            raise
+        except asyncio.CancelledError:
+            if doubt := await self._find_doubt():
+                self.flow._warn(f"the graph was cancelled during a call of {doubt.name!r}, which may have its effect")
+            raise
+
+    async def _attempt(self, checkpoint: int, state: Any, answers: dict[str, Any]) -> Stop:
+        gate, records = Gate(current_step()), self._records(checkpoint)
+        meter = Meter(gate, self.limits)
+        guard = Guard(AttemptCheckpointer(meter, self.serde, self.retired), records)
+        current_meter.set(meter)
+        current_guard.set(guard)
+        try:
+            if doubt := await records.load():
+                return _postponed(checkpoint, doubt)
+            if gate.step.attempt > 1:
+                await guard.saver.repeat_texts(self.thread)
+            return await self._advance(guard, checkpoint, state, answers)
+        except Exception as error:
+            _handle_failure(error, meter)
+            raise
+        finally:
+            gate.close()
+            meter.charge()
+
+    async def _advance(self, guard: Guard, checkpoint: int, state: Any, answers: dict[str, Any]) -> Stop:
+        graph, saver = copy(self.graph), guard.saver
+        graph.checkpointer = saver
+        place = merge_configs(self.config, {"configurable": {"thread_id": self.thread}})
+        saved, goal = await saver.aget_tuple({"configurable": {"thread_id": self.thread}}), self._goal(checkpoint)
+        if not checkpoint <= (number := number_of(saved and saved.metadata)) <= goal:
+            raise Fatal(f"the thread {self.thread!r} was deleted, or belongs to another run")
+        is_whole = saved is None or saver.compare(saved, graph, is_resumed=number > self.start)
+        # An earlier attempt may have finished the superstep, and the next one needs a step of its own.
+        if is_whole and number < goal:
+            self._check_limit(goal)
+            graph.channels = {name: _counting(it, number - self.start) for name, it in graph.channels.items()}
+            input = state if number == self.start else await _resumption(graph, place, answers)
+            config = merge_configs(place, {"callbacks": [guard, saver.meter]})
+            await _run_to_end(guard, self._stream(graph, input, config))
+        self.gone = saver.gone
+        if self.gone or not guard.gate.is_open:
+            return _postponed(checkpoint, guard.doubt or await guard.records.load())
+        return self._stop_at(await graph.aget_state(place), saver)
+
+    async def _stream(self, graph: Any, input: Any, config: Any) -> None:
+        # The mode "messages" makes models stream.
+        mode = "messages" if self.limits.stream else "updates"
+        options = {"stream_mode": mode, "interrupt_after": "*", "durability": "sync"}
+        async for _ in graph.astream(input, config, context=self.context, **options):
+            pass
+
+    def _stop_at(self, found: Any, saver: AttemptCheckpointer) -> Stop:
+        encode, used = self.serde.dumps_typed, saver.used & self.offered
+        if found.interrupts:
+            used |= parts.entrances((it for latest in saver.latest.values() for it in latest), self.offered)
+        output = [] if found.tasks else [encode(_output_of(self.graph, found.values))]
+        interrupts = {it.id: encode(it.value) for it in found.interrupts}
+        return Stop(number_of(found.metadata), interrupts, output, tuple(sorted(used - self.used)))
+
+    def _check_limit(self, goal: int) -> None:
+        """LangGraph starts counting again whenever it resumes."""
+        limit = {**(self.graph.config or {}), **self.config}.get("recursion_limit", SUPERSTEPS_DEFAULT)
+        if goal - self.start - PRELUDE > limit:
+            raise GraphRecursionError(f"the graph has reached its `recursion_limit` of {limit} supersteps")
+
+    def _goal(self, checkpoint: int) -> int:
+        return max(checkpoint, self.start + PRELUDE) + 1
+
+    def _records(self, checkpoint: int) -> Records:
+        return Records(self.thread, self._goal(checkpoint), self.serde)
+
+
+def number_of(metadata: Mapping[str, Any] | None) -> int:
+    return int(metadata["step"]) if metadata else EMPTY
+
+
+def _postponed(checkpoint: int, doubt: Doubt | None) -> Stop:
+    return Stop(checkpoint, {}, [], is_postponed=True, doubt=doubt)
+
+
+def _counting(channel: Any, passed: int) -> Any:
+    """Makes values such as `RemainingSteps` count the checkpoints that earlier steps have passed."""
+    if not is_managed_value(channel):
+        return channel
+
+    def get(scratchpad: Any) -> Any:
+        return channel.get(replace(scratchpad, stop=scratchpad.stop - passed))
+
+    return type(channel.__name__, (channel,), {"get": staticmethod(get)})
+
+
+async def _resumption(graph: Any, place: Any, answers: dict[str, Any]) -> Command | None:
+    """An answer that an earlier attempt has used would be taken for the node's next interrupt."""
+    interrupts = (await graph.aget_state(place)).interrupts if answers else ()
+    open = {it.id: answers[it.id] for it in interrupts if it.id in answers}
+    return Command(resume=open) if open else None
+
+
+async def _run_to_end(guard: Guard, graph: Any) -> None:
+    """Runs the graph, and the `once` calls that outlast it. Raises why the attempt has failed, if it has."""
+    gate = guard.gate
+    try:
+        await gate.run(graph)
+    except Exception as error:
+        # A node that has timed out in a `once` call will find its result.
+        if gate.is_open or not isinstance(error, NodeTimeoutError):
+            gate.stop(error)
+    await guard.finish()
+    if gate.error:
+        raise gate.error
+
+
+def _handle_failure(error: Exception, meter: Meter) -> None:
+    """Passes on how long providers want us to wait. Raises `Fatal` if another attempt would fail as well."""
+    failure, of_models = Failure.of(error), meter.failures()
+    if waits := [it.retry_after_s for it in (failure, *of_models) if it.retry_after_s is not None]:
+        current_step().retry_after(max(waits))
+    # The 404 of a service that a node asks may pass.
+    is_refused = failure.is_final and (hasattr(error, "status_code") or failure in of_models)
+    if is_refused or isinstance(error, (GraphRecursionError, InvalidUpdateError)):
+        raise Fatal(described(error)) from error
+
+
+def _output_of(graph: CompiledStateGraph, values: Any) -> Any:
+    if isinstance(graph.stream_channels, str):
+        return values
+    if isinstance(graph.output_channels, str):
+        return values.get(graph.output_channels)
+    return {name: values[name] for name in graph.output_channels if name in values}
