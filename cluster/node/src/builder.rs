@@ -17,6 +17,7 @@ use crate::cluster::{Cluster, Foundation};
 use crate::error::NodeError;
 use crate::extension::Extensions;
 use crate::hosting::Offer;
+use crate::keys::KindList;
 use crate::members::boot::{next_boot, unix_ms};
 use crate::members::member::VISITOR_LABEL;
 use crate::members::membership::Membership;
@@ -54,6 +55,8 @@ pub struct NodeBuilder {
     pub(crate) kinds: Vec<Hosted>,
     pub(crate) programs: Programs,
     labels: Vec<String>,
+    /// The labels of the kinds whose keys this node hosts.
+    pub(crate) key_labels: Vec<String>,
     capacity: Option<Capacity>,
     devices: Vec<Device>,
     nodes_on_host: u32,
@@ -311,6 +314,8 @@ impl NodeBuilder {
                 return Err(NodeError::Kind(hosted.kind));
             }
         }
+        let mut labels = self.labels.clone();
+        let list = KindList::split(&mut labels, &self.key_labels)?;
         let (mut total, store) = self.resources(host::detect);
         let store = Store::new(id, &store, system.runtime().clone());
         let store = store.map_err(NodeError::Spill)?;
@@ -320,7 +325,8 @@ impl NodeBuilder {
             id,
             engine: engine.clone(),
             system: system.clone(),
-            offer: Offer { total, kinds, labels: self.labels.clone() },
+            offer: Offer { total, kinds, labels },
+            list,
             membership: Membership::new(id, seeds, self.gossip.clone(), &self.labels),
             store,
             shared_memory: SharedMemory::new(!self.store.is_private()),

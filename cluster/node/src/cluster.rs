@@ -11,6 +11,7 @@ use crate::groups::exchange::Groups;
 use crate::groups::protocol::GroupMsg;
 use crate::hosting::protocol::HostingMsg;
 use crate::hosting::{Hosting, Offer};
+use crate::keys::{KindList, KindLists};
 use crate::members::membership::Membership;
 use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Changes;
@@ -41,6 +42,7 @@ pub(crate) struct Cluster {
     pub(crate) monitors: Arc<Monitors>,
     pub(crate) names: Arc<Names>,
     pub(crate) groups: Arc<Groups>,
+    pub(crate) lists: Arc<KindLists>,
     pub(crate) objects: Arc<Objects>,
     pub(crate) hosting: Arc<Hosting>,
     pub(crate) trees: Arc<Trees>,
@@ -54,6 +56,7 @@ pub(crate) struct Foundation {
     pub(crate) engine: Engine,
     pub(crate) system: Engine,
     pub(crate) offer: Offer,
+    pub(crate) list: Option<KindList>,
     pub(crate) membership: Membership,
     pub(crate) store: Store,
     pub(crate) shared_memory: SharedMemory,
@@ -63,7 +66,7 @@ pub(crate) struct Foundation {
 
 impl Cluster {
     pub(crate) fn new(parts: Foundation) -> Arc<Self> {
-        let Foundation { id, engine, system, offer, membership, .. } = parts;
+        let Foundation { id, engine, system, offer, list, membership, .. } = parts;
         let Foundation { store, shared_memory, extensions, message_bytes_max, .. } = parts;
         let changes = Arc::<Changes>::default();
         let peers = Arc::new(Peers::new(id, engine, system, membership, changes.clone()));
@@ -74,6 +77,7 @@ impl Cluster {
             monitors: Monitors::new(routing.clone()),
             names: Names::new(peers.clone()),
             groups: Groups::new(routing.clone()),
+            lists: KindLists::new(peers.clone(), list),
             objects: Objects::new(peers.clone(), store, shared_memory),
             trees: Trees::new(routing.clone(), hosting.clone()),
             pending: Arc::new(WaitingDemand::new(peers.clone())),
@@ -110,6 +114,7 @@ impl Cluster {
             weak(&self.names),
             weak(&self.groups),
             weak(&self.objects),
+            weak(&self.lists),
             // Last, the actors that ran there are started elsewhere, and services adapt.
             weak(&self.hosting),
             weak(&self.trees),

@@ -63,4 +63,14 @@ pub enum NodeError {
     /// Two hosted kinds have the same name.
     #[error("two hosted kinds have the name {0:?}: give each its own name in `kind!`")]
     Kind(&'static str),
+    /// The node has more kinds of keyed actors, entities and workflows than it can host.
+    #[error(
+        "the node has {count} kinds of workflows, entities, sinks, projections and keyed actors, \
+         and the limit is {}: drop the versions that have no open runs, or spread the kinds over several nodes",
+        crate::keys::KINDS_MAX
+    )]
+    TooManyKinds {
+        /// The number of its kinds.
+        count: usize,
+    },
 }

@@ -12,7 +12,7 @@ use mobula_actors::{CallError, Kind, Why};
 use mobula_node::{Member, Node, Standing};
 
 use crate::limits::VIEW_INTERVAL;
-use crate::sharding::Shard;
+use crate::sharding::{self, Shard};
 use crate::shards::Shards;
 
 /// The number of peers that are asked.
@@ -57,7 +57,7 @@ impl<A: Kind> Shards<A> {
         let is_missing = |member: &Member| {
             // The labels of a suspected member are not known.
             let may_host = member.standing != Standing::Alive
-                || member.labels.iter().any(|label| label == self.activations.label());
+                || sharding::may_host(&node, member, self.activations.label());
             may_host && member.standing != Standing::Gone && !self.knows(&node, member.node)
         };
         !lists.is_empty()

@@ -6,6 +6,8 @@ use mobula_node::keys;
 
 /// The maximum length of a key.
 pub const KEY_BYTES_MAX: usize = keys::KEY_BYTES_MAX;
+/// The number of kinds on one node, together with those of entities, workflows, sinks and projections.
+pub const KINDS_MAX: usize = keys::KINDS_MAX;
 /// The maximum size of the checkpoint of one key.
 pub const STATE_BYTES_MAX: usize = 512 << 10;
 /// The number of messages that may wait for one key.

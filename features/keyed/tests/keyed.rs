@@ -146,6 +146,25 @@ async fn a_host_that_began_alone_starts_no_key_without_its_state() {
     assert_eq!(join_all((0..40).map(|key| save(&client, key, ""))).await, ["kept"; 40]);
 }
 
+#[tokio::test]
+async fn a_kind_without_a_label_of_its_own_keeps_its_state_over_a_join_and_a_drain() {
+    let client = member().start().await.unwrap();
+    let crowded = async || {
+        let node = (0..31).fold(member(), |node, n| node.label(n.to_string()));
+        let node = mobula_node::keys::offer(node, "keyed:test.other").host_keyed::<Note>();
+        node.join(client.addresses()).start().await.unwrap()
+    };
+    let first = crowded().await;
+    assert!(!first.members()[0].labels.contains(&"keyed:test.note".into()));
+    join_all((0..40).map(|key| save(&client, key, "kept"))).await;
+    let second = crowded().await;
+    assert_eq!(join_all((0..40).map(|key| save(&second, key, ""))).await, ["kept"; 40]);
+    settled(&[&first, &second]).await;
+    first.drain(PATIENCE).await;
+    first.stop().await;
+    assert_eq!(join_all((0..40).map(|key| save(&client, key, ""))).await, ["kept"; 40]);
+}
+
 /// KT-1.
 #[tokio::test]
 async fn an_idle_actor_sleeps_and_wakes_with_all_messages_in_order() {

@@ -8,9 +8,9 @@ use mobula_actors::carrier::Carrier;
 use mobula_actors::id::NodeId;
 use mobula_actors::spawner::Hosted;
 
-use crate::Node;
 use crate::builder::{NodeBuilder, Prepare};
 use crate::hosting::exclusive::OwnershipAuthority;
+use crate::{Member, Node};
 
 /// How long a starting node waits for the records of the other members.
 const RECORDS_WITHIN: Duration = Duration::from_secs(3);
@@ -62,12 +62,15 @@ pub fn started(node: &Node) -> impl Future<Output = ()> + Send + use<> {
     async move { extensions.started().await }
 }
 
-/// Waits until the node has met its seeds and has the labels of all members that they know. Gives
+/// Waits until the node has met its seeds and has the labels and kinds of all members that they know. Gives
 /// up after a few seconds, because a node starts even if its seeds are missing.
 pub async fn joined(node: &Node) {
     let Some(cluster) = node.cluster() else { return };
     let (others, membership) = (cluster.peers.everybody().await, &cluster.peers.membership);
-    let has_all_records = |_: &[_]| {
+    let has_all_records = |members: &[Member]| {
+        if members.iter().filter_map(|it| cluster.lists.of(it)).any(|list| !list.has_arrived()) {
+            return false;
+        }
         let recorded = membership.known(|member, record| record.map(|_| member.node));
         others.iter().all(|other| recorded.contains(&Some(*other)) || membership.is_gone(*other))
     };

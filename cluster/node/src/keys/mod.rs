@@ -4,6 +4,8 @@
 mod carrier;
 mod directory;
 mod handover;
+mod lists;
+mod roster;
 mod routes;
 mod view;
 
@@ -14,6 +16,8 @@ use mobula_actors::carrier::KeyResolver;
 pub use self::carrier::{KeyCarrier, check_key};
 pub use self::directory::{Directory, gateway_id};
 pub use self::handover::{actor_of_key, dead_letter, groups_of, is_earlier_release, rejoin};
+pub(crate) use self::lists::{KindList, KindLists};
+pub use self::lists::{may_host, offer};
 pub(crate) use self::routes::KeyMsg;
 pub use self::view::{Shard, View, hash_of, shard_of};
 use crate::Node;
@@ -22,6 +26,8 @@ pub use crate::routing::mail::Mail;
 
 /// The maximum length of a key.
 pub const KEY_BYTES_MAX: usize = 255;
+/// The number of kinds that a node can host, counting those of keyed actors, entities and workflows.
+pub const KINDS_MAX: usize = 4_096;
 /// The number of messages that may wait for one key.
 pub const WAITING_MAX: usize = 1_024;
 /// How often a node looks for changes among the hosts of a kind.
@@ -31,7 +37,7 @@ pub const VIEW_INTERVAL: Duration = Duration::from_millis(25);
 pub(crate) fn attach(node: &Node) {
     if let Some(cluster) = node.cluster() {
         // This fails only if the node is stopping.
-        let _ = cluster.peers.receive::<KeyMsg>(&cluster.peers);
+        let _ = cluster.peers.receive::<KeyMsg>(&cluster.lists);
     }
     let weak = node.downgrade();
     node.0.engine.attached::<KeyResolver>().0.get_or_init(|| {

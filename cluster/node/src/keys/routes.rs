@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::WAITING_MAX;
 use super::carrier::KeyCarrier;
 use super::directory::{Directory, gateway_id};
+use super::lists::KindLists;
 use super::view::Shard;
 use crate::Node;
 use crate::access::authority::Violation;
@@ -38,50 +39,48 @@ pub(super) enum Route {
     Changing(VecDeque<(KeyCarrier, Outgoing)>),
 }
 
-/// The requests with which senders and hosts keep messages in order. Earlier releases refuse them.
+/// The requests with which senders find hosts and keep messages in order. Earlier releases refuse them.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum KeyMsg {
     /// Answers when the earlier messages for this shard have reached an owner (KR-1).
     Settle { label: String, shard: Shard, settled: Reply<()> },
     /// Answers when the receiver sends no more messages for these keys to the sender, which leaves.
     Leaving { label: String, known: Reply<()> },
+    /// Asks for the kinds of the receiver that have no label of their own.
+    List { kinds: Reply<Vec<u64>> },
 }
 protocol!(KeyMsg = "mobula.keys/1", cold);
 
 impl NodeProtocol for KeyMsg {
-    type Module = Peers;
+    type Module = KindLists;
 
-    /// Neither changes anything.
-    fn right(&self, _: NodeId, _: &Peers) -> Option<Verb> {
+    /// None of them changes anything.
+    fn right(&self, _: NodeId, _: &KindLists) -> Option<Verb> {
         None
     }
 
-    fn check(&self, _: NodeId, _: &Peers) -> Result<(), Violation> {
+    fn check(&self, _: NodeId, _: &KindLists) -> Result<(), Violation> {
         Ok(())
     }
 
-    async fn handle(self, from: NodeId, peers: Arc<Peers>) {
-        let (Self::Settle { label, .. } | Self::Leaving { label, .. }) = &self;
-        let directory = Directory::existing(&peers.engine, label);
-        peers.system.runtime().spawn_boxed(
-            tokio::time::timeout(CONFIRM_TIMEOUT, async move {
-                match (self, directory) {
-                    (Self::Settle { shard, settled, .. }, Some(directory)) => {
-                        directory.settle(Some(shard)).await;
-                        settled.send(());
-                    }
-                    (Self::Leaving { known, .. }, Some(directory)) => {
-                        directory.forget(from).await;
-                        known.send(());
-                    }
-                    (
-                        Self::Settle { settled: reply, .. } | Self::Leaving { known: reply, .. },
-                        None,
-                    ) => reply.send(()),
-                }
-            })
-            .map(drop),
-        );
+    async fn handle(self, from: NodeId, lists: Arc<KindLists>) {
+        let (label, shard, reply) = match self {
+            Self::Settle { label, shard, settled } => (label, Some(shard), settled),
+            Self::Leaving { label, known } => (label, None, known),
+            Self::List { kinds } => return kinds.send(lists.own_kinds()),
+        };
+        let Some(directory) = Directory::existing(&lists.peers.engine, &label) else {
+            return reply.send(());
+        };
+        let confirm = async move {
+            match shard {
+                Some(_) => directory.settle(shard).await,
+                None => directory.forget(from).await,
+            }
+            reply.send(());
+        };
+        let confirm = tokio::time::timeout(CONFIRM_TIMEOUT, confirm).map(drop);
+        lists.peers.system.runtime().spawn_boxed(confirm);
     }
 }
 

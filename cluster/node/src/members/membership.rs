@@ -186,6 +186,12 @@ impl Membership {
         self.driven().visitors.contains(&node)
     }
 
+    /// Returns the labels of one member, which are empty until its record or its profile has arrived.
+    pub(crate) fn labels_of(&self, node: NodeId) -> Vec<String> {
+        let driven = self.driven();
+        driven.record_of(node, self.now()).map(|record| record.labels.clone()).unwrap_or_default()
+    }
+
     /// All nodes in the view of this node, itself first.
     pub(crate) fn members(&self) -> Vec<Member> {
         self.known(|member, _| member)
@@ -402,11 +408,7 @@ impl Driven {
         if self.visitors.contains(&node) {
             return false;
         }
-        // Profiles spread at once only in a large cluster, and records only within a section.
-        let row =
-            self.gossip.all_rows(now).find(|row| (row.key, row.boot) == (node.key, node.boot));
-        let record = row.map(|row| row.record).or_else(|| Some(self.gossip.profile(node.key)?.0));
-        if !record.is_some_and(|record| has_visitor_label(&record.labels)) {
+        if !self.record_of(node, now).is_some_and(|record| has_visitor_label(&record.labels)) {
             return false;
         }
         let gossip = &self.gossip;
@@ -414,6 +416,13 @@ impl Driven {
             |visitor: &NodeId| gossip.member(visitor.key).is_some_and(|it| it.boot == visitor.boot);
         self.visitors.retain(|visitor| *visitor == me || is_known(visitor));
         self.visitors.insert(node)
+    }
+
+    fn record_of(&self, node: NodeId, now: Time) -> Option<&Record> {
+        // Profiles spread at once only in a large cluster, and records only within a section.
+        let row =
+            self.gossip.all_rows(now).find(|row| (row.key, row.boot) == (node.key, node.boot));
+        row.map(|row| row.record).or_else(|| Some(self.gossip.profile(node.key)?.0))
     }
 
     fn note_gone(&mut self, node: NodeId) {

@@ -28,7 +28,7 @@ use tokio::time::sleep;
 use super::inbox::{HostedKind, Inbox, Queued};
 use super::mentions::Mentions;
 use super::reference::forward;
-use super::{Directory, Shard, shard_of};
+use super::{Directory, Shard, may_host, shard_of};
 use crate::limits::VIEW_INTERVAL;
 
 /// The number of keys up to which the table is not worth shrinking.
@@ -103,10 +103,12 @@ impl<M: Protocol> Activations<M> {
         activate: Arc<dyn Activate<M>>,
     ) -> Result<(), Fault> {
         // A node lists itself first.
-        let me = node.and_then(|node| node.members().into_iter().next());
-        if me.is_some_and(|me| !me.labels.contains(&self.kind.label)) {
+        let is_published =
+            |node: &Node| node.members().first().is_none_or(|me| may_host(node, me, self.label()));
+        if !node.is_none_or(is_published) {
             return Err(Fault::new(format!(
-                "cannot publish the label {:?}: a node has at most 32 labels of 256 bytes each",
+                "cannot publish that the node hosts {:?}: a node has at most 32 labels of 256 bytes \
+                 each, and its kinds need one of them; give it fewer or shorter labels",
                 self.label()
             )));
         }
@@ -316,13 +318,11 @@ impl<M: Protocol> Activations<M> {
 
     /// Evicts the keys that a change of the view has moved, until the node ends.
     async fn follow(self: Arc<Self>, directory: Arc<Directory>) {
-        let mut seen = Arc::default();
-        while directory.node().is_some() {
-            sleep(VIEW_INTERVAL).await;
-            let view = directory.view();
-            if !Arc::ptr_eq(&view, &seen) {
+        let (mut changes, mut seen) = (directory.changes(), Arc::default());
+        while changes.changed().await.is_ok() {
+            let has_changed = !Arc::ptr_eq(&std::mem::replace(&mut seen, directory.view()), &seen);
+            if has_changed && self.count() > 0 {
                 self.evict(|shard| !self.is_local(shard));
-                seen = view;
             }
         }
         self.close();

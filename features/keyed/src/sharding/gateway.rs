@@ -8,7 +8,7 @@ use mobula_actors::id::NodeId;
 use mobula_actors::{Actor, Context, Engine, Fault, Protocol, SpawnError, Why, wire};
 use mobula_node::NodeBuilder;
 use mobula_node::extension::{self, Prepare};
-use mobula_node::keys::{check_key, gateway_id};
+use mobula_node::keys::{check_key, gateway_id, offer};
 
 use super::activations::Activations;
 use super::reference::Addressed;
@@ -20,7 +20,7 @@ const FULL_PAUSE: Duration = Duration::from_millis(1);
 
 /// Makes a node a host of the kind of `activations`.
 pub fn host<M: Protocol>(builder: NodeBuilder, activations: &Arc<Activations<M>>) -> NodeBuilder {
-    extension::prepare(builder.label(activations.label()), Gateway(activations.clone()))
+    extension::prepare(offer(builder, activations.label()), Gateway(activations.clone()))
 }
 
 struct Gateway<M>(Arc<Activations<M>>);

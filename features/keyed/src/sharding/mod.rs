@@ -17,5 +17,5 @@ pub use activations::{Activate, Activations};
 pub use gateway::host;
 pub(crate) use inbox::{Backlog, Place, Queued};
 pub use inbox::{Event, Inbox};
-pub use mobula_node::keys::{Directory, Shard, View, check_key, shard_of};
+pub use mobula_node::keys::{Directory, Shard, View, check_key, may_host, shard_of};
 pub use reference::reference;
