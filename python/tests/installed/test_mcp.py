@@ -8,6 +8,7 @@ import shutil
 import socket
 import subprocess
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import mobula
@@ -181,25 +182,27 @@ class OnCluster(TestCase):
             self.assertEqual((run.result(PATIENCE_S), self.bank.payments[run.id]), ({"cents": 5}, 1))
         self.assertNotIn("expired", self.bank.plans)
 
-    def settle(self, run, value, status=0):
+    def settle(self, run, value, status):
         self.assertRaisesRegex(mobula.WorkflowStuck, "in doubt", run.result, PATIENCE_S)
         command = "mobula", "flows", "--journal=tools.db", "settle", run.id, "--done", json.dumps(value)
         return "".join(self.cluster.run(*command, status=status))
 
     def test_a_call_is_settled_with_the_value_of_the_tool_or_with_the_whole_result(self):
         wrapped = self.start("wrapped", "Account_deposit", "tools/call 502", key="settled")
-        plain, whole = self.pay("plain", "invalid"), self.pay("whole", "invalid")
-        for wrong in None, {"cents": "many"}:
-            self.assertIn("cannot be taken as a value of the tool 'pay'", self.settle(plain, wrong, status=1))
-        for run, value, result in [
-            (wrapped, 7, {"result": 7}),
-            (plain, {"cents": 7}, {"cents": 7}),
-            (whole, {"content": [], "structuredContent": {"cents": 7}}, {"cents": 7}),
-        ]:
-            self.settle(run, value)
-            eventually(lambda: run.status().status == "completed")  # noqa: B023
-            self.assertEqual(run.result(PATIENCE_S), result)
-        self.assertEqual([self.bank.payments[it] for it in ("plain", "whole")], [1, 1])
+        plain, whole, null, unfit = (self.pay(it, "invalid") for it in ("plain", "whole", "null", "unfit"))
+        values = 7, {"cents": 7}, {"content": [], "structuredContent": {"cents": 8}}, None, {"cents": "many"}
+        # Each command waits for the node's next look at the journal.
+        with ThreadPoolExecutor(5) as pool:
+            outputs = list(
+                pool.map(self.settle, [wrapped, plain, whole, null, unfit], values, [0, 0, 0, 1, 1])
+            )
+        for run, output in zip([null, unfit], outputs[3:]):
+            self.assertIn("cannot be taken as a value of the tool 'pay'", output)
+            self.assertEqual(run.status().status, "stuck")
+        eventually(lambda: all(it.status().status == "completed" for it in (wrapped, plain, whole)))
+        results = [it.result(PATIENCE_S) for it in (wrapped, plain, whole)]
+        self.assertEqual(results, [{"result": 7}, {"cents": 7}, {"cents": 8}])
+        self.assertEqual([self.bank.payments[it.id] for it in (plain, whole, null, unfit)], [1] * 4)
 
     def test_a_call_that_has_not_arrived_is_repeated_or_fails_without_doubt(self):
         run = self.start("busy", "Account_deposit", "tools/list 503 tools/call 429", key="busy")
