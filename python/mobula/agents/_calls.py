@@ -1,72 +1,91 @@
-"""What the adapters share: how a call of a model or a tool becomes a step, and what it costs."""
+"""What the adapters share: how a call becomes a step, and what the requests of a model call cost."""
 
 from __future__ import annotations
 
+import hashlib
 import json
-from collections.abc import Awaitable
-from dataclasses import dataclass
+from collections.abc import Awaitable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any, Callable
 
 from .._durable.attempts import current_step
 from .._durable.errors import Fatal, described
 from .._durable.flow import Flow
-from .._durable.limits import COUNT_MAX
-from .._durable.queues import Queue
-from .._openai_client import is_refused_for_good
+from .._durable.providers import Failure
 
-MAX_TOKENS = 4_096
-# Providers add a template of their own, and several hundred tokens that explain tools to the model.
-EXTRA_TOKENS = 1_024
-RETRIES = 10
+LIMITS = ("max_tokens", "max_completion_tokens", "max_output_tokens")
 
 Call = Callable[[], Awaitable[Any]]
 
 
-@dataclass(frozen=True)
-class ModelOptions:
-    """The options of model calls, as both adapters take them."""
-
-    max_tokens: int
-    extra_tokens: int
-    queue: Queue | None
-    retries: int
-    stream: bool
-
-    def __post_init__(self) -> None:
-        for name, least in ("max_tokens", 1), ("extra_tokens", 0), ("retries", 0):
-            value = getattr(self, name)
-            if type(value) is not int or not least <= value <= COUNT_MAX:
-                raise ValueError(f"`{name}` must be a whole number from {least} on, not {value!r}")
-        if self.queue is not None and not isinstance(self.queue, Queue):
-            raise TypeError(f"`queue` must be a `mobula.Queue`, not {self.queue!r}")
-
-    def for_step(self, request: bytes, max_tokens: int) -> dict[str, Any]:
-        """The options of the step that sends this request. No token of a text is shorter than a byte."""
-        tokens = len(request) + max_tokens + self.extra_tokens
-        return {"reserve": {"tokens": tokens}, "queue": self.queue, "retries": self.retries}
-
-
-async def step(flow: Flow, name: str, call: Call, **options: Any) -> Any:
-    """Runs a call as a step.
-
-    Its result is stored as a text in JSON, whose numbers have no limit, unlike those of MessagePack.
-    """
+async def step(flow: Flow, name: str, call: Call, *inputs: Any, **options: Any) -> Any:
+    """Runs a call as a step. A replay must reach it with the same `inputs`."""
 
     async def body() -> str:
-        return json.dumps(await call(), separators=(",", ":"))
+        return as_result(await call())
 
+    flow = flow._depending_on(*inputs) if inputs else flow
     return json.loads(await flow.options(name=name, returns=str, **options).step(body))
 
 
-def charge(tokens: int) -> None:
-    """States what a model has reported. If that is nothing, the whole reservation counts."""
-    if tokens:
-        current_step().spent("tokens", tokens)
+def as_result(value: Any) -> str:
+    """A result is stored as a text in JSON, whose numbers have no limit, unlike those of MessagePack."""
+    return json.dumps(value, separators=(",", ":"))
 
 
-def handle_refusal(error: Exception, status: int) -> None:
-    """Returns the reservation if the provider has done no work. Raises `Fatal` if it never would."""
-    if 400 <= status < 500 or status == 503:
-        current_step().spent("tokens", 0)
-    if is_refused_for_good(status):
-        raise Fatal(described(error)) from error
+def marks_toolsets(flow: Flow) -> bool:
+    """Whether the history says which toolsets the run has had. Call this before each run of an agent."""
+    return flow.patched("mobula.toolsets")
+
+
+def has_toolset(flow: Flow, *names: str) -> bool:
+    """Is false for a run that had passed this place before the toolset existed, and has no step for it."""
+    digest = hashlib.sha256(as_result(names).encode()).hexdigest()[:12]
+    return not marks_toolsets(flow) or flow.patched(f"mobula.toolset.{digest}")
+
+
+def warn_of_new_toolset(flow: Flow, agent: str, toolset: str) -> None:
+    flow._warn(f"the agent {agent!r} goes on without {toolset}, which was added after this run had begun")
+
+
+def own_limit(*settings: Any) -> int | None:
+    """The limit for an answer that one of these dicts of the program sets."""
+    limits = (it.get(name) for it in settings if isinstance(it, Mapping) for name in LIMITS)
+    return next(filter(None, limits), None)
+
+
+class Bill:
+    """What one attempt of a model call has cost. It may send several requests, as a fallback does."""
+
+    def __init__(self, reserved: int) -> None:
+        self.reserved, self.tokens = reserved, 0
+        #: The limit of the latest request, if it was Mobula that set it.
+        self.imposed_limit: int | None = None
+
+    def add(self, reported: int) -> None:
+        """A request whose usage is not reported counts as a whole reservation."""
+        self.tokens += reported or self.reserved
+        current_step().spent("tokens", self.tokens)
+
+    def add_failure(self, error: Exception, *, is_unsent: bool) -> None:
+        if is_unsent or Failure.of(error).is_free:
+            current_step().spent("tokens", self.tokens)
+        else:
+            self.add(0)
+
+    @contextmanager
+    def attempt(self, is_final: Callable[[Exception], bool]) -> Iterator[None]:
+        """Passes on how long the provider wants a pause, and ends the retries where they cannot help."""
+        try:
+            yield
+        except Fatal:
+            raise
+        except Exception as error:
+            failure = Failure.of(error)
+            failure._replace(is_free=False).report()
+            if not failure.is_final and not is_final(error):
+                raise
+            text = described(error)
+            if self.imposed_limit and any(name in text for name in LIMITS):
+                text += f" (Mobula has set a limit of {self.imposed_limit} tokens: change `max_tokens`)"
+            raise Fatal(text) from error

@@ -6,20 +6,24 @@ runner sees all of these runs.
 
 from __future__ import annotations
 
+import asyncio
 import copy
 import weakref
 from dataclasses import replace
 from typing import Any
 
-from agents import Handoff, Model, ModelRetrySettings, ModelSettings, RunConfig, RunState
+from agents import Handoff, Model, ModelRetrySettings, ModelSettings, RunConfig, RunHooks, RunState
 from agents.run import get_default_agent_runner, set_default_agent_runner
 
 from .._durable.errors import StepFailed
 from .._durable.flow import current_flow
+from ._openai_answers import tokens_of
 from ._openai_models import SteppedModel, SteppedProvider
+from ._openai_servers import stepped_servers
 from ._openai_sessions import SteppedSession
 from ._openai_steps import Run, current_run
-from ._openai_tools import IS_COPY, stepped_server, stepped_tool
+from ._openai_tools import IS_COPY, stepped_tool
+from ._tools import charge_tool, current_tool
 
 
 def install_runner() -> None:
@@ -28,7 +32,7 @@ def install_runner() -> None:
 
 
 class _Runner:
-    """Changes only the runs below `mobula.agents.openai.run`, and none in the body of a step."""
+    """Changes only the runs below `mobula.agents.openai.run`. Of those in a tool it counts the usage."""
 
     def __init__(self, runner: Any) -> None:
         self._runner = runner
@@ -38,8 +42,8 @@ class _Runner:
 
     async def run(self, agent: Any, input: Any, **options: Any) -> Any:
         if (run := _surrounding_run()) is None:
-            return await self._runner.run(agent, input, **options)
-        run = run._replace(agent=agent.name)
+            return await self._runner.run(agent, input, **_metered(options))
+        run = run._replace(agent=agent.name, once_tools=(*run.once_tools, []))
         config = options.get("run_config") or run.config
         config = RunConfig(**config) if isinstance(config, dict) else config
         if not isinstance(config.model_provider, SteppedProvider):
@@ -56,11 +60,17 @@ class _Runner:
         token = current_run.set(run)
         try:
             result = await self._runner.run(_Copies(run).of(agent), input, **options)
+        except asyncio.CancelledError:
+            text = f"the agent {agent.name!r} was cancelled after it had called a tool with `once`"
+            _end_after_once(run, StepFailed(text, is_unknown=True))
+            raise
         except Exception as error:
             run.check()
             # The SDK wraps the exception of a tool in one that would leave the workflow stuck.
             if isinstance(error.__cause__, StepFailed):
+                _end_after_once(run, error.__cause__)
                 raise error.__cause__ from None
+            _end_after_once(run, error)
             raise
         finally:
             current_run.reset(token)
@@ -70,7 +80,36 @@ class _Runner:
     def run_streamed(self, *args: Any, **options: Any) -> Any:
         if (run := _surrounding_run()) is not None:
             run.refuse("`on_stream` or `Runner.run_streamed`", "read the stream of the workflow instead")
-        return self._runner.run_streamed(*args, **options)
+        return self._runner.run_streamed(*args, **_metered(options))
+
+    def run_sync(self, *args: Any, **options: Any) -> Any:
+        return self._runner.run_sync(*args, **_metered(options))
+
+
+class _Meter(RunHooks):  # type: ignore[misc]
+    """Charges the step of a tool for each answer of a model, and calls the hooks of the program."""
+
+    def __init__(self, hooks: Any) -> None:
+        self._hooks = hooks
+        for name in dir(RunHooks()):
+            if name.startswith("on_") and name != "on_llm_end":
+                setattr(self, name, getattr(hooks, name))
+
+    async def on_llm_end(self, context: Any, agent: Any, response: Any) -> None:
+        charge_tool(tokens_of(response.usage))
+        await self._hooks.on_llm_end(context, agent, response)
+
+
+def _metered(options: dict[str, Any]) -> dict[str, Any]:
+    if current_tool.get() is None:
+        return options
+    return {**options, "hooks": _Meter(options.get("hooks") or RunHooks())}
+
+
+def _end_after_once(run: Run, error: Exception) -> None:
+    """The model of the agent around this one would read that nothing was done, and ask for it again."""
+    if len(run.once_tools) > 1 and run.once_tools[-1] and run.flow.patched("mobula.once-in-agent"):
+        run.endings.append(error)
 
 
 def _surrounding_run() -> Run | None:
@@ -112,7 +151,7 @@ class _Copies:
         if isinstance(agent.model, Model):
             copied.model = SteppedModel.of(agent.model)
         copied.tools = [stepped_tool(tool, self._run) for tool in agent.tools]
-        copied.mcp_servers = [stepped_server(server) for server in agent.mcp_servers]
+        copied.mcp_servers = stepped_servers(agent)
         copied.handoffs = [
             self._handoff(it) if isinstance(it, Handoff) else self.of(it) for it in agent.handoffs
         ]

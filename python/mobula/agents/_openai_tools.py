@@ -1,23 +1,23 @@
-"""The function tools and MCP servers of OpenAI's Agents SDK as steps."""
+"""The function tools of OpenAI's Agents SDK as steps."""
 
 from __future__ import annotations
 
-import asyncio
 import copy
 import json
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import suppress
+from functools import partial, wraps
 from typing import Any
 
 import agents
-from agents import FunctionTool, ModelBehaviorError, ShellTool, UserError, function_span
+from agents import FunctionTool, ModelBehaviorError, ShellTool, Usage, UserError, function_span
 from agents.tool import _DEFAULT_FAILURE_HANDLED_ATTR
+from agents.usage import deserialize_usage, serialize_usage
 from agents.util._approvals import evaluate_function_tool_approval
-from mcp.types import CallToolResult, Tool
 from pydantic_core import to_jsonable_python
 
 from .._durable.errors import Fatal, described
 from ._openai_steps import Run, active_run
+from ._tools import as_returned, current_tool, watching
 
 # The attributes that mark an object of the SDK.
 ONCE = "_mobula_once"
@@ -62,12 +62,19 @@ def stepped_tool(tool: Any, run: Run) -> Any:
         check_tool(tool, run)
         return tool
 
+    is_once, options = hasattr(tool, ONCE), {}
+    own = tool if is_once else watched(tool, is_once=False)
+    # The SDK's timer would tell the model to try again. That of the step leaves the call in doubt.
+    if is_once and tool.timeout_seconds is not None and run.flow.patched("mobula.once-timeout"):
+        options["timeout"] = tool.timeout_seconds
+
     async def invoke(context: Any, arguments: str) -> Any:
         if (run := active_run()) is None:
             return await tool.on_invoke_tool(context, arguments)
-        stored = await run.step(
-            f"tool.{tool.name}", lambda: _call(tool, context, arguments, run), once=hasattr(tool, ONCE)
-        )
+        call, settled = partial(_call, own, context, arguments, run), partial(_settled, tool)
+        stored = await run.tool_step(tool.name, call, context.context, settled, once=is_once, **options)
+        if "usage" in stored:
+            context.usage.add(deserialize_usage(stored["usage"]))
         if "error" in stored:
             # The SDK exempts this message from the schema of the output.
             setattr(context, _DEFAULT_FAILURE_HANDLED_ATTR, True)
@@ -81,26 +88,60 @@ def stepped_tool(tool: Any, run: Run) -> Any:
 
     copied = copy.copy(tool)
     copied.on_invoke_tool = invoke
+    if options:
+        copied.timeout_seconds = None
     if callable(tool.needs_approval):
         copied.needs_approval = needs_approval
     setattr(copied, IS_COPY, True)
     return copied
 
 
-async def _call(tool: Any, context: Any, arguments: str, run: Run) -> dict[str, Any]:
+def watched(tool: Any, *, is_once: bool) -> Any:
+    """Returns a copy whose step learns of an exception before the SDK makes a message to the model of it."""
+    copied = copy.copy(tool)
+    invoker = copied.on_invoke_tool
+    function = getattr(invoker, "_invoke_tool_impl", invoker)
+
+    @wraps(function)
+    async def invoke(context: Any, arguments: str) -> Any:
+        # Invalid arguments never reach the tool, so they leave nothing in doubt.
+        if current_tool.get() and function is not invoker and context._function_tool_arguments is None:
+            context._function_tool_arguments = invoker.prepare_arguments(arguments, context.tool_name)
+        with watching(tool.name, is_once, lambda error: False):
+            return await function(context, arguments)
+
+    if function is invoker:
+        copied.on_invoke_tool = invoke
+    else:
+        invoker._invoke_tool_impl = invoke
+    return copied
+
+
+async def _call(tool: Any, context: Any, arguments: str, run: Run, working_copy: Any) -> dict[str, Any]:
     context = copy.copy(context)
+    before = copy.deepcopy(context.usage)
+    context.context, context.usage = working_copy, copy.deepcopy(before)
     with function_span(tool.name) as span:
         try:
             output = await tool.on_invoke_tool(context, arguments)
         except (ModelBehaviorError, UserError) as error:
-            # With `once`, `Fatal` would claim that the tool has had no effect.
-            if hasattr(tool, ONCE):
-                raise
             raise Fatal(described(error)) from error
         if run.config.trace_include_sensitive_data:
             span.span_data.input, span.span_data.output = arguments, output
     is_error = getattr(context, _DEFAULT_FAILURE_HANDLED_ATTR, False)
-    return {"error" if is_error else "output": _storable(tool, output)}
+    return {"error" if is_error else "output": _storable(tool, output), **_added(before, context.usage)}
+
+
+def _added(before: Any, after: Any) -> dict[str, Any]:
+    """What an agent in the tool has added to the usage of the run, which a replay must add too."""
+    counts = "requests", "input_tokens", "output_tokens", "total_tokens"
+    added = {name: getattr(after, name) - getattr(before, name) for name in counts}
+    return {"usage": serialize_usage(Usage(**added))} if any(added.values()) else {}
+
+
+def _settled(tool: Any, value: Any) -> dict[str, Any]:
+    function = getattr(tool.on_invoke_tool, "_get_wrapped_callable", lambda: None)()
+    return {"output": _storable(tool, as_returned(value, function if callable(function) else None))}
 
 
 def _storable(tool: Any, output: Any) -> Any:
@@ -114,65 +155,3 @@ def _storable(tool: Any, output: Any) -> Any:
         if repr(json.loads(json.dumps(output))) == repr(output):
             return output
     return str(output)
-
-
-def stepped_server(server: Any) -> Any:
-    """A copy keeps the server's guardrails and its rules for approval."""
-    if hasattr(server, IS_COPY):
-        return server
-    listed: list[Any] | None = None
-
-    async def list_tools(*args: Any, **options: Any) -> list[Any]:
-        nonlocal listed
-
-        async def call() -> Any:
-            async with _connected(server) as connected:
-                return [_plain(tool) for tool in await connected.list_tools(*args, **options)]
-
-        if (run := active_run()) is None:
-            return [Tool.model_validate(tool) for tool in await call()]
-        # A filter that is a function may choose other tools in each turn.
-        is_cached = getattr(server, "cache_tools_list", False) and not callable(server.tool_filter)
-        if listed is None or not is_cached:
-            listed = await run.step("list_tools", call)
-        return [Tool.model_validate(tool) for tool in listed or ()]
-
-    async def call_tool(tool_name: str, *args: Any, **options: Any) -> Any:
-        async def call() -> Any:
-            async with _connected(server, is_once=hasattr(server, ONCE)) as connected:
-                with function_span(tool_name):
-                    return _plain(await connected.call_tool(tool_name, *args, **options))
-
-        if (run := active_run()) is None:
-            return CallToolResult.model_validate(await call())
-        stored = await run.step(f"tool.{tool_name}", call, once=hasattr(server, ONCE))
-        return CallToolResult.model_validate(stored)
-
-    copied = copy.copy(server)
-    copied.list_tools, copied.call_tool = list_tools, call_tool
-    setattr(copied, IS_COPY, True)
-    return copied
-
-
-@asynccontextmanager
-async def _connected(server: Any, is_once: bool = False) -> AsyncIterator[Any]:
-    """Each step has a connection of its own, since the task that opens one must also close it."""
-    own = copy.copy(server)
-    for name, value in vars(server).items():
-        if isinstance(value, (asyncio.Lock, AsyncExitStack)):
-            setattr(own, name, type(value)())
-    try:
-        await own.connect()
-    except Exception as error:
-        # No request has been sent, so the call is not in doubt.
-        if is_once:
-            raise Fatal(described(error)) from error
-        raise
-    try:
-        yield own
-    finally:
-        await own.cleanup()
-
-
-def _plain(message: Any) -> Any:
-    return message.model_dump(mode="json", by_alias=True, exclude_none=True)

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import copy
+from collections.abc import Awaitable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Callable
+from typing import Any, Callable, get_origin
 
-from pydantic_ai import UserError
+import anyio
+from pydantic_ai import ToolReturn, UserError
 from pydantic_ai._utils import _disable_threads
 from pydantic_ai.durable_exec import (
     DurableOperationBackend,
@@ -15,19 +19,28 @@ from pydantic_ai.durable_exec import (
     ModelRequestId,
     ParameterTransports,
     ToolsetCallToolId,
+    ToolsetGetInstructionsId,
+    ToolsetGetToolsId,
     durable_unit_scope,
-    is_non_retryable,
     record_durable_unit,
 )
+from pydantic_ai.durable_exec._toolset import DynamicToolsResult, _ToolReturn, record_child_workflow_usage
 
+from .._durable import values
 from .._durable.attempts import current_step
 from .._durable.errors import Fatal, StepFailed, described
-from .._durable.flow import current_flow
-from ._calls import ModelOptions, step
-from ._pydantic_models import ask, bounded, model_error
+from .._durable.flow import Flow, current_flow
+from .._durable.providers import ModelOptions
+from ._calls import has_toolset, warn_of_new_toolset
+from ._contexts import step_with_context
+from ._pydantic_models import ask, compact, inputs_of, is_final, model_error, step_options
+from ._pydantic_tools import options_of
+from ._tools import as_returned, tool_step
 
-METADATA_KEY = "mobula"
-TOOL_OPTIONS = ("once", "queue", "reserve", "retries", "timeout")
+# The ids of models that a run was given begin with this. They differ between processes.
+GIVEN_MODEL = "mobula-given-"
+
+Handler = Callable[[Any], Awaitable[Any]]
 
 
 class _Unshared:
@@ -48,22 +61,26 @@ class _Transports(ParameterTransports):  # type: ignore[misc]
         return _Unshared()
 
 
+@dataclass
 class Backend(DurableOperationBackend):  # type: ignore[misc]
+    agent: str
+    model_options: ModelOptions
+    #: Returns the checked metadata of a tool, or false for one that is no step.
+    config_of: Callable[[Any, str], Any]
+    #: Returns the model with an id, if it exists as an instance.
+    model_of: Callable[[str | None], Any]
+    #: Whether the program handles the events of models, which gives it their dependencies.
+    handles_events: bool
+
     parameter_transports = _Transports()
 
-    def __init__(self, agent: str, options: ModelOptions, options_of: Callable[[Any, str], Any]) -> None:
-        self._agent, self._options, self._options_of = agent, options, options_of
-
     def bind(self, operation: Any) -> _Operation:
-        return _Operation(operation, self._agent, self._options)
+        return _Operation(operation, self)
 
     def config_for_tool(self, operation: Any, *, tool: Any, tool_name: str) -> Any:
-        options = self._options_of(tool, tool_name)
-        if options is False:
+        if self.config_of(tool, tool_name) is False:
             return False
-        for name in options.keys() - TOOL_OPTIONS:
-            known = ", ".join(TOOL_OPTIONS)
-            raise UserError(f"the tool {tool_name!r} has the unknown option {name!r}: use one of {known}")
+        options = options_of(tool.tool_def)
         # Validating the arguments is a step too, but has none of the tool's effects and costs.
         return options if isinstance(operation.operation_id, ToolsetCallToolId) else {}
 
@@ -77,50 +94,115 @@ class Backend(DurableOperationBackend):  # type: ignore[misc]
 @dataclass
 class _Operation:
     operation: Any
-    agent: str
-    model_options: ModelOptions
+    backend: Backend
 
     async def __call__(self, params: Any, *, config: Any = None) -> Any:
-        kind, handler = self.operation.operation_id, self.operation.handler
-        if isinstance(kind, ModelRequestId):
-            params, options = bounded(params, self.model_options)
-            name = f"{self.agent}.model"
-        elif isinstance(kind, ModelCompactMessagesId):
-            _, options = bounded(params.request_context, self.model_options)
-            name = f"{self.agent}.compact"
-        elif isinstance(kind, ToolsetCallToolId):
-            return await self._step(f"{self.agent}.tool.{params.name}", partial(handler, params), config)
-        else:
-            name = JournalOperationNamer(self.agent).operation_name(kind)
-            return await self._step(name, partial(handler, params), config)
+        kind, flow, agent = self.operation.operation_id, current_flow(), self.backend.agent
+        if flow is None:
+            raise UserError(f"the agent {agent!r} runs in a workflow, and a step cannot make its calls")
+        if isinstance(kind, (ModelRequestId, ModelCompactMessagesId)):
+            return await self._model(flow, params)
+        if isinstance(kind, ToolsetCallToolId):
+            return await self._tool(flow, params, config or {})
+        is_listing = isinstance(kind, (ToolsetGetToolsId, ToolsetGetInstructionsId))
+        if is_listing and not has_toolset(flow, agent, kind.toolset_id):
+            warn_of_new_toolset(flow, agent, f"the toolset {kind.toolset_id!r}")
+            return _empty_listing(kind)
+        if (getattr(kind, "model_id", None) or "").startswith(GIVEN_MODEL):
+            kind = replace(kind, model_id=None)
+        name = JournalOperationNamer(agent).operation_name(kind)
+        with self._unit(self.operation.handler, params) as call:
+            return self._load(await step_with_context(flow, name, call, _deps(params), **(config or {})))
+
+    async def _model(self, flow: Flow, params: Any) -> Any:
+        kind, backend = self.operation.operation_id, self.backend
+        is_request = isinstance(kind, ModelRequestId)
+        request = params if is_request else params.request_context
+        options = step_options(request, backend.model_of(params.model_id), backend.model_options)
+        send = partial(
+            ask if is_request else compact, self.operation.handler, reserved=options["reserve"]["tokens"]
+        )
+        name = f"{backend.agent}.{'model' if is_request else 'compact'}"
+        deps = _deps(params) if backend.handles_events else None
         try:
-            return await self._step(name, partial(ask, handler, params), options)
+            with self._unit(send, params) as call:
+                return self._load(
+                    await step_with_context(flow, name, call, deps, *inputs_of(request), **options)
+                )
         except StepFailed as failure:
             if error := model_error(failure, kind.model_name):
                 raise error from failure
             raise
 
-    async def _step(self, name: str, call: Callable[[], Any], options: dict[str, Any] | None) -> Any:
-        flow, codec, options = current_flow(), self.operation.result_codec, options or {}
-        if flow is None:
-            raise UserError(f"{name} belongs to a run in a workflow, and cannot be called from a step")
+    async def _tool(self, flow: Flow, params: Any, options: dict[str, Any]) -> Any:
+        async def handler(params: Any) -> Any:
+            # What an agent in the tool adds to the usage of the run must be in the result, for replays.
+            ctx = replace(params.ctx, usage=copy.deepcopy(params.ctx.usage))
+            return await record_child_workflow_usage(ctx, self.operation.handler(replace(params, ctx=ctx)))
+
+        def settled(value: Any) -> Any:
+            return self.operation.result_codec.dump(_ToolReturn(as_returned(value, _function_of(params))))
+
+        name = f"{self.backend.agent}.tool.{params.name}"
+        # The timeout of a hook or a run would leave a tool running, and report it as not done.
+        is_shielded = bool(options.get("once")) and flow.patched("mobula.shield")
+        with self._unit(handler, params) as call, anyio.CancelScope(shield=is_shielded):
+            return self._load(await tool_step(flow, name, call, _deps(params), settled, **options))
+
+    @contextmanager
+    def _unit(self, handler: Handler, params: Any) -> Iterator[Handler]:
+        """Yields the body of a step, which takes the dependencies. Tells Pydantic AI whether it has run."""
         has_run = False
 
-        async def body() -> Any:
+        async def body(deps: Any) -> Any:
             nonlocal has_run
             has_run = True
             # A body inherits the context of the workflow, but its plain functions must not block the loop.
             _disable_threads.set(False)
             try:
                 with durable_unit_scope():
-                    return codec.dump(await call())
+                    return self.operation.result_codec.dump(await handler(_with_deps(params, deps)))
             except Exception as error:
-                # With `once`, `Fatal` would claim that the tool has had no effect.
-                if is_non_retryable(error) and not options.get("once"):
+                if is_final(error):
                     raise Fatal(described(error)) from error
                 raise
 
         try:
-            return codec.load(await step(flow, name, body, **options))
+            yield body
         finally:
             record_durable_unit(executed=has_run)
+
+    def _load(self, result: Any) -> Any:
+        return self.operation.result_codec.load(result)
+
+
+def _context_field(params: Any) -> str:
+    return "ctx" if hasattr(params, "ctx") else "run_context"
+
+
+def _deps(params: Any) -> Any:
+    return getattr(getattr(params, _context_field(params), None), "deps", None)
+
+
+def _with_deps(params: Any, deps: Any) -> Any:
+    if deps is None or deps is _deps(params):
+        return params
+    field = _context_field(params)
+    return replace(params, **{field: replace(getattr(params, field), deps=deps)})
+
+
+def _function_of(params: Any) -> Any:
+    """The function whose annotation a settled value must fit. The tools of servers have none."""
+    call = getattr(getattr(params, "tool", None), "call_func", None)
+    function = getattr(getattr(call, "__self__", None), "function", None)
+    with suppress(TypeError):
+        # The operator gives the `return_value` of a `ToolReturn`.
+        if function and ToolReturn in (kind := values.annotation_of(function, "return"), get_origin(kind)):
+            return None
+    return function
+
+
+def _empty_listing(kind: Any) -> Any:
+    if isinstance(kind, ToolsetGetInstructionsId):
+        return None
+    return {} if kind.toolset_kind == "mcp" else DynamicToolsResult(tools={}, instructions=None)

@@ -15,15 +15,21 @@ except ImportError as error:
     ) from error
 
 from .._durable.flow import current_flow
+from .._durable.providers import EXTRA_TOKENS, MAX_TOKENS, RETRIES, ModelOptions
 from .._durable.queues import Queue
-from ._calls import EXTRA_TOKENS, MAX_TOKENS, RETRIES, ModelOptions
+from .._durable.steps import Duration
+from ._calls import marks_toolsets
+from ._openai_answers import install_listeners
 from ._openai_runner import install_runner
 from ._openai_steps import Run, current_run
-from ._openai_tools import ONCE, is_agent
+from ._openai_tools import ONCE, is_agent, watched
 
-__all__ = ["once", "run"]
+__all__ = ["once", "repeatable", "run"]
 
 Marked = TypeVar("Marked")
+
+install_listeners()
+install_runner()
 
 
 async def run(
@@ -35,6 +41,8 @@ async def run(
     queue: Queue | None = None,
     retries: int = RETRIES,
     stream: bool = True,
+    timeout: Duration | None = None,
+    pauses: tuple[Duration, Duration] | None = None,
     **options: Any,
 ) -> Any:
     """Is `Runner.run` with each call of a model, a function tool, an MCP server or the session as a step.
@@ -43,9 +51,13 @@ async def run(
     of `Runner.run`, which is all that happens outside a workflow. The agents in the result are copies.
 
     Each attempt of a model call waits for its turn in the `queue`, and reserves "tokens": one for each byte
-    of the request, the agent's `max_tokens`, and `extra_tokens` (1,024) for what the provider adds. An agent
-    without that setting gets `max_tokens` (4,096). A failed call is tried again `retries` times (10). Its
-    text is written to the stream of the workflow, unless `stream` is false.
+    of text in the request, the agent's `max_tokens`, and `extra_tokens` (1,024) for what the provider adds.
+    An agent without that setting gets `max_tokens` (4,096), and fails if an answer reaches it. An attempt may
+    take `timeout` (600 s, and 0.1 s for each token of the limit). A failed call is tried again `retries`
+    times (10), and `pauses` are the first and the longest pause in between. Its text is written to the stream
+    of the workflow, unless `stream` is false.
+
+    What a tool changes in the `context` is recorded with its result.
 
     Raises `StepFailed` when a call has no attempt left, `OverBudget`, and `UserError` for what cannot be a
     step, such as a local shell.
@@ -54,9 +66,11 @@ async def run(
         async def support(flow: mobula.Flow, question: str) -> str:
             return (await mobula.agents.openai.run(triage, question)).final_output
     """
-    model_options = ModelOptions(max_tokens, extra_tokens, queue, retries, stream)
-    if current_flow() is None:
+    model_options = ModelOptions(max_tokens, extra_tokens, queue, retries, stream, timeout, pauses)
+    if (flow := current_flow()) is None:
         return await Runner.run(agent, input, **options)
+    marks_toolsets(flow)
+    # The program may have set another runner since the import.
     install_runner()
     outer = current_run.get(None)
     this = outer._replace(model_options=model_options) if outer else Run(model_options, RunConfig(), [])
@@ -70,7 +84,8 @@ async def run(
 def once(tool: Marked) -> Marked:
     """Returns a copy of a function tool or an MCP server whose calls a workflow never repeats.
 
-    After a crash in such a call, the workflow is stuck until `mobula flows settle` says what has happened.
+    After a crash, a timeout or an exception in such a call, the workflow is stuck until `mobula flows settle`
+    says what has happened. A tool that has had no effect says so with `mobula.Fatal`, or returns a message.
     Raises `TypeError` for any other tool, including an agent.
 
         @mobula.agents.openai.once
@@ -82,6 +97,21 @@ def once(tool: Marked) -> Marked:
             f"`once` takes a function tool or an MCP server, not this {type(tool).__name__}: "
             "put it above `@function_tool`, and mark the tools of an agent instead of the agent"
         )
-    marked: Marked = copy.copy(tool)
+    marked: Marked = watched(tool, is_once=True) if isinstance(tool, FunctionTool) else copy.copy(tool)
     setattr(marked, ONCE, True)
+    return marked
+
+
+def repeatable(server: Marked) -> Marked:
+    """Returns a copy of an MCP server whose calls a workflow repeats after a crash or a failure.
+
+    Otherwise it repeats only the tools that the server calls read-only or idempotent. Raises `TypeError` for
+    anything but a server.
+
+        agent = Agent("librarian", mcp_servers=[mobula.agents.openai.repeatable(catalogue)])
+    """
+    if not isinstance(server, MCPServer):
+        raise TypeError(f"`repeatable` takes an MCP server, not this {type(server).__name__}")
+    marked: Marked = copy.copy(server)
+    setattr(marked, ONCE, False)
     return marked

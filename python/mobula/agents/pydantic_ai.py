@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterable, Mapping
 from datetime import datetime, timedelta, timezone
 from typing import Any, Callable, NoReturn
+from weakref import WeakValueDictionary
 
 try:
     from pydantic_ai import AbstractToolset, ModelAPIError, UserError
@@ -16,6 +17,7 @@ try:
         DurabilityEngineSpec,
         replay_scope,
     )
+    from pydantic_ai.durable_exec._utils import DurableModel
 except ImportError as error:
     raise ImportError(
         f"this adapter needs Pydantic AI ({error}): pip install 'mobula[pydantic-ai]'", name=error.name
@@ -23,12 +25,17 @@ except ImportError as error:
 
 from .._durable.errors import OverBudget, StepFailed, leaves
 from .._durable.flow import current_flow
+from .._durable.providers import EXTRA_TOKENS, MAX_TOKENS, RETRIES, ModelOptions
 from .._durable.queues import Queue
-from ._calls import EXTRA_TOKENS, MAX_TOKENS, RETRIES, ModelOptions
-from ._pydantic_models import StreamingModel, is_model_step, writing_text
-from ._pydantic_steps import METADATA_KEY, Backend
+from .._durable.steps import Duration
+from ._calls import marks_toolsets
+from ._pydantic_models import ServingModel, current_bill, writing_text
+from ._pydantic_steps import GIVEN_MODEL, Backend
+from ._pydantic_tools import METADATA_KEY, WatchedToolset, has_stated_once, install_meter, watching_tool
 
 __all__ = ["MobulaDurability"]
+
+install_meter()
 
 
 class MobulaDurability(BaseDurabilityCapability):  # type: ignore[misc]
@@ -37,12 +44,15 @@ class MobulaDurability(BaseDurabilityCapability):  # type: ignore[misc]
     Anywhere else the agent works as usual. It needs a `name`, and each toolset needs an `id`.
 
     Each attempt of a model call waits for its turn in the `queue`, and reserves "tokens": one for each byte
-    of the request, the agent's `max_tokens`, and `extra_tokens` (1,024) for what the provider adds. An agent
-    without that setting gets `max_tokens` (4,096). A failed call is tried again `retries` times (10). Its
-    text is written to the stream of the workflow, unless `stream` is false. `models`, `name` and
-    `event_stream_handler` are those of Pydantic AI's other engines.
+    of text in the request, the agent's `max_tokens`, and `extra_tokens` (1,024) for what the provider adds.
+    An agent without that setting gets `max_tokens` (4,096), and fails if an answer reaches it. An attempt may
+    take `timeout` (600 s, and 0.1 s for each token of the limit). A failed call is tried again `retries`
+    times (10), and `pauses` are the first and the longest pause in between. Its text is written to the stream
+    of the workflow, unless `stream` is false. `models`, `name` and `event_stream_handler` are those of
+    Pydantic AI's other engines.
 
     A tool takes options of `Flow.options` from its metadata, such as `metadata={"mobula": {"once": True}}`.
+    What it changes in `ctx.deps` is recorded with its result.
     A run raises `StepFailed` when a call has no attempt left, `OverBudget`, and `UserError` for a toolset
     whose calls cannot be steps.
 
@@ -80,12 +90,15 @@ class MobulaDurability(BaseDurabilityCapability):  # type: ignore[misc]
         queue: Queue | None = None,
         retries: int = RETRIES,
         stream: bool = True,
+        timeout: Duration | None = None,
+        pauses: tuple[Duration, Duration] | None = None,
         models: Mapping[str, Any] | None = None,
         name: str | None = None,
         event_stream_handler: Callable[..., Any] | None = None,
     ) -> None:
         super().__init__(models=models, name=name, event_stream_handler=event_stream_handler)
-        self._options = ModelOptions(max_tokens, extra_tokens, queue, retries, stream)
+        self._options = ModelOptions(max_tokens, extra_tokens, queue, retries, stream, timeout, pauses)
+        self._given_models: WeakValueDictionary[str, Any] = WeakValueDictionary()
 
     @property
     def in_durable_context(self) -> bool:
@@ -94,11 +107,13 @@ class MobulaDurability(BaseDurabilityCapability):  # type: ignore[misc]
 
     def get_durable_operation_backend(self) -> Backend:
         """Returns what turns the operations of the agent into steps."""
-        return Backend(self.name, self._options, self._build_resolve_tool_config({}))
+        config_of, handles_events = self._build_resolve_tool_config({}), self.has_wrap_run_event_stream
+        return Backend(self.name, self._options, config_of, self._model_with, handles_events)
 
     def get_wrapper_model(self, model: Any) -> Any:
-        """Lets the model stream its text, also in a run that only asks for the whole answer."""
-        return StreamingModel(model) if self._options.stream and is_model_step.get() else None
+        """Limits and charges the requests of a step, and lets them stream their text."""
+        bill = current_bill.get()
+        return None if bill is None else ServingModel(model, self._options, bill)
 
     def get_wrapper_toolset(self, toolset: Any) -> Any:
         """Replaces the toolsets by ones whose calls are steps."""
@@ -116,14 +131,22 @@ class MobulaDurability(BaseDurabilityCapability):  # type: ignore[misc]
 
     async def wrap_run(self, ctx: Any, *, handler: Any) -> Any:
         """Keeps threads out of the code of the workflow, and replayed calls out of traces."""
-        if not self.in_durable_context:
+        if (flow := current_flow()) is None:
             return await handler()
+        marks_toolsets(flow)
         with disable_threads(), replay_scope():
             return await super().wrap_run(ctx, handler=handler)
 
+    async def wrap_tool_execute(self, ctx: Any, *, tool_def: Any, **call: Any) -> Any:
+        """Keeps the promise of `once` for an agent that runs within the step of another agent's tool."""
+        if self.in_durable_context or not has_stated_once(tool_def):
+            return await super().wrap_tool_execute(ctx, tool_def=tool_def, **call)
+        with watching_tool(tool_def):
+            return await super().wrap_tool_execute(ctx, tool_def=tool_def, **call)
+
     async def on_run_error(self, ctx: Any, *, error: BaseException) -> NoReturn:
         """Raises the error of a model as `StepFailed` again, which fails a workflow for good."""
-        causes = [it.__cause__ if isinstance(it, ModelAPIError) else it for it in leaves(error)]
+        causes = [it.__cause__ if _is_rebuilt(it) else it for it in leaves(error)]
         failures = [it for it in causes if isinstance(it, StepFailed)]
         if len(failures) < len(causes):
             raise error
@@ -140,6 +163,50 @@ class MobulaDurability(BaseDurabilityCapability):  # type: ignore[misc]
                 pass
 
         return handle if self._options.stream else handler
+
+    def _build_function_toolset(self, toolset: Any) -> Any:
+        return _watched(super()._build_function_toolset, toolset)
+
+    def _build_dynamic_toolset(self, toolset: Any) -> Any:
+        return _watched(super()._build_dynamic_toolset, toolset)
+
+    def _build_mcp_toolset(self, toolset: Any) -> Any:
+        return _watched(super()._build_mcp_toolset, toolset)
+
+    def _rolls_up_child_workflow_usage(self) -> bool:
+        return True
+
+    def _find_model_id(self, model: Any) -> Any:
+        """A step runs in the process of its workflow, so it can use a model from `override` or `run`."""
+        try:
+            return super()._find_model_id(model)
+        except UserError:
+            while isinstance(model, DurableModel):
+                model = model.wrapped
+            self._given_models[model_id := f"{GIVEN_MODEL}{id(model)}"] = model
+            return model_id
+
+    def _registered_model_id(self, model: Any) -> Any:
+        model_id = f"{GIVEN_MODEL}{id(model)}"
+        return (True, model_id) if model_id in self._given_models else super()._registered_model_id(model)
+
+    async def _resolve_model_for_request(self, model_id: str | None, run_context: Any) -> Any:
+        given = self._given_models.get(model_id or "")
+        return given or await super()._resolve_model_for_request(model_id, run_context)
+
+    def _model_with(self, model_id: str | None) -> Any:
+        return {**self._registered_models, **self._given_models}.get(model_id or "default")
+
+
+def _watched(build: Callable[[Any], Any], toolset: Any) -> Any:
+    """Only the bodies of steps get the watched toolset, since Pydantic AI compares the original."""
+    durable = build(WatchedToolset(toolset))
+    durable.wrapped = toolset
+    return durable
+
+
+def _is_rebuilt(error: BaseException) -> bool:
+    return isinstance(error, ModelAPIError) and not isinstance(error, StepFailed)
 
 
 def _refuse_unknown(toolset: Any) -> None:
