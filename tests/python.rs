@@ -59,7 +59,9 @@ mod quick {
 #[cfg(any(feature = "full", feature = "wheel"))]
 mod features {
     modules! {
-        test_agents_langgraph test_agents_openai test_agents_pydantic test_asgi test_chat test_crash_test
+        test_agents_langgraph test_agents_langgraph_effects test_agents_langgraph_provider
+        test_agents_openai test_agents_pydantic test_asgi test_chat test_crash_test
+        test_changed_classes test_generated_values
         test_dashboard test_dask test_data test_data_rows test_data_types test_drivers test_entities
         test_environments test_joblib test_launched test_libraries test_llama test_llm test_manual
         test_manual_runner test_mcp test_mistakes test_operating test_placement test_post_training
@@ -67,7 +69,7 @@ mod features {
         test_research test_served_classes test_served_types test_services_on_cluster test_serving
         test_shortcuts test_sql test_streams test_streams_nodes test_streams_states test_surviving
         test_tensors test_training test_tutorials test_types test_values test_windows test_workers
-        test_workflow_crashes
+        test_workflow_changes test_workflow_crashes test_workflow_differences test_workflow_inbox
         test_workflow_replays test_workflow_values test_workflows
     }
 }

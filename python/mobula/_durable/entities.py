@@ -5,17 +5,29 @@ from __future__ import annotations
 import dataclasses
 import inspect
 from base64 import b64decode
+from collections.abc import Coroutine
 from contextvars import ContextVar
 from copy import deepcopy
 from functools import partial
-from typing import Any, Callable, Generic
+from typing import TYPE_CHECKING, Any, Callable, Generic, cast, overload
 
-from .._runtime.hints import T
+from .._runtime.hints import P, T
 from . import apps, values
+from .classes import is_model
 from .errors import EntityError, EntityFailed
 from .limits import checked_name
-from .readers import is_model, reader_of
+from .readers import reader_of
 from .requests import Errors, Request, check_may_block, text_of
+
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec, TypeVar
+
+    # With these defaults, an annotation may leave out the arguments of `EntityHandle` and `EntityMethod`.
+    Class = TypeVar("Class", default=Any, covariant=True)
+    Parameters = ParamSpec("Parameters", default=...)
+    Result = TypeVar("Result", default=Any, covariant=True)
+else:
+    Class, Parameters, Result = T, P, T
 
 ERRORS: Errors = {"failed": EntityFailed, "refused": EntityFailed, "": EntityError}
 MUTABLE = (list, dict, set)
@@ -60,9 +72,15 @@ class Entity(Generic[T]):
         self.kind, self.cls, self.__doc__ = kind, cls, cls.__doc__
         self.methods = _methods_of(cls)
 
-    def at(self, key: str) -> EntityHandle:
-        """Returns a handle of the entity with this key. Each exists, with the defaults as its state."""
-        return EntityHandle(self.kind, checked_name(key, "the key of an entity"), self.methods)
+    def at(self, key: str) -> T:
+        """Returns a handle of the entity with this key. Each exists, with the defaults as its state.
+
+        Type checkers take this `EntityHandle` for an instance of the class, so that they can check its calls.
+        """
+        handle: EntityHandle[T] = EntityHandle(
+            self.kind, checked_name(key, "the key of an entity"), self.methods
+        )
+        return cast(T, handle)
 
     def check_types(self) -> None:
         """Raises `TypeError` if the state or a method has a type without a stored form."""
@@ -84,13 +102,13 @@ class Entity(Generic[T]):
         return f"Entity({self.kind!r})"
 
 
-class EntityHandle:
+class EntityHandle(Generic[Class]):
     """One entity, from `Entity.at`. It has the methods of the class, each as an `EntityMethod`."""
 
     def __init__(self, kind: str, key: str, methods: dict[str, Callable[..., Any]]) -> None:
         self._kind, self._key, self._methods = kind, key, methods
 
-    def __getattr__(self, name: str) -> EntityMethod:
+    def __getattr__(self, name: str) -> EntityMethod[..., Any]:
         if name.startswith("_") or name not in self._methods:
             known = "" if name.startswith("_") else f"; it has {', '.join(self._methods)}"
             raise AttributeError(f"the entity has no method `{name}`{known}")
@@ -100,7 +118,7 @@ class EntityHandle:
         return f"EntityHandle({self._kind!r}, {self._key!r})"
 
 
-class EntityMethod:
+class EntityMethod(Generic[Parameters, Result]):
     """A method of one entity. Call it, or pass it to `flow.step` or `mobula.tx().send`.
 
     A call raises `EntityFailed` if the method has raised an exception, and `EntityError` if no host has
@@ -111,11 +129,31 @@ class EntityMethod:
         self.kind, self.key, self.method, self.function = kind, key, method, function
         self.__name__ = f"{kind}.{method}"
 
-    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+    @overload
+    @staticmethod
+    def of(method: Callable[P, Coroutine[Any, Any, T]]) -> EntityMethod[P, T]: ...
+
+    @overload
+    @staticmethod
+    def of(method: Callable[P, T]) -> EntityMethod[P, T]: ...
+
+    @staticmethod
+    def of(method: Callable[..., Any]) -> EntityMethod[..., Any]:
+        """Returns the method of a handle as it is, and tells pyright that it is an `EntityMethod`.
+
+        Raises `TypeError` for anything else.
+
+            mobula.EntityMethod.of(Account.at("anna").deposit).call_once("order-7", 5)
+        """
+        if not isinstance(method, EntityMethod):
+            raise TypeError(f"`of` takes a method such as `Account.at(key).deposit`, not {method!r}")
+        return method
+
+    def __call__(self, /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
         check_may_block(f"{self.method}()", f"await {self.method}.call_async()")
         return self._result(self._send(None, args, kwargs).wait())
 
-    def call_once(self, key: str, /, *args: Any, **kwargs: Any) -> Any:
+    def call_once(self, key: str, /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
         """Takes effect once, however often it is called with this idempotency key within 24 hours.
 
         Each repeat gets the first answer. While nodes fail, this repeats the request by itself.
@@ -123,11 +161,13 @@ class EntityMethod:
         check_may_block("call_once()", "await call_once_async()")
         return self._result(self._send(checked_name(key, "an idempotency key"), args, kwargs).wait())
 
-    async def call_async(self, /, *args: Any, **kwargs: Any) -> Any:
+    async def call_async(self, /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
         """Like a call, for coroutines."""
         return self._result(await self._send(None, args, kwargs))
 
-    async def call_once_async(self, key: str, /, *args: Any, **kwargs: Any) -> Any:
+    async def call_once_async(
+        self, key: str, /, *args: Parameters.args, **kwargs: Parameters.kwargs
+    ) -> Result:
         """Like `call_once`, for coroutines."""
         return self._result(await self._send(checked_name(key, "an idempotency key"), args, kwargs))
 
@@ -153,9 +193,9 @@ class EntityMethod:
         call = {"method": self.method, "arguments": arguments, "key": key}
         return Request(self.kind, self.key, {"call": call}, ERRORS)
 
-    def _result(self, answer: str) -> Any:
+    def _result(self, answer: str) -> Result:
         try:
-            return values.decode(b64decode(answer), self.returns)
+            return cast(Result, values.decode(b64decode(answer), self.returns))
         except Exception as error:
             problem = values.problem_of(error, self.returns)
             raise EntityError(f"`{self.method}` has run, but its result is {problem}") from None
@@ -170,7 +210,7 @@ def invocation(
     except TypeError as error:
         raise TypeError(f"`{method}`: {error}") from None
     encoded = {
-        name: values.encode(value, values.annotation_of(function, name), f"`{name}` of `{method}`")
+        name: values.encode_argument(value, values.annotation_of(function, name), f"`{name}` of `{method}`")
         for name, value in given.items()
     }
     return {"method": method, "arguments": values.packed(encoded)}

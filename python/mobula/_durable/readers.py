@@ -6,36 +6,33 @@ import collections
 import collections.abc
 import dataclasses
 import datetime
-import json
-import sys
-import types
 import typing
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
 from pathlib import PurePath
-from typing import Any, Callable, get_args, get_origin, get_type_hints
+from typing import Any, Callable, get_args, get_origin
 from uuid import UUID
 
-Reader = Callable[[Any], Any]
+from .classes import UNIONS, hints_of, is_model, keys_of, name_of, names_of, past_of
+from .comparison import SETS
+from .models import model_reader
+from .names import Named, as_named, bare, has_names
+from .reading import Mismatch, Reader, Reading, Record, read_at
+from .unions import union_reader
 
-UNIONS = (typing.Union, getattr(types, "UnionType", typing.Union))
+__all__ = ["Mismatch", "is_model", "name_of", "reader_of"]
+
+Convert = Callable[[Any], Any]
+
 MAPPINGS = (dict, collections.OrderedDict, collections.Counter)
-COLLECTIONS: dict[Any, Callable[[list[Any]], Any]] = {
+COLLECTIONS: dict[Any, type] = {
     **{kind: kind for kind in (list, set, frozenset, collections.deque)},
     **dict.fromkeys([collections.abc.Sequence, collections.abc.Collection, collections.abc.Iterable], list),
     collections.abc.Set: set,
 }
 
 _being_checked: set[type] = set()
-
-
-class Mismatch(Exception):
-    """A stored value does not fit its annotation. The value is left out, since it may be secret."""
-
-    def __init__(self, problem: str, path: str = "") -> None:
-        super().__init__(f"{path.lstrip('.') or 'it'} {problem}")
-        self.problem, self.path = problem, path
 
 
 def reader_of(kind: Any) -> Reader:
@@ -45,17 +42,7 @@ def reader_of(kind: Any) -> Reader:
     except TypeError:
         return _make_reader(kind)
     # Unions are equal whatever the order of their options is, but their readers are not.
-    return _cached_reader(kind, repr(kind))
-
-
-def is_model(kind: Any) -> bool:
-    """Whether this is a class of pydantic, which can only be so if the program has imported that."""
-    base = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)
-    return base is not None and isinstance(kind, type) and not get_origin(kind) and issubclass(kind, base)
-
-
-def name_of(kind: Any) -> str:
-    return kind.__name__ if isinstance(kind, type) and not get_origin(kind) else str(kind)
+    return _cached_reader(kind, "" if type(kind) is type else repr(kind))
 
 
 @lru_cache(maxsize=1024)
@@ -66,7 +53,7 @@ def _cached_reader(kind: Any, _text: str) -> Reader:
 def _make_reader(kind: Any) -> Reader:
     origin, arguments = get_origin(kind) or kind, get_args(kind)
     if kind is Any or kind is object or isinstance(kind, typing.TypeVar):
-        return lambda value: value
+        return _any
     if kind is None or kind is type(None):
         return _literal((None,))
     if origin is typing.Annotated:
@@ -74,21 +61,22 @@ def _make_reader(kind: Any) -> Reader:
     if origin is typing.Literal:
         return _literal(arguments)
     if origin in UNIONS:
-        return _union(arguments)
+        return union_reader([(option, reader_of(option)) for option in arguments])
     # A `NewType`, and an alias, which may refer to itself.
     if hasattr(kind, "__supertype__"):
         return reader_of(kind.__supertype__)
     if type(origin).__name__ == "TypeAliasType":
-        return lambda value: reader_of(origin.__value__)(value)
+        return lambda stored, reading: reader_of(origin.__value__)(stored, reading)
     if isinstance(origin, type) and (reader := _class_reader(origin, arguments)):
+        names_of(origin)
         return reader
     remedy = "use plain values, a dataclass or a pydantic model"
     raise TypeError(f"a {name_of(kind)} cannot be stored in a journal: {remedy}")
 
 
 def _class_reader(kind: type, arguments: tuple[Any, ...]) -> Reader | None:
-    if kind in SCALARS:
-        return _scalar(kind, *SCALARS[kind])
+    if kind in FORMS:
+        return _scalar(kind, *FORMS[kind])
     if kind in COLLECTIONS:
         return _collection(COLLECTIONS[kind], reader_of(arguments[0] if arguments else Any))
     if kind is tuple:
@@ -101,7 +89,7 @@ def _class_reader(kind: type, arguments: tuple[Any, ...]) -> Reader | None:
     if issubclass(kind, PurePath):
         return _scalar(kind, (str,), kind)
     if is_model(kind):
-        return _model(kind)
+        return model_reader(kind, reader_of)
     if dataclasses.is_dataclass(kind):
         return _dataclass(kind)
     if issubclass(kind, tuple) and hasattr(kind, "_fields"):
@@ -111,23 +99,27 @@ def _class_reader(kind: type, arguments: tuple[Any, ...]) -> Reader | None:
     return None
 
 
-def _at(path: str, reader: Reader, value: Any) -> Any:
-    try:
-        return reader(value)
-    except Mismatch as error:
-        raise Mismatch(error.problem, path + error.path) from None
+def _any(stored: Any, reading: Reading) -> Any:
+    if reading.is_exact and has_names(stored):
+        raise Mismatch("is no plain value")
+    return bare(stored) if reading.rules.has_names else stored
 
 
 def _expect(value: Any, forms: tuple[type, ...], wanted: str) -> Any:
     if type(value) not in forms:
+        # A root model holds a value that has a name of its own.
+        if type(value) is Named:
+            return _expect(value.content, forms, wanted)
         found = "None" if value is None else f"of type {type(value).__name__}"
         raise Mismatch(f"is {found} instead of {wanted}")
     return value
 
 
-def _scalar(kind: type, forms: tuple[type, ...], convert: Reader) -> Reader:
-    def read(value: Any) -> Any:
-        _expect(value, forms, kind.__name__)
+def _scalar(kind: type, forms: tuple[type, ...], convert: Convert) -> Reader:
+    def read(stored: Any, reading: Reading) -> Any:
+        if type(stored) is kind:
+            return stored
+        value = _expect(reading.content(stored, kind), forms, kind.__name__)
         try:
             return convert(value)
         except (ArithmeticError, KeyError, TypeError, ValueError):
@@ -137,10 +129,16 @@ def _scalar(kind: type, forms: tuple[type, ...], convert: Reader) -> Reader:
 
 
 def _literal(choices: tuple[Any, ...]) -> Reader:
-    def read(value: Any) -> Any:
+    def read(stored: Any, reading: Reading) -> Any:
+        named = as_named(stored)
+        value = stored if named is None else named.content
         for choice in choices:
-            stored = choice.value if isinstance(choice, Enum) else choice
-            if type(stored) is type(value) and stored == value:
+            form = choice.value if isinstance(choice, Enum) else choice
+            if type(form) is type(value) and form == value:
+                try:
+                    reading.content(stored, type(choice))
+                except Mismatch:
+                    continue
                 return choice
         raise Mismatch(f"is not {' or '.join(map(repr, choices))}")
 
@@ -156,36 +154,22 @@ def _frozen(value: Any) -> Any:
     return tuple(map(_frozen, value)) if type(value) is list else value
 
 
-def _union(options: tuple[Any, ...]) -> Reader:
-    readers = [(option, reader_of(option)) for option in options]
-
-    def read(value: Any) -> Any:
-        errors = []
-        for _, reader in sorted(readers, key=lambda it: not _is_exact(value, it[0])):
-            try:
-                return reader(value)
-            except Mismatch as error:
-                errors.append(error)
-        # The option that came furthest was probably meant.
-        furthest = max(errors, key=lambda error: len(error.path))
-        raise furthest if furthest.path else Mismatch(f"is no {' or '.join(map(name_of, options))}")
-
-    return read
-
-
-def _is_exact(value: Any, kind: Any) -> bool:
-    if type(value) is dict and is_model(kind):
-        return value.keys() == {field.alias or name for name, field in kind.model_fields.items()}
-    if type(value) is dict and dataclasses.is_dataclass(kind):
-        return value.keys() == {field.name for field in dataclasses.fields(kind)}
-    return type(value) is kind
-
-
-def _collection(make: Callable[[list[Any]], Any], item: Reader) -> Reader:
-    def read(value: Any) -> Any:
-        items = enumerate(_expect(value, (list, tuple), "a list"))
-        items_read = [_at(f"[{index}]", item, it) for index, it in items]
-        return make([_frozen(it) for it in items_read] if make in (set, frozenset) else items_read)
+def _collection(kind: type, item: Reader) -> Reader:
+    def read(stored: Any, reading: Reading) -> Any:
+        items: list[Any] = []
+        parts = _expect(reading.content(stored, kind), (list, tuple), "a list")
+        try:
+            for it in parts:
+                items.append(item(it, reading))
+        except Mismatch as error:
+            raise error.within(f"[{len(items)}]") from None
+        if kind is collections.deque and type(stored) is Named and stored.maxlen is not None:
+            reading.needs_names = True
+            return collections.deque(items, stored.maxlen)
+        try:
+            return reading.as_set(kind, list(map(_frozen, items))) if kind in SETS else kind(items)
+        except TypeError as error:
+            raise Mismatch(f"is no valid {kind.__name__}: {error}") from None
 
     return read
 
@@ -195,30 +179,43 @@ def _tuple(arguments: tuple[Any, ...]) -> Reader:
         return _collection(tuple, reader_of(arguments[0] if arguments else Any))
     readers = [reader_of(argument) for argument in arguments]
 
-    def read(value: Any) -> Any:
-        if len(_expect(value, (list, tuple), "a tuple")) != len(readers):
-            raise Mismatch(f"has {len(value)} items instead of {len(readers)}")
-        return tuple(_at(f"[{index}]", readers[index], it) for index, it in enumerate(value))
+    def read(stored: Any, reading: Reading) -> Any:
+        parts = _expect(reading.content(stored, tuple), (list, tuple), "a tuple")
+        if len(parts) != len(readers):
+            raise Mismatch(f"has {len(parts)} items instead of {len(readers)}")
+        return tuple(read_at(f"[{index}]", readers[index], it, reading) for index, it in enumerate(parts))
 
     return read
 
 
-def _mapping(make: Callable[[dict[Any, Any]], Any], keys: Reader, values: Reader) -> Reader:
-    def read(value: Any) -> Any:
-        items = _expect(value, (dict,), "a dict").items()
-        return make({_at(".(a key)", keys, key): _at(f"[{key!r}]", values, it) for key, it in items})
+def _entries(stored: Any, reading: Reading, kind: type, wanted: str) -> dict[Any, Any]:
+    """Unless it competes in a union, a dict takes the fields of any class, and `__class__` as a mere key."""
+    entries: dict[Any, Any] = _expect(
+        reading.content(stored, kind) if reading.is_exact else stored, (dict,), wanted
+    )
+    return entries
+
+
+def _mapping(kind: type, keys: Reader, values: Reader) -> Reader:
+    def read(stored: Any, reading: Reading) -> Any:
+        entries = {}
+        for key, it in _entries(stored, reading, kind, "a dict").items():
+            rebuilt_key = read_at(".(a key)", keys, key, reading)
+            try:
+                entries[_frozen(rebuilt_key)] = values(it, reading)
+            except Mismatch as error:
+                raise error.within(f"[{bare(key)!r}]") from None
+        return kind(entries)
 
     return read
 
 
 @lru_cache(maxsize=1024)
-def _fields_of(kind: type) -> dict[str, Reader]:
-    try:
-        hints = get_type_hints(kind)
-    except NameError as error:
-        raise TypeError(f"{kind.__name__} has a field of an unknown type ({error})") from None
-    names = [field.name for field in dataclasses.fields(kind)] if dataclasses.is_dataclass(kind) else hints
-    return {name: reader_of(hints[name]) for name in names}
+def _readers_of_fields(kind: type) -> dict[str, Reader]:
+    hints = hints_of(kind)
+    return {
+        name: reader_of(hints[name]) for name in (keys_of(kind) if dataclasses.is_dataclass(kind) else hints)
+    }
 
 
 def _check_fields(kind: type) -> None:
@@ -226,29 +223,44 @@ def _check_fields(kind: type) -> None:
     if kind not in _being_checked:
         _being_checked.add(kind)
         try:
-            _fields_of(kind)
+            _readers_of_fields(kind)
         finally:
             _being_checked.discard(kind)
 
 
-def _read_fields(kind: type, value: Any) -> dict[str, Any]:
-    """Leaves out the fields that the class no longer has."""
-    stored, readers = _expect(value, (dict,), kind.__name__), _fields_of(kind)
-    return {name: _at(f".{name}", readers[name], it) for name, it in stored.items() if name in readers}
+def _read_fields(kind: type, stored: dict[Any, Any], reading: Reading) -> dict[str, Any]:
+    """Leaves out the fields that the class does not have."""
+    readers, fields, was_exact = _readers_of_fields(kind), {}, reading.is_exact
+    # Once a class has chosen the member of a union, its fields may have changed like any others.
+    reading.is_exact = was_exact and issubclass(kind, dict)
+    try:
+        for name, it in stored.items():
+            if name in readers:
+                fields[name] = readers[name](it, reading)
+    except Mismatch as error:
+        raise error.within(f".{name}") from None
+    reading.is_exact = was_exact
+    return fields
 
 
 def _dataclass(kind: Any) -> Reader:
     _check_fields(kind)
+    past, keys = past_of(kind), keys_of(kind)
     later = [field.name for field in dataclasses.fields(kind) if not field.init]
 
-    def read(value: Any) -> Any:
-        fields = _read_fields(kind, value)
+    def read(stored: Any, reading: Reading) -> Any:
+        content = past.updated(_expect(reading.content(stored, kind), (dict,), kind.__name__))
+        fields = _read_fields(kind, content, reading)
         try:
-            made = kind(**{name: it for name, it in fields.items() if name not in later})
+            made = kind(
+                **({name: it for name, it in fields.items() if name not in later} if later else fields)
+            )
         except (TypeError, ValueError) as error:
             raise Mismatch(f"is no valid {kind.__name__}: {error}") from None
-        for name in fields.keys() & later:
-            object.__setattr__(made, name, fields[name])
+        for name in later:
+            if name in fields:
+                object.__setattr__(made, name, fields[name])
+        reading.note_fields(made, stored, content, keys)
         return made
 
     return read
@@ -257,12 +269,16 @@ def _dataclass(kind: Any) -> Reader:
 def _named_tuple(kind: Any) -> Reader:
     _check_fields(kind)
 
-    def read(value: Any) -> Any:
-        if len(_expect(value, (list, tuple), kind.__name__)) > len(kind._fields):
+    def read(stored: Any, reading: Reading) -> Any:
+        parts = _expect(reading.content(stored, kind), (list, tuple), kind.__name__)
+        if len(parts) > len(kind._fields):
             raise Mismatch(f"has more items than {kind.__name__}")
-        stored = dict(zip(kind._fields, value))
+        content = dict(zip(kind._fields, parts))
+        fields = _read_fields(kind, content, reading)
         try:
-            return kind(**{**stored, **_read_fields(kind, stored)})
+            return kind(
+                **{name: fields[name] if name in fields else bare(it) for name, it in content.items()}
+            )
         except TypeError as error:
             raise Mismatch(f"is no valid {kind.__name__}: {error}") from None
 
@@ -272,23 +288,13 @@ def _named_tuple(kind: Any) -> Reader:
 def _typed_dict(kind: type) -> Reader:
     _check_fields(kind)
 
-    def read(value: Any) -> Any:
-        fields = _read_fields(kind, value)
-        return {**value, **fields}
-
-    return read
-
-
-def _model(kind: Any) -> Reader:
-    def read(value: Any) -> Any:
-        try:
-            return kind.model_validate_json(json.dumps(value))
-        except TypeError:
-            raise Mismatch(f"has bytes, which a {kind.__name__} stores as text") from None
-        except ValueError as error:
-            first = typing.cast(Any, error).errors(include_url=False, include_input=False)[0]
-            path = "".join(f"[{it}]" if isinstance(it, int) else f".{it}" for it in first["loc"])
-            raise Mismatch(f"is refused by {kind.__name__}: {first['msg']}", path) from None
+    def read(stored: Any, reading: Reading) -> Any:
+        content = _entries(stored, reading, dict, kind.__name__)
+        fields = _read_fields(kind, content, reading)
+        unknown = {key: it for key, it in content.items() if key not in fields}
+        made = {bare(key): fields[key] if key in fields else _any(it, reading) for key, it in content.items()}
+        reading.records.append(Record(made, unknown))
+        return made
 
     return read
 
@@ -303,7 +309,7 @@ def _duration(value: dict[str, int]) -> datetime.timedelta:
 
 
 # The stored forms of each type, and what converts them. Rust writes a `Vec<u8>` as a list.
-SCALARS: dict[type, tuple[tuple[type, ...], Reader]] = {
+FORMS: dict[type, tuple[tuple[type, ...], Convert]] = {
     bool: ((bool,), bool),
     int: ((int,), int),
     float: ((float, int), float),

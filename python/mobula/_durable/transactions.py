@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Callable
 
 from .._runtime.errors import SerializationError
+from .._runtime.hints import P, T
 from . import apps, values
 from .attempts import call_anywhere
+from .classes import is_model
 from .entities import Entity, EntityMethod, invocation, running
 from .errors import Fatal, described
 from .flow import UNSTATED
 from .handles import WorkflowHandle
+from .kept import Kept
 from .limits import RESULT_BYTES_MAX, checked_name
 from .loop import log
-from .readers import is_model
 from .steps import Duration, checked_amounts, milliseconds
 from .workflows import Workflow
 
@@ -35,7 +38,7 @@ class Transaction:
         self._entity, self._instance = entity, instance
         self._effects: list[dict[str, Any]] = []
 
-    def send(self, method: EntityMethod, /, *args: Any, **kwargs: Any) -> None:
+    def send(self, method: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
         """Calls a method of an entity later, exactly once, and without its result.
 
         Messages from one entity to another keep their order.
@@ -47,7 +50,7 @@ class Transaction:
         self._effects.append({"Send": method.addressed(args, kwargs)})
 
     def remind(
-        self, timer: str, delay: Duration, method: Callable[..., Any], /, *args: Any, **kwargs: Any
+        self, timer: str, delay: Duration, method: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs
     ) -> None:
         """Calls a method of this entity after `delay`, in place of an earlier timer with this name.
 
@@ -112,10 +115,10 @@ async def _run(
     if (function := entity.methods.get(method)) is None:
         raise LookupError(f"the code of this node has no method `{method}`")
     named = {
-        name: _decoded(bytes(data), values.annotation_of(function, name), f"`{name}`")
+        name: _decoded(values.decode, bytes(data), values.annotation_of(function, name), f"`{name}`")
         for name, data in values.unpacked(arguments).items()
     }
-    instance = entity.cls() if state is None else _decoded(state, entity.cls, "the stored state")
+    instance, kept = _instance(entity, state)
     transaction = Transaction(entity, key, instance)
     outer_transaction, outer_entity = _current.set(transaction), running.set((entity.kind, key))
     try:
@@ -127,27 +130,34 @@ async def _run(
     answer = values.encode(result, values.annotation_of(function, "return"), f"the result of `{method}`")
     if len(values.packed(transaction._effects)) > EFFECT_BYTES_MAX:
         raise ValueError(f"`{method}` sends more than {EFFECT_BYTES_MAX} bytes at once")
-    return {"answer": answer, "state": _new_state(entity, state, instance), "effects": transaction._effects}
+    new_state = _new_state(entity, state, instance, kept)
+    return {"answer": answer, "state": new_state, "effects": transaction._effects}
 
 
-def _decoded(data: bytes, kind: Any, what: str) -> Any:
+def _decoded(decode: Callable[[bytes, Any], T], data: bytes, kind: Any, what: str) -> T:
     try:
-        return values.decode(data, kind)
+        return decode(data, kind)
     except Exception as error:
         raise SerializationError(f"{what} is {values.problem_of(error, kind)}") from None
 
 
-def _new_state(entity: Entity[Any], stored: bytes | None, instance: Any) -> bytes | None:
-    """None if nothing has changed."""
+def _instance(entity: Entity[Any], stored: bytes | None) -> tuple[Any, Kept | None]:
+    if stored is None:
+        return entity.cls(), None
+    return _decoded(values.decode_state, stored, entity.cls, "the stored state")
+
+
+def _new_state(entity: Entity[Any], stored: bytes | None, instance: Any, kept: Kept | None) -> bytes | None:
+    """None if the method has changed nothing, even if this code would store the state in another form."""
     if not is_model(entity.cls):
         for name in getattr(instance, "__dict__", {}).keys() - instance.__dataclass_fields__.keys():
             raise SerializationError(f"`self.{name}` would be lost: declare it in the class, with its type")
-    state = values.encode(instance, entity.cls, "the state")
-    if stored is None:
-        return None if state == values.encode(entity.cls(), entity.cls, "the state") else state
-    if state != stored:
-        # A field that this code does not know may be that of a later release, as after a rollback.
-        fields, earlier = values.unpacked(state), values.unpacked(stored)
-        if isinstance(earlier, dict) and not earlier.keys() <= fields.keys():
-            state = values.packed({**earlier, **fields})
-    return None if state == stored else state
+    state = values.encode(instance, entity.cls, "the state", kept=kept)
+    if state == stored:
+        return None
+    before, kept = _instance(entity, stored)
+    # The method may have mended a state that could not be stored again, such as one that is too large.
+    with suppress(SerializationError):
+        if state == values.encode(before, entity.cls, "the state", kept=kept):
+            return None
+    return state

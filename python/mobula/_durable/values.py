@@ -1,11 +1,17 @@
-"""The inputs, results and signals of workflows, as they are stored: MessagePack with names.
+"""The values of workflows and entities, as they are stored: MessagePack with the names of fields.
 
-This is a stored format. Nothing is pickled, so Rust and `mobula flows show` can read all of it.
+This is a stored format. Nothing is pickled, so Rust and `mobula flows show` can read all of it. The names of
+classes follow the value, as `names.py` describes.
+
+Invariants:
+- **PV-1** A value comes back from its declared type as it went in, or is refused when it goes in.
+- **PV-2** A member of a union comes back as its own class, or is refused.
+- **PV-3** A state keeps the stored fields that the code does not know, and reading it changes nothing.
+- **PV-4** A field does not get its default while the stored value has one that may be its former name.
 """
 
 from __future__ import annotations
 
-import dataclasses
 import inspect
 import json
 from collections import Counter, OrderedDict, defaultdict, deque
@@ -18,38 +24,55 @@ from typing import Any, Callable, get_type_hints
 from .._process import forms, pack
 from .._process.values import Unsendable
 from .._runtime.errors import SerializationError
+from .classes import SCALARS, is_model, name_of
+from .classes import fields_of as _fields
+from .comparison import compare
 from .errors import described
+from .kept import Kept
 from .limits import VALUE_BYTES_MAX, checked_name
-from .readers import Mismatch, is_model, name_of, reader_of
+from .names import COLLECTIONS, Named, table_of, with_names, with_table
+from .readers import reader_of
+from .reading import Mismatch, Reading, Rules
 
-SCALARS = (type(None), bool, int, float, str, bytes)
-PLAIN = (*SCALARS, list, dict)
-SEQUENCES = (list, tuple, deque)
+# A value on its way in is checked like one that somebody has sent, since it may be a dict for a class.
+GOING_IN = Rules(has_names=True, is_sent=True, is_new=True)
+STORED, STORED_WITH_NAMES = Rules(), Rules(has_names=True)
 
 
-def encode(value: Any, kind: Any, what: str, limit: int = VALUE_BYTES_MAX) -> bytes:
-    """Raises `SerializationError` unless the value would be the same after it is read as a `kind`.
+def encode(value: Any, kind: Any, what: str, limit: int = VALUE_BYTES_MAX, kept: Kept | None = None) -> bytes:
+    """Raises `SerializationError` unless the value would be the same after it is read as a `kind` (PV-1).
 
-    `what` names the value in that error.
+    `what` names the value in that error. `kept` is from the `decode_state` that has returned the value.
     """
-    data = _encoded(value, what, limit)
-    is_wide = type(value) is int and value.bit_length() > 63
-    if type(value) in SCALARS and kind in (Any, type(value)) and not is_wide:
+    if type(value) in SCALARS and (kind is type(value) or kind is Any or (kind is None and value is None)):
+        if type(value) is not int or value.bit_length() <= 63:
+            return _encoded(value, what, limit)
+    if kind is float and type(value) is int and value.bit_length() <= 53:
+        return packed(float(value))
+    data, names, are_needed = _checked(value, kind, what, limit, kept)
+    if not are_needed and len(data) + len(names) > limit:
         return data
-    try:
-        rebuilt = decode(data, kind)
-        _compare(value, rebuilt, "")
-    except Mismatch as error:
-        raise SerializationError(f"{what} cannot be stored as {_type_text(kind)}: {error}") from None
-    except TypeError as error:
-        raise SerializationError(f"{what} cannot be stored: {error}") from None
-    # A dict may lack fields of its class, whose defaults must not be drawn again in each replay.
-    return data if kind is Any else _encoded(rebuilt, what, limit)
+    return _within(limit, data + names, what)
+
+
+def encode_argument(value: Any, kind: Any, what: str) -> bytes:
+    """Like `encode`, but names classes only where the value needs it.
+
+    The bytes of a call identify it among those with an idempotency key, so they must not vary by release.
+    """
+    data, names, are_needed = _checked(value, kind, what, VALUE_BYTES_MAX, None)
+    return _within(VALUE_BYTES_MAX, data + names, what) if are_needed else data
 
 
 def encode_untyped(value: Any, what: str) -> bytes:
     """Like `encode`, for a value whose type only its receiver states."""
-    return _encoded(value, what) if _fields(value) is None else encode(value, type(value), what)
+    if _fields(value) is not None:
+        return encode(value, type(value), what)
+    data = _encoded(value, what)
+    _check_parts(value, what)
+    # Even an empty table tells the receiver something: that every part is a plain value.
+    names = packed(table_of(with_names(value, unpacked(data))))
+    return _within(VALUE_BYTES_MAX, data + names, what)
 
 
 def encode_signal(name: str, value: Any) -> bytes:
@@ -65,12 +88,47 @@ def packed(message: Any) -> bytes:
 
 
 def unpacked(data: bytes) -> Any:
+    """Returns the plain value, without the names of its classes."""
     return _read(data, 0)[0]
 
 
 def decode(data: bytes, kind: Any) -> Any:
-    """Raises `Mismatch` if the value is no `kind`."""
-    return reader_of(kind)(unpacked(data))
+    """Reads what `encode` has written. Raises `Mismatch` if the value is no `kind`."""
+    plain, end = _read(data, 0)
+    if kind is Any or (type(plain) is kind and kind in SCALARS and end == len(data)):
+        return plain
+    stored, has_names = _with_names(plain, data[end:])
+    return reader_of(kind)(stored, Reading(STORED_WITH_NAMES if has_names else STORED))
+
+
+def decode_sent(data: bytes, kind: Any, *, is_new: bool, warn: Callable[[str], Any] | None = None) -> Any:
+    """Like `decode`, for a signal, an input or the output of a child, which may come from JSON or from Rust.
+
+    An ambiguous value is refused if it `is_new` (PV-2). One that a workflow has already acted on is read as
+    the first member that fits. `warn` is told about that, and about fields that may have been renamed.
+    """
+    return decode_input(data, kind, is_new=is_new, warn=warn)[0]
+
+
+def decode_input(
+    data: bytes, kind: Any, *, is_new: bool, warn: Callable[[str], Any] | None = None
+) -> tuple[Any, Kept | None]:
+    """Like `decode_sent`, and also returns what `encode` has to keep if the workflow continues as new."""
+    stored, has_names = _stored(data)
+    reading = Reading(Rules(has_names, is_sent=True, is_new=is_new))
+    value = reader_of(kind)(stored, reading)
+    if warn is not None:
+        for doubt in dict.fromkeys(reading.doubts):
+            warn(doubt)
+    # The further keys of JSON are no fields of another release.
+    return value, Kept.of(reading.records) if has_names else None
+
+
+def decode_state(data: bytes, kind: Any) -> tuple[Any, Kept | None]:
+    """Like `decode`, and also returns the stored fields that the code does not know, for `encode` (PV-3)."""
+    stored, has_names = _stored(data)
+    reading = Reading(Rules(has_names))
+    return reader_of(kind)(stored, reading), Kept.of(reading.records)
 
 
 def problem_of(error: Exception, kind: Any) -> str:
@@ -134,6 +192,54 @@ def copied(value: Any, copies: dict[int, Any]) -> Any:
     return copy
 
 
+def _stored(data: bytes) -> tuple[Any, bool]:
+    """Returns the stored value, and whether the names of classes have followed it."""
+    plain, end = _read(data, 0)
+    return _with_names(plain, data[end:])
+
+
+def _with_names(plain: Any, rest: bytes) -> tuple[Any, bool]:
+    return (with_table(plain, unpacked(rest)), True) if rest else (plain, False)
+
+
+def _checked(value: Any, kind: Any, what: str, limit: int, kept: Kept | None) -> tuple[bytes, bytes, bool]:
+    """Returns the encoded value, its names, and whether it would be read differently without them."""
+    try:
+        # The second round stores what the annotation has made of the value. For example, a dict may lack
+        # fields of its class, whose defaults must not be drawn again in each replay.
+        for _ in range(2):
+            data = _encoded(value, what, limit)
+            if kept is not None:
+                kept.follow(value)
+            stored, reading = with_names(value, unpacked(data), kept), Reading(GOING_IN)
+            data = data if kept is None else _encoded(stored, what, limit)
+            rebuilt = reader_of(kind)(stored, reading)
+            if compare(value, rebuilt):
+                break
+            value, kept = rebuilt, kept and kept.after(reading.records)
+    except Mismatch as error:
+        raise SerializationError(f"{what} cannot be stored as {_type_text(kind)}: {error}") from None
+    except SerializationError:
+        raise
+    except (RecursionError, TypeError) as error:
+        raise SerializationError(f"{what} cannot be stored: {error}") from None
+    table = table_of(stored)
+    return data, packed(table) if table or reading.needs_names else b"", reading.needs_names
+
+
+def _check_parts(value: Any, what: str) -> None:
+    """Checks each record in a container against its own class, and numbers against their limit."""
+    if _fields(value) is not None or (type(value) is int and value.bit_length() > 63):
+        try:
+            reader_of(type(value))
+        except TypeError:
+            return  # Its annotations cannot be resolved, but the receiver may have a class of its own.
+        encode(value, type(value), what)
+    elif isinstance(value, (Mapping, *COLLECTIONS)):
+        for it in value.values() if isinstance(value, Mapping) else value:
+            _check_parts(it, what)
+
+
 def _encoded(value: Any, what: str, limit: int = VALUE_BYTES_MAX) -> bytes:
     out = bytearray()
     try:
@@ -141,57 +247,23 @@ def _encoded(value: Any, what: str, limit: int = VALUE_BYTES_MAX) -> bytes:
     except (Unsendable, OverflowError, RecursionError, ValueError) as error:
         why = str(error).replace("cannot be sent", "has no stored form")
         raise SerializationError(f"{what} cannot be stored: {why}") from None
-    if len(out) > limit:
+    return _within(limit, bytes(out), what)
+
+
+def _within(limit: int, data: bytes, what: str) -> bytes:
+    if len(data) > limit:
         remedy = "store it elsewhere and keep its name"
-        raise SerializationError(f"{what} has {len(out)} bytes; the limit is {limit}: {remedy}")
-    return bytes(out)
+        raise SerializationError(f"{what} has {len(data)} bytes; the limit is {limit}: {remedy}")
+    return data
 
 
 def _plainer(value: Any) -> Any:
+    if type(value) is Named:
+        return value.content
     if is_model(type(value)):
         # JSON is the form that pydantic promises to read again.
         return json.loads(value.model_dump_json(by_alias=True, round_trip=True))
     return bytes(value) if isinstance(value, (bytearray, memoryview)) else forms.plain(value)
-
-
-def _fields(value: Any) -> dict[str, Any] | None:
-    if is_model(type(value)):
-        return dict(vars(value))
-    return forms.fields(value) if dataclasses.is_dataclass(type(value)) else None
-
-
-def _compare(value: Any, rebuilt: Any, path: str) -> None:
-    """Raises `Mismatch` at the first part of the value that has not survived."""
-    if isinstance(value, SEQUENCES) and isinstance(rebuilt, SEQUENCES) and len(value) == len(rebuilt):
-        if not hasattr(value, "_fields") or hasattr(rebuilt, "_fields"):
-            for index, pair in enumerate(zip(value, rebuilt)):
-                _compare(*pair, f"{path}[{index}]")
-            return
-    elif isinstance(value, Mapping) and isinstance(rebuilt, Mapping) and len(value) == len(rebuilt):
-        for (key, part), (rebuilt_key, rebuilt_part) in zip(value.items(), rebuilt.items()):
-            # Models store their fields in an order of their own.
-            _compare(key, key if key in rebuilt else rebuilt_key, f"{path}.(a key)")
-            _compare(part, rebuilt.get(key, rebuilt_part), f"{path}[{key!r}]")
-        return
-    elif type(value) is type(rebuilt) and (fields := _fields(value)) is not None:
-        for name, part in fields.items():
-            _compare(part, getattr(rebuilt, name), f"{path}.{name}")
-        return
-    # The annotation may ask for more than was given, such as a model for a dict.
-    is_richer = type(value) in PLAIN and type(rebuilt) not in PLAIN
-    if not is_richer and not _is_equal(value, rebuilt):
-        if type(value) is type(rebuilt):
-            raise Mismatch("would come back with another value", path)
-        names = f"is of type {type(value).__name__}, and would come back as {type(rebuilt).__name__}"
-        raise Mismatch(f"{names}: state its type in an annotation", path)
-
-
-def _is_equal(value: Any, rebuilt: Any) -> bool:
-    try:
-        # Only NaN differs from itself.
-        return bool(value == rebuilt or (value != value and rebuilt != rebuilt))
-    except (TypeError, ValueError):
-        return False
 
 
 def _type_text(kind: Any) -> str:

@@ -6,28 +6,32 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
+from copy import copy
 from heapq import heappop, heappush
 from typing import Any
 
-from .._durable.readers import Mismatch
+from .._durable.kept import Kept
+from .._durable.reading import Doubt, Mismatch
 from .._serving.answers import encode
 from .actors import CANCEL_WAKE, WAKE_AT, Context, keep_of, kind_of
 from .cursor import Cursor
 from .errors import StreamStuck, explained
 from .events import encode_plain
-from .states import WINDOWS, codec_of
+from .states import WINDOWS, codec_of, without_names
 
 # How many timers may fire in one round, beyond one for each key. Each takes memory until the round ends.
 TIMERS_MAX = 4 << 20
 
 
 class Entry:
-    __slots__ = ("last_event", "state", "timers")
+    __slots__ = ("kept", "last_event", "state", "timers")
 
     def __init__(self, state: Any, last_event: int, timers: set[int] | None = None) -> None:
         #: The actor, or its JSON until the first event after a restart.
         self.state = state
         self.last_event, self.timers = last_event, timers
+        #: The stored fields of the state that this code does not know.
+        self.kept: Kept | None = None
 
 
 class Stage:
@@ -99,7 +103,7 @@ class Stage:
         states, keys, deleted = [], [], Entry("", 0)
         for key in self.changed:
             entry = self.entries.get(key, deleted)
-            states.append(self._encoded(key, entry.state))
+            states.append(self._encoded(key, entry.state, entry.kept))
             keys.append((key, entry.last_event, tuple(entry.timers or ())))
         self.changed.clear()
         return [*states, encode_plain(keys)]
@@ -108,13 +112,19 @@ class Stage:
         entry = self.entries.get(key)
         if entry is None or self._has_expired(entry, now):
             return []
-        stored = self._encoded(key, self._live(key, entry))
+        state = self._live(key, entry)
         if not is_view:
-            return [stored]
+            # The reader may know more fields than this code.
+            return [self._encoded(key, state, copy(entry.kept))]
+        stored = self._encoded(key, state)
         try:
             # It gets a copy, because results must not depend on who has read what.
             actor, view = self.codec.load(plain := json.loads(stored)), getattr(self.cls, "view", None)
-            return [encode(view(actor, now) if callable(view) else _default_view(actor, plain, now))]
+            return [
+                encode(
+                    view(actor, now) if callable(view) else _default_view(actor, without_names(plain), now)
+                )
+            ]
         except Exception as error:
             raise StreamStuck(f"its `view` has failed: {explained(error)}") from None
 
@@ -198,16 +208,16 @@ class Stage:
     def _live(self, key: str, entry: Entry) -> Any:
         if type(entry.state) is str:
             try:
-                entry.state = self.codec.load(json.loads(entry.state))
+                entry.state, entry.kept = self.codec.load_state(json.loads(entry.state))
             except Exception as error:
                 problem = f"the stored state of {self._name(key)} does not fit its class: {_why(error)}"
                 remedy = "give a new field a default, and one of another type a new name"
-                raise StreamStuck(f"{problem}: {remedy}") from None
+                raise StreamStuck(problem if isinstance(error, Doubt) else f"{problem}: {remedy}") from None
         return entry.state
 
-    def _encoded(self, key: str, state: Any) -> str:
+    def _encoded(self, key: str, state: Any, kept: Kept | None = None) -> str:
         try:
-            return state if type(state) is str else encode_plain(self.codec.dump(state))
+            return state if type(state) is str else encode_plain(self.codec.dump(state, kept))
         except Exception as error:
             problem = f"the state of {self._name(key)} cannot be stored: {_why(error)}"
             raise StreamStuck(f"{problem}: declare each field with the type that it has") from None

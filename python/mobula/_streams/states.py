@@ -2,22 +2,30 @@
 
 This is a stored format. A value that would not come back as it was raises `Mismatch`. Workflows find that out
 by reading each value again, which is too slow for checkpoints, so only rare types are left to their readers.
+The rules for unions and for fields that have changed are those of workflows and entities.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import json
-import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterable
+from copy import deepcopy
 from functools import partial
-from typing import Any, Callable, NamedTuple, get_args, get_origin, get_type_hints
+from typing import Any, Callable, NamedTuple, get_args, get_origin
 
-from .._durable.readers import UNIONS, Mismatch, is_model, name_of, reader_of
+from .._durable.classes import PLAIN, UNIONS, hints_of, is_model, is_record, name_of, past_of
+from .._durable.comparison import SETS, compare, is_same
+from .._durable.kept import Kept
+from .._durable.names import VALUE, bare, table_of, with_names, with_table
+from .._durable.readers import reader_of
+from .._durable.reading import Mismatch, Reader, Reading, Rules
 from .._serving.answers import to_json
 from .windows import Decayed, Session, Sliding, Tumbling
 
+#: The key under which a value with unions has the table of its classes.
+NAMES = "__classes__"
 WINDOWS = (Sliding, Tumbling, Session, Decayed)
 SCALARS: dict[Any, tuple[type, ...]] = {
     str: (str,),
@@ -33,27 +41,43 @@ class Codec(NamedTuple):
     load: Callable[[Any], Any]
 
 
-def codec_of(kind: Any, begun: dict[type, Codec] | None = None) -> Codec:
-    """Raises `TypeError` if the type has no stored form. `begun` lets a class refer to itself."""
-    origin, arguments, begun = get_origin(kind) or kind, get_args(kind), begun or {}
-    if kind is Any:
-        return Codec(_dump_untyped, lambda value: value)
-    if origin in SCALARS:
-        return Codec(partial(_scalar, kind), partial(_scalar, kind))
-    if origin in WINDOWS:
-        return _window(kind, None)
-    if origin in UNIONS and len(arguments) == 2 and type(None) in arguments:
-        return _optional(codec_of(arguments[arguments[0] is type(None)], begun))
-    if origin is tuple and arguments and arguments[-1] is not Ellipsis:
-        return _tuple([codec_of(it, begun) for it in arguments])
-    first, second, *_ = *arguments, Any, Any
-    if origin in (list, tuple, set, frozenset, deque):
-        return _collection(origin, codec_of(first, begun))
-    if origin in (dict, OrderedDict, Counter, defaultdict):
-        return _mapping(origin, codec_of(first, begun), codec_of(second, begun), get_origin(second) or second)
-    if isinstance(origin, type) and dataclasses.is_dataclass(origin):
-        return begun.get(origin) or _dataclass(origin, begun)
-    return _other(kind)
+class StateCodec:
+    """Stores the states of one type, one at a time. Raises `TypeError` if the type has no stored form."""
+
+    def __init__(self, kind: Any) -> None:
+        #: The dataclasses that have a codec, so that one can refer to itself.
+        self.begun: dict[type, Codec] = {}
+        # These two belong to the state that is being loaded or dumped.
+        self.reading = Reading(Rules())
+        self.kept: Kept | None = None
+        self._codec = _codec(kind, self)
+
+    def dump(self, value: Any, kept: Kept | None = None) -> Any:
+        """`kept` is from the `load_state` that has returned the value."""
+        self.kept = kept
+        if kept is not None:
+            kept.follow(value)
+        return self._codec.dump(value)
+
+    def load(self, stored: Any) -> Any:
+        return self.load_state(stored)[0]
+
+    def load_state(self, stored: Any) -> tuple[Any, Kept | None]:
+        """Also returns the stored fields that the code does not know."""
+        self.reading = Reading(Rules())
+        return self._codec.load(stored), Kept.of(self.reading.records)
+
+
+def codec_of(kind: Any) -> StateCodec:
+    return StateCodec(kind)
+
+
+def without_names(stored: Any) -> Any:
+    """Returns a stored state as it is shown to people."""
+    if type(stored) is not dict:
+        return list(map(without_names, stored)) if type(stored) is list else stored
+    fields = {key: without_names(it) for key, it in stored.items() if key != NAMES}
+    return fields.get(VALUE, fields) if NAMES in stored else fields
 
 
 def annotations_in(kinds: Iterable[Any], found: dict[type, dict[str, Any]]) -> dict[type, dict[str, Any]]:
@@ -63,20 +87,34 @@ def annotations_in(kinds: Iterable[Any], found: dict[type, dict[str, Any]]) -> d
         for base in getattr(get_origin(kind) or kind, "__mro__", ()):
             is_own = base not in WINDOWS and not is_model(base)
             if is_own and base not in found and getattr(base, "__annotations__", None):
-                hints = _hints(base)
+                hints = hints_of(base)
                 found[base] = {name: hints[name] for name in base.__annotations__}
                 annotations_in(hints.values(), found)
     return found
 
 
-def _hints(kind: type) -> dict[str, Any]:
-    # Python 3.9 insists on the module of a class, which a pickle may not have imported.
-    has_modules = all(base.__module__ in sys.modules for base in kind.__mro__)
-    try:
-        return get_type_hints(kind, None if has_modules else {})
-    except NameError as error:
-        remedy = "define or import it at the top of the module"
-        raise TypeError(f"{kind.__name__} has a field of an unknown type ({error}): {remedy}") from None
+def _codec(kind: Any, owner: StateCodec) -> Codec:
+    origin, arguments = get_origin(kind) or kind, get_args(kind)
+    if kind is Any:
+        return Codec(_dump_untyped, lambda value: value)
+    if origin in SCALARS:
+        return Codec(partial(_scalar, kind), partial(_scalar, kind))
+    if origin in WINDOWS:
+        return _window(kind, None)
+    if origin in UNIONS and len(arguments) == 2 and type(None) in arguments:
+        return _optional(_codec(arguments[arguments[0] is type(None)], owner))
+    if origin is tuple and arguments and arguments[-1] is not Ellipsis:
+        return _tuple([_codec(it, owner) for it in arguments])
+    first, second, *_ = *arguments, Any, Any
+    if origin in (list, tuple, set, frozenset, deque):
+        return _collection(origin, _codec(first, owner), owner)
+    if origin in (dict, OrderedDict, Counter, defaultdict):
+        return _mapping(
+            origin, _codec(first, owner), _codec(second, owner), get_origin(second) or second, owner
+        )
+    if isinstance(origin, type) and dataclasses.is_dataclass(origin):
+        return owner.begun.get(origin) or _dataclass(origin, owner)
+    return _other(kind, owner)
 
 
 def _exactly(kind: Any, value: Any) -> Any:
@@ -140,7 +178,7 @@ def _tuple(codecs: list[Codec]) -> Codec:
     )
 
 
-def _collection(kind: Any, item: Codec) -> Codec:
+def _collection(kind: Any, item: Codec, owner: StateCodec) -> Codec:
     def dump(value: Any) -> Any:
         items = list(map(item.dump, _exactly(kind, value)))
         return {"items": items, "maxlen": value.maxlen} if kind is deque else items
@@ -148,12 +186,13 @@ def _collection(kind: Any, item: Codec) -> Codec:
     def load(stored: Any) -> Any:
         if kind is deque:
             return deque(map(item.load, _exactly(dict, stored)["items"]), stored["maxlen"])
-        return kind(map(item.load, _exactly(list, stored)))
+        items = list(map(item.load, _exactly(list, stored)))
+        return owner.reading.as_set(kind, items) if kind in SETS else kind(items)
 
     return Codec(dump, load)
 
 
-def _mapping(kind: Any, keys: Codec, values: Codec, factory: Any) -> Codec:
+def _mapping(kind: Any, keys: Codec, values: Codec, factory: Any, owner: StateCodec) -> Codec:
     """It is an object if all keys are text, and otherwise a list of pairs."""
 
     def dump(value: Any) -> Any:
@@ -164,14 +203,16 @@ def _mapping(kind: Any, keys: Codec, values: Codec, factory: Any) -> Codec:
 
     def load(stored: Any) -> Any:
         pairs = stored.items() if type(stored) is dict else _exactly(list, stored)
-        loaded = {keys.load(key): values.load(it) for key, it in pairs}
-        return defaultdict(factory, loaded) if kind is defaultdict else kind(loaded)
+        loaded = [(keys.load(key), values.load(it)) for key, it in pairs]
+        owner.reading.as_set(set, [key for key, _ in loaded])
+        return defaultdict(factory, loaded) if kind is defaultdict else kind(dict(loaded))
 
     return Codec(dump, load)
 
 
-def _dataclass(kind: Any, begun: dict[type, Codec]) -> Codec:
+def _dataclass(kind: Any, owner: StateCodec) -> Codec:
     codecs: dict[str, Codec] = {}
+    past = past_of(kind)
     parameters = {field.name for field in dataclasses.fields(kind) if field.init}
 
     def dump(value: Any) -> Any:
@@ -182,38 +223,88 @@ def _dataclass(kind: Any, begun: dict[type, Codec]) -> Codec:
             for name, codec in codecs.items():
                 stored[name] = codec.dump(getattr(value, name))
         except Mismatch as error:
-            raise Mismatch(error.problem, f".{name}{error.path}") from None
+            raise error.within(f".{name}") from None
+        if owner.kept is not None:
+            owner.kept.add_to(stored, value)
         return stored
 
     def load(stored: Any) -> Any:
-        names, fields = _exactly(dict, stored).keys() & codecs.keys(), {}
+        if _has_names(stored):
+            # Another release has declared a union here.
+            return _read(reader_of(kind), owner, stored)
+        stored = past.updated(_exactly(dict, stored))
+        names, fields = stored.keys() & codecs.keys(), {}
         try:
             for name in names:
                 fields[name] = codecs[name].load(stored[name])
         except Mismatch as error:
-            raise Mismatch(error.problem, f".{name}{error.path}") from None
-        value = kind(**{name: fields[name] for name in names & parameters})
-        # `__post_init__` must not change them a second time.
+            raise error.within(f".{name}") from None
+        if hasattr(kind, "__post_init__"):
+            # It gets copies, since it must not change the fields a second time.
+            value = kind(**deepcopy({name: fields[name] for name in names & parameters}))
+        else:
+            value = kind(**{name: fields[name] for name in names & parameters})
         for name in names if hasattr(kind, "__post_init__") else names - parameters:
-            object.__setattr__(value, name, codecs[name].load(stored[name]))
+            object.__setattr__(value, name, fields[name])
+        owner.reading.note_fields(value, stored, stored, codecs)
         return value
 
-    begun[kind], hints = Codec(dump, load), _hints(kind)
+    owner.begun[kind], hints = Codec(dump, load), hints_of(kind)
     for field in dataclasses.fields(kind):
         hint, make = hints[field.name], field.default_factory
         codecs[field.name] = (
-            _window(hint, make()) if hint in WINDOWS and callable(make) else codec_of(hint, begun)
+            _window(hint, make()) if hint in WINDOWS and callable(make) else _codec(hint, owner)
         )
-    return begun[kind]
+    return owner.begun[kind]
 
 
-def _other(kind: Any) -> Codec:
-    load = reader_of(kind)
+def _other(kind: Any, owner: StateCodec) -> Codec:
+    read = reader_of(kind)
 
     def dump(value: Any) -> Any:
-        stored = list(value) if type(value) is bytes else json.loads(json.dumps(value, default=to_json))
-        if _exactly(type(rebuilt := load(stored)), value) != rebuilt and value == value:
+        try:
+            plain = json.loads(json.dumps(value, default=_plainer))
+        except (TypeError, ValueError) as error:
+            raise Mismatch(f"has no form in JSON ({error})") from None
+        named, reading = with_names(value, plain, owner.kept), Reading(Rules(has_names=True))
+        rebuilt = read(named, reading)
+        compare(value, rebuilt)
+        if _exactly(type(rebuilt), value) != rebuilt and value == value and not is_same(value, rebuilt):
             raise Mismatch("has a value that would come back changed")
-        return stored
+        needs_names = reading.needs_names or (owner.kept is not None and "members" in table_of(named))
+        if not needs_names or (type(value) not in PLAIN and _is_clear(read, plain, value)):
+            return bare(named)
+        # Among the fields of a record, the names are ignored by releases that do not know them.
+        is_flat = is_record(type(value)) and type(plain) is dict
+        return {**(bare(named) if is_flat else {VALUE: bare(named)}), NAMES: table_of(named)}
 
-    return Codec(dump, load)
+    return Codec(dump, partial(_read, read, owner))
+
+
+def _read(read: Reader, owner: StateCodec, stored: Any) -> Any:
+    if not _has_names(stored):
+        return read(stored, owner.reading)
+    fields = {key: it for key, it in stored.items() if key != NAMES}
+    reading = Reading(Rules(has_names=True))
+    value = read(with_table(fields.get(VALUE, fields), stored[NAMES]), reading)
+    owner.reading.adopt(reading)
+    return value
+
+
+def _has_names(stored: Any) -> bool:
+    return type(stored) is dict and NAMES in stored
+
+
+def _is_clear(read: Reader, plain: Any, value: Any) -> bool:
+    """Whether this is a scalar that only one member of its union takes."""
+    try:
+        rules = Rules(is_sent=True, is_new=True)
+        return type(plain) not in (dict, list) and is_same(value, read(plain, Reading(rules)))
+    except Mismatch:
+        return False
+
+
+def _plainer(value: Any) -> Any:
+    if is_model(type(value)):
+        return value.model_dump(mode="json", round_trip=True)
+    return list(value) if type(value) is bytes else to_json(value)

@@ -7,6 +7,7 @@ import time
 from datetime import timedelta
 from decimal import Decimal
 from pathlib import Path
+from typing import Union
 
 import mobula
 from shop_app import note
@@ -158,3 +159,18 @@ async def moody(flow: mobula.Flow) -> None:
 @mobula.workflow("bank.chat/1")
 async def chat(flow: mobula.Flow, request: tuple[str, str]) -> mobula.Completion:
     return await flow.options(retries=2).chat(*request, max_tokens=20)
+
+
+@dataclasses.dataclass
+class Approve:
+    by: str
+
+
+@dataclasses.dataclass
+class Reject:
+    by: str
+
+
+@mobula.workflow("bank.review/1")
+async def review(flow: mobula.Flow) -> list[Union[Approve, Reject]]:
+    return [await flow.signal("decision", Union[Approve, Reject]) for _ in range(3)]

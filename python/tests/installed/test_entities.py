@@ -19,7 +19,22 @@ import bank_app
 import mobula
 import postgres
 import shop_app
-from bank_app import DAY, Account, Booking, backlog, bulk, careless, crowd, payday, speech, tally, visit
+from bank_app import (
+    DAY,
+    Account,
+    Approve,
+    Booking,
+    Reject,
+    backlog,
+    bulk,
+    careless,
+    crowd,
+    payday,
+    review,
+    speech,
+    tally,
+    visit,
+)
 from mobula._runtime.driver import find_binary
 from shop_app import notes
 
@@ -125,6 +140,16 @@ class Workflows(WithJournal):
         self.assertIn(b"event: error", asyncio.run(body("five")))
         self.assertRaisesRegex(mobula.WorkflowError, "item 2 is not a valid str", list, run.read(kind=str))
 
+    def test_a_signal_arrives_as_its_own_class_and_ambiguous_json_is_refused(self):
+        run = review.start("review")
+        run.signal("decision", Reject("anna"))
+        eventually(lambda: "anna" in self.flows("show", "review") and run.status().status == "waiting")
+        self.flows("signal", "review", "decision", '{"by": "ben"}')
+        eventually(lambda: "could be Approve or Reject" in run.status().reason)
+        self.flows("signal", "review", "decision", '{"__class__": "Reject", "by": "carl"}')
+        run.signal("decision", Approve("dora"))
+        self.assertEqual(run.result(PATIENCE_S), [Reject("anna"), Reject("carl"), Approve("dora")])
+
     def test_a_workflow_continues_as_new_with_its_signals_budget_and_stream(self):
         run = tally.start("tally", 0, budget={"tokens": 5})
         for added in [1, 2, 3, 0]:
@@ -199,7 +224,8 @@ class Stored(TestCase):
 
     def test_older_code_keeps_the_fields_that_it_does_not_know(self):
         def run(field, call):
-            lines = ["import mobula", "@mobula.entity('note')", "class Note:", f"    {field}: int = 0"]
+            lines = ["import mobula", "@mobula.entity('note')", "class Note:", "    old: int = 0"]
+            lines += [f"    {field}: int = 0"]
             lines += ["    def add(self) -> int:", f"        self.{field} += 1; return self.{field}"]
             lines += ["if __name__ == '__main__':", f"    mobula.init(journal='n.db', cpus=1); print({call})"]
             (self.folder / "notes.py").write_text("\n".join(lines))

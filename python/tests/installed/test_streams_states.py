@@ -4,16 +4,18 @@ import json
 import unittest
 from collections import Counter, defaultdict, deque
 from dataclasses import dataclass, field, make_dataclass
-from datetime import datetime
+from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
 from math import inf, nan
+from types import SimpleNamespace
 from typing import Any, NamedTuple, Optional, Union
 
 import numpy
 from mobula import streams
 from mobula._durable.readers import Mismatch
 from mobula._streams.events import encode_plain
+from mobula._streams.stage import Stage
 from mobula._streams.states import codec_of
 
 
@@ -28,6 +30,35 @@ class Point(NamedTuple):
 @dataclass
 class Tree:
     children: "list[Tree]" = field(default_factory=list)
+
+
+@dataclass
+class Approve:
+    by: str
+
+
+@dataclass
+class Reject:
+    by: str
+
+
+def card(attributes=(), **defaults):
+    """Returns the class of a stage whose orders have these fields."""
+    fields = [(name, type(default), default) for name, default in defaults.items()]
+    order = make_dataclass("Order", fields, namespace=dict(attributes))
+    methods = {"handle": lambda self, event, ctx: self.orders.reverse()}
+    return make_dataclass("Card", [("orders", list[order], field(default_factory=list))], namespace=methods)
+
+
+def stage_with(cls, state):
+    stage = Stage(cls, SimpleNamespace(numbers=[0]))
+    stage.restore([[["anna", 0, [], json.dumps(state)]]])
+    return stage
+
+
+def after_an_event(stage):
+    stage.run([None], ["anna"], [1], 1, 1, [], [])
+    return json.loads(stage.save(None, 1)[0])
 
 
 # Journals have these texts, so they must stay readable.
@@ -46,6 +77,12 @@ FORMS = [
         '["red",[1],"0.10",[97]]',
     ),
     (Union[datetime, int], datetime(2025, 1, 2), '"2025-01-02T00:00:00"'),
+    (Union[Approve, Reject], Reject("anna"), '{"by":"anna","__classes__":{"members":{"Reject":[0]}}}'),
+    (
+        Union[str, date],
+        date(2025, 1, 2),
+        '{"__value__":"2025-01-02","__classes__":{"members":{"date":[0]}}}',
+    ),
     (list[streams.Sliding], [streams.Sliding(seconds=1)], '[{"Sliding":[1000,""]}]'),
 ]
 
@@ -63,7 +100,7 @@ class States(unittest.TestCase):
         undeclared = Tree()
         undeclared.height = 1
         cases = [(list, [(1,)]), (Any, {1: 2}), (dict, defaultdict(int)), (int, 0.5), (Tree, undeclared)]
-        cases += [(defaultdict[str, int], defaultdict(lambda: 1)), (Union[str, datetime], datetime.min)]
+        cases += [(defaultdict[str, int], defaultdict(lambda: 1)), (Union[list, str], [datetime.min])]
         for kind, value in cases:
             self.assertRaises(Mismatch, codec_of(kind).dump, value)
         self.assertRaisesRegex(TypeError, "cannot be stored", codec_of, numpy.ndarray)
@@ -75,3 +112,23 @@ class States(unittest.TestCase):
         self.assertEqual(codec_of(new).load(codec_of(old).dump(old())), new())
         own = streams.Sliding(days=1)
         self.assertEqual(codec_of(new).load(codec_of(old).dump(old(own))), new(own))
+
+    def test_fields_that_the_code_does_not_know_are_kept_but_not_shown(self):
+        orders = [{"item": "tea", "cents": 500}, {"item": "tea", "cents": 7}]
+        stage = stage_with(card(item=""), {"orders": orders, "level": 3})
+        self.assertEqual(json.loads(stage.read(None, "anna", 0, True)[0]), {"orders": [{"item": "tea"}] * 2})
+        self.assertEqual(stage.save(None, 0), ["[]"])
+        self.assertEqual(after_an_event(stage), {"orders": orders[::-1], "level": 3})
+        self.assertEqual(after_an_event(stage), {"orders": orders, "level": 3})
+
+    def test_a_renamed_field_makes_the_stream_stuck_unless_it_is_declared(self):
+        state = {"orders": [{"cents": 500}]}
+        with self.assertRaisesRegex(streams.StreamStuck, r"orders has `cents`.*__renamed_fields__"):
+            after_an_event(stage_with(card(paid=0), state))
+        renamed = card({"__renamed_fields__": {"cents": "paid"}}, paid=0)
+        self.assertEqual(after_an_event(stage_with(renamed, state)), {"orders": [{"paid": 500}]})
+
+    def test_a_member_of_a_union_is_not_read_as_the_class_that_older_code_declares(self):
+        newer, older = codec_of(Union[Approve, Reject]), codec_of(Approve)
+        self.assertEqual(older.load(newer.dump(Approve("anna"))), Approve("anna"))
+        self.assertRaisesRegex(Mismatch, "is of type Reject", older.load, newer.dump(Reject("anna")))

@@ -1,0 +1,172 @@
+"""The names of classes, which are stored beside a value so that the members of a union stay themselves.
+
+This is a stored format. In MessagePack the names follow the value as a second one, which every reader that
+does not know them ignores. It is a map that may have these entries:
+
+- "classes" and "members": for each name, the places of its values. A member belongs to a union.
+- "maxlen": the place and the bound of each deque that has one.
+
+Places number the values in the order in which they are written, keys included, and a name takes a number of
+its own before its value. Each place of a name is given as its distance from the one before.
+
+In JSON that is sent to a workflow, a name is the key `__class__` of an object. Any other value is
+wrapped, under the key `__value__`.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping
+from itertools import accumulate, count
+from typing import TYPE_CHECKING, Any
+
+from .classes import SCALARS, fields_of, is_root_model, keys_of, stored_name
+
+if TYPE_CHECKING:
+    from .kept import Kept
+
+CLASS, VALUE = "__class__", "__value__"
+#: Stands for the class of a value that a model with `extra="allow"` holds outside its fields.
+EXTRA = "(extra)"
+COLLECTIONS = (list, tuple, deque, set, frozenset)
+
+
+class Named:
+    """A part of a stored value, with the name of its class."""
+
+    __slots__ = ("content", "is_member", "maxlen", "name", "source")
+
+    def __init__(self, name: str, content: Any, is_member: bool = False, maxlen: int | None = None) -> None:
+        self.name, self.content, self.maxlen = name, content, maxlen
+        #: Whether it has to be read as a class of this name. Otherwise the name only helps to choose one.
+        self.is_member = is_member
+        self.source: Named | None = None
+
+    def holding(self, content: Any) -> Named:
+        """Returns a copy with other content."""
+        copy = Named(self.name, content, self.is_member, self.maxlen)
+        copy.source = self
+        return copy
+
+    def mark_as_member(self) -> None:
+        self.is_member = True
+        if self.source is not None:
+            self.source.mark_as_member()
+
+
+def with_names(value: Any, plain: Any, kept: Kept | None = None) -> Any:
+    """Adds the names of classes, and the fields that are `kept`, to the plain form of a value."""
+    kind = type(value)
+    if kind in SCALARS:
+        return plain
+    content = _with_named_parts(value, plain, kept)
+    if kept is not None and type(content) is dict:
+        kept.add_to(content, value)
+    if kind is list or kind is dict:
+        return content
+    return Named(stored_name(kind), content, maxlen=value.maxlen if kind is deque else None)
+
+
+def bare(stored: Any) -> Any:
+    """Returns a stored value without its names."""
+    kind = type(stored)
+    if kind is Named:
+        return bare(stored.content)
+    if kind is dict:
+        return {bare(key): bare(it) for key, it in stored.items()}
+    return kind(map(bare, stored)) if _has_parts(stored) else stored
+
+
+def has_names(stored: Any) -> bool:
+    if type(stored) is dict:
+        return any(map(has_names, stored.items()))
+    return type(stored) is Named or (_has_parts(stored) and any(map(has_names, stored)))
+
+
+def as_named(stored: Any) -> Named | None:
+    """Returns the name that a value has, whether it came in MessagePack or in JSON."""
+    if type(stored) is not dict or type(stored.get(CLASS)) is not str:
+        return stored if type(stored) is Named else None
+    fields = {key: it for key, it in stored.items() if key != CLASS}
+    return Named(stored[CLASS], fields[VALUE] if fields.keys() == {VALUE} else fields, is_member=True)
+
+
+def table_of(stored: Any) -> dict[str, Any]:
+    """Returns what follows the value in MessagePack."""
+    table: dict[str, Any] = {}
+    pending, place, latest = [stored], 0, dict[Any, int]()
+    while pending:
+        part = pending.pop()
+        if type(part) is Named:
+            entry = "members" if part.is_member else "classes"
+            table.setdefault(entry, {}).setdefault(part.name, []).append(
+                place - latest.get((entry, part.name), 0)
+            )
+            latest[entry, part.name] = place
+            if part.maxlen is not None:
+                table.setdefault("maxlen", []).append([place, part.maxlen])
+            pending.append(part.content)
+        elif type(part) is dict:
+            for key, it in reversed(part.items()):
+                pending += it, key
+        elif _has_parts(part):
+            pending += reversed(part)
+        elif type(part) in (list, tuple):
+            place += len(part)
+        place += 1
+    return table
+
+
+def with_table(plain: Any, table: dict[str, Any]) -> Any:
+    """Puts the names of `table_of` back into their value."""
+    names = {
+        place: (name, entry == "members")
+        for entry in ("classes", "members")
+        for name, distances in table.get(entry, {}).items()
+        for place in accumulate(distances)
+    }
+    places, bounds = count(), dict(table.get("maxlen", ()))
+
+    def named(part: Any) -> Any:
+        if (place := next(places)) in names:
+            name, is_member = names[place]
+            return Named(name, named(part), is_member, bounds.get(place))
+        if type(part) is dict:
+            return {named(key): named(it) for key, it in part.items()}
+        return type(part)(map(named, part)) if type(part) in (list, tuple) else part
+
+    return named(plain) if names else plain
+
+
+def _has_parts(stored: Any) -> bool:
+    """Whether it is a list, or a tuple as keys are, with more than scalars in it."""
+    return type(stored) in (list, tuple) and not SCALARS.issuperset(map(type, stored))
+
+
+def _with_named_parts(value: Any, plain: Any, kept: Kept | None) -> Any:
+    """A part to which the serializer of a model has given another shape stays without names."""
+    if (fields := fields_of(value)) is not None:
+        return _with_named_fields(value, fields, plain, kept)
+    if isinstance(value, COLLECTIONS) and type(plain) in (list, tuple) and len(value) == len(plain):
+        if not SCALARS.issuperset(map(type, value)):
+            return type(plain)([with_names(it, form, kept) for it, form in zip(value, plain)])
+    elif type(plain) is dict and isinstance(value, Mapping) and len(value) == len(plain):
+        pairs = zip(value.items(), plain.items())
+        return {
+            with_names(key, key_form): with_names(it, form, kept) for (key, it), (key_form, form) in pairs
+        }
+    return plain
+
+
+def _with_named_fields(value: Any, fields: dict[str, Any], plain: Any, kept: Kept | None) -> Any:
+    kind: Any = type(value)
+    if is_root_model(kind):
+        return with_names(value.root, plain, kept)
+    if type(plain) is dict:
+        keys = keys_of(kind)
+        for name, it in fields.items():
+            if type(it) not in SCALARS and (key := keys[name] if keys[name] in plain else name) in plain:
+                plain[key] = with_names(it, plain[key], kept)
+        for key in plain.keys() & (getattr(value, "__pydantic_extra__", None) or ()):
+            plain[key] = Named(EXTRA, plain[key])
+    return plain

@@ -1,0 +1,150 @@
+"""One reading of a stored value: how strict it is, and what it has found on the way."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any, Callable, NamedTuple
+
+from .classes import class_beside, is_record, names_of
+from .names import Named, as_named
+
+
+class Mismatch(Exception):
+    """A stored value does not fit its annotation. The value is left out, since it may be secret."""
+
+    def __init__(self, problem: str, path: str = "") -> None:
+        super().__init__(f"{path.lstrip('.') or 'it'} {problem}")
+        self.problem, self.path = problem, path
+
+    def within(self, path: str) -> Mismatch:
+        return type(self)(self.problem, path + self.path)
+
+
+class Doubt(Mismatch):
+    """A value fits, but could come back as something else. Trying another member of a union is no remedy."""
+
+
+class Rules(NamedTuple):
+    #: Whether its writer has named every class, so that a part without a name is a plain value.
+    has_names: bool = False
+    #: Whether anybody may have written it. Fields may then be left out, and a union may be ambiguous.
+    is_sent: bool = False
+    #: Whether nothing has acted on it yet, so that it can still be refused for being ambiguous.
+    is_new: bool = False
+
+
+class Record(NamedTuple):
+    """An object that has been read, and the stored fields that its class does not have."""
+
+    value: Any
+    unknown: dict[Any, Any]
+
+
+class Reading:
+    __slots__ = ("doubts", "is_exact", "members", "needs_names", "records", "rules")
+
+    def __init__(self, rules: Rules, is_exact: bool = False) -> None:
+        self.rules = rules
+        #: Whether each value must have been stored as the class that reads it. Unions try this first.
+        self.is_exact = is_exact
+        #: The names that an exact reading has matched.
+        self.members: list[Named] = []
+        self.records: list[Record] = []
+        #: What the rules let pass, although it may be wrong.
+        self.doubts: list[str] = []
+        #: Whether the value would be read differently without its names.
+        self.needs_names = False
+
+    def adopt(self, trial: Reading) -> None:
+        """Takes over what the reading of one member of a union has found."""
+        self.members += trial.members
+        self.records += trial.records
+        self.doubts += trial.doubts
+        self.needs_names |= trial.needs_names
+
+    def content(self, stored: Any, kind: type) -> Any:
+        """Returns a value without its name. Raises `Mismatch` if that rules out this class."""
+        named = stored if type(stored) is Named else None
+        if type(stored) is dict and not (self.is_exact and self.rules.has_names):
+            named = as_named(stored)
+        if named is None:
+            if self.is_exact and self.rules.has_names and type(stored) is not kind:
+                raise Mismatch(f"is no {kind.__name__}")
+            return stored
+        if named.name not in names_of(kind):
+            self.check_other_name(named, kind)
+        elif self.is_exact:
+            self.members.append(named)
+        return named.content
+
+    def check_other_name(self, named: Named, kind: type) -> None:
+        """Raises `Mismatch` unless a value that was stored as another class may be read as this one."""
+        if self.is_exact or named.is_member:
+            raise other_class(named.name, kind.__name__)
+        if self.rules.is_sent and is_record(kind) and type(named.content) is dict:
+            # A sender cannot know whether its class is a member of a union. A name that the program no
+            # longer has may be a former one, or that of the sender's own copy of the class.
+            other = class_beside(kind, named.name)
+            if other is None:
+                remedy = f'if they are the same, give it `__former_names__ = ("{named.name}",)`'
+                self.doubts.append(f"was sent as {named.name}, and is read as {kind.__name__}: {remedy}")
+            elif kind not in other.__mro__ and other not in kind.__mro__:
+                raise other_class(named.name, kind.__name__)
+
+    def note_fields(self, record: Any, stored: Any, content: dict[Any, Any], fields: dict[str, Any]) -> None:
+        """Like `note`, for a dataclass with these `fields` that was read from this `content`."""
+        if content.keys() == fields.keys():
+            self.records.append(Record(record, {}))
+        else:
+            unknown = {key: it for key, it in content.items() if key not in fields}
+            self.note(record, stored, unknown, [name for name in fields if name not in content])
+
+    def note(self, record: Any, stored: Any, unknown: dict[Any, Any], missing: Collection[str]) -> None:
+        """Notes a record that has been read. Raises `Doubt` if one of its fields seems to be renamed."""
+        self.records.append(Record(record, unknown))
+        if unknown and missing:
+            problem = _renaming(type(record).__name__, unknown, missing)
+            kind: Any = type(record)
+            is_instance = type(stored) is Named and stored.name in names_of(kind)
+            if is_instance or not self.rules.is_sent:
+                raise Doubt(problem)
+            self.doubts.append(problem)
+
+    def as_set(self, kind: type, items: list[Any]) -> Any:
+        """Raises `Doubt` if items would become one because they differ only in unknown fields."""
+        made = kind(items)
+        if len(made) < len(items) and (names := [name for it in self.records for name in it.unknown]):
+            remedy = "declare the field, or list it in `__retired_fields__`"
+            raise Doubt(f"has items that are equal without a stored field such as `{names[-1]}`: {remedy}")
+        return made
+
+    def doubt(self, problem: str) -> None:
+        """Refuses an ambiguous value, unless a workflow has already acted on it."""
+        if self.rules.is_new:
+            raise Doubt(problem)
+        self.doubts.append(problem)
+
+
+Reader = Callable[[Any, Reading], Any]
+
+
+def read_at(path: str, reader: Reader, stored: Any, reading: Reading) -> Any:
+    try:
+        return reader(stored, reading)
+    except Mismatch as error:
+        raise error.within(path) from None
+
+
+def other_class(name: str, declared: str) -> Mismatch:
+    remedy = f'declare that class here, or if it is renamed, give it `__former_names__ = ("{name}",)`'
+    return Mismatch(f"is of type {name}, and would come back as {declared}: {remedy}")
+
+
+def _renaming(name: str, unknown: Collection[Any], missing: Collection[str]) -> str:
+    old, new = next(iter(unknown)), next(iter(missing))
+    has, lacks = (", ".join(f"`{it}`" for it in fields) for fields in (unknown, missing))
+    return (
+        f"has {has}, which {name} does not know, and lacks {lacks}, which would get a default: "
+        f'give {name} `__renamed_fields__ = {{"{old}": "{new}"}}` if the field is renamed, '
+        f'or `__retired_fields__ = ("{old}",)` if it is gone'
+    )

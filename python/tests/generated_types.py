@@ -1,0 +1,201 @@
+"""Generates types and their values for two releases of a program.
+
+A `Shape` stands for a type, and a value is a function of a `Release`, which has its own classes.
+"""
+
+import dataclasses
+import datetime as dt
+import enum
+from collections import deque
+from collections.abc import Mapping
+from decimal import Decimal
+from pathlib import Path
+from typing import Any, Callable, Literal, NamedTuple, Optional, Union
+from uuid import UUID
+
+import pydantic
+from hypothesis import strategies as st
+from typing_extensions import TypedDict
+
+
+class Colour(enum.Enum):
+    RED = "red"
+    ONE = 1
+
+
+class Mood(str, enum.Enum):
+    RED = "red"
+
+
+class Release:
+    """The newer release has added or renamed some fields, and lists the members of unions in reverse."""
+
+    def __init__(self, is_newer):
+        self.is_newer, self.classes = is_newer, {}
+        #: Whether values are built as they would come from the older release.
+        self.reads_older = False
+
+
+class Shape(NamedTuple):
+    text: str
+    kind: Callable[[Release], Any]
+    values: st.SearchStrategy
+
+    def __repr__(self):
+        return self.text
+
+
+def leaf(kind, values):
+    return Shape(str(kind), lambda _: kind, values.map(lambda value: lambda _: value))
+
+
+# Many of these texts are also the stored forms of other types.
+TEXTS = st.sampled_from(["red", "2026-01-02", "1.5", "01:02:00", "__class__"]) | st.text(max_size=4)
+INTEGERS = st.integers(-(2**63), 2**63 - 1) | st.integers(0, 2)
+KEYS = [
+    leaf(int, INTEGERS),
+    leaf(str, TEXTS),
+    leaf(dt.date, st.dates()),
+    leaf(UUID, st.uuids()),
+    leaf(Colour, st.sampled_from(Colour)),
+    leaf(Mood, st.sampled_from(Mood)),
+]
+JSON = st.recursive(
+    st.none() | INTEGERS | TEXTS,
+    lambda it: st.lists(it, max_size=2) | st.dictionaries(TEXTS, it, max_size=2),
+    max_leaves=3,
+)
+LEAVES = [
+    *KEYS,
+    leaf(bool, st.booleans()),
+    leaf(float, st.floats()),
+    leaf(bytes, st.binary(max_size=16)),
+    leaf(Decimal, st.decimals(allow_nan=False, allow_infinity=False)),
+    leaf(dt.datetime, st.datetimes(timezones=st.sampled_from([None, dt.timezone.utc]))),
+    leaf(dt.time, st.times().map(lambda it: it.replace(fold=0))),
+    leaf(dt.timedelta, st.timedeltas(dt.timedelta(), dt.timedelta(days=999))),
+    leaf(Path, st.sampled_from([Path("red"), Path("/a/b")])),
+    leaf(Literal["red", 1], st.sampled_from(["red", 1])),
+    leaf(Any, JSON),
+]
+
+
+def collection(make, item):
+    def kind(release):
+        return make[item.kind(release), ...] if make is tuple else make[item.kind(release)]
+
+    values = st.lists(item.values, max_size=3).map(
+        lambda items: lambda it: make(build(it) for build in items)
+    )
+    return Shape(f"{make.__name__}[{item}]", kind, values)
+
+
+def mapping(key, item):
+    pairs = st.lists(st.tuples(key.values, item.values), max_size=3)
+    values = pairs.map(lambda pairs: lambda it: {key(it): value(it) for key, value in pairs})
+    return Shape(f"dict[{key}, {item}]", lambda it: dict[key.kind(it), item.kind(it)], values)
+
+
+def union(members):
+    def kind(release):
+        return Union[tuple(it.kind(release) for it in members[:: -1 if release.is_newer else 1])]
+
+    return Shape(f"Union{members}", kind, st.one_of([it.values for it in members]))
+
+
+def optional(inner):
+    return union([inner, leaf(None, st.none())])
+
+
+def make_class(flavour, name, fields, defaults, attributes):
+    if flavour == "named tuple":
+        return NamedTuple(name, list(fields.items()))
+    if flavour == "typed dict":
+        return TypedDict(name, fields)
+    namespace = {"__annotations__": fields, "__module__": __name__, **dict.fromkeys(defaults), **attributes}
+    if flavour in ("dataclass", "frozen dataclass"):
+        return dataclasses.dataclass(frozen=flavour != "dataclass")(type(name, (), namespace))
+    config = {
+        "model": {},
+        "frozen model": {"frozen": True},
+        "strict model": {"strict": True, "extra": "forbid"},
+    }
+    return type(name, (pydantic.BaseModel,), {**namespace, "model_config": config[flavour]})
+
+
+def record(flavour, name, first, second, change):
+    """Its field `a` is in both releases. `change` says what becomes of the second one."""
+    change = "none" if flavour in ("named tuple", "typed dict") else change
+
+    def second_name(release):
+        names = {"none": "bb", "added": (None, "b"), "renamed": "bc", "declared": "bc"}
+        return names[change][release.is_newer]
+
+    def kind(release):
+        if name not in release.classes:
+            defaults = list(filter(None, [second_name(release)]))
+            fields = {"a": first.kind(release), **dict.fromkeys(defaults, Optional[second.kind(release)])}
+            is_declared = change == "declared" and release.is_newer
+            attributes = {"__renamed_fields__": {"b": "c"}} if is_declared else {}
+            release.classes[name] = make_class(flavour, name, fields, defaults, attributes)
+        return release.classes[name]
+
+    def value(a, b):
+        def build(release):
+            # The older release cannot have set a field that it lacks.
+            is_lost = change == "added" and release.reads_older
+            fields = {"a": a(release), second_name(release): None if is_lost else b(release)}
+            cls = kind(release)
+            return getattr(cls, "model_construct", cls)(**{key: it for key, it in fields.items() if key})
+
+        return build
+
+    text = f"{flavour} {name}(a: {first}, b: {second}, {change})"
+    return Shape(text, kind, st.builds(value, first.values, second.values))
+
+
+@st.composite
+def shapes(draw, changes=("none",)):
+    names = (f"Class{number}" for number in range(1_000))
+    flavours = ["dataclass", "model", "frozen dataclass", "strict model", "named tuple", "typed dict"]
+
+    def pick(options):
+        return draw(st.sampled_from(options))
+
+    def records(count, flavours, first, second):
+        return [record(pick(flavours), next(names), first, second, pick(changes)) for _ in range(count)]
+
+    def shape(depth):
+        form = (
+            pick(["leaf", "record", "twins", "union", "optional", "list", "dict", "set"]) if depth else "leaf"
+        )
+        if form == "leaf":
+            return pick(LEAVES)
+        if form == "set":
+            item = union([pick(KEYS), pick(KEYS)])
+            frozen = records(pick([0, 1, 2]), ["frozen dataclass", "frozen model"], item, pick(KEYS))
+            return collection(pick([set, frozenset]), union(frozen) if frozen else item)
+        inner = shape(depth - 1)
+        if form in ("record", "twins"):
+            return union(records(1 + (form == "twins"), flavours, inner, shape(depth - 1)))
+        if form == "list":
+            return collection(pick([list, tuple, deque]), inner)
+        if form == "dict":
+            return mapping(pick(KEYS), inner)
+        return optional(inner) if form == "optional" else union([inner, shape(depth - 1)])
+
+    return shape(pick([3, 2, 1]))
+
+
+def shown(value):
+    """Describes a value with the classes of all its parts, so that only the same value is shown alike."""
+    name = type(value).__name__
+    if isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(value):
+        return name, shown(vars(value))
+    if isinstance(value, Mapping):
+        return name, sorted((repr(shown(key)), shown(it)) for key, it in value.items())
+    if isinstance(value, (set, frozenset)):
+        return name, sorted(repr(shown(it)) for it in value)
+    if isinstance(value, (list, tuple, deque)):
+        return name, [shown(it) for it in value]
+    return name, value.isoformat() if isinstance(value, dt.datetime) else repr(value)

@@ -1,0 +1,129 @@
+"""Generated values of generated types come back equal or are refused.
+
+`MOBULA_TEST_EXAMPLES=10000` runs more of them, and prints how many were refused.
+"""
+
+import dataclasses
+import json
+import os
+import unittest
+from collections import Counter
+
+import mobula
+from generated_types import Release, shapes, shown
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+from mobula._durable import values
+from mobula._durable.reading import Mismatch
+from mobula._streams.events import encode_plain
+from mobula._streams.states import codec_of
+
+EXAMPLES = int(os.environ.get("MOBULA_TEST_EXAMPLES", 100))
+seeded = settings(
+    max_examples=EXAMPLES,
+    derandomize=True,
+    database=None,
+    deadline=None,
+    suppress_health_check=list(HealthCheck),
+)
+
+
+def as_result(value, writes, reads):
+    return values.decode(values.encode(value, writes, "it"), reads)
+
+
+def as_argument(value, writes, reads):
+    return values.decode(values.encode_argument(value, writes, "it"), reads)
+
+
+def as_signal(value, _, reads):
+    return values.decode_sent(values.encode_signal("it", value), reads, is_new=True)
+
+
+def in_stream(value, writes, reads):
+    return codec_of(reads).load(json.loads(encode_plain(codec_of(writes).dump(value))))
+
+
+def rolled_back_entity(state, older, change):
+    read, kept = values.decode_state(values.encode(state, type(state), "it"), older)
+    change(read)
+    return values.decode(values.encode(read, older, "it", kept=kept), type(state))
+
+
+def rolled_back_stream(state, older, change):
+    newer, codec = codec_of(type(state)), codec_of(older)
+    read, kept = codec.load_state(json.loads(encode_plain(newer.dump(state))))
+    change(read)
+    return newer.load(json.loads(encode_plain(codec.dump(read, kept))))
+
+
+def move(state):
+    state.done, state.open = state.open[::-1], []
+
+
+class Generated(unittest.TestCase):
+    def setUp(self):
+        self.outcomes = Counter()
+
+    def check(self, expected, way, *arguments):
+        try:
+            found = way(*arguments)
+        except (mobula.SerializationError, Mismatch):
+            self.outcomes[way.__name__, "refused"] += 1
+        else:
+            self.assertEqual(shown(found), shown(expected), way.__name__)
+            self.outcomes[way.__name__, "equal"] += 1
+
+    def assert_mostly_equal(self):
+        """Otherwise a codec that refuses everything would pass."""
+        if "MOBULA_TEST_EXAMPLES" in os.environ:
+            print(self.id(), sorted(self.outcomes.items()))
+        for way, _ in list(self.outcomes):
+            self.assertGreater(self.outcomes[way, "equal"], 2 * self.outcomes[way, "refused"], way)
+
+    def test_a_value_comes_back_equal_or_is_refused(self):
+        # PV-1 and PV-2.
+        @seeded
+        @given(shapes(), st.data())
+        def run(shape, data):
+            release = Release(is_newer=False)
+            kind, value = shape.kind(release), data.draw(shape.values)(release)
+            for way in as_result, as_argument, as_signal, in_stream:
+                self.check(value, way, value, kind, kind)
+
+        run()
+        self.assert_mostly_equal()
+
+    def test_a_deploy_reads_the_same_value_or_refuses_it(self):
+        # PV-2 and PV-4.
+        @seeded
+        @given(shapes(["added", "none", "declared", "renamed"]), st.data())
+        def run(shape, data):
+            older, newer, build = Release(is_newer=False), Release(is_newer=True), data.draw(shape.values)
+            newer.reads_older = True
+            for way in as_result, as_signal, in_stream:
+                self.check(build(newer), way, build(older), shape.kind(older), shape.kind(newer))
+
+        run()
+        self.assert_mostly_equal()
+
+    def test_a_rollback_that_moves_values_loses_nothing_or_refuses_them(self):
+        # PV-3.
+        @seeded
+        @given(shapes(["added", "added", "none", "renamed"]), st.data())
+        def run(shape, data):
+            releases = Release(is_newer=False), Release(is_newer=True)
+            older, newer = (
+                dataclasses.make_dataclass(
+                    "State", [(name, list[shape.kind(it)]) for name in ("open", "done")]
+                )
+                for it in releases
+            )
+            items = [
+                build(releases[1]) for build in data.draw(st.lists(shape.values, min_size=1, max_size=2))
+            ]
+            for way in rolled_back_entity, rolled_back_stream:
+                self.check(newer([], items[::-1]), way, newer(items, []), older, move)
+
+        run()
+        self.assert_mostly_equal()
