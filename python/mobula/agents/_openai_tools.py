@@ -6,6 +6,7 @@ import copy
 import json
 from contextlib import suppress
 from functools import partial, wraps
+from traceback import walk_tb
 from typing import Any
 
 import agents
@@ -17,7 +18,7 @@ from pydantic_core import to_jsonable_python
 
 from .._durable.errors import Fatal, described
 from ._openai_steps import Run, active_run
-from ._tools import as_returned, current_tool, watching
+from ._tools import as_returned, watching
 
 # The attributes that mark an object of the SDK.
 ONCE = "_mobula_once"
@@ -104,10 +105,7 @@ def watched(tool: Any, *, is_once: bool) -> Any:
 
     @wraps(function)
     async def invoke(context: Any, arguments: str) -> Any:
-        # Invalid arguments never reach the tool, so they leave nothing in doubt.
-        if current_tool.get() and function is not invoker and context._function_tool_arguments is None:
-            context._function_tool_arguments = invoker.prepare_arguments(arguments, context.tool_name)
-        with watching(tool.name, is_once, lambda error: False):
+        with watching(tool.name, is_once, _is_about_arguments):
             return await function(context, arguments)
 
     if function is invoker:
@@ -115,6 +113,13 @@ def watched(tool: Any, *, is_once: bool) -> Any:
     else:
         invoker._invoke_tool_impl = invoke
     return copied
+
+
+def _is_about_arguments(error: BaseException) -> bool:
+    """Whether the SDK has rejected the arguments, and has thus not called the function."""
+    names = [frame.f_code.co_name for frame, _ in walk_tb(error.__traceback__)]
+    # An agent in the tool would have added a second such call.
+    return "_prepare_arguments" in names and names.count("_on_invoke_tool_impl") == 1
 
 
 async def _call(tool: Any, context: Any, arguments: str, run: Run, working_copy: Any) -> dict[str, Any]:
