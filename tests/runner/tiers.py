@@ -129,6 +129,8 @@ LONGEST = [
     "documentation",
     "test_manual",
     "test_agents_langgraph",
+    "test_agents_langgraph_effects",
+    "test_agents_langgraph_provider",
     "test_agents_openai",
     "test durable",
     "test_agents_pydantic",

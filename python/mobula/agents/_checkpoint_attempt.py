@@ -59,7 +59,8 @@ class AttemptCheckpointer(Checkpointer):
         return not gone
 
     def get_tuple(self, config: Config) -> CheckpointTuple | None:
-        return self._for_loop(sys._getframe(1).f_locals.get("self"), super().get_tuple(config))
+        # An `async` node may call the blocking methods of a subgraph, as it can outside a workflow.
+        return self._for_loop(sys._getframe(1).f_locals.get("self"), store.block(self._get(config)))
 
     async def aget_tuple(self, config: Config) -> CheckpointTuple | None:
         return self._for_loop(sys._getframe(1).f_locals.get("self"), await super().aget_tuple(config))
@@ -79,7 +80,9 @@ class AttemptCheckpointer(Checkpointer):
                 del table[name]
         return saved
 
-    def _put(self, config: Config, checkpoint: Config, metadata: Config, versions: Config) -> store.Plan[Config]:
+    def _put(
+        self, config: Config, checkpoint: Config, metadata: Config, versions: Config
+    ) -> store.Plan[Config]:
         if not self.gate.is_open:
             return config
         namespace = namespace_of(config)

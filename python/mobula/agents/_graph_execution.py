@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Collection, Mapping
+from collections.abc import Awaitable, Collection, Iterator, Mapping
 from copy import copy
 from dataclasses import dataclass, field, replace
 from typing import Any, Callable, NamedTuple, Optional
@@ -12,6 +12,7 @@ from langchain_core.runnables.config import merge_configs
 from langgraph.errors import GraphRecursionError, InvalidUpdateError, NodeTimeoutError
 from langgraph.graph.state import CompiledStateGraph
 from langgraph.managed.base import is_managed_value
+from langgraph.pregel._loop import PregelLoop
 from langgraph.types import Command
 
 from .._durable.attempts import current_step
@@ -21,10 +22,11 @@ from .._durable.providers import Failure
 from . import _graph_parts as parts
 from ._checkpoint_attempt import AttemptCheckpointer
 from ._graph_gate import Gate
-from ._graph_meter import Limits, Meter, current_meter
+from ._graph_meter import Limits, Meter, is_metered
 from ._graph_once import Guard, current_guard
 from ._graph_parts import Part
 from ._graph_records import Doubt, Records
+from ._snapshots import Snapshot
 
 # LangGraph numbers the checkpoints of a thread, and an empty thread has this number.
 EMPTY = -2
@@ -33,6 +35,11 @@ PRELUDE = 2
 SUPERSTEPS_DEFAULT = 10_000
 # The patch for the step that looks for a call in doubt after a failure or a cancellation.
 CHECKS_ONCE = "mobula.langgraph-once"
+
+CONTEXT_CHANGED = (
+    "a node has changed the `context` of its graph, which a replay or a crash undoes: "
+    "keep what changes in the state"
+)
 
 Typed = tuple[str, bytes]
 
@@ -49,6 +56,7 @@ class Stop(NamedTuple):
     #: The superstep has not come to its end, and needs the same answers again.
     is_postponed: bool = False
     doubt: Optional[Doubt] = None  # noqa: UP045
+    has_changed_context: bool = False
 
 
 @dataclass
@@ -78,6 +86,8 @@ class GraphRun:
                 answers = {id: await answer(decode(value)) for id, value in stop.interrupts.items()}
             stop = await self._superstep(steps, state if self.checkpoint == self.start else None, answers)
             self.used.update(stop.used)
+            if stop.has_changed_context:
+                self.flow._warn(CONTEXT_CHANGED)
             if gone := self.gone or parts.missing(stop.used, self.offered, self.retired):
                 self.flow._get_stuck(*parts.complaint(gone))
             if stop.doubt:
@@ -101,21 +111,25 @@ class GraphRun:
             raise
         except asyncio.CancelledError:
             if doubt := await self._find_doubt():
-                self.flow._warn(f"the graph was cancelled during a call of {doubt.name!r}, which may have its effect")
+                self.flow._warn(
+                    f"the graph was cancelled during a call of {doubt.name!r}, which may have its effect"
+                )
             raise
 
     async def _attempt(self, checkpoint: int, state: Any, answers: dict[str, Any]) -> Stop:
         gate, records = Gate(current_step()), self._records(checkpoint)
         meter = Meter(gate, self.limits)
         guard = Guard(AttemptCheckpointer(meter, self.serde, self.retired), records)
-        current_meter.set(meter)
+        is_metered.set(True)
         current_guard.set(guard)
         try:
             if doubt := await records.load():
                 return _postponed(checkpoint, doubt)
             if gate.step.attempt > 1:
                 await guard.saver.repeat_texts(self.thread)
-            return await self._advance(guard, checkpoint, state, answers)
+            context = Snapshot(self.context)
+            stop = await self._advance(guard, checkpoint, state, answers)
+            return stop._replace(has_changed_context=context.has_changed())
         except Exception as error:
             _handle_failure(error, meter)
             raise
@@ -127,7 +141,10 @@ class GraphRun:
         graph, saver = copy(self.graph), guard.saver
         graph.checkpointer = saver
         place = merge_configs(self.config, {"configurable": {"thread_id": self.thread}})
-        saved, goal = await saver.aget_tuple({"configurable": {"thread_id": self.thread}}), self._goal(checkpoint)
+        saved, goal = (
+            await saver.aget_tuple({"configurable": {"thread_id": self.thread}}),
+            self._goal(checkpoint),
+        )
         if not checkpoint <= (number := number_of(saved and saved.metadata)) <= goal:
             raise Fatal(f"the thread {self.thread!r} was deleted, or belongs to another run")
         is_whole = saved is None or saver.compare(saved, graph, is_resumed=number > self.start)
@@ -169,6 +186,22 @@ class GraphRun:
 
     def _records(self, checkpoint: int) -> Records:
         return Records(self.thread, self._goal(checkpoint), self.serde)
+
+
+class _Stored:
+    """Stands for the storing of a checkpoint, as a future of either kind that is done."""
+
+    def result(self) -> None:
+        pass
+
+    def __await__(self) -> Iterator[None]:
+        return iter(())
+
+
+# With `durability="sync"`, LangGraph waits for this attribute after each superstep. It never sets it in a
+# subgraph that was compiled with `checkpointer=False`, which would fail.
+if not hasattr(PregelLoop, "_put_checkpoint_fut"):
+    PregelLoop._put_checkpoint_fut = _Stored()
 
 
 def number_of(metadata: Mapping[str, Any] | None) -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Mapping
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import cache
@@ -21,9 +21,9 @@ from ._graph_gate import Gate
 
 # How long a failed call waits for those beside it. LangGraph would cancel them, and then nobody would learn
 # that the provider has refused them too.
-SIBLINGS_WAIT_S = 2.0
+SIBLINGS_WAIT_S = 5.0
 
-current_meter: ContextVar[Meter] = ContextVar("mobula.graph.meter")
+is_metered = ContextVar("mobula.graph.is_metered", default=False)
 
 
 class Limits(NamedTuple):
@@ -58,7 +58,7 @@ class Call:
 
 
 class Meter(BaseCallbackHandler):  # type: ignore[misc]
-    """Admits the calls that the reservation covers, times them, counts their tokens and streams their text."""
+    """Admits the calls that the reservation covers, times them, counts their tokens and shows their text."""
 
     raise_error = run_inline = True
 
@@ -103,7 +103,7 @@ class Meter(BaseCallbackHandler):  # type: ignore[misc]
             _join_characters(message)
         usage = next(filter(None, (getattr(it, "usage_metadata", None) for it in messages)), None)
         usage = usage or (response.llm_output or {}).get("token_usage") or {}
-        # This is how LangChain marks an answer from its cache. A total of 0 is a provider's way to say nothing.
+        # LangChain gives an answer from its cache a cost of 0. A total of 0 tokens says nothing.
         call.used = 0 if usage.get("total_cost") == 0 else usage.get("total_tokens") or None
         call.answer_bytes = most_tokens([_sent(it) for it in messages] or [it.text for it in answers])
         _end(call)
@@ -117,7 +117,7 @@ class Meter(BaseCallbackHandler):  # type: ignore[misc]
         if call.failure.is_free:
             call.used = 0
             if others := [it.ended for it in list(self.calls.values()) if not it.ended.done()]:
-                await asyncio.wait(map(asyncio.wrap_future, others), timeout=SIBLINGS_WAIT_S)
+                await asyncio.to_thread(wait, others, SIBLINGS_WAIT_S)
 
     def charge(self) -> None:
         """Tells the step what the calls have cost. One that has reported no usage counts in full."""
@@ -142,7 +142,9 @@ class Meter(BaseCallbackHandler):  # type: ignore[misc]
             return
         if any(it.failure for it in paid):
             # The next attempt has a reservation of its own.
-            self.gate.halt(RuntimeError(f"a model call has failed, and `calls={room}` leaves no room for another"))
+            self.gate.halt(
+                RuntimeError(f"a model call has failed, and `calls={room}` leaves no room for another")
+            )
         self.gate.halt(Fatal(f"a superstep makes more model calls than `calls={room}` has reserved"))
 
     def _start_timer(self, call: Call) -> None:
@@ -186,11 +188,11 @@ def _adapt_openai() -> None:
 
     def _should_stream_usage(self: Any, stream_usage: bool | None = None, **options: Any) -> Any:
         is_stated = "stream_options" in {**options, **self.model_kwargs} or self.stream_usage is not None
-        if stream_usage is None and not is_stated and current_meter.get(None):
+        if stream_usage is None and not is_stated and is_metered.get():
             return True
         return asks_usage(self, stream_usage, **options)
 
     def _requires_finish_signal(self: Any) -> Any:
-        return self.require_finish_signal is not False if current_meter.get(None) else requires_finish(self)
+        return self.require_finish_signal is not False if is_metered.get() else requires_finish(self)
 
     model._should_stream_usage, model._requires_finish_signal = _should_stream_usage, _requires_finish_signal

@@ -1,7 +1,7 @@
 """Keeps the functions in a graph that must not repeat from running twice.
 
-Such a function runs where the graph calls it. A record in the thread says that it has begun, and later what it
-has returned, so a node that runs again gets the stored result.
+Such a function runs where the graph calls it. A record in the thread says that it has begun, and later
+what it has returned, so a node that runs again gets the stored result.
 """
 
 from __future__ import annotations
@@ -27,7 +27,17 @@ from .._durable.errors import Fatal, described
 from . import _checkpoint_store as store
 from ._checkpoint_attempt import AttemptCheckpointer
 from ._graph_gate import Halted
-from ._graph_records import BEGUN, DONE, OTHER_ARGUMENTS, REFUSED, Doubt, Record, Records, functions, origin_of
+from ._graph_records import (
+    BEGUN,
+    DONE,
+    OTHER_ARGUMENTS,
+    REFUSED,
+    Doubt,
+    Record,
+    Records,
+    functions,
+    origin_of,
+)
 
 INTERRUPTED = "it has called `interrupt`, which belongs before the call of a `once` function"
 
@@ -116,7 +126,9 @@ class Guard(BaseCallbackHandler):  # type: ignore[misc]
             self.starts[namespace] += 1
             self.inputs[namespace] = inputs
 
-    def on_tool_start(self, *input: Any, run_id: UUID, tool_call_id: str | None = None, **details: Any) -> None:
+    def on_tool_start(
+        self, *input: Any, run_id: UUID, tool_call_id: str | None = None, **details: Any
+    ) -> None:
         namespace = (details.get("metadata") or {}).get("langgraph_checkpoint_ns", "")
         self._restart(namespace, lambda call: (call.namespace, call.call_id) == (namespace, tool_call_id))
         self.tool_calls[run_id] = tool_call_id or ""
@@ -133,7 +145,10 @@ class Guard(BaseCallbackHandler):  # type: ignore[misc]
     def _check_none_running(self, task: str) -> None:
         """A task that has left a call behind in a thread does not know its outcome."""
         with self.gate.lock:
-            if any(task in self.records.known[key].namespace and not it.done() for key, it in self.running.items()):
+            if any(
+                task in self.records.known[key].namespace and not it.done()
+                for key, it in self.running.items()
+            ):
                 self.gate.close()
 
     def _take(self, name: str, function: partial[Any]) -> tuple[str, bool]:
@@ -143,7 +158,9 @@ class Guard(BaseCallbackHandler):  # type: ignore[misc]
             self.gate.check()
             free = {key: it for key, it in self.records.known.items() if key not in self.taken}
             earlier = {key: it for key, it in free.items() if it.may_be(call)}
-            for key in (key for digest in (call.digest, "") for key, it in earlier.items() if it.digest == digest):
+            for key in (
+                key for digest in (call.digest, "") for key, it in earlier.items() if it.digest == digest
+            ):
                 self.taken[key] = call
                 return key, False
             for key in (key for key, it in earlier.items() if it.state == DONE):
@@ -228,7 +245,9 @@ class Guard(BaseCallbackHandler):  # type: ignore[misc]
         if isinstance(error, Fatal):
             yield from self.records.change(key, REFUSED, str(error))
         else:
-            yield from self._give_up(key, INTERRUPTED if isinstance(error, GraphInterrupt) else described(error))
+            yield from self._give_up(
+                key, INTERRUPTED if isinstance(error, GraphInterrupt) else described(error)
+            )
 
     def _give_up(self, key: str, reason: str) -> store.Plan[None]:
         self.gate.stop()
@@ -239,7 +258,7 @@ class Guard(BaseCallbackHandler):  # type: ignore[misc]
 def _guard_for(name: str) -> Guard | None:
     if (guard := current_guard.get(None)) is None and apps.is_worker:
         raise Fatal(
-            f"`once` cannot protect {name!r} here: call it in a graph that `run` runs, and pass the context to "
-            "any thread that you start, as `asyncio.to_thread` does"
+            f"`once` cannot protect {name!r} here: call it in a graph that `run` runs, and pass the context "
+            "to any thread that you start, as `asyncio.to_thread` does"
         )
     return guard

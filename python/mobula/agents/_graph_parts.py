@@ -94,7 +94,7 @@ def complaint(gone: list[Part]) -> tuple[str, str]:
 def _part_of(channel: str, path: str) -> Part | None:
     if channel.startswith(BRANCH_PREFIX):
         return NODE, path + channel.removeprefix(BRANCH_PREFIX)
-    if channel.startswith("__") and channel.endswith("__") or channel == SENDS:
+    if (channel.startswith("__") and channel.endswith("__")) or channel == SENDS:
         return None
     return JOIN if channel.startswith(JOIN_PREFIX) else CHANNEL, path + channel
 

@@ -72,7 +72,9 @@ class Records:
         """Reads the records, and returns the first that is in doubt."""
         entries = await store.perform(store.under(self.map, self.prefix))
         self.known = {key: Record(*values.unpacked(it)) for key, it in entries.items()}
-        return next((self.doubt(key, it.outcome) for key, it in self.known.items() if it.state == BEGUN), None)
+        return next(
+            (self.doubt(key, it.outcome) for key, it in self.known.items() if it.state == BEGUN), None
+        )
 
     def doubt(self, key: str, reason: str) -> Doubt:
         return Doubt(key, self.known[key].name, self.known[key].origin, reason)
@@ -106,12 +108,12 @@ class Records:
         return tuple(result) if is_tuple else result
 
     async def settle(self, flow: Flow, doubt: Doubt) -> None:
-        """Leaves the workflow stuck at a step with the name of the function, and records what a person says."""
+        """Leaves the workflow stuck at a step that is named after the function, and records the verdict."""
 
         def convert(value: Any) -> list[Any]:
             function = functions.get(doubt.origin)
             kind = values.annotation_of(function, "return") if function else Any
-            return self.stored(values.decode(values.packed(value), kind))
+            return self.stored(values.decode_sent(values.packed(value), kind, is_new=True))
 
         asking = flow.options(name=doubt.name, once=True)._settled_by(convert)
         outcome = await asking.step(_ask, doubt.reason)

@@ -41,8 +41,6 @@ Marked = TypeVar("Marked")
 
 # The patch for the steps with which the runs on a named thread take turns.
 TAKES_TURNS = "mobula.langgraph-turns"
-# Any other exception leaves the workflow stuck, and its corrected code needs the checkpoints and the turn.
-ENDS_THE_GRAPH = (StepFailed, Fatal, asyncio.CancelledError)
 
 
 async def run(
@@ -136,7 +134,7 @@ async def _own_thread(flow: Flow) -> AsyncIterator[tuple[str, int]]:
     key, start = await flow.options(name="open graph").step(_open, None)
     # With the id in its name, a fork of the workflow cannot advance the original's graph.
     name = f"{flow.id}/{key}"
-    async with _closing(flow, lambda: Checkpointer().adelete_thread(name)):
+    async with _closing(flow, lambda: Checkpointer().adelete_thread(name), (StepFailed, Fatal)):
         yield name, start
 
 
@@ -150,20 +148,24 @@ async def _named_thread(flow: Flow, thread: str) -> AsyncIterator[tuple[str, int
         async def take() -> Optional[int]:  # noqa: UP045
             return (await _open(thread))[1] if await turn.ask() else None
 
-        async with _closing(flow, turn.leave):
+        async with _closing(flow, turn.leave, flow._execution.fails_on):
             for times in count():
                 if (start := await flow.options(name="open graph").step(take)) is not None:
-                    break
+                    yield thread, start
+                    return
                 await turn.wait(times)
-            yield thread, start
 
 
 @asynccontextmanager
-async def _closing(flow: Flow, close: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
+async def _closing(
+    flow: Flow, close: Callable[[], Awaitable[None]], failures: tuple[type[Exception], ...]
+) -> AsyncIterator[None]:
+    """Any other exception leaves the workflow stuck, and its corrected code needs the thread as it is."""
     last = flow.options(name="close graph", despite_cancel=True, returns=None)
+    ends = (*failures, asyncio.CancelledError)
     try:
         yield
-    except ENDS_THE_GRAPH:
+    except ends:
         await last.step(close)
         raise
     await last.step(close)

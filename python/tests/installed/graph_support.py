@@ -1,12 +1,15 @@
-"""Imports an app whose libraries may be missing."""
+"""Imports an app whose libraries may be missing, and looks into its runs."""
 
+import json
 import os
+import subprocess
 import unittest
 from importlib import import_module
 from unittest.mock import patch
 
 import skips
 from mobula._durable import apps
+from mobula._runtime.driver import find_binary
 
 # Nodes and their workers inherit these.
 OFFLINE = {
@@ -29,3 +32,15 @@ def load(app, *libraries):
     variables.start()
     unittest.addModuleCleanup(variables.stop)
     return import_module(app)
+
+
+def used(journal, run):
+    command = [find_binary(), "flows", f"--journal={journal}", "--json", "show", run.id]
+    return json.loads(subprocess.check_output(command))["used"]
+
+
+def streamed(run):
+    """The items that a reader keeps."""
+    events = list(run.read())
+    failed = {event.writer for event in events if event.type == "retry"}
+    return [event.value for event in events if event.type == "item" and event.writer not in failed]

@@ -1,20 +1,18 @@
 """LangGraph's checkpoints in the journal, and graphs in workflows."""
 
 import asyncio
-import json
 import os
 import shutil
 import signal
-import subprocess
 import tempfile
 from pathlib import Path
 from unittest.mock import patch
 
 import mobula
 import skips
-from graph_support import load
+from graph_support import load, streamed, used
 from mobula._durable import maps
-from mobula._runtime.driver import current, find_binary
+from mobula._runtime.driver import current
 
 from support import PATIENCE_S, TestCase, eventually, has_ended
 
@@ -29,18 +27,6 @@ def setUpModule():
 
 def place(thread):
     return {"configurable": {"thread_id": thread, "checkpoint_ns": ""}}
-
-
-def used(journal, run):
-    command = [find_binary(), "flows", f"--journal={journal}", "--json", "show", run.id]
-    return json.loads(subprocess.check_output(command))["used"]
-
-
-def streamed(run):
-    """The items that a reader keeps."""
-    events = list(run.read())
-    failed = {event.writer for event in events if event.type == "retry"}
-    return [event.value for event in events if event.type == "item" and event.writer not in failed]
 
 
 class WithJournal(TestCase):
