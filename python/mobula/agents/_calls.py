@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections.abc import Awaitable, Iterator, Mapping
 from contextlib import contextmanager
@@ -33,19 +32,14 @@ def as_result(value: Any) -> str:
     return json.dumps(value, separators=(",", ":"))
 
 
-def marks_toolsets(flow: Flow) -> bool:
-    """Whether the history says which toolsets the run has had. Call this before each run of an agent."""
-    return flow.patched("mobula.toolsets")
-
-
-def has_toolset(flow: Flow, *names: str) -> bool:
-    """Is false for a run that had passed this place before the toolset existed, and has no step for it."""
-    digest = hashlib.sha256(as_result(names).encode()).hexdigest()[:12]
-    return not marks_toolsets(flow) or flow.patched(f"mobula.toolset.{digest}")
+def is_added(flow: Flow, name: str) -> bool:
+    """Whether a replay has reached a step with this name where its history has another."""
+    execution = flow._execution
+    return execution.reached < len(execution.recorded) and execution.recorded[execution.reached] != name
 
 
 def warn_of_new_toolset(flow: Flow, agent: str, toolset: str) -> None:
-    flow._warn(f"the agent {agent!r} goes on without {toolset}, which was added after this run had begun")
+    flow._warn(f"a run of the agent {agent!r} goes on without {toolset}, which was added after it had begun")
 
 
 def own_limit(*settings: Any) -> int | None:

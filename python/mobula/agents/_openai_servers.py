@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import copy
 import json
+import zlib
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any
@@ -12,7 +13,7 @@ from typing import Any
 from agents import function_span
 from mcp.types import CallToolResult, Tool
 
-from ._calls import has_toolset, warn_of_new_toolset
+from ._calls import is_added, warn_of_new_toolset
 from ._openai_steps import Run, active_run
 from ._openai_tools import IS_COPY, ONCE
 from ._tools import is_repeatable, watching
@@ -24,12 +25,15 @@ class ToolError(Exception):
 
 def stepped_servers(agent: Any) -> list[Any]:
     """A copy keeps the server's guardrails and its rules for approval."""
-    return [it if hasattr(it, IS_COPY) else _Steps(agent, it).server() for it in agent.mcp_servers]
+    listing: set[int] = set()
+    return [it if hasattr(it, IS_COPY) else _Steps(agent, it, listing).server() for it in agent.mcp_servers]
 
 
 class _Steps:
-    def __init__(self, agent: Any, server: Any) -> None:
+    def __init__(self, agent: Any, server: Any, listing: set[int]) -> None:
         self._agent, self._server = agent, server
+        #: The servers of the agent that have had a step in this run.
+        self._listing = listing
         self._listed: list[Any] | None = None
 
     def server(self) -> Any:
@@ -50,6 +54,7 @@ class _Steps:
         if self._is_new(run):
             warn_of_new_toolset(run.flow, self._agent.name, "an MCP server")
             return []
+        self._listing.add(id(server))
         # A filter that is a function may choose other tools in each turn.
         is_cached = getattr(server, "cache_tools_list", False) and not callable(server.tool_filter)
         if self._listed is None or not is_cached:
@@ -77,10 +82,20 @@ class _Steps:
         )
 
     def _is_new(self, run: Run) -> bool:
-        """The name of a server is often its address, which may change. It counts only if their number has."""
-        agent = self._agent
-        has_number = has_toolset(run.flow, agent.name, str(len(agent.mcp_servers)))
-        return not has_toolset(run.flow, agent.name, self._server.name) and not has_number
+        """Whether the run had passed this place before the agent had this server.
+
+        The steps of all servers have one name, so patches tell them apart. The name of a server is often its
+        address, which may change, and counts only if their number has changed too.
+        """
+        if not self._listing and is_added(run.flow, f"{run.agent}.list_tools"):
+            return True
+        if not run.flow.patched("mobula.servers"):
+            return False
+        has_number, has_name = (
+            run.flow.patched(f"mobula.servers.{zlib.crc32(ascii((self._agent.name, it)).encode()):x}")
+            for it in (len(self._agent.mcp_servers), self._server.name)
+        )
+        return not has_number and not has_name
 
     def _is_repeatable(self, tool_name: str) -> bool:
         return any(

@@ -31,7 +31,7 @@ from .._durable.attempts import current_step
 from .._durable.errors import Fatal, StepFailed, described
 from .._durable.flow import Flow, current_flow
 from .._durable.providers import ModelOptions
-from ._calls import has_toolset, warn_of_new_toolset
+from ._calls import is_added, warn_of_new_toolset
 from ._contexts import step_with_context
 from ._pydantic_models import ask, compact, inputs_of, is_final, model_error, step_options
 from ._pydantic_tools import options_of
@@ -104,13 +104,12 @@ class _Operation:
             return await self._model(flow, params)
         if isinstance(kind, ToolsetCallToolId):
             return await self._tool(flow, params, config or {})
-        is_listing = isinstance(kind, (ToolsetGetToolsId, ToolsetGetInstructionsId))
-        if is_listing and not has_toolset(flow, agent, kind.toolset_id):
-            warn_of_new_toolset(flow, agent, f"the toolset {kind.toolset_id!r}")
-            return _empty_listing(kind)
         if (getattr(kind, "model_id", None) or "").startswith(GIVEN_MODEL):
             kind = replace(kind, model_id=None)
         name = JournalOperationNamer(agent).operation_name(kind)
+        if isinstance(kind, (ToolsetGetToolsId, ToolsetGetInstructionsId)) and is_added(flow, name):
+            warn_of_new_toolset(flow, agent, f"the toolset {kind.toolset_id!r}")
+            return _empty_listing(kind)
         with self._unit(self.operation.handler, params) as call:
             return self._load(await step_with_context(flow, name, call, _deps(params), **(config or {})))
 

@@ -18,7 +18,6 @@ from .._durable.flow import current_flow
 from .._durable.providers import EXTRA_TOKENS, MAX_TOKENS, RETRIES, ModelOptions
 from .._durable.queues import Queue
 from .._durable.steps import Duration
-from ._calls import marks_toolsets
 from ._openai_answers import install_listeners
 from ._openai_runner import install_runner
 from ._openai_steps import Run, current_run
@@ -67,9 +66,8 @@ async def run(
             return (await mobula.agents.openai.run(triage, question)).final_output
     """
     model_options = ModelOptions(max_tokens, extra_tokens, queue, retries, stream, timeout, pauses)
-    if (flow := current_flow()) is None:
+    if current_flow() is None:
         return await Runner.run(agent, input, **options)
-    marks_toolsets(flow)
     # The program may have set another runner since the import.
     install_runner()
     outer = current_run.get(None)

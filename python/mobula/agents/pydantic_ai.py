@@ -28,7 +28,6 @@ from .._durable.flow import current_flow
 from .._durable.providers import EXTRA_TOKENS, MAX_TOKENS, RETRIES, ModelOptions
 from .._durable.queues import Queue
 from .._durable.steps import Duration
-from ._calls import marks_toolsets
 from ._pydantic_models import ServingModel, current_bill, writing_text
 from ._pydantic_steps import GIVEN_MODEL, Backend
 from ._pydantic_tools import METADATA_KEY, WatchedToolset, has_stated_once, install_meter, watching_tool
@@ -131,9 +130,8 @@ class MobulaDurability(BaseDurabilityCapability):  # type: ignore[misc]
 
     async def wrap_run(self, ctx: Any, *, handler: Any) -> Any:
         """Keeps threads out of the code of the workflow, and replayed calls out of traces."""
-        if (flow := current_flow()) is None:
+        if not self.in_durable_context:
             return await handler()
-        marks_toolsets(flow)
         with disable_threads(), replay_scope():
             return await super().wrap_run(ctx, handler=handler)
 

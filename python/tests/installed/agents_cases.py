@@ -12,6 +12,7 @@ import uuid
 from pathlib import Path
 from unittest import mock
 
+import agents_comparison
 import mobula
 import skips
 from agents_model import Model, notes
@@ -34,6 +35,10 @@ def load(app, *packages):
         patch.start()
         unittest.addModuleCleanup(patch.stop)
     return importlib.import_module(app)
+
+
+class Enough(Exception):
+    """Ends a crash test after its first execution."""
 
 
 class WithModel:
@@ -63,8 +68,8 @@ class WithModel:
         command = [find_binary(), "flows", f"--journal={self.journal}", *args]
         return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
-    def report(self):
-        return json.loads(self.flows("--json", "show", self.name))
+    def report(self, name=None):
+        return json.loads(self.flows("--json", "show", name or self.name))
 
     def steps(self):
         return [it["description"].split('"')[1] for it in self.report()["steps"]]
@@ -146,6 +151,34 @@ class Crashes(WithModel):
 
         self.crash_test([[["pay", {}]], "{}"], check)
 
+    def test_what_parallel_tools_change_in_the_context_is_there_once_whatever_crashes(self):
+        def check(run):
+            self.assertEqual(run.result, "['jam', 'milk', 'tea'] 3")
+
+        script = [[["put", {"name": "tea"}], ["put", {"name": "jam"}]], [["put", {"name": "milk"}]], "done"]
+        test = mobula.CrashTest(self.app.support, self.job(script, "with_approval_of_the_cart"))
+        test.signal(3_600, "approved").run(check)
+
+    def test_a_server_that_is_away_does_not_leave_its_tool_in_doubt(self):
+        def check(run):
+            self.assertEqual((run.result, run.count("clerk.tool.ship") > 1), ("BOX", True))
+            raise Enough
+
+        (self.folder / "away").touch()
+        test = mobula.CrashTest(self.app.support, self.job([[["ship", {"name": "box"}]], "{}"], "with_mcp"))
+        self.assertRaises(Enough, test.run, check)
+        self.assertEqual(notes(self.folder).count("pay"), 1)
+
+    def test_a_waiting_run_goes_on_without_a_toolset_that_is_added_and_says_so(self):
+        def check(run):
+            self.assertEqual(run.result, "yes")
+            self.app.deploys.clear()
+
+        test = mobula.CrashTest(self.app.support, self.job(["done"], "with_deploy"))
+        with mock.patch.object(mobula.Flow, "_warn") as warn:
+            test.signal(3_600, "approved", "yes").run(check)
+        self.assertRegex(warn.call_args.args[0], "goes on without .*, which was added")
+
     def test_outside_a_workflow_an_agent_works_as_usual(self):
         self.assertEqual(asyncio.run(self.app.plain(self.job(PARALLEL))), "Found SLOW FAST")
         self.assertFalse([it for it in self.model.requests[0] if it.startswith("max_")])
@@ -156,7 +189,7 @@ class Crashes(WithModel):
                 asyncio.run(self.app.plain(self.job(["unused"], **options)))
 
 
-class OnNode(WithModel):
+class OnNode(agents_comparison.Comparison, WithModel):
     @classmethod
     def setUpClass(cls):
         folder = tempfile.TemporaryDirectory()
@@ -226,6 +259,11 @@ class OnNode(WithModel):
         self.addCleanup(self.release, "slow")
         script = [[["look", {"name": "slow"}], ["explode", {}]], "unused"]
         self.assertRaisesRegex(mobula.WorkflowFailed, "clerk.tool.explode.*broken", self.answer, script)
+
+    def test_a_step_is_located_in_the_code_of_the_program(self):
+        self.answer(PARALLEL)
+        for step in self.report()["steps"]:
+            self.assertIn(f"{self.app.__name__}.py:", step["description"])
 
     def test_the_tools_of_an_mcp_server_are_steps(self):
         calls = [["fetch", {"name": "near"}], ["fetch", {"name": "far"}]]

@@ -40,7 +40,8 @@ class Node:
         self.steps, self.end = [], None
 
     async def run(self):
-        recorded = max((number for number, _, _ in self.journal), default=0)
+        names = {number: name for number, name, _ in self.journal}
+        recorded = [names.get(number + 1, "") for number in range(max(names, default=0))]
         begin = {"kind": workflow.kind, "id": self.id, "input": values.packed(None), "patches": []}
         await self.turn({**begin, "recorded": recorded}, [])
         for number, name, event in self.journal:

@@ -1,22 +1,30 @@
 """The agents of OpenAI's Agents SDK that the tests run."""
 
+import asyncio
+import base64
 import sys
-from dataclasses import dataclass
+from contextlib import nullcontext
+from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 
 import mobula
-from agents_model import client, note, switch_off_telemetry
+import pydantic
+from agents_comparison import PHOTO, Receipt, client_at, outcome_of
+from agents_model import note, switch_off_telemetry
 
 switch_off_telemetry()
 
 import agents  # noqa: E402
 from agents import Agent, RunContextWrapper, function_tool  # noqa: E402
 from agents.mcp import MCPServerStdio  # noqa: E402
+from mobula._durable.flow import current_flow  # noqa: E402
 from mobula.agents.openai import once, run  # noqa: E402
 
 # Without its exporter, a test can switch tracing on.
 agents.set_trace_processors([])
+
+deploys = []
 
 
 @dataclass
@@ -26,6 +34,8 @@ class Job:
     url: str
     script: str
     options: dict
+    cart: list[str] = field(default_factory=list)
+    count: int = 0
 
 
 @dataclass
@@ -69,16 +79,50 @@ def refund(ctx: RunContextWrapper[Job], cents: int) -> str:
     return note(ctx.context.folder, f"refund-{cents}")
 
 
+@function_tool
+async def put(ctx: RunContextWrapper[Job], name: str) -> str:
+    ctx.context.cart.append(name)
+    await asyncio.sleep(0)
+    ctx.context.count += 1
+    return name
+
+
+async def consult(ctx: RunContextWrapper[Job], input: str) -> str:
+    return (
+        await agents.Runner.run(agent_for(ctx.context, "helper"), input, context=ctx.context)
+    ).final_output
+
+
+async def transfer(ctx: RunContextWrapper[Job], then: str) -> Receipt:
+    if then == "decline":
+        raise mobula.Fatal("declined")
+    note(ctx.context.folder, "pay")
+    if then == "raise":
+        raise TimeoutError("the bank has not answered")
+    if then == "hang":
+        await asyncio.Event().wait()
+    return pydantic.TypeAdapter(Receipt).validate_python({"cents": "many" if then == "misread" else 5})
+
+
+TOOLS = [
+    *(look, pay, explode, value, refund, put),
+    function_tool(consult),
+    function_tool(consult, name_override="entrust"),
+    once(function_tool(transfer)),
+    once(function_tool(transfer, name_override="hurry", timeout=1)),
+]
+
+
 @cache
 def provider_at(url, use_responses=False):
     """The client would retry, if the adapter let it."""
-    return agents.OpenAIProvider(openai_client=client(url), use_responses=use_responses)
+    return agents.OpenAIProvider(openai_client=client_at(url), use_responses=use_responses)
 
 
 def agent_for(job, name="clerk", **parts):
     model = provider_at(job.url).get_model("scripted")
-    helper = Agent("helper", model=model, tools=[look, bulk]).as_tool("delegate", "Asks a helper.")
-    return Agent(name, **{"model": model, "tools": [look, pay, explode, value, refund, helper], **parts})
+    helper = Agent("helper", model=model, tools=[look, bulk, pay]).as_tool("delegate", "Asks a helper.")
+    return Agent(name, **{"model": model, "tools": [*TOOLS, helper], **parts})
 
 
 @mobula.workflow("agents.openai/1")
@@ -89,20 +133,59 @@ async def support(flow: mobula.Flow, job: Job) -> str:
         return "over budget"
 
 
-async def plain(job, agent=None, **options):
+@mobula.workflow("agents.openai.compared/1")
+async def compared(flow: mobula.Flow, job: Job) -> str:
+    return await outcome_of(globals()[job.case], job)
+
+
+async def plain(job, agent=None, input=None, **options):
     options.update({key: mobula.Queue(it, 1) if key == "queue" else it for key, it in job.options.items()})
-    return (await run(agent or agent_for(job), job.script, context=job, **options)).final_output
+    return (await run(agent or agent_for(job), input or job.script, context=job, **options)).final_output
 
 
 async def limited(job):
     return await plain(job, agent_for(job, model_settings=agents.ModelSettings(max_tokens=7)))
 
 
-async def with_mcp(job):
+async def with_output_type(job):
+    return await plain(job, agent_for(job, output_type=pydantic.create_model("Bill", cents=int)))
+
+
+async def with_photo(job):
+    photo = {"type": "input_image", "image_url": f"data:image/png;base64,{base64.b64encode(PHOTO).decode()}"}
+    content = [{"type": "input_text", "text": job.script}, photo]
+    return await plain(job, input=[{"role": "user", "content": content}])
+
+
+async def with_one_turn(job):
+    return await plain(job, max_turns=1)
+
+
+async def with_deploy(job):
+    """The agent gains an MCP server while the run waits."""
+    await (with_mcp if deploys else plain)(job)
+    deploys.append(job)
+    return await current_flow().signal("approved", str)
+
+
+async def with_approval_of_the_cart(job):
+    await plain(job)
+    await current_flow().signal("approved")
+    return f"{sorted(job.cart)} {job.count}"
+
+
+async def with_once_mcp(job):
+    return await with_mcp(job, once)
+
+
+async def with_mcp(job, mark=lambda server: server):
     arguments = [str(Path(__file__).with_name("agents_mcp.py")), job.folder]
     params = {"command": sys.executable, "args": arguments}
-    server = MCPServerStdio(params, client_session_timeout_seconds=None, cache_tools_list=True)
-    return await plain(job, agent_for(job, mcp_servers=[server]))
+    options = {"cache_tools_list": True, "max_retry_attempts": 1, "retry_backoff_seconds_base": 0.01}
+    server = mark(MCPServerStdio(params, client_session_timeout_seconds=None, **options))
+    # In a workflow each step connects for itself.
+    async with nullcontext() if current_flow() else server:
+        return await plain(job, agent_for(job, mcp_servers=[server]))
 
 
 async def with_handoffs(job):

@@ -1,21 +1,29 @@
 """The agents of Pydantic AI that the tests run."""
 
+import asyncio
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 
 import mobula
-from agents_model import client, note, switch_off_telemetry
+import pydantic
+from agents_comparison import PHOTO, Receipt, client_at, outcome_of
+from agents_model import note, switch_off_telemetry
 
 switch_off_telemetry()
 
+import pydantic_ai  # noqa: E402
+from mobula._durable.flow import current_flow  # noqa: E402
 from mobula.agents.pydantic_ai import MobulaDurability  # noqa: E402
 from pydantic_ai import Agent, ExternalToolset, ModelResponse, RunContext, TextPart, Tool, toolsets  # noqa: E402
-from pydantic_ai.capabilities import ModelFallback  # noqa: E402
+from pydantic_ai.capabilities import Hooks, ModelFallback  # noqa: E402
+from pydantic_ai.models.fallback import FallbackModel  # noqa: E402
 from pydantic_ai.models.function import FunctionModel  # noqa: E402
-from pydantic_ai.models.openai import OpenAIChatModel  # noqa: E402
+from pydantic_ai.models.openai import OpenAIChatModel, OpenAIResponsesModel  # noqa: E402
 from pydantic_ai.providers.openai import OpenAIProvider  # noqa: E402
+
+deploys = []
 
 
 @dataclass
@@ -25,6 +33,8 @@ class Job:
     url: str
     script: str
     options: dict
+    cart: list[str] = field(default_factory=list)
+    count: int = 0
 
 
 def look(ctx: RunContext[Job], name: str) -> str:
@@ -47,27 +57,63 @@ async def delegate(ctx: RunContext[Job], input: str) -> str:
     return (await agent_for(ctx.deps, name="helper").run(input, deps=ctx.deps)).output
 
 
+async def put(ctx: RunContext[Job], name: str) -> str:
+    ctx.deps.cart.append(name)
+    await asyncio.sleep(0)
+    ctx.deps.count += 1
+    return name
+
+
+async def consult(ctx: RunContext[Job], input: str) -> str:
+    """Runs an agent that knows nothing of Mobula."""
+    return (await Agent(model_at(ctx.deps.url)).run(input, usage=ctx.usage)).output
+
+
+async def transfer(ctx: RunContext[Job], then: str) -> Receipt:
+    if then == "decline":
+        raise pydantic_ai.ModelRetry("declined")
+    note(ctx.deps.folder, "pay")
+    if then == "raise":
+        raise TimeoutError("the bank has not answered")
+    if then == "hang":
+        await asyncio.Event().wait()
+    if then == "dawdle":
+        await asyncio.to_thread(note, ctx.deps.folder, "bank")
+    return pydantic.TypeAdapter(Receipt).validate_python({"cents": "many" if then == "misread" else 5})
+
+
+ONCE = {"mobula": {"once": True}}
 TOOLS = [
     look,
+    put,
+    consult,
+    Tool(transfer, metadata=ONCE),
+    Tool(transfer, name="hurry", metadata=ONCE, timeout=1),
+    Tool(delegate, name="entrust"),
     bulk,
     explode,
-    Tool(pay, metadata={"mobula": {"once": True}}),
+    Tool(pay, metadata=ONCE),
     Tool(delegate, metadata={"mobula": False}),
 ]
 
 
 @cache
-def model_at(url):
-    return OpenAIChatModel("scripted", provider=OpenAIProvider(openai_client=client(url, max_retries=0)))
+def provider_at(url):
+    """The client would retry, if the adapter let it."""
+    return OpenAIProvider(openai_client=client_at(url))
+
+
+def model_at(url, kind=OpenAIChatModel, **options):
+    return kind("scripted", provider=provider_at(url), **options)
 
 
 def agent_for(job, *, name="clerk", capabilities=(), models=None, **parts):
     options = {key: mobula.Queue(it, 1) if key == "queue" else it for key, it in job.options.items()}
     capabilities = [*capabilities, MobulaDurability(models=models, **options)]
-    parts = {"tools": TOOLS, **parts}
+    parts = {"tools": TOOLS, "model": model_at(job.url), **parts}
     # Pydantic AI would call this plain function in a thread.
     parts["instructions"] = lambda: "Follow the script."
-    return Agent(model_at(job.url), name=name, deps_type=Job, capabilities=capabilities, **parts)
+    return Agent(name=name, deps_type=Job, capabilities=capabilities, **parts)
 
 
 @mobula.workflow("agents.pydantic/1")
@@ -78,12 +124,80 @@ async def support(flow: mobula.Flow, job: Job) -> str:
         return "over budget"
 
 
+@mobula.workflow("agents.pydantic.compared/1")
+async def compared(flow: mobula.Flow, job: Job) -> str:
+    return await outcome_of(globals()[job.case], job)
+
+
 async def plain(job, **parts):
     return (await agent_for(job, **parts).run(job.script, deps=job)).output
 
 
 async def limited(job):
     return await plain(job, model_settings={"max_tokens": 7})
+
+
+async def with_responses(job):
+    return await plain(job, model=model_at(job.url, OpenAIResponsesModel))
+
+
+async def with_output_type(job):
+    return await plain(job, output_type=pydantic_ai.PromptedOutput(Receipt))
+
+
+async def with_photo(job):
+    photo = pydantic_ai.BinaryContent(PHOTO, media_type="image/png")
+    return (await agent_for(job).run([job.script, photo], deps=job)).output
+
+
+async def with_one_turn(job):
+    limits = pydantic_ai.UsageLimits(request_limit=1)
+    return (await agent_for(job).run(job.script, deps=job, usage_limits=limits)).output
+
+
+async def with_usage(job):
+    return str((await agent_for(job).run(job.script, deps=job)).usage.requests)
+
+
+async def with_deploy(job):
+    """The agent gains an MCP server while the run waits."""
+    await (with_mcp if deploys else plain)(job)
+    deploys.append(job)
+    return await current_flow().signal("approved", str)
+
+
+async def with_approval_of_the_cart(job):
+    await plain(job)
+    await current_flow().signal("approved")
+    return f"{sorted(job.cart)} {job.count}"
+
+
+async def with_judge(job):
+    def is_short(response: ModelResponse) -> bool:
+        return response.finish_reason == "length"
+
+    first = model_at(job.url, settings={"max_tokens": 2})
+    return await plain(job, model=FallbackModel(first, model_at(job.url), fallback_on=is_short))
+
+
+async def with_spare(job):
+    return await plain(job, model=FallbackModel(model_at(job.url), model_at(job.url)))
+
+
+async def with_impatient_hook(job):
+    """The bank answers only after the time of the hook is up."""
+    hooks, tasks = Hooks(), []
+
+    async def release():
+        await asyncio.sleep(0.1)
+        await current_flow().step(Path(job.folder, "hold bank").unlink)
+
+    @hooks.on.tool_execute(timeout=0.01)
+    async def limit(ctx, *, args, handler, **_):
+        tasks.append(asyncio.create_task(release()))
+        return await handler(args)
+
+    return await plain(job, capabilities=[hooks])
 
 
 def server_for(job):
@@ -96,6 +210,10 @@ def server_for(job):
 
 async def with_mcp(job):
     return await plain(job, toolsets=[server_for(job)])
+
+
+async def with_once_mcp(job):
+    return await plain(job, toolsets=[server_for(job).with_metadata(**ONCE)])
 
 
 async def with_dynamic_mcp(job):

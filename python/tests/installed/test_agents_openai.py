@@ -7,6 +7,7 @@ from unittest import mock
 import agents_cases
 import mobula
 from agents_cases import PARALLEL
+from agents_comparison import Trial, asking
 from agents_model import notes
 
 from support import PATIENCE_S, TestCase
@@ -59,6 +60,17 @@ class Crashes(agents_cases.Crashes, agents_cases.WithoutFramework, Case):
 
 
 class OnNode(agents_cases.OnNode, Case):
+    trials = (
+        Trial("handoffs", [[["transfer_to_second", {}]], [["look", {"name": "a"}]], "done"], "with_handoffs"),
+        Trial("a guardrail", ["done"], "with_guardrail"),
+        Trial("a session", ["one", "two"], "with_session"),
+        Trial("an approval", [[["refund", {"cents": 500}]], "{}"], "with_approval"),
+        Trial(
+            "an agent fails after once", asking("delegate", [[["pay", {}]], 400]), better="BadRequestError"
+        ),
+        Trial("a tool that raises", [[["value", {"index": 9}]], "{}"]),
+    )
+
     def test_the_tools_of_all_agents_that_handoffs_reach_are_steps(self):
         there, back = [["transfer_to_second", {}]], [["transfer_to_first", {}]]
         script = [there, [["look", {"name": "a"}]], back, [["look", {"name": "b"}]], "done"]

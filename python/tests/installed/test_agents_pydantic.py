@@ -7,6 +7,8 @@ from pathlib import Path
 import agents_cases
 import skips
 from agents_cases import PARALLEL
+from agents_comparison import LONG, SETTLED, Trial, asking, paying
+from agents_model import notes
 
 from support import PATIENCE_S, TestCase
 
@@ -35,10 +37,28 @@ class Kills(agents_cases.Kills, Case):
 
 
 class Crashes(agents_cases.Crashes, agents_cases.WithoutFramework, Case):
-    pass
+    def test_a_replay_has_the_usage_of_an_agent_in_a_tool(self):
+        script = [[["consult", {"input": '["hi"]'}]], "{}"]
+        self.crash_test(script, lambda run: self.assertEqual(run.result, "3"), "with_usage", None)
 
 
 class OnNode(agents_cases.OnNode, Case):
+    trials = (
+        Trial("a fallback that judges answers", [LONG], "with_judge"),
+        Trial("a fallback after an error", [{"say": "spare", "first": [404]}], "with_spare"),
+        Trial("the usage of an agent in a tool", [[["consult", {"input": '["hi"]'}]], "{}"], "with_usage"),
+        Trial("an agent fails after once", asking("delegate", [[["pay", {}]], 400])),
+        Trial("a streamed run", PARALLEL, "streamed"),
+        Trial("a streamed run is cut", [{"say": LONG, "first": ["cut"]}], "streamed", better=LONG),
+        Trial("a dynamic toolset", [[["ship", {"name": "error"}]], "done"], "with_dynamic_mcp"),
+        Trial("a dynamic toolset fails", paying("ship", name="invalid"), "with_dynamic_mcp", **SETTLED),
+    )
+
+    def test_the_timeout_of_a_hook_does_not_hide_that_a_tool_with_once_has_run(self):
+        self.hold("bank")
+        answer = self.answer([[["transfer", {"then": "dawdle"}]], "{}"], "with_impatient_hook")
+        self.assertEqual((answer, notes(self.folder).count("pay")), ('{"cents":5}', 1))
+
     def test_a_streamed_run_writes_each_piece_once(self):
         run = self.start(PARALLEL, "streamed")
         self.assertEqual([text for _, text in self.texts(run)], ["Found", " SLOW", " FAST"])
