@@ -42,6 +42,7 @@ from ._graph_records import (
 INTERRUPTED = "it has called `interrupt`, which belongs before the call of a `once` function"
 
 current_guard: ContextVar[Guard] = ContextVar("mobula.graph.guard")
+_current_call = ContextVar("mobula.graph.call", default="")
 
 
 def guarded(function: Callable[..., Any], name: str) -> Callable[..., Any]:
@@ -81,6 +82,7 @@ class Guard(BaseCallbackHandler):  # type: ignore[misc]
         key, is_new = self._take(name, function)
         if not is_new:
             return self.records.result_of(key)
+        outer = _current_call.set(key)
         try:
             self._block(self._claim(key))
             try:
@@ -91,6 +93,7 @@ class Guard(BaseCallbackHandler):  # type: ignore[misc]
             self._block(self._succeed(key, result))
             return result
         finally:
+            _current_call.reset(outer)
             self.running[key].set_result(None)
 
     async def call_async(self, name: str, function: partial[Awaitable[Any]]) -> Any:
@@ -145,10 +148,8 @@ class Guard(BaseCallbackHandler):  # type: ignore[misc]
     def _check_none_running(self, task: str) -> None:
         """A task that has left a call behind in a thread does not know its outcome."""
         with self.gate.lock:
-            if any(
-                task in self.records.known[key].namespace and not it.done()
-                for key, it in self.running.items()
-            ):
+            running = (self.records.known[key] for key, it in self.running.items() if not it.done())
+            if any(task in it.namespace for it in running):
                 self.gate.close()
 
     def _take(self, name: str, function: partial[Any]) -> tuple[str, bool]:
@@ -158,13 +159,12 @@ class Guard(BaseCallbackHandler):  # type: ignore[misc]
             self.gate.check()
             free = {key: it for key, it in self.records.known.items() if key not in self.taken}
             earlier = {key: it for key, it in free.items() if it.may_be(call)}
-            for key in (
-                key for digest in (call.digest, "") for key, it in earlier.items() if it.digest == digest
-            ):
-                self.taken[key] = call
-                return key, False
-            for key in (key for key, it in earlier.items() if it.state == DONE):
-                self.doubt = self.records.doubt(key, OTHER_ARGUMENTS)
+            same = [key for it in (call.digest, "") for key in earlier if earlier[key].digest == it]
+            if same:
+                self.taken[same[0]] = call
+                return same[0], False
+            if others := [key for key, it in earlier.items() if it.state == DONE]:
+                self.doubt = self.records.doubt(others[0], OTHER_ARGUMENTS)
                 self.gate.halt()
             key = self.records.add(call)
             self.taken[key], self.running[key] = call, Future()
@@ -180,7 +180,9 @@ class Guard(BaseCallbackHandler):  # type: ignore[misc]
         digest = sha256()
         for argument in [*function.args, *(it for pair in sorted(function.keywords.items()) for it in pair)]:
             digest.update(self._encoded(argument))
-        return Record(name, origin_of(function.func), namespace, scope, call_id, digest.hexdigest())
+        return Record(
+            name, origin_of(function.func), namespace, scope, call_id, _current_call.get(), digest.hexdigest()
+        )
 
     def _scope_of(self, namespace: str) -> str:
         """A subgraph gives its tasks new ids if it has no checkpoints, and if a policy repeats its node."""
@@ -201,6 +203,7 @@ class Guard(BaseCallbackHandler):  # type: ignore[misc]
             return type(argument).__name__.encode()
 
     async def _run_async(self, key: str, function: Callable[[], Awaitable[Any]]) -> Any:
+        _current_call.set(key)
         try:
             await self._perform(self._claim(key))
             try:

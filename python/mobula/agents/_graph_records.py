@@ -41,6 +41,8 @@ class Record(NamedTuple):
     scope: str
     #: The id of the tool call, if that is the same too.
     call_id: str
+    #: The key of the `once` call that has made this one, if any.
+    within: str
     #: A hash of the arguments. An empty one matches any.
     digest: str
     #: Tells this claim from that of another attempt.
@@ -53,7 +55,8 @@ class Record(NamedTuple):
         """Whether a call may repeat this one, whatever its arguments are."""
         is_near = self.namespace.startswith(call.scope) or call.namespace.startswith(self.scope)
         is_other = self.call_id and call.call_id and self.call_id != call.call_id
-        return self.name == call.name and self.state != VOID and is_near and not is_other
+        is_alike = self.name == call.name and self.within == call.within
+        return is_alike and self.state != VOID and is_near and not is_other
 
 
 class Doubt(NamedTuple):

@@ -162,7 +162,7 @@ async def _closing(
 ) -> AsyncIterator[None]:
     """Any other exception leaves the workflow stuck, and its corrected code needs the thread as it is."""
     last = flow.options(name="close graph", despite_cancel=True, returns=None)
-    ends = (*failures, asyncio.CancelledError)
+    ends: tuple[type[BaseException], ...] = (*failures, asyncio.CancelledError)
     try:
         yield
     except ends:

@@ -83,6 +83,10 @@ def pay_then_ask(state):
     return {"log": [pay(5).cents, interrupt("More?"), pay(6).cents]}
 
 
+def pay_within_then_ask(state):
+    return {"log": [once(lambda: pay(5).cents)(), interrupt("More?"), pay(5).cents]}
+
+
 def pay_differently(state):
     is_rerun = not is_first("decide")
     receipt = pay(6 if is_rerun else 5)
@@ -167,6 +171,7 @@ EFFECTS = {
     "a node": alone(once(lambda state: {"log": [len(note("pay"))]})).add_conditional_edges("a", fail_to_end),
     "context": alone(fill_cart),
     "interrupted": alone(pay_then_ask),
+    "nested": alone(pay_within_then_ask),
     "declined": alone(paying("decline")),
     "timeout of a node": alone(slow, timeout=LIMIT_S, **HANDLED),
     "timeout with a policy": alone(slow, timeout=LIMIT_S, **AGAIN),

@@ -79,6 +79,7 @@ class WithJournal(TestCase):
         expected = {**dict.fromkeys(twice, ([5, 5], 2)), **dict.fromkeys(slow, ([5], 1))}
         expected |= {"interrupted": ([5, "MORE?", 6], 2), "declined": (["Fatal('no receipt')"], 1)}
         expected |= {"blocking in a coroutine": ([5], 1), "a node": ([3], 1)}
+        expected |= {"nested": ([5, "MORE?", 5], 2)}
         for name, run in [(name, self.start(name)) for name in expected]:
             with self.subTest(name):
                 self.assert_ends(run, *expected[name])
