@@ -101,7 +101,7 @@ class _Meter(RunHooks):  # type: ignore[misc]
 
 
 def _metered(options: dict[str, Any]) -> dict[str, Any]:
-    if current_tool.get() is None:
+    if current_tool.get() is None or isinstance(options.get("hooks"), _Meter):
         return options
     return {**options, "hooks": _Meter(options.get("hooks") or RunHooks())}
 

@@ -63,17 +63,16 @@ def stepped_tool(tool: Any, run: Run) -> Any:
         check_tool(tool, run)
         return tool
 
-    is_once, options = hasattr(tool, ONCE), {}
+    is_once = hasattr(tool, ONCE)
     own = tool if is_once else watched(tool, is_once=False)
     # The SDK's timer would tell the model to try again. That of the step leaves the call in doubt.
-    if is_once and tool.timeout_seconds is not None and run.flow.patched("mobula.once-timeout"):
-        options["timeout"] = tool.timeout_seconds
+    timeout = tool.timeout_seconds if is_once else None
 
     async def invoke(context: Any, arguments: str) -> Any:
         if (run := active_run()) is None:
             return await tool.on_invoke_tool(context, arguments)
         call, settled = partial(_call, own, context, arguments, run), partial(_settled, tool)
-        stored = await run.tool_step(tool.name, call, context.context, settled, once=is_once, **options)
+        stored = await run.tool_step(tool.name, call, context.context, settled, once=is_once, timeout=timeout)
         if "usage" in stored:
             context.usage.add(deserialize_usage(stored["usage"]))
         if "error" in stored:
@@ -89,7 +88,7 @@ def stepped_tool(tool: Any, run: Run) -> Any:
 
     copied = copy.copy(tool)
     copied.on_invoke_tool = invoke
-    if options:
+    if timeout is not None and run.flow.patched("mobula.once-timeout"):
         copied.timeout_seconds = None
     if callable(tool.needs_approval):
         copied.needs_approval = needs_approval

@@ -267,7 +267,8 @@ def _copied(value: Any, copies: dict[int, Any], is_data: bool) -> Any:
         result.extend([part(it) for it in list(value)])
     else:
         for key, it in _parts(value).items():
-            _set(result, key, part(it))
+            if (copied := part(it)) is not it:
+                _set(result, key, copied)
     return result
 
 

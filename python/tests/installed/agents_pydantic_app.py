@@ -172,6 +172,22 @@ async def with_approval_of_the_cart(job):
     return f"{sorted(job.cart)} {job.count}"
 
 
+class Books(pydantic.BaseModel):
+    receipts: list[Receipt] = []
+    total: int = 0
+    _calls: int = 0
+
+
+async def with_model_as_deps(job):
+    def book(ctx: RunContext[Books]) -> None:
+        ctx.deps.receipts.append(Receipt(5))
+        ctx.deps.total += 5
+        ctx.deps._calls += 1
+
+    await agent_for(job, tools=[book]).run(job.script, deps=(books := Books()))
+    return f"{books.receipts} {books._calls} {list(books.model_fields_set)}"
+
+
 async def with_judge(job):
     def is_short(response: ModelResponse) -> bool:
         return response.finish_reason == "length"

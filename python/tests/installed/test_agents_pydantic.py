@@ -37,6 +37,12 @@ class Kills(agents_cases.Kills, Case):
 
 
 class Crashes(agents_cases.Crashes, agents_cases.WithoutFramework, Case):
+    def test_a_replay_has_what_a_tool_changes_in_a_model_and_its_private_attributes(self):
+        def check(run):
+            self.assertEqual(run.result, "[Receipt(cents=5)] 1 ['total']")
+
+        self.crash_test([[["book", {}]], "done"], check, "with_model_as_deps")
+
     def test_a_replay_has_the_usage_of_an_agent_in_a_tool(self):
         script = [[["consult", {"input": '["hi"]'}]], "{}"]
         self.crash_test(script, lambda run: self.assertEqual(run.result, "3"), "with_usage", None)
