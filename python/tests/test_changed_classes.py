@@ -125,6 +125,10 @@ class Unions(unittest.TestCase):
         refuse = define("dataclass", "Refuse", {"__former_names__": ("Reject",)}, by="")
         self.assertEqual(values.decode(data, Union[Approve, refuse]), refuse("anna"))
 
+    def test_a_signal_that_its_own_class_refuses_does_not_become_another_member(self):
+        newer = define("model", "Yes", by="", at=0)
+        self.assertRaisesRegex(Mismatch, "at is refused by Yes", received, newer(), Union[Yes, dict])
+
     def test_a_sender_may_have_a_class_of_its_own_but_that_is_reported(self):
         warnings, data = [], values.encode_signal("it", define("dataclass", "Consent", by="")("anna"))
         self.assertEqual(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from decimal import Decimal
 from typing import Any, NamedTuple, get_origin
 
 from .classes import SCALARS, is_model, is_plain_type, is_record, name_of, names_of
@@ -66,9 +67,9 @@ def _left_for(named: Named, members: list[Option], error: Mismatch) -> list[Opti
     """Returns the members that may read a value whose own class has not taken it, or raises why none may."""
     records = [kind for kind, _ in members if is_record(get_origin(kind) or kind)]
     is_known = any(named.name in names_of(get_origin(kind) or kind) for kind in records)
-    if named.is_member:
+    if named.is_member or is_known:
         members = []
-    elif is_known or len(records) > 1:
+    elif len(records) > 1:
         members = [it for it in members if it[0] not in records]
     if not members:
         raise error if is_known or error.path else other_class(named.name, "another class")
@@ -112,12 +113,9 @@ def _rivals(fits: list[Fit], stored: Any) -> list[Fit]:
     if not others or _is_plain(first, stored):
         return []
     others = [it for it in others if it.ignored_fields() <= first.ignored_fields()]
-    # A plain container is a fallback, and a float does not compete for a whole number.
-    others = [
-        it
-        for it in others
-        if not _is_plain(it, stored) or (type(stored) in SCALARS and is_same(it.value, stored))
-    ]
+    # A plain container is only a fallback, and a float would be the same number as a Decimal.
+    if type(stored) not in SCALARS or type(first.value) is Decimal:
+        others = [it for it in others if type(it.value) is str or not _is_plain(it, stored)]
     return [it for it in others if not is_same(first.value, it.value)]
 
 

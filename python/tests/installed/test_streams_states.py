@@ -128,6 +128,12 @@ class States(unittest.TestCase):
         renamed = card({"__renamed_fields__": {"cents": "paid"}}, paid=0)
         self.assertEqual(after_an_event(stage_with(renamed, state)), {"orders": [{"paid": 500}]})
 
+    def test_a_member_of_a_union_stays_itself_when_the_members_are_reordered(self):
+        level = Enum("Level", {"LOW": 1})
+        self.assertIs(
+            codec_of(Union[float, level]).load(codec_of(Union[level, float]).dump(level.LOW)), level.LOW
+        )
+
     def test_a_member_of_a_union_is_not_read_as_the_class_that_older_code_declares(self):
         newer, older = codec_of(Union[Approve, Reject]), codec_of(Approve)
         self.assertEqual(older.load(newer.dump(Approve("anna"))), Approve("anna"))
