@@ -73,8 +73,11 @@ impl KindList {
         if kinds.len() > KINDS_MAX {
             return Err(NodeError::TooManyKinds { count: kinds.len() });
         }
+        // An earlier release may run a listed kind a second time, and only a journal fences that.
+        let (durable, keyed): (Vec<_>, Vec<_>) =
+            kinds.iter().partition(|label| label.starts_with("durable:"));
         let mut listed = Vec::new();
-        for label in kinds {
+        for label in keyed.into_iter().chain(durable) {
             if fits(label) && labels.len() + 1 < LABELS_MAX {
                 labels.push(label.clone());
             } else {
@@ -183,7 +186,10 @@ async fn ask(peers: &Peers, member: NodeId) -> Result<Vec<u64>, CallError> {
 
 /// A member that knows no lists does not see that it shares a listed kind with this node.
 async fn report_if_unaware(peers: Arc<Peers>, member: NodeId, kind: String) {
-    if let Err(CallError::Rejected(Why::Incompatible(_))) = ask(&peers, member).await {
+    let is_refused =
+        matches!(ask(&peers, member).await, Err(CallError::Rejected(Why::Incompatible(_))));
+    // The earliest releases have no actor that could refuse the request.
+    if is_refused || peers.is_earlier_release(member) {
         tracing::error!(
             target: "mobula::node", %member, kind,
             "a node of an earlier release cannot see all kinds of this node, so both may run the same keys: upgrade it, or host no more kinds here than fit into {LABELS_MAX} labels"
