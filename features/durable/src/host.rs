@@ -73,6 +73,9 @@ pub(crate) trait Host: Send + Sync {
     fn stored_state<'a>(&self, records: Records<'a>) -> BoxFuture<'a, Option<Vec<u8>>>;
 }
 
+/// The hosts of a node by their kind.
+pub(crate) type HostsByKind = BTreeMap<String, Arc<dyn Host>>;
+
 /// Returns the kinds of the projections among the hosts, by the kind of their entities.
 pub(crate) fn projections(hosts: &[Arc<dyn Host>]) -> BTreeMap<&'static str, Vec<String>> {
     let mut projections = BTreeMap::<_, Vec<_>>::new();

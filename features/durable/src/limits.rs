@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+/// The number of kinds of entities and workflows on one node, together with its sinks, projections and kinds
+/// of keyed actors.
+pub const KINDS_MAX: usize = mobula_keyed::limits::KINDS_MAX;
 /// The maximum encoded size of an event, message, effect, input, signal or item of a stream.
 pub const VALUE_BYTES_MAX: usize = 512 << 10;
 /// The maximum encoded size of the result of a step or a workflow.

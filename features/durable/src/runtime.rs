@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
+use mobula_keyed::sharding::may_host;
 use mobula_node::{Member, Node, Standing, extension};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -16,7 +17,8 @@ use crate::context::Context;
 use crate::journal::{Journal, ONE_MORE_ATTEMPT};
 use crate::limits::SCAN_INTERVAL;
 use crate::sink_names::SinkNames;
-use crate::store::sql;
+use crate::status::REFUSED_SIGNAL;
+use crate::store::{Row, sql};
 use crate::time::{Clock, Millis};
 
 /// Is told the key, name and output of each step whose body has run.
@@ -58,7 +60,7 @@ pub(crate) fn label(kind: &str) -> String {
 #[cfg(feature = "schedules")]
 pub(crate) fn is_hosted(node: &Node, kind: &str) -> bool {
     let label = label(kind);
-    node.members().iter().any(|member| member.labels.contains(&label))
+    node.members().iter().any(|member| may_host(node, member, &label))
 }
 
 impl Runtime {
@@ -128,25 +130,76 @@ impl Runtime {
         )).await
     }
 
-    /// Returns the earliest time at which a kind has work beyond the horizon.
-    pub(crate) async fn next_due(&self, kind: &str) -> Option<Millis> {
+    /// Returns the kinds that have work, each with the earliest time of that, and the earliest one beyond
+    /// `horizon`. A kind can occur twice.
+    pub(crate) async fn next_due(&self, horizon: Millis) -> Vec<(String, Millis, Option<Millis>)> {
+        // The indexes begin with the kind, so this steps from one kind to the next.
         let query = sql!(
-            "SELECT min(wake_at) FROM mobula_actor WHERE kind = $1 AND wake_at > $2
-             UNION ALL SELECT min(due_at) FROM mobula_message WHERE kind = $1 AND due_at > $2",
-            kind,
-            self.clock.horizon(),
+            "WITH RECURSIVE sleepers(kind) AS (
+                 SELECT min(kind) FROM mobula_actor WHERE wake_at IS NOT NULL
+                 UNION ALL
+                 SELECT (SELECT min(a.kind) FROM mobula_actor a WHERE a.kind > k.kind AND wake_at IS NOT NULL)
+                 FROM sleepers k WHERE k.kind IS NOT NULL
+             ), receivers(kind) AS (
+                 SELECT min(kind) FROM mobula_message
+                 UNION ALL
+                 SELECT (SELECT min(m.kind) FROM mobula_message m WHERE m.kind > k.kind)
+                 FROM receivers k WHERE k.kind IS NOT NULL
+             )
+             SELECT kind,
+                 (SELECT min(wake_at) FROM mobula_actor WHERE kind = k.kind AND wake_at IS NOT NULL),
+                 (SELECT min(wake_at) FROM mobula_actor WHERE kind = k.kind AND wake_at > $1)
+             FROM sleepers k WHERE kind IS NOT NULL
+             UNION ALL
+             SELECT kind,
+                 (SELECT min(due_at) FROM mobula_message WHERE kind = k.kind AND due_at IS NOT NULL),
+                 (SELECT min(due_at) FROM mobula_message WHERE kind = k.kind AND due_at > $1)
+             FROM receivers k WHERE kind IS NOT NULL",
+            horizon,
         );
-        self.committer.read(query).await.iter().filter_map(|row| row.optional(0)).min()
+        let times =
+            |row: &Row| Some((row.text(0).ok()?.to_owned(), row.optional(1)?, row.optional(2)));
+        self.committer.read(query).await.iter().filter_map(times).collect()
     }
 
-    pub(crate) async fn stuck(&self, kind: &str) -> Vec<String> {
-        self.names(sql!("SELECT name FROM mobula_actor WHERE status <> 'idle' AND status = 'stuck' AND kind = $1", kind)).await
+    /// Returns the names of the stuck actors by their kind.
+    pub(crate) async fn stuck(&self) -> BTreeMap<String, Vec<String>> {
+        // Other code may also take a signal that a waiting workflow has refused.
+        let query = sql!(
+            "SELECT kind, name FROM mobula_actor WHERE status <> 'idle' AND status = 'stuck' UNION ALL
+             SELECT kind, name FROM mobula_actor WHERE status <> 'idle' AND status = 'waiting' AND reason LIKE $1",
+            format!("%{REFUSED_SIGNAL}%"),
+        );
+        let mut stuck = BTreeMap::<_, Vec<_>>::new();
+        for row in self.committer.read(query).await {
+            if let (Ok(kind), Ok(name)) = (row.text(0), row.text(1)) {
+                stuck.entry(kind.to_owned()).or_default().push(name.to_owned());
+            }
+        }
+        stuck
     }
 
-    /// Gives each message of a kind that was set aside one more attempt.
-    pub(crate) async fn offer_set_aside(&self, kind: &str) {
+    /// Returns the kinds that have an actor with this name.
+    pub(crate) async fn kinds_with(&self, name: &str) -> Vec<String> {
+        self.names(sql!(
+            "WITH RECURSIVE kinds(kind) AS (
+                 SELECT min(kind) FROM mobula_actor
+                 UNION ALL
+                 SELECT (SELECT min(a.kind) FROM mobula_actor a WHERE a.kind > k.kind)
+                 FROM kinds k WHERE k.kind IS NOT NULL
+             )
+             SELECT kind FROM kinds k
+             WHERE (SELECT id FROM mobula_actor WHERE kind = k.kind AND name = $1) IS NOT NULL",
+            name,
+        ))
+        .await
+    }
+
+    /// Gives each message for these kinds that was set aside one more attempt.
+    pub(crate) async fn offer_set_aside(&self, kinds: impl Iterator<Item = &String>) {
         let offer = "UPDATE mobula_message SET due_at = $2 WHERE kind = $1 AND due_at IS NULL";
-        self.committer.execute(vec![sql!(offer, kind, ONE_MORE_ATTEMPT)]).await;
+        let offers = kinds.map(|kind| sql!(offer, &**kind, ONE_MORE_ATTEMPT));
+        self.committer.execute(offers.collect()).await;
     }
 
     /// Logs an incident and stores it for `mobula flows`.

@@ -1,6 +1,6 @@
 //! Activates the actors for which the journal has work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,39 +8,80 @@ use mobula_actors::id::NodeId;
 use mobula_keyed::limits::VIEW_INTERVAL;
 use mobula_keyed::sharding::{Directory, shard_of};
 use mobula_node::{Node, WeakNode};
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
 use crate::changes::Changes;
 use crate::codec::Name;
-use crate::host::Host;
+use crate::host::{Host, HostsByKind};
 use crate::runtime::{Runtime, label};
+use crate::time::Millis;
 
-/// The number of actors that a scan activates before it waits for the database to catch up.
+/// The number of actors of one kind that a scan activates before it waits for the database to catch up.
 const WAVE: usize = 128;
 /// The number of names in one message.
 const NAMES_MAX: usize = 1_024;
 
-/// Scans for the work of one kind whenever there may be some.
-pub(crate) async fn scan(runtime: Arc<Runtime>, host: Arc<dyn Host>, mut changes: Changes) {
+/// Scans for work whenever there may be some. Kinds without work cost no query.
+pub(crate) async fn scan(runtime: Arc<Runtime>, hosts: Arc<HostsByKind>, mut changes: Changes) {
     // This node may have the code that stuck actors and messages were waiting for.
-    runtime.offer_set_aside(host.kind()).await;
+    runtime.offer_set_aside(hosts.keys()).await;
+    let mut scan = Scan { runtime, hosts, tasks: JoinSet::new(), waking: HashMap::new() };
     let mut has_new_keys = true;
     loop {
         if has_new_keys {
-            wake_all(&runtime, &*host, &runtime.stuck(host.kind()).await).await;
+            scan.wake_stuck().await;
         }
-        // In this order, no timer falls between the two queries.
-        let later = runtime.next_due(host.kind()).await;
-        let due = runtime.due(host.kind()).await;
-        wake_all(&runtime, &*host, &due).await;
-        has_new_keys = changes.next(if due.is_empty() { later } else { Some(0) }).await;
+        has_new_keys = changes.next(scan.wake_due().await).await;
     }
 }
 
-async fn wake_all(runtime: &Runtime, host: &dyn Host, names: &[String]) {
+struct Scan {
+    runtime: Arc<Runtime>,
+    hosts: Arc<HostsByKind>,
+    /// Each kind is woken by a task of its own, so that a long backlog holds up no other kind.
+    tasks: JoinSet<()>,
+    /// The tasks that wake due actors, by their kind.
+    waking: HashMap<String, AbortHandle>,
+}
+
+impl Scan {
+    async fn wake_stuck(&mut self) {
+        for (kind, names) in self.runtime.stuck().await {
+            self.wake(&kind, names);
+        }
+    }
+
+    /// Wakes the actors that are due, and returns when there is work again.
+    async fn wake_due(&mut self) -> Option<Millis> {
+        while self.tasks.try_join_next().is_some() {}
+        self.waking.retain(|_, task| !task.is_finished());
+        // In this order, no timer falls between the queries.
+        let horizon = self.runtime.clock.horizon();
+        let mut times = self.runtime.next_due(horizon).await;
+        times.retain(|(kind, ..)| self.hosts.contains_key(kind));
+        let due = times.iter().filter(|(_, first, _)| *first <= horizon).map(|(kind, ..)| kind);
+        for kind in due.collect::<BTreeSet<_>>() {
+            if !self.waking.contains_key(kind) {
+                let names = self.runtime.due(kind).await;
+                let task = self.wake(kind, names);
+                self.waking.extend(task.map(|task| (kind.clone(), task)));
+            }
+        }
+        let later = times.iter().filter_map(|(.., later)| *later).min();
+        if self.waking.is_empty() { later } else { Some(0) }
+    }
+
+    fn wake(&mut self, kind: &str, names: Vec<String>) -> Option<AbortHandle> {
+        let host = self.hosts.get(kind).filter(|_| !names.is_empty())?;
+        Some(self.tasks.spawn(wake_all(self.runtime.clone(), host.clone(), names)))
+    }
+}
+
+async fn wake_all(runtime: Arc<Runtime>, host: Arc<dyn Host>, names: Vec<String>) {
     let mut activated = 0;
     for name in names {
-        activated += usize::from(host.wake(name));
+        activated += usize::from(host.wake(&name));
         if activated == WAVE {
             activated = 0;
             sleep(VIEW_INTERVAL).await;

@@ -233,7 +233,7 @@ impl Durable {
     }
 
     fn wake(&self, actor: &Name) {
-        if let Some(host) = self.hosts.iter().find(|host| host.kind() == actor.kind) {
+        if let Some(host) = self.started.get().and_then(|started| started.hosts.get(&*actor.kind)) {
             host.wake(&actor.name);
         }
     }
@@ -296,14 +296,19 @@ impl Extension for Durable {
     }
 
     async fn details(&self, name: &str) -> Vec<StatusTable> {
-        let node = self.started.get().and_then(|started| started.runtime.node());
-        let Some(node) = node else { return Vec::new() };
-        // Of the nodes with a kind, only the owner of the name reads the journal.
-        let owns = |kind| Directory::of(&node, &label(kind)).owns(shard_of(name));
-        let hosts = self.hosts.iter().filter(|host| host.projects().is_none() && owns(host.kind()));
-        let reads: Vec<_> =
-            hosts.map(|host| details::tables(&self.journal, &**host, name)).collect();
-        let tables = tokio::time::timeout(status::LIST_TIMEOUT, join_all(reads)).await;
+        let Some(started) = self.started.get() else { return Vec::new() };
+        let Some(node) = started.runtime.node() else { return Vec::new() };
+        // Of the nodes with a kind, only the owner of the name reports it.
+        let owns = |kind: &str| Directory::of(&node, &label(kind)).owns(shard_of(name));
+        let reads = async {
+            let kinds = started.runtime.kinds_with(name).await;
+            let hosts = kinds.iter().filter_map(|kind| started.hosts.get(kind));
+            let hosts = hosts.filter(|host| host.projects().is_none() && owns(host.kind()));
+            let reads: Vec<_> =
+                hosts.map(|host| details::tables(&self.journal, &**host, name)).collect();
+            join_all(reads).await
+        };
+        let tables = tokio::time::timeout(status::LIST_TIMEOUT, reads).await;
         // Trouble with the database is in the table of the journal.
         tables.unwrap_or_default().into_iter().flatten().flatten().collect()
     }

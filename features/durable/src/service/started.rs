@@ -15,7 +15,7 @@ use super::Durable;
 use crate::changes::Changes;
 use crate::context::Context;
 use crate::exclusive::Authority;
-use crate::host::Host;
+use crate::host::{Host, HostsByKind};
 use crate::projection::sweep::Sweeper;
 use crate::runtime::{Runtime, label};
 use crate::sink::KIND_PREFIX;
@@ -32,6 +32,7 @@ pub(super) struct Started {
     pub(super) witness: Arc<Witness>,
     /// The nodes that have this journal.
     pub(super) directory: Arc<Directory>,
+    pub(super) hosts: Arc<HostsByKind>,
     pub(super) trees: Trees,
 }
 
@@ -51,7 +52,9 @@ impl Started {
         let authority = Authority::new(runtime.clone(), label.clone(), durable.lease_duration);
         extension::set_authority(node, Arc::new(authority));
         let trees = Trees::new(runtime.clone(), directory.clone());
-        let started = Self { runtime, witness: Arc::new(witness), directory, trees };
+        let by_kind = durable.hosts.iter().map(|host| (host.kind().to_owned(), host.clone()));
+        let (witness, hosts) = (Arc::new(witness), Arc::new(by_kind.collect()));
+        let started = Self { runtime, witness, directory, hosts, trees };
         let hosts = durable.hosts.clone();
         let guard = Guard { _tasks: started.spawn_tasks(&hosts, node), label, hosts, _lock: lock };
         Handle::current().spawn_boxed(guard.hold(started.directory.clone()));
@@ -60,12 +63,14 @@ impl Started {
 
     fn spawn_tasks(&self, hosts: &[Arc<dyn Host>], node: &Node) -> JoinSet<()> {
         let (runtime, mut tasks) = (&self.runtime, JoinSet::new());
-        for host in hosts {
-            let directories = [Directory::of(node, &label(host.kind())), self.directory.clone()];
-            let changes = Changes::new(runtime.clone(), &directories);
-            let scan = waker::scan(runtime.clone(), host.clone(), changes);
+        if !hosts.is_empty() {
+            // This node gets new keys only when the nodes of the journal change.
+            let changes = Changes::new(runtime.clone(), std::slice::from_ref(&self.directory));
+            let scan = waker::scan(runtime.clone(), self.hosts.clone(), changes);
             // The work that continues now may need tasks, services or other parts of the node.
             tasks.spawn(extension::started(node).then(|()| scan));
+        }
+        for host in hosts {
             if let Some(entities) = host.projects() {
                 let kinds = [host.kind(), entities].map(str::to_owned);
                 let directories = kinds.each_ref().map(|kind| Directory::of(node, &label(kind)));

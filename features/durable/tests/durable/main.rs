@@ -37,6 +37,7 @@ mod faults;
 mod idle;
 mod journals;
 mod kills;
+mod kinds;
 mod order;
 mod outcomes;
 mod projections;
