@@ -187,3 +187,19 @@ class SharedCluster(TestCase):
     def test_a_job_whose_packages_cannot_be_installed_says_why(self):
         submit = ["mobula", "submit", "--package=no-such-package", "--retries=1000", "--", "python"]
         self.assertIn("no-such-package", self.cluster.run(*submit, status=1)[1])
+
+
+class WithManyKinds(TestCase):
+    def test_a_thousand_kinds_run_and_flows_finds_their_journal_while_the_launcher_runs(self):
+        (self.folder / "jobs.py").write_text(
+            "import mobula\n"
+            "async def job(flow: mobula.Flow) -> str: return flow.id\n"
+            "kinds = [mobula.workflow(f'job{number}/1')(job) for number in range(1000)]\n"
+        )
+        flags = "--cpus=1", "--journal", "jobs.db", "--app=jobs.py"
+        cluster = Launched(self.folder, self.addCleanup, *flags, nodes=1)
+        printed, _ = cluster.python("import jobs; print(jobs.kinds[-1].start('last').result())")
+        self.assertEqual(printed, "last\n")
+        self.assertIn("job999/1", cluster.run("mobula", "flows", "show", "last")[0])
+        cluster.stop()
+        self.assertIn("name the journal", cluster.run("mobula", "flows", status=1)[1])

@@ -1,6 +1,7 @@
 //! The subcommands `mobula flows` and `mobula journal`. They open the database directly, so they work
 //! whether or not nodes are running.
 
+mod launched;
 mod signal;
 mod text;
 
@@ -252,12 +253,20 @@ impl FlowsArgs {
 
 impl Source {
     fn options(&self) -> JournalOptions {
-        self.flags.journal_key.iter().fold(Journal::options(), JournalOptions::key_file)
+        let key = self.flags.journal_key.clone().or_else(|| self.launched()?.journal_key);
+        key.iter().fold(Journal::options(), JournalOptions::key_file)
     }
 
     fn location(&self) -> Result<OsString> {
-        let location = self.flags.location();
-        Ok(location.ok_or("name the journal with --journal or MOBULA_JOURNAL")?)
+        let location = self.flags.location().or_else(|| self.launched()?.journal);
+        Ok(location.ok_or(
+            "name the journal with --journal or MOBULA_JOURNAL, or run this in the folder of its `mobula run`",
+        )?)
+    }
+
+    /// Returns the flags of a running `mobula run`, unless the user has named a journal.
+    fn launched(&self) -> Option<JournalFlags> {
+        self.flags.location().is_none().then(launched::journal)?
     }
 
     async fn open(&self) -> Result<Journal> {

@@ -1,7 +1,11 @@
 //! `mobula run`: several nodes of one program on this machine.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -68,6 +72,7 @@ struct Launcher {
 pub(super) async fn run(args: RunArgs) -> Result<ExitCode> {
     let (state, _lock) = StateDir::claim(&args.state)?;
     clear(&state)?;
+    let _journal = JournalNote::write(&state, &args.command).context(state.path.display())?;
     let mut launcher = Launcher {
         state,
         tail: Tail::default(),
@@ -131,13 +136,16 @@ impl Launcher {
         let mut began = Some(Instant::now());
         while self.state.address(FIRST).is_none() {
             if self.children.is_empty() {
-                return Err(OperateError::new(
-                    "the program ended before it started a node: run `mobula node`, or call `Node::from_env()`",
-                ));
+                return Err(OperateError::new(match self.failure {
+                    Some(_) => "the program failed before it started a node: see its output above",
+                    None => {
+                        "the program ended before it started a node: run `mobula node`, or call `Node::from_env()`"
+                    }
+                }));
             }
             if began.take_if(|began| began.elapsed() > HINT_AFTER).is_some() {
                 note(
-                    "still waiting for a node: the program must be `mobula node`, or call `Node::from_env()`",
+                    "still waiting for a node: its app may be slow to import, or its journal to open; a program of your own must call `Node::from_env()`",
                 );
             }
             self.poll().await;
@@ -181,6 +189,48 @@ impl Launcher {
         }
         self.poll().await;
     }
+}
+
+/// The file that tells `mobula flows` the journal of the nodes. It counts only while it is locked.
+struct JournalNote {
+    path: PathBuf,
+    _lock: File,
+}
+
+impl JournalNote {
+    /// Writes the working directory, the location and the key file, with a NUL between them.
+    fn write(state: &StateDir, command: &[OsString]) -> std::io::Result<Option<Self>> {
+        let variable = std::env::var_os("MOBULA_JOURNAL");
+        let Some(location) = value_of("--journal", command).or(variable.as_deref()) else {
+            return Ok(None);
+        };
+        let (folder, path) = (std::env::current_dir()?, state.path.join("journal.location"));
+        let key = value_of("--journal-key", command).unwrap_or_default();
+        // The location can contain a password.
+        let mut file =
+            File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+        file.write_all(&[folder.as_os_str(), location, key].map(OsStr::as_bytes).join(&0))?;
+        file.lock()?;
+        Ok(Some(Self { path, _lock: file }))
+    }
+}
+
+impl Drop for JournalNote {
+    fn drop(&mut self) {
+        // A file that is left behind is not locked, and so has no effect.
+        let _ = std::fs::remove_file(&self.path);
+    }
+}
+
+/// Returns the value of a flag in a command line.
+fn value_of<'a>(flag: &str, command: &'a [OsString]) -> Option<&'a OsStr> {
+    command.iter().enumerate().find_map(|(at, word)| {
+        match word.as_bytes().strip_prefix(flag.as_bytes())? {
+            [] => command.get(at + 1).map(OsString::as_os_str),
+            [b'=', value @ ..] => Some(OsStr::from_bytes(value)),
+            _ => None,
+        }
+    })
 }
 
 /// Whether the nodes run `mobula node`, whose first node has no program of its own to finish.

@@ -3,6 +3,7 @@
 //! ```text
 //! cluster.key      signs the certificates of nodes and observers
 //! launcher.lock    locked while a launcher uses the directory
+//! journal.location the journal of the nodes, while `mobula run` runs
 //! revoked          the revocation list of `mobula revoke --invitation`
 //! nodes/NAME/      address; python, if it runs `mobula node`; for a local node also node.key,
 //!                  node.cert, log, pid and lock
