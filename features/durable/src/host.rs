@@ -16,14 +16,20 @@ use crate::error::catch_panic;
 use crate::run::Records;
 use crate::run::{Halt, Run};
 use crate::runtime::{Runtime, label};
+use crate::workflow::driver::Workflows;
 
 /// What the actors of a kind do during a run.
 pub(crate) trait Behaviour: Send + Sync + 'static {
     type Msg: Protocol;
 
-    const IS_WORKFLOW: bool = false;
+    
     /// For a projection, the kind of its entities.
     const PROJECTS: Option<&'static str> = None;
+
+    /// Returns the code of a kind of workflow.
+    fn workflows(&self) -> Option<&Workflows> {
+        None
+    }
 
     fn serve<'a>(
         &'a self,
@@ -54,7 +60,10 @@ pub(crate) fn stuck() -> Why {
 
 pub(crate) trait Host: Send + Sync {
     fn kind(&self) -> &str;
-    fn is_workflow(&self) -> bool;
+    fn is_workflow(&self) -> bool {
+        self.workflows().is_some()
+    }
+    fn workflows(&self) -> Option<&Workflows>;
     fn projects(&self) -> Option<&'static str>;
     fn register(&self, builder: NodeBuilder) -> NodeBuilder;
     fn start(&self, runtime: &Arc<Runtime>, node: Option<&Node>) -> Result<(), Fault>;
@@ -103,8 +112,10 @@ impl<B: Behaviour> Host for Hosted<B> {
         &self.kind
     }
 
-    fn is_workflow(&self) -> bool {
-        B::IS_WORKFLOW
+    
+
+    fn workflows(&self) -> Option<&Workflows> {
+        self.behaviour.workflows()
     }
 
     fn projects(&self) -> Option<&'static str> {

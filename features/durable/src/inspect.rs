@@ -98,6 +98,10 @@ pub struct WorkflowReport {
     pub unreceived: Vec<String>,
     /// How often it has continued as new. The input and the steps are those since the last time.
     pub continued: u64,
+    /// The values that it has published.
+    pub published: BTreeMap<String, Value>,
+    /// What may be wrong although it has gone on.
+    pub warnings: Vec<String>,
 }
 
 /// One step in a [`WorkflowReport`].
@@ -184,6 +188,8 @@ impl Journal {
             output: history.end.and_then(|(result, _)| result.ok()).map(|output| json(&output)),
             used: history.used,
             continued: history.continued,
+            published: history.published.into_iter().map(|(name, it)| (name, json(&it))).collect(),
+            warnings: history.warnings,
             steps: history.steps.into_iter().map(step_report).collect(),
             unreceived: history.signals.into_iter().map(|(_, signal)| signal.name).collect(),
         })
@@ -282,7 +288,7 @@ fn schedule(row: &Row) -> Result<ScheduleSummary> {
     Ok(ScheduleSummary { name: row.text(0)?.to_owned(), next_ms: row.integer(1)? })
 }
 
-fn summary(row: &Row) -> Result<Summary> {
+pub(crate) fn summary(row: &Row) -> Result<Summary> {
     let (status, text) = (Status::parse(row.text(2)?), row.text(3)?);
     let parts = text.rsplit_once('\n').filter(|_| status == Status::Stuck);
     // A workflow that is failing has a time for its next attempt.
@@ -330,7 +336,7 @@ fn step_report(
     }
 }
 
-fn json(value: &[u8]) -> Value {
+pub(crate) fn json(value: &[u8]) -> Value {
     if value.is_empty() {
         return Value::Null;
     }

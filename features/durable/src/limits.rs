@@ -52,6 +52,12 @@ pub const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(100);
 pub const STEPS_MAX: u32 = 50_000;
 /// The maximum number of signals that a workflow has not received yet.
 pub const SIGNALS_MAX: usize = 1_000;
+/// The number of warnings that a workflow keeps.
+pub const WARNINGS_MAX: usize = 20;
+/// The maximum encoded size of all values that a workflow has published, with their names.
+pub const PUBLISHED_BYTES_MAX: usize = 128 << 10;
+/// The number of workflows that one page of a list looks at.
+pub const PAGE_WORKFLOWS_MAX: u32 = 100;
 /// The number of steps of one `Flow::all` that run at the same time.
 pub const CONCURRENT_STEPS_MAX: usize = 64;
 /// How often a failed step is retried by default.

@@ -37,7 +37,8 @@ impl Journal {
         self.command_open(Name::checked(kind, id)?, Command::Cancel).await
     }
 
-    /// States that the step in doubt has succeeded with `output`.
+    /// States that the step in doubt has succeeded with `output`. Its code checks that before it is
+    /// recorded. If it is no output of the step, the workflow stays in doubt, and its reason says why.
     ///
     /// # Errors
     /// Fails unless the workflow is stuck with a step in doubt.
@@ -126,10 +127,12 @@ impl Journal {
         if self.entries(&fork).await.is_ok() {
             return Err(JournalError::Invalid(format!("the id {new_id:?} is taken")));
         }
+        // This includes what the original was given later.
+        let budget = history.start.map(|start| start.budget).unwrap_or_default();
         let entries =
             self.entries(&original).await?.1.into_iter().filter_map(|entry| match entry {
                 Entry::Started(start) => {
-                    Some(Entry::Started(Start::new(start.input, start.budget)))
+                    Some(Entry::Started(Start::new(start.input, budget.clone())))
                 }
                 entry if entry.is_incidental() => None,
                 entry => entry.step().is_some_and(|step| step < from).then_some(entry),

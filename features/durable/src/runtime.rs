@@ -84,6 +84,10 @@ impl Runtime {
         }
     }
 
+    pub(crate) fn is_crash_test(&self) -> bool {
+        self.step_observer.is_some()
+    }
+
     pub(crate) fn node(&self) -> Option<Node> {
         self.context.node().ok()
     }

@@ -6,6 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::Millis;
 
+/// Begins a warning in the reason for a status.
+pub(crate) const WARNING: &str = "warning: ";
+
+/// Says in the reason of a waiting workflow that its code has refused a signal, which other code may take.
+pub(crate) const REFUSED_SIGNAL: &str = "; got one that is ";
+
 /// The status of a workflow, an entity or a sink. The most urgent comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -69,5 +75,16 @@ impl Condition {
 
     pub(crate) fn new(status: Status, reason: &str, wake_at: Option<Millis>) -> Self {
         Self { status, reason: crate::error::storable(reason), wake_at }
+    }
+
+    /// Adds a warning to the reason, before the line with a remedy.
+    pub(crate) fn add_warning(&mut self, warning: &str) {
+        let separator = if self.reason.is_empty() { "" } else { "; " };
+        let remedy = self.reason.rfind('\n').filter(|_| self.status == Status::Stuck);
+        // A stuck workflow may take its reason from the journal.
+        if !self.reason.contains(warning) {
+            let end = remedy.unwrap_or(self.reason.len());
+            self.reason.insert_str(end, &format!("{separator}{WARNING}{warning}"));
+        }
     }
 }

@@ -2,6 +2,7 @@
 //! whether or not nodes are running.
 
 mod launched;
+mod settle;
 mod signal;
 mod text;
 
@@ -14,9 +15,12 @@ use mobula_command::JournalFlags;
 use serde_json::Value;
 
 use crate::codec::Name;
+use crate::inbox::{Filter, WorkflowPage};
 use crate::journal::{Journal, JournalOptions};
 use crate::runtime::SCHEDULE_KIND;
+use crate::status::Status;
 use crate::store::{FORMAT, sql};
+use crate::workflow::format::Funds;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -27,7 +31,7 @@ const STORED: &str = "stored; a node that hosts it continues within a few second
 pub struct FlowsArgs {
     #[command(flatten)]
     source: Source,
-    /// The kind of the workflow, if several have the same id.
+    /// The kind of the workflow, if several have the same id. For `list`, the kind to list, with or without its version.
     #[arg(long, global = true)]
     kind: Option<String>,
     /// The number of workflows to list for each status.
@@ -44,6 +48,20 @@ pub struct FlowsArgs {
 enum FlowAction {
     /// Show the steps of a workflow.
     Show { id: String },
+    /// List workflows, oldest first, with what they wait for and what they have published.
+    List {
+        /// Only those with this status.
+        #[arg(long, value_parser = parse_status)]
+        status: Option<Status>,
+        /// Only those that wait for the signal with this name.
+        #[arg(long, value_name = "SIGNAL")]
+        waits_for: Option<String>,
+        /// The number of workflows after which the list ends.
+        #[arg(long, default_value_t = 1_000)]
+        limit: usize,
+    },
+    /// Add to the budget of an open workflow.
+    Budget { id: String, unit: String, amount: u64 },
     /// Send a signal with a JSON value, such as true or '"text"'.
     Signal {
         id: String,
@@ -179,21 +197,34 @@ impl JournalArgs {
 
 impl FlowsArgs {
     async fn act(&self, journal: &Journal, action: &FlowAction) -> Result<String> {
-        use FlowAction::{Cancel, Fork, Retry, Settle, Show, Signal, Skip, Unschedule};
-        let (Show { id }
-        | Signal { id, .. }
-        | Cancel { id }
-        | Settle { id, .. }
-        | Fork { id, .. }
-        | Retry { id }
-        | Skip { id }
-        | Unschedule { name: id }) = action;
+        use FlowAction::{
+            Budget, Cancel, Fork, List, Retry, Settle, Show, Signal, Skip, Unschedule,
+        };
+        let id = match action {
+            List { status, waits_for, limit } => {
+                let (kind, waits_for) = (self.kind.clone(), waits_for.clone());
+                return self
+                    .list(journal, &Filter { kind, status: *status, waits_for }, *limit)
+                    .await;
+            }
+            Show { id }
+            | Signal { id, .. }
+            | Budget { id, .. }
+            | Cancel { id }
+            | Settle { id, .. }
+            | Fork { id, .. }
+            | Retry { id }
+            | Skip { id }
+            | Unschedule { name: id } => id,
+        };
         let kind = &match action {
             Unschedule { .. } => SCHEDULE_KIND.to_owned(),
             _ => self.kind_of(journal, id).await?,
         };
         match action {
-            Show { .. } => return self.render(&journal.report(kind, id).await?, text::report),
+            Show { .. } | List { .. } => {
+                return self.render(&journal.report(kind, id).await?, text::report);
+            }
             Signal { name, value, .. } => {
                 let warning = signal::send(journal, Name::checked(kind, id)?, name, value).await?;
                 return self.render_signal(warning);
@@ -208,13 +239,35 @@ impl FlowsArgs {
                 });
             }
             Cancel { .. } => journal.cancel(kind, id).await?,
-            Settle { done: Some(output), .. } => journal.settle(kind, id, output).await?,
+            Budget { unit, amount, .. } => {
+                let funds = Funds::new(None, [(unit.clone(), *amount)].into());
+                journal.fund(Name::checked(kind, id)?, funds).await?;
+            }
+            Settle { done: Some(output), .. } => {
+                let warning = settle::done(journal, Name::checked(kind, id)?, output).await?;
+                let outcome = serde_json::json!({ "stored": true, "warning": warning });
+                return self.render(&outcome, |outcome| match outcome["warning"].as_str() {
+                    Some(why) => format!("stored, but not recorded yet: {why}\n"),
+                    None => "stored and accepted\n".into(),
+                });
+            }
             Settle { done: None, .. } => journal.run_again(kind, id).await?,
             Fork { new_id, from, .. } => journal.fork(kind, id, new_id, *from).await?,
             Retry { .. } => journal.retry(kind, id).await?,
             Unschedule { .. } => journal.unschedule(id).await?,
         }
         self.render(&serde_json::json!({ "stored": true }), |_| format!("{STORED}\n"))
+    }
+
+    async fn list(&self, journal: &Journal, filter: &Filter, limit: usize) -> Result<String> {
+        let mut all = WorkflowPage { next: Some(0), ..WorkflowPage::default() };
+        while let Some(after) = all.next.filter(|_| all.workflows.len() < limit) {
+            let missing = u32::try_from(limit - all.workflows.len()).unwrap_or(u32::MAX);
+            let page = journal.page(filter, after, missing).await?;
+            all.workflows.extend(page.workflows);
+            all.next = page.next;
+        }
+        self.render(&all, text::list)
     }
 
     async fn kind_of(&self, journal: &Journal, id: &str) -> Result<String> {
@@ -273,6 +326,13 @@ impl Source {
         let location = self.location()?;
         Ok(self.options().must_exist().open(location).await?)
     }
+}
+
+fn parse_status(text: &str) -> std::result::Result<Status, String> {
+    let status = serde_json::from_value(text.into()).ok().filter(|status| *status != Status::Idle);
+    status.ok_or_else(|| {
+        "choose running, waiting, failing, stuck, completed, failed or cancelled".into()
+    })
 }
 
 fn parse_json(text: &str) -> std::result::Result<Value, String> {

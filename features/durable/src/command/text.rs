@@ -2,6 +2,7 @@
 
 use mobula_command::{printable, table};
 
+use crate::inbox::WorkflowPage;
 use crate::inspect::{Overview, StepReport, Summary, WorkflowReport};
 use crate::status::Status;
 use crate::time::{Clock, Millis};
@@ -45,12 +46,37 @@ pub(super) fn report(report: &WorkflowReport) -> String {
     text.extend(
         report.used.iter().map(|(unit, amount)| format!("used: {amount} {}\n", printable(unit))),
     );
+    for (name, published) in &report.published {
+        text += &format!("published {}: {}\n", printable(name), value(published));
+    }
+    text.extend(report.warnings.iter().map(|warning| format!("warning: {}\n", printable(warning))));
     text.extend(
         report.unreceived.iter().map(|name| format!("not received: {}\n", printable(name))),
     );
     let header = ["STEP", "NAME", "REACHED", "ATTEMPTS", "RESULT"].map(String::from);
     let rows: Vec<_> = std::iter::once(header).chain(report.steps.iter().map(step)).collect();
     text + "\n" + &table(&rows)
+}
+
+pub(super) fn list(page: &WorkflowPage) -> String {
+    let mut rows = vec![["STATUS", "ID", "KIND", "SINCE", "REASON", "PUBLISHED"].map(String::from)];
+    for info in &page.workflows {
+        let published =
+            (!info.published.is_empty()).then(|| value(&serde_json::json!(info.published)));
+        rows.push([
+            info.status.to_string(),
+            printable(&info.id),
+            printable(&info.kind),
+            info.since_ms.map(relative).unwrap_or_default(),
+            printable(&info.reason),
+            published.unwrap_or_default(),
+        ]);
+    }
+    match (page.workflows.is_empty(), page.next) {
+        (true, None) => "no workflows\n".into(),
+        (_, None) => table(&rows),
+        (_, Some(_)) => table(&rows) + "more may follow: raise --limit\n",
+    }
 }
 
 fn summaries(actors: &[Summary]) -> String {

@@ -15,6 +15,7 @@ use crate::codec::{Name, decode_sent, encode_unbounded};
 use crate::entity::client::{EntityRef, read_answer};
 use crate::entity::input::EntityError;
 use crate::error::JournalError;
+use crate::inbox::{Filter, WorkflowList};
 use crate::runtime::is_hosted;
 use crate::schedule::Schedule;
 use crate::service::DurableNode;
@@ -47,6 +48,11 @@ enum Action {
     Change(String),
     Scan(String),
     Clear,
+    Info,
+    Published(String),
+    SignalOutcome(String),
+    AddBudget { amounts: Amounts, key: Option<String> },
+    List { filter: Filter, from: u64 },
 }
 
 /// Why a request has no value. Python raises the exception that belongs to the status.
@@ -74,10 +80,15 @@ pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String
 async fn carry_out(node: &Node, request: Request) -> Result<Value, Refusal> {
     let receiver = Name::checked(&request.kind, &request.id)?;
     let Name { kind, name } = &receiver;
-    check_hosted(node, kind)?;
+    // These are answered from the journal, whatever the nodes host.
+    if !matches!(request.action, Action::List { .. } | Action::Info | Action::Published(_)) {
+        check_hosted(node, kind)?;
+    }
     let (workflow, map) = (|| Client::new(node, kind, name), || EntityRef::<Map>::new(node, name));
     Ok(match request.action {
-        Action::Start { input, budget } => json!(workflow().start(bytes(&input)?, budget).await?),
+        Action::Start { input, budget } => {
+            json!(workflow().start(bytes(&input)?, budget).await?.map(text))
+        }
         Action::Signal { name, value, key } => {
             json!(workflow().signal(key.map(Into::into), &name, bytes(&value)?).await?)
         }
@@ -109,6 +120,17 @@ async fn carry_out(node: &Node, request: Request) -> Result<Value, Refusal> {
         Action::Scan(scan) => {
             let scan = decode_sent(&bytes(&scan)?)?;
             text(encode_unbounded(&map().query(|reply| MapMsg::Scan(scan, reply)).await?)?)
+        }
+        Action::Info => json!(workflow().info().await?),
+        Action::Published(name) => json!(workflow().published(&name).await?.map(text)),
+        Action::SignalOutcome(key) => json!(workflow().signal_outcome(&key).await?),
+        Action::AddBudget { amounts, key } => {
+            json!(workflow().add_budget(key.as_deref(), amounts).await?)
+        }
+        Action::List { filter, from } => {
+            let mut list = WorkflowList::new(node);
+            list.filter = filter;
+            json!(list.page(from).await?)
         }
         Action::Clear => json!(node.erase::<Map>(name).await.map_err(EntityError::Call)?),
     })

@@ -11,6 +11,7 @@ use crate::status::{Condition, Status};
 use crate::store::{Row, sql};
 use crate::time::Millis;
 
+#[derive(Clone)]
 pub(crate) struct Stored {
     pub(crate) id: i64,
     pub(crate) timer: String,

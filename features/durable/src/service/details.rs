@@ -32,7 +32,8 @@ pub(super) async fn tables(
     let kind = host.kind();
     if host.is_workflow() {
         let report = journal.report(kind, name).await?;
-        return Ok(vec![workflow(&report), steps(&report)]);
+        let tables = [Some(workflow(&report)), warnings(&report), Some(steps(&report))];
+        return Ok(tables.into_iter().flatten().collect());
     }
     let query = sql!(
         "SELECT status, node, reason,
@@ -88,6 +89,12 @@ fn workflow(WorkflowReport { summary, used, .. }: &WorkflowReport) -> StatusTabl
         "`mobula flows show` prints them".into(),
     ]);
     table
+}
+
+fn warnings(report: &WorkflowReport) -> Option<StatusTable> {
+    let mut table = StatusTable::new("Warnings", ["Warning"]);
+    report.warnings.iter().for_each(|text| table.push([StatusValue::Warning(text.clone())]));
+    (!report.warnings.is_empty()).then_some(table)
 }
 
 /// The latest step comes first, since a long table is cut.

@@ -2,13 +2,14 @@
 
 mod details;
 mod node;
-mod protocol;
+pub(crate) mod protocol;
 mod started;
 mod status;
 
 use std::fmt;
 use std::marker::PhantomData;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -18,6 +19,7 @@ use mobula_actors::observe::Gauge;
 use mobula_actors::{Fault, SpawnBoxed, Wire};
 use mobula_keyed::sharding::{Directory, shard_of};
 use mobula_net::Verb;
+use mobula_node::check::{Description, Effect as Harm, Finding};
 use mobula_node::{Extension, NoNode, Node, NodeBuilder, StatusTable, WeakNode};
 use tokio::runtime::Handle;
 
@@ -31,6 +33,7 @@ use crate::context::States;
 use crate::entity::Entity;
 use crate::entity::runner::Entities;
 use crate::host::{Host, host};
+use crate::inbox::Question;
 use crate::journal::Journal;
 use crate::limits::{
     LEASE_DURATION, LEASE_DURATION_MIN, SCAN_INTERVAL, SCAN_INTERVAL_MIN, SINK_BACKLOG_DEFAULT,
@@ -59,6 +62,8 @@ pub struct Durable {
     sink_backlog: u64,
     witness_file: Option<PathBuf>,
     started: OnceLock<Started>,
+    /// `mobula check` asks for findings once for each version that runs.
+    is_checked: AtomicBool,
 }
 
 /// Adds entities and workflows to a [`NodeBuilder`].
@@ -82,6 +87,7 @@ impl Durable {
             sink_backlog: SINK_BACKLOG_DEFAULT,
             witness_file: None,
             started: OnceLock::new(),
+            is_checked: AtomicBool::new(false),
         }
     }
 
@@ -258,7 +264,7 @@ impl Extension for Durable {
 
     fn right(message: &DurableMsg) -> Option<Verb> {
         Some(match message.0 {
-            Request::Wake(_) => Verb::Message,
+            Request::Wake(_) | Request::Ask { .. } => Verb::Message,
             Request::Child { .. } => Verb::Find,
         })
     }
@@ -274,6 +280,12 @@ impl Extension for Durable {
     async fn handle(&self, _: NodeId, message: DurableMsg) {
         match message.0 {
             Request::Wake(actors) => actors.iter().for_each(|actor| self.wake(actor)),
+            Request::Ask { question, reply } => {
+                if let Some(runtime) = self.runtime() {
+                    let answer = async move { reply.send(Question::answer(&runtime, &question).await) };
+                    Handle::current().spawn_boxed(answer);
+                }
+            }
             Request::Child { tree, path, reply } => {
                 if let Some(node) = self.started.get().and_then(|started| started.runtime.node()) {
                     Handle::current().spawn_boxed(protocol::answer_child(node, tree, path, reply));
@@ -311,6 +323,15 @@ impl Extension for Durable {
         let tables = tokio::time::timeout(status::LIST_TIMEOUT, reads).await;
         // Trouble with the database is in the table of the journal.
         tables.unwrap_or_default().into_iter().flatten().flatten().collect()
+    }
+
+    async fn findings(&self, _: &Description) -> Vec<Finding> {
+        if self.is_checked.swap(true, Ordering::Relaxed) {
+            return Vec::new();
+        }
+        self.check_workflows().await.unwrap_or_else(|error| {
+            vec![Finding::new(Harm::Refused, "workflows", format!("they cannot be read: {error}"))]
+        })
     }
 
     fn report_metrics(&self) {

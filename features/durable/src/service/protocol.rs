@@ -6,20 +6,24 @@ use mobula_actors::{Reply, protocol};
 use mobula_node::Node;
 use mobula_supervision::{ChildState, Tree};
 use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
 
 use crate::codec::Name;
+use crate::workflow::protocol::WorkflowError;
 
 /// The protocol of the service.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct DurableMsg(pub(super) Request);
+pub struct DurableMsg(pub(crate) Request);
 protocol!(DurableMsg = "mobula.durable/1");
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Request {
+pub(crate) enum Request {
     /// Messages were stored for these actors.
     Wake(Vec<Name>),
     /// Asks for a child of a tree. A node that does not run the root drops the request.
     Child { tree: String, path: String, reply: Reply<Option<Address>> },
+    /// An encoded [`Question`](crate::inbox::Question) about workflows.
+    Ask { question: ByteBuf, reply: Reply<Result<ByteBuf, WorkflowError>> },
 }
 
 pub(super) async fn answer_child(

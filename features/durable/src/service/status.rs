@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::inspect::Summary;
 use crate::journal::Journal;
 use crate::runtime::Runtime;
-use crate::status::Status;
+use crate::status::{Status, WARNING};
 use crate::time::{Millis, duration};
 
 /// The duration of a transaction from which the database counts as slow.
@@ -74,8 +74,8 @@ pub(super) async fn workflows(journal: &Journal) -> Option<Vec<StatusTable>> {
     let mut table =
         StatusTable::new("Workflows", ["Id", "Kind", "Status", "Reason", "Remedy", "Since"]);
     for Summary { id, kind, status, reason, remedy, since_ms, .. } in overview.actors {
-        let reason =
-            if status <= Status::Failing { StatusValue::Warning(reason) } else { reason.into() };
+        let needs_attention = status <= Status::Failing || reason.contains(WARNING);
+        let reason = if needs_attention { StatusValue::Warning(reason) } else { reason.into() };
         let since = since_ms.map(time).into();
         let remedy = remedy.unwrap_or_default().into();
         table.push([id.into(), kind.into(), status.as_str().into(), reason, remedy, since]);

@@ -40,6 +40,9 @@ impl View<'_> {
                     (self.reason.to_owned(), self.outcome().and_then(Result::ok));
                 reply.send(Ok(WorkflowStatus { status: self.status, reason, output }));
             }
+            FlowMsg::Start(start, reply) => {
+                reply.send(Ok((*input != start.input).then(|| input.clone())))
+            }
             FlowMsg::Input(reply) => reply.send(Ok(input.clone())),
             FlowMsg::Output(offset, reply) => {
                 let rest = self.output().and_then(|output| output.get(offset as usize..));

@@ -118,6 +118,7 @@ impl Step<'_> {
         };
         let prefix = &parent.name[..parent.name.floor_char_boundary(PARENT_ID_BYTES)];
         let child = Name::new(kind, &format!("{prefix}/{}-{:.16}", self.number, unique_id()));
+        self.await_budget().await;
         if self.begin(Some(child.clone())).await {
             let mut state = self.execution.state();
             // A unit that limits the parent also limits the child, to what was reserved for it.

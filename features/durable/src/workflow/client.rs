@@ -11,12 +11,13 @@ use serde::Serialize;
 use serde_bytes::ByteBuf;
 
 use super::flow::Workflow;
-use super::format::{Amounts, Start, StreamEvent};
+use super::format::{Amounts, Funds, Start, StreamEvent};
 use super::protocol::{
     FlowMsg, Outcome, Read, SentCommand, SentSignal, WorkflowError, WorkflowStatus,
 };
-use crate::codec::{decode, encode, unique_id};
+use crate::codec::{Name, decode, encode, unique_id};
 use crate::idempotency::{IdempotencyKey, RequestId};
+use crate::inbox::{Asker, Question, SignalOutcome, WorkflowInfo};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::request;
 use crate::runtime::label;
@@ -41,13 +42,67 @@ impl<W: Workflow> WorkflowRef<W> {
     }
 
     /// Starts the workflow and returns once that is on disk. If a workflow with this id exists, it is
-    /// left as it is, with its original input.
+    /// left as it is, with its original input, and a warning is logged if that is another.
     ///
     /// # Errors
     /// Fails if the input cannot be stored, or if no host answers.
     pub async fn start(self, input: W::Input) -> Result<Self, WorkflowError> {
-        self.client.start(encode(&input)?, self.budget.clone()).await?;
+        let input = encode(&input)?;
+        if !self.start_encoded(input).await? {
+            let Name { kind, name } = &self.client.name;
+            tracing::warn!(target: "mobula::durable", kind, name, "{}", WorkflowError::IdTaken);
+        }
         Ok(self)
+    }
+
+    /// Like [`start`](Self::start), but fails if a workflow with this id was started with another input.
+    ///
+    /// # Errors
+    /// Also returns [`WorkflowError::IdTaken`] in that case.
+    pub async fn start_exactly(self, input: W::Input) -> Result<Self, WorkflowError> {
+        let input = encode(&input)?;
+        match self.start_encoded(input).await? {
+            true => Ok(self),
+            false => Err(WorkflowError::IdTaken),
+        }
+    }
+
+    /// Returns what the workflow waits for, what it has published, and its warnings. It stays asleep for this.
+    ///
+    /// # Errors
+    /// Fails if the workflow does not exist, or if no node with a journal answers.
+    pub async fn info(&self) -> Result<WorkflowInfo, WorkflowError> {
+        self.client.info().await
+    }
+
+    /// Returns the latest value that the workflow has [published](crate::Flow::publish) under this name.
+    ///
+    /// # Errors
+    /// As for [`info`](Self::info), and if the value is no `T`.
+    pub async fn published<T: Wire>(&self, name: &str) -> Result<Option<T>, WorkflowError> {
+        Ok(self.client.published(name).await?.map(|value| decode(&value)).transpose()?)
+    }
+
+    /// Returns what has become of the signal that was [sent with this key](Self::signal_once).
+    ///
+    /// # Errors
+    /// As for [`info`](Self::info).
+    pub async fn signal_outcome(&self, key: &str) -> Result<SignalOutcome, WorkflowError> {
+        self.client.signal_outcome(key).await
+    }
+
+    /// Stores an addition to the budget of an open workflow, with which steps that
+    /// [wait](crate::Flow::wait_for_budget) go on. Repeats with the same key and amount count once.
+    ///
+    /// # Errors
+    /// As for [`info`](Self::info), if the workflow has ended, or if its budget does not have this unit.
+    pub async fn add_budget(
+        &self,
+        key: &str,
+        unit: &str,
+        amount: u64,
+    ) -> Result<(), WorkflowError> {
+        self.client.add_budget(Some(key), Amounts::from([(unit.to_owned(), amount)])).await
     }
 
     /// Stores a signal, which the workflow receives when it next [waits](crate::Flow::signal) for one
@@ -149,6 +204,12 @@ impl<W: Workflow> WorkflowRef<W> {
         events.scan(false, until_error).boxed()
     }
 
+    /// Returns whether the workflow has this input.
+    async fn start_encoded(&self, input: ByteBuf) -> Result<bool, WorkflowError> {
+        let other = self.client.start(input.clone(), self.budget.clone()).await?;
+        Ok(other.is_none_or(|other| is_same::<W::Input>(&input, &other)))
+    }
+
     #[track_caller]
     pub(crate) fn new(node: &Node, id: &str) -> Self {
         let client = Client::new(node, W::KIND, id);
@@ -170,16 +231,54 @@ impl<W: Workflow> fmt::Debug for WorkflowRef<W> {
 
 /// The requests of a [`WorkflowRef`], with encoded values.
 #[derive(Clone)]
-pub(crate) struct Client(ActorRef<FlowMsg>);
+pub(crate) struct Client {
+    actor: ActorRef<FlowMsg>,
+    name: Name,
+    asker: Asker,
+}
 
 impl Client {
     #[track_caller]
     pub(crate) fn new(node: &Node, kind: &str, id: &str) -> Self {
-        Self(sharding::reference::<_, FlowMsg>(node, &label(kind), id, None))
+        let actor = sharding::reference::<_, FlowMsg>(node, &label(kind), id, None);
+        Self { actor, name: Name::new(kind, id), asker: Asker(node.downgrade()) }
     }
 
-    pub(crate) async fn start(&self, input: ByteBuf, budget: Amounts) -> Result<(), WorkflowError> {
-        self.command(SentCommand::Start(Start::new(input, budget))).await
+    /// Returns the input of the workflow if that has other bytes.
+    pub(crate) async fn start(
+        &self,
+        input: ByteBuf,
+        budget: Amounts,
+    ) -> Result<Option<ByteBuf>, WorkflowError> {
+        let start = Start::new(input, budget);
+        match request::call(&self.actor, |reply| FlowMsg::Start(start.clone(), reply)).await {
+            // A node of release 0.3.0 needs two requests.
+            Err(CallError::Rejected(Why::Incompatible(_))) => {
+                self.command(SentCommand::Start(start.clone())).await?;
+                Ok(self.input().await.ok().filter(|stored| *stored != start.input))
+            }
+            answer => answer.map_err(WorkflowError::Call)?,
+        }
+    }
+
+    pub(crate) async fn info(&self) -> Result<WorkflowInfo, WorkflowError> {
+        self.asker.ask(&Question::Info(self.name.clone())).await
+    }
+
+    pub(crate) async fn published(&self, name: &str) -> Result<Option<ByteBuf>, WorkflowError> {
+        self.asker.ask(&Question::Published(self.name.clone(), name.to_owned())).await
+    }
+
+    pub(crate) async fn signal_outcome(&self, key: &str) -> Result<SignalOutcome, WorkflowError> {
+        self.asker.ask(&Question::SignalOutcome(self.name.clone(), key.to_owned())).await
+    }
+
+    pub(crate) async fn add_budget(
+        &self,
+        key: Option<&str>,
+        amounts: Amounts,
+    ) -> Result<(), WorkflowError> {
+        self.asker.ask(&Question::Fund(self.name.clone(), Funds::new(key, amounts))).await
     }
 
     pub(crate) async fn signal(
@@ -188,7 +287,12 @@ impl Client {
         name: &str,
         value: ByteBuf,
     ) -> Result<(), WorkflowError> {
-        let request = key.map(|key| key.identify(&[name.as_bytes(), &[0], &value].concat()));
+        // Python appends the names of classes, which release 0.3.0 did not send with the same signal.
+        let mut names = &value[..];
+        let length = rmpv::decode::read_value_ref(&mut names)
+            .map_or(value.len(), |_| value.len() - names.len());
+        let request =
+            key.map(|key| key.identify(&[name.as_bytes(), &[0], &value[..length]].concat()));
         let id = match request.transpose().map_err(WorkflowError::Invalid)? {
             Some(RequestId { key, fingerprint }) => format!("{key}\0{fingerprint}"),
             None => unique_id(),
@@ -198,7 +302,7 @@ impl Client {
 
     pub(crate) async fn status(&self) -> Result<WorkflowStatus<ByteBuf>, WorkflowError> {
         let mut status =
-            request::call(&self.0, FlowMsg::Status).await.map_err(WorkflowError::Call)??;
+            request::call(&self.actor, FlowMsg::Status).await.map_err(WorkflowError::Call)??;
         if let Some(output) = status.output.take() {
             status.output = Some(self.whole(output).await?);
         }
@@ -206,7 +310,7 @@ impl Client {
     }
 
     pub(crate) async fn input(&self) -> Outcome {
-        request::call(&self.0, FlowMsg::Input).await.map_err(WorkflowError::Call)?
+        request::call(&self.actor, FlowMsg::Input).await.map_err(WorkflowError::Call)?
     }
 
     pub(crate) async fn cancel(&self) -> Result<(), WorkflowError> {
@@ -215,7 +319,7 @@ impl Client {
 
     pub(crate) async fn result(&self) -> Outcome {
         loop {
-            match request::call(&self.0, FlowMsg::Watch).await {
+            match request::call(&self.actor, FlowMsg::Watch).await {
                 Ok(Some(outcome)) => return self.whole(outcome?).await,
                 Ok(None)
                 | Err(CallError::Unknown(Lost::Deadline) | CallError::Rejected(Why::Expired)) => {}
@@ -226,7 +330,7 @@ impl Client {
 
     /// Returns the next events after a position, of which there may be none for now.
     pub(crate) async fn read(&self, after: u64) -> Read {
-        let read = request::call(&self.0, |reply| FlowMsg::Read(after, reply));
+        let read = request::call(&self.actor, |reply| FlowMsg::Read(after, reply));
         read.await.map_err(WorkflowError::Call)?
     }
 
@@ -251,7 +355,7 @@ impl Client {
         let mut has_more = output.is_empty();
         while has_more {
             let offset = output.len() as u64;
-            let part = request::call(&self.0, |reply| FlowMsg::Output(offset, reply));
+            let part = request::call(&self.actor, |reply| FlowMsg::Output(offset, reply));
             let part = part.await.map_err(WorkflowError::Call)??;
             has_more = part.len() == VALUE_BYTES_MAX;
             output.extend_from_slice(&part);
@@ -260,10 +364,38 @@ impl Client {
     }
 
     async fn command(&self, command: SentCommand) -> Result<(), WorkflowError> {
-        request::call(&self.0, |reply| FlowMsg::Command(command.clone(), reply))
+        request::call(&self.actor, |reply| FlowMsg::Command(command.clone(), reply))
             .await
             .map_err(WorkflowError::Call)?
     }
+}
+
+/// Compares two encoded values of a type. The order of a list counts, unless it is a set that has none.
+fn is_same<T: Wire>(asked: &[u8], stored: &[u8]) -> bool {
+    /// A set of two comes out in the same order every other time.
+    const ROUND_TRIPS: usize = 64;
+    let round_trip = |bytes: &[u8]| encode(&decode::<T>(bytes).ok()?).ok();
+    // The type may have gained a field since the workflow was started.
+    let Some(stored) = round_trip(stored) else { return false };
+    let has_no_order =
+        || (0..ROUND_TRIPS).any(|_| round_trip(asked).is_some_and(|it| *it != asked));
+    *stored == asked || (has_no_order() && unordered(asked) == unordered(&stored))
+}
+
+/// Returns a text that is the same for values which differ only in the order of their lists and maps.
+fn unordered(mut value: &[u8]) -> Option<String> {
+    fn text(value: &rmpv::Value) -> String {
+        let mut parts: Vec<_> = match value {
+            rmpv::Value::Array(items) => items.iter().map(text).collect(),
+            rmpv::Value::Map(entries) => {
+                entries.iter().map(|(key, value)| text(key) + &text(value)).collect()
+            }
+            other => return format!("{other:?}"),
+        };
+        parts.sort();
+        format!("[{}]", parts.join(","))
+    }
+    rmpv::decode::read_value(&mut value).ok().as_ref().map(text)
 }
 
 fn decode_event<T: Wire>(event: StreamEvent<ByteBuf>) -> Result<StreamEvent<T>, WorkflowError> {
@@ -275,4 +407,20 @@ fn decode_event<T: Wire>(event: StreamEvent<ByteBuf>) -> Result<StreamEvent<T>, 
         StreamEvent::Gap => StreamEvent::Gap,
         StreamEvent::End(status) => StreamEvent::End(status),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn the_order_of_a_list_counts_and_that_of_a_set_does_not() {
+        let [asked, reversed, other] =
+            [[1, 2], [2, 1], [3, 1]].map(|it: [u16; 2]| encode(&it).unwrap());
+        assert!(is_same::<HashSet<u16>>(&asked, &reversed));
+        assert!(!is_same::<HashSet<u16>>(&asked, &other));
+        assert!(!is_same::<Vec<u16>>(&asked, &reversed));
+    }
 }

@@ -6,8 +6,7 @@
 //!
 //! Invariants:
 //! - **DF-1** A command is acknowledged only after the entry that it causes has been committed.
-//! - **DF-2** A signal that is sent directly is applied after the next batch of stored messages,
-//!   unless statements are staged already. It so stays behind the stored signals of that batch.
+//! - **DF-2** A signal that is sent directly is applied after all stored messages.
 //! - **DF-3** A stored signal for a workflow that has not started is set aside, and returns at the
 //!   start.
 //! - **DF-4** A cancellation ends a workflow that is stuck with a step in doubt only if it comes
@@ -28,6 +27,7 @@ use super::execution::Execution;
 use super::format::{Command, Entry, GIVES_UP_DOUBT, Start, StepError};
 use super::history::History;
 use super::protocol::{FlowMsg, SentCommand, WorkflowError, admit};
+use super::settlement::{self, Proposal};
 use super::versions;
 use crate::codec::{Name, encode_unbounded};
 use crate::host::Behaviour;
@@ -48,15 +48,17 @@ const NEXT_PART_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) type Code = Box<dyn Fn(Arc<Execution>) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The workflows of one kind.
-pub(super) struct Workflows {
+pub(crate) struct Workflows {
     pub(super) code: Code,
     /// How long a workflow is kept after its end.
     pub(super) keep: Duration,
+    /// Whether a replay that differs gets stuck.
+    pub(super) is_strict: bool,
 }
 
 impl Workflows {
     /// Returns the code as a fused future, because the driver also polls it after its end.
-    fn begin(&self, execution: &Arc<Execution>) -> BoxFuture<'static, ()> {
+    pub(super) fn begin(&self, execution: &Arc<Execution>) -> BoxFuture<'static, ()> {
         Box::pin(futures::FutureExt::fuse((self.code)(execution.clone())))
     }
 }
@@ -64,7 +66,9 @@ impl Workflows {
 impl Behaviour for Workflows {
     type Msg = FlowMsg;
 
-    const IS_WORKFLOW: bool = true;
+    fn workflows(&self) -> Option<&Workflows> {
+        Some(self)
+    }
 
     fn serve<'a>(
         &'a self,
@@ -80,7 +84,8 @@ impl Behaviour for Workflows {
             if age.is_some_and(|age| age >= self.keep) {
                 return run.erase().await;
             }
-            let execution = Execution::new(run.runtime.clone(), run.name.clone(), history);
+            let execution =
+                Execution::new(run.runtime.clone(), run.name.clone(), history, self.is_strict);
             execution.state().stored_reason.clone_from(&run.condition.reason);
             let code = self.begin(&execution);
             let has_messages = run.had_messages;
@@ -92,6 +97,8 @@ impl Behaviour for Workflows {
                 acks: Vec::new(),
                 callers: Callers::default(),
                 has_messages,
+                has_begun: false,
+                settlement: None,
             };
             driver.drive(inbox).await
         })
@@ -135,6 +142,10 @@ struct WorkflowDriver<'a> {
     callers: Callers,
     /// Whether the journal may have stored messages that have not been read.
     has_messages: bool,
+    /// Whether the code has been polled.
+    has_begun: bool,
+    /// The stored message whose output the code has yet to accept.
+    settlement: Option<Stored>,
 }
 
 impl WorkflowDriver<'_> {
@@ -177,11 +188,13 @@ impl WorkflowDriver<'_> {
 
     /// Polls the code until there is something to save, or nothing left to do.
     async fn advance(&mut self) {
+        self.has_begun = true;
         poll_fn(|cx| {
             // The end of the code shows in the state.
             let _ = self.code.as_mut().poll(cx);
             let mut state = self.execution.state();
             state.pass_cancellation_on();
+            state.record_published();
             let has_entries = !state.unsaved.is_empty() || !state.outgoing.is_empty();
             let has_changes = has_entries || !self.acks.is_empty() || self.run.has_staged();
             let is_ready = has_changes
@@ -208,6 +221,10 @@ impl WorkflowDriver<'_> {
                 && self.run.condition.status != Status::Running;
             if is_replay { IDLE_CHECK_INTERVAL } else { TURN_TIMEOUT }
         };
+        self.finish_turn(turn_timeout).await;
+    }
+
+    async fn finish_turn(&mut self, turn_timeout: Duration) {
         let turn = poll_fn(|cx| {
             let _ = self.code.as_mut().poll(cx);
             if self.execution.state().is_in_turn { Poll::Pending } else { Poll::Ready(()) }
@@ -232,6 +249,21 @@ impl WorkflowDriver<'_> {
         }
         self.execution.state().evicted = inbox.is_evicted();
         Ok(())
+    }
+
+    /// Applies all stored messages (DF-2).
+    async fn read_all_stored(&mut self) -> Result<(), Halt> {
+        loop {
+            // Staged statements may delete messages that have just been read, and reading again before the
+            // commit would apply those twice.
+            if self.run.has_staged() {
+                self.save().await?;
+            }
+            self.read_stored().await?;
+            if !self.has_messages {
+                return Ok(());
+            }
+        }
     }
 
     /// Applies as many stored messages as fit into one commit.
@@ -280,6 +312,13 @@ impl WorkflowDriver<'_> {
             Command::Settle { .. } | Command::Cancel if self.execution.state().stuck.is_some() => {
                 self.has_messages = false;
             }
+            // A crash test knows the output that the step has really had.
+            Command::Settle { step, attempt, output: Some(output) }
+                if self.execution.state().history.in_doubt() == Some((*step, *attempt))
+                    && !self.run.runtime.is_crash_test() =>
+            {
+                self.propose(message, Proposal { step: *step, output: output.clone() });
+            }
             // The start restores this signal (DF-3).
             Command::Signal(signal) if self.execution.state().history.start.is_none() => {
                 let error = WorkflowError::NotFound;
@@ -295,6 +334,9 @@ impl WorkflowDriver<'_> {
                 self.run.consume(message);
             }
             _ => {
+                if matches!(command, Command::ChildEnded { .. }) {
+                    self.deliver_signals().await;
+                }
                 self.execution.state().gives_up_doubt |= message.timer == GIVES_UP_DOUBT;
                 self.run.consume(message);
                 // The start restores the early signals, which go before the remaining messages.
@@ -305,6 +347,30 @@ impl WorkflowDriver<'_> {
             }
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    /// Lets the code receive the signals that have been applied, since the result of a child would overtake them.
+    async fn deliver_signals(&mut self) {
+        if self.execution.state().history.signals.is_empty() {
+            return;
+        }
+        (self.has_begun, self.execution.state().is_reading) = (true, true);
+        self.finish_turn(IDLE_CHECK_INTERVAL).await;
+        self.execution.state().is_reading = false;
+        self.execution.changed.notify_waiters();
+    }
+
+    /// Hands an operator's output to the code. One that has to wait stays in the journal.
+    fn propose(&mut self, message: &Stored, proposal: Proposal) {
+        let mut state = self.execution.state();
+        let is_correction = state.history.progress(proposal.step).result.is_some();
+        if self.settlement.is_some() || (is_correction && self.has_begun) {
+            return;
+        }
+        if is_correction {
+            state.history.reopen(proposal.step);
+        }
+        (state.proposal, self.settlement) = (Some(proposal), Some(message.clone()));
     }
 
     /// Reports a stored start whose id exists with another input. Its sender awaits no reply, so only an
@@ -332,11 +398,8 @@ impl WorkflowDriver<'_> {
             versions::pass_on(&self.run.runtime, other, message).await;
             return Ok(());
         }
-        // Stored signals go first (DF-2). Staged statements may delete messages that have just been
-        // read, and reading again before the commit would apply those twice.
-        if matches!(message, FlowMsg::Command(SentCommand::Signal(_), _)) && !self.run.has_staged()
-        {
-            self.read_stored().await?;
+        if matches!(message, FlowMsg::Command(SentCommand::Signal(_), _)) {
+            self.read_all_stored().await?;
         }
         match message {
             FlowMsg::Watch(reply) => self.callers.watchers.push(reply),
@@ -353,7 +416,12 @@ impl WorkflowDriver<'_> {
                 }
                 self.acks.push(Box::new(|_| reply.send(admitted)));
             }
-            FlowMsg::Status(_) | FlowMsg::Input(_) | FlowMsg::Output(..) => {
+            FlowMsg::Start(..) | FlowMsg::Status(_) | FlowMsg::Input(_) | FlowMsg::Output(..) => {
+                if let FlowMsg::Start(start, _) = &message
+                    && self.apply(Command::Start(Start { parent: None, ..start.clone() }))
+                {
+                    self.has_messages |= self.run.had_messages;
+                }
                 let now = self.run.runtime.clock.now();
                 self.acks.push(Box::new(move |view| view.answer(message, now)));
             }
@@ -405,6 +473,8 @@ impl WorkflowDriver<'_> {
     /// Stages the outgoing messages and the status, and returns the entries of the next record.
     fn stage(&mut self) -> Result<Vec<Entry>, Halt> {
         let mut state = self.execution.state();
+        state.record_published();
+        settlement::dispose_of(&mut self.settlement, self.run, &mut state);
         // A workflow that will begin no further attempt must not hold places that others wait for.
         if state.history.end.is_some() || (state.stuck.is_some() && state.busy == 0) {
             state.leave_queues();

@@ -23,12 +23,14 @@ use tokio::sync::Notify;
 use super::format::{Amounts, Command, Entry, Site, StepError, StepResult};
 use super::history::History;
 use super::options::Options;
+use super::published::Published;
+use super::settlement::Proposal;
 use crate::codec::{Name, decode};
 use crate::error::storable;
 use crate::journal::Outgoing;
 use crate::limits::STEPS_MAX;
 use crate::runtime::Runtime;
-use crate::status::{Condition, Status};
+use crate::status::{Condition, REFUSED_SIGNAL, Status};
 use crate::time::{Millis, millis};
 
 pub(super) struct Execution {
@@ -81,8 +83,21 @@ pub(super) struct State {
     pub(super) evicted: bool,
     /// The code waits until the driver has read the stored messages once more.
     pub(super) wants_messages: bool,
+    /// The driver has applied only some of the stored messages, so no wait may time out.
+    pub(super) is_reading: bool,
     /// The input with which the code wants to continue as new.
     pub(super) next_input: Option<ByteBuf>,
+    /// Whether a replay that differs gets stuck.
+    pub(super) is_strict: bool,
+    /// Whether the code only replays the history for a check, and what it has found to differ there.
+    pub(super) is_rehearsal: bool,
+    pub(super) new_differences: Vec<String>,
+    pub(super) proposal: Option<Proposal>,
+    /// The values that the code has published since it last waited.
+    pub(super) publishing: Published,
+    /// The number of events that an earlier run of the code has got.
+    #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "only Python's log needs it"))]
+    pub(super) seen_events: usize,
 }
 
 impl State {
@@ -96,7 +111,13 @@ impl State {
     }
 
     pub(super) fn finish(&mut self, step: u32, result: StepResult) {
-        self.record(Entry::Finished { step, result, spent: Amounts::new(), at: None });
+        self.record(Entry::Finished {
+            step,
+            result,
+            spent: Amounts::new(),
+            at: None,
+            exception: None,
+        });
     }
 
     /// Cancels those children of these steps that are still running.
@@ -123,7 +144,7 @@ impl State {
 
     /// Whether no further attempt may begin in this activation.
     pub(super) fn is_halted(&self) -> bool {
-        self.evicted || self.stuck.is_some()
+        self.evicted || self.is_rehearsal || self.stuck.is_some()
     }
 
     /// Whether this activation has nothing left to do.
@@ -134,6 +155,14 @@ impl State {
 
     /// Returns what the journal should say. An ended workflow is woken after `keep` to be deleted.
     pub(super) fn condition(&self, keep: Duration) -> Condition {
+        let mut condition = self.condition_without_warning(keep);
+        if let Some(warning) = self.history.warnings.first() {
+            condition.add_warning(warning);
+        }
+        condition
+    }
+
+    fn condition_without_warning(&self, keep: Duration) -> Condition {
         if let Some((result, at)) = &self.history.end {
             let (status, reason) = match result {
                 Ok(_) => (Status::Completed, String::new()),
@@ -150,7 +179,11 @@ impl State {
             (Some(reason), _) if self.busy == 0 => {
                 Condition::new(Status::Stuck, reason, Some(Millis::MAX))
             }
-            (None, Some(wait)) if !has_work => wait.clone(),
+            (None, Some(wait)) if !has_work => {
+                let refusing = self.waits.values().find(|it| it.reason.contains(REFUSED_SIGNAL));
+                let shown = refusing.filter(|_| wait.status == Status::Waiting).unwrap_or(wait);
+                Condition { wake_at: wait.wake_at, ..shown.clone() }
+            }
             // A running workflow is always due, so that a scan resumes it after a crash.
             _ => Condition::new(Status::Running, "", Some(0)),
         }
@@ -158,8 +191,14 @@ impl State {
 }
 
 impl Execution {
-    pub(super) fn new(runtime: Arc<Runtime>, name: Name, history: History) -> Arc<Self> {
-        let state = Mutex::new(State { history, ..State::default() });
+    pub(super) fn new(
+        runtime: Arc<Runtime>,
+        name: Name,
+        history: History,
+        is_strict: bool,
+    ) -> Arc<Self> {
+        let seen_events = history.events.len();
+        let state = Mutex::new(State { history, is_strict, seen_events, ..State::default() });
         Arc::new(Self { runtime, name, state, changed: Notify::new() })
     }
 
@@ -244,7 +283,14 @@ impl Execution {
             .get(&step)
             .map(|known| (known.site.clone(), known.reached_at));
         match known {
-            Some((was, at)) if (was.operation, &was.name) == (site.operation, &site.name) => at,
+            Some((was, at)) if (was.operation, &was.name) == (site.operation, &site.name) => {
+                if was.arguments.zip(site.arguments).is_some_and(|(was, is)| was != is) {
+                    let difference = format!("step {step}, {was}, has other arguments than in its first run");
+                    let remedy = "take what varies from a step or from `flow`, or deploy the code that began it";
+                    Box::pin(self.differs(&difference, remedy)).await;
+                }
+                at
+            }
             Some((was, _)) => self.code_changed(step, format!("was {was} and is now {site}")).await,
             None if step > STEPS_MAX => {
                 self.get_stuck(format!("it has more than {STEPS_MAX} steps\ncancel it, and let the code continue as new, or split the work over children")).await
@@ -327,10 +373,12 @@ impl Execution {
         let mut old = self.state();
         let input = old.next_input.take()?;
         old.leave_queues();
+        old.record_published();
         // What the old code has sent is committed with the first record of the new one.
         let outgoing = take(&mut old.outgoing);
         let messages = take(&mut old.messages);
-        let mut new = State { outgoing, messages, evicted: old.evicted, ..State::default() };
+        let (evicted, is_strict) = (old.evicted, old.is_strict);
+        let mut new = State { outgoing, messages, evicted, is_strict, ..State::default() };
         old.history.continuation(input).into_iter().for_each(|entry| new.record(entry));
         let runtime = self.runtime.clone();
         let name = self.name.clone();

@@ -1,6 +1,6 @@
 //! The interface for the code of a workflow.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::panic::Location;
 use std::sync::Arc;
@@ -8,15 +8,16 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::{BoxFuture, join_all};
 use mobula_actors::{Fault, Wire};
+use serde_bytes::ByteBuf;
 use tokio::sync::Semaphore;
 
 use super::execution::Execution;
 use super::format::{Operation, Site, StepError};
 use super::options::Options;
-use super::step::Step;
+use super::step::{Attempt, Step};
 use super::step_run::StepRun;
 use super::waits::Awaited;
-use crate::codec::{encode, encode_result};
+use crate::codec::{decode, encode, encode_result};
 use crate::limits::CONCURRENT_STEPS_MAX;
 use crate::queue::Queue;
 use crate::time::{Millis, duration, millis};
@@ -66,6 +67,9 @@ pub trait Workflow: 'static {
     const KIND: &'static str;
     /// How long a workflow is kept after its end. Its id is then free again.
     const KEEP: Duration = Duration::from_hours(7 * 24);
+    /// Whether a workflow is stuck when a replay gives a step other [arguments](Flow::arguments). By default it
+    /// goes on with a warning.
+    const STRICT: bool = false;
 
     /// The argument of the workflow.
     type Input: Wire;
@@ -97,8 +101,12 @@ pub struct Flow {
     /// Those among them whose results the code has got.
     pub(super) joined: BTreeSet<u32>,
     /// The patches that this workflow has passed before they existed.
-    unpatched: BTreeSet<String>,
-    options: Options,
+    pub(super) unpatched: BTreeSet<String>,
+    /// The step before which it has last drawn random values, and the number of the latest of those.
+    pub(super) draws: (u32, u64),
+    /// The sizes of the values that it has published.
+    pub(super) published: BTreeMap<String, usize>,
+    pub(super) options: Options,
 }
 
 impl Flow {
@@ -119,6 +127,12 @@ impl Flow {
     #[doc(hidden)]
     pub fn retry(&mut self, times: u32) -> &mut Self {
         self.retries(times)
+    }
+
+    /// Sets the pause before the first retry of the next step, and the longest one up to which it doubles.
+    pub fn pauses(&mut self, first: Duration, longest: Duration) -> &mut Self {
+        self.options.pauses = Some((first, longest));
+        self
     }
 
     /// Limits the time of each attempt of the next step (default: no limit).
@@ -146,6 +160,13 @@ impl Flow {
     /// If the workflow has budgets, but none for this unit, it is stuck.
     pub fn reserve(&mut self, unit: &str, amount: u64) -> &mut Self {
         self.options.reserve.insert(unit.to_owned(), amount);
+        self
+    }
+
+    /// Lets the next step wait until the workflow is [given more](crate::WorkflowRef::add_budget), if too little
+    /// is left of what it [reserves](Self::reserve). By default it fails with [`StepError::OverBudget`].
+    pub fn wait_for_budget(&mut self) -> &mut Self {
+        self.options.wait_for_budget = true;
         self
     }
 
@@ -203,13 +224,10 @@ impl Flow {
             {
                 running.push(async move {
                     let _slot = slots.acquire().await;
-                    let result = step
-                        .run(&|run| {
-                            Box::pin(
-                                async move { Ok(encode_result(&body(run, item.clone()).await?)) },
-                            )
-                        })
-                        .await;
+                    let attempt = |run| -> Attempt<'_> {
+                        Box::pin(async move { Ok(encode_result(&body(run, item.clone()).await?)) })
+                    };
+                    let result = step.run(&attempt, &check_output::<T>).await;
                     Ok(step.execution.output(step.number, &result?).await)
                 });
             }
@@ -254,32 +272,6 @@ impl Flow {
         Box::pin(
             async move { SystemTime::UNIX_EPOCH + duration(self.reach(&site, &options).await) },
         )
-    }
-
-    /// Lets the code gain or lose steps without a new version. It is false for workflows that had passed
-    /// this place before the patch existed, and true for all others. The first answer holds for the whole
-    /// workflow. Once the old workflows have ended, delete the call together with the old branch.
-    ///
-    /// # Examples
-    /// ```
-    /// # async fn run(flow: &mut mobula_durable::Flow) -> Result<(), mobula_actors::Fault> {
-    /// if flow.patched("screening") {
-    ///     flow.step("screen", |_| async { Ok(()) }).await?;
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn patched(&mut self, name: &str) -> bool {
-        let (mut state, step) = (self.execution.state(), self.steps + 1);
-        if state.history.patches.contains(name) {
-            return true;
-        }
-        if self.unpatched.contains(name) || state.history.steps.contains_key(&step) {
-            self.unpatched.insert(name.to_owned());
-            return false;
-        }
-        state.new_patches.insert(name.to_owned());
-        true
     }
 
     /// Starts this workflow, which is `W`, again with another input and an empty history, so that it can go
@@ -333,8 +325,8 @@ impl Flow {
     }
 
     pub(super) fn new(execution: Arc<Execution>) -> Self {
-        let (spawned, joined, unpatched, options) = Default::default();
-        Self { execution, steps: 0, spawned, joined, unpatched, options }
+        let (spawned, joined, unpatched, draws, published, options) = Default::default();
+        Self { execution, steps: 0, spawned, joined, unpatched, draws, published, options }
     }
 
     #[track_caller]
@@ -345,6 +337,7 @@ impl Flow {
             operation,
             name: name.to_owned(),
             location: format!("{file}:{}", caller.line()),
+            arguments: self.options.arguments,
         };
         (site, std::mem::take(&mut self.options))
     }
@@ -376,6 +369,12 @@ impl Flow {
     ) -> Step<'a> {
         Step { execution: &self.execution, number, site, options }
     }
+}
+
+/// Accepts the output that an operator has settled a step with if it is a `T`.
+fn check_output<'a, T: Wire>(output: ByteBuf) -> BoxFuture<'a, Result<ByteBuf, String>> {
+    let problem = decode::<T>(&output).err().map(|error| format!("it is {error}"));
+    Box::pin(std::future::ready(problem.map_or(Ok(output), Err)))
 }
 
 impl fmt::Debug for Flow {

@@ -98,9 +98,12 @@ pub(crate) enum Entry {
         step: u32,
         result: StepResult,
         spent: Amounts,
-        /// When the child of the step has ended.
+        /// When the step or its child has ended. Release 0.3.0 has this only for children.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         at: Option<Millis>,
+        /// The class and the fields of the exception with which a step in Python has failed.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        exception: Option<ByteBuf>,
     },
     /// A wait for several things has ended with the one at this position, which is a child or the signal
     /// with this id and value.
@@ -110,7 +113,8 @@ pub(crate) enum Entry {
         signal: Option<String>,
         value: ByteBuf,
     },
-    /// The workflow takes the new branch of a patch, which comes before this step.
+    /// The workflow takes the new branch of a patch, which comes before this step. Some names stand for
+    /// a [note](super::notes).
     Patched {
         name: String,
         step: u32,
@@ -141,6 +145,12 @@ pub(crate) enum Entry {
         result: StepResult,
         at: Millis,
     },
+    /// The code has set a value for its callers.
+    Published {
+        name: String,
+        value: ByteBuf,
+    },
+    Funded(Funds),
 }
 
 impl Entry {
@@ -162,7 +172,9 @@ impl Entry {
             | Self::Continued(_)
             | Self::Signalled(_)
             | Self::Cancelled
-            | Self::Ended { .. } => None,
+            | Self::Ended { .. }
+            | Self::Published { .. }
+            | Self::Funded(_) => None,
         }
     }
 
@@ -246,6 +258,22 @@ impl Signal {
     }
 }
 
+/// An addition to the budget.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Funds {
+    /// Tells a repeated request from a further one. It differs from the ids of all signals.
+    pub(crate) id: String,
+    pub(crate) amounts: Amounts,
+}
+
+impl Funds {
+    /// All additions with the same key and amounts count once.
+    pub(crate) fn new(key: Option<&str>, amounts: Amounts) -> Self {
+        let id = key.map_or_else(unique_id, |key| format!("\0{key}\0{amounts:?}"));
+        Self { id, amounts }
+    }
+}
+
 /// A step as the code states it. A replay must find the same operation and name.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Site {
@@ -253,6 +281,9 @@ pub(crate) struct Site {
     pub(crate) name: String,
     /// File and line, for messages only.
     pub(crate) location: String,
+    /// A hash of its arguments, if the code states them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) arguments: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -267,7 +298,15 @@ pub(crate) enum Operation {
 }
 
 impl Site {
-    #[cfg(feature = "cli")]
+    /// Returns the name under which the code can retire it.
+    pub(crate) fn title(&self) -> &str {
+        match self.operation {
+            Operation::Sleep => "sleep",
+            Operation::Now => "now",
+            _ => &self.name,
+        }
+    }
+
     pub(crate) fn awaits_signal(&self, name: &str) -> bool {
         match self.operation {
             Operation::Signal => self.name == name,
@@ -315,6 +354,7 @@ pub(crate) enum Command {
         queue: String,
         ticket: String,
     },
+    Fund(Funds),
 }
 
 #[cfg(test)]

@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde_bytes::ByteBuf;
 
 use super::format::{
-    Amounts, Carried, Command, Entry, Operation, Signal, Site, Start, StepError, StepResult,
+    Amounts, Carried, Command, Entry, Funds, Operation, Signal, Site, Start, StepError, StepResult,
     is_unknown,
 };
+use super::notes::Note;
+use super::published::Published;
 use super::stream::Stream;
 use crate::codec::Name;
 use crate::limits::{SIGNALS_MAX, VALUE_BYTES_MAX};
@@ -22,6 +24,10 @@ pub(crate) struct History {
     signal_ids: BTreeSet<String>,
     latest_signal_ids: VecDeque<String>,
     pub(crate) patches: BTreeSet<String>,
+    /// The seeds of random values, by the step that follows them.
+    pub(crate) seeds: BTreeMap<u32, String>,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) published: Published,
     /// The number of entries.
     length: u64,
     /// What is spent or reserved.
@@ -58,7 +64,7 @@ pub(crate) enum Event {
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Arrival {
     entry: u64,
-    at: Option<Millis>,
+    pub(crate) at: Option<Millis>,
 }
 
 pub(crate) struct StepState {
@@ -84,6 +90,8 @@ pub(crate) struct Progress {
     pub(crate) retry: Option<(String, Millis)>,
     pub(crate) result: Option<StepResult>,
     pub(crate) finished: Arrival,
+    /// What Python has recorded about the error in the result.
+    pub(crate) exception: Option<ByteBuf>,
     /// Which of several things has ended the wait.
     pub(crate) chosen: Option<u32>,
     /// The share of this step in what is spent or reserved.
@@ -116,7 +124,18 @@ impl History {
                 self.note_signal(&signal.id);
                 self.signals.push((Arrival { entry: self.length, at: signal.at }, signal));
             }
-            Entry::Patched { name, .. } => drop(self.patches.insert(name)),
+            Entry::Patched { name, step } => match Note::parse(&name) {
+                Some(Note::Warning(text)) => self.warnings.push(text.to_owned()),
+                Some(Note::Seed(seed)) => drop(self.seeds.insert(step, seed.to_owned())),
+                None => drop(self.patches.insert(name)),
+            },
+            Entry::Published { name, value } => drop(self.published.insert(name, value)),
+            Entry::Funded(Funds { id, amounts }) => {
+                self.note_signal(&id);
+                for (unit, ceiling) in &mut self.start.as_mut()?.budget {
+                    *ceiling = ceiling.saturating_add(amounts.get(unit).copied().unwrap_or(0));
+                }
+            }
             Entry::Cancelled => {
                 self.cancelled = true;
                 self.events.push(Event::Cancelled);
@@ -149,6 +168,9 @@ impl History {
         ];
         entries.extend(self.signals.iter().map(|(_, signal)| Entry::Signalled(signal.clone())));
         entries.extend(self.cancelled.then_some(Entry::Cancelled));
+        entries.extend(self.warnings.iter().map(|text| Note::Warning(text).before(1)));
+        let published = self.published.clone().into_iter();
+        entries.extend(published.map(|(name, value)| Entry::Published { name, value }));
         entries
     }
 
@@ -161,10 +183,11 @@ impl History {
                 (!self.has_seen(&signal)).then_some(Entry::Signalled(signal))
             }
             Command::Cancel => (!self.cancelled).then_some(Entry::Cancelled),
+            Command::Fund(funds) => (!self.has_funds(&funds)).then_some(Entry::Funded(funds)),
             Command::ChildEnded { step, child, result, spent, at } => {
                 let progress = self.progress(step);
                 (progress.open.is_some() && progress.child == Some(child))
-                    .then_some(Entry::Finished { step, result, spent, at })
+                    .then_some(Entry::Finished { step, result, spent, at, exception: None })
             }
             Command::Settle { step, attempt, output } => (self.in_doubt() == Some((step, attempt)))
                 .then_some(Entry::Settled { step, output }),
@@ -183,11 +206,25 @@ impl History {
         self.signal_ids.contains(&signal.id)
     }
 
+    pub(crate) fn has_funds(&self, funds: &Funds) -> bool {
+        self.signal_ids.contains(&funds.id)
+    }
+
     /// Whether another signal has come with the idempotency key of this one.
     pub(crate) fn has_seen_key_of(&self, signal: &Signal) -> bool {
-        let Some(end) = signal.id.find('\0') else { return false };
-        let key = &signal.id[..=end];
-        self.signal_ids.range(key.to_owned()..).next().is_some_and(|id| id.starts_with(key))
+        signal.id.split_once('\0').is_some_and(|(key, _)| self.signal_with_key(key).is_some())
+    }
+
+    /// Returns the id of the signal that has come with this idempotency key.
+    pub(crate) fn signal_with_key(&self, key: &str) -> Option<&String> {
+        let prefix = format!("{key}\0");
+        self.signal_ids.range(prefix.clone()..).next().filter(|id| id.starts_with(&prefix))
+    }
+
+    /// Returns how long after the first step was reached this one has ended, if that is recorded.
+    #[cfg(feature = "python")]
+    pub(crate) fn elapsed(&self, progress: &Progress) -> Option<Millis> {
+        Some(progress.finished.at? - self.steps.first_key_value()?.1.reached_at)
     }
 
     /// Whatever the clocks say, what has come before a step was reached is in time for it.
@@ -215,6 +252,13 @@ impl History {
     pub(crate) fn in_doubt(&self) -> Option<(u32, u32)> {
         let settled = self.steps.last_key_value().filter(|(_, state)| state.progress.settled);
         self.open_attempt().or(settled).map(|(step, state)| (*step, state.progress.attempts))
+    }
+
+    /// Puts a step that an operator has settled in doubt again. This is not recorded: a corrected output is.
+    pub(crate) fn reopen(&mut self, step: u32) {
+        let Some(StepState { progress, .. }) = self.steps.get_mut(&step) else { return };
+        (progress.open, progress.result) = (Some(Amounts::new()), None);
+        self.events.retain(|event| *event != Event::Finished(step));
     }
 
     /// Returns the first step whose body has begun and has no recorded end.
@@ -312,8 +356,9 @@ impl History {
                 (progress.interruptions, progress.settled) = (0, output.is_some());
                 (progress.result, progress.may_have_run) = (output.map(Ok), false);
             }
-            Entry::Finished { result, at, .. } => {
+            Entry::Finished { result, at, exception, .. } => {
                 progress.finished = Arrival { entry: self.length, at };
+                progress.exception = exception;
                 let is_received = |(_, signal): &(Arrival, Signal)| {
                     signal.name == site.name && result.as_ref() == Ok(&signal.value)
                 };

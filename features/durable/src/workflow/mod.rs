@@ -6,9 +6,11 @@
 
 mod admission;
 mod answers;
+mod budget;
+mod changes;
 pub(crate) mod children;
 pub(crate) mod client;
-mod driver;
+pub(crate) mod driver;
 mod entities;
 mod execution;
 pub(crate) mod first;
@@ -16,12 +18,17 @@ pub(crate) mod flow;
 pub(crate) mod format;
 pub(crate) mod history;
 pub(crate) mod native;
+mod notes;
 mod options;
 pub(crate) mod protocol;
+pub(crate) mod published;
 #[cfg(feature = "python")]
 pub(crate) mod python;
+mod random;
+mod rehearsal;
+pub(crate) mod settlement;
 mod step;
 pub(crate) mod step_run;
 pub(crate) mod stream;
-mod versions;
+pub(crate) mod versions;
 mod waits;

@@ -11,7 +11,7 @@ use crate::host::{Host, host};
 
 pub(crate) fn host_workflow<W: Workflow>() -> Arc<dyn Host> {
     let code = Box::new(|execution| Box::pin(run_code::<W>(execution)) as _);
-    host(W::KIND, Workflows { code, keep: W::KEEP })
+    host(W::KIND, Workflows { code, keep: W::KEEP, is_strict: W::STRICT })
 }
 
 /// Runs the code of a workflow from the top, and records how it ends.

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use mobula_actors::ExponentialBackoff;
 use serde::{Deserialize, Serialize};
 
 use super::format::{Amounts, Operation};
 use super::history::History;
+use crate::limits::{BACKOFF_MAX, BACKOFF_MIN};
 use crate::queue::Queue;
 
 /// The options of the next step. Foreign code states only those that are set.
@@ -18,6 +20,11 @@ pub(super) struct Options {
     pub(super) reserve: Amounts,
     pub(super) despite_cancel: bool,
     pub(super) queue: Option<Queue>,
+    /// The pause before the first retry, and the longest one.
+    pub(super) pauses: Option<(Duration, Duration)>,
+    pub(super) wait_for_budget: bool,
+    /// A hash of what the step depends on.
+    pub(super) arguments: Option<u64>,
     /// The step sends a message to an entity or a child, and has no body.
     #[serde(skip)]
     pub(super) is_message: bool,
@@ -26,6 +33,12 @@ pub(super) struct Options {
 impl Options {
     pub(super) fn is_cancelled(&self, history: &History) -> bool {
         history.cancelled && !self.despite_cancel
+    }
+
+    /// Returns the pause before a retry, given the number of earlier retries.
+    pub(super) fn pause(&self, retries: u32) -> Duration {
+        let (first, longest) = self.pauses.unwrap_or((BACKOFF_MIN, BACKOFF_MAX));
+        ExponentialBackoff::new(first, longest.max(first)).pause(retries)
     }
 
     /// Returns an option that would have no effect on this operation.
@@ -37,6 +50,11 @@ impl Options {
         let checks = [
             ("`retries`", has_retries && !has_body),
             ("`retries` together with `once`", has_retries && self.once),
+            ("`pauses`", self.pauses.is_some() && (!has_body || self.once)),
+            (
+                "`wait_for_budget` without `reserve`",
+                self.wait_for_budget && self.reserve.is_empty(),
+            ),
             ("`timeout`", self.timeout.is_some() && !has_body),
             ("`queue`", self.queue.is_some() && !has_body),
             ("`once`", self.once && !does_work),

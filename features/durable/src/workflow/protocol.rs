@@ -41,6 +41,9 @@ pub enum WorkflowError {
     /// The workflow has got another signal with this idempotency key.
     #[error("the idempotency key was used for a different request: choose a new one for each")]
     KeyReused,
+    /// A workflow with this id was started with another input.
+    #[error("a workflow with this id was started with another input")]
+    IdTaken,
 }
 
 /// Where a workflow stands, from [`WorkflowRef::status`](crate::WorkflowRef::status).
@@ -85,6 +88,8 @@ pub(crate) enum FlowMsg {
     Output(u64, Reply<Outcome>),
     /// Answered with the events after a position, or with none after a few seconds.
     Read(u64, Reply<Read>),
+    /// Like the command, and answered with the input of the workflow if that has other bytes.
+    Start(Start, Reply<Result<Option<ByteBuf>, WorkflowError>>),
 }
 protocol!(FlowMsg = "mobula.workflow/1", cold);
 
@@ -113,6 +118,7 @@ impl FlowMsg {
             Self::Status(reply) => reply.send(Err(error)),
             Self::Input(reply) | Self::Output(_, reply) => reply.send(Err(error)),
             Self::Read(_, reply) => reply.send(Err(error)),
+            Self::Start(_, reply) => reply.send(Err(error)),
         }
     }
 }

@@ -15,11 +15,11 @@ use super::execution::Execution;
 use super::format::{self, Amounts, Entry, Site, StepError, StepResult};
 use super::history::{History, Progress};
 use super::options::Options;
-use super::step_run::StepRun;
+use super::settlement::Check;
+use super::step_run::{Report, StepRun};
 use crate::error::{JournalError, catch_panic, storable};
 use crate::limits::{INTERRUPTIONS_MAX, LARGE_RESULTS_BYTES_MAX, RETRIES_DEFAULT, WRITE_INTERVAL};
 use crate::status::{Condition, Status};
-use crate::time::backoff;
 
 /// An attempt's fault, or its output, which may have failed to encode.
 pub(super) type Attempt<'a> = BoxFuture<'a, Result<Result<ByteBuf, JournalError>, Fault>>;
@@ -43,13 +43,23 @@ impl Step<'_> {
     pub(super) async fn run<'b>(
         &self,
         body: &(dyn Fn(StepRun) -> Attempt<'b> + Sync),
+        check: &Check<'_>,
     ) -> StepResult {
         loop {
             let progress = self.execution.state().history.progress(self.number);
             if let Some(result) = progress.result {
                 return result;
             }
+            if self.execution.state().is_rehearsal {
+                return std::future::pending().await;
+            }
+            if progress.open.is_some() && Box::pin(self.settle(progress.attempts, check)).await {
+                continue;
+            }
             self.recover(&progress).await;
+            if self.options.wait_for_budget {
+                Box::pin(self.await_budget()).await;
+            }
             if let Some(queue) = &self.options.queue {
                 Box::pin(self.await_admission(queue)).await;
             }
@@ -61,20 +71,29 @@ impl Step<'_> {
                 let run = self.new_run(progress.attempts + 1);
                 let ending = self.attempt(body(run.clone()), &run).await;
                 drop((busy, delays_drain));
-                let (spent, items) = run.close();
-                self.record_items(items);
-                self.conclude(ending, spent.clone()).await;
+                let mut report = run.close();
+                self.record_items(std::mem::take(&mut report.items));
+                let spent = report.spent.clone();
+                self.conclude(ending, report).await;
                 self.report_units(&spent).await;
             }
         }
     }
 
-    /// Records an attempt and returns true, or finishes the step with the reason why there is none.
+    /// Records an attempt and returns true, or finishes the step with the reason why there is none. A step
+    /// that waits for more budget stays open.
     pub(super) async fn begin(&self, child: Option<crate::codec::Name>) -> bool {
         let (step, reserved) = (self.number, self.options.reserve.clone());
         self.execution.until(|state| (!state.is_halted()).then_some(())).await;
         self.check_limits().await;
         let mut state = self.execution.state();
+        if self.shortage(&state.history).is_some() {
+            // Other steps have taken the budget while this one was in its queue.
+            if state.history.places.contains_key(&step) {
+                state.record(Entry::Dequeued { step });
+            }
+            return false;
+        }
         let cancelled = self.options.is_cancelled(&state.history).then_some(StepError::Cancelled);
         if let Some(error) = cancelled.or_else(|| state.history.afford(&reserved).err()) {
             state.finish(step, Err(error));
@@ -146,7 +165,7 @@ impl Step<'_> {
                 return;
             }
             if options.once || progress.interruptions >= INTERRUPTIONS_MAX {
-                return self.stay_in_doubt(progress.attempts, "").await;
+                return self.stay_in_doubt(progress.attempts, None).await;
             }
             execution.state().record(Entry::Interrupted { step });
         }
@@ -155,23 +174,6 @@ impl Step<'_> {
             let wait = |_: &History| Condition::new(Status::Failing, &reason, Some(*retry_at));
             execution.wait(step, wait, |history| options.is_cancelled(history).then_some(())).await;
         }
-    }
-
-    async fn stay_in_doubt(&self, attempt: u32, cause: &str) {
-        let Self { execution, number: step, site, options } = *self;
-        execution.state().must_be_settled = options.once || options.despite_cancel;
-        let key = execution.key(step);
-        let doubt = format!(
-            "in doubt: attempt {attempt} of step {step}, {site}, began with the key {key}, and its outcome is unknown"
-        );
-        let remedy =
-            "find out what happened, then use `mobula flows settle` with --done or --again";
-        // Each request replays a stuck workflow, and the history does not have the cause.
-        let stored = execution.state().stored_reason.clone();
-        let is_known = cause.is_empty() && stored.starts_with(&doubt);
-        execution
-            .get_stuck(if is_known { stored } else { format!("{doubt}{cause}\n{remedy}") })
-            .await
     }
 
     fn new_run(&self, attempt: u32) -> StepRun {
@@ -214,7 +216,9 @@ impl Step<'_> {
         }
     }
 
-    async fn conclude(&self, ending: Ending, spent: Amounts) {
+    async fn conclude(&self, ending: Ending, report: Report) {
+        let Report { spent, retry_after, exception, .. } = report;
+        let at = Some(self.execution.runtime.clock.now());
         let Self { execution, number: step, options, site } = *self;
         if let Some(observe) = &execution.runtime.step_observer {
             let output = if let Ending::Final(Ok(output)) = &ending {
@@ -227,25 +231,26 @@ impl Step<'_> {
         let progress = execution.state().history.progress(step);
         let (fault, is_unknown) = match ending {
             Ending::Final(result) => {
-                return execution.state().record(Entry::Finished { step, result, spent, at: None });
+                let finished = Entry::Finished { step, result, spent, at, exception: None };
+                return execution.state().record(finished);
             }
             Ending::Fault(fault) => (fault, false),
             Ending::Unknown(fault) => (fault, true),
         };
         if is_unknown && options.once {
             // The attempt stays open.
-            let cause = format!(" ({})", storable(&fault.to_string()).replace('\n', " "));
-            return self.stay_in_doubt(progress.attempts, &format!("{cause:.500}")).await;
+            return self.stay_in_doubt(progress.attempts, Some(&fault.to_string())).await;
         }
         let may_retry = !options.once
             && !fault.is_permanent()
             && progress.failures < options.retries.unwrap_or(RETRIES_DEFAULT);
         let error = describe(&fault, is_unknown, progress.may_have_run && !may_retry);
         execution.state().record(if may_retry {
-            let retry_at = execution.runtime.clock.after(backoff(progress.failures));
+            let retry_at =
+                execution.runtime.clock.after(options.pause(progress.failures).max(retry_after));
             Entry::Failed { step, error, spent, retry_at }
         } else {
-            Entry::Finished { step, result: Err(StepError::Failed(error)), spent, at: None }
+            Entry::Finished { step, result: Err(StepError::Failed(error)), spent, at, exception }
         });
     }
 }
@@ -261,10 +266,10 @@ fn describe(fault: &Fault, is_unknown: bool, follows_unknown: bool) -> String {
 }
 
 /// Keeps the workflow on this node during an attempt.
-struct Busy<'a>(&'a Execution);
+pub(super) struct Busy<'a>(&'a Execution);
 
 impl<'a> Busy<'a> {
-    fn new(execution: &'a Execution) -> Self {
+    pub(super) fn new(execution: &'a Execution) -> Self {
         execution.state().busy += 1;
         Self(execution)
     }

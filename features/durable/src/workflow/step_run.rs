@@ -1,6 +1,7 @@
 //! What the body of a step knows about its attempt, and what it reports besides its result.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mobula_actors::Fault;
 use mobula_node::Node;
@@ -31,10 +32,14 @@ struct Shared {
 }
 
 #[derive(Debug, Default)]
-struct Report {
-    spent: Amounts,
+pub(super) struct Report {
+    pub(super) spent: Amounts,
     /// The items that are not in the history yet.
-    items: Vec<ByteBuf>,
+    pub(super) items: Vec<ByteBuf>,
+    /// The shortest pause before the next attempt.
+    pub(super) retry_after: Duration,
+    /// What Python says about the exception of this attempt.
+    pub(super) exception: Option<ByteBuf>,
     /// How much the stream can still take; `None` once the attempt has ended.
     room: Option<usize>,
 }
@@ -72,6 +77,12 @@ impl StepRun {
     /// without this call, all of it counts as spent.
     pub fn spent(&self, unit: &str, amount: u64) {
         self.shared.report.lock().spent.insert(unit.to_owned(), amount);
+    }
+
+    /// States that the next attempt, if this one fails, must not begin before this time has passed. Pass what
+    /// a server has asked for with `Retry-After`.
+    pub fn retry_after(&self, pause: Duration) {
+        self.shared.report.lock().retry_after = pause;
     }
 
     /// Adds an item to the stream of the workflow, which callers [read](crate::WorkflowRef::read). It is
@@ -123,9 +134,13 @@ impl StepRun {
         std::mem::take(&mut self.shared.report.lock().items)
     }
 
-    /// Ends the attempt, and returns what it has spent and its last items.
-    pub(super) fn close(&self) -> (Amounts, Vec<ByteBuf>) {
-        let Report { spent, items, .. } = std::mem::take(&mut *self.shared.report.lock());
-        (spent, items)
+    #[cfg(feature = "python")]
+    pub(super) fn set_exception(&self, exception: Option<ByteBuf>) {
+        self.shared.report.lock().exception = exception;
+    }
+
+    /// Ends the attempt, and returns what it has reported.
+    pub(super) fn close(&self) -> Report {
+        std::mem::take(&mut *self.shared.report.lock())
     }
 }

@@ -5,6 +5,7 @@
 //! time, at least one sees the other. That one deletes the other's row, which fences it, unless its
 //! start has been committed first.
 
+use mobula_keyed::limits::KEY_BYTES_MAX;
 use mobula_keyed::sharding::{self, Directory};
 
 use super::answers::View;
@@ -18,10 +19,10 @@ use crate::store::{Row, Statement, sql};
 /// The only index begins with the kind, so this steps from one kind to the next.
 const NAMESAKES: &str = "
     WITH RECURSIVE kinds(kind) AS (
-        SELECT min(kind) FROM mobula_actor
+        SELECT min(kind) FROM mobula_actor WHERE kind >= $3
         UNION ALL
         SELECT (SELECT min(a.kind) FROM mobula_actor a WHERE a.kind > k.kind) FROM kinds k
-        WHERE k.kind IS NOT NULL
+        WHERE k.kind <= $4 OR k.kind <= $5
     )
     SELECT kind, coalesce((
         SELECT status FROM mobula_actor a WHERE a.kind = k.kind AND a.name = $2
@@ -33,7 +34,7 @@ const NAMESAKES: &str = "
 pub(super) async fn started_as(run: &Run) -> Option<Name> {
     let (Name { kind, name }, committer) = (&run.name, &run.runtime.committer);
     loop {
-        let rows = committer.read(sql!(NAMESAKES, &**kind, &**name)).await;
+        let rows = committer.read(namesakes(&run.name)).await;
         let versions: Vec<_> = rows.iter().filter_map(|row| version(row, kind)).collect();
         if let Some((other, _)) = versions.iter().find(|(_, status)| *status != "idle") {
             return Some(Name::new(other, name));
@@ -53,6 +54,20 @@ pub(super) async fn started_as(run: &Run) -> Option<Name> {
     }
 }
 
+/// Returns the query whose rows [`version`] reads.
+pub(crate) fn namesakes(Name { kind, name }: &Name) -> Statement {
+    // Whatever the collation, the versions lie between their name and the greatest one with or without a `v`.
+    let (first, nines) = (unversioned(kind), "9".repeat(KEY_BYTES_MAX));
+    sql!(
+        NAMESAKES,
+        &**kind,
+        &**name,
+        first,
+        format!("{first}/{nines}"),
+        format!("{first}/v{nines}")
+    )
+}
+
 /// Makes the signals due again that were set aside, under any version, before this workflow started.
 pub(super) fn restore_early_signals(Name { kind, name }: &Name) -> Statement {
     sql!(
@@ -70,7 +85,8 @@ pub(super) async fn pass_on(runtime: &Runtime, workflow: Name, message: FlowMsg)
     }
     let Some(node) = runtime.node() else { return };
     let label = label(&workflow.kind);
-    if Directory::of(&node, &label).view().hosts.is_empty() {
+    if matches!(message, FlowMsg::Start(..)) || Directory::of(&node, &label).view().hosts.is_empty()
+    {
         return answer_from_journal(runtime, &workflow, message).await;
     }
     let actor = sharding::reference::<_, FlowMsg>(&node, &label, &workflow.name, None);
@@ -80,7 +96,7 @@ pub(super) async fn pass_on(runtime: &Runtime, workflow: Name, message: FlowMsg)
 
 async fn answer_from_journal(runtime: &Runtime, workflow: &Name, message: FlowMsg) {
     let Ok((summary, history)) = runtime.journal.history(workflow).await else { return };
-    if history.end.is_none() && !matches!(message, FlowMsg::Input(_)) {
+    if history.end.is_none() && !matches!(message, FlowMsg::Input(_) | FlowMsg::Start(..)) {
         let kind = &workflow.kind;
         let reason = format!("it runs as {kind}, which no node hosts\nhost that version too");
         return message.refuse(WorkflowError::Stuck(reason));
@@ -90,13 +106,13 @@ async fn answer_from_journal(runtime: &Runtime, workflow: &Name, message: FlowMs
 }
 
 /// Returns the kind and status in a row if it is that of another version of `kind`.
-fn version<'a>(row: &'a Row, kind: &str) -> Option<(&'a str, &'a str)> {
+pub(crate) fn version<'a>(row: &'a Row, kind: &str) -> Option<(&'a str, &'a str)> {
     let (other, status) = (row.text(0).ok()?, row.text(1).ok()?);
     (!status.is_empty() && unversioned(other) == unversioned(kind)).then_some((other, status))
 }
 
 /// A version is a number after the last slash, such as `2`, `v2` or `2.1`.
-fn unversioned(kind: &str) -> &str {
+pub(crate) fn unversioned(kind: &str) -> &str {
     let is_version = |text: &str| {
         let mut parts = text.strip_prefix('v').unwrap_or(text).split('.');
         parts.all(|part| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit()))

@@ -35,6 +35,7 @@ mod entities;
 mod exclusive;
 mod faults;
 mod idle;
+mod inbox;
 mod journals;
 mod kills;
 mod kinds;
@@ -44,6 +45,7 @@ mod projections;
 mod providers;
 mod proxy;
 mod queues;
+mod replays;
 mod requests;
 mod rollout;
 #[cfg(feature = "schedules")]

@@ -2,8 +2,10 @@
 
 use std::future::pending;
 
+use futures::future::BoxFuture;
 use mobula_actors::Fault;
 use mobula_environments::EXIT_TIMEOUT;
+use serde_bytes::ByteBuf;
 use tokio::time::sleep;
 
 use super::entities::{MethodAnswer, request_for};
@@ -14,6 +16,7 @@ use crate::entity::client::read_answer;
 use crate::entity::input::EntityError;
 use crate::error::JournalError;
 use crate::idempotency::IdempotencyKey;
+use crate::time::duration;
 use crate::workflow::step::Attempt;
 use crate::workflow::step_run::StepRun;
 
@@ -21,22 +24,25 @@ pub(super) fn attempt(worker: &Worker, step: u32, run: StepRun) -> Attempt<'_> {
     Box::pin(async move {
         let mut running = worker.attempt(step, &run).await;
         let outcome = loop {
-            let Attempted { items, outcome, spent } = match running.progress().await {
-                Ok(attempted) => attempted,
-                Err(error) => {
-                    // If the process has ended, this future is dropped, and the attempt stays open (FC-4).
-                    tokio::select! {
-                        biased;
-                        () = worker.ended() => pending().await,
-                        () = sleep(EXIT_TIMEOUT) => return Err(Fault::unknown(error)),
+            let Attempted { items, outcome, spent, retry_after_ms, exception } =
+                match running.progress().await {
+                    Ok(attempted) => attempted,
+                    Err(error) => {
+                        // If the process has ended, this future is dropped, and the attempt stays open (FC-4).
+                        tokio::select! {
+                            biased;
+                            () = worker.ended() => pending().await,
+                            () = sleep(EXIT_TIMEOUT) => return Err(Fault::unknown(error)),
+                        }
                     }
-                }
-            };
+                };
             if let Err(full) = items.into_iter().try_for_each(|item| run.write_encoded(item)) {
                 return Ok(Err(JournalError::Invalid(full.to_string())));
             }
             if let Some(outcome) = outcome {
                 spent.iter().for_each(|(unit, amount)| run.spent(unit, *amount));
+                run.retry_after(duration(retry_after_ms));
+                run.set_exception(exception);
                 break outcome;
             }
         };
@@ -46,6 +52,25 @@ pub(super) fn attempt(worker: &Worker, step: u32, run: StepRun) -> Attempt<'_> {
             AttemptOutcome::Failed(text) => Err(Fault::new(text)),
             AttemptOutcome::Fatal(text) => Err(Fault::permanent(text)),
             AttemptOutcome::Unknown(text) => Err(Fault::unknown(text)),
+        }
+    })
+}
+
+/// Lets the code check the output that an operator has settled a step with.
+pub(super) fn settle(
+    worker: &Worker,
+    step: u32,
+    output: ByteBuf,
+) -> BoxFuture<'_, Result<ByteBuf, String>> {
+    Box::pin(async move {
+        match worker.settle(step, output).await {
+            Ok(checked) => checked,
+            // If the process has ended, this future is dropped, and the next process is asked (FC-4).
+            Err(error) => tokio::select! {
+                biased;
+                () = worker.ended() => pending().await,
+                () = sleep(EXIT_TIMEOUT) => Err(format!("its code has not answered: {error}")),
+            },
         }
     })
 }
@@ -63,7 +88,12 @@ pub(super) fn call<'a>(
         let request = request.map_err(|error| Fault::permanent(error.to_string()))?;
         let answer = worker.ask(&run, entity, &request).await?;
         match answer.and_then(|answer| read_answer::<MethodAnswer>(&answer)) {
-            Ok(answer) => answer.map(Ok).map_err(Fault::permanent),
+            Ok(Ok(output)) => Ok(Ok(output)),
+            Ok(Err(refusal)) => {
+                // An empty record stands for `Fatal`.
+                run.set_exception(Some(ByteBuf::new()));
+                Err(Fault::permanent(refusal))
+            }
             Err(EntityError::Failed(error)) => Err(Fault::new(error)),
             Err(error) => Err(Fault::new(error.to_string())),
         }

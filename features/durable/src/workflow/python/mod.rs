@@ -18,6 +18,7 @@ mod pool;
 mod protocol;
 mod steps;
 mod turns;
+mod waits;
 mod workers;
 
 use std::marker::PhantomData;
@@ -56,9 +57,10 @@ pub(crate) fn add_hosts(mut durable: Durable, declared: &[Declared], source: Sou
 
 fn host_of(declared: &Declared, workers: Arc<Workers>) -> Arc<dyn Host> {
     match declared {
-        Declared::Workflow { kind, keep_ms } => {
+        Declared::Workflow { kind, keep_ms, is_strict } => {
             let code = Box::new(move |it| Box::pin(run_code(it, workers.clone())) as _);
-            host(kind, Workflows { code, keep: Duration::from_millis(*keep_ms) })
+            let keep = Duration::from_millis(*keep_ms);
+            host(kind, Workflows { code, keep, is_strict: *is_strict })
         }
         Declared::Entity { kind } => host(kind, Entities::<ForeignEntity>(PhantomData)),
     }

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use crate::time::Millis;
-use crate::workflow::format::{Amounts, Operation, Site, StepError, StepResult};
+use crate::workflow::format::{Amounts, Operation, Site, StepError};
+use crate::workflow::history::{History, Progress};
 use crate::workflow::options::Options;
 
 /// `execution` numbers the runs of code in the processes of one node.
@@ -58,6 +59,13 @@ pub(super) enum WorkerMsg {
         invocation: Invocation,
         reply: Reply<Handled>,
     },
+    /// Asks what a step records for the output that an operator has stated, or why it refuses that.
+    Settle {
+        execution: u64,
+        step: u32,
+        value: ByteBuf,
+        reply: Reply<Result<ByteBuf, String>>,
+    },
 }
 protocol!(WorkerMsg = "mobula.workflow.worker/1", cold);
 
@@ -73,7 +81,7 @@ pub(crate) struct Description {
 /// A kind that the process has code for.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Declared {
-    Workflow { kind: String, keep_ms: u64 },
+    Workflow { kind: String, keep_ms: u64, is_strict: bool },
     Entity { kind: String },
 }
 
@@ -82,31 +90,73 @@ pub(super) struct Begin {
     pub(super) kind: String,
     pub(super) id: String,
     pub(super) input: ByteBuf,
-    /// The number of steps in the history, and its patches.
-    pub(super) recorded: usize,
+    /// The titles of the steps in the history, its patches, and its seeds with the steps that follow them.
+    pub(super) recorded: Vec<String>,
     pub(super) patches: Vec<String>,
+    pub(super) seeds: Vec<(u32, String)>,
 }
 
-/// An event of the history, as the code gets it.
+/// An event of the history, as the code gets it. `elapsed_ms` is its time since the first step.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Told {
-    Output { step: u32, value: ByteBuf },
-    Failed { step: u32, text: String, is_unknown: bool },
-    OverBudget { step: u32, text: String },
-    StepCancelled { step: u32 },
+    Output {
+        step: u32,
+        elapsed_ms: Option<Millis>,
+        value: ByteBuf,
+    },
+    Failed {
+        step: u32,
+        elapsed_ms: Option<Millis>,
+        text: String,
+        is_unknown: bool,
+        exception: Option<ByteBuf>,
+    },
+    OverBudget {
+        step: u32,
+        text: String,
+    },
+    StepCancelled {
+        step: u32,
+    },
     Cancelled,
+    /// No earlier run of the code has got the events that follow.
+    Live,
 }
 
 /// What the code has done in one or several turns.
 #[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Turned {
     /// The steps that it has reached, which are numbered in this order.
     pub(super) steps: Vec<Reached>,
     /// The steps that it no longer waits for.
     pub(super) abandoned: Vec<u32>,
+    /// The `once` steps that it wants to cancel. It still waits for them, since they may have begun.
+    pub(super) withdrawn: Vec<u32>,
+    pub(super) notes: Vec<Noted>,
     /// Whether it has reached more steps than fit into one answer.
     pub(super) has_more: bool,
     pub(super) end: Option<End>,
+}
+
+/// Something that the code has done besides its steps.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Noted {
+    /// It has drawn random values from this seed before this step.
+    Seed {
+        step: u32,
+        seed: String,
+    },
+    Published {
+        name: String,
+        value: ByteBuf,
+    },
+    Warning(String),
+    /// A replay could differ for this reason.
+    Difference {
+        reason: String,
+        remedy: String,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -138,6 +188,8 @@ pub(super) enum Action {
         input: ByteBuf,
     },
     Now,
+    /// Stands for the recorded step with this number, whatever that is.
+    Retired,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -159,6 +211,8 @@ pub(super) struct Attempted {
     /// `None` while the body runs, or has more items.
     pub(super) outcome: Option<AttemptOutcome>,
     pub(super) spent: Amounts,
+    pub(super) retry_after_ms: Millis,
+    pub(super) exception: Option<ByteBuf>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -208,25 +262,33 @@ impl Action {
 }
 
 impl Told {
-    pub(super) fn of(step: u32, result: StepResult) -> Self {
-        match result {
-            Ok(value) => Self::Output { step, value },
+    /// Returns `None` if the step has no result.
+    pub(super) fn of(history: &History, step: u32) -> Option<Self> {
+        let progress = history.progress(step);
+        let (elapsed_ms, Progress { result, exception, .. }) =
+            (history.elapsed(&progress), progress);
+        Some(match result? {
+            Ok(value) => Self::Output { step, elapsed_ms, value },
             Err(StepError::Cancelled) => Self::StepCancelled { step },
             Err(error @ StepError::OverBudget { .. }) => {
                 Self::OverBudget { step, text: error.to_string() }
             }
             Err(error) => {
-                Self::Failed { step, text: error.to_string(), is_unknown: error.is_unknown() }
+                let (text, is_unknown) = (error.to_string(), error.is_unknown());
+                Self::Failed { step, elapsed_ms, text, is_unknown, exception }
             }
-        }
+        })
     }
 
     /// Returns about how many bytes it takes.
     pub(super) fn size(&self) -> usize {
         match self {
             Self::Output { value, .. } => value.len(),
-            Self::Failed { text, .. } | Self::OverBudget { text, .. } => text.len(),
-            Self::StepCancelled { .. } | Self::Cancelled => 0,
+            Self::Failed { text, exception, .. } => {
+                text.len() + exception.as_ref().map_or(0, |it| it.len())
+            }
+            Self::OverBudget { text, .. } => text.len(),
+            Self::StepCancelled { .. } | Self::Cancelled | Self::Live => 0,
         }
     }
 }
@@ -234,12 +296,13 @@ impl Told {
 impl Reached {
     pub(super) fn site(&self) -> Site {
         let operation = match self.action {
-            Action::Run | Action::Call { .. } => Operation::Step,
+            Action::Run | Action::Call { .. } | Action::Retired => Operation::Step,
             Action::Sleep { .. } => Operation::Sleep,
             Action::Signal { .. } => Operation::Signal,
             Action::Child { .. } => Operation::Child,
             Action::Now => Operation::Now,
         };
-        Site { operation, name: self.name.clone(), location: self.location.clone() }
+        let (name, location) = (self.name.clone(), self.location.clone());
+        Site { operation, name, location, arguments: self.options.arguments }
     }
 }

@@ -9,21 +9,21 @@ use std::task::Poll;
 use futures::StreamExt;
 use futures::future::{AbortHandle, Abortable, BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
-use parking_lot::Mutex;
+
 use serde_bytes::ByteBuf;
 use tokio::sync::Semaphore;
 
-use super::bodies::{attempt, call};
+use super::bodies::{attempt, call, settle};
 use super::protocol::{Action, Reached};
+use super::waits::OpenWaits;
 use super::workers::Worker;
 use crate::codec::{Name, encode};
-use crate::error::JournalError;
+
 use crate::limits::CONCURRENT_STEPS_MAX;
 use crate::time::Millis;
 use crate::workflow::execution::{Execution, State};
 use crate::workflow::format::StepError;
 use crate::workflow::step::Step;
-use crate::workflow::waits::Awaited;
 
 /// What has to happen before the steps may advance further.
 pub(super) enum Due {
@@ -39,8 +39,7 @@ pub(super) struct OpenSteps<'a> {
     /// Each returns the number of its step.
     futures: FuturesUnordered<Abortable<BoxFuture<'a, u32>>>,
     open: BTreeMap<u32, Open>,
-    /// The open steps that wait for a signal, with its name.
-    signals: BTreeMap<u32, (String, Verdicts)>,
+    waits: OpenWaits,
     /// By the name of their queue, so that a backlog in one holds up no other steps.
     lanes: HashMap<QueueName, Lane>,
 }
@@ -60,24 +59,17 @@ struct Open {
     queue: QueueName,
 }
 
-/// Why the code has refused the value of a signal, or `None` if it takes it.
-type Verdicts = Arc<Mutex<HashMap<ByteBuf, Option<String>>>>;
-
 impl<'a> OpenSteps<'a> {
     pub(super) fn new(execution: &'a Execution, worker: &'a Worker) -> Self {
-        let (futures, open, signals, lanes) = Default::default();
-        Self { execution, worker, futures, open, signals, lanes }
+        let (futures, open, waits, lanes) = Default::default();
+        Self { execution, worker, futures, open, waits, lanes }
     }
 
     /// Adds the steps that have no result. They begin with the next [`advance`](Self::advance).
     pub(super) fn open(&mut self, mut steps: Vec<(u32, Reached, Millis)>) {
         let execution = self.execution;
         steps.retain(|(number, ..)| execution.state().history.progress(*number).result.is_none());
-        // After an outage several timers are due, and the earliest must still fire first.
-        steps.sort_by_key(|(_, step, at)| match step.action {
-            Action::Sleep { duration_ms } => at.saturating_add(duration_ms),
-            _ => Millis::MIN,
-        });
+
         for (number, step, at) in steps {
             let (abort, registration) = AbortHandle::new_pair();
             let (has_body, is_once) = (step.action.has_body(), step.options.once);
@@ -93,6 +85,16 @@ impl<'a> OpenSteps<'a> {
     /// Cancels steps that the code no longer waits for. A `once` step that has begun runs to its end,
     /// and a child ends in its own time.
     pub(super) fn abandon(&mut self, steps: &[u32]) {
+        self.withdraw(steps);
+        for step in steps.iter().filter(|step| self.open.contains_key(step)) {
+            let site = self.execution.state().history.steps[step].site.clone();
+            let text = "runs to its end, but the code no longer waits to learn its outcome";
+            self.execution.warn(&format!("step {step}, {site}, {text}"));
+        }
+    }
+
+    /// Like `abandon`, for steps whose results the code still gets.
+    pub(super) fn withdraw(&mut self, steps: &[u32]) {
         for &step in steps {
             let progress = self.execution.state().history.progress(step);
             let Some(open) = self.open.get(&step) else { continue };
@@ -153,9 +155,7 @@ impl<'a> OpenSteps<'a> {
 
     /// Notes what the code says about the value of a signal.
     pub(super) fn judge(&self, step: u32, value: ByteBuf, refusal: Option<String>) {
-        if let Some((_, verdicts)) = self.signals.get(&step) {
-            verdicts.lock().insert(value, refusal);
-        }
+        self.waits.judge(step, value, refusal);
         self.execution.state().waits.remove(&step);
         self.execution.changed.notify_waiters();
     }
@@ -165,13 +165,7 @@ impl<'a> OpenSteps<'a> {
         if history.events.len() > told {
             return Some(Due::Turn);
         }
-        self.signals.iter().find_map(|(step, (name, verdicts))| {
-            let verdicts = verdicts.lock();
-            let mut sent = history.signals.iter().filter(|(_, signal)| signal.name == *name);
-            let is_refused = |value| matches!(verdicts.get(value), Some(Some(_)));
-            let (_, next) = sent.find(|(_, signal)| !is_refused(&signal.value))?;
-            (!verdicts.contains_key(&next.value)).then(|| Due::Check(*step, next.value.clone()))
-        })
+        self.waits.unchecked(history).map(|(step, value)| Due::Check(step, value))
     }
 
     fn close(&mut self, step: u32) {
@@ -181,7 +175,10 @@ impl<'a> OpenSteps<'a> {
                 lane.steps -= 1;
             }
         }
-        self.signals.remove(&step);
+        if self.waits.close(step) {
+            // Another wait may be next now.
+            self.execution.changed.notify_waiters();
+        }
         let State { waits, open_steps, .. } = &mut *self.execution.state();
         waits.remove(&step);
         *open_steps = self.active();
@@ -210,24 +207,34 @@ impl<'a> OpenSteps<'a> {
     ) -> BoxFuture<'a, u32> {
         let (execution, worker) = (self.execution, self.worker);
         let (site, Reached { action, options, .. }) = (reached.site(), reached);
-        let is_signal = matches!(action, Action::Signal { .. });
-        let awaited = is_signal.then(|| self.await_signal(number, &site.name));
+        let (deadline, signal) = match action {
+            Action::Sleep { duration_ms } => (Some(at.saturating_add(duration_ms)), None),
+            Action::Signal { timeout_ms } => {
+                (Some(at.saturating_add(timeout_ms)), Some(&*site.name))
+            }
+            _ => (None, None),
+        };
+        let awaited = deadline.and_then(|deadline| self.waits.open(number, deadline, signal));
+        let waits = self.waits.clone();
         Box::pin(async move {
             let step = Step { execution, number, site: &site, options: &options };
             let _slot = OptionFuture::from(slots.map(Semaphore::acquire_owned)).await;
+            let check = |output| settle(worker, number, output);
             match action {
-                Action::Run => drop(step.run(&|run| attempt(worker, number, run)).await),
+                Action::Run => drop(step.run(&|run| attempt(worker, number, run), &check).await),
                 Action::Call { kind, key, invocation } => {
                     let entity = Name { kind, name: key };
-                    drop(step.run(&|run| call(worker, &entity, &invocation, run)).await);
+                    drop(step.run(&|run| call(worker, &entity, &invocation, run), &check).await);
                 }
-                Action::Sleep { duration_ms: wait_ms } | Action::Signal { timeout_ms: wait_ms } => {
-                    drop(step.wait_until(at.saturating_add(wait_ms), awaited.as_slice()).await);
+                Action::Sleep { .. } | Action::Signal { .. } => {
+                    let deadline = deadline.unwrap_or(Millis::MAX);
+                    drop(step.wait_among(deadline, awaited.as_slice(), &waits).await);
                 }
                 Action::Child { input } => {
                     step.start_child(&site.name, Ok(input)).await;
                     drop(execution.child_result(number).await);
                 }
+                Action::Retired => execution.retire(number).await,
                 Action::Now => {
                     let time = encode(&at).map_err(|error| StepError::Failed(error.to_string()));
                     execution.state().finish(number, time);
@@ -235,16 +242,5 @@ impl<'a> OpenSteps<'a> {
             }
             number
         })
-    }
-
-    fn await_signal(&mut self, step: u32, name: &str) -> Awaited {
-        let verdicts = Verdicts::default();
-        self.signals.insert(step, (name.to_owned(), verdicts.clone()));
-        let check = move |value: &[u8]| match verdicts.lock().get(serde_bytes::Bytes::new(value)) {
-            Some(None) => Ok(()),
-            Some(Some(refusal)) => Err(JournalError::Unreadable(refusal.clone())),
-            None => Err(JournalError::Unreadable("not checked yet".into())),
-        };
-        Awaited::Signal(name.to_owned(), Box::new(check))
     }
 }

@@ -8,12 +8,13 @@ use std::task::Poll;
 use mobula_actors::CallError;
 use serde_bytes::ByteBuf;
 
-use super::protocol::{Begin, End, Reached, Told, Turned};
+use super::protocol::{Action, Begin, End, Noted, Reached, Told, Turned};
 use super::steps::{Due, OpenSteps};
 use super::workers::Worker;
 use crate::time::Millis;
-use crate::workflow::execution::Execution;
+use crate::workflow::execution::{Execution, State};
 use crate::workflow::history::Event;
+use crate::workflow::notes::Note;
 
 /// The size of the events of one turn, unless there is only one. A frame holds the largest result.
 const TURN_BYTES: usize = 4 << 20;
@@ -46,6 +47,8 @@ pub(super) struct Turns<'a> {
     /// The number of steps that it has reached.
     reached: u32,
     abandoned: HashSet<u32>,
+    /// Whether an earlier run has got all of those events too.
+    is_replaying: bool,
 }
 
 impl<'a> Turns<'a> {
@@ -55,11 +58,13 @@ impl<'a> Turns<'a> {
             kind: execution.name.kind.clone(),
             id: execution.name.name.clone(),
             input,
-            recorded: history.steps.len(),
+            recorded: history.steps.values().map(|step| step.site.title().to_owned()).collect(),
+            seeds: history.seeds.clone().into_iter().collect(),
             patches: history.patches.iter().cloned().collect(),
         };
         let (steps, abandoned) = (OpenSteps::new(execution, worker), HashSet::new());
-        Self { execution, worker, steps, begin: Some(begin), told: 0, reached: 0, abandoned }
+        let (is_replaying, begin) = (!begin.recorded.is_empty(), Some(begin));
+        Self { execution, worker, steps, begin, told: 0, reached: 0, abandoned, is_replaying }
     }
 
     /// Returns when the workflow has ended, and never if it gets stuck.
@@ -115,25 +120,32 @@ impl<'a> Turns<'a> {
             let turned = self.worker.turn(self.begin.take(), events).await?;
             all.steps.extend(turned.steps);
             all.abandoned.extend(turned.abandoned);
+            all.withdrawn.extend(turned.withdrawn);
+            all.notes.extend(turned.notes);
             (all.has_more, all.end) = (turned.has_more, turned.end);
         }
         Ok(all)
     }
 
     fn next_events(&mut self) -> Vec<Told> {
-        let history = &self.execution.state().history;
+        let State { history, seen_events, .. } = &mut *self.execution.state();
         let (mut events, mut bytes) = (Vec::new(), 0);
         while let Some(event) = history.events.get(self.told) {
             let told = match *event {
                 Event::Finished(step) if self.abandoned.contains(&step) => None,
-                Event::Finished(step) => history.progress(step).result.map(|it| Told::of(step, it)),
+                Event::Finished(step) => Told::of(history, step),
                 Event::Cancelled => Some(Told::Cancelled),
             };
             bytes += told.as_ref().map_or(0, Told::size);
             if bytes > TURN_BYTES && !events.is_empty() {
                 break;
             }
+            if self.is_replaying && self.told >= *seen_events {
+                self.is_replaying = false;
+                events.push(Told::Live);
+            }
             self.told += 1;
+            *seen_events = self.told.max(*seen_events);
             events.extend(told);
         }
         events
@@ -142,13 +154,16 @@ impl<'a> Turns<'a> {
     /// Compares the steps with the history, and opens those without a result (FC-2). Returns how the
     /// code has ended, if it has.
     async fn record(&mut self, turned: Turned) -> Option<Ending> {
-        let Turned { steps, abandoned, end, .. } = turned;
+        let Turned { steps, abandoned, withdrawn, notes, end, .. } = turned;
         let (execution, first) = (self.execution, self.reached + 1);
         let recorded = execution.state().history.steps.len() as u32;
         self.reached += steps.len() as u32;
         let (known, new): (Vec<_>, Vec<_>) =
             (first..).zip(steps).partition(|(number, _)| *number <= recorded);
         let known = reach(execution, known).await;
+        for note in notes {
+            record_note(execution, note).await;
+        }
         let ending = match end {
             Some(End::Stuck(reason)) => execution.await_other_code(reason).await,
             Some(End::Completed(output)) => Some(Ending::Result(Ok(output))),
@@ -166,8 +181,10 @@ impl<'a> Turns<'a> {
         // In this order, a fork from one of the new steps finds the earlier ones finished.
         let (earlier, later): (Vec<_>, Vec<_>) = abandoned.iter().partition(|it| **it <= recorded);
         self.steps.open(known);
+        self.steps.withdraw(&withdrawn);
         self.steps.abandon(&earlier);
         self.steps.open(reach(execution, new).await);
+        self.steps.withdraw(&withdrawn);
         self.steps.abandon(&later);
         self.abandoned.extend(abandoned);
         ending
@@ -203,10 +220,22 @@ async fn reach(execution: &Execution, steps: Vec<(u32, Reached)>) -> Vec<(u32, R
     let mut reached = Vec::new();
     for (number, mut step) in steps {
         execution.state().new_patches.extend(step.patches.drain(..));
-        let at = execution.reach(number, &step.site(), &step.options).await;
+        let at = match step.action {
+            Action::Retired => Millis::MIN,
+            _ => execution.reach(number, &step.site(), &step.options).await,
+        };
         reached.push((number, step, at));
     }
     reached
+}
+
+async fn record_note(execution: &Execution, note: Noted) {
+    match note {
+        Noted::Seed { step, seed } => execution.state().record(Note::Seed(&seed).before(step)),
+        Noted::Published { name, value } => drop(execution.state().publishing.insert(name, value)),
+        Noted::Warning(text) => execution.warn(&text),
+        Noted::Difference { reason, remedy } => execution.differs(&reason, &remedy).await,
+    }
 }
 
 /// Returns `None` as soon as the workflow is stuck, where `work` would wait forever.

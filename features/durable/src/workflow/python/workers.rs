@@ -146,6 +146,16 @@ impl Worker {
         self.link.call(DEADLINE_MAX, check).await
     }
 
+    pub(super) async fn settle(
+        &self,
+        step: u32,
+        value: ByteBuf,
+    ) -> Result<Result<ByteBuf, String>, CallError> {
+        let execution = self.execution;
+        let settle = |reply| WorkerMsg::Settle { execution, step, value: value.clone(), reply };
+        self.link.call(DEADLINE_MAX, settle).await
+    }
+
     /// The body begins with the first call of [`Running::progress`].
     pub(super) async fn attempt<'a>(&'a self, step: u32, run: &'a StepRun) -> Running<'a> {
         if let Link::Tester(tester) = &self.link {

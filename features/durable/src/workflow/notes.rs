@@ -1,0 +1,66 @@
+//! Facts that a workflow records about itself without the program asking for a new feature.
+//!
+//! Release 0.3.0 cannot read a history with a variant of [`Entry`] that it does not know. A note is
+//! therefore stored as a patch whose name no program can use, so that a rollback of Mobula still runs it.
+
+use super::execution::Execution;
+use super::format::Entry;
+use crate::error::storable;
+use crate::limits::WARNINGS_MAX;
+
+const WARNING: &str = "\0warning:";
+const SEED: &str = "\0seed:";
+
+pub(super) enum Note<'a> {
+    Warning(&'a str),
+    /// The source of the random values that the code draws just before a step.
+    Seed(&'a str),
+}
+
+impl<'a> Note<'a> {
+    /// Returns the note that a patch with this name stands for, if any.
+    pub(super) fn parse(patch: &'a str) -> Option<Self> {
+        let warning = patch.strip_prefix(WARNING).map(Self::Warning);
+        warning.or_else(|| patch.strip_prefix(SEED).map(Self::Seed))
+    }
+
+    /// Returns the entry for a note that comes before this step.
+    pub(super) fn before(self, step: u32) -> Entry {
+        let name = match self {
+            Self::Warning(text) => format!("{WARNING}{text}"),
+            Self::Seed(seed) => format!("{SEED}{seed}"),
+        };
+        Entry::Patched { name, step }
+    }
+}
+
+impl Execution {
+    /// Adds a warning to the status and to the log, unless the workflow has had it before.
+    pub(super) fn warn(&self, text: &str) {
+        let (mut state, text) = (self.state(), storable(text).replace('\n', " "));
+        let warnings = &state.history.warnings;
+        if warnings.len() >= WARNINGS_MAX || warnings.contains(&text) {
+            return;
+        }
+        if !state.is_rehearsal {
+            tracing::warn!(target: "mobula::durable", kind = self.name.kind, name = self.name.name, "{text}");
+        }
+        let step = state.history.steps.len() as u32 + 1;
+        state.record(Note::Warning(&text).before(step));
+    }
+
+    /// Reports that this run of the code may not do what an earlier one did. A strict workflow gets stuck.
+    pub(super) async fn differs(&self, difference: &str, remedy: &str) {
+        if self.state().is_strict || self.runtime.is_crash_test() {
+            return self.await_other_code(format!("{difference}\n{remedy}")).await;
+        }
+        if self.state().is_rehearsal {
+            let mut state = self.state();
+            if !state.history.warnings.iter().any(|known| known == difference) {
+                state.new_differences.push(difference.to_owned());
+            }
+            return;
+        }
+        self.warn(difference);
+    }
+}

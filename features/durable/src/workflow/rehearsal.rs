@@ -1,0 +1,110 @@
+//! Replays the open workflows of a journal against the code of this program, before it is deployed.
+//!
+//! Invariant **DR-1**: a rehearsal runs the body of no step, and writes nothing to the journal.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+
+use futures::stream::{self, StreamExt};
+use mobula_node::Node;
+use mobula_node::check::{Effect, Finding};
+
+use super::driver::Workflows;
+use super::execution::Execution;
+use super::history::History;
+use crate::codec::Name;
+use crate::context::Context;
+use crate::error::JournalError;
+use crate::runtime::Runtime;
+use crate::service::Durable;
+use crate::store::sql;
+use crate::time::Clock;
+
+/// The number of workflows that are replayed at a time.
+const CONCURRENCY: usize = 32;
+
+impl Durable {
+    /// Replays the open workflows of the journal against the code of these kinds, and returns a finding for each
+    /// that would be stuck or differ, and for each kind with open workflows and no code. No step runs and
+    /// nothing is written, so nodes may be using the journal. `mobula check` reports the same.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read.
+    ///
+    /// # Examples
+    /// ```
+    /// # use mobula_durable::{Durable, Journal, JournalError, Workflow};
+    /// async fn is_safe<Refund: Workflow>() -> Result<bool, JournalError> {
+    ///     let journal = Journal::options().must_exist().open("shop.db").await?;
+    ///     let findings = Durable::new(journal).workflow::<Refund>().check_workflows().await?;
+    ///     Ok(findings.is_empty())
+    /// }
+    /// ```
+    pub async fn check_workflows(&self) -> Result<Vec<Finding>, JournalError> {
+        // An entity or a sink that is stuck or failing has no time at which it is due.
+        let open = sql!(
+            "SELECT kind, name FROM mobula_actor WHERE status <> 'idle'
+             AND (status IN ('waiting', 'running') OR (status IN ('stuck', 'failing') AND wake_at IS NOT NULL))
+             AND substr(kind, 1, 7) <> 'mobula.' ORDER BY id"
+        );
+        let open: Vec<_> =
+            self.journal.select(open, |row| Ok(Name::new(row.text(0)?, row.text(1)?))).await?;
+        // Code in Python needs a node for its processes.
+        let node = Node::local();
+        let context = Context::new(Some(&node), self.states.clone());
+        let runtime = Arc::new(Runtime::new(self.journal.clone(), context, Clock::System));
+        let hosts: BTreeMap<_, _> =
+            self.hosts.iter().filter_map(|host| Some((host.kind(), host.workflows()?))).collect();
+        let (mut replays, mut without_code) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for workflow in open {
+            match hosts.get(&*workflow.kind) {
+                Some(code) => replays.push(rehearse(code, &runtime, workflow)),
+                None => without_code.entry(workflow.kind).or_default().push(workflow.name),
+            }
+        }
+        let findings: Vec<_> = stream::iter(replays).buffered(CONCURRENCY).collect().await;
+        node.stop().await;
+        let missing = without_code.into_iter().map(|(kind, ids)| {
+            let (count, first) = (ids.len(), &ids[0]);
+            let text = format!("the new program has no code for {count} open, such as {first:?}");
+            Finding::new(Effect::Refused, format!("workflows of {kind}"), text)
+        });
+        Ok(missing.chain(findings.into_iter().flatten()).collect())
+    }
+}
+
+async fn rehearse(code: &Workflows, runtime: &Arc<Runtime>, workflow: Name) -> Option<Finding> {
+    let subject = format!("workflow {:?} of {}", workflow.name, workflow.kind);
+    let text = match runtime.journal.history(&workflow).await {
+        Ok((_, history)) => replay(code, runtime, workflow, history).await?,
+        // It has ended and was deleted since the list was read.
+        Err(JournalError::Invalid(_)) => return None,
+        Err(error) => format!("it cannot be read: {error}"),
+    };
+    Some(Finding::new(Effect::Refused, subject, text))
+}
+
+/// Runs the code as far as the history takes it, and says what has gone wrong.
+async fn replay(
+    code: &Workflows,
+    runtime: &Arc<Runtime>,
+    workflow: Name,
+    history: History,
+) -> Option<String> {
+    let execution = Execution::new(runtime.clone(), workflow, history, code.is_strict);
+    execution.state().is_rehearsal = true;
+    let mut code = tokio::task::unconstrained(code.begin(&execution));
+    poll_fn(|cx| {
+        let _ = std::pin::Pin::new(&mut code).poll(cx);
+        let state = execution.state();
+        if state.is_in_turn && state.stuck.is_none() { Poll::Pending } else { Poll::Ready(()) }
+    })
+    .await;
+    let state = execution.state();
+    match (&state.stuck, state.new_differences.first()) {
+        (Some(reason), _) => Some(format!("it would be stuck: {}", reason.lines().next()?)),
+        (None, difference) => Some(format!("it would differ: {}", difference?)),
+    }
+}

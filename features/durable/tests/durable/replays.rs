@@ -1,0 +1,100 @@
+//! A replay does what the first run did, or the difference is reported.
+
+use std::time::Duration;
+
+use mobula_actors::Fault;
+use mobula_durable::{Durable, DurableNode, Flow, Status, Workflow, WorkflowError};
+
+use crate::support::{Database, in_time, listed};
+
+on_both_databases!(a_check_names_what_an_edit_breaks_and_the_deploy_agrees);
+
+const FIRST: u8 = 0;
+const WITHOUT_FAX: u8 = 1;
+const RETIRED_FAX: u8 = 2;
+const OTHER_PRICE: u8 = 3;
+
+struct Order<const EDIT: u8, const IS_STRICT: bool = false>;
+
+impl<const EDIT: u8, const IS_STRICT: bool> Workflow for Order<EDIT, IS_STRICT> {
+    const KIND: &'static str = "test.edited/1";
+    const STRICT: bool = IS_STRICT;
+    type Input = ();
+    /// The number of the order and a random one, as a step has got them and as they are in the end.
+    type Output = [(String, f64); 2];
+
+    async fn run(flow: &mut Flow, (): ()) -> Result<Self::Output, Fault> {
+        let (drawn, price) = ((flow.uuid(), flow.random()), 500 + u64::from(EDIT == OTHER_PRICE));
+        let reserve =
+            flow.arguments(&(&drawn, price)).step("reserve", |_| async { Ok(drawn.clone()) });
+        let reserved = reserve.await?;
+        match EDIT {
+            WITHOUT_FAX => {}
+            RETIRED_FAX => flow.retired("fax").await,
+            _ => flow.step("fax", |_| async { Ok(()) }).await?,
+        }
+        flow.signal::<()>("paid", Duration::MAX).await?;
+        Ok([reserved, drawn])
+    }
+}
+
+async fn findings<W: Workflow>(database: &Database) -> Vec<String> {
+    let durable = Durable::new(database.journal().await).workflow::<W>();
+    durable.check_workflows().await.unwrap().into_iter().map(|finding| finding.text).collect()
+}
+
+async fn finish<W: Workflow>(
+    database: &Database,
+    id: &str,
+) -> (Result<W::Output, WorkflowError>, String) {
+    let node = database.quick_node(Durable::workflow::<W>).await;
+    let order = node.workflow::<W>(id);
+    order.signal_once("key", "paid", ()).await.unwrap();
+    let ended = (in_time(order.result()).await, order.status().await.unwrap().reason);
+    node.stop().await;
+    ended
+}
+
+async fn a_check_names_what_an_edit_breaks_and_the_deploy_agrees(database: &Database) {
+    let node = database.quick_node(Durable::workflow::<Order<FIRST>>).await;
+    node.workflow::<Order<FIRST>>("1").start(()).await.unwrap();
+    listed(&database.journal().await, Status::Waiting).await;
+    node.stop().await;
+    let records = || database.query("SELECT count(*) FROM mobula_record");
+    let before = records();
+    assert_eq!(findings::<Order<FIRST>>(database).await, [""; 0]);
+    assert_eq!(findings::<Order<RETIRED_FAX>>(database).await, [""; 0]);
+    let [stuck] = findings::<Order<WITHOUT_FAX>>(database).await.try_into().unwrap();
+    assert!(
+        stuck.starts_with("it would be stuck: its code has changed: step 2 was \"fax\""),
+        "{stuck}"
+    );
+    let [differs] = findings::<Order<OTHER_PRICE>>(database).await.try_into().unwrap();
+    let difference = differs.strip_prefix("it would differ: ").unwrap();
+    assert!(difference.starts_with("step 1, \"reserve\""), "{difference}");
+    assert_eq!(records(), before);
+
+    let (result, reason) = finish::<Order<OTHER_PRICE, true>>(database, "1").await;
+    assert!(matches!(result, Err(WorkflowError::Stuck(_))) && reason.starts_with(difference));
+    let (result, reason) = finish::<Order<OTHER_PRICE>>(database, "1").await;
+    let [reserved, drawn] = result.unwrap();
+    assert_eq!((&reserved, reason), (&drawn, format!("warning: {difference}")));
+    let lengths = Vec::from_iter(drawn.0.split('-').map(str::len));
+    assert_eq!((lengths, &drawn.0[14..15]), (vec![8, 4, 4, 4, 12], "4"));
+    assert!((0.0..1.0).contains(&drawn.1));
+}
+
+#[cfg(feature = "test-util")]
+#[test]
+fn a_retry_waits_for_the_longer_of_its_pause_and_what_the_step_asks_for() {
+    crate::shop::workflow!(Patient = "test.patient/1", |flow, _| {
+        let (began, hour) = (flow.now().await, Duration::from_hours(1));
+        let ask = flow.retries(2).pauses(hour, 5 * hour).step("ask", |run| async move {
+            run.retry_after(hour * 3 / 2);
+            Err::<(), _>(Fault::new("busy"))
+        });
+        ask.await.unwrap_err();
+        Ok(flow.now().await.duration_since(began)?.as_secs() / 60)
+    });
+    mobula_durable::CrashTest::<Patient>::new(0).run(|run| assert_eq!(run.result, Ok(90 + 120)));
+}
