@@ -31,11 +31,13 @@ __all__ = [
     "ActorHandle",
     "ActorSpec",
     "Answer",
+    "AnswerTooLong",
     "Asha",
     "CallError",
     "Completion",
     "CrashRun",
     "CrashTest",
+    "CutAnswer",
     "Device",
     "Down",
     "Entity",
@@ -87,13 +89,17 @@ __all__ = [
     "WorkflowError",
     "WorkflowFailed",
     "WorkflowHandle",
+    "WorkflowIdTaken",
+    "WorkflowInfo",
     "WorkflowNotFound",
     "WorkflowStatus",
     "WorkflowStuck",
+    "WorkflowWait",
     "actor",
     "after",
     "as_completed",
     "batched",
+    "check_workflows",
     "current_step",
     "dashboard_url",
     "each",
@@ -108,6 +114,8 @@ __all__ = [
     "init",
     "is_initialized",
     "kill",
+    "list_workflows",
+    "list_workflows_async",
     "loguniform",
     "lookup",
     "monitor",
@@ -218,9 +226,11 @@ if TYPE_CHECKING:
         sql,
     )
     from .durable import (
+        AnswerTooLong,
         Completion,
         CrashRun,
         CrashTest,
+        CutAnswer,
         Entity,
         EntityError,
         EntityFailed,
@@ -240,19 +250,29 @@ if TYPE_CHECKING:
         WorkflowError,
         WorkflowFailed,
         WorkflowHandle,
+        WorkflowIdTaken,
+        WorkflowInfo,
         WorkflowNotFound,
         WorkflowStatus,
         WorkflowStuck,
+        WorkflowWait,
+        check_workflows,
         current_step,
         entity,
+        list_workflows,
+        list_workflows_async,
         tx,
         workflow,
     )
     from .process import Answer, CallError, Device, Err, Ok, Ref, Rejected, Reply, Unknown, batched, serve
 else:
     _OF_PROCESS = "Actor Answer CallError Device Err Ok Ref Rejected Reply Unknown batched serve".split()
-    _OF_DURABLE = "Completion Fatal Flow OverBudget Queue StreamEvent Transaction".split()
-    _OF_DURABLE += "current_step entity tx workflow".split()
+    _OF_DURABLE = (
+        "AnswerTooLong Completion CutAnswer Fatal Flow OverBudget Queue StreamEvent Transaction".split()
+    )
+    _OF_DURABLE += (
+        "check_workflows current_step entity list_workflows list_workflows_async tx workflow".split()
+    )
 
     def __getattr__(name: str) -> Any:
         """Imports each part at its first use.

@@ -15,6 +15,7 @@ All of these names are also in `mobula` itself.
 
 from ._durable.attempts import StepRun, current_step
 from ._durable.chat import Completion
+from ._durable.checks import check_workflows
 from ._durable.crash_test import CrashRun, CrashTest
 from ._durable.entities import Entity, EntityHandle, EntityMethod, entity
 from ._durable.errors import (
@@ -27,20 +28,25 @@ from ._durable.errors import (
     WorkflowEnded,
     WorkflowError,
     WorkflowFailed,
+    WorkflowIdTaken,
     WorkflowNotFound,
     WorkflowStuck,
 )
 from ._durable.flow import Flow
 from ._durable.handles import WorkflowHandle, WorkflowStatus
+from ._durable.inbox import WorkflowInfo, WorkflowWait, list_workflows, list_workflows_async
+from ._durable.providers import AnswerTooLong, CutAnswer
 from ._durable.queues import Queue
 from ._durable.streams import StreamEvent
 from ._durable.transactions import Transaction, tx
 from ._durable.workflows import Workflow, workflow
 
 __all__ = [
+    "AnswerTooLong",
     "Completion",
     "CrashRun",
     "CrashTest",
+    "CutAnswer",
     "Entity",
     "EntityError",
     "EntityFailed",
@@ -60,11 +66,17 @@ __all__ = [
     "WorkflowError",
     "WorkflowFailed",
     "WorkflowHandle",
+    "WorkflowIdTaken",
+    "WorkflowInfo",
     "WorkflowNotFound",
     "WorkflowStatus",
     "WorkflowStuck",
+    "WorkflowWait",
+    "check_workflows",
     "current_step",
     "entity",
+    "list_workflows",
+    "list_workflows_async",
     "tx",
     "workflow",
 ]

@@ -1,6 +1,7 @@
 """The event loop of a workflow, with a scripted engine in place of the node."""
 
 import asyncio
+import contextlib
 import hashlib
 import json
 import random
@@ -11,17 +12,18 @@ from unittest.mock import patch
 from mobula._durable import values
 from mobula._durable.execution import Execution
 from mobula._durable.flow import Flow
-from mobula._durable.loop import log, make_asyncio_repeatable
+from mobula._durable.guards import install_guards
+from mobula._durable.loop import log
 from mobula._durable.steps import Options
 
-make_asyncio_repeatable()
+install_guards()
 
 
 class Run:
     """Runs code, and keeps what a node would know of it."""
 
-    def __init__(self, code, events=()):
-        self.execution = Execution("id", 0, [])
+    def __init__(self, code, events=(), recorded=()):
+        self.execution = Execution("id", recorded)
         self.steps, self.open, self.events, self.end = [], set(), [], None
 
         async def main():
@@ -170,6 +172,41 @@ class Replays(unittest.TestCase):
             self.assertIsNone(run.end)
             run.finish_named(name)
         self.assertEqual(run.end, {"Failed": "CancelledError"})
+
+    def test_a_timeout_does_not_say_that_a_payment_which_has_begun_has_not_run(self):
+        """PW-4"""
+
+        async def code(flow):
+            try:
+                return await asyncio.wait_for(step(flow, "pay", once=True), 5)
+            except asyncio.TimeoutError:
+                return await step(flow, "apologise")
+
+        timeout = {"Output": {"step": 1, "value": b""}}
+        run = Run(code, [timeout])
+        run.finish_named("pay")
+        self.assertEqual((run.steps, values.decode(run.end["Completed"], int)), (["timer", "pay"], 2))
+        # The node says so if the payment was still waiting for its turn.
+        self.assertEqual(Run(code, [timeout, {"StepCancelled": {"step": 2}}]).steps[2:], ["apologise"])
+        # A history of release 0.3.0 has gone on at the timeout.
+        self.assertEqual(Run(code, [timeout], ["sleep", "pay", "apologise"]).steps[2:], ["apologise"])
+
+    @unittest.skipIf(sys.version_info < (3, 11), "`timeout` is new in Python 3.11")
+    def test_a_timeout_that_a_payment_has_put_off_ends_only_its_own_block(self):
+        async def code(flow, names):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(5):
+                    for name in names:
+                        await step(flow, name, once=name == "pay")
+            await step(flow, "report")
+
+        for names in ["pay"], ["pay", "mail"]:
+            run = Run(lambda flow, names=names: code(flow, names), [{"Output": {"step": 1, "value": b""}}])
+            self.assertEqual(run.steps, ["timer", "pay"])
+            run.finish_named("pay")
+            self.assertEqual(run.waits_for()[1:], ["report"])
+            run.finish_named("report")
+            self.assertIn("Completed", run.end)
 
     def test_no_further_payment_begins_after_the_function_has_failed(self):
         async def pay_all(flow):

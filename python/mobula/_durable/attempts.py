@@ -15,7 +15,8 @@ from . import values
 from .errors import Fatal, described
 from .limits import ANSWER_BYTES, RESULT_BYTES_MAX, STREAM_BYTES_MAX
 from .loop import log
-from .steps import Body, Step, checked_amounts
+from .step_errors import record_of
+from .steps import Body, Duration, Step, checked_amounts, milliseconds
 
 # What an item counts for besides its value.
 ITEM_BYTES = 64
@@ -34,6 +35,8 @@ class StepRun:
         #: The number of this attempt, from 1.
         self.attempt = attempt
         self._spent: dict[str, int] = {}
+        self._retry_after_ms = 0
+        self._exception: bytes | None = None
         self._items: deque[bytes] = deque()
         # None once the attempt has ended.
         self._room: int | None = STREAM_BYTES_MAX
@@ -45,6 +48,13 @@ class StepRun:
         The rest of its reservation returns to the budget. Without this call, all of it counts as spent.
         """
         self._spent.update(checked_amounts({unit: amount}, "spent"))
+
+    def retry_after(self, pause: Duration) -> None:
+        """States that the next attempt, if this one fails, must not begin before this time has passed.
+
+        Pass what a server has asked for with `Retry-After`.
+        """
+        self._retry_after_ms = milliseconds(pause, "pause")
 
     def write(self, item: Any) -> None:
         """Adds an item to the stream of the workflow, which callers `read`. This does not block.
@@ -130,6 +140,8 @@ class Attempt:
             progress["outcome"] = outcome
             if self.run._spent:
                 progress["spent"] = dict(self.run._spent)
+            if "Output" not in outcome:
+                progress.update(retry_after_ms=self.run._retry_after_ms, exception=self.run._exception)
         answer(progress)
 
 
@@ -141,6 +153,21 @@ async def call_anywhere(call: partial[Any]) -> Any:
     return await result if inspect.isawaitable(result) else result
 
 
+async def settled_output(step: Step, stated: bytes) -> dict[str, Any]:
+    """Returns what a step records for the output that an operator has stated, or why it refuses that."""
+    try:
+        if (convert := step.options.settled_by) is None:
+            output = values.decode_sent(stated, step.returns, is_new=True)
+        else:
+            output = await call_anywhere(partial(convert, values.decode(stated, Any)))
+        return {"Ok": values.encode(output, step.returns, "it", RESULT_BYTES_MAX)}
+    except Exception as error:
+        is_converted = step.options.settled_by is not None
+        return {
+            "Err": described(error) if is_converted else f"it is {values.problem_of(error, step.returns)}"
+        }
+
+
 async def _outcome(workflow: str, step: Step, body: Body, run: StepRun) -> dict[str, Any]:
     try:
         result = await _call(body)
@@ -149,6 +176,7 @@ async def _outcome(workflow: str, step: Step, body: Body, run: StepRun) -> dict[
         return {"Unknown": described(error)}
     except BaseException as error:
         log.warning("attempt %d of %r in %r has failed", run.attempt, step.name, workflow, exc_info=error)
+        run._exception = record_of(error)
         if isinstance(error, Fatal):
             return {"Fatal": described(error)}
         # An exception can come after the effect as well as before it.

@@ -19,8 +19,8 @@ from . import apps, values
 from .entities import Entity, EntityMethod
 from .errors import WorkflowCancelled, WorkflowError, WorkflowFailed
 from .flow import UNSTATED
+from .guards import install_guards
 from .host import Host
-from .loop import make_asyncio_repeatable
 from .steps import Body, Duration, Step, checked_amounts, milliseconds
 from .workflows import Workflow
 
@@ -120,14 +120,14 @@ class CrashTest(Generic[T]):
     def run(self, check: Callable[[CrashRun[T]], object]) -> int:
         """Passes each execution to `check`, and returns the number of crash points.
 
-        Raises `AssertionError` if the workflow gets stuck, as it does if its code is not deterministic, if it
-        never ends, or if no step has used a mock. Call this outside an event loop.
+        Raises `AssertionError` if the workflow gets stuck, if a replay gives a step other arguments, if the
+        workflow never ends, or if no step has used a mock. Call this outside an event loop.
         """
         if asyncio._get_running_loop() is not None:
             raise RuntimeError("a crash test has an event loop of its own: run it in a plain function")
         if why := why_missing("crash-test"):
             raise WorkflowError(why)
-        make_asyncio_repeatable()
+        install_guards()
         host = _TestHost(self._mocks)
         test = {**self._test, "declared": host.declared()}
         command = [find_binary(), "crash-test"]

@@ -19,7 +19,8 @@ class StepFailed(MobulaError):
     """A step or a child has no output. The message has the type and the text of its last exception.
 
     `step` is the name of the step. `is_unknown` says whether it may have had its effect nevertheless, as
-    after a timeout.
+    after a timeout. If the step has raised an exception, this is also an instance of that one's class, with
+    those of its `args` and attributes that can be stored.
     """
 
     def __init__(self, message: str, step: str = "", is_unknown: bool = False) -> None:
@@ -41,6 +42,10 @@ class WorkflowNotFound(WorkflowError):
 
 class WorkflowEnded(WorkflowError):
     """The workflow has ended, and takes no more signals."""
+
+
+class WorkflowIdTaken(WorkflowError):
+    """A workflow with this id was started with another input."""
 
 
 class WorkflowFailed(WorkflowError):

@@ -4,24 +4,32 @@ Invariants:
 - **PW-1** The same events in the same order make the code reach the same steps in the same order.
 - **PW-2** The code is not cancelled while it awaits a child, or a step with `once` or `despite_cancel`.
 - **PW-3** A workflow ends only after all of its tasks have ended.
+- **PW-4** A task that is cancelled during a `once` step which has begun gets the outcome first, so that no
+  timeout says that it has not run. The cancellation follows where the task next waits.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any, Callable, NoReturn
 
+from .._runtime.errors import SerializationError
 from . import locations, values
 from .errors import Fatal, OverBudget, StepFailed, described, failure_text, leaves
-from .limits import ANSWER_BYTES
+from .kept import Kept
+from .limits import ANSWER_BYTES, PUBLISHED_BYTES_MAX
 from .loop import Loop, Timer, log
-from .steps import Options, Step, milliseconds
+from .randomness import Draws
+from .step_errors import step_failure
+from .steps import NO_OPTIONS, Options, Step, milliseconds
 
 # How often the tasks of a workflow are cancelled when it leaves memory.
 UNLOAD_ROUNDS = 100
+# Histories of release 0.3.0 have gone on without the outcome of a cancelled `once` step.
+OUTCOME_FIRST = "mobula.once ends before a cancellation"
 CORRECT_IT = "deploy corrected code, or give it up with `mobula flows cancel`"
 
 
@@ -30,10 +38,24 @@ class Stopped(BaseException):
 
 
 class Execution:
-    def __init__(self, id: str, recorded: int, patches: Iterable[str], kind: str = "") -> None:
-        self.kind = kind
+    def __init__(
+        self,
+        id: str,
+        recorded: Sequence[str] = (),
+        patches: Iterable[str] = (),
+        seeds: Iterable[tuple[int, str]] = (),
+        kind: str = "",
+    ) -> None:
+        self.kind, self.options = kind, NO_OPTIONS
         self.id, self.loop = id, Loop(self)  # type: ignore[abstract]
+        #: The titles of the steps in the history, and the number of steps that the code has reached.
         self.recorded, self.reached = recorded, 0
+        self.is_replaying = bool(recorded)
+        #: The fields of the input that the code does not know, which a continuation keeps.
+        self.kept: Kept | None = None
+        self.draws = Draws(seeds, lambda: self.reached + 1, self._note)
+        #: The sizes of the published values, and the warnings so far.
+        self.published, self.warnings = dict[str, int](), set[str]()
         self.patches = dict.fromkeys(patches, True)
         #: The steps whose results the code waits for, and those whose bodies may still be needed.
         self.open: dict[int, Step] = {}
@@ -42,15 +64,20 @@ class Execution:
         self.new_steps: deque[tuple[Step, list[str]]] = deque()
         self.new_patches: list[str] = []
         self.abandoned: list[int] = []
+        self.withdrawn: list[int] = []
+        self.notes: list[Any] = []
+        self.publishing: dict[str, bytes] = {}
         self.end: Any = None
         #: The steps that the node has cancelled. Their tasks learn of it after the function itself.
         self.held: list[asyncio.Future[Any]] = []
+        #: The tasks whose cancellation a `once` step has put off, with the number of their cancellations.
+        self.put_off: list[tuple[asyncio.Task[Any], int]] = []
         self.is_cancelled = self.is_cancel_due = self.is_closing = False
 
     def begin(self, code: Callable[[], Awaitable[bytes]], fails_on: tuple[type[Exception], ...]) -> None:
         self.fails_on = (StepFailed, Fatal, *fails_on)
         with self.loop.entered():
-            self.main = self.loop.create_task(code())
+            self.main: asyncio.Task[bytes] = self.loop.create_task(code())
             self._run()
 
     def tell(self, event: Any) -> None:
@@ -58,7 +85,9 @@ class Execution:
         if self.end is not None:
             return
         with self.loop.entered():
-            if event == "Cancelled":
+            if event == "Live":
+                self.is_replaying = False
+            elif event == "Cancelled":
                 self.is_cancelled = self.is_cancel_due = True
             else:
                 ((outcome, fields),) = event.items()
@@ -72,24 +101,29 @@ class Execution:
             step, patches = self.new_steps.popleft()
             steps.append(step.for_node(patches))
             size += step.size()
-        abandoned, self.abandoned = self.abandoned, []
         # A frame has room for the largest result only if that is alone.
         has_more = bool(self.new_steps or (steps and self.end))
-        end = None if has_more else self.end
-        return {"steps": steps, "abandoned": abandoned, "has_more": has_more, "end": end}
+        report = {"steps": steps, "has_more": has_more, "end": None if has_more else self.end}
+        report["abandoned"], self.abandoned = self.abandoned, []
+        if self.withdrawn:
+            report["withdrawn"], self.withdrawn = self.withdrawn, []
+        if self.notes or self.publishing:
+            published = [{"Published": {"name": name, "value": it}} for name, it in self.publishing.items()]
+            report["notes"], self.notes, self.publishing = self.notes + published, [], {}
+        return report
 
     def refusal_of(self, number: int, value: bytes) -> str | None:
         """Why a wait for a signal would not take this value."""
         returns = self.open[number].returns
         try:
-            values.decode(value, returns)
+            values.decode_sent(value, returns, is_new=True)
         except Exception as error:
             return values.problem_of(error, returns)
         return None
 
     def unload(self) -> None:
         """Unwinds the tasks. The steps that their `finally` blocks reach do not run."""
-        self.loop.is_unloaded = True
+        self.loop.is_unloaded = self.is_replaying = True
         with self.loop.entered(), suppress(BaseException):
             for _ in range(UNLOAD_ROUNDS):
                 for task in list(self.loop.tasks):
@@ -103,6 +137,10 @@ class Execution:
         self._reach(step)
         try:
             return await future
+        except asyncio.CancelledError as cancellation:
+            if not self._may_have_begun(step, future):
+                raise
+            return await self._await_outcome(step, future, cancellation)
         finally:
             self._abandon(step)
 
@@ -122,9 +160,31 @@ class Execution:
 
     def patched(self, name: str) -> bool:
         if name not in self.patches:
-            self.patches[name] = self.reached >= self.recorded
+            self.patches[name] = self.reached >= len(self.recorded)
             self.new_patches += [name] if self.patches[name] else []
         return self.patches[name]
+
+    def is_retired(self, name: str) -> bool:
+        """Whether the history has a step with this name next, which the code no longer has."""
+        is_older = not self.patched(f"retired {name}")
+        return is_older and self.reached < len(self.recorded) and self.recorded[self.reached] == name
+
+    def publish(self, name: str, value: bytes) -> None:
+        sizes = {**self.published, name: len(name.encode()) + len(value)}
+        if (size := sum(sizes.values())) > PUBLISHED_BYTES_MAX:
+            limit = f"the limit is {PUBLISHED_BYTES_MAX}: publish less"
+            raise SerializationError(f"the published values would have {size} bytes; {limit}")
+        self.published, self.publishing[name] = sizes, value
+
+    def warn(self, text: str) -> None:
+        if text not in self.warnings:
+            self.warnings.add(text)
+            self._note({"Warning": text})
+
+    def differ(self, reason: str, remedy: str) -> None:
+        if reason not in self.warnings:
+            self.warnings.add(reason)
+            self._note({"Difference": {"reason": reason, "remedy": remedy}})
 
     def start_timer(self, timer: Timer, seconds: float) -> Callable[[], None]:
         # A cancellation reaches the task that waits, and its clean-up may still need timeouts.
@@ -140,8 +200,44 @@ class Execution:
     def get_stuck(self, reason: str, remedy: str = CORRECT_IT) -> None:
         self.end = self.end or {"Stuck": f"{reason}\n{remedy}"}
 
+    def _note(self, note: Any) -> None:
+        self.notes.append(note)
+
+    def _may_have_begun(self, step: Step, future: asyncio.Future[Any]) -> bool:
+        """Whether a cancelled task has to wait for the outcome of this step (PW-4)."""
+        is_undecided = step.number in self.open or not future.cancelled()
+        is_ending = self.is_closing or self.loop.is_unloaded
+        return step.runs_once() and is_undecided and not is_ending and self.patched(OUTCOME_FIRST)
+
+    async def _await_outcome(
+        self, step: Step, future: asyncio.Future[Any], cancellation: asyncio.CancelledError
+    ) -> Any:
+        """Only the node knows whether the step has begun. If it has not, its result is the cancellation."""
+        if future.cancelled():
+            step.waiter = future = self.loop.create_future()
+            step.is_withdrawn = True
+            self.withdrawn.append(step.number)
+        try:
+            return await future
+        except asyncio.CancelledError:
+            raise cancellation from None
+        finally:
+            if not future.cancelled() and (task := asyncio.current_task()) is not None:
+                self.put_off.append((task, _cancellations(task)))
+
+    def _cancel_put_off(self) -> bool:
+        """Cancels the tasks again, unless a timeout whose block they have left has taken that back."""
+        put_off, self.put_off = self.put_off, []
+        tasks = [task for task, count in put_off if _cancellations(task) >= count and task.cancel()]
+        for task in tasks:
+            # It is still the same cancellation.
+            getattr(task, "uncancel", int)()
+        return bool(tasks)
+
     def _reach(self, step: Step) -> None:
         self.reached = step.number = self.reached + 1
+        if self.reached > len(self.recorded) and not self.loop.is_unloaded:
+            self.is_replaying = False
         self.open[step.number] = step
         if step.body is not None:
             self.bodies[step.number] = step
@@ -158,6 +254,7 @@ class Execution:
     def _finish(self, outcome: str, step: int, **fields: Any) -> None:
         if step > self.reached:
             self.end = "Diverged"
+        self.loop.now = max(self.loop.now, (fields.get("elapsed_ms") or 0) / 1_000)
         self.bodies.pop(step, None)
         found = self.open.pop(step, None)
         if found is None:
@@ -168,24 +265,39 @@ class Execution:
             self._settle(found, found.waiter, outcome, fields)
 
     def _settle(self, step: Step, future: asyncio.Future[Any], outcome: str, fields: dict[str, Any]) -> None:
-        if outcome == "Output":
+        if step.action == "Retired":
+            future.set_result(None)
+        elif outcome == "Output":
             try:
                 # A wait that has reached its deadline has an empty output.
                 data = bytes(fields["value"])
-                future.set_result(values.decode(data, step.returns) if data else None)
+                future.set_result(self._decoded(step, data) if data else None)
             except Exception as error:
                 number, problem = step.number, values.problem_of(error, step.returns)
                 self.get_stuck(
                     f"its code has changed: step {number} ({step.location}) has an output that is {problem}",
                     f"deploy the code that began it, or use `mobula flows fork --from {number}`",
                 )
+        elif outcome == "StepCancelled" and step.is_withdrawn:
+            future.cancel()
         elif outcome == "StepCancelled" and self.is_cancelled:
             self.held.append(future)
         elif outcome == "StepCancelled":
             future.set_exception(StepFailed(f"{step.name} was cancelled", step.name))
+        elif outcome == "OverBudget":
+            future.set_exception(OverBudget(fields["text"], step.name))
         else:
-            kind = OverBudget if outcome == "OverBudget" else StepFailed
-            future.set_exception(kind(fields["text"], step.name, fields.get("is_unknown", False)))
+            record = None if fields.get("exception") is None else bytes(fields["exception"])
+            future.set_exception(step_failure(fields["text"], step.name, fields["is_unknown"], record))
+
+    def _decoded(self, step: Step, data: bytes) -> Any:
+        if step.action not in ("Signal", "Child"):
+            return values.decode(data, step.returns)
+
+        def warn(text: str) -> None:
+            self.warn(f"the value of step {step.number} {text}")
+
+        return values.decode_sent(data, step.returns, is_new=False, warn=warn)
 
     def _run(self) -> None:
         try:
@@ -201,6 +313,8 @@ class Execution:
 
     def _wind_down(self) -> bool:
         """Cancels what has to end (PW-2). Returns whether that gives the loop more to do."""
+        if self.put_off and self._cancel_put_off():
+            return True
         if self.main.done():
             self.is_cancel_due = False
             if self._close():
@@ -239,6 +353,12 @@ class Execution:
 
     def _fail(self, error: BaseException) -> None:
         if self.end is None:
+            self.is_replaying = False
             log.error("the workflow %r is stuck", self.id, exc_info=error)
             cause = next((it for it in leaves(error) if not isinstance(it, self.fails_on)), error)
             self.get_stuck(f"its code raised {described(cause)} ({locations.of_error(cause)})")
+
+
+def _cancellations(task: asyncio.Task[Any]) -> int:
+    """Before Python 3.11 nothing takes a cancellation back."""
+    return int(getattr(task, "cancelling", int)())

@@ -5,20 +5,32 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Coroutine, Mapping, Sequence
 from contextvars import copy_context
-from datetime import datetime, timedelta, timezone
+from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, Callable, NoReturn, TypeVar, overload
+from uuid import UUID
 
 from .._runtime.hints import P, T
 from . import apps, values
 from .chat import Chat, Completion
 from .entities import EntityMethod
-from .execution import Execution
+from .execution import Execution, Stopped
+from .fingerprints import fingerprint
 from .limits import COUNT_MAX, checked_name
-from .loop import Loop
+from .loop import running_owner
 from .queues import Queue
 from .readers import reader_of
-from .steps import FOREVER_MS, NO_OPTIONS, Body, Duration, Options, Step, checked_amounts, milliseconds
+from .steps import (
+    FOREVER_MS,
+    Body,
+    Duration,
+    Options,
+    Step,
+    checked_amounts,
+    checked_pauses,
+    milliseconds,
+    moment,
+)
 
 if TYPE_CHECKING:
     from ..llm import Model
@@ -26,7 +38,7 @@ if TYPE_CHECKING:
 
 Input = TypeVar("Input")
 
-EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+
 UNSTATED: Any = object()
 
 
@@ -49,6 +61,7 @@ class Flow:
         self,
         *,
         retries: int | None = None,
+        pauses: tuple[Duration, Duration] | None = None,
         timeout: Duration | None = None,
         once: bool | None = None,
         reserve: Mapping[str, int] | None = None,
@@ -59,10 +72,11 @@ class Flow:
     ) -> Flow:
         """Returns a flow whose steps have these options. One that could not act leaves the workflow stuck.
 
-        A step is tried again `retries` times (10), and each attempt may take `timeout` (no limit). With
-        `once` it never repeats. `reserve` is taken from the budget before each attempt, or given to a
-        child. `despite_cancel` is for cleaning up. Each attempt waits for its turn in the `queue`. `name` and
-        `returns` replace the name of the function and the annotation of its result.
+        A step is tried again `retries` times (10), after `pauses` that double from the first to the longest
+        (0.2 s and 5 min). Each attempt may take `timeout` (no limit). With `once` it never repeats. `reserve`
+        is taken from the budget before each attempt, or given to a child. `despite_cancel` is for cleaning
+        up. Each attempt waits for its turn in the `queue`. `name` and `returns` replace the name of the
+        function and the annotation of its result.
 
             await flow.options(retries=3, reserve={"tokens": 4000}).step(judge, claim)
         """
@@ -72,6 +86,7 @@ class Flow:
             raise TypeError(f"`queue` must be a `mobula.Queue`, not {queue!r}")
         stated: dict[str, Any] = {
             "retries": retries,
+            "pauses_ms": None if pauses is None else checked_pauses(pauses),
             "timeout_ms": None if timeout is None else milliseconds(timeout, "timeout"),
             "once": None if once is None else bool(once),
             "reserve": None if reserve is None else checked_amounts(reserve, "reserve"),
@@ -97,8 +112,9 @@ class Flow:
         """Calls a function, in a thread unless it is `async`, and records its result.
 
         It runs again after an exception, and if its process ends before the result is stored;
-        `mobula.current_step().key` lets the receiver of an effect detect that. Raises `StepFailed` when
-        no attempt is left, and `OverBudget`. The method of an entity takes effect once in all attempts.
+        `mobula.current_step().key` lets the receiver of an effect detect that. When no attempt is left, it
+        raises a `StepFailed` that also has the class of the last exception. It can also raise `OverBudget`.
+        The method of an entity takes effect once in all attempts.
         """
         if not callable(function):
             getattr(function, "close", lambda: None)()
@@ -107,34 +123,44 @@ class Flow:
         if isinstance(function, EntityMethod):
             (returns,) = options.returns or (function.returns,)
             fields = function.addressed(args, kwargs)
-            return self._perform(Step(options.name or function.__name__, "Call", fields, options, returns))
+            step = Step(options.name or function.__name__, "Call", fields, options, returns)
+            step.arguments = _fingerprint((fields["kind"], fields["key"], *args), kwargs)
+            return self._perform(step)
         (returns,) = options.returns or (values.annotation_of(function, "return"),)
         # All attempts get the arguments as they are now, whatever the code does with them meanwhile.
         args, kwargs = values.copied_arguments(args, kwargs)
         body = Body(function, args, kwargs, copy_context())
-        return self._perform(Step(options.name or _name_of(function), "Run", None, options, returns, body))
+        while isinstance(function, partial):
+            args, kwargs = (*function.args, *args), {**function.keywords, **kwargs}
+            function = function.func
+        name = options.name or str(getattr(function, "__name__", type(function).__name__))
+        arguments = _fingerprint(options.depends_on or args, kwargs)
+        return self._perform(Step(name, "Run", None, options, returns, body, arguments))
 
     def chat(
         self,
         server: Model | str,
         messages: Sequence[Mapping[str, Any]] | str,
         *,
-        max_tokens: int,
+        max_tokens: int | None = None,
         api_key: str | None = None,
         **fields: Any,
     ) -> Coroutine[Any, Any, Completion]:
         """Asks a language model, in a step that writes the text to the stream and charges the real usage.
 
         `server` is a pool from `mobula.llm`, its name, or the base URL of a server with OpenAI's API.
-        `fields` are further fields of the request, such as `model` or `tools`. Unless the options reserve
-        "tokens", each attempt reserves `max_tokens`, one for each byte of the request, and 64 for the model's
-        template. Raises as `step` does.
+        Either `max_tokens` or `max_completion_tokens` must limit the answer. `fields` are further fields of
+        the request, such as `model` or `tools`. Unless the options say otherwise, each attempt reserves the
+        most "tokens" that it could cost, and may take ten minutes and 0.1 s for each token of the limit. An
+        answer that is cut off is asked for again. Raises as `step` does.
 
             answer = await flow.chat("smol", [{"role": "user", "content": question}], max_tokens=200)
         """
-        chat = Chat(server, api_key, messages, max_tokens, fields, self.id)
-        reserve = {"tokens": chat.most_tokens, **self._options.reserve}
-        return self.options(name=self._options.name or "chat", reserve=reserve).step(chat.complete)
+        chat, options = Chat(server, api_key, messages, max_tokens, fields, self.id), self._options
+        reserve = {"tokens": chat.most_tokens, **options.reserve}
+        timeout = chat.timeout if options.timeout_ms is None else None
+        flow = self.options(name=options.name or "chat", reserve=reserve, timeout=timeout)
+        return flow._depending_on(messages).step(chat.complete)
 
     def sleep(self, duration: Duration) -> Coroutine[Any, Any, None]:
         """Waits for some seconds or a `timedelta`. A workflow that waits for long uses no memory."""
@@ -171,12 +197,48 @@ class Flow:
         if not hasattr(workflow, "encode_input"):
             raise TypeError(f"a child is a function with `@mobula.workflow`, not {workflow!r}")
         fields = {"input": workflow.encode_input(input)}
-        return self._perform(Step(workflow.kind, "Child", fields, self._without_body(), workflow.returns))
+        step = Step(workflow.kind, "Child", fields, self._without_body(), workflow.returns)
+        step.arguments = fingerprint([input])
+        return self._perform(step)
 
     def now(self) -> Coroutine[Any, Any, datetime]:
         """Returns the time in UTC at which the workflow first got here, to the millisecond."""
         step = Step("", "Now", None, self._without_body(), int)
         return _moment(self._execution, self._checked(step))
+
+    def uuid(self) -> UUID:
+        """Returns a random UUID that is the same in each replay. This is no step, and is not awaited."""
+        self._check_loop()
+        return UUID(bytes=self._execution.draws.bytes("flow", 16), version=4)
+
+    def random(self) -> float:
+        """Returns a random number from 0 to below 1 that is the same in each replay. It is not awaited."""
+        self._check_loop()
+        return self._execution.draws.generator("flow").random()
+
+    def publish(self, name: str, value: Any) -> None:
+        """Sets a value that callers can ask for, also while the workflow sleeps and after its end.
+
+        It is stored with the next step or wait, and replaces an earlier one of this name. Raises
+        `SerializationError` if it cannot be stored, or if all values together would exceed 128 KiB.
+
+            flow.publish("question", f"Refund {cents} cents?")
+        """
+        self._check_loop()
+        name = checked_name(name, "the name of a published value")
+        self._execution.publish(name, values.encode_untyped(value, f"the published value {name!r}"))
+
+    async def retired(self, name: str) -> None:
+        """Stands where the code had a step, a signal or a child with this name, or a "sleep" or "now".
+
+        A workflow whose history has that here goes past it, and for all others this does nothing. A retired
+        step without a result does not run again, and a child is waited for.
+
+            await flow.retired("send_fax")
+        """
+        self._check_loop()
+        if self._execution.is_retired(checked_name(name, "the name of a step")):
+            await self._perform(Step(name, "Retired", None, self._without_body()))
 
     def patched(self, name: str) -> bool:
         """Is false for the workflows that had passed this place before the patch existed.
@@ -196,10 +258,28 @@ class Flow:
             return await flow.continue_as_new(summary)
         """
         self._check_loop()
-        return self._execution.continue_as_new(apps.workflows[self._execution.kind].encode_input(input))
+        execution = self._execution
+        return execution.continue_as_new(apps.workflows[execution.kind].encode_input(input, execution.kept))
 
     def __repr__(self) -> str:
         return f"Flow({self.id!r})"
+
+    def _settled_by(self, convert: Callable[[Any], Any]) -> Flow:
+        """For adapters: `convert` turns what an operator settles a step with into its result, or raises."""
+        return Flow(self._execution, self._options._replace(settled_by=convert))
+
+    def _depending_on(self, *arguments: Any) -> Flow:
+        """For adapters: a replay compares these in place of the arguments of the step."""
+        return Flow(self._execution, self._options._replace(depends_on=arguments))
+
+    def _warn(self, text: str) -> None:
+        """For adapters: adds a lasting warning to the status of the workflow."""
+        self._execution.warn(text)
+
+    def _get_stuck(self, reason: str, remedy: str) -> NoReturn:
+        """For adapters: stops the workflow until other code is deployed."""
+        self._execution.get_stuck(reason, remedy)
+        raise Stopped(reason)
 
     def _without_body(self) -> Options:
         if self._options.name is not None or self._options.returns is not None:
@@ -222,16 +302,13 @@ class Flow:
 
 def current_flow() -> Flow | None:
     """The flow of the workflow whose code is running. None anywhere else, also in the body of a step."""
-    loop = asyncio._get_running_loop()
-    owner = loop.owner if isinstance(loop, Loop) else None
-    return Flow(owner, NO_OPTIONS) if isinstance(owner, Execution) else None
+    owner = running_owner()
+    return Flow(owner, owner.options) if isinstance(owner, Execution) else None
 
 
 async def _moment(execution: Execution, step: Step) -> datetime:
-    return EPOCH + timedelta(milliseconds=await execution.perform(step))
+    return moment(await execution.perform(step))
 
 
-def _name_of(function: Callable[..., Any]) -> str:
-    while isinstance(function, partial):
-        function = function.func
-    return str(getattr(function, "__name__", type(function).__name__))
+def _fingerprint(args: tuple[Any, ...], kwargs: dict[str, Any]) -> int | None:
+    return fingerprint([*args, *(kwargs[name] for name in sorted(kwargs))]) if args or kwargs else None

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from base64 import b64decode
-from collections.abc import AsyncIterator, Generator, Iterator
+from collections.abc import AsyncIterator, Generator, Iterator, Mapping
 from typing import Any, Generic, NamedTuple
 
 from .._runtime.hints import T
 from . import values
 from .errors import WorkflowError
+from .inbox import WorkflowInfo, info_of
 from .limits import checked_name
 from .readers import Mismatch, name_of
 from .requests import Request, check_may_block, text_of
-from .steps import Duration, milliseconds
+from .steps import Duration, checked_amounts, milliseconds
 from .streams import Reader, StreamEvent, server_sent, server_sent_async
 
 
@@ -21,7 +22,7 @@ class WorkflowStatus(NamedTuple):
 
     #: `running`, `waiting`, `failing`, `stuck`, `completed`, `failed` or `cancelled`.
     status: str
-    #: What it waits for, or what went wrong.
+    #: What it waits for or what went wrong, and its first warning.
     reason: str
     #: Its output, if it has completed.
     output: Any
@@ -62,6 +63,30 @@ class WorkflowHandle(Generic[T]):
     def status(self) -> WorkflowStatus:
         """Returns where the workflow stands, without waiting for its end."""
         return self._status(self._request("status").wait())
+
+    def info(self) -> WorkflowInfo:
+        """Returns what the workflow waits for, what it has published, its budget and its warnings."""
+        return info_of(self._request("info").wait())
+
+    def published(self, name: str, kind: Any = Any) -> Any:
+        """Returns the latest value that the workflow has published under this name as a `kind`, or None."""
+        return self._published(name, kind, self._ask_for(name).wait())
+
+    def signal_outcome(self, key: str) -> str:
+        """Returns what has become of the signal that was sent with this `key`.
+
+        It is `taken`; `pending` until the code asks for it; `refused` if the code waits for another type;
+        `dropped` if the workflow has ended without it; or `unknown` if no signal had this key.
+        """
+        return str(self._request({"signal_outcome": checked_name(key, "`key`")}).wait())
+
+    def add_budget(self, amounts: Mapping[str, int], *, key: str | None = None) -> None:
+        """Stores an addition to the budget, with which steps that wait for one go on.
+
+        Calls with the same `key` and amounts count once. Raises `WorkflowEnded` if the workflow has ended,
+        and `WorkflowError` if its budget does not have one of these units.
+        """
+        self._add_budget(amounts, key).wait()
 
     def read(self, after: int = 0, kind: Any = Any) -> Iterator[StreamEvent]:
         """Yields what the steps write, as values of this `kind`, from the position `after` to the end.
@@ -108,6 +133,22 @@ class WorkflowHandle(Generic[T]):
         """Like `status`, for coroutines."""
         return self._status(await self._request("status"))
 
+    async def info_async(self) -> WorkflowInfo:
+        """Like `info`, for coroutines."""
+        return info_of(await self._request("info"))
+
+    async def published_async(self, name: str, kind: Any = Any) -> Any:
+        """Like `published`, for coroutines."""
+        return self._published(name, kind, await self._ask_for(name))
+
+    async def signal_outcome_async(self, key: str) -> str:
+        """Like `signal_outcome`, for coroutines."""
+        return str(await self._request({"signal_outcome": checked_name(key, "`key`")}))
+
+    async def add_budget_async(self, amounts: Mapping[str, int], *, key: str | None = None) -> None:
+        """Like `add_budget`, for coroutines."""
+        await self._add_budget(amounts, key)
+
     def __await__(self) -> Generator[Any, None, T]:
         return self.result_async().__await__()
 
@@ -124,6 +165,19 @@ class WorkflowHandle(Generic[T]):
         data = values.encode_signal(name, value)
         key = None if key is None else checked_name(key, "`key`")
         return self._request({"signal": {"name": name, "value": text_of(data), "key": key}})
+
+    def _add_budget(self, amounts: Mapping[str, int], key: str | None) -> Request:
+        key = None if key is None else checked_name(key, "`key`")
+        return self._request({"add_budget": {"amounts": checked_amounts(amounts, "amounts"), "key": key}})
+
+    def _ask_for(self, name: str) -> Request:
+        return self._request({"published": checked_name(name, "the name of a published value")})
+
+    def _published(self, name: str, kind: Any, text: str | None) -> Any:
+        try:
+            return None if text is None else values.decode_sent(b64decode(text), kind, is_new=True)
+        except Mismatch as error:
+            raise WorkflowError(f"the published value {name!r} is no {name_of(kind)}: {error}") from None
 
     def _status(self, answer: list[Any]) -> WorkflowStatus:
         status, reason, output = answer

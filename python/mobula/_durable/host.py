@@ -8,12 +8,12 @@ from typing import Any, Callable
 from .._process.owner import owner
 from .._process.values import Unsendable
 from . import apps, transactions, values
-from .attempts import Answer, Attempt
+from .attempts import Answer, Attempt, settled_output
 from .execution import Execution
 from .flow import Flow
 from .limits import RESULT_BYTES_MAX
 from .readers import reader_of
-from .steps import NO_OPTIONS, Body, Step
+from .steps import Body, Step
 from .workflows import Workflow
 
 
@@ -28,7 +28,8 @@ class Host:
         declared: list[dict[str, Any]] = []
         for kind, workflow in apps.workflows.items():
             reader_of(workflow.takes), reader_of(workflow.returns)
-            declared.append({"Workflow": {"kind": kind, "keep_ms": workflow.keep_ms}})
+            fields = {"kind": kind, "keep_ms": workflow.keep_ms, "is_strict": workflow.is_strict}
+            declared.append({"Workflow": fields})
         for kind, entity in apps.entities.items():
             entity.check_types()
             declared.append({"Entity": {"kind": kind}})
@@ -47,6 +48,15 @@ class Host:
     def check(self, execution: int, step: int, value: bytes) -> Any:
         found = self.executions.get(execution)
         return _unloaded() if found is None else found.refusal_of(step, bytes(value))
+
+    async def settle(self, execution: int, step: int, value: bytes) -> Any:
+        found = self.executions.get(execution)
+        if found is None:
+            return _unloaded()
+        if (reached := found.open.get(step) or found.bodies.get(step)) is None:
+            # The code has gone on without this output, and will never read it.
+            return {"Ok": bytes(value)}
+        return await settled_output(reached, bytes(value))
 
     def begin_attempt(self, answer: Answer, execution: int, step: int, key: str, attempt: int) -> None:
         found = self.executions.get(execution)
@@ -79,18 +89,19 @@ class Host:
             kind, key, stored, invocation["method"], bytes(invocation["arguments"])
         )
 
-    def _begin(self, kind: str, id: str, input: bytes, recorded: int, patches: list[str]) -> Execution:
-        execution = Execution(id, recorded, patches, kind)
+    def _begin(self, kind: str, id: str, input: bytes, **history: Any) -> Execution:
+        execution = Execution(id, kind=kind, **history)
         if (workflow := apps.workflows.get(kind)) is None:
             execution.get_stuck(f"its code no longer declares {kind!r}", "deploy the code that began it")
             return execution
         try:
-            arguments = [] if workflow.parameter is None else [values.decode(bytes(input), workflow.takes)]
+            arguments = [] if workflow.parameter is None else [_input(execution, workflow, bytes(input))]
         except Exception as error:
             reason = f"its input is {values.problem_of(error, workflow.takes)}"
             execution.get_stuck(reason, "deploy the code that began it")
             return execution
-        code = partial(_run, workflow, Flow(execution, NO_OPTIONS), arguments)
+        execution.options = workflow.options
+        code = partial(_run, workflow, Flow(execution, execution.options), arguments)
         # The tasks of the workflow and of its steps inherit this.
         outer = owner.set(f"{kind}/{id}")
         try:
@@ -106,6 +117,16 @@ class Host:
     def _watch(self, execution: Execution, run: Callable[..., None], *args: Any) -> None:
         """Calls something that runs the code of a workflow."""
         run(*args)
+
+
+def _input(execution: Execution, workflow: Workflow[Any, Any], data: bytes) -> Any:
+    def warn(text: str) -> None:
+        execution.warn(f"its input {text}")
+
+    value, execution.kept = values.decode_input(
+        data, workflow.takes, is_new=not execution.recorded, warn=warn
+    )
+    return value
 
 
 async def _run(workflow: Workflow[Any, Any], flow: Flow, arguments: list[Any]) -> bytes:

@@ -5,6 +5,7 @@ from .._text import shown
 VALUE_BYTES_MAX = 512 << 10
 RESULT_BYTES_MAX = 16 << 20
 STREAM_BYTES_MAX = 64 << 20
+PUBLISHED_BYTES_MAX = 128 << 10
 #: The size from which nothing more is added to an answer to the node, far below that of a frame.
 ANSWER_BYTES = 4 << 20
 NAME_BYTES_MAX = 255

@@ -10,13 +10,23 @@ from collections.abc import Awaitable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
 from functools import wraps
-from typing import Any, Callable, NoReturn, Protocol
+from typing import TYPE_CHECKING, Any, Callable, NoReturn, Protocol
+
+if TYPE_CHECKING:
+    from .randomness import Draws
 
 log = logging.getLogger("mobula.workflows")
 
 
 class Owner(Protocol):
-    """What a loop asks of the execution that it belongs to."""
+    """What a loop and the guards ask of the execution that it belongs to."""
+
+    main: asyncio.Task[bytes]
+    draws: Draws
+    is_replaying: bool
+
+    def differ(self, reason: str, remedy: str) -> None:
+        """Reports something that a replay may not repeat alike."""
 
     def start_timer(self, timer: Timer, seconds: float) -> Callable[[], None]:
         """Returns the function that stops the timer."""
@@ -105,7 +115,7 @@ class Loop(asyncio.AbstractEventLoop):
         return task
 
     def time(self) -> float:
-        """Only timers advance it, so that it is the same in a replay."""
+        """The seconds from the first step to the latest event of the history, which a replay gets again."""
         return self.now
 
     def get_debug(self) -> bool:
@@ -131,6 +141,12 @@ class Loop(asyncio.AbstractEventLoop):
 
 def is_in_workflow() -> bool:
     return isinstance(asyncio._get_running_loop(), Loop)
+
+
+def running_owner() -> Owner | None:
+    """The execution whose code this thread is running, if any."""
+    loop = asyncio._get_running_loop()
+    return loop.owner if type(loop) is Loop else None
 
 
 def make_asyncio_repeatable() -> None:

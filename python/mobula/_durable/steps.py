@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping
 from contextvars import Context
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 from typing import Any, Callable, NamedTuple, Union
 
 from . import locations
@@ -18,6 +18,7 @@ Duration = Union[float, timedelta]
 # The largest time that a journal holds, which stands for none.
 FOREVER_MS = 2**63 - 1
 AMOUNT_MAX = 2**64 - 1
+EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
 
 class Options(NamedTuple):
@@ -32,15 +33,22 @@ class Options(NamedTuple):
     name: str | None = None
     #: The stated type of the result, as a tuple so that it can be None.
     returns: tuple[Any] | None = None
+    pauses_ms: tuple[int, int] | None = None
+    waits_for_budget: bool = False
+    #: Turns the output that an operator has stated into what the body would have returned.
+    settled_by: Callable[[Any], Any] | None = None
+    #: What is compared in place of the arguments.
+    depends_on: tuple[Any, ...] | None = None
 
     def for_node(self) -> dict[str, Any]:
         """Only the options that are set, since encoding them is a good part of what a step costs."""
         if self is NO_OPTIONS:
             return {}
-        seconds, ms = divmod(self.timeout_ms or 0, 1_000)
         options = {
             "retries": self.retries,
-            "timeout": None if self.timeout_ms is None else {"secs": seconds, "nanos": ms * 1_000_000},
+            "timeout": None if self.timeout_ms is None else _duration(self.timeout_ms),
+            "pauses": self.pauses_ms and [_duration(it) for it in self.pauses_ms],
+            "wait_for_budget": (self.waits_for_budget and bool(self.reserve)) or None,
             "once": self.once or None,
             "reserve": self.reserve or None,
             "despite_cancel": self.despite_cancel or None,
@@ -68,17 +76,24 @@ class Step:
     options: Options
     returns: Any = Any
     body: Body | None = None
+    #: The hash of its arguments.
+    arguments: int | None = None
     location: str = field(default_factory=locations.here)
     number: int = 0
     #: What gets its result.
     waiter: asyncio.Future[Any] | Timer | None = None
+    #: Whether its task was cancelled, and still waits to learn whether it has run.
+    is_withdrawn: bool = False
 
     def for_node(self, patches: list[str]) -> dict[str, Any]:
+        options = self.options.for_node()
+        if self.arguments is not None:
+            options["arguments"] = self.arguments
         return {
             "name": self.name,
             "location": self.location,
             "action": self.action if self.fields is None else {self.action: self.fields},
-            "options": self.options.for_node(),
+            "options": options,
             "patches": patches,
         }
 
@@ -90,6 +105,9 @@ class Step:
 
     def does_work(self) -> bool:
         return self.action in ("Run", "Call", "Child")
+
+    def runs_once(self) -> bool:
+        return self.options.once and self.action in ("Run", "Call")
 
     def cleans_up(self) -> bool:
         return self.options.despite_cancel and not isinstance(self.waiter, Timer)
@@ -107,6 +125,19 @@ def milliseconds(duration: Duration, name: str) -> int:
     return FOREVER_MS if seconds * 1_000 >= FOREVER_MS else round(max(seconds, 0) * 1_000)
 
 
+def moment(unix_ms: int) -> datetime:
+    return EPOCH + timedelta(milliseconds=unix_ms)
+
+
+def checked_pauses(pauses: tuple[Duration, Duration]) -> tuple[int, int]:
+    if not isinstance(pauses, (tuple, list)) or len(pauses) != 2:
+        raise TypeError(f"`pauses` must be the first pause and the longest, such as (1, 60), not {pauses!r}")
+    first, longest = (milliseconds(it, "pauses") for it in pauses)
+    if first > longest:
+        raise ValueError(f"the first of the `pauses` must not be the longer one, as it is in {pauses!r}")
+    return first, longest
+
+
 def checked_amounts(amounts: Mapping[str, int], name: str) -> dict[str, int]:
     """Returns the amounts of a budget as the node takes them."""
     if not isinstance(amounts, Mapping) or not all(isinstance(unit, str) for unit in amounts):
@@ -115,3 +146,8 @@ def checked_amounts(amounts: Mapping[str, int], name: str) -> dict[str, int]:
         if not hasattr(amount, "__index__") or not 0 <= amount <= AMOUNT_MAX:
             raise ValueError(f"`{name}` needs a whole number from 0 on for {unit!r}, not {amount!r}")
     return {unit: int(amount) for unit, amount in amounts.items()}
+
+
+def _duration(milliseconds: int) -> dict[str, int]:
+    seconds, rest = divmod(milliseconds, 1_000)
+    return {"secs": seconds, "nanos": rest * 1_000_000}

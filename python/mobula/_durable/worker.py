@@ -19,9 +19,10 @@ from .._process.run import serve
 from .._runtime.sources import snapshot as current_snapshot
 from . import apps, limits, locations, values
 from .execution import Execution, Stopped
+from .guards import install_guards, is_replaying
 from .host import Host
 from .loading import load_app
-from .loop import log, make_asyncio_repeatable
+from .loop import log
 
 # Attempts may take long, and no turn must wait behind them.
 MESSAGES_AT_ONCE = 1 << 20
@@ -32,8 +33,8 @@ class Worker(Host, Actor):
     def __init__(self, sources: list[str], folders: list[str], snapshot: bytes | None) -> None:
         super().__init__()
         self.running: Execution | None = None
-        make_asyncio_repeatable()
-        mark_output()
+        install_guards()
+        mark_output(is_replaying)
         load_app(sources, folders, snapshot)
         self.declared()
         apps.is_worker, self.context = True, copy_context()

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import inspect
+import warnings
+from base64 import b64decode
 from collections.abc import Awaitable, Mapping
+from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import cached_property
-from typing import Any, Callable, Generic, TypeVar, Union
+from typing import Any, Callable, Generic, Literal, TypeVar, Union
 
 from . import apps, values
-from .flow import EPOCH, UNSTATED, Flow
+from .errors import WorkflowIdTaken
+from .flow import UNSTATED, Flow
 from .handles import WorkflowHandle
+from .kept import Kept
 from .limits import checked_name
 from .requests import Request, text_of
-from .steps import Duration, checked_amounts, milliseconds
+from .steps import NO_OPTIONS, Duration, Options, checked_amounts, milliseconds, moment
 
 Input = TypeVar("Input")
 Output = TypeVar("Output")
@@ -27,13 +32,19 @@ def workflow(
     *,
     keep: Duration = KEEP_DEFAULT,
     fails_on: type[Exception] | tuple[type[Exception], ...] = (),
+    strict: bool = False,
+    over_budget: Literal["raise", "wait"] = "raise",
 ) -> Callable[[Code[Input, Output]], Workflow[Input, Output]]:
     """Declares an async function that continues where it was after a crash.
 
-    To continue, it runs again from the top, and each step with a recorded result returns that. Clocks,
-    random numbers and I/O therefore belong inside steps. `kind` is the name and the version under which it
-    is stored, and `keep` is how long it stays after its end. `StepFailed`, `Fatal` and the types in
-    `fails_on` fail it for good; any other exception leaves it stuck until its code is corrected.
+    To continue, it runs again from the top, and each step with a recorded result returns that. Clocks and
+    I/O therefore belong inside steps. `kind` is the name and the version under which it is stored, and `keep`
+    is how long it stays after its end. `StepFailed`, `Fatal` and the types in `fails_on` fail it for good;
+    any other exception leaves it stuck until its code is corrected.
+
+    If a replay gives a step other arguments, or the code uses the network between steps, the workflow gets a
+    warning; with `strict` it is stuck. With `over_budget="wait"`, a step for which too little is left waits
+    for `add_budget` instead of raising `OverBudget`.
 
         @mobula.workflow("shop.refund/1")
         async def refund(flow: mobula.Flow, cents: int) -> int:
@@ -47,10 +58,16 @@ def workflow(
     if not all(isinstance(it, type) and issubclass(it, Exception) for it in failures):
         raise TypeError(f"`fails_on` must be a class of exceptions or a tuple of them, not {fails_on!r}")
 
+    if over_budget not in ("raise", "wait"):
+        raise ValueError(f'`over_budget` must be "raise" or "wait", not {over_budget!r}')
+
     def declare(function: Code[Input, Output]) -> Workflow[Input, Output]:
         made: Workflow[Input, Output] = Workflow(kind)
         made.function, made.parameter = function, _input_parameter(function)
         made.keep_ms, made.fails_on, made.__doc__ = milliseconds(keep, "keep"), failures, function.__doc__
+        made.is_strict = bool(strict)
+        if over_budget == "wait":
+            made.options = Options(waits_for_budget=True)
         apps.check_kind(kind, function)
         apps.workflows[kind] = made
         return made
@@ -71,28 +88,44 @@ class Workflow(Generic[Input, Output]):
     parameter: inspect.Parameter | None = None
     keep_ms = 0
     fails_on: tuple[type[Exception], ...] = ()
+    is_strict = False
+    #: The options that all its steps begin with.
+    options = NO_OPTIONS
 
     def __init__(self, kind: str, *, returns: Any = Any) -> None:
         self.kind, self._returns = checked_name(kind, "the kind of a workflow"), returns
 
     def start(
-        self, id: str, input: Input = UNSTATED, *, budget: Mapping[str, int] | None = None
+        self,
+        id: str,
+        input: Input = UNSTATED,
+        *,
+        budget: Mapping[str, int] | None = None,
+        exactly: bool = False,
     ) -> WorkflowHandle[Output]:
         """Starts a workflow, and returns once that is on disk. One with this id is left as it is.
 
+        If that has another input, this gives a `RuntimeWarning`, or with `exactly` raises `WorkflowIdTaken`.
         `budget` limits what its steps and children may reserve of each unit. Raises `SerializationError`
         if the input does not fit its annotation, and `WorkflowError` if no node hosts the kind.
         """
-        handle = self.at(id)
-        handle._start(self.encode_input(input), checked_amounts(budget or {}, "budget")).wait()
+        handle, data = self.at(id), self.encode_input(input)
+        stored = handle._start(data, checked_amounts(budget or {}, "budget")).wait()
+        self._compare_inputs(id, data, stored, exactly)
         return handle
 
     async def start_async(
-        self, id: str, input: Input = UNSTATED, *, budget: Mapping[str, int] | None = None
+        self,
+        id: str,
+        input: Input = UNSTATED,
+        *,
+        budget: Mapping[str, int] | None = None,
+        exactly: bool = False,
     ) -> WorkflowHandle[Output]:
         """Like `start`, for coroutines."""
-        handle = self.at(id)
-        await handle._start(self.encode_input(input), checked_amounts(budget or {}, "budget"))
+        handle, data = self.at(id), self.encode_input(input)
+        stored = await handle._start(data, checked_amounts(budget or {}, "budget"))
+        self._compare_inputs(id, data, stored, exactly)
         return handle
 
     def at(self, id: str) -> WorkflowHandle[Output]:
@@ -123,7 +156,7 @@ class Workflow(Generic[Input, Output]):
             "budget": checked_amounts(budget or {}, "budget"),
         }
         next_ms = Request(self.kind, checked_name(name, "the name of a schedule"), {"schedule": plan}).wait()
-        return EPOCH + timedelta(milliseconds=next_ms)
+        return moment(next_ms)
 
     def unschedule(self, name: str) -> bool:
         """Removes a schedule, and returns whether it existed. The workflows that it has started go on."""
@@ -147,7 +180,7 @@ class Workflow(Generic[Input, Output]):
             return Any
         return values.annotation_of(self.function, self.parameter.name)
 
-    def encode_input(self, input: Any) -> bytes:
+    def encode_input(self, input: Any, kept: Kept | None = None) -> bytes:
         what = f"the input of {self.kind!r}"
         if self.function is None:
             return values.encode_untyped(None if input is UNSTATED else input, what)
@@ -157,7 +190,21 @@ class Workflow(Generic[Input, Output]):
             return values.encode(None, Any, what)
         if input is UNSTATED and self.parameter.default is inspect.Parameter.empty:
             raise TypeError(f"the workflow {self.kind!r} needs its input `{self.parameter.name}`")
-        return values.encode(self.parameter.default if input is UNSTATED else input, self.takes, what)
+        input = self.parameter.default if input is UNSTATED else input
+        return values.encode(input, self.takes, what, kept=kept)
+
+    def _compare_inputs(self, id: str, asked: bytes, stored: str | None, must_agree: bool) -> None:
+        """The node returns the `stored` input if that has other bytes, as an equal set may have too."""
+        if stored is None:
+            return
+        # The input of another version may have another type.
+        with suppress(Exception):
+            if values.decode(asked, self.takes) == values.decode(b64decode(stored), self.takes):
+                return
+        text = f"the workflow {id!r} was started with another input, and keeps that: choose another id"
+        if must_agree:
+            raise WorkflowIdTaken(text)
+        warnings.warn(text, RuntimeWarning, stacklevel=3)
 
 
 def _input_parameter(function: Callable[..., Any]) -> inspect.Parameter | None:

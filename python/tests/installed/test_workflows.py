@@ -32,7 +32,7 @@ class Workflows(TestCase):
     def test_a_refund_runs_its_branches_waits_for_a_typed_signal_and_keeps_its_budget(self):
         (self.folder / "hold slow").touch()
         run = refund.start("order", Claim(self.folder), budget={"tokens": 200})
-        refund.start("order", Claim(self.folder, cents=1))
+        self.assertWarns(RuntimeWarning, refund.start, "order", Claim(self.folder, cents=1))
         eventually(lambda: "report-fastest" in notes(self.folder))
         self.assertRaises(mobula.GetTimeoutError, run.result, timeout=0.01)
         (self.folder / "hold slow").unlink()
@@ -90,13 +90,14 @@ class Workflows(TestCase):
             with self.subTest(name):
                 self.assertRaisesRegex(error, words, self.start(name).result, PATIENCE_S)
 
-    def test_an_operator_settles_a_step_that_runs_once_and_corrects_the_type(self):
+    def test_an_operator_settles_a_step_that_runs_once_with_an_output_of_its_type(self):
         run = self.start("doubt")
         # The later requests find the workflow out of memory, and replay it.
         for _ in range(3):
             self.assertRaisesRegex(mobula.WorkflowStuck, "in doubt.*ValueError", run.result, PATIENCE_S)
-        self.assertEqual(self.flows("settle", "doubt", "--done", '"seven"').returncode, 0)
-        eventually(lambda: "not a valid int" in run.status().reason)
+        refused = self.flows("settle", "doubt", "--done", '"seven"')
+        self.assertRegex(refused.stderr, "still in doubt.*refused: it is not a valid int")
+        self.assertEqual((refused.returncode, run.status().status), (1, "stuck"))
         self.assertEqual(self.flows("settle", "doubt", "--done", "7").returncode, 0)
         eventually(lambda: run.status().output == 7)
 

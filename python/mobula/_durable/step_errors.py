@@ -1,0 +1,116 @@
+"""Stores the exception of a step, and makes one of the same class for the code of its workflow.
+
+The record is MessagePack with the names of the `classes`, the `args`, the `attributes` and `is_fatal`.
+Nothing is unpickled or imported, and no constructor of an exception runs.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+from functools import cache, reduce
+from typing import Any
+
+from . import values
+from .errors import Fatal, StepFailed, described, leaves
+
+#: The size of each argument and attribute that is kept, and the number of each.
+PART_BYTES_MAX = 16 << 10
+PARTS_MAX = 32
+#: Exceptions of the standard library keep these outside their `__dict__`.
+BUILT_IN_ATTRIBUTES = ("errno", "strerror", "filename", "name")
+#: What the empty record stands for, which the node makes.
+REFUSED_BY_ENTITY: dict[str, Any] = {
+    "is_fatal": True,
+    "classes": ["builtins:Exception"],
+    "args": [],
+    "attributes": {},
+}
+
+
+def record_of(error: BaseException) -> bytes | None:
+    """Returns None for an exception that would not act as an ordinary error in a coroutine."""
+    is_fatal, cause = type(error) is Fatal, error.__cause__
+    # This is how adapters end the retries for an error of a provider.
+    if is_fatal and cause is not None and error.args == (described(cause),):
+        error = cause
+    is_ordinary = isinstance(error, Exception) and not isinstance(error, (StopIteration, StopAsyncIteration))
+    if not is_ordinary or leaves(error)[0] is not error:
+        return None
+    attributes = {name: it for name in BUILT_IN_ATTRIBUTES if (it := _attribute(error, name)) is not None}
+    attributes.update(vars(error))
+    record = {
+        "is_fatal": is_fatal,
+        "classes": [_name_of(kind) for kind in type(error).__mro__],
+        "args": [_stored(it) for it in error.args[:PARTS_MAX]],
+        "attributes": {name: _stored(it) for name, it in list(attributes.items())[:PARTS_MAX]},
+    }
+    return values.packed(record)
+
+
+def step_failure(text: str, step: str, is_unknown: bool, record: bytes | None) -> StepFailed:
+    """Returns a `StepFailed` that also has the nearest of the recorded classes which this process knows."""
+    if record is None:
+        return StepFailed(text, step, is_unknown)
+    stored = values.unpacked(record) if record else REFUSED_BY_ENTITY
+    for name in stored["classes"]:
+        # Some classes cannot be extended, or cannot be made without their arguments.
+        with suppress(Exception):
+            kind = _extended(_class_named(name), stored["is_fatal"])
+            error = kind.__new__(kind)
+            _restore(error, stored)
+            vars(error).update(step=step, is_unknown=is_unknown, _text=text)
+            return error
+    return StepFailed(text, step, is_unknown)
+
+
+@cache
+def _extended(kind: type, is_fatal: bool) -> type[StepFailed]:
+    if not issubclass(kind, Exception):
+        raise TypeError(kind)
+    wanted = (StepFailed, Fatal) if is_fatal else (StepFailed,)
+    bases = (*(it for it in wanted if not issubclass(kind, it)), kind)
+    methods = {
+        "__module__": StepFailed.__module__,
+        "__str__": lambda error: error._text,
+        "__repr__": lambda error: f"StepFailed({error._text!r})",
+        "__reduce__": lambda error: (StepFailed, (error._text, error.step, error.is_unknown)),
+    }
+    return type(kind.__name__ if issubclass(kind, StepFailed) else StepFailed.__name__, bases, methods)
+
+
+def _restore(error: Exception, stored: dict[str, Any]) -> None:
+    """A part that cannot be stored or read is None."""
+    object.__setattr__(error, "args", tuple(_loaded(it) for it in stored["args"]))
+    for name, part in stored["attributes"].items():
+        with suppress(AttributeError, TypeError):
+            object.__setattr__(error, name, _loaded(part))
+
+
+def _attribute(error: BaseException, name: str) -> Any:
+    return getattr(error, name, None) if isinstance(error, (OSError, ImportError)) else None
+
+
+def _stored(value: Any) -> list[Any] | None:
+    kind = None if type(value) in (list, tuple, dict, type(None)) else type(value)
+    with suppress(Exception):
+        return [kind and _name_of(kind), values.encode(value, kind or Any, "it", PART_BYTES_MAX)]
+    return None
+
+
+def _loaded(part: list[Any] | None) -> Any:
+    with suppress(Exception):
+        return part and values.decode(bytes(part[1]), _class_named(part[0]) if part[0] else Any)
+    return None
+
+
+def _name_of(kind: type) -> str:
+    return f"{kind.__module__}:{kind.__qualname__}"
+
+
+def _class_named(name: str) -> type:
+    module, _, path = name.partition(":")
+    found = reduce(getattr, path.split("."), sys.modules[module])
+    if not isinstance(found, type):
+        raise TypeError(name)
+    return found
