@@ -83,6 +83,7 @@ impl Workflow for Sum {
 
     async fn run(flow: &mut Flow, mut sum: u64) -> Result<u64, Fault> {
         for _ in 0..2 {
+            flow.publish("sum", sum)?;
             sum += flow.signal("add", Duration::MAX).await?.unwrap_or(0);
             flow.step("show", |run| async move { run.write(&sum) }).await?;
         }
@@ -106,7 +107,8 @@ async fn start() -> (Node, Server, SocketAddr) {
             pocket.get("", JarMsg::Count).try_post("/coins", JarMsg::Add)
         })
         .workflow::<Sum>(&node, "/sums/{id}", |sum| {
-            sum.start().status().signal::<u64>("add").cancel().stream::<u64>()
+            let sum = sum.start().status().signal::<u64>("add").cancel().stream::<u64>();
+            sum.list().info().published::<u64>("sum").signal_outcome()
         });
     let server = http.listen(Listener::new("0").limits(limits)).start().await.unwrap();
     let at = server.address();
@@ -171,10 +173,17 @@ async fn a_workflow_is_started_signalled_read_and_cancelled() {
             ("POST /sums/7", "100", 200, r#""status":"waiting""#),
             ("POST /sums/7", " 100", 200, "waiting"),
             ("POST /sums/7", "101", 409, "another input"),
+            ("GET /sums?waits_for=add", "", 200, r#""id":"7""#),
             ("POST /sums/7/add", "true", 422, "expected u64"),
             ("POST /sums/7/add key=a", "1", 200, ""),
             ("POST /sums/7/add key=a", "1", 200, ""),
             ("POST /sums/7/add key=a", "2", 422, "a different request"),
+            ("GET /sums/7/signals?key=a", "", 200, "taken"),
+            ("GET /sums/7/signals", "", 422, "key"),
+            ("GET /sums/7/info", "", 200, r#""published":{"sum":10"#),
+            ("GET /sums/7/sum", "", 200, "10"),
+            ("GET /sums?status=completed", "", 200, r#"{"workflows":[],"next":null}"#),
+            ("GET /sums?state=waiting", "", 422, "state"),
             ("POST /sums/7/add", "10", 200, ""),
             ("GET /sums/7/stream", "", 200, "event: end"),
             ("GET /sums/7", "", 200, r#"{"status":"completed","reason":"","output":111}"#),

@@ -53,6 +53,33 @@ impl Prefix {
         Self { http, node: node.downgrade(), path: path.to_owned(), parameter, tag }
     }
 
+    /// Adds `GET` at the path without its key.
+    #[cfg(feature = "durable")]
+    #[track_caller]
+    fn collection(
+        mut self,
+        operation: Operation,
+        answer: fn(Node, axum::http::Uri) -> Responding,
+    ) -> Self {
+        let Some(parent) = self.path.strip_suffix(&format!("/{{{}}}", self.parameter)) else {
+            panic!("the path {:?} must end with the id, as /refunds/{{id}} does", self.path);
+        };
+        let path = if parent.is_empty() { "/" } else { parent };
+        self.http.description.add(path, self.tag, operation);
+        let (node, meter) = (self.node.clone(), RouteMeter::new(self.tag, path));
+        let handler = move |request: Request| async move {
+            let (parts, _) = request.into_parts();
+            let answered = async move {
+                mobula_http::refuse_foreign_link(&parts.extensions)?;
+                let stopped = crate::error::RequestError::Rejected(mobula_actors::Why::Stopped);
+                answer(node.upgrade().ok_or(stopped)?, parts.uri).await
+            };
+            meter.counted(answered.await)
+        };
+        self.http.router = self.http.router.route(path, on(MethodFilter::GET, handler));
+        self
+    }
+
     #[track_caller]
     fn route(
         mut self,

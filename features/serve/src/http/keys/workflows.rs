@@ -8,9 +8,13 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::MethodFilter;
 use mobula_actors::{Lost, Wire};
-use mobula_durable::{DurableNode, Workflow, WorkflowError, WorkflowRef, WorkflowStatus};
+use mobula_durable::{
+    DurableNode, SignalOutcome, Status, Workflow, WorkflowError, WorkflowInfo, WorkflowList,
+    WorkflowPage, WorkflowRef, WorkflowStatus,
+};
 use mobula_http::HttpError;
 use mobula_node::Node;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::follow::{LAST_EVENT_ID, Start};
@@ -29,6 +33,19 @@ use crate::http::{Http, json};
 pub struct WorkflowRoutes<W> {
     prefix: Prefix,
     workflow: PhantomData<fn() -> W>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SignalKey {
+    key: String,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Selection {
+    status: Option<Status>,
+    waits_for: Option<String>,
+    from: Option<u64>,
 }
 
 impl Http {
@@ -77,17 +94,7 @@ impl<W: Workflow> WorkflowRoutes<W> {
                 budget.iter().fold(workflow, |it, (unit, amount)| it.budget(unit, *amount));
             async move {
                 let input: W::Input = json::parse(&request.body)?;
-                let asked = serde_json::to_value(&input).ok();
-                let workflow = workflow.start(input).await.map_err(response_for)?;
-                // The input of another version may have another type.
-                let stored = match workflow.input().await {
-                    Err(WorkflowError::Invalid(_)) => None,
-                    input => serde_json::to_value(input.map_err(after_effect)?).ok(),
-                };
-                if !is_same::<W::Input>(asked.unwrap_or_default(), stored) {
-                    let message = "a workflow with this id was started with another input";
-                    return Err(HttpError::new(StatusCode::CONFLICT, message));
-                }
+                let workflow = workflow.start_exactly(input).await.map_err(response_for)?;
                 respond(workflow.status().await.map_err(after_effect)?)
             }
         })
@@ -121,6 +128,65 @@ impl<W: Workflow> WorkflowRoutes<W> {
                 respond(sent.map_err(response_for)?)
             },
         )
+    }
+
+    /// Adds `GET /info`, which answers with a [`WorkflowInfo`]: what the workflow waits for, all that it has
+    /// published, and its warnings.
+    #[track_caller]
+    pub fn info(self) -> Self {
+        let operation = Operation::query(&schema_of::<()>()).answers(schema_of::<WorkflowInfo>());
+        self.route(MethodFilter::GET, "/info", operation, async |workflow, _| {
+            respond(workflow.info().await.map_err(response_for)?)
+        })
+    }
+
+    /// Adds `GET /NAME`, which answers with the value that the workflow has
+    /// [published](mobula_durable::Flow::publish) under that name, or with `null`.
+    #[track_caller]
+    pub fn published<T: Wire>(self, name: &'static str) -> Self {
+        let operation = Operation::query(&schema_of::<()>()).answers(schema_of::<Option<T>>());
+        self.route(
+            MethodFilter::GET,
+            &format!("/{name}"),
+            operation,
+            move |workflow, _| async move {
+                respond(workflow.published::<T>(name).await.map_err(response_for)?)
+            },
+        )
+    }
+
+    /// Adds `GET /signals?key=KEY`, which answers with the [`SignalOutcome`] of the signal that was sent with
+    /// that `Idempotency-Key`.
+    #[track_caller]
+    pub fn signal_outcome(self) -> Self {
+        let operation =
+            Operation::query(&schema_of::<SignalKey>()).answers(schema_of::<SignalOutcome>());
+        self.route(MethodFilter::GET, "/signals", operation, async |workflow, request| {
+            let SignalKey { key } = json::query(&request.uri)?;
+            respond(workflow.signal_outcome(&key).await.map_err(response_for)?)
+        })
+    }
+
+    /// Adds `GET` at the path without the id, such as `/refunds`, which answers with a [`WorkflowPage`] of all
+    /// versions of this kind. `?status=` and `?waits_for=SIGNAL` select workflows, and `?from=` takes the `next`
+    /// of the previous page. Whoever may call it sees what every workflow has published.
+    ///
+    /// # Panics
+    /// Panics if the id is not the last part of the path.
+    #[track_caller]
+    pub fn list(mut self) -> Self {
+        let operation =
+            Operation::query(&schema_of::<Selection>()).answers(schema_of::<WorkflowPage>());
+        self.prefix = self.prefix.collection(operation, |node, uri| {
+            Box::pin(async move {
+                let Selection { status, waits_for, from } = json::query(&uri)?;
+                let list = WorkflowList::of::<W>(&node);
+                let list = status.into_iter().fold(list, WorkflowList::status);
+                let list = waits_for.iter().fold(list, |list, signal| list.waits_for(signal));
+                respond(list.page(from.unwrap_or(0)).await.map_err(response_for)?)
+            })
+        });
+        self
     }
 
     /// Adds `POST /cancel`, which [cancels](WorkflowRef::cancel) the workflow. It may still complete, so its
@@ -171,34 +237,12 @@ impl<W: Workflow> WorkflowRoutes<W> {
     }
 }
 
-/// Compares two values of a type. The order of a list counts, unless it is a set that has none.
-fn is_same<T: Wire>(asked: Value, stored: Option<Value>) -> bool {
-    /// A set of two comes out in the same order every other time.
-    const ROUND_TRIPS: usize = 64;
-    let Some(stored) = stored else { return false };
-    let round_trip = || serde_json::to_value(T::deserialize(&asked).ok()?).ok();
-    let has_no_order = || (0..ROUND_TRIPS).any(|_| round_trip().is_some_and(|it| it != asked));
-    asked == stored || (has_no_order() && sorted(asked) == sorted(stored))
-}
-
-fn sorted(value: Value) -> Value {
-    match value {
-        Value::Array(items) => {
-            let mut items: Vec<_> = items.into_iter().map(sorted).collect();
-            items.sort_by_cached_key(Value::to_string);
-            items.into()
-        }
-        Value::Object(fields) => fields.into_iter().map(|(name, it)| (name, sorted(it))).collect(),
-        other => other,
-    }
-}
-
 pub(super) fn response_for(error: WorkflowError) -> HttpError {
     let with = |status| HttpError::new(status, error.to_string());
     match error {
         WorkflowError::Call(error) => RequestError::from(error).into(),
         WorkflowError::NotFound => with(StatusCode::NOT_FOUND),
-        WorkflowError::Ended => with(StatusCode::CONFLICT),
+        WorkflowError::Ended | WorkflowError::IdTaken => with(StatusCode::CONFLICT),
         WorkflowError::KeyReused => with(StatusCode::UNPROCESSABLE_ENTITY).field(IDEMPOTENCY_KEY),
         WorkflowError::Invalid(_) => with(StatusCode::UNPROCESSABLE_ENTITY),
         _ => with(StatusCode::INTERNAL_SERVER_ERROR),
@@ -214,21 +258,5 @@ fn after_effect(error: WorkflowError) -> HttpError {
 impl<W> fmt::Debug for WorkflowRoutes<W> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("WorkflowRoutes").field(&self.prefix.path).finish()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::HashSet;
-
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn the_order_of_a_list_counts_and_that_of_a_set_does_not() {
-        assert!(is_same::<HashSet<u8>>(json!([1, 2]), Some(json!([2, 1]))));
-        assert!(!is_same::<HashSet<u8>>(json!([1, 2]), Some(json!([3, 1]))));
-        assert!(!is_same::<Vec<u8>>(json!([1, 2]), Some(json!([2, 1]))));
     }
 }
