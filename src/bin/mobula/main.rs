@@ -94,6 +94,15 @@ enum Command {
     #[cfg(all(feature = "crash-test", feature = "tasks"))]
     #[command(hide = true)]
     CrashTest,
+    /// Replays the open workflows of a journal for `mobula check`.
+    #[cfg(all(feature = "durable", feature = "tasks"))]
+    #[command(hide = true)]
+    ReplayWorkflows {
+        #[arg(long)]
+        python: Option<std::path::PathBuf>,
+        #[command(flatten)]
+        app: workflows::WorkflowArgs,
+    },
     #[cfg(feature = "operate")]
     #[command(flatten)]
     Operate(Box<mobula::operate::command::Command>),
@@ -134,6 +143,10 @@ fn main() -> ExitCode {
         Command::CrashTest => {
             let ended = mobula::durable::python::crash_test();
             ended.map(|()| String::new()).map_err(|fault| fault.to_string().into())
+        }
+        #[cfg(all(feature = "durable", feature = "tasks"))]
+        Command::ReplayWorkflows { python, app } => {
+            app.replay(python).map_err(|fault| fault.to_string().into())
         }
         #[cfg(feature = "operate")]
         Command::Operate(command) => return command.run(),

@@ -9,7 +9,7 @@ use clap::error::{ContextKind, ErrorKind};
 /// The subcommands of each addition.
 const ADDITIONS: [(&str, &[&str]); 8] = [
     ("pipelines", &["pipeline"]),
-    ("durable", &["flows", "journal"]),
+    ("durable", &["flows", "journal", "replay-workflows"]),
     ("crash-test", &["crash-test"]),
     (
         "operate",

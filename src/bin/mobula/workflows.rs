@@ -61,6 +61,7 @@ impl WorkflowArgs {
                 python::load_app(&interpreter, self.app.clone(), self.app_folder.clone()).await?,
             ),
         };
+
         match app {
             #[cfg(feature = "streams")]
             Some(app) if !app.streams.is_empty() => {
@@ -85,13 +86,31 @@ impl WorkflowArgs {
         node: PythonNode,
         app: Option<python::LoadedApp>,
     ) -> Result<PythonNode, Fault> {
+        let durable = self.durable(Journal::options(), app).await?;
+        Ok(PythonNode { builder: node.builder.durable(durable), has_log: true, ..node })
+    }
+
+    async fn durable(
+        &self,
+        options: JournalOptions,
+        app: Option<python::LoadedApp>,
+    ) -> Result<Durable, Fault> {
         let location = self.storage.location().ok_or_else(|| {
             Fault::new("workflows need a journal: name it with --journal or MOBULA_JOURNAL")
         })?;
-        let options =
-            self.storage.journal_key.iter().fold(Journal::options(), JournalOptions::key_file);
-        let durable = python::host_workflows(Durable::new(options.open(location).await?), app);
-        Ok(PythonNode { builder: node.builder.durable(durable), has_log: true, ..node })
+        let options = self.storage.journal_key.iter().fold(options, JournalOptions::key_file);
+        Ok(python::host_workflows(Durable::new(options.open(location).await?), app))
+    }
+
+    /// Replays the open workflows of the journal with the app, and returns the findings as JSON.
+    pub(crate) fn replay(&self, interpreter: Option<std::path::PathBuf>) -> Result<String, Fault> {
+        let interpreter = interpreter.unwrap_or_else(mobula_command::python_beside_program);
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let app =
+                python::load_app(&interpreter, self.app.clone(), self.app_folder.clone()).await?;
+            let durable = self.durable(Journal::options().must_exist(), Some(app)).await?;
+            Ok(serde_json::to_string(&durable.check_workflows().await?)?)
+        })
     }
 }
 

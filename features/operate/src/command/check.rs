@@ -3,7 +3,7 @@
 //! The program gets the types of the running nodes in a file, and leaves its answer in another. So it needs
 //! no key, and one that does not know about checks cannot join the cluster.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use crate::error::{Context, OperateError, Result};
 
 /// How long the nodes may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// The exit code if the check itself has failed.
 const NOT_CHECKED: u8 = 2;
 
@@ -34,12 +35,41 @@ pub struct CheckArgs {
     json: bool,
     #[command(flatten)]
     accepted: Accepted,
-    /// The time that the program may take to start its node, in seconds.
+    #[command(flatten)]
+    app: AppArgs,
+    /// The time that the program may take to start its node and replay the open workflows, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     timeout: u64,
     /// The new program and its arguments. It runs up to where it would start an actor.
-    #[arg(required = true, trailing_var_arg = true, value_name = "PROGRAM")]
+    #[arg(
+        required_unless_present = "app",
+        conflicts_with = "workflows",
+        trailing_var_arg = true,
+        value_name = "PROGRAM"
+    )]
     command: Vec<OsString>,
+}
+
+/// An app in Python whose open workflows are replayed, without a cluster.
+#[derive(Debug, Args)]
+#[group(id = "workflows", multiple = true)]
+#[command(next_help_heading = "Workflows in Python, without a cluster")]
+struct AppArgs {
+    /// The new code, as a file or a module. May be given more than once.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["state", "address", "key"])]
+    app: Vec<OsString>,
+    /// The journal with the open workflows. The default is the variable MOBULA_JOURNAL.
+    #[arg(long, value_name = "LOCATION")]
+    journal: Option<OsString>,
+    /// The key of an encrypted journal.
+    #[arg(long, value_name = "FILE")]
+    journal_key: Option<OsString>,
+    /// The Python that imports the app. By default the one beside this program, or else `python3`.
+    #[arg(long, value_name = "FILE")]
+    python: Option<OsString>,
+    /// A folder of a script's `sys.path`.
+    #[arg(long, hide = true)]
+    app_folder: Vec<OsString>,
 }
 
 /// The findings that the user has meant to cause.
@@ -72,14 +102,24 @@ impl Accepted {
 }
 
 pub(super) async fn check(args: CheckArgs) -> Result<ExitCode> {
-    let findings =
-        match findings(&args.cluster, async |question| rehearse(&args, question).await).await {
-            Ok(findings) => findings,
-            Err(error) => {
-                render::note(&error.to_string());
-                return Ok(NOT_CHECKED.into());
-            }
-        };
+    let findings = match args.command.split_first() {
+        Some((program, arguments)) => {
+            let mut command = rehearsing(program);
+            command.args(arguments);
+            findings(&args.cluster, async |question| {
+                rehearse(command, args.timeout, question).await
+            })
+            .await
+        }
+        None => args.app.findings(args.timeout).await,
+    };
+    let findings = match findings {
+        Ok(findings) => findings,
+        Err(error) => {
+            render::note(&error.to_string());
+            return Ok(NOT_CHECKED.into());
+        }
+    };
     let is_safe = args.accepted.covers(&findings);
     let text = match args.json {
         true => format!("{}\n", serde_json::json!({ "is_safe": is_safe, "findings": findings })),
@@ -103,20 +143,56 @@ pub(super) async fn findings(
     observer.judge(rehearsal, ANSWER_TIMEOUT).await.context("cannot ask the cluster")
 }
 
-async fn rehearse(args: &CheckArgs, question: Vec<u8>) -> Result<Vec<u8>> {
+impl AppArgs {
+    async fn findings(&self, timeout: u64) -> Result<Vec<Finding>> {
+        let program = std::env::current_exe().context("cannot find this program")?;
+        let mut command = rehearsing(program.as_os_str());
+        command.arg("replay-workflows");
+        let flags = [
+            ("--app", self.app.as_slice()),
+            ("--app-folder", &self.app_folder),
+            ("--journal-key", self.journal_key.as_slice()),
+            ("--python", self.python.as_slice()),
+        ];
+        for (flag, values) in flags {
+            command.args(values.iter().flat_map(|value| [flag.as_ref(), value.as_os_str()]));
+        }
+        // Other users could read the password of a journal on the command line.
+        command.envs(self.journal.iter().map(|journal| ("MOBULA_JOURNAL", journal)));
+        let (found, said) = output_of(command, timeout).await?;
+        let why = || OperateError::new(said.trim().trim_start_matches("mobula: "));
+        serde_json::from_slice(&found).map_err(|_| why())
+    }
+}
+
+/// Returns a command that cannot join the cluster of this process.
+fn rehearsing(program: &OsStr) -> Command {
+    let mut command = Command::new(program);
+    NodeConfig::VARIABLES.iter().fold(&mut command, Command::env_remove);
+    command
+}
+
+async fn rehearse(mut command: Command, timeout: u64, question: Vec<u8>) -> Result<Vec<u8>> {
     let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
     std::fs::write(directory.path().join(Rehearsal::QUESTION), question)
         .context("cannot write a temporary file")?;
-    let mut command = Command::new(&args.command[0]);
-    NodeConfig::VARIABLES.iter().fold(&mut command, Command::env_remove);
-    command.args(&args.command[1..]).env(Rehearsal::VARIABLE, directory.path());
+    command.env(Rehearsal::VARIABLE, directory.path());
+    let (_, said) = output_of(command, timeout).await?;
+    std::fs::read(directory.path().join(Rehearsal::ANSWER)).map_err(|_| no_answer(&said))
+}
+
+/// Returns the standard output of a program, and what it has said on standard error.
+async fn output_of(mut command: Command, timeout: u64) -> Result<(Vec<u8>, String)> {
     let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
-    let said = match tokio::time::timeout(Duration::from_secs(args.timeout), output).await {
-        Ok(output) => output.context(format!("cannot run {}", args.command[0].display()))?.stderr,
-        Err(_) => format!("it was ended after {} s", args.timeout).into(),
+    let Ok(output) = tokio::time::timeout(Duration::from_secs(timeout), output).await else {
+        return Ok((
+            Vec::new(),
+            format!("it was ended after {timeout} s: raise --timeout if it needs longer"),
+        ));
     };
-    std::fs::read(directory.path().join(Rehearsal::ANSWER))
-        .map_err(|_| no_answer(&String::from_utf8_lossy(&said)))
+    let output =
+        output.context(format!("cannot run {}", command.as_std().get_program().display()))?;
+    Ok((output.stdout, String::from_utf8_lossy(&output.stderr).into_owned()))
 }
 
 pub(super) fn no_answer(said: &str) -> OperateError {

@@ -29,7 +29,8 @@ pub use node::{OperateArgs, start_driver, start_member};
 pub enum Command {
     /// Runs several nodes of a program on this machine, with a dashboard.
     Run(run::RunArgs),
-    /// Lists what the deploy of a new program would refuse, lose or change. Exits with 1 on the first two.
+    /// Lists what the deploy of a new program would refuse, lose or change, and the open workflows that it would break.
+    /// Exits with 1 unless there are only changes.
     Check(check::CheckArgs),
     /// Starts a cluster on other hosts over ssh, or updates it one node at a time.
     Up(up::UpArgs),
