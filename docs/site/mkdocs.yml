@@ -89,13 +89,19 @@ nav:
           - guides/serving/llm.md
       - Workflows and entities:
           - guides/durable/python-workflows.md
+          - guides/durable/python-values.md
+          - guides/durable/replays.md
+          - guides/durable/inbox.md
           - guides/durable/python-entities.md
           - Entities and workflows in Rust: guides/durable/rust.md
           - guides/durable/long-workflows.md
           - guides/durable/services.md
           - guides/durable/trees.md
       - Agents:
+          - guides/agents/models.md
           - guides/agents/frameworks.md
+          - guides/agents/tools.md
+          - guides/agents/testing.md
           - guides/agents/langgraph.md
           - guides/agents/mcp.md
       - Data:
