@@ -114,11 +114,13 @@ class _MeteredModel(WrapperModel):  # type: ignore[misc]
             raise
         is_whole = _is_whole(stream)
         # Other providers than OpenAI report a part of the usage before the answer.
-        self._bill.add(stream.usage.total_tokens if is_whole or getattr(stream, "_usage_received", 0) else 0)
+        self._bill.add(
+            stream.usage.total_tokens if is_whole or getattr(stream, "_usage_received", False) else 0
+        )
         check_finish("stop" if is_whole else None)
 
-    def _limited(self, settings: Any) -> dict[str, Any]:
-        settings = dict(settings or {})
+    def _limited(self, stated: Any) -> dict[str, Any]:
+        settings = dict(stated or {})
         self._bill.imposed_limit = None if _own_limit(self.wrapped, settings) else self._max_tokens
         if self._bill.imposed_limit:
             settings["max_tokens"] = self._max_tokens

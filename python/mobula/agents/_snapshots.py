@@ -159,7 +159,7 @@ class _Reader:
         self._objects: dict[int, Any] = {}
 
     def change(self, stored: Change) -> tuple[Path, Any, Change]:
-        read = {name: self._value(stored[name]) for name in ("key", "value") if name in stored}
+        read: Change = {name: self._value(stored[name]) for name in ("key", "value") if name in stored}
         if "items" in stored:
             read["items"] = [self._value(it) for it in stored["items"]]
         path = tuple(self._value(it) for it in stored["path"])

@@ -11,11 +11,11 @@ import mobula
 import pytest
 from agents_model import switch_off_telemetry
 from mobula._durable import values
+from mobula._durable.guards import install_guards
 from mobula._durable.host import Host
-from mobula._durable.loop import make_asyncio_repeatable
 
 switch_off_telemetry()
-make_asyncio_repeatable()
+install_guards()
 
 from mobula.agents.pydantic_ai import MobulaDurability  # noqa: E402
 from pydantic_ai.durable_exec.conformance import DurableEngineSuite, EngineRun  # noqa: E402
@@ -75,7 +75,8 @@ class Node:
         ((kind, value),) = progress["outcome"].items()
         if kind == "Output":
             return number, name, {"Output": {"step": number, "value": value}}
-        return number, name, {"Failed": {"step": number, "text": value}}
+        failure = {"text": value, "is_unknown": kind == "Unknown", "exception": progress["exception"]}
+        return number, name, {"Failed": {"step": number, **failure}}
 
 
 class Engine:
