@@ -7,7 +7,7 @@ import sys
 import types
 import typing
 from collections.abc import Mapping
-from functools import lru_cache
+from functools import lru_cache, reduce
 from pathlib import PurePath
 from typing import Any, NamedTuple, get_args, get_origin, get_type_hints
 
@@ -134,3 +134,16 @@ def _texts(kind: type, attribute: str, names: Any) -> frozenset[str]:
     if not isinstance(names, (set, frozenset, tuple, list)) or not all(type(it) is str for it in names):
         raise TypeError(f'`{kind.__name__}.{attribute}` must be a tuple of names such as ("old",)')
     return frozenset(names)
+
+def path_of(kind: type) -> str:
+    """The name of a class with that of its module, for `class_at`."""
+    return f"{kind.__module__}:{kind.__qualname__}"
+
+
+def class_at(path: str) -> type:
+    """Raises unless this process has the class. It imports nothing, since the path comes from the journal."""
+    module, _, name = path.partition(":")
+    found = reduce(getattr, name.split("."), sys.modules[module])
+    if not isinstance(found, type):
+        raise TypeError(f"{path} is no class")
+    return found

@@ -18,7 +18,7 @@ from .attempts import current_step
 from .errors import Fatal, described, leaves
 from .limits import COUNT_MAX
 from .queues import Queue
-from .steps import Duration, milliseconds
+from .steps import Duration, checked_pauses, milliseconds
 
 MAX_TOKENS = 4_096
 # Providers add a template of their own, and several hundred tokens that explain tools to the model.
@@ -69,11 +69,7 @@ class ModelOptions:
         if self.timeout is not None and not milliseconds(self.timeout, "timeout"):
             raise ValueError(f"`timeout` must be at least a millisecond, not {self.timeout!r}")
         if self.pauses is not None:
-            if not isinstance(self.pauses, (tuple, list)) or len(self.pauses) != 2:
-                raise TypeError(f"`pauses` must be the first and the longest pause, not {self.pauses!r}")
-            first, longest = (milliseconds(it, "pauses") for it in self.pauses)
-            if first > longest:
-                raise ValueError(f"the first of the `pauses` exceeds the longest: {self.pauses!r}")
+            checked_pauses(self.pauses)
 
     def for_step(self, request: Any, max_tokens: int) -> dict[str, Any]:
         """The arguments of `flow.options` for the step that sends this request. See `most_tokens`."""

@@ -6,12 +6,12 @@ Nothing is unpickled or imported, and no constructor of an exception runs.
 
 from __future__ import annotations
 
-import sys
 from contextlib import suppress
-from functools import cache, reduce
+from functools import cache
 from typing import Any
 
 from . import values
+from .classes import class_at, path_of
 from .errors import Fatal, StepFailed, described, leaves
 
 #: The size of each argument and attribute that is kept, and the number of each.
@@ -32,7 +32,7 @@ def record_of(error: BaseException) -> bytes | None:
     """Returns None for an exception that would not act as an ordinary error in a coroutine."""
     is_fatal, cause = type(error) is Fatal, error.__cause__
     # This is how adapters end the retries for an error of a provider.
-    if is_fatal and cause is not None and error.args == (described(cause),):
+    if is_fatal and cause is not None and str(error).startswith(described(cause)):
         error = cause
     is_ordinary = isinstance(error, Exception) and not isinstance(error, (StopIteration, StopAsyncIteration))
     if not is_ordinary or leaves(error)[0] is not error:
@@ -41,7 +41,7 @@ def record_of(error: BaseException) -> bytes | None:
     attributes.update(vars(error))
     record = {
         "is_fatal": is_fatal,
-        "classes": [_name_of(kind) for kind in type(error).__mro__],
+        "classes": [path_of(kind) for kind in type(error).__mro__],
         "args": [_stored(it) for it in error.args[:PARTS_MAX]],
         "attributes": {name: _stored(it) for name, it in list(attributes.items())[:PARTS_MAX]},
     }
@@ -56,7 +56,7 @@ def step_failure(text: str, step: str, is_unknown: bool, record: bytes | None) -
     for name in stored["classes"]:
         # Some classes cannot be extended, or cannot be made without their arguments.
         with suppress(Exception):
-            kind = _extended(_class_named(name), stored["is_fatal"])
+            kind = _extended(class_at(name), stored["is_fatal"])
             error = kind.__new__(kind)
             _restore(error, stored)
             vars(error).update(step=step, is_unknown=is_unknown, _text=text)
@@ -94,23 +94,11 @@ def _attribute(error: BaseException, name: str) -> Any:
 def _stored(value: Any) -> list[Any] | None:
     kind = None if type(value) in (list, tuple, dict, type(None)) else type(value)
     with suppress(Exception):
-        return [kind and _name_of(kind), values.encode(value, kind or Any, "it", PART_BYTES_MAX)]
+        return [kind and path_of(kind), values.encode(value, kind or Any, "it", PART_BYTES_MAX)]
     return None
 
 
 def _loaded(part: list[Any] | None) -> Any:
     with suppress(Exception):
-        return part and values.decode(bytes(part[1]), _class_named(part[0]) if part[0] else Any)
+        return part and values.decode(bytes(part[1]), class_at(part[0]) if part[0] else Any)
     return None
-
-
-def _name_of(kind: type) -> str:
-    return f"{kind.__module__}:{kind.__qualname__}"
-
-
-def _class_named(name: str) -> type:
-    module, _, path = name.partition(":")
-    found = reduce(getattr, path.split("."), sys.modules[module])
-    if not isinstance(found, type):
-        raise TypeError(name)
-    return found

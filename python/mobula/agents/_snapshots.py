@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 from uuid import UUID
 
 from .._durable import values
-from .._durable.classes import is_model
+from .._durable.classes import class_at, is_model, path_of
 from .._durable.limits import RESULT_BYTES_MAX
 
 Change = dict[str, Any]
@@ -143,9 +143,9 @@ class _Writer:
             return {"dict": [[self._form(key), self._form(it)] for key, it in parts.items()]}
         if kind in BY_NAME.values():
             return {"type": kind.__name__, "items": [self._form(it) for it in parts]}
-        name = f"{kind.__module__}:{kind.__qualname__}"
+        name = path_of(kind)
         try:
-            data = values.encode(value, _class_named(name), "the value", RESULT_BYTES_MAX)
+            data = values.encode(value, class_at(name), "the value", RESULT_BYTES_MAX)
         except Exception:
             key = f"{self._prefix}.{len(self._unstored)}"
             self._unstored[key] = value
@@ -186,16 +186,10 @@ class _Reader:
         if "type" in form:
             return BY_NAME[form["type"]](self._value(it) for it in form["items"])
         if "class" in form:
-            return values.decode(base64.b64decode(form["data"]), _class_named(form["class"]))
+            return values.decode(base64.b64decode(form["data"]), class_at(form["class"]))
         if form["unstored"] not in self._unstored:
             raise _Unstored
         return self._unstored[form["unstored"]]
-
-
-def _class_named(name: str) -> Any:
-    """Imports nothing, since the name comes from the journal."""
-    module, qualified = name.split(":")
-    return reduce(getattr, qualified.split("."), sys.modules[module])
 
 
 def _is_own(value: Any) -> bool:

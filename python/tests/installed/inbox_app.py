@@ -16,6 +16,12 @@ class Question:
     cents: Decimal
 
 
+@dataclass
+class Remark:
+    text: str
+    cents: Decimal
+
+
 class Declined(Exception):
     def __init__(self, code, *, missing):
         super().__init__(code)

@@ -64,7 +64,9 @@ class Inbox(TestCase):
         self.assertIsNone(run.published("answer"))
         self.assertRaisesRegex(mobula.WorkflowError, "'stage' is no int", run.published, "stage", int)
         self.assertIn('published stage: "asking"', self.flows("show", "asked").stdout)
-        run.signal("aproved", True, key="misspelt")
+        run.signal("aproved", app.Question("", Decimal(1)), key="misspelt")
+        with self.assertRaisesRegex(mobula.WorkflowError, "used for a different request"):
+            run.signal("aproved", app.Remark("", Decimal(1)), key="misspelt")
         run.signal("approved", "yes", key="text")
         eventually(lambda: run.signal_outcome("text") == "refused")
         self.assertEqual([run.signal_outcome(key) for key in ("misspelt", "tex")], ["pending", "unknown"])

@@ -289,12 +289,16 @@ impl Client {
     ) -> Result<(), WorkflowError> {
         // Python appends the names of classes, which release 0.3.0 did not send with the same signal.
         let mut names = &value[..];
-        let length = rmpv::decode::read_value_ref(&mut names)
-            .map_or(value.len(), |_| value.len() - names.len());
-        let request =
-            key.map(|key| key.identify(&[name.as_bytes(), &[0], &value[..length]].concat()));
+        let names_bytes = rmpv::decode::read_value_ref(&mut names).map_or(0, |_| names.len());
+        let (plain, names) = value.split_at(value.len() - names_bytes);
+        let request = key.map(|key| key.identify(&[name.as_bytes(), &[0], plain].concat()));
         let id = match request.transpose().map_err(WorkflowError::Invalid)? {
-            Some(RequestId { key, fingerprint }) => format!("{key}\0{fingerprint}"),
+            Some(RequestId { key, fingerprint }) if names.is_empty() => {
+                format!("{key}\0{fingerprint}")
+            }
+            Some(RequestId { key, fingerprint }) => {
+                format!("{key}\0{fingerprint}{:.16}", blake3::hash(names).to_hex().as_str())
+            }
             None => unique_id(),
         };
         self.command(SentCommand::Signal(SentSignal { id, name: name.to_owned(), value })).await

@@ -202,8 +202,12 @@ impl History {
         self.places.iter().find(|(_, place)| place.ticket == ticket)
     }
 
-    pub(crate) fn has_seen(&self, signal: &Signal) -> bool {
-        self.signal_ids.contains(&signal.id)
+    /// A sender of release 0.3.0 leaves the names of classes out of the fingerprint, which is then shorter.
+    pub(crate) fn has_seen(&self, Signal { id, .. }: &Signal) -> bool {
+        match id.split_once('\0').and_then(|(key, _)| self.signal_with_key(key)) {
+            Some(seen) => seen.starts_with(id) || id.starts_with(seen),
+            None => self.signal_ids.contains(id),
+        }
     }
 
     pub(crate) fn has_funds(&self, funds: &Funds) -> bool {
