@@ -22,7 +22,6 @@ use crate::workflow::driver::Workflows;
 pub(crate) trait Behaviour: Send + Sync + 'static {
     type Msg: Protocol;
 
-    
     /// For a projection, the kind of its entities.
     const PROJECTS: Option<&'static str> = None;
 
@@ -111,8 +110,6 @@ impl<B: Behaviour> Host for Hosted<B> {
     fn kind(&self) -> &str {
         &self.kind
     }
-
-    
 
     fn workflows(&self) -> Option<&Workflows> {
         self.behaviour.workflows()

@@ -89,7 +89,8 @@ class Inbox(TestCase):
 
     def test_a_run_waits_at_its_budget_until_it_is_given_more(self):
         run = app.thrifty.start("thrifty", budget={"tokens": 100})
-        eventually(lambda: "more budget: the step needs 60 tokens, and the budget has 40" in run.status().reason)
+        shortage = "more budget: the step needs 60 tokens, and the budget has 40"
+        eventually(lambda: shortage in run.status().reason)
         self.assertRaisesRegex(mobula.WorkflowError, 'no "token", but only', run.add_budget, {"token": 1})
         for _ in range(2):
             run.add_budget({"tokens": 50}, key="first")

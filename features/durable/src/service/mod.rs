@@ -282,7 +282,8 @@ impl Extension for Durable {
             Request::Wake(actors) => actors.iter().for_each(|actor| self.wake(actor)),
             Request::Ask { question, reply } => {
                 if let Some(runtime) = self.runtime() {
-                    let answer = async move { reply.send(Question::answer(&runtime, &question).await) };
+                    let answer =
+                        async move { reply.send(Question::answer(&runtime, &question).await) };
                     Handle::current().spawn_boxed(answer);
                 }
             }
