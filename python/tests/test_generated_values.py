@@ -6,6 +6,7 @@
 import dataclasses
 import json
 import os
+import tempfile
 import unittest
 from collections import Counter
 
@@ -13,10 +14,15 @@ import mobula
 from generated_types import Release, shapes, shown
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from hypothesis.configuration import set_hypothesis_home_dir
 from mobula._durable import values
 from mobula._durable.reading import Mismatch
 from mobula._streams.events import encode_plain
 from mobula._streams.states import codec_of
+
+# Hypothesis would keep its caches in the repository.
+CACHES = tempfile.TemporaryDirectory()
+set_hypothesis_home_dir(CACHES.name)
 
 EXAMPLES = int(os.environ.get("MOBULA_TEST_EXAMPLES", 100))
 seeded = settings(

@@ -36,7 +36,7 @@ const ORDER: [&str; 27] = [
 ];
 
 /// What names a later module all the same, and why.
-const AGAINST_IT: [(&str, &str, &str); 10] = [
+const AGAINST_IT: [(&str, &str, &str); 13] = [
     ("protocol", "members", "a message is sent through the list of peers, which receives messages"),
     ("members", "routing", "the kinds of all frames are numbered in one list"),
     ("routing", "monitors", "a reference watches its actor through what carries its messages"),
@@ -47,6 +47,9 @@ const AGAINST_IT: [(&str, &str, &str); 10] = [
     ("placing", "trees", "a child keeps its place in its tree, and trees place their children"),
     ("observe", "cluster", "a status query reads the state of every module"),
     ("extension", "builder", "extensions are added to a builder"),
+    ("builder", "keys", "the kinds that do not fit into the labels are listed at the start"),
+    ("cluster", "keys", "the lists of kinds follow the members, as the other modules do"),
+    ("error", "keys", "an error states the limit of kinds"),
 ];
 
 /// Compares the imports against the order with those that have a reason.

@@ -8,13 +8,14 @@ from collections import deque
 from collections.abc import Iterator
 from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import Any, Callable
+from typing import Any, Callable, NoReturn
 
 from .._runtime.errors import SerializationError
 from . import values
 from .errors import Fatal, described
 from .limits import ANSWER_BYTES, RESULT_BYTES_MAX, STREAM_BYTES_MAX
 from .loop import log
+from .reading import Mismatch
 from .step_errors import record_of
 from .steps import Body, Duration, Step, checked_amounts, milliseconds
 
@@ -157,7 +158,7 @@ async def settled_output(step: Step, stated: bytes) -> dict[str, Any]:
     """Returns what a step records for the output that an operator has stated, or why it refuses that."""
     try:
         if (convert := step.options.settled_by) is None:
-            output = values.decode_sent(stated, step.returns, is_new=True)
+            output = values.decode_sent(stated, step.returns, is_new=True, warn=_refuse)
         else:
             output = await call_anywhere(partial(convert, values.decode(stated, Any)))
         return {"Ok": values.encode(output, step.returns, "it", RESULT_BYTES_MAX)}
@@ -166,6 +167,11 @@ async def settled_output(step: Step, stated: bytes) -> dict[str, Any]:
         return {
             "Err": described(error) if is_converted else f"it is {values.problem_of(error, step.returns)}"
         }
+
+
+def _refuse(doubt: str) -> NoReturn:
+    """A misspelt field would otherwise get its default, while the operator can still correct it."""
+    raise Mismatch(doubt)
 
 
 async def _outcome(workflow: str, step: Step, body: Body, run: StepRun) -> dict[str, Any]:

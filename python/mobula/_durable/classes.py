@@ -135,6 +135,7 @@ def _texts(kind: type, attribute: str, names: Any) -> frozenset[str]:
         raise TypeError(f'`{kind.__name__}.{attribute}` must be a tuple of names such as ("old",)')
     return frozenset(names)
 
+
 def path_of(kind: type) -> str:
     """The name of a class with that of its module, for `class_at`."""
     return f"{kind.__module__}:{kind.__qualname__}"

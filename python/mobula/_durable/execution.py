@@ -23,7 +23,7 @@ from .kept import Kept
 from .limits import ANSWER_BYTES, PUBLISHED_BYTES_MAX
 from .loop import Loop, Timer, log
 from .randomness import Draws
-from .step_errors import step_failure
+from .step_errors import lost_class, step_failure
 from .steps import NO_OPTIONS, Options, Step, milliseconds
 
 # How often the tasks of a workflow are cancelled when it leaves memory.
@@ -288,6 +288,9 @@ class Execution:
             future.set_exception(OverBudget(fields["text"], step.name))
         else:
             record = None if fields.get("exception") is None else bytes(fields["exception"])
+            if lost := lost_class(record):
+                reason = f"step {step.number} has raised {lost}, a class that the code no longer has"
+                self.differ(reason, "keep its old name, as `Old = New` does, and deploy")
             future.set_exception(step_failure(fields["text"], step.name, fields["is_unknown"], record))
 
     def _decoded(self, step: Step, data: bytes) -> Any:

@@ -232,7 +232,8 @@ class Flow:
         """Stands where the code had a step, a signal or a child with this name, or a "sleep" or "now".
 
         A workflow whose history has that here goes past it, and for all others this does nothing. A retired
-        step without a result does not run again, and a child is waited for.
+        step without a result does not run again, and a child is waited for. If an attempt has begun and its
+        outcome is unknown, the workflow is stuck.
 
             await flow.retired("send_fax")
         """

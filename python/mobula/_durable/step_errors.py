@@ -6,6 +6,7 @@ Nothing is unpickled or imported, and no constructor of an exception runs.
 
 from __future__ import annotations
 
+import sys
 from contextlib import suppress
 from functools import cache
 from typing import Any
@@ -41,7 +42,7 @@ def record_of(error: BaseException) -> bytes | None:
     attributes.update(vars(error))
     record = {
         "is_fatal": is_fatal,
-        "classes": [path_of(kind) for kind in type(error).__mro__],
+        "classes": [path_of(kind) for kind in type(error).__mro__ if _is_at(path_of(kind), kind)],
         "args": [_stored(it) for it in error.args[:PARTS_MAX]],
         "attributes": {name: _stored(it) for name, it in list(attributes.items())[:PARTS_MAX]},
     }
@@ -62,6 +63,19 @@ def step_failure(text: str, step: str, is_unknown: bool, record: bytes | None) -
             vars(error).update(step=step, is_unknown=is_unknown, _text=text)
             return error
     return StepFailed(text, step, is_unknown)
+
+
+def lost_class(record: bytes | None) -> str | None:
+    """Returns a recorded class that its module no longer has, so that an `except` may not match it again."""
+    paths = values.unpacked(record)["classes"] if record else ()
+    return next((it for it in paths if it.partition(":")[0] in sys.modules and not _is_at(it)), None)
+
+
+def _is_at(path: str, kind: type | None = None) -> bool:
+    try:
+        return kind in (class_at(path), None)
+    except (LookupError, AttributeError, TypeError):
+        return False
 
 
 @cache

@@ -11,15 +11,21 @@ import sys
 import uuid
 from dataclasses import dataclass, field
 from random import random as draw
+from unittest.mock import patch
 from uuid import uuid4
 
 import mobula
+from mobula._durable.step_errors import lost_class, record_of
 from mobula._runtime.driver import find_binary
 
 from support import PATIENCE_S, TestCase
 
 log = logging.getLogger("shop")
 counter = itertools.count()
+
+
+class Declined(Exception):
+    pass
 
 
 @dataclass
@@ -79,6 +85,12 @@ class CrashTests(TestCase):
             test = mobula.CrashTest(calling, server.getsockname()[1])
             words = r"uses the network between steps \(test_workflow_differences.py:\d+\)"
             self.assertRaisesRegex(AssertionError, words, test.run, id)
+
+    def test_a_class_of_exceptions_that_has_lost_its_name_is_noticed(self):
+        record = record_of(Declined())
+        self.assertIsNone(lost_class(record))
+        with patch.dict(globals(), Declined=None):
+            self.assertEqual(lost_class(record), f"{__name__}:Declined")
 
     def test_a_signal_that_is_in_time_beats_a_timeout_through_every_crash(self):
         for seconds, expected in (8, "yes"), (12, "late"):

@@ -101,6 +101,7 @@ class Inbox(TestCase):
         self.assertRaises(mobula.WorkflowEnded, run.add_budget, {"tokens": 1})
 
     def test_signals_arrive_in_the_order_in_which_they_were_stored(self):
+        """FC-5"""
         gate = self.folder / "gate"
         run = app.race.start("race", str(gate))
         run.signal("c", "first")

@@ -37,7 +37,8 @@ impl Flow {
 
     /// Stands where the code had a step, a signal or a child with this name, or a `"sleep"` or `"now"`. A
     /// workflow whose history has that here goes past it, and for all others this does nothing. A retired step
-    /// without a result does not run again, and a child is waited for.
+    /// without a result does not run again, and a child is waited for. If an attempt has begun and its outcome is
+    /// unknown, the workflow is stuck.
     ///
     /// # Examples
     /// ```
@@ -97,7 +98,12 @@ impl Execution {
             return drop(self.child_result(step).await);
         }
         if progress.open.is_some() {
-            self.warn(&format!("step {step}, {site}, was retired while its outcome was unknown"));
+            // The code may go on to a step that replaces this one, and so repeat its effect.
+            let remedy = "deploy the code that began it, and retire the step once it has ended or is settled";
+            let reason = format!(
+                "step {step}, {site}, is retired, but has begun and its outcome is unknown"
+            );
+            return self.await_other_code(format!("{reason}\n{remedy}")).await;
         }
         self.state().finish(step, Err(StepError::Cancelled));
     }

@@ -1,6 +1,6 @@
 //! Replays the open workflows of a journal against the code of this program, before it is deployed.
 //!
-//! Invariant **DR-1**: a rehearsal runs the body of no step, and writes nothing to the journal.
+//! Invariant **WR-1**: a rehearsal runs the body of no step, and writes nothing to the journal.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

@@ -107,7 +107,7 @@ async fn a_scan_finds_work_without_a_query_for_each_kind() {
     assert!(requests < 1_000, "{requests}");
 }
 
-/// KL-1.
+/// KL-1, KL-2.
 #[tokio::test]
 async fn kinds_that_fit_are_published_as_in_earlier_releases() {
     let node = start(crowded(Durable::new(Journal::memory().await.unwrap()), 31)).await;

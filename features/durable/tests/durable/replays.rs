@@ -5,6 +5,7 @@ use std::time::Duration;
 use mobula_actors::Fault;
 use mobula_durable::{Durable, DurableNode, Flow, Status, Workflow, WorkflowError};
 
+use crate::shop::workflow;
 use crate::support::{Database, in_time, listed};
 
 on_both_databases!(a_check_names_what_an_edit_breaks_and_the_deploy_agrees);
@@ -38,6 +39,24 @@ impl<const EDIT: u8, const IS_STRICT: bool> Workflow for Order<EDIT, IS_STRICT> 
     }
 }
 
+workflow!(InDoubt = "test.renamed/1", |flow, _| {
+    Ok(flow.once().step("pay", |_| async { Err(Fault::unknown("no answer")) }).await?)
+});
+workflow!(Renamed = "test.renamed/1", |flow, n| {
+    flow.retired("pay").await;
+    Ok(flow.once().step("transfer", |_| async move { Ok(n) }).await?)
+});
+
+#[tokio::test]
+async fn retiring_a_step_in_doubt_does_not_let_its_successor_pay_again() {
+    let database = Database::sqlite();
+    let node = database.quick_node(Durable::workflow::<InDoubt>).await;
+    node.workflow::<InDoubt>("1").start(5).await.unwrap().result().await.unwrap_err();
+    node.stop().await;
+    let [finding] = findings::<Renamed>(&database).await.try_into().unwrap();
+    assert!(finding.ends_with("is retired, but has begun and its outcome is unknown"), "{finding}");
+}
+
 async fn findings<W: Workflow>(database: &Database) -> Vec<String> {
     let durable = Durable::new(database.journal().await).workflow::<W>();
     durable.check_workflows().await.unwrap().into_iter().map(|finding| finding.text).collect()
@@ -55,6 +74,7 @@ async fn finish<W: Workflow>(
     ended
 }
 
+/// WR-1.
 async fn a_check_names_what_an_edit_breaks_and_the_deploy_agrees(database: &Database) {
     let node = database.quick_node(Durable::workflow::<Order<FIRST>>).await;
     node.workflow::<Order<FIRST>>("1").start(()).await.unwrap();
@@ -87,7 +107,7 @@ async fn a_check_names_what_an_edit_breaks_and_the_deploy_agrees(database: &Data
 #[cfg(feature = "test-util")]
 #[test]
 fn a_retry_waits_for_the_longer_of_its_pause_and_what_the_step_asks_for() {
-    crate::shop::workflow!(Patient = "test.patient/1", |flow, _| {
+    workflow!(Patient = "test.patient/1", |flow, _| {
         let (began, hour) = (flow.now().await, Duration::from_hours(1));
         let ask = flow.retries(2).pauses(hour, 5 * hour).step("ask", |run| async move {
             run.retry_after(hour * 3 / 2);

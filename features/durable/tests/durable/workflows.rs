@@ -67,6 +67,7 @@ async fn changed_code_is_named_before_it_runs_and_can_be_forked(database: &Datab
     assert_eq!(listed(&journal, Status::Waiting).await.id, "7");
 }
 
+/// DS-1.
 async fn a_step_in_doubt_waits_for_an_operator(database: &Database) {
     let (node, journal) = (database.node(shop).await, database.journal().await);
     let result = async |id| node.workflow::<Payment>(id).start(5).await?.result().await;

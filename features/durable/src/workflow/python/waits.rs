@@ -1,7 +1,4 @@
-//! The signals and timers that foreign code waits for at a time, and the order in which they end.
-//!
-//! Invariant **FC-5**: signals are delivered in the order in which they were stored, and a timer ends between
-//! those that were stored before and after its deadline. This also holds after an outage, when all are due.
+//! The signals and timers that foreign code waits for at a time, and the order in which they end (FC-5).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
