@@ -42,7 +42,7 @@ def record_of(error: BaseException) -> bytes | None:
     attributes.update(vars(error))
     record = {
         "is_fatal": is_fatal,
-        "classes": [path_of(kind) for kind in type(error).__mro__ if _is_at(path_of(kind), kind)],
+        "classes": [path for kind in type(error).__mro__ if (path := _path_to(kind))],
         "args": [_stored(it) for it in error.args[:PARTS_MAX]],
         "attributes": {name: _stored(it) for name, it in list(attributes.items())[:PARTS_MAX]},
     }
@@ -50,14 +50,15 @@ def record_of(error: BaseException) -> bytes | None:
 
 
 def step_failure(text: str, step: str, is_unknown: bool, record: bytes | None) -> StepFailed:
-    """Returns a `StepFailed` that also has the nearest of the recorded classes which this process knows."""
+    """Returns a `StepFailed` that also has the recorded classes which this process knows."""
     if record is None:
         return StepFailed(text, step, is_unknown)
     stored = values.unpacked(record) if record else REFUSED_BY_ENTITY
-    for name in stored["classes"]:
+    known = [kind for path in stored["classes"] if (kind := _class_or_none(path))]
+    for first in range(len(known)):
         # Some classes cannot be extended, or cannot be made without their arguments.
         with suppress(Exception):
-            kind = _extended(class_at(name), stored["is_fatal"])
+            kind = _extended(tuple(known[first:]), stored["is_fatal"])
             error = kind.__new__(kind)
             _restore(error, stored)
             vars(error).update(step=step, is_unknown=is_unknown, _text=text)
@@ -68,22 +69,29 @@ def step_failure(text: str, step: str, is_unknown: bool, record: bytes | None) -
 def lost_class(record: bytes | None) -> str | None:
     """Returns a recorded class that its module no longer has, so that an `except` may not match it again."""
     paths = values.unpacked(record)["classes"] if record else ()
-    return next((it for it in paths if it.partition(":")[0] in sys.modules and not _is_at(it)), None)
+    return next((it for it in paths if it.partition(":")[0] in sys.modules and not _class_or_none(it)), None)
 
 
-def _is_at(path: str, kind: type | None = None) -> bool:
+def _path_to(kind: type) -> str | None:
+    """A class can claim the name of another. One that was made in a function has no path."""
+    if _class_or_none(path_of(kind)) is kind:
+        return path_of(kind)
+    members = getattr(sys.modules.get(kind.__module__), "__dict__", {})
+    return next((f"{kind.__module__}:{name}" for name, it in list(members.items()) if it is kind), None)
+
+
+def _class_or_none(path: str) -> type | None:
     try:
-        return kind in (class_at(path), None)
+        return class_at(path)
     except (LookupError, AttributeError, TypeError):
-        return False
+        return None
 
 
 @cache
-def _extended(kind: type, is_fatal: bool) -> type[StepFailed]:
-    if not issubclass(kind, Exception):
-        raise TypeError(kind)
-    wanted = (StepFailed, Fatal) if is_fatal else (StepFailed,)
-    bases = (*(it for it in wanted if not issubclass(kind, it)), kind)
+def _extended(kinds: tuple[type, ...], is_fatal: bool) -> type[StepFailed]:
+    kind = kinds[0]
+    wanted = (*((StepFailed, Fatal) if is_fatal else (StepFailed,)), *kinds)
+    bases = tuple(dict.fromkeys(it for it in wanted if not any(it in other.__mro__[1:] for other in wanted)))
     methods = {
         "__module__": StepFailed.__module__,
         "__str__": lambda error: error._text,

@@ -15,7 +15,7 @@ from unittest.mock import patch
 from uuid import uuid4
 
 import mobula
-from mobula._durable.step_errors import lost_class, record_of
+from mobula._durable.step_errors import lost_class, record_of, step_failure
 from mobula._runtime.driver import find_binary
 
 from support import PATIENCE_S, TestCase
@@ -91,6 +91,14 @@ class CrashTests(TestCase):
         self.assertIsNone(lost_class(record))
         with patch.dict(globals(), Declined=None):
             self.assertEqual(lost_class(record), f"{__name__}:Declined")
+
+    def test_an_exception_without_a_name_of_its_own_keeps_all_its_bases(self):
+        class Local(Declined, KeyError):
+            pass
+
+        failure = step_failure("no funds", "pay", False, record_of(Local()))
+        for kind in mobula.StepFailed, Declined, KeyError:
+            self.assertIsInstance(failure, kind)
 
     def test_a_signal_that_is_in_time_beats_a_timeout_through_every_crash(self):
         for seconds, expected in (8, "yes"), (12, "late"):
