@@ -1,6 +1,7 @@
 //! What a stream needs of a source.
 
 use bytes::Bytes;
+use mobula_actors::Fault;
 use serde::{Deserialize, Serialize};
 
 use crate::{Outcome, unknown_option};
@@ -29,6 +30,24 @@ pub trait Input: Send + Sync + 'static {
         Box::pin(async { Ok(1) })
     }
 
+    /// Returns the positions after which a stream begins that has never read this source. A partition without
+    /// one is read from its start. The stream stores the answer. This must not block its thread.
+    fn first_positions<'a>(&'a self, _stream: &'a str) -> Outcome<'a, Vec<(u32, Position)>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Returns for each partition the position before its first record from a time on, so that a stream can
+    /// be rewound. This must not block its thread.
+    fn positions_at(&self, _time: i64) -> Outcome<'_, Vec<(u32, Position)>> {
+        Box::pin(async { Err(Fault::permanent("it cannot be read from a time on")) })
+    }
+
+    /// Asks the server about how many records follow each position, or the start. A source that cannot tell
+    /// returns nothing. This must not block its thread.
+    fn lags<'a>(&'a self, _from: &'a [(u32, Option<Position>)]) -> Outcome<'a, Vec<(u32, u64)>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// Begins to read some partitions for a stream, each after a position or from its start. This and the
     /// reader run on a thread of their own, which they may block.
     fn open<'a>(
@@ -43,6 +62,12 @@ pub trait Reader: Send {
     /// Returns up to `limit` further records of a partition, without waiting for any. An idle stream calls
     /// this every few milliseconds. After a fault that is not permanent, it is called again.
     fn fetch(&mut self, partition: u32, limit: usize) -> Outcome<'_, Fetched>;
+
+    /// Returns what a person should know of the source and has not been told yet, such as a file that is left
+    /// out. Each is a sentence with its remedy.
+    fn take_warnings(&mut self) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Returns a position after the returned records that also skips entries which are no records, such as
     /// Kafka's transaction markers. If only those expire, no input is lost.

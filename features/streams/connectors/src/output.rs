@@ -49,6 +49,12 @@ pub trait Writer: Send {
     fn publish(&mut self, _round: u64) -> Outcome<'_, ()> {
         Box::pin(async { Ok(()) })
     }
+
+    /// Returns what a person should know of the sink and has not been told yet, such as a column whose type
+    /// has changed. Each is a sentence with its remedy.
+    fn take_warnings(&mut self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// An encoded result.
