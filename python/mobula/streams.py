@@ -16,10 +16,12 @@
 
 from ._streams.actors import Context
 from ._streams.connectors import archived, call, csv, jetstream, json_lines, kafka, parquet, postgres
-from ._streams.define import Place, Sink, Source, Stream
+from ._streams.define import Stream
 from ._streams.errors import StreamError, StreamStuck
 from ._streams.handles import Reading, StreamHandle, StreamStatus, find
 from ._streams.parts import Effect
+from ._streams.sinks import Sink
+from ._streams.sources import Place, Source
 from ._streams.windows import (
     Decayed,
     Session,

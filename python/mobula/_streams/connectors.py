@@ -7,9 +7,10 @@ from typing import Any, Callable
 
 from .._runtime.env import Path
 from .actors import check_function
-from .define import Place, Sink, Source
 from .parts import Effect, Part, Receiver
 from .running import Location
+from .sinks import Sink
+from .sources import Place, Source
 
 
 def json_lines(path: Path) -> Place:

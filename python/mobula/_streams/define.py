@@ -3,53 +3,21 @@
 from __future__ import annotations
 
 import operator
-from dataclasses import dataclass, replace
-from datetime import datetime
-from typing import Any, Callable, Literal, Union
+from typing import TYPE_CHECKING, Any, Callable
 
 from .._durable.steps import Duration, milliseconds
 from .._runtime.env import Path
 from .._runtime.options import parse_bytes
 from .._serving.replica import public_methods
 from . import running
-from .actors import check_class, check_function, field_names, keep_of, kind_of
-from .events import encode_event
+from .actors import check_class, field_names, keep_of, kind_of
 from .handles import StreamHandle, StreamStatus
-from .parts import Function, Part
+from .parts import Getter, Part, function_part, getter_part
+from .sinks import Sink, sink_spec
 from .stage import Stage
 
-#: The name of a field of the event, or a function of the event.
-Getter = Union[str, Callable[[Any], Any]]
-
-UNITS_NS = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
-
-
-@dataclass(frozen=True, repr=False)
-class Sink:
-    """The destination of events. Each method returns a new sink."""
-
-    _output: dict[str, Any]
-    _options: tuple[tuple[str, str], ...] = ()
-    _encode: Part | None = None
-    _key: Part | str | None = None
-
-    def encode(self, function: Callable[[Any], bytes | str]) -> Sink:
-        """Encodes the records for Kafka in place of JSON. An exception sets the event aside."""
-        return replace(self, _encode=_function(function, "encode"))
-
-    def key(self, key: Getter) -> Sink:
-        """Gives each record in Kafka a key, which also decides its partition."""
-        return replace(self, _key=_getter(key, "key"))
-
-    def upsert(self, *columns: str) -> Sink:
-        """Replaces the row in PostgreSQL that has the same values in these columns."""
-        if not all(isinstance(column, str) for column in columns):
-            raise TypeError('`upsert` takes the names of columns, as in `upsert("shop", "day")`')
-        return self.option("upsert", ",".join(columns))
-
-    def option(self, name: str, value: str | float) -> Sink:
-        """Sets an option of the connector, such as `security.protocol` for Kafka."""
-        return replace(self, _options=(*self._options, _option(name, value)))
+if TYPE_CHECKING:
+    from .sources import Place
 
 
 class Stream:
@@ -70,15 +38,15 @@ class Stream:
         """
         check_class(cls)
         stage = {"class": Part(Stage, cls), "kind": kind_of(cls), "keep": keep_of(cls)}
-        return self._add(by={"key": _getter(key, "by"), "fields": sorted(field_names(cls)), **stage})
+        return self._add(by={"key": getter_part(key, "by"), "fields": sorted(field_names(cls)), **stage})
 
     def map(self, function: Callable[[Any], Any]) -> Stream:
         """Replaces each event, and keeps its time."""
-        return self._add(map=_function(function, "map"))
+        return self._add(map=function_part(function, "map"))
 
     def filter(self, function: Callable[[Any], object]) -> Stream:
         """Drops the events for which the function returns something false."""
-        return self._add(filter=_function(function, "filter"))
+        return self._add(filter=function_part(function, "filter"))
 
     def ask(self, service: type | str, method: str | None = None, **options: Any) -> Stream:
         """Replaces the events by the answers of a method, which gets a list of up to 256 and returns as many.
@@ -95,7 +63,7 @@ class Stream:
 
     def write(self, sink: Sink | Place) -> Stream:
         """Writes the events to a sink in the order of their time, and passes them on."""
-        return self._add(write=_sink(sink))
+        return self._add(write=sink_spec(sink))
 
     def bad(self, sink: Sink | Place) -> Stream:
         """Writes the bad records of the whole stream, with `source`, `position`, `reason` and `record`."""
@@ -161,112 +129,7 @@ class Stream:
     def _divert(self, what: str, sink: Sink | Place) -> Stream:
         if any(what in call for call in self._calls):
             raise ValueError(f"a stream has only one sink for {what} records")
-        return self._add(**{what: _sink(sink)})
-
-
-class Source(Stream):
-    """The beginning of a stream. After `merge` or `then`, a setting goes to each source that lacks it."""
-
-    def decode(self, function: Callable[[bytes], Any]) -> Source:
-        """Decodes records in place of JSON, for example as Avro. An exception sets the record aside."""
-        return self._set(decode=_function(function, "decode"))
-
-    def time(self, time: Getter, unit: Literal["s", "ms", "us", "ns"] = "ms") -> Source:
-        """Takes the time of each event from it: a number of `unit` since 1970, a `datetime`, or ISO 8601.
-
-        A time without a zone is in UTC. The default is the broker's timestamp, or the moment of reading.
-        """
-        if unit not in UNITS_NS:
-            raise ValueError(f"`unit` is one of {', '.join(UNITS_NS)}, not {unit!r}")
-        return self._set(time=(_getter(time, "time"), UNITS_NS[unit]))
-
-    def disorder(self, disorder: Duration) -> Source:
-        """Makes events wait this long for earlier ones (default 0.1 s)."""
-        return self._set(disorder=milliseconds(disorder, "disorder"))
-
-    def idle_after(self, wait: Duration) -> Source:
-        """Lets event time advance without a partition that has been empty for this long.
-
-        By default, that happens at once if the newest event is less than a minute old, and otherwise after
-        10 s. With `math.inf`, only events move the time.
-        """
-        return self._set(idle_after=milliseconds(wait, "idle_after"))
-
-    def option(self, name: str, value: str | float) -> Source:
-        """Sets an option of the connector, such as `security.protocol` for Kafka."""
-        return self._set(option=_option(name, value))
-
-    def follow(self) -> Source:
-        """Waits for further lines and files instead of ending."""
-        return self._set(option=("follow", "true"))
-
-    def sorted(self) -> Source:
-        """Sorts JSON lines by their `time` first, so that none is late. The source must end."""
-        return self._set(sorted=None)
-
-    def merge(self, other: Source) -> Source:
-        """Adds the events of another source. A join is an actor that receives both."""
-        return self._set(merge=_source(other))
-
-    def then(self, time: float | str | datetime, live: Source) -> Source:
-        """Builds the state from the events of this source before `time`, without output, and continues with
-        those of `live` from then on. A number is in milliseconds since 1970. This source must end.
-        """
-        return self._set(then=(encode_event(time), _source(live)))
-
-    def archive(self, folder: Path) -> Source:
-        """Copies the records to a folder, with the order and the times in which they are handled."""
-        return self._set(archive=running.Location(folder))
-
-    def _set(self, **call: Any) -> Source:
-        return Source({**self._source, "calls": (*self._source["calls"], call)})
-
-
-class Place(Source):
-    """Files or a topic, which can be the source or a sink of a stream."""
-
-    def __init__(self, source: dict[str, Any], sink: Sink) -> None:
-        super().__init__(source)
-        self._sink = sink
-
-    def option(self, name: str, value: str | float) -> Place:
-        """Sets an option of the connector, such as `security.protocol` for Kafka."""
-        return Place(super().option(name, value)._source, self._sink.option(name, value))
-
-    def encode(self, function: Callable[[Any], bytes | str]) -> Sink:
-        """See `Sink.encode`."""
-        return self._sink.encode(function)
-
-    def key(self, key: Getter) -> Sink:
-        """See `Sink.key`."""
-        return self._sink.key(key)
-
-
-def _function(function: Callable[[Any], Any], purpose: str) -> Part:
-    check_function(function, f"the argument of `{purpose}`", "event")
-    return Part(Function, function, purpose)
-
-
-def _getter(getter: Getter, purpose: str) -> Part | str:
-    return getter if isinstance(getter, str) else _function(getter, purpose)
-
-
-def _option(name: str, value: str | float) -> tuple[str, str]:
-    return name, str(value).lower() if isinstance(value, bool) else str(value)
-
-
-def _source(source: Source) -> dict[str, Any]:
-    if not isinstance(source, Source):
-        raise TypeError("only sources can be joined: do so before `by`, `map` and the other steps")
-    return source._source
-
-
-def _sink(sink: Sink | Place) -> dict[str, Any]:
-    sink = sink._sink if isinstance(sink, Place) else sink
-    if not isinstance(sink, Sink):
-        examples = "`json_lines`, `parquet`, `kafka`, `postgres` or `call`, without the settings of a source"
-        raise TypeError(f"a {type(sink).__name__} is no sink: use {examples}")
-    return {name[1:]: value for name, value in vars(sink).items()}
+        return self._add(**{what: sink_spec(sink)})
 
 
 def _method_of(cls: type, method: str | None) -> str:

@@ -5,14 +5,18 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterable
-from typing import Any, Callable
+from typing import Any, Callable, Union
 
 from msgspec import Struct
 
 from .._durable.errors import Fatal
+from .actors import check_function
 from .cursor import Cursor
 from .errors import StreamStuck, explained
 from .events import encode_event, encode_plain
+
+#: The name of a field of the event, or a function of the event.
+Getter = Union[str, Callable[[Any], Any]]
 
 
 class Effect(Struct, frozen=True):
@@ -31,6 +35,15 @@ class Part:
 
     def __init__(self, runner: type, *args: Any) -> None:
         self.runner, self.args = runner, args
+
+
+def function_part(function: Callable[[Any], Any], purpose: str) -> Part:
+    check_function(function, f"the argument of `{purpose}`", "event")
+    return Part(Function, function, purpose)
+
+
+def getter_part(getter: Getter, purpose: str) -> Part | str:
+    return getter if isinstance(getter, str) else function_part(getter, purpose)
 
 
 def numbered(definition: Any) -> tuple[Any, list[Part]]:

@@ -1,5 +1,6 @@
 //! The typed methods with which programs define streams.
 
+mod archives;
 #[cfg(any(feature = "kafka", feature = "nats"))]
 mod brokers;
 mod call;

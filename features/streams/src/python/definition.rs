@@ -1,19 +1,18 @@
 //! Makes a stream of the calls that `python/mobula/_streams/define.py` has recorded.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use serde::Deserialize;
 
-use super::connectors::{InputSpec, SinkSpec};
+use super::Json;
+use super::connectors::SinkSpec;
 use super::process::{Code, encode};
+use super::sources::SourceSpec;
 use super::stage::Class;
-use super::steps::{Getter, Purpose, Steps, Unskipped, characters_of};
-use super::{Json, fields};
-use crate::define::{Source, Stream, set_on_sources};
-use crate::graph::{Graph, Layout};
+use super::steps::{Getter, Purpose, Steps, Unskipped};
+use crate::define::Stream;
+use crate::graph::Graph;
 use crate::status::SetAside;
 use crate::steps::Step;
 use crate::steps::plain::each;
@@ -23,27 +22,6 @@ use crate::time::Millis;
 pub(super) struct Definition {
     source: SourceSpec,
     calls: Vec<StreamCall>,
-}
-
-#[derive(Deserialize)]
-struct SourceSpec {
-    input: InputSpec,
-    calls: Vec<SourceCall>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum SourceCall {
-    Decode(Getter),
-    Time(Getter, u32),
-    Disorder(u64),
-    IdleAfter(u64),
-    Option(String, String),
-    Merge(SourceSpec),
-    /// The time is JSON.
-    Then(String, SourceSpec),
-    Archive(PathBuf),
-    Sorted,
 }
 
 #[derive(Deserialize)]
@@ -69,67 +47,11 @@ enum StreamCall {
     CheckpointInterval(u64),
 }
 
-/// How the records of one of the merged sources become events.
-#[derive(Default)]
-struct Decoder {
-    decode: Option<Getter>,
-    time: Option<(Getter, u32)>,
-}
-
 impl Definition {
     pub(super) fn build(&self, code: &Arc<Code>) -> Stream<Json> {
-        let (source, decoders) = self.source.build();
-        let mut graph = Stream::from(source).graph;
-        for (source, decoder) in graph.sources.iter_mut().zip(decoders) {
-            source.decode = decoder.step(source.layout, code);
-        }
+        let mut graph = self.source.graph(code);
         self.calls.iter().for_each(|call| call.apply(&mut graph, code));
         Stream::of(graph)
-    }
-}
-
-impl SourceSpec {
-    fn build(&self) -> (Source<Json>, Vec<Decoder>) {
-        let mut decoders = vec![Decoder::default()];
-        let source = self
-            .calls
-            .iter()
-            .fold(self.input.source(), |source, call| call.apply(source, &mut decoders));
-        (source, decoders)
-    }
-}
-
-impl SourceCall {
-    /// The source gets stand-ins for the functions, so that it can check whether it needs them.
-    fn apply(&self, mut source: Source<Json>, decoders: &mut Vec<Decoder>) -> Source<Json> {
-        let mut added = |other: &SourceSpec| {
-            let (other, more) = other.build();
-            decoders.extend(more);
-            other
-        };
-        match self {
-            Self::Decode(function) => {
-                set_on_sources(decoders, |decoder| &mut decoder.decode, function);
-                source.decode(|_| Ok(Json::default()))
-            }
-            Self::Time(time, unit_ns) => {
-                set_on_sources(decoders, |decoder| &mut decoder.time, &(time.clone(), *unit_ns));
-                source.time(|_| 0)
-            }
-            Self::Disorder(ms) => source.disorder(Duration::from_millis(*ms)),
-            Self::IdleAfter(ms) => source.idle_after(Duration::from_millis(*ms)),
-            Self::Option(name, value) => source.option(name, value),
-            Self::Merge(other) => source.merge(added(other)),
-            Self::Then(time, live) => match fields::time(time, 1_000_000) {
-                Ok(time) => source.then(time, added(live)),
-                Err(why) => {
-                    source.mistakes.push(format!("in `then`, {why}"));
-                    source
-                }
-            },
-            Self::Sorted => source.sorted(),
-            Self::Archive(folder) => source.archive(folder),
-        }
     }
 }
 
@@ -164,21 +86,6 @@ impl StreamCall {
                 graph.checkpoint_interval = Some(Duration::from_millis(*ms))
             }
         }
-    }
-}
-
-impl Decoder {
-    fn step(self, layout: Layout, code: &Arc<Code>) -> Box<dyn Step> {
-        let is_json = self.decode.is_none();
-        let mut steps = vec![each("decoding", move |_, record: Bytes, _| {
-            let text =
-                if is_json { fields::checked(&record)? } else { encode(&characters_of(&record)) };
-            Ok(Some(Json::of(text)))
-        })];
-        steps.extend(self.decode.map(|function| function.step(Purpose::Decode, code)));
-        let time = self.time.filter(|_| layout != Layout::Archive);
-        steps.extend(time.map(|(time, unit_ns)| time.step(Purpose::Time { unit_ns }, code)));
-        Box::new(Steps(steps))
     }
 }
 

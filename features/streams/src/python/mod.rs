@@ -10,6 +10,7 @@ mod definition;
 mod fields;
 mod process;
 mod requests;
+mod sources;
 mod stage;
 mod steps;
 
