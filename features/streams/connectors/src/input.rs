@@ -25,6 +25,11 @@ pub trait Input: Send + Sync + 'static {
         false
     }
 
+    /// Whether its records come in batches with long pauses between them, as the files of a folder do.
+    fn comes_in_batches(&self) -> bool {
+        false
+    }
+
     /// Returns the number of partitions, within about 10 s. This must not block its thread.
     fn partitions(&self) -> Outcome<'_, u32> {
         Box::pin(async { Ok(1) })

@@ -50,6 +50,12 @@ pub trait Writer: Send {
         Box::pin(async { Ok(()) })
     }
 
+    /// Returns the index of the item for which the last [`write`](Self::write) has failed permanently, if one
+    /// item is to blame. An operator can then skip it.
+    fn refused_item(&self) -> Option<usize> {
+        None
+    }
+
     /// Returns what a person should know of the sink and has not been told yet, such as a column whose type
     /// has changed. Each is a sentence with its remedy.
     fn take_warnings(&mut self) -> Vec<String> {
