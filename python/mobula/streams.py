@@ -15,25 +15,15 @@
 """
 
 from ._streams.actors import Context
+from ._streams.closing import Session, Tumbling, session, tumbling
 from ._streams.connectors import archived, call, csv, jetstream, json_lines, kafka, parquet, postgres
 from ._streams.define import Stream
-from ._streams.errors import StreamError, StreamStuck
+from ._streams.errors import StreamError, StreamStuck, TryAgain
 from ._streams.handles import Reading, StreamHandle, StreamStatus, find
 from ._streams.parts import Effect
 from ._streams.sinks import Sink
 from ._streams.sources import Place, Source
-from ._streams.windows import (
-    Decayed,
-    Session,
-    Sliding,
-    Stats,
-    Tumbling,
-    Window,
-    decayed,
-    session,
-    sliding,
-    tumbling,
-)
+from ._streams.windows import Decayed, Sliding, Stats, Window, decayed, sliding
 
 __all__ = [
     "Context",
@@ -51,6 +41,7 @@ __all__ = [
     "StreamHandle",
     "StreamStatus",
     "StreamStuck",
+    "TryAgain",
     "Tumbling",
     "Window",
     "archived",

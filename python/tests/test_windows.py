@@ -11,8 +11,8 @@ from math import inf, nan
 from pathlib import Path
 from struct import pack
 
-from mobula._streams import windows
-from mobula._streams.windows import Decayed, Session, Sliding, Stats, Tumbling, Window
+from mobula import streams
+from mobula.streams import Decayed, Session, Sliding, Stats, Tumbling, Window
 
 VECTORS = Path(__file__).parents[2] / "features/streams/tests/windows.json"
 KINDS = {"sliding": Sliding, "tumbling": Tumbling, "session": Session, "decayed": Decayed}
@@ -95,6 +95,12 @@ class Windows(unittest.TestCase):
             self.assertEqual(json.dumps(window.dump()), text)
             self.assertEqual(kind.load(json.loads(text)), window)
 
+    def test_closed_windows_keep_their_stored_form(self):
+        window = Tumbling.load([10, 10, [10, 20, 1, 2.0, 2.0, 2.0]])
+        window.add(9, 1)
+        self.assertEqual(window.close(20), Window(10, 20, Stats(1, 2, 2, 2)))
+        self.assertEqual(window.dump(), [10, 10, 3, [[10, 20, 1, False, 1, 2, 2, 2]], [], None])
+
     def test_a_sliding_window_of_format_1_is_read(self):
         window = Sliding.load([1000, [0, 2.0], [500, 2, 6.0, 2.0, 4.0]])
         self.assertEqual((window.at(999), window.at(1000)), (Stats(3, 8, 2, 4), Stats(2, 6, 2, 4)))
@@ -108,7 +114,7 @@ class Windows(unittest.TestCase):
 
     def test_each_state_gets_its_own_window(self):
         for name, kind in KINDS.items():
-            declared = getattr(windows, name)(days=0.5)
+            declared = getattr(streams, name)(days=0.5)
 
             @dataclass
             class State:
@@ -119,4 +125,4 @@ class Windows(unittest.TestCase):
 
     def test_a_length_is_checked_where_it_is_declared(self):
         for length in ({}, {"hours": -1}, {"milliseconds": 0.2}, {"days": inf}, {"days": nan}):
-            self.assertRaisesRegex(ValueError, "at least 1 ms", windows.sliding, **length)
+            self.assertRaisesRegex(ValueError, "at least 1 ms", streams.sliding, **length)

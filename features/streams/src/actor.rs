@@ -6,6 +6,7 @@ use mobula_actors::{Fault, Wire};
 use serde::Serialize;
 
 use crate::time::Millis;
+use crate::windows::{Findings, Origin, Setting};
 
 /// The state of one key in a stage of a stream, and what events do to it.
 ///
@@ -70,8 +71,10 @@ pub trait StreamActor: Default + Wire {
 pub struct StreamContext<A: StreamActor> {
     pub(crate) key: String,
     pub(crate) time: Millis,
-    pub(crate) outputs: Vec<A::Out>,
+    /// Each has the window that `wake` had closed last when it was emitted.
+    pub(crate) outputs: Vec<(A::Out, Option<Origin>)>,
     pub(crate) orders: Vec<Order>,
+    is_timer: bool,
 }
 
 /// A change to the entry of a key, which is made if the handler succeeds.
@@ -83,25 +86,50 @@ pub(crate) enum Order {
 }
 
 impl<A: StreamActor> StreamContext<A> {
+    pub(crate) fn new(key: String) -> Self {
+        Self { key, time: 0, outputs: Vec::new(), orders: Vec::new(), is_timer: false }
+    }
+
+    /// Prepares for a handler, and drops what a failed one has left.
+    #[inline]
+    pub(crate) fn begin(&mut self, time: Millis, is_timer: bool) {
+        (self.time, self.is_timer) = (time, is_timer);
+        self.outputs.clear();
+        self.orders.clear();
+    }
+
     /// Returns the key of this actor.
     #[must_use]
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// Returns the time of the event or timer. For a late event, this is the watermark that it has missed.
+    /// Returns the time of the event or timer. A late event keeps its own time, so times can step back.
     #[must_use]
     pub fn time(&self) -> Millis {
         self.time
     }
 
-    /// Passes an event on, with the current time.
+    /// Returns how many results of the same window have come before this one, which replaces them. In `wake`,
+    /// that is about the window that was closed last. In `handle`, it is about the event, and 0 unless the event
+    /// follows from a window of an earlier stage.
+    #[must_use]
+    pub fn revision(&self) -> u32 {
+        Findings::note(|findings| findings.has_seen_revision = true);
+        let window =
+            if self.is_timer { Findings::last_closed() } else { Setting::current().origin };
+        window.map_or(0, |window| window.revision)
+    }
+
+    /// Passes an event on, with the current time. After `wake` has closed a window, the event is the result of
+    /// that window, and has its last millisecond as its time.
     pub fn emit(&mut self, event: A::Out) {
-        self.outputs.push(event);
+        self.outputs.push((event, self.is_timer.then(Findings::last_closed).flatten()));
     }
 
     /// Runs [`StreamActor::wake`] at an event time, before any event of that time. A key can have many
-    /// timers, but only one for each time. A time that is not in the future stands for the next millisecond.
+    /// timers, but only one for each time. A time that is not after [`time`](Self::time) stands for the
+    /// next millisecond.
     pub fn wake_at(&mut self, time: Millis) {
         self.orders.push(Order::WakeAt(time.max(self.time.saturating_add(1))));
     }

@@ -8,8 +8,9 @@ use mobula_command::{ConnectArgs, ObserveArgs, learn_members, printable, silent_
 use mobula_net::{Rights, Verb};
 use serde_json::json;
 
-use crate::protocol::{Action, label};
-use crate::service::{Streams, StreamsNode};
+use crate::error::StreamError;
+use crate::protocol::{Action, Rewind, label};
+use crate::service::{StreamRef, Streams, StreamsNode};
 use crate::status::StreamStatus;
 use crate::time::{Millis, age};
 
@@ -40,6 +41,17 @@ enum Command {
     Skip(Target),
     /// Lets a stuck stream continue, with the consequence that its status names.
     Accept(Target),
+    /// Deletes the state of a stream, and reads its brokers again from a time on.
+    Rewind {
+        #[command(flatten)]
+        target: Target,
+        /// The time, as in `2026-03-01T12:00:00Z` or in milliseconds since 1970.
+        #[arg(long, value_name = "TIME", value_parser = time)]
+        to: Millis,
+        /// Writes no output until the stream is back at its watermark, so that only the state is built anew.
+        #[arg(long)]
+        quiet: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -61,12 +73,19 @@ pub fn streams(args: &StreamsArgs) -> Result<String, Box<dyn Error>> {
         Some(Command::Retry(target)) => repair(target, Action::Retry),
         Some(Command::Skip(target)) => repair(target, Action::Skip),
         Some(Command::Accept(target)) => repair(target, Action::Accept),
+        Some(Command::Rewind { target, to, quiet }) => {
+            let output = if *quiet { Rewind::Quiet } else { Rewind::Repeat };
+            request(target, "reads its sources again", async |stream| {
+                stream.rewind(*to, output).await
+            })
+        }
     }
 }
 
 fn list(args: &ObserveArgs, only: Option<&str>) -> Result<String, Box<dyn Error>> {
     let answers = args.query(async |peer, timeout| peer.extension::<Streams>(timeout).await)?;
-    let mut streams: Vec<_> = answers.nodes.into_values().flatten().collect();
+    let mut streams: Vec<_> =
+        answers.nodes.into_values().flatten().map(StreamStatus::unpacked).collect();
     streams.retain(|stream| only.is_none_or(|name| name == stream.name));
     streams.sort_by(|a, b| a.name.cmp(&b.name));
     if let Some(name) = only.filter(|_| streams.is_empty()) {
@@ -80,7 +99,15 @@ fn list(args: &ObserveArgs, only: Option<&str>) -> Result<String, Box<dyn Error>
     Ok(overview(&streams) + &details + &silent_text(&answers.silent))
 }
 
-fn repair(Target { stream, cluster }: &Target, action: Action) -> Result<String, Box<dyn Error>> {
+fn repair(target: &Target, action: Action) -> Result<String, Box<dyn Error>> {
+    request(target, "starts again from its checkpoint", async |stream| stream.repair(action).await)
+}
+
+fn request(
+    Target { stream, cluster }: &Target,
+    effect: &str,
+    ask: impl AsyncFnOnce(StreamRef) -> Result<(), StreamError>,
+) -> Result<String, Box<dyn Error>> {
     let builder = cluster.builder(Rights::of([Verb::Members, Verb::Message]))?.visitor();
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let node = builder.start().await?;
@@ -89,13 +116,10 @@ fn repair(Target { stream, cluster }: &Target, action: Action) -> Result<String,
         } else if !node.members().iter().any(|member| member.labels.contains(&label(stream))) {
             Err(unknown(stream))
         } else {
-            node.stream(stream)
-                .repair(action)
-                .await
-                .map_err(|error| printable(&error.to_string()).into())
+            ask(node.stream(stream)).await.map_err(|error| printable(&error.to_string()).into())
         };
         node.stop().await;
-        result.map(|()| format!("{stream} starts again from its checkpoint\n"))
+        result.map(|()| format!("{stream} {effect}\n"))
     })
 }
 
@@ -131,7 +155,12 @@ fn overview(streams: &[StreamStatus]) -> String {
     let reasons = streams
         .iter()
         .filter_map(|it| Some(format!("{} is {}: {}", it.name, it.state, it.reason.as_ref()?)));
-    reasons.fold(titled(header, rows), |text, reason| text + &printable(&reason) + "\n")
+    let warnings = streams
+        .iter()
+        .flat_map(|it| it.warnings.iter().map(|text| format!("{} warns: {text}", it.name)));
+    reasons
+        .chain(warnings)
+        .fold(titled(header, rows), |text, reason| text + &printable(&reason) + "\n")
 }
 
 fn details(stream: &StreamStatus) -> String {
@@ -176,6 +205,18 @@ fn ago(time: Option<Millis>) -> String {
         Some(seconds @ ..7_200.0) => format!("{:.0} min ago", seconds / 60.0),
         Some(seconds @ ..172_800.0) => format!("{:.0} h ago", seconds / 3_600.0),
         Some(seconds) => format!("{:.0} days ago", seconds / 86_400.0),
+    }
+}
+
+fn time(text: &str) -> Result<Millis, String> {
+    match text.parse() {
+        Ok(..100_000_000_000) => {
+            Err("this looks like seconds: give milliseconds since 1970".into())
+        }
+        Ok(millis) => Ok(millis),
+        Err(_) => chrono::DateTime::parse_from_rfc3339(text)
+            .map(|it| it.timestamp_millis())
+            .map_err(|why| format!("{why}: write it as in 2026-03-01T12:00:00Z")),
     }
 }
 

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use mobula_connectors::{Outcome, Output};
 use serde::{Deserialize, Serialize};
 
-use crate::batch::{self, Batch};
+use crate::batch::{self, Batch, Unsendable};
+use crate::steps::Scope;
 use crate::time::Millis;
 
 pub(crate) enum Destination {
@@ -19,13 +20,30 @@ pub(crate) enum Destination {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Encoded(pub(crate) Option<Bytes>, pub(crate) Bytes);
 
+/// How the keys of effects are formed, with the name that tells their stream from all others.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Naming {
+    Present(Arc<str>),
+    /// The round was recorded before version 3 of the format, and may have been delivered then.
+    Former(Arc<str>),
+}
+
+/// How a function gets its results.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pace {
+    Full,
+    /// The batches begin with one result, and double. Only a failure for a single result ends the delivery.
+    Searching,
+}
+
 /// The function of a sink, with the type of its events erased.
 pub(crate) trait Receiver: Send + Sync {
     /// Returns a copy of the events from a time on.
-    fn copy(&self, events: &mut Batch, from: Millis) -> Batch;
-    fn decode(&self, bytes: &[u8]) -> Result<Batch, String>;
+    fn copy(&self, events: &mut Batch, sink: usize, from: Millis, scope: &mut Scope) -> Batch;
+    fn decode(&self, bytes: &[u8]) -> Result<Batch, Unsendable>;
     /// Calls the function, and removes the results that it has accepted.
-    fn receive<'a>(&'a self, stream: Arc<str>, results: &'a mut Batch) -> Outcome<'a, ()>;
+    fn receive<'a>(&'a self, naming: Naming, pace: Pace, results: &'a mut Batch)
+    -> Outcome<'a, ()>;
 }
 
 impl Destination {
@@ -45,7 +63,7 @@ impl Destination {
     }
 
     /// Decodes results from another node.
-    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Batch, String> {
+    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Batch, Unsendable> {
         match self {
             Self::Connector(_) => batch::decode::<Encoded>(bytes),
             Self::Function(function) => function.decode(bytes),

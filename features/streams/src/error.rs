@@ -24,6 +24,38 @@ pub enum StreamError {
     Unavailable(String),
 }
 
+/// What the function of `decode` or `encode` returns if it cannot decide now, for example because a schema
+/// registry is down. The stream waits with this reason, and calls the function again.
+///
+/// # Examples
+/// ```
+/// use mobula_streams::{Source, TryAgain};
+/// # fn schema_of(_: &[u8]) -> std::io::Result<u8> { Ok(0) }
+///
+/// let payments = Source::json_lines("inbox/").decode(|record| {
+///     let schema = schema_of(record).map_err(TryAgain::new)?;
+///     Ok((schema, record.to_vec()))
+/// });
+/// ```
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{TRY_AGAIN}{0}")]
+pub struct TryAgain(String);
+
+/// A fault keeps only the text of its error.
+const TRY_AGAIN: &str = "the stream has to try again: ";
+
+impl TryAgain {
+    /// Creates one with the reason that the status shows.
+    pub fn new(reason: impl std::fmt::Display) -> Self {
+        Self(reason.to_string())
+    }
+
+    /// Returns the reason, if the text of a fault is that of this error.
+    pub(crate) fn reason_in(text: &str) -> Option<&str> {
+        text.split_once(TRY_AGAIN).map(|(_, reason)| reason)
+    }
+}
+
 /// Why an attempt to run a stream ends early.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Halt {
@@ -58,6 +90,12 @@ pub(crate) enum Repair {
     Reopen,
     /// Drops the state of a kind that is no stage any more.
     ForgetKind(String),
+    /// Checks the states of a kind after each event: those of all keys in the rounds so far, and that of this
+    /// key from then on.
+    CheckStates {
+        kind: String,
+        key: String,
+    },
 }
 
 pub(crate) type Work<'a, T> = BoxFuture<'a, Result<T, Halt>>;
@@ -65,6 +103,12 @@ pub(crate) type Work<'a, T> = BoxFuture<'a, Result<T, Halt>>;
 impl Halt {
     pub(crate) fn stuck(reason: impl Into<String>) -> Self {
         Self::Stuck { reason: reason.into(), repair: None }
+    }
+
+    /// Returns the halt for a key whose state cannot be stored or read.
+    pub(crate) fn of_key(kind: &str, key: &str, reason: String) -> Self {
+        let repair = Repair::CheckStates { kind: kind.to_owned(), key: key.to_owned() };
+        Self::Stuck { reason, repair: Some(repair) }
     }
 
     /// Turns the fault of a connector into a halt that names it.

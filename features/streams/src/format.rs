@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mobula_connectors::Position;
 use serde::{Deserialize, Serialize};
 
-use crate::batch::{PartitionId, Stamp};
+use crate::batch::{PartitionId, Stamp, hash};
 use crate::status::SetAside;
 use crate::time::{Millis, NEVER};
 
@@ -19,8 +19,7 @@ pub(crate) const SHARDS: usize = 256;
 /// actors would take as long as a small handler.
 #[inline]
 pub(crate) fn shard_of(key: &str) -> u8 {
-    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    (key.bytes().fold(0xcbf2_9ce4_8422_2325, step).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8
+    (hash(key.bytes()).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8
 }
 
 #[derive(Serialize, Deserialize)]
@@ -52,6 +51,41 @@ pub(crate) struct History {
     pub(crate) skipped: Vec<Stamp>,
     /// Up to this round, any number of records may be bad.
     pub(crate) tolerated_until: u64,
+    /// The last round that was recorded before version 3, or `None` until that version has opened this.
+    #[serde(default)]
+    pub(crate) former_until: Option<u64>,
+    #[serde(default)]
+    pub(crate) checked: Checked,
+    /// For each source that is not read from its start, the positions after which it is read.
+    #[serde(default)]
+    pub(crate) starts: BTreeMap<String, Vec<(u32, Position)>>,
+    #[serde(default)]
+    pub(crate) rewound: Option<Rewound>,
+}
+
+/// The states that are checked after each event, so that an event is set aside if no checkpoint could store them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Checked {
+    /// Kinds and keys.
+    pub(crate) keys: Vec<(String, String)>,
+    /// Up to this round, all keys of these kinds are checked.
+    pub(crate) until: u64,
+}
+
+/// What operators have asked for, as readers and workers need it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Repairs {
+    pub(crate) skipped: Vec<Stamp>,
+    pub(crate) checked: Checked,
+}
+
+/// How far a stream had come before it was rewound.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Rewound {
+    /// The archive has all events up to this watermark.
+    pub(crate) from: Millis,
+    /// Up to this watermark, the other sinks get nothing.
+    pub(crate) quiet_until: Millis,
 }
 
 /// A portion of the input, with everything that a clock has decided about it.
@@ -117,6 +151,8 @@ pub(crate) struct Totals {
     pub(crate) late: u64,
     pub(crate) bad: u64,
     pub(crate) latest_bad: VecDeque<SetAside>,
+    #[serde(default)]
+    pub(crate) left_out: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -130,6 +166,8 @@ pub(crate) enum Section {
     Partition(PartitionId, Progress),
     /// Records that wait for the watermark, each with its time and offset.
     Held(PartitionId, Vec<(Millis, u64, Bytes)>),
+    /// The same for late records, each of which has its own time as well.
+    HeldLate(PartitionId, Vec<(Millis, Millis, u64, Bytes)>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -150,10 +188,31 @@ pub(crate) struct Progress {
     pub(crate) reached: Millis,
 }
 
+impl Repairs {
+    #[inline]
+    pub(crate) fn checks(&self, kind: &str, key: &str, round: u64) -> bool {
+        let Checked { keys, until } = &self.checked;
+        keys.iter().any(|it| it.0 == kind && (round <= *until || it.1 == key))
+    }
+}
+
 impl Tick {
     /// Returns the time up to which events and timers are handled in this round.
     pub(crate) fn until(&self) -> Millis {
         if self.is_last { Millis::MAX } else { self.watermark }
+    }
+}
+
+impl Default for Tick {
+    fn default() -> Self {
+        Self {
+            number: 0,
+            watermark: NEVER,
+            is_last: false,
+            ends_early: false,
+            newest: Newest { time: NEVER, at: 0 },
+            checkpoint: None,
+        }
     }
 }
 
@@ -173,14 +232,7 @@ impl Checkpoint {
 impl Default for Checkpoint {
     fn default() -> Self {
         Self {
-            tick: Tick {
-                number: 0,
-                watermark: NEVER,
-                is_last: false,
-                ends_early: false,
-                newest: Newest { time: NEVER, at: 0 },
-                checkpoint: None,
-            },
+            tick: Tick::default(),
             taken_at: None,
             parts: 0..0,
             shards_since: vec![0; SHARDS],
@@ -199,6 +251,7 @@ impl Section {
             Self::Keys { keys, .. } => keys.len(),
             Self::Partition(..) => 64,
             Self::Held(_, records) => records.iter().map(|(.., record)| 16 + record.len()).sum(),
+            Self::HeldLate(_, records) => records.iter().map(|(.., it)| 24 + it.len()).sum(),
         }
     }
 }

@@ -4,15 +4,21 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use mobula_actors::Wire;
 use mobula_connectors::Input;
 
 use crate::destination::Destination;
 use crate::limits::{
-    BAD_SHARE_DEFAULT, CHECKPOINT_INTERVAL, CHECKPOINT_INTERVAL_WITH_FILES, MEMORY_BYTES_DEFAULT,
-    NAME_BYTES_MAX, STAGES_MAX, WORKERS_MAX,
+    BAD_SHARE_DEFAULT, CHECKPOINT_INTERVAL, CHECKPOINT_INTERVAL_WITH_FILES, DEADLINE_DEFAULT,
+    MEMORY_BYTES_DEFAULT, NAME_BYTES_MAX, STAGES_MAX, WORKERS_MAX,
 };
+use crate::steps::plain::flatten;
 use crate::steps::{Keyed, Step};
 use crate::time::{Millis, NEVER};
+use crate::windows::Lateness;
+
+/// The version of what sites tell each other. Nodes of other versions get no share of the work.
+const SITES_VERSION: u8 = 3;
 
 pub(crate) struct Graph {
     pub(crate) sources: Vec<SourceSpec>,
@@ -29,6 +35,10 @@ pub(crate) struct Graph {
     pub(crate) output_from: Millis,
     pub(crate) bad_share: f64,
     pub(crate) memory_bytes: u64,
+    pub(crate) lateness: Lateness,
+    pub(crate) deadline: Duration,
+    /// The number of steps that turn one event into several.
+    flattenings: usize,
     pub(crate) workers_per_node: Option<usize>,
     pub(crate) checkpoint_interval: Option<Duration>,
     /// What the methods of the definition have refused.
@@ -57,8 +67,16 @@ pub(crate) enum Layout {
 pub(crate) struct Timing {
     pub(crate) disorder: Millis,
     pub(crate) idle_after: Option<Millis>,
+    /// Whether a function takes the time from each event.
+    pub(crate) is_timed: bool,
     /// Events of other times are ignored, because another source has them.
     pub(crate) span: Range<Millis>,
+}
+
+impl SourceSpec {
+    pub(crate) fn partition_name(&self, number: u32, count: u32) -> String {
+        if count == 1 { self.input.name() } else { format!("{}/{number}", self.input.name()) }
+    }
 }
 
 impl Timing {
@@ -82,6 +100,9 @@ impl Graph {
             output_from: NEVER,
             bad_share: BAD_SHARE_DEFAULT,
             memory_bytes: MEMORY_BYTES_DEFAULT,
+            lateness: Lateness::default(),
+            deadline: DEADLINE_DEFAULT,
+            flattenings: 0,
             workers_per_node: None,
             checkpoint_interval: None,
             mistakes: Vec::new(),
@@ -95,6 +116,27 @@ impl Graph {
     pub(crate) fn add_stage(&mut self, stage: Box<dyn Keyed>) {
         self.stages.push(stage);
         self.steps.push(Vec::new());
+    }
+
+    /// Adds a step that replaces each `Vec<T>` by its items.
+    pub(crate) fn add_flattening<T: Wire>(&mut self) {
+        self.add_step(flatten::<T>(self.flattenings));
+        self.flattenings += 1;
+    }
+
+    /// Returns the place at which a branch begins, for [`end_branch`](Self::end_branch).
+    pub(crate) fn begin_branch(&self) -> (usize, usize) {
+        (self.stages.len(), self.steps[self.stages.len()].len())
+    }
+
+    /// Removes and returns the steps since a place.
+    pub(crate) fn end_branch(&mut self, (stages, steps): (usize, usize)) -> Vec<Box<dyn Step>> {
+        if self.stages.len() != stages {
+            self.mistakes
+                .push("a branch cannot have a keyed stage: put `by` before or after it".into());
+        }
+        let own = self.steps.get_mut(stages).filter(|own| own.len() >= steps);
+        own.map(|own| own.split_off(steps)).unwrap_or_default()
     }
 
     /// Returns the number of the new sink.
@@ -119,7 +161,8 @@ impl Graph {
     pub(crate) fn shape(&self) -> u32 {
         let steps: Vec<_> = self.steps.iter().map(Vec::len).collect();
         let fields: Vec<_> = self.stages.iter().map(|stage| stage.fields()).collect();
-        let shape = (self.source_names(), self.kinds(), fields, steps, self.sink_names());
+        let shape =
+            (SITES_VERSION, self.source_names(), self.kinds(), fields, steps, self.sink_names());
         crc32fast::hash(format!("{shape:?}").as_bytes())
     }
 
@@ -147,6 +190,9 @@ impl Graph {
         }
         if !(0.0..=1.0).contains(&self.bad_share) {
             return Err(format!("`bad_rows_max` is a share from 0 to 1, not {}", self.bad_share));
+        }
+        if self.deadline.is_zero() {
+            return Err("`deadline` must be positive".into());
         }
         if self.workers_per_node.is_some_and(|count| !(1..=WORKERS_MAX).contains(&count)) {
             return Err(format!("`workers` must be from 1 to {WORKERS_MAX}"));

@@ -26,6 +26,7 @@ mod destination;
 mod error;
 mod format;
 mod graph;
+mod kept;
 pub mod limits;
 mod protocol;
 #[cfg(feature = "python")]
@@ -39,8 +40,9 @@ mod time;
 mod windows;
 
 pub use actor::{StreamActor, StreamContext};
-pub use define::{Effect, Sink, Source, Stream};
-pub use error::StreamError;
+pub use define::{Effect, Sink, Source, Stream, compound_key};
+pub use error::{StreamError, TryAgain};
+pub use protocol::Rewind;
 pub use service::{Reading, StreamRef, Streams, StreamsBuilder, StreamsNode};
 pub use status::{PartitionStatus, SetAside, StageStatus, StreamState, StreamStatus};
 pub use time::{DAY, HOUR, MINUTE, Millis, SECOND};

@@ -26,6 +26,26 @@ pub const FUTURE_MAX: Duration = Duration::from_secs(60);
 pub const LIVE_AGE_MAX: Duration = Duration::from_secs(60);
 /// How long a stream that is not live waits for an empty partition by default.
 pub const IDLE_AFTER_DEFAULT: Duration = Duration::from_secs(10);
+/// How long a followed folder must have had no new file before its timers follow the clock, by default.
+pub const FOLDER_PAUSE_DEFAULT: Duration = Duration::from_secs(60);
+/// After an outage, a partition is not idle for as long as that has lasted, but at most for this long.
+pub const RECOVERY_MAX: Duration = Duration::from_secs(10);
+/// The default for [`Stream::lateness`](crate::Stream::lateness).
+pub const LATENESS_DEFAULT: Duration = Duration::from_secs(3_600);
+/// The number of closed windows that one field of a key keeps, unless the lateness is stated.
+pub const CLOSED_WINDOWS_DEFAULT: usize = 60;
+/// The number of results of other windows that one field of a key can replace by their revisions.
+pub const REPLACEABLE_RESULTS_MAX: usize = 1_024;
+/// How many further timers the timers of a key may set after the end of the input.
+pub const TIMERS_AFTER_END_MAX: usize = 256;
+/// The least event time between two searches for expired keys.
+pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+/// The default for [`Stream::deadline`](crate::Stream::deadline).
+pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(60);
+/// A stream that has work but has made no progress for this long is waiting.
+pub const STALL_AFTER: Duration = Duration::from_secs(10);
+/// The number of warnings that the status keeps.
+pub const WARNINGS_KEPT: usize = 20;
 /// The number of records from which a round is full.
 pub const ROUND_RECORDS: u64 = 16_384;
 /// The least time before a round that is not full.

@@ -39,6 +39,7 @@ pub(crate) enum Request {
 pub(crate) enum Question {
     Read { kind: String, key: String, form: Form, reply: Answer<Found> },
     Repair(Action, Answer<()>),
+    Rewind { time: Millis, output: Rewind, reply: Answer<()> },
 }
 
 /// The coordinator answers, and any other node drops the reply.
@@ -52,6 +53,15 @@ pub(crate) enum Action {
     Retry,
     Skip,
     Accept,
+}
+
+/// What the sinks get while a [rewound](crate::StreamRef::rewind) stream reads old records again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rewind {
+    /// They get all results again.
+    Repeat,
+    /// They get nothing until the stream is back at its watermark, so only the state is built anew.
+    Quiet,
 }
 
 /// Returns the label of all nodes that have a stream.

@@ -38,6 +38,13 @@ pub struct StreamStatus {
     pub partitions: Vec<PartitionStatus>,
     /// The sources, keyed stages, services and sinks, the slowest first.
     pub stages: Vec<StageStatus>,
+    /// The number of events that a window has left out, because it could no longer be revised.
+    #[serde(default, with = "only_in_text")]
+    pub left_out: u64,
+    /// What may make the results differ from what was meant, with the remedy. These are the latest 20 since this
+    /// node has begun to coordinate the stream.
+    #[serde(default, with = "only_in_text")]
+    pub warnings: Vec<String>,
 }
 
 /// What a stream is doing.
@@ -50,7 +57,7 @@ pub enum StreamState {
     Starting,
     /// It handles events as they come.
     Running,
-    /// Something that it needs has failed, and it keeps trying.
+    /// Something that it needs has failed or makes no progress, and it keeps trying.
     Waiting,
     /// It cannot continue without a person.
     Stuck,
@@ -96,8 +103,8 @@ pub struct SetAside {
     pub position: String,
     /// Why it was set aside.
     pub reason: String,
-    /// The record as text, with `\xNN` for bytes that are not UTF-8. It is empty if a later step has
-    /// refused the event.
+    /// The record as text, with `\xNN` for bytes that are not UTF-8. For what follows from a timer, it
+    /// is the event as JSON.
     pub record: String,
 }
 
@@ -107,9 +114,62 @@ impl StreamStatus {
     pub fn slowest(&self) -> Option<&StageStatus> {
         self.stages.first().filter(|stage| stage.busy > 0.0)
     }
+
+    /// Moves the fields that earlier releases lack into an entry of `latest_bad`, since the form of a status
+    /// between nodes has no room for them.
+    pub(crate) fn packed(mut self) -> Self {
+        if self.left_out > 0 || !self.warnings.is_empty() {
+            let (position, reason) = (self.left_out.to_string(), self.warnings.join("\0"));
+            self.latest_bad.push(SetAside {
+                source: PACKED.into(),
+                position,
+                reason,
+                record: String::new(),
+            });
+        }
+        self
+    }
+
+    /// Reverses [`packed`](Self::packed).
+    pub(crate) fn unpacked(mut self) -> Self {
+        if let Some(entry) = self.latest_bad.pop_if(|entry| entry.source == PACKED) {
+            self.left_out = entry.position.parse().unwrap_or(0);
+            self.warnings = entry.reason.split_terminator('\0').map(String::from).collect();
+        }
+        self
+    }
 }
 
+const PACKED: &str = "(warnings)";
+
 impl SetAside {
+    /// Returns the bytes of the record, so that it can be sent again. In the status, a long record is cut.
+    #[must_use]
+    pub fn bytes(&self) -> Vec<u8> {
+        let (mut bytes, mut rest) = (Vec::new(), self.record.as_bytes());
+        while let Some(first) = rest.first() {
+            let (byte, length) = escaped_byte(rest).map_or((*first, 1), |byte| (byte, 4));
+            bytes.push(byte);
+            rest = &rest[length..];
+        }
+        bytes
+    }
+
+    /// Returns a record as text from which [`bytes`](Self::bytes) restores it.
+    pub(crate) fn text_of(record: &[u8]) -> String {
+        let mut text = String::new();
+        for chunk in record.utf8_chunks() {
+            for (at, character) in chunk.valid().char_indices() {
+                match escaped_byte(&chunk.valid().as_bytes()[at..]) {
+                    Some(_) => text.push_str("\\x5c"),
+                    None => text.push(character),
+                }
+            }
+            text.extend(chunk.invalid().escape_ascii().map(char::from));
+        }
+        text
+    }
+
     pub(crate) fn shortened(&self) -> Self {
         let cut = |text: &str| text.chars().take(300).collect();
         let Self { source, position, reason, record } = self;
@@ -136,5 +196,33 @@ impl fmt::Display for SetAside {
 impl fmt::Display for StreamState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&format!("{self:?}").to_lowercase())
+    }
+}
+
+/// Returns the byte for which the start of a text stands, if that is `\xNN` for a backslash or beyond ASCII.
+fn escaped_byte(text: &[u8]) -> Option<u8> {
+    let digits = str::from_utf8(text.strip_prefix(b"\\x")?.get(..2)?).ok()?;
+    u8::from_str_radix(digits, 16).ok().filter(|byte| *byte == b'\\' || !byte.is_ascii())
+}
+
+/// Gives a field no bytes in binary formats.
+mod only_in_text {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(
+        value: &impl Serialize,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        if to.is_human_readable() { value.serialize(to) } else { to.serialize_unit() }
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+        from: D,
+    ) -> Result<T, D::Error> {
+        if from.is_human_readable() {
+            T::deserialize(from)
+        } else {
+            <()>::deserialize(from).map(|()| T::default())
+        }
     }
 }

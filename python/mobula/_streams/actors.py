@@ -11,9 +11,8 @@ from typing import Any
 from .._durable.readers import Mismatch
 from .._durable.steps import FOREVER_MS, milliseconds
 from .events import encode_event
+from .setting import CANCEL_WAKE, FORGET, WAKE_AT, Origin, current
 from .states import WINDOWS, codec_of
-
-WAKE_AT, CANCEL_WAKE, FORGET = range(3)
 
 
 class Context:
@@ -22,28 +21,47 @@ class Context:
     If the handler raises an exception, all that it has done through the context is undone.
     """
 
-    __slots__ = ("_cause", "_causes", "_orders", "_outputs", "key", "time")
+    __slots__ = ("_cause", "_causes", "_orders", "_outputs", "_results", "key", "time")
 
     def __init__(self) -> None:
         #: The key of this actor, as text.
         self.key = ""
-        #: The time of the event or timer in milliseconds since 1970. A late event has the watermark.
+        #: The time of the event or timer in milliseconds since 1970. For a late event, it steps back.
         self.time = 0
         self._cause = 0
         self._outputs: list[str] = []
         self._causes: list[int] = []
         self._orders: list[tuple[int, int]] = []
+        #: The windows whose results some outputs are, by the index of the output.
+        self._results: dict[int, Origin] = {}
+
+    @property
+    def revision(self) -> int:
+        """How many results of the same window have come before this one, which replaces them.
+
+        In `wake`, that is about the window that was closed last. In `handle`, it is about the event, and 0
+        unless the event follows from a window of an earlier stage.
+        """
+        current.has_seen_revision = True
+        window = current.closed if current.is_timer else current.origin
+        return 0 if window is None else window.revision
 
     def emit(self, event: Any) -> None:
-        """Passes a copy of an event on, with the current time. Raises an error if JSON cannot hold it."""
+        """Passes a copy of an event on, with the current time. Raises an error if JSON cannot hold it.
+
+        After `wake` has closed a window, the event is the result of that window, and has its last millisecond
+        as its time.
+        """
         # It may be part of the state, which the next event changes.
         self._outputs.append(encode_event(event))
         self._causes.append(self._cause)
+        if current.closed is not None:
+            self._results[len(self._outputs) - 1] = current.closed
 
     def wake_at(self, time: float) -> None:
         """Runs the actor's `wake` at an event time, before any event of that time.
 
-        A key has one timer for each time. A time that is not in the future stands for the next millisecond.
+        A key has one timer for each time. A time that is not after `time` stands for the next millisecond.
         """
         self._orders.append((WAKE_AT, min(max(ceil(time), self.time + 1), FOREVER_MS)))
 

@@ -1,13 +1,13 @@
-"""Notes what a process is handling, in a file that its node reads if the process ends.
+"""Notes what a process is handling, in a file that its node reads if the process ends, fails or hangs.
 
-The file has the index of an event or one of the two constants, and then the time and the key of a timer.
+The file has the index of an event or one of the constants, and then the time of a timer, and a key.
 """
 
 from __future__ import annotations
 
 import mmap
 
-NOTHING, TIMER = -1, -2
+NOTHING, TIMER, STATE = -1, -2, -3
 BYTES = 16 + 256
 
 
@@ -24,6 +24,11 @@ class Cursor:
         text = key.encode() + b"\0"
         self._bytes[16 : 16 + len(text)] = text
         self.numbers[1], self.numbers[0] = time, TIMER
+
+    def set_key(self, key: str) -> None:
+        """Notes that it is about the state of a key, and no event."""
+        self.set_timer(0, key)
+        self.numbers[0] = STATE
 
     def clear(self) -> None:
         self.numbers[0] = NOTHING

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import inspect
 import operator
-from typing import TYPE_CHECKING, Any, Callable
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Callable, cast
 
 from .._durable.steps import Duration, milliseconds
 from .._runtime.env import Path
@@ -12,7 +14,7 @@ from .._serving.replica import public_methods
 from . import running
 from .actors import check_class, field_names, keep_of, kind_of
 from .handles import StreamHandle, StreamStatus
-from .parts import Getter, Part, function_part, getter_part
+from .parts import Function, Getter, Part, function_part, getter_part
 from .sinks import Sink, sink_spec
 from .stage import Stage
 
@@ -30,19 +32,43 @@ class Stream:
     def __init__(self, source: dict[str, Any], calls: tuple[dict[str, Any], ...] = ()) -> None:
         self._source, self._calls = source, calls
 
-    def by(self, key: Getter, cls: type) -> Stream:
+    def by(self, key: Getter | tuple[str, ...], cls: type) -> Stream:
         """Passes each event to the actor of its key, and continues with what the actors emit.
 
-        A key is text or a whole number. `cls` is a dataclass with defaults and `handle(event, ctx)`.
+        A key is text or a whole number, or a tuple of those, whose parts are joined with `/`. `key` is a
+        function, a field such as `"card"` or `"card.number"`, or a tuple of fields.
+
+        `cls` is a dataclass with defaults and `handle(event, ctx)`.
         It may have `wake(ctx)`, `view(now)`, and the attributes `kind` and `keep`.
         """
         check_class(cls)
         stage = {"class": Part(Stage, cls), "kind": kind_of(cls), "keep": keep_of(cls)}
-        return self._add(by={"key": getter_part(key, "by"), "fields": sorted(field_names(cls)), **stage})
+        is_fields = isinstance(key, tuple) and key and all(isinstance(it, str) for it in key)
+        getter = key if is_fields else getter_part(cast(Getter, key), "by")
+        return self._add(by={"key": getter, "fields": sorted(field_names(cls)), **stage})
 
     def map(self, function: Callable[[Any], Any]) -> Stream:
         """Replaces each event, and keeps its time."""
         return self._add(map=function_part(function, "map"))
+
+    def flat_map(self, function: Callable[[Any], Iterable[Any]]) -> Stream:
+        """Replaces each event by those that the function returns or yields, which have its time."""
+        is_generator = inspect.isgeneratorfunction(function)
+        part = Part(Function, function, "flat_map") if is_generator else function_part(function, "flat_map")
+        return self._add(flat_map=part)
+
+    def branch(self, build: Callable[[Stream], Stream]) -> Stream:
+        """Takes copies of the events through further steps and sinks, and continues with them as they are.
+
+        A keyed stage in a branch is a mistake.
+
+            payments.branch(lambda it: it.filter(is_large).write(alerts)).write(everything)
+        """
+        begun = self._add(begin_branch=None)
+        built = build(begun)
+        if not isinstance(built, Stream) or built._calls[: len(begun._calls)] != begun._calls:
+            raise TypeError("the function of `branch` must return the stream that it gets, with its steps")
+        return built._add(end_branch=None)
 
     def filter(self, function: Callable[[Any], object]) -> Stream:
         """Drops the events for which the function returns something false."""
@@ -70,8 +96,19 @@ class Stream:
         return self._divert("bad", sink)
 
     def late(self, sink: Sink | Place) -> Stream:
-        """Diverts late events, in the same form. By default, they are handled at the current watermark."""
+        """Diverts late events, in the same form. By default, handlers get them, and they revise windows."""
         return self._divert("late", sink)
+
+    def lateness(self, lateness: Duration) -> Stream:
+        """Sets for how long after its end a late event revises a window. Later ones are left out and counted.
+
+        By default that is an hour, but only for the latest 60 windows of a field of a key.
+        """
+        return self._add(lateness=milliseconds(lateness, "lateness"))
+
+    def deadline(self, deadline: Duration) -> Stream:
+        """Sets how long a handler or a function may take for one event before it is stuck (default 60 s)."""
+        return self._add(deadline=milliseconds(deadline, "deadline"))
 
     def bad_rows_max(self, share: float) -> Stream:
         """Sets the share of the last 10,000 records that may be bad before it is stuck (default 0.01)."""

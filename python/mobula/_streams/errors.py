@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+
 from .._durable import locations
 from .._durable.errors import described
 from .._errors import MobulaError
@@ -13,6 +15,25 @@ class StreamError(MobulaError):
 
 class StreamStuck(StreamError):
     """A stream cannot continue without a person. What it has delivered so far remains."""
+
+
+class TryAgain(MobulaError):
+    """A function of `decode` or `encode` raises this if it cannot decide now, for example because a schema
+    registry is down. The stream waits with this reason, and calls it again.
+
+    An error of a connection or a timeout has the same effect, also as the cause of another exception.
+    """
+
+
+def is_passing(error: BaseException | None) -> bool:
+    """Whether an exception says nothing about its record."""
+    seen: list[BaseException] = []
+    while error is not None and error not in seen:
+        if isinstance(error, (TryAgain, ConnectionError, TimeoutError, socket.timeout, socket.gaierror)):
+            return True
+        seen.append(error)
+        error = error.__cause__ or error.__context__
+    return False
 
 
 def explained(error: Exception) -> str:

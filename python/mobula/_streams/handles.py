@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 import operator
 from contextlib import ExitStack
-from dataclasses import dataclass, fields
-from time import monotonic, sleep
+from dataclasses import dataclass, field, fields
+from datetime import datetime
+from time import monotonic, sleep, time
 from typing import Any, Generic, Literal, TypeVar
 
 from .._durable.readers import Mismatch
@@ -17,6 +18,7 @@ from .._runtime.errors import GetTimeoutError
 from .._runtime.notes import note
 from .actors import kind_of
 from .errors import StreamError, StreamStuck
+from .events import encode_event
 from .states import codec_of
 
 State = TypeVar("State")
@@ -48,6 +50,10 @@ class StreamStatus:
     partitions: list[dict[str, Any]]
     #: Each has `name`, `busy`, `keys` and `bytes`. The slowest comes first.
     stages: list[dict[str, Any]]
+    #: The events that a window has left out, because it could no longer be revised.
+    left_out: int = 0
+    #: What may make the results differ from what was meant, with the remedy.
+    warnings: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True)
@@ -56,6 +62,11 @@ class Reading(Generic[State]):
 
     state: State
     time: int
+
+    @property
+    def age(self) -> float:
+        """By how many seconds `time` is behind the clock. This grows while the stream is stuck."""
+        return max(time() - self.time / 1000, 0.0)
 
 
 class StreamHandle:
@@ -66,10 +77,14 @@ class StreamHandle:
         #: Where it answers over HTTP, if `start` has been given `listen`.
         self.url = url
         self._running = running
+        self._noted: set[str] = set()
 
-    def read(self, cls: type[State], key: str | int) -> Reading[State] | None:
-        """Returns the state of a key, or None. It includes all events whose results have been delivered."""
-        text = key if isinstance(key, str) else str(operator.index(key))
+    def read(self, cls: type[State], key: str | int | tuple[str | int, ...]) -> Reading[State] | None:
+        """Returns the state of a key, or None. It includes all events whose results have been delivered.
+
+        While the stream is stuck or waits for a model, it is the state of the last checkpoint.
+        """
+        text = _key_text(key)
         found = ask({"read": {"stream": self.name, "kind": kind_of(cls), "key": text, "form": "State"}})
         try:
             return None if found is None else Reading(codec_of(cls).load(json.loads(found[1])), found[0])
@@ -78,7 +93,10 @@ class StreamHandle:
 
     def status(self) -> StreamStatus:
         """Returns the state and the figures of the stream."""
-        return status_of(ask({"status": self.name}))
+        status = status_of(ask({"status": self.name}))
+        if self._running is not None:
+            self._note_warnings(status)
+        return status
 
     def finished(self, timeout: float | None = None) -> StreamStatus:
         """Waits until the input has ended and all results are delivered, and says what blocks that.
@@ -94,6 +112,7 @@ class StreamHandle:
             if timeout is not None and monotonic() - began >= timeout:
                 raise GetTimeoutError(f"the stream {self.name} has not finished within {timeout:g} s")
             sleep(POLL_INTERVAL_S)
+        self._note_warnings(status)
         note_losses(status)
         return status
 
@@ -102,12 +121,20 @@ class StreamHandle:
         ask({"repair": [self.name, "Retry"]})
 
     def skip(self) -> None:
-        """Sets aside the event that crashes a handler, or the bad records of which there are too many."""
+        """Sets aside the event that the status names, or the bad records of which there are too many."""
         ask({"repair": [self.name, "Skip"]})
 
     def accept(self) -> None:
         """Accepts the consequence that the status of a stuck stream names, such as repeated output."""
         ask({"repair": [self.name, "Accept"]})
+
+    def rewind(self, to: float | str | datetime, *, quiet: bool = False) -> None:
+        """Deletes the state of all keys, and reads the brokers again from a time on.
+
+        A number is in milliseconds since 1970. With `quiet`, the sinks get nothing until the stream is back at
+        its watermark, which fills a window that a deploy has added. Raises `StreamError` for files.
+        """
+        ask({"rewind": [self.name, encode_event(to), "Quiet" if quiet else "Repeat"]})
 
     def stop(self) -> None:
         """Takes a checkpoint, and ends a stream that `start` has returned. So does its `with` block."""
@@ -123,6 +150,10 @@ class StreamHandle:
 
     def __repr__(self) -> str:
         return f"StreamHandle({self.name!r})"
+
+    def _note_warnings(self, status: StreamStatus) -> None:
+        note_warnings([it for it in status.warnings if it not in self._noted])
+        self._noted.update(status.warnings)
 
     def _advised(self, reason: str) -> str:
         """No command can reach the stream of a script."""
@@ -150,13 +181,29 @@ def ask(request: Any, *code: bytes) -> Any:
 
 
 def status_of(answer: dict[str, Any]) -> StreamStatus:
-    return StreamStatus(**{field.name: answer[field.name] for field in fields(StreamStatus)})
+    return StreamStatus(**{it.name: answer[it.name] for it in fields(StreamStatus) if it.name in answer})
+
+
+def note_warnings(warnings: list[str]) -> None:
+    for warning in warnings:
+        note(warning)
 
 
 def note_losses(status: StreamStatus) -> None:
     """The node of a script has no log in which its user would see this."""
     if status.latest_bad:
-        latest = "{source}, {position}: {reason}".format(**status.latest_bad[-1]).lstrip(", ")
+        source, position, reason = (status.latest_bad[-1][it] for it in ("source", "position", "reason"))
+        # The position in a file begins with its path.
+        is_named = position.startswith(source.removeprefix("file:"))
+        latest = f"{position}: {reason}" if is_named else f"{source}, {position}: {reason}"
         note(f"{status.bad} of {status.records} records were set aside; the latest is {latest}")
     if status.late:
         note(f"{status.late} of {status.records} events were late; a longer `disorder` would wait for them")
+    if status.left_out:
+        note(f"{status.left_out} events were left out of their windows")
+
+
+def _key_text(key: str | int | tuple[str | int, ...]) -> str:
+    if isinstance(key, tuple):
+        return "/".join(_key_text(it).replace("%", "%25").replace("/", "%2F") for it in key)
+    return key if isinstance(key, str) else str(operator.index(key))

@@ -1,10 +1,14 @@
-"""The code in a definition, as a worker runs it on whole batches. A failure is a line with `!` first."""
+"""The code in a definition, as a worker runs it on whole batches.
+
+A failure is a line with `!` first. A line with `?` first ends a batch that has to be tried again.
+"""
 
 from __future__ import annotations
 
 import json
 import os
 from collections.abc import Iterable
+from itertools import repeat
 from typing import Any, Callable, Union
 
 from msgspec import Struct
@@ -12,7 +16,7 @@ from msgspec import Struct
 from .._durable.errors import Fatal
 from .actors import check_function
 from .cursor import Cursor
-from .errors import StreamStuck, explained
+from .errors import StreamStuck, explained, is_passing
 from .events import encode_event, encode_plain
 
 #: The name of a field of the event, or a function of the event.
@@ -28,6 +32,8 @@ class Effect(Struct, frozen=True):
     time: int
     #: The event.
     value: Any
+    #: How many results of the same window have come before this one, which replaces them.
+    revision: int = 0
 
 
 class Part:
@@ -66,6 +72,7 @@ class Function:
             "decode": lambda record: function(record.encode("latin-1")),
             "encode": lambda event: str(_as_bytes(function(event)), "latin-1"),
             "filter": lambda event: bool(function(event)),
+            "flat_map": lambda event: _as_list(function(event)),
         }
         self.function, self.purpose, self.cursor = adapted.get(purpose, function), purpose, cursor
 
@@ -76,7 +83,13 @@ class Function:
             try:
                 lines.append(encode_event(function(event)))
             except Exception as error:
-                lines.append(failure(f"the function of `{self.purpose}` has failed: {explained(error)}"))
+                reason = f"the function of `{self.purpose}` has failed: {explained(error)}"
+                if self.purpose in ("decode", "encode"):
+                    if isinstance(error, Fatal):
+                        raise StreamStuck(reason) from None
+                    if is_passing(error):
+                        return [*lines, f"?{encode_plain(reason)}"]
+                lines.append(failure(reason))
         return lines
 
 
@@ -84,9 +97,11 @@ class Receiver:
     def __init__(self, function: Callable[[list[Effect]], object], _: Cursor) -> None:
         self.function = function
 
-    def deliver(self, events: Iterable[Any], keys: list[str], times: list[int]) -> list[str]:
+    def deliver(
+        self, events: Iterable[Any], keys: list[str], times: list[int], revisions: Iterable[int] = repeat(0)
+    ) -> list[str]:
         try:
-            self.function(list(map(Effect, keys, times, events)))
+            self.function(list(map(Effect, keys, times, events, revisions)))
         except Fatal as error:
             raise StreamStuck(explained(error)) from None
         except Exception as error:
@@ -115,6 +130,12 @@ class Model:
 
 def failure(reason: str) -> str:
     return f"!{encode_plain(reason)}"
+
+
+def _as_list(events: Any) -> list[Any]:
+    if isinstance(events, (str, bytes, dict)):
+        raise TypeError(f"it must return or yield events, not a single {type(events).__name__}")
+    return list(events)
 
 
 def _as_bytes(value: Any) -> Any:

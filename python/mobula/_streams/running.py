@@ -6,7 +6,7 @@ import atexit
 import os
 import sys
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from traceback import walk_stack
 from typing import Any
 
@@ -17,7 +17,7 @@ from .._runtime.env import Path
 from .._runtime.environment import Setup
 from .._serving import deployment
 from .errors import StreamError
-from .handles import StreamHandle, StreamStatus, ask, note_losses, status_of
+from .handles import StreamHandle, StreamStatus, ask, note_losses, note_warnings, status_of
 from .parts import Model, Part, numbered
 from .stage import Stage
 from .states import annotations_in
@@ -47,6 +47,7 @@ def run_once(source: dict[str, Any], calls: Calls) -> StreamStatus:
     with ExitStack() as services:
         definition, code = _packed(f"run-{os.urandom(4).hex()}", source, calls, services)
         status = status_of(ask({"run": {"interpreter": sys.executable, "definition": definition}}, code))
+    note_warnings(status.warnings)
     note_losses(status)
     return status
 
@@ -60,8 +61,9 @@ def start(
         stored = {"journal": Location(journal), "journal_key": key and Location(key)}
         url = ask({"start": {"interpreter": sys.executable, "stream": stream, **stored}}, code)
         session, pid = current(), os.getpid()
-        running.callback(lambda: session.ended or os.getpid() != pid or ask({"stop": name}))
-        handle = StreamHandle(name, url, running.pop_all())
+        handle = StreamHandle(name, url, stopping := ExitStack())
+        stopping.push(running.pop_all())
+        stopping.callback(lambda: session.ended or os.getpid() != pid or _stop(handle))
     # The last checkpoint publishes what has been written to files.
     atexit.register(handle.stop)
     return handle
@@ -73,6 +75,13 @@ def declare(name: str, source: dict[str, Any], calls: Calls, http: dict[str, Any
         it.f_globals["__name__"] for it, _ in walk_stack(sys._getframe()) if it.f_code.co_name == "<module>"
     )
     apps.declare_stream(name, apps.DeclaredStream(next(importing, "__main__"), *numbered(stream)))
+
+
+def _stop(handle: StreamHandle) -> None:
+    """A script that has never asked for the status would not see its warnings."""
+    with suppress(StreamError):
+        handle.status()
+    ask({"stop": handle.name})
 
 
 def _packed(name: str, source: dict[str, Any], calls: Calls, services: ExitStack) -> tuple[Any, bytes]:

@@ -1,5 +1,7 @@
-"""The keys of a stage in one worker. It behaves like `features/streams/src/steps/keyed.rs`, and
+"""Runs the handlers of a stage in one worker. It behaves like `features/streams/src/steps/actors.rs`, and
 `features/streams/src/python/stage.rs` is the other side.
+
+A *cause* is the index of an event in its round. The timers that fire get the numbers after the events.
 """
 
 from __future__ import annotations
@@ -8,229 +10,284 @@ import json
 from collections.abc import Iterable
 from copy import copy
 from heapq import heappop, heappush
-from typing import Any
+from typing import Any, Callable
 
-from .._durable.kept import Kept
-from .._durable.reading import Doubt, Mismatch
-from .._serving.answers import encode
-from .actors import CANCEL_WAKE, WAKE_AT, Context, keep_of, kind_of
+from .actors import Context
 from .cursor import Cursor
+from .entries import HIDDEN, Entries, Entry
 from .errors import StreamStuck, explained
 from .events import encode_plain
-from .states import WINDOWS, codec_of, without_names
+from .setting import CANCEL_WAKE, CLOSED, FORGET, LEFT_OUT, REOPENED, WAKE_AT, Origin, current
 
 # How many timers may fire in one round, beyond one for each key. Each takes memory until the round ends.
 TIMERS_MAX = 4 << 20
+TIMERS_AFTER_END_MAX = 256
+STATE_BYTES_MAX = 512 << 10
 
 
-class Entry:
-    __slots__ = ("kept", "last_event", "state", "timers")
-
-    def __init__(self, state: Any, last_event: int, timers: set[int] | None = None) -> None:
-        #: The actor, or its JSON until the first event after a restart.
-        self.state = state
-        self.last_event, self.timers = last_event, timers
-        #: The stored fields of the state that this code does not know.
-        self.kept: Kept | None = None
-
-
-class Stage:
+class Stage(Entries):
     def __init__(self, cls: Any, cursor: Cursor) -> None:
-        self.cls, self.kind, self.keep, self.codec = cls, kind_of(cls), keep_of(cls), codec_of(cls)
-        self.cursor, self.ctx = cursor, Context()
-        self.entries: dict[str, Entry] = {}
-        self.changed: set[str] = set()
-        #: The timers by time and key. One that its entry lacks has been cancelled.
-        self.heap: list[tuple[int, str]] = []
-        #: The number of events, timers and restored keys since expired keys were last removed.
-        self.unswept = 0
-        #: These two belong to the current round.
-        self.fired: list[tuple[int, str]] = []
-        self.bad: list[tuple[int, str | None]] = []
+        super().__init__(cls, cursor)
+        self.has_hidden_keys = False
 
     def restore(self, sections: Iterable[list[Any]]) -> list[str]:
-        for section in sections:
-            self.unswept += len(section)
-            for key, last_event, timers, state in section:
-                self.entries[key] = Entry(state, last_event, set(timers) or None)
-                for time in timers:
-                    heappush(self.heap, (time, key))
-                if not state:
-                    del self.entries[key]
-        return []
+        sections = list(sections)
+        self.has_hidden_keys |= any(timers == [HIDDEN] for it in sections for _, _, timers, _ in it)
+        return super().restore(sections)
 
     def run(
-        self,
-        events: Iterable[Any],
-        keys: list[str],
-        times: list[int],
-        watermark: int,
-        until: int,
-        skipped_events: list[int],
-        skipped_timers: list[list[Any]],
+        self, events: Iterable[Any], keys: list[str], times: list[int], lateness: dict[str, int], **rest: Any
     ) -> list[str]:
         """Returns the outputs, and then a line about the round."""
-        ctx, entries, heap, position = self.ctx, self.entries, self.heap, self.cursor.numbers
-        cls, handle, keep = self.cls, self.cls.handle, self.keep
+        work = Round(self, len(keys), **rest)
+        current.lateness, current.windows, current.keep = lateness["span"], lateness["windows"], self.keep
+        current.orders = work.ctx._orders
+        try:
+            work.handle_all(events, keys, times)
+        finally:
+            current.orders = None
+        self.changed.update(keys)
+        return work.report()
+
+
+class Round:
+    def __init__(
+        self,
+        stage: Stage,
+        count: int,
+        watermark: int,
+        until: int,
+        unusual: list[list[Any]],
+        skipped_timers: list[list[Any]],
+        checked_keys: list[str] | None,
+    ) -> None:
+        self.stage, self.count, self.ctx = stage, count, Context()
+        self.watermark, self.until = watermark, until
+        #: For the events that are late, skipped or follow from a window: their own time, origin and whether.
+        self.unusual = {index: rest for index, *rest in unusual}
+        self.skipped_timers = skipped_timers
+        #: The keys whose states are checked after each handler. None stands for all.
+        self.checked_keys = checked_keys
+        #: The time and the key of each timer that has fired, and if it was overdue, the cause that has set it.
+        self.fired: list[tuple[int, str, int | None]] = []
+        self.bad: list[tuple[int, str | None]] = []
+        #: The overdue timers by key and time, each with that cause. All were set at the moment `now`.
+        self.overdue: dict[str, dict[int, int]] = {}
+        self.now = 0
+        #: After the end of the input, whether the timers of a key come to an end.
+        self.endings: dict[str, bool] = {}
+        self.left_out, self.has_unseen_revision = 0, False
+
+    def handle_all(self, events: Iterable[Any], keys: list[str], times: list[int]) -> None:
+        stage, ctx, overdue = self.stage, self.ctx, self.overdue
+        entries, heap, position = stage.entries, stage.heap, stage.cursor.numbers
+        cls, handle, keep = stage.cls, stage.cls.handle, stage.keep
+        unusual = self.unusual if self.checked_keys == [] else range(self.count)
         for index, key, time, event in zip(range(len(keys)), keys, times, events):
-            if heap and heap[0][0] <= time:
-                self._fire(time, watermark, len(keys), skipped_timers)
+            if overdue or (heap and heap[0][0] <= time):
+                self._fire_before(index, key, time)
             position[0] = ctx._cause = index
             ctx.key, ctx.time, entry = key, time, entries.get(key)
-            if entry is None or (keep and self._has_expired(entry, time)):
+            if entry is None or (keep and not entry.timers and time - entry.last_event >= keep):
                 entry = entries[key] = Entry(cls(), time)
-            elif type(entry.state) is str:
-                self._live(key, entry)
+            elif entry.timers and stage.has_hidden_keys and HIDDEN in entry.timers:
+                entry = entries[key] = self._revived(entry, index, time)
             entry.last_event = time
-            if index in skipped_events:
-                self.bad.append((index, None))
+            if index in unusual:
+                self._handle_unusual(index, entry, event, time)
                 continue
+            if type(entry.state) is str:
+                stage.live(key, entry)
             try:
                 handle(entry.state, event, ctx)
             except Exception as error:
-                self._set_aside(error)
+                self._set_aside(f"{stage.name(key)} has refused it: {explained(error)}")
             if ctx._orders:
-                self._obey(key, entry)
-        self._fire(until, watermark, len(keys), skipped_timers)
-        self.changed.update(keys)
-        self.unswept += len(keys) + len(self.fired)
-        return self._report()
+                self._obey(entry, time, index)
+        self._fire_overdue()
+        self._fire(self.until)
 
-    def save(self, _: object, now: int) -> list[str]:
-        """Returns the states of the changed keys, and then a line with the rest of their entries."""
-        if self.unswept > len(self.entries) // 2:
-            self._sweep(now)
-        states, keys, deleted = [], [], Entry("", 0)
-        for key in self.changed:
-            entry = self.entries.get(key, deleted)
-            states.append(self._encoded(key, entry.state, entry.kept))
-            keys.append((key, entry.last_event, tuple(entry.timers or ())))
-        self.changed.clear()
-        return [*states, encode_plain(keys)]
+    def report(self) -> list[str]:
+        ctx, stage = self.ctx, self.stage
+        report = {
+            "timers": self.fired,
+            "causes": ctx._causes,
+            "results": [(index, tuple(window)) for index, window in ctx._results.items()],
+            "bad": self.bad,
+            "keys": len(stage.entries),
+            "due": stage.due(),
+            "left_out": self.left_out,
+            "has_unseen_revision": self.has_unseen_revision,
+            "has_endless_timers": not all(self.endings.values()),
+        }
+        return [*ctx._outputs, encode_plain(report)]
 
-    def read(self, _: object, key: str, now: int, is_view: bool) -> list[str]:
-        entry = self.entries.get(key)
-        if entry is None or self._has_expired(entry, now):
-            return []
-        state = self._live(key, entry)
-        if not is_view:
-            # The reader may know more fields than this code.
-            return [self._encoded(key, state, copy(entry.kept))]
-        stored = self._encoded(key, state)
+    def _revived(self, entry: Entry, index: int, now: int) -> Entry:
+        """Only an event from before a key was forgotten finds its state."""
+        time = self.unusual.get(index, [now])[0]
+        if time >= entry.last_event or self.stage.has_expired(entry, now, current.lateness):
+            return Entry(self.stage.cls(), now)
+        entry.timers = None
+        return entry
+
+    def _handle_unusual(self, index: int, entry: Entry, event: Any, now: int) -> None:
+        self.ctx.time, origin, is_skipped = self.unusual.get(index, (now, None, False))
+        if is_skipped:
+            self.bad.append((index, None))
+            return
+        current.origin = origin and Origin(**origin)
+        current.is_revision, current.has_seen_revision = bool(origin and origin["revision"]), False
+        self._call(entry, now, lambda actor: actor.handle(event, self.ctx))
+        self.has_unseen_revision |= current.is_revision and not current.has_seen_revision
+        current.origin, current.is_revision = None, False
+        self._obey(entry, now, index)
+
+    def _fire_before(self, index: int, key: str, now: int) -> None:
+        # Overdue timers wait for the other events of their moment, which so cause only one revision.
+        if now > self.now:
+            self._fire_overdue()
+        self._fire(now)
+        self._fire_overdue_of(key, self.unusual.get(index, [now])[0])
+
+    def _fire(self, until: int) -> None:
+        while (due := self.stage.due()) is not None and due <= until:
+            time, key = heappop(self.stage.heap)
+            timers = self.stage.entries[key].timers
+            assert timers is not None
+            timers.remove(time)
+            self._wake(key, time, time, None)
+            self._fire_overdue()
+
+    def _fire_overdue(self) -> None:
+        for key in list(self.overdue):
+            self._fire_overdue_of(key, self.now)
+
+    def _fire_overdue_of(self, key: str, until: int) -> None:
+        while (timers := self.overdue.get(key)) and (time := min(timers)) <= until:
+            self._wake(key, time, self.now, timers.pop(time))
+        if not timers:
+            self.overdue.pop(key, None)
+
+    def _wake(self, key: str, time: int, now: int, root: int | None) -> None:
+        stage, ctx = self.stage, self.ctx
+        entry = stage.entries[key]
+        stage.cursor.set_timer(time, key)
+        ctx.key, ctx.time, ctx._cause = key, time, self.count + len(self.fired)
+        self.fired.append((time, key, root))
+        stage.changed.add(key)
+        if [time, key] in self.skipped_timers:
+            self.bad.append((ctx._cause, None))
+            return
+        if len(self.fired) > TIMERS_MAX + len(stage.changed):
+            problem = f"timers of {stage.kind} fire millions of times across a gap in event time"
+            raise StreamStuck(f"{problem}: let a periodic timer end when its key is quiet")
+        current.is_timer = True
+        self._call(entry, now, lambda actor: actor.wake(ctx))
+        current.is_timer, current.closed = False, None
+        if (
+            now > self.watermark
+            and any(it == WAKE_AT for it, _ in ctx._orders)
+            and not self._timers_end(entry)
+        ):
+            ctx._orders[:] = [it for it in ctx._orders if it[0] != WAKE_AT]
+        self._obey(entry, now, ctx._cause if root is None else root)
+
+    def _call(self, entry: Entry, now: int, handler: Callable[[Any], object]) -> None:
+        stage, key = self.stage, self.ctx.key
+        is_checked = self.checked_keys is None or key in self.checked_keys
+        before = None
+        current.late_at = now if self.ctx.time < now else None
         try:
-            # It gets a copy, because results must not depend on who has read what.
-            actor, view = self.codec.load(plain := json.loads(stored)), getattr(self.cls, "view", None)
-            return [
-                encode(
-                    view(actor, now) if callable(view) else _default_view(actor, without_names(plain), now)
+            actor = stage.live(key, entry)
+            before = stage.encoded(key, actor, copy(entry.kept)) if is_checked else None
+            refusal = self._refusal_of(handler, actor)
+            if (
+                is_checked
+                and (size := len(stage.encoded(key, actor, copy(entry.kept)).encode())) > STATE_BYTES_MAX
+            ):
+                raise StreamStuck(
+                    f"the state of {stage.name(key)} would have {size} bytes, which is too large"
                 )
-            ]
+        except StreamStuck as error:
+            if not is_checked:
+                raise
+            entry.state, refusal = before or entry.state, str(error)
+        current.late_at = None
+        if refusal is not None:
+            self._set_aside(refusal)
+
+    def _refusal_of(self, handler: Callable[[Any], object], actor: Any) -> str | None:
+        try:
+            handler(actor)
         except Exception as error:
-            raise StreamStuck(f"its `view` has failed: {explained(error)}") from None
-
-    def _fire(self, until: int, watermark: int, events: int, skipped: list[list[Any]]) -> None:
-        ctx = self.ctx
-        while (due := self._due()) is not None and due <= until:
-            time, key = heappop(self.heap)
-            entry = self.entries[key]
-            assert entry.timers is not None
-            entry.timers.remove(time)
-            self.cursor.set_timer(time, key)
-            ctx.key, ctx.time, ctx._cause = key, time, events + len(self.fired)
-            self.fired.append((time, key))
-            self.changed.add(key)
-            if len(self.fired) > TIMERS_MAX + len(self.changed):
-                problem = f"timers of {self.kind} fire millions of times across a gap in event time"
-                raise StreamStuck(f"{problem}: let a periodic timer end when its key is quiet")
-            actor = self._live(key, entry)
-            if [time, key] in skipped:
-                self.bad.append((ctx._cause, None))
-                continue
-            try:
-                actor.wake(ctx)
-            except Exception as error:
-                self._set_aside(error)
-            # After the end of the input, a periodic timer would fire for ever.
-            if time > watermark:
-                ctx._orders = [it for it in ctx._orders if it[0] != WAKE_AT]
-            self._obey(key, entry)
-
-    def _due(self) -> int | None:
-        """Returns the time of the earliest timer, which is then the first in the heap."""
-        while self.heap:
-            time, key = self.heap[0]
-            if (entry := self.entries.get(key)) and entry.timers and time in entry.timers:
-                return time
-            heappop(self.heap)
+            return f"{self.stage.name(self.ctx.key)} has refused it: {explained(error)}"
         return None
 
-    def _obey(self, key: str, entry: Entry) -> None:
-        timers = entry.timers or set()
-        for order, time in self.ctx._orders:
-            if order == WAKE_AT:
-                if time not in timers:
+    def _obey(self, entry: Entry, now: int, root: int) -> None:
+        key, orders, timers = self.ctx.key, self.ctx._orders, entry.timers or set()
+        if len(orders) > 1 or (orders and orders[0][0] == LEFT_OUT):
+            self.left_out += (LEFT_OUT, 0) in orders
+        for order, time in orders:
+            # A handler that sets no timers closes its windows by itself.
+            if order == WAKE_AT or (order == REOPENED and any(it == WAKE_AT for it, _ in orders)):
+                if time <= now:
+                    self.overdue.setdefault(key, {})[time], self.now = root, now
+                elif time not in timers:
                     timers.add(time)
-                    heappush(self.heap, (time, key))
+                    heappush(self.stage.heap, (time, key))
             elif order == CANCEL_WAKE:
                 timers.discard(time)
-            else:
-                del self.entries[key]
+                self.overdue.get(key, {}).pop(time, None)
+            elif order == FORGET:
+                self.overdue.pop(key, None)
+                if (CLOSED, 0) in orders:
+                    timers, entry.last_event, self.stage.has_hidden_keys = {HIDDEN}, self.ctx.time, True
+                else:
+                    del self.stage.entries[key]
                 break
         entry.timers = timers or None
-        self.ctx._orders.clear()
+        orders.clear()
 
-    def _set_aside(self, error: Exception) -> None:
+    def _timers_end(self, entry: Entry) -> bool:
+        key = self.ctx.key
+        if key not in self.endings:
+            # What the windows of the copy find is of no interest.
+            current.orders = None
+            try:
+                copied = self.stage.codec.load(json.loads(self.stage.encoded(key, entry.state)))
+                self.endings[key] = _rehearse(copied, set(entry.timers or ()), self.ctx)
+            except StreamStuck:
+                self.endings[key] = False
+            current.orders = self.ctx._orders
+        return self.endings[key]
+
+    def _set_aside(self, reason: str) -> None:
         ctx = self.ctx
-        self.bad.append((ctx._cause, f"{self._name(ctx.key)} has refused it: {explained(error)}"))
+        self.bad.append((ctx._cause, reason))
         while ctx._causes and ctx._causes[-1] == ctx._cause:
             del ctx._causes[-1], ctx._outputs[-1]
+            ctx._results.pop(len(ctx._outputs), None)
         ctx._orders.clear()
 
-    def _report(self) -> list[str]:
-        lines, causes = self.ctx._outputs, self.ctx._causes
-        report = dict(timers=self.fired, causes=causes, bad=self.bad, keys=len(self.entries), due=self._due())
-        self.ctx, self.fired, self.bad = Context(), [], []
-        return [*lines, encode_plain(report)]
 
-    def _sweep(self, now: int) -> None:
-        """Frees the memory of expired keys and of cancelled timers."""
-        self.unswept = 0
-        if self.keep:
-            for key in [key for key, entry in self.entries.items() if self._has_expired(entry, now)]:
-                del self.entries[key]
-                self.changed.add(key)
-        if len(self.heap) > 2 * len(self.entries):
-            self.heap = sorted((time, key) for key, it in self.entries.items() for time in it.timers or ())
-
-    def _has_expired(self, entry: Entry, now: int) -> bool:
-        return self.keep is not None and not entry.timers and now - entry.last_event >= self.keep
-
-    def _live(self, key: str, entry: Entry) -> Any:
-        if type(entry.state) is str:
-            try:
-                entry.state, entry.kept = self.codec.load_state(json.loads(entry.state))
-            except Exception as error:
-                problem = f"the stored state of {self._name(key)} does not fit its class: {_why(error)}"
-                remedy = "give a new field a default, and one of another type a new name"
-                raise StreamStuck(problem if isinstance(error, Doubt) else f"{problem}: {remedy}") from None
-        return entry.state
-
-    def _encoded(self, key: str, state: Any, kept: Kept | None = None) -> str:
+def _rehearse(actor: Any, timers: set[int], real: Context) -> bool:
+    """Fires the timers of an actor without any effect, and returns whether none is left in the end."""
+    orders = real._orders
+    for _ in range(TIMERS_AFTER_END_MAX + len(timers) + 1):
+        for order, time in orders:
+            if order == FORGET:
+                return True
+            if order == WAKE_AT:
+                timers.add(time)
+            elif order == CANCEL_WAKE:
+                timers.discard(time)
+        if not timers:
+            return True
+        ctx = Context()
+        ctx.key, ctx.time, orders = real.key, min(timers), ctx._orders
+        timers.remove(ctx.time)
         try:
-            return state if type(state) is str else encode_plain(self.codec.dump(state, kept))
-        except Exception as error:
-            problem = f"the state of {self._name(key)} cannot be stored: {_why(error)}"
-            raise StreamStuck(f"{problem}: declare each field with the type that it has") from None
-
-    def _name(self, key: str) -> str:
-        return f"{self.kind} {encode_plain(key)}"
-
-
-def _default_view(actor: Any, stored: dict[str, Any], now: int) -> dict[str, Any]:
-    """Returns the stored fields, but for each window what it holds at this time."""
-    fields = {name: getattr(actor, name) for name in stored}
-    return {name: it._view(now) if isinstance(it, WINDOWS) else stored[name] for name, it in fields.items()}
-
-
-def _why(error: Exception) -> str:
-    return str(error) if isinstance(error, Mismatch) else explained(error)
+            actor.wake(ctx)
+        except Exception:
+            orders.clear()
+    return False

@@ -22,7 +22,8 @@ from .._durable.names import VALUE, bare, table_of, with_names, with_table
 from .._durable.readers import reader_of
 from .._durable.reading import Mismatch, Reader, Reading, Rules
 from .._serving.answers import to_json
-from .windows import Decayed, Session, Sliding, Tumbling
+from .closing import Session, Tumbling
+from .windows import Decayed, Sliding
 
 #: The key under which a value with unions has the table of its classes.
 NAMES = "__classes__"

@@ -16,7 +16,9 @@ from operator import add
 from struct import Struct
 from typing import Any, TypeVar
 
-_W = TypeVar("_W", bound="_Spanned")
+from .setting import current
+
+_W = TypeVar("_W", bound="Spanned")
 _pack_bucket = Struct("5d").pack
 
 
@@ -57,6 +59,13 @@ class Stats:
         self.count += 1
         self.sum += value
 
+    def _merge(self, later: Stats) -> None:
+        if later.count:
+            self.min = min(self.min, later.min) if self.count else later.min
+            self.max = max(self.max, later.max) if self.count else later.max
+            self.count += later.count
+            self.sum += later.sum
+
 
 @dataclass
 class Window:
@@ -68,7 +77,7 @@ class Window:
     value: Stats
 
 
-class _Spanned:
+class Spanned:
     __slots__ = ("_span",)
 
     def __init__(
@@ -110,7 +119,7 @@ class _Spanned:
         raise NotImplementedError
 
 
-class Sliding(_Spanned):
+class Sliding(Spanned):
     """The numbers of the latest span, as in `Sliding(hours=1)`.
 
     The span is divided into 60 buckets. A number counts at once, and until the start of its bucket is a span
@@ -135,6 +144,8 @@ class Sliding(_Spanned):
         """Adds a number, and drops the buckets that have expired by its time. Times may step back."""
         if value is None or not isfinite(value):
             return
+        if current.is_revision:
+            return current.leave_out()
         span, newest, value = self._span, self._newest, float(value)
         start = time - time % span * 60 % span // 60
         if not newest:
@@ -220,6 +231,8 @@ class Sliding(_Spanned):
             buckets[index : index + 5] = array("d", merged)
         elif buckets[-5] - start < self._span:
             buckets[index:index] = array("d", (start, 1, value, value, value))
+        else:
+            current.leave_out()
         self._set_buckets(buckets)
 
 
@@ -229,85 +242,7 @@ def _summary(buckets: array[float]) -> Stats:
     return Stats(int(sum(buckets[1::5])), reduce(add, buckets[2::5]), min(buckets[3::5]), max(buckets[4::5]))
 
 
-class _Closing(_Spanned):
-    __slots__ = ("_closed", "_open")
-
-    def add(self, time: int, value: float | None) -> int:
-        """Adds a number to the window of its time, and returns the end of that window for `ctx.wake_at`.
-
-        A window stays until it is closed, even if later ones open meanwhile. Windows never reopen, merge or
-        overlap: a time before the end of a closed one stands for that end.
-        """
-        number = float(value) if value is not None and isfinite(value) else None
-        if self._closed is not None and time < self._closed:
-            time = self._closed
-        index = len(self._open)
-        while index and self._open[index - 1].end > time:
-            index -= 1
-        window = self._window_for(time, index)
-        if index + 1 < len(self._open):
-            window.end = min(window.end, self._open[index + 1].start)
-        if number is not None:
-            window.value._add(number)
-        return window.end
-
-    def end(self) -> int | None:
-        """Returns the end of the oldest open window, if there is one."""
-        return self._open[0].end if self._open else None
-
-    def close(self, now: int) -> Window | None:
-        """Removes and returns the oldest open window, if it is over at `now`."""
-        if not self._open or self._open[0].end > now:
-            return None
-        self._closed: int | None = self._open[0].end
-        return self._open.pop(0)
-
-    def dump(self) -> list[Any]:
-        return [self._span, self._closed, *([it.start, it.end, *it.value.dump()] for it in self._open)]
-
-    def _view(self, _: int) -> list[Window]:
-        return self._open
-
-    def _restore(self, closed: int | None = None, *windows: list[Any]) -> None:
-        self._closed = closed
-        self._open: list[Window] = [Window(start, end, Stats(*value)) for start, end, *value in windows]
-
-    def _window_for(self, time: int, index: int) -> Window:
-        """Finds or opens the window at `index`, before which all windows are over at `time`."""
-        raise NotImplementedError
-
-
-class Tumbling(_Closing):
-    """Consecutive windows of one length, counted from 1970 in UTC, as in `Tumbling(minutes=5)`."""
-
-    __slots__ = ()
-
-    def _window_for(self, time: int, index: int) -> Window:
-        if index == len(self._open) or time < self._open[index].start:
-            start = time - time % self._span
-            window = Window(start, start + self._span, Stats())
-            previous_end = self._open[index - 1].end if index else self._closed
-            if previous_end is not None:
-                window.start = max(start, previous_end)
-            self._open.insert(index, window)
-        return self._open[index]
-
-
-class Session(_Closing):
-    """Windows that start with a number and end a gap after their last one, as in `Session(minutes=30)`."""
-
-    __slots__ = ()
-
-    def _window_for(self, time: int, index: int) -> Window:
-        end = time + self._span
-        if index == len(self._open) or end <= self._open[index].start:
-            self._open.insert(index, Window(time, end, Stats()))
-        window = self._open[index]
-        window.start, window.end = min(window.start, time), max(window.end, end)
-        return window
-
-
-class Decayed(_Spanned):
+class Decayed(Spanned):
     """A sum in which each number loses half of its weight in every half-life, as in `Decayed(days=1)`."""
 
     __slots__ = ("_newest", "_sum")
@@ -316,7 +251,9 @@ class Decayed(_Spanned):
         """Adds a number. Times may step back."""
         if value is None or not isfinite(value):
             return
-        if self._newest is not None and time < self._newest:
+        if current.is_revision:
+            current.leave_out()
+        elif self._newest is not None and time < self._newest:
             self._sum += float(value) * 2.0 ** ((time - self._newest) / self._span)
         else:
             self._restore(floor(time), self.at(time) + float(value))
@@ -340,23 +277,13 @@ class Decayed(_Spanned):
 
 def sliding(**span: float) -> Sliding:
     """Declares a field of a dataclass, as in `spent: Sliding = sliding(hours=1)`."""
-    return _field(Sliding(**span))
-
-
-def tumbling(**span: float) -> Tumbling:
-    """Declares a field of a dataclass, as in `sales: Tumbling = tumbling(minutes=5)`."""
-    return _field(Tumbling(**span))
-
-
-def session(**gap: float) -> Session:
-    """Declares a field of a dataclass, as in `visit: Session = session(minutes=30)`."""
-    return _field(Session(**gap))
+    return field_of(Sliding(**span))
 
 
 def decayed(**half_life: float) -> Decayed:
     """Declares a field of a dataclass, as in `views: Decayed = decayed(days=1)`."""
-    return _field(Decayed(**half_life))
+    return field_of(Decayed(**half_life))
 
 
-def _field(empty: _W) -> _W:
+def field_of(empty: _W) -> _W:
     return field(default_factory=partial(type(empty).load, empty.dump()))

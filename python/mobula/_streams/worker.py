@@ -38,13 +38,14 @@ class Worker(Actor):
 
     def work(self, number: int, method: str, values: bytes, details: bytes) -> dict[str, Any]:
         run = getattr(self.runners[number], method)
+        self.cursor.clear()
         try:
             # A value that is decoded just before its use is still in the cache.
             lines = run(map(decode, bytes(values).split(b"\n")[:-1]), **decode(details))
             answer: dict[str, Any] = {"Ok": _payload("\n".join(lines))}
+            self.cursor.clear()
         except StreamStuck as error:
             answer = {"Err": str(error)}
-        self.cursor.clear()
         printed = self.printed.getvalue()
         self.printed.truncate(self.printed.seek(0))
         return {"lines": answer, "printed": _payload(printed)}

@@ -51,14 +51,15 @@ def card(attributes=(), **defaults):
 
 
 def stage_with(cls, state):
-    stage = Stage(cls, SimpleNamespace(numbers=[0]))
+    stage = Stage(cls, SimpleNamespace(numbers=[0], set_key=lambda _: None))
     stage.restore([[["anna", 0, [], json.dumps(state)]]])
     return stage
 
 
 def after_an_event(stage):
-    stage.run([None], ["anna"], [1], 1, 1, [], [])
-    return json.loads(stage.save(None, 1)[0])
+    details = {"watermark": 1, "until": 1, "unusual": [], "skipped_timers": [], "checked_keys": []}
+    stage.run([None], ["anna"], [1], {"span": 0, "windows": 0}, **details)
+    return json.loads(stage.save(None)[0])
 
 
 # Journals have these texts, so they must stay readable.
@@ -117,7 +118,7 @@ class States(unittest.TestCase):
         orders = [{"item": "tea", "cents": 500}, {"item": "tea", "cents": 7}]
         stage = stage_with(card(item=""), {"orders": orders, "level": 3})
         self.assertEqual(json.loads(stage.read(None, "anna", 0, True)[0]), {"orders": [{"item": "tea"}] * 2})
-        self.assertEqual(stage.save(None, 0), ["[]"])
+        self.assertEqual(stage.save(None), ["[]"])
         self.assertEqual(after_an_event(stage), {"orders": orders[::-1], "level": 3})
         self.assertEqual(after_an_event(stage), {"orders": orders, "level": 3})
 

@@ -1,5 +1,7 @@
 //! What a stream needs of a source.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use mobula_actors::Fault;
 use serde::{Deserialize, Serialize};
@@ -67,6 +69,12 @@ pub trait Reader: Send {
     /// Returns up to `limit` further records of a partition, without waiting for any. An idle stream calls
     /// this every few milliseconds. After a fault that is not permanent, it is called again.
     fn fetch(&mut self, partition: u32, limit: usize) -> Outcome<'_, Fetched>;
+
+    /// Returns how long ago the source was asked for the answer on which the last [`Rest::CaughtUp`] of a
+    /// partition rests. Records may have come since then.
+    fn answer_age(&self, _partition: u32) -> Duration {
+        Duration::ZERO
+    }
 
     /// Returns what a person should know of the source and has not been told yet, such as a file that is left
     /// out. Each is a sentence with its remedy.

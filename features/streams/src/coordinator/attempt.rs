@@ -9,25 +9,25 @@
 //!   Input that comes later makes the stream stuck until an operator accepts it.
 
 mod notices;
+mod status;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use super::checkpoints::Checkpoints;
 use super::figures::Figures;
-use super::frontier::Frontier;
+use super::frontier::{Frontier, Partition};
+use super::reads::{Read, Reads};
 use super::rounds::Rounds;
 use super::sites::Sites;
 use super::store::Store;
-use crate::error::{Halt, Repair, StreamError};
-use crate::format::{Checkpoint, Round, Tick, shard_of};
-use crate::limits::{ROUND_INTERVAL, ROUNDS_OPEN_MAX};
-use crate::protocol::{Answer, Found};
+use crate::batch::Stamp;
+use crate::error::{Halt, Repair};
+use crate::format::{Checkpoint, Round, Tick};
+use crate::limits::{FOLDER_PAUSE_DEFAULT, ROUND_INTERVAL, ROUNDS_OPEN_MAX};
 use crate::site::Post;
-use crate::site::letters::{Child, Letter, ReaderMsg, WorkerMsg};
-use crate::status::{StreamState, StreamStatus};
-use crate::steps::{Form, owner};
-use crate::time::{Millis, NEVER, now};
+use crate::site::letters::{Child, ReaderMsg};
+use crate::time::{Millis, NEVER, millis, now};
 
 /// A round that is not full waits while this many are being computed, and grows meanwhile.
 const SMALL_ROUNDS_MAX: usize = 2;
@@ -40,7 +40,8 @@ pub(super) struct Attempt<'a> {
     pub(super) sites: Sites,
     /// Whether it takes no more records, so that it can end with a checkpoint.
     pub(super) is_closing: bool,
-    store: &'a mut Store,
+    pub(super) store: &'a mut Store,
+    pub(super) reads: Reads,
     frontier: Frontier,
     rounds: Rounds,
     checkpoints: Checkpoints,
@@ -52,11 +53,10 @@ pub(super) struct Attempt<'a> {
     /// The number of the last round that an earlier attempt has recorded.
     last_recorded: u64,
     last_begin: Instant,
-    /// What each child that cannot go on is waiting for.
-    problems: BTreeMap<Child, String>,
-    /// The reads that a worker has yet to answer, by their ids.
-    reads: HashMap<u64, Answer<Found>>,
-    reads_sent: u64,
+    /// The last round that was delivered, and when that was or no round was open.
+    progress: (u64, Instant),
+    /// What each child that cannot go on is waiting for, and the event whose skipping would help.
+    problems: BTreeMap<Child, (String, Option<Stamp>)>,
 }
 
 impl<'a> Attempt<'a> {
@@ -65,18 +65,24 @@ impl<'a> Attempt<'a> {
         let history = &store.history;
         let partitions = plan.readers.iter().flat_map(|reader| &reader.partitions).map(|id| {
             let source = &graph.sources[usize::from(id.source)];
-            let name = match sites.partitions[usize::from(id.source)] {
-                1 => source.input.name(),
-                _ => format!("{}/{}", source.input.name(), id.number),
-            };
-            (*id, name, source.timing.clone())
+            let name =
+                source.partition_name(id.number.into(), sites.partitions[usize::from(id.source)]);
+            let timing = source.timing.clone();
+            let may_pause =
+                timing.is_timed && timing.idle_after.is_none() && source.input.comes_in_batches();
+            Partition {
+                id: *id,
+                name,
+                timing,
+                pause: if may_pause { millis(FOLDER_PAUSE_DEFAULT) } else { 0 },
+            }
         });
         let last = history.rounds.last().map_or(history.checkpoint.tick, |round| round.tick);
         // A round is computed when each reader, and each stage of each worker, has reported on it.
         let reports = plan.readers.len() + plan.workers.len() * graph.stages.len();
         Self {
             is_closing: false,
-            frontier: Frontier::new(partitions, last.newest),
+            frontier: Frontier::new(partitions, last.newest, now()),
             rounds: Rounds::after(history.checkpoint.tick, graph.sinks.len(), reports),
             checkpoints: Checkpoints::new(graph.checkpoint_interval(), Instant::now()),
             figures: Figures::new(history.checkpoint.totals.clone(), Instant::now()),
@@ -85,8 +91,8 @@ impl<'a> Attempt<'a> {
             last_recorded: last.number,
             last_begin: Instant::now(),
             problems: BTreeMap::new(),
-            reads: HashMap::new(),
-            reads_sent: 0,
+            progress: (0, Instant::now()),
+            reads: Reads::default(),
             sites,
             store,
         }
@@ -132,64 +138,10 @@ impl<'a> Attempt<'a> {
         self.unready_children == 0 && self.rounds.computed.number >= self.last_recorded
     }
 
-    pub(super) fn problem(&self) -> Option<&String> {
-        self.problems.values().next()
-    }
-
-    pub(super) fn read(&mut self, kind: &str, key: String, form: Form, reply: Answer<Found>) {
-        let Post { graph, plan, .. } = &*self.sites.post;
-        let Some(stage) = graph.stage_of(kind) else {
-            let why = format!("the stream has no stage {kind:?}, but only {:?}", graph.kinds());
-            return reply.send(Err(StreamError::Invalid(why)));
-        };
+    pub(super) fn read(&mut self, read: Read) {
         // Without events there are no rounds, but the windows of a view still have to move.
         let now = if self.rounds.computing() == 0 { self.watermark() } else { NEVER };
-        let id = self.reads_sent;
-        let worker = owner(shard_of(&key), plan.workers.len());
-        self.reads_sent += 1;
-        self.reads.insert(id, reply);
-        self.sites.post.send(Letter::Worker(worker, WorkerMsg::Read { id, stage, key, form, now }));
-    }
-
-    pub(super) fn waiting_reads(&self) -> usize {
-        self.reads.len()
-    }
-
-    pub(super) fn status(&mut self) -> StreamStatus {
-        let stages = self.figures.stages(Instant::now());
-        let partitions = self.frontier.status(now());
-        // A quiet stream has no rounds that would move the delivered watermark.
-        let is_quiet = self.rounds.open() == 0 && !self.has_due_work();
-        let watermark = if is_quiet { self.watermark() } else { self.rounds.delivered.watermark };
-        let totals = &self.figures.totals;
-        StreamStatus {
-            name: self.sites.post.plan.stream.clone(),
-            state: self.state(),
-            reason: self.problem().cloned(),
-            nodes: self.sites.count(),
-            records: totals.records,
-            lag: partitions.iter().map(|partition| partition.lag).sum(),
-            late: totals.late,
-            bad: totals.bad,
-            latest_bad: totals.latest_bad.clone().into(),
-            watermark: (watermark > NEVER).then_some(watermark),
-            held_back_by: self.frontier.lowest(now()).map(|(_, name)| name.to_owned()),
-            checkpoint_at: self.store.history.checkpoint.taken_at,
-            partitions,
-            stages,
-        }
-    }
-
-    fn state(&self) -> StreamState {
-        if self.problem().is_some() {
-            StreamState::Waiting
-        } else if self.is_finished() {
-            StreamState::Finished
-        } else if self.has_caught_up() {
-            StreamState::Running
-        } else {
-            StreamState::Starting
-        }
+        self.reads.send(&self.sites.post, read, now);
     }
 
     /// Begins as many recorded rounds as there is room for. After the last, the readers may read on.
@@ -201,6 +153,7 @@ impl<'a> Attempt<'a> {
                 Some(round) => self.begin(&round),
                 None => {
                     self.recorded = None;
+                    self.frontier.expect_offers(now());
                     self.sites.tell_readers(|| ReaderMsg::ReadAhead);
                 }
             }
@@ -264,7 +217,7 @@ impl<'a> Attempt<'a> {
             self.checkpoints.begin();
         }
         self.rounds.begin(round);
-        self.sites.begin(round);
+        self.sites.begin(round, self.rounds.computed.number);
     }
 
     /// Returns the watermark that a round would have now. It never goes back.
@@ -276,10 +229,9 @@ impl<'a> Attempt<'a> {
             .max(self.rounds.begun.watermark)
     }
 
-    /// Whether a timer or an event is due that no round has covered.
+    /// Whether a timer, an event or the removal of expired keys is due that no round has covered.
     fn has_due_work(&self) -> bool {
-        self.figures
-            .due()
-            .is_some_and(|due| self.rounds.begun.watermark < due && due <= self.watermark())
+        let mut times = self.figures.due().into_iter().chain(self.figures.sweeps());
+        times.any(|due| self.rounds.begun.watermark < due && due <= self.watermark())
     }
 }

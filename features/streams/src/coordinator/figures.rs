@@ -35,9 +35,11 @@ impl Figures {
         self.totals.records += round.records;
         for report in &mut round.reports {
             self.totals.late += report.late;
+            self.totals.left_out += report.left_out;
             self.totals.bad += report.bad;
             self.totals.latest_bad.extend(report.latest_bad.drain(..));
-            self.holdings.insert((report.name.clone(), report.from), report.holdings);
+            self.holdings
+                .extend(report.holdings.map(|it| ((report.name.clone(), report.from), it)));
             report.busy.iter().for_each(|(name, time)| self.add_time(name, report.from, *time));
         }
         let latest = &mut self.totals.latest_bad;
@@ -107,6 +109,11 @@ impl Figures {
     /// Returns the earliest timer or waiting event.
     pub(super) fn due(&self) -> Option<Millis> {
         self.holdings.values().filter_map(|holdings| holdings.due).min()
+    }
+
+    /// Returns the times at which the workers are to remove expired keys.
+    pub(super) fn sweeps(&self) -> impl Iterator<Item = Millis> {
+        self.holdings.values().filter_map(|holdings| holdings.sweep_at)
     }
 
     pub(super) fn bytes(&self) -> u64 {

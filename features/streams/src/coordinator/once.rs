@@ -24,7 +24,7 @@ pub(crate) async fn run_once(graph: Graph, node: &Node) -> Result<StreamStatus, 
         tracing::warn!(target: "mobula::streams", count = status.bad, %latest, "records were set aside");
     }
     if status.late > 0 {
-        tracing::warn!(target: "mobula::streams", count = status.late, "events were late: sort the source, or raise `disorder`");
+        tracing::warn!(target: "mobula::streams", count = status.late, "events were late, and may have revised windows: sort the source, or raise `disorder`");
     }
     Ok(status)
 }
@@ -35,6 +35,7 @@ async fn attempt(graph: Arc<Graph>, node: &Node) -> Result<StreamStatus, Halt> {
     // Sinks keep their progress by name, and each run begins afresh.
     let name = format!("run-{}-{:x}", now(), mobula_node::extension::engine(node).next_id().number);
     let mut store = Store::new(None);
+    store.begin(&name, &graph).await?;
     let mut attempt = Attempt::new(Sites::start(&name, &graph, hosts, &store).await?, &mut store);
     let mut last_healthy = Instant::now();
     loop {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use crate::format::{Round, Tick};
 use crate::site::letters::{Parcel, Report};
+use crate::steps::Refusal;
 
 type Loads = Vec<(Tick, Vec<Parcel>)>;
 
@@ -22,6 +23,8 @@ pub(super) struct Computed {
     pub(super) tick: Tick,
     pub(super) records: u64,
     pub(super) reports: Vec<Report>,
+    /// The number of reports that it gets.
+    awaited: usize,
 }
 
 #[derive(Default)]
@@ -55,17 +58,41 @@ impl Rounds {
     pub(super) fn begin(&mut self, round: &Round) {
         let records = round.chunks.iter().map(|chunk| u64::from(chunk.records)).sum();
         self.begun = round.tick;
-        self.computing.push_back(Computed { tick: round.tick, records, reports: Vec::new() });
+        self.computing.push_back(Computed {
+            tick: round.tick,
+            records,
+            reports: Vec::new(),
+            awaited: self.reports_per_round,
+        });
     }
 
-    /// Returns the round if this was its last report. Each child reports in order, so rounds end in order.
-    pub(super) fn report(&mut self, report: Report) -> Option<Computed> {
-        self.computing
-            .iter_mut()
-            .find(|round| round.tick.number == report.round)?
-            .reports
-            .push(report);
-        self.computing.pop_front_if(|round| round.reports.len() == self.reports_per_round)
+    /// Adds a report. After the last one of its round, this passes all events that were set aside to `describe`,
+    /// which returns how many further reports that brings.
+    pub(super) fn report(&mut self, report: Report, describe: impl FnOnce(Vec<Refusal>) -> usize) {
+        let mut rounds = self.computing.iter_mut();
+        let Some(round) = rounds.find(|round| round.tick.number == report.round) else { return };
+        round.reports.push(report);
+        if round.reports.len() == self.reports_per_round {
+            round.awaited +=
+                describe(round.reports.iter_mut().flat_map(|it| it.refused.drain(..)).collect());
+        }
+    }
+
+    /// Returns the oldest round if it has all its reports.
+    pub(super) fn take_computed(&mut self) -> Option<Computed> {
+        self.computing.pop_front_if(|round| round.reports.len() == round.awaited)
+    }
+
+    /// Returns the number of reports with this name for the oldest round that is being computed.
+    pub(super) fn reports_of(&self, name: &str) -> Option<usize> {
+        Some(self.computing.front()?.reports.iter().filter(|report| report.name == name).count())
+    }
+
+    /// Returns the sink with the oldest round that it has yet to take.
+    pub(super) fn slowest_sink(&self) -> Option<usize> {
+        let busy =
+            self.sinks.iter().enumerate().filter_map(|(sink, it)| Some((it.busy_from?, sink)));
+        busy.min().map(|(_, sink)| sink)
     }
 
     /// Queues the results of a round for their sinks.

@@ -1,5 +1,6 @@
 //! Plans who runs where, starts the sites, and gives them the checkpoint.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
@@ -10,13 +11,14 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use super::store::Store;
 use crate::batch::PartitionId;
 use crate::error::Halt;
-use crate::format::{History, Round, Section};
+use crate::format::{History, Progress, Repairs, Round, Section};
 use crate::graph::Graph;
 use crate::limits::{PARTITIONS_MAX, REQUEST_TIMEOUT, WORKERS_MAX};
 use crate::protocol::{Request, StreamsMsg};
 use crate::site::letters::{Letter, Notice, Plan, ReaderMsg, ReaderPlan, WorkerMsg, WriterMsg};
 use crate::site::{Post, SiteMsg, StreamSite};
-use crate::steps::owner;
+use crate::steps::{Refusal, owner};
+use crate::time::NEVER;
 
 /// The nodes of an attempt.
 pub(super) struct Hosts {
@@ -47,6 +49,35 @@ impl Sites {
             let is_read = !is_replaced(graph, source, &store.history);
             partitions.push(if is_read { count_partitions(graph, source).await? } else { 0 });
         }
+        let sites = Self::load(name, graph, hosts, partitions, store).await?;
+        (0..graph.sinks.len()).for_each(|it| sites.post.send(Letter::Writer(it, WriterMsg::Open)));
+        Ok(sites)
+    }
+
+    /// Starts workers on this node that have the checkpoint, without sources and sinks.
+    pub(super) async fn start_for_reads(
+        name: &str,
+        graph: &Arc<Graph>,
+        node: WeakNode,
+        store: &Store,
+    ) -> Result<Self, Halt> {
+        Self::load(
+            name,
+            graph,
+            Hosts { node, others: Vec::new(), cores: vec![1] },
+            Vec::new(),
+            store,
+        )
+        .await
+    }
+
+    async fn load(
+        name: &str,
+        graph: &Arc<Graph>,
+        hosts: Hosts,
+        partitions: Vec<u32>,
+        store: &Store,
+    ) -> Result<Self, Halt> {
         let plan = plan(name, graph, &hosts.cores, &partitions, &store.history);
         let (coordinator, notices) = unbounded_channel();
         let post = Post::new(hosts.node, graph.clone(), plan, 0, Some(coordinator));
@@ -64,15 +95,32 @@ impl Sites {
     }
 
     /// Gives each reader its chunks of a round.
-    pub(super) fn begin(&self, round: &Round) {
+    pub(super) fn begin(&self, round: &Round, computed: u64) {
         for (number, reader) in self.post.plan.readers.iter().enumerate() {
             let own = round
                 .chunks
                 .iter()
                 .filter(|it| reader.partitions.binary_search(&it.partition).is_ok());
             let round = Round { tick: round.tick, chunks: own.copied().collect() };
-            self.post.send(Letter::Reader(number, ReaderMsg::Round(round)));
+            self.post.send(Letter::Reader(number, ReaderMsg::Round(round, computed)));
         }
+    }
+
+    /// Passes the events that were set aside in a round to the readers of their records, and returns how many
+    /// readers that are.
+    pub(super) fn describe(&self, round: u64, mut refused: Vec<Refusal>) -> usize {
+        refused.sort_by(|a, b| a.stamp.cmp(&b.stamp));
+        let mut shares = BTreeMap::<usize, Vec<_>>::new();
+        for refusal in refused {
+            let reader = refusal.stamp.partition().and_then(|it| self.post.plan.reader_of(it));
+            shares.entry(reader.unwrap_or(0)).or_default().push(refusal);
+        }
+        let send = |(reader, share)| {
+            self.post.send(Letter::Reader(reader, ReaderMsg::Describe(round, share)))
+        };
+        let count = shares.len();
+        shares.into_iter().for_each(send);
+        count
     }
 
     pub(super) fn tell_readers(&self, message: fn() -> ReaderMsg) {
@@ -103,6 +151,13 @@ impl Sites {
         for chunk in store.history.rounds.iter().flat_map(|round| &round.chunks) {
             self.reader_of(chunk.partition)?;
         }
+        for (id, position) in store.starts(graph) {
+            if let Some(reader) = self.reader_of(id)? {
+                let start =
+                    Section::Partition(id, Progress { position: Some(position), reached: NEVER });
+                self.post.send(Letter::Reader(reader, ReaderMsg::Restore(start)));
+            }
+        }
         for part in store.history.checkpoint.needed_parts() {
             for section in store.sections(part).await? {
                 let letter = match section {
@@ -112,16 +167,17 @@ impl Sites {
                             WorkerMsg::Restore { stage, keys },
                         )
                     }),
-                    Section::Partition(id, _) | Section::Held(id, _) => self
-                        .reader_of(id)?
-                        .map(|reader| Letter::Reader(reader, ReaderMsg::Restore(section))),
+                    Section::Partition(id, _) | Section::Held(id, _) | Section::HeldLate(id, _) => {
+                        self.reader_of(id)?
+                            .map(|reader| Letter::Reader(reader, ReaderMsg::Restore(section)))
+                    }
                 };
                 letter.into_iter().for_each(|letter| self.post.send(letter));
             }
         }
         self.tell_readers(|| ReaderMsg::Open);
         (0..plan.workers.len()).for_each(|it| self.post.send(Letter::Worker(it, WorkerMsg::Open)));
-        (0..graph.sinks.len()).for_each(|it| self.post.send(Letter::Writer(it, WriterMsg::Open)));
+
         Ok(())
     }
 
@@ -186,6 +242,8 @@ fn plan(name: &str, graph: &Graph, cores: &[usize], partitions: &[u32], history:
         readers,
         workers: if graph.stages.is_empty() { Vec::new() } else { places },
         watermark: history.checkpoint.tick.watermark,
-        skipped: history.skipped.clone(),
+        repairs: Repairs { skipped: history.skipped.clone(), checked: history.checked.clone() },
+        former_until: history.former_until.unwrap_or(0),
+        rewound: history.rewound,
     }
 }

@@ -1,27 +1,41 @@
 //! The history of a stream, in memory and in the journal.
 
+use std::collections::{BTreeMap, HashMap};
+
+use mobula_connectors::Position;
 use mobula_durable::log::Log;
 
+use crate::batch::PartitionId;
 use crate::error::{Halt, Repair};
-use crate::format::{Checkpoint, History, Record, Round, Section};
+use crate::format::{Checkpoint, History, Record, Rewound, Round, SHARDS, Section, Tick};
 use crate::graph::Graph;
-use crate::time::now;
+use crate::limits::WARNINGS_KEPT;
+use crate::time::{NEVER, now};
+
+/// The positions of the partitions of each source, by its name.
+pub(super) type Starts = BTreeMap<String, Vec<(u32, Position)>>;
 
 /// None of its commits may be cancelled.
 pub(super) struct Store {
     /// `None` for a run without a journal.
     pub(super) log: Option<Log>,
     pub(super) history: History,
+    /// These are not stored.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Store {
     pub(super) fn new(log: Option<Log>) -> Self {
-        Self { log, history: History { created_at: now(), ..History::default() } }
+        Self {
+            log,
+            history: History { created_at: now(), ..History::default() },
+            warnings: Vec::new(),
+        }
     }
 
     /// Reads the history for an attempt. Its commit also shows that no other node has taken over.
-    pub(super) async fn begin(&mut self, graph: &Graph) -> Result<(), Halt> {
-        let Some(log) = &mut self.log else { return Ok(()) };
+    pub(super) async fn begin(&mut self, name: &str, graph: &Graph) -> Result<(), Halt> {
+        let Some(log) = &mut self.log else { return self.find_starts(name, graph).await };
         for record in log.records().await? {
             match record {
                 Record::History(history) => self.history = *history,
@@ -35,7 +49,44 @@ impl Store {
         (self.history.sources, self.history.kinds) = (graph.source_names(), graph.kinds());
         // These belong to a checkpoint that was not completed.
         log.delete_parts(self.history.checkpoint.parts.end..i64::MAX);
+        self.history.former_until.get_or_insert(self.history.last_round);
+        self.find_starts(name, graph).await?;
         self.save().await
+    }
+
+    /// Returns the positions after which partitions are read that no checkpoint has.
+    pub(super) fn starts(&self, graph: &Graph) -> Vec<(PartitionId, Position)> {
+        let mut starts = Vec::new();
+        for (source, name) in (0..).zip(graph.source_names()) {
+            for (number, position) in self.history.starts.get(&name).into_iter().flatten() {
+                starts.push((PartitionId { source, number: *number as u16 }, position.clone()));
+            }
+        }
+        starts
+    }
+
+    /// Returns the positions up to which the checkpoint covers the partitions.
+    pub(super) async fn positions(
+        &self,
+        graph: &Graph,
+    ) -> Result<HashMap<PartitionId, Position>, Halt> {
+        let mut positions = HashMap::from_iter(self.starts(graph));
+        for part in self.history.checkpoint.parts.clone() {
+            for section in self.sections(part).await? {
+                if let Section::Partition(id, progress) = section {
+                    positions.extend(progress.position.map(|position| (id, position)));
+                }
+            }
+        }
+        Ok(positions)
+    }
+
+    pub(super) fn warn(&mut self, stream: &str, warning: String) {
+        if !self.warnings.contains(&warning) {
+            tracing::warn!(target: "mobula::streams", stream, "{warning}");
+            self.warnings.push(warning);
+            self.warnings.drain(..self.warnings.len().saturating_sub(WARNINGS_KEPT));
+        }
     }
 
     /// Returns the sections of a part that still count.
@@ -96,8 +147,47 @@ impl Store {
                 history.kinds.retain(|other| other != kind);
                 history.kinds_since.insert(kind.clone(), history.checkpoint.parts.end);
             }
+            Repair::CheckStates { kind, key } => {
+                history.checked.keys.push((kind.clone(), key.clone()));
+                history.checked.until = history.last_round;
+            }
         }
         self.save().await
+    }
+
+    /// Deletes all state, and lets the stream read on after other positions. Its rounds keep counting.
+    pub(super) async fn rewind(&mut self, starts: Starts, is_quiet: bool) -> Result<(), Halt> {
+        let History { checkpoint, rewound, last_round, .. } = &mut self.history;
+        let (end, watermark) = (checkpoint.parts.end, checkpoint.tick.watermark);
+        let from = rewound.map_or(watermark, |earlier| earlier.from.max(watermark));
+        *rewound = Some(Rewound { from, quiet_until: if is_quiet { from } else { NEVER } });
+        *checkpoint = Checkpoint {
+            tick: Tick { number: *last_round, ..Tick::default() },
+            taken_at: None,
+            parts: end..end,
+            shards_since: vec![end; SHARDS],
+            totals: checkpoint.totals.clone(),
+        };
+        self.history.rounds.clear();
+        self.history.starts = starts;
+        if let Some(log) = &mut self.log {
+            log.delete_parts(0..end);
+        }
+        self.save().await
+    }
+
+    /// Asks each source that has never been read where to begin. The first answer stays.
+    async fn find_starts(&mut self, name: &str, graph: &Graph) -> Result<(), Halt> {
+        for input in graph.sources.iter().skip(self.history.sources_read).map(|it| &it.input) {
+            if !self.history.starts.contains_key(&input.name()) {
+                let positions = input.first_positions(name).await;
+                let positions = positions.map_err(|fault| Halt::of(&input.name(), &fault))?;
+                self.history
+                    .starts
+                    .extend((!positions.is_empty()).then(|| (input.name(), positions)));
+            }
+        }
+        Ok(())
     }
 
     async fn save(&mut self) -> Result<(), Halt> {

@@ -10,8 +10,11 @@
 //! - **CT-3** When its node leaves or the hosts change, an attempt first takes a checkpoint, so that no
 //!   round is repeated. It ends without one if a host is lost, or after `HANDOVER_TIMEOUT`.
 
+mod questions;
+
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use mobula_actors::ActorRef;
@@ -21,20 +24,23 @@ use mobula_node::Node;
 use mobula_node::keys::{Directory, VIEW_INTERVAL, View};
 use parking_lot::Mutex;
 use tokio::sync::{SetOnce, mpsc};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use self::questions::{Order, advice};
 use super::attempt::Attempt;
+use super::lags::Lags;
+use super::reads::{READS_MAX, Read, Standby};
 use super::sites::{Hosts, Sites};
 use super::store::Store;
-use crate::error::{Halt, Repair, StreamError};
+use crate::error::{Halt, Repair};
 use crate::graph::Graph;
 use crate::limits::{CRASHES_MAX, DISCOVERY_INTERVAL, HANDOVER_TIMEOUT, WORKERS_MAX};
-use crate::protocol::{Action, Question, StreamsMsg};
+use crate::protocol::{Question, StreamsMsg};
 use crate::status::{StreamState, StreamStatus};
 use crate::time::backoff;
 
-/// The number of reads that may wait for the coordinator, and for the workers.
-const READS_MAX: usize = 4_096;
+/// How often a stream looks for new partitions while one gives nothing, as it may when its topic has grown.
+const HURRIED_DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 const BAD_RECORDS_LOG_INTERVAL: Duration = Duration::from_secs(60);
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -59,6 +65,13 @@ pub(crate) struct Term {
     directory: Arc<Directory>,
     find_extension: FindExtension,
     questions: mpsc::Receiver<Question>,
+    /// The reads that wait for the stream to catch up.
+    parked: Vec<Read>,
+    /// These two exist while the stream does not advance.
+    standby: Option<Standby>,
+    lags: Option<Lags>,
+    /// What an operator has asked for, and is done when the attempt has ended.
+    order: Option<Order>,
     /// The hosts of the current attempt.
     view: Arc<View>,
     /// The number of bad records that the log has mentioned.
@@ -83,6 +96,10 @@ impl Term {
             directory,
             find_extension,
             questions,
+            parked: Vec::new(),
+            standby: None,
+            lags: None,
+            order: None,
             logged_bad: 0,
             next_bad_log: Instant::now(),
         }
@@ -95,7 +112,14 @@ impl Term {
         let mut crashes = 0;
         let mut checkpoint = 0;
         while !self.shared.leaving.initialized() {
-            let Err(halt) = Box::pin(self.attempt(&mut store)).await else { continue };
+            let ended = Box::pin(self.attempt(&mut store)).await;
+            if let Some(order) = self.order.take() {
+                if self.carry_out(order, &mut store).await.is_err() {
+                    break;
+                }
+                continue;
+            }
+            let Err(halt) = ended else { continue };
             if store.history.checkpoint.tick.number != checkpoint {
                 // The stream has made progress, so the earlier failures no longer count (CT-1).
                 failures = 0;
@@ -113,10 +137,8 @@ impl Term {
                 }
                 halt => {
                     self.announce(StreamState::Waiting, Some(halt.reason().to_owned()));
-                    // New hosts are worth an attempt at once.
-                    let _ = tokio::time::timeout(backoff(failures), self.hosts_change()).await;
                     failures += 1;
-                    Ok(())
+                    self.pause(None, backoff(failures - 1), &mut store).await
                 }
             };
             if outcome.is_err() {
@@ -133,7 +155,7 @@ impl Term {
     async fn attempt(&mut self, store: &mut Store) -> Result<(), Halt> {
         let shared = self.shared.clone();
         self.view = self.directory.view();
-        store.begin(&shared.graph).await?;
+        store.begin(&shared.name, &shared.graph).await?;
         let hosts = self.hosts().ok_or(Halt::Fenced)?;
         let sites = tokio::select! {
             sites = Sites::start(&shared.name, &shared.graph, hosts, store) => sites?,
@@ -151,8 +173,12 @@ impl Term {
 
     /// Advances an attempt and answers questions, until the attempt fails or has closed (CT-3).
     async fn drive(&mut self, attempt: &mut Attempt<'_>) -> Result<(), Halt> {
-        let mut growth =
-            pin!(new_partitions(self.shared.graph.clone(), attempt.sites.partitions.clone()));
+        let is_hurried = AtomicBool::new(false);
+        let mut growth = pin!(new_partitions(
+            self.shared.graph.clone(),
+            attempt.sites.partitions.clone(),
+            &is_hurried
+        ));
         let mut published = Instant::now();
         let mut closing_since = None;
         loop {
@@ -174,27 +200,41 @@ impl Term {
                 published = Instant::now();
                 let status = attempt.status();
                 self.log_bad_records(&status);
+                is_hurried.store(
+                    attempt.has_silent_partition(HURRIED_DISCOVERY_INTERVAL),
+                    Ordering::Relaxed,
+                );
+                match status.state {
+                    StreamState::Waiting => self.measure_lags(attempt.store).await,
+                    StreamState::Running | StreamState::Finished => {
+                        (self.lags, self.standby) = (None, None)
+                    }
+                    StreamState::Starting | StreamState::Stuck => {}
+                }
                 self.publish(status);
             }
+            self.pass_reads_on(attempt).await;
             // Once `growth` has ended, the attempt is closing, so that future is not polled again.
             let is_open = !attempt.is_closing;
-            // A read during the replay could see an older state than an earlier read did.
-            let takes_questions = attempt.has_caught_up() && attempt.waiting_reads() < READS_MAX;
+
             let mut questions = Vec::new();
             tokio::select! {
                 heard = attempt.listen(pause) => heard?,
-                _ = self.questions.recv_many(&mut questions, READS_MAX), if takes_questions => {}
+                _ = self.questions.recv_many(&mut questions, READS_MAX) => {}
                 () = &mut growth, if is_open => attempt.is_closing = true,
             }
             for question in questions {
-                match question {
-                    Question::Read { kind, key, form, reply } => {
-                        attempt.read(&kind, key, form, reply)
-                    }
-                    Question::Repair(_, reply) => {
-                        reply.send(Err(StreamError::Invalid("the stream is not stuck".into())))
-                    }
-                }
+                self.take_question(
+                    question,
+                    attempt.culprit().cloned().map(Repair::SkipEvent).as_ref(),
+                    None,
+                )
+                .await;
+            }
+            match self.order {
+                Some(Order::Repair(..)) => return Ok(()),
+                Some(Order::Rewind { .. }) => attempt.is_closing = true,
+                None => {}
             }
         }
     }
@@ -206,32 +246,46 @@ impl Term {
         repair: Option<Repair>,
         store: &mut Store,
     ) -> Result<(), Halt> {
-        let (offered, advice) = advice(repair.as_ref(), &self.shared.name);
-        let reason = format!("{reason}; {advice}");
+        let reason = format!("{reason}; {}", advice(repair.as_ref(), &self.shared.name).1);
         self.announce(StreamState::Stuck, Some(reason.clone()));
-        let mut change = pin!(self.hosts_change());
-        loop {
-            let question = tokio::select! {
-                Some(question) = self.questions.recv() => question,
-                () = &mut change => break,
-            };
-            match question {
-                Question::Read { reply, .. } => reply.send(Err(StreamError::Stuck(reason.clone()))),
-                Question::Repair(action, reply) if action == offered || action == Action::Retry => {
-                    if let Some(repair) = repair.as_ref().filter(|_| action == offered) {
-                        store.repair(repair).await?;
-                    }
-                    self.announce(StreamState::Starting, None);
-                    reply.send(Ok(()));
-                    return Ok(());
-                }
-                Question::Repair(_, reply) => {
-                    reply.send(Err(StreamError::Invalid(format!("that would not help: {reason}"))))
-                }
-            }
-        }
+        self.pause(Some((&reason, repair.as_ref())), Duration::MAX, store).await?;
         self.announce(StreamState::Starting, None);
         Ok(())
+    }
+
+    /// Answers questions between two attempts, for at most this long. New hosts are worth an attempt at once.
+    async fn pause(
+        &mut self,
+        stuck: Option<(&str, Option<&Repair>)>,
+        longest: Duration,
+        store: &mut Store,
+    ) -> Result<(), Halt> {
+        let mut end = pin!(timeout(longest, self.hosts_change()));
+        let (reason, repair) = stuck.unzip();
+        self.measure_lags(store).await;
+        loop {
+            self.read_from_checkpoint(store, reason).await;
+            tokio::select! {
+                Some(question) = self.questions.recv() => self.take_question(question, repair.flatten(), reason).await,
+                () = sleep(STATUS_INTERVAL) => {
+                    let status = self.shared.status.lock().clone();
+                    status.into_iter().for_each(|status| self.publish(status));
+                }
+                _ = &mut end => return Ok(()),
+            }
+            if let Some(order) = self.order.take() {
+                return self.carry_out(order, store).await;
+            }
+        }
+    }
+
+    async fn measure_lags(&mut self, store: &Store) {
+        let (graph, checkpoint) = (&self.shared.graph, store.history.checkpoint.tick.number);
+        if self.lags.as_ref().is_none_or(|lags| lags.checkpoint != checkpoint) {
+            // A journal that cannot be read is reported by the next attempt.
+            let positions = store.positions(graph).await.ok();
+            self.lags = positions.map(|it| Lags::start(graph.clone(), checkpoint, it));
+        }
     }
 
     /// Waits until the hosts are no longer those of the attempt, or this node leaves.
@@ -278,7 +332,8 @@ impl Term {
         self.publish(StreamStatus { state, reason, ..status });
     }
 
-    fn publish(&self, status: StreamStatus) {
+    fn publish(&self, mut status: StreamStatus) {
+        self.lags.iter().for_each(|lags| lags.correct(&mut status));
         let mut published = self.shared.status.lock();
         let stream = &status.name;
         // The status is published many times a second, but each reason is logged only once.
@@ -302,9 +357,13 @@ impl Drop for Term {
 }
 
 /// Returns when a source has more partitions than it had.
-async fn new_partitions(graph: Arc<Graph>, known: Vec<u32>) {
+async fn new_partitions(graph: Arc<Graph>, known: Vec<u32>, is_hurried: &AtomicBool) {
     loop {
-        sleep(DISCOVERY_INTERVAL).await;
+        let due = Instant::now() + DISCOVERY_INTERVAL;
+        sleep(HURRIED_DISCOVERY_INTERVAL).await;
+        while Instant::now() < due && !is_hurried.load(Ordering::Relaxed) {
+            sleep(HURRIED_DISCOVERY_INTERVAL).await;
+        }
         for (source, &known) in known.iter().enumerate() {
             // The readers report a source that cannot be reached.
             if known > 0
@@ -314,19 +373,4 @@ async fn new_partitions(graph: Arc<Graph>, known: Vec<u32>) {
             }
         }
     }
-}
-
-/// Returns the action that carries out a repair, and how an operator is told of it.
-fn advice(repair: Option<&Repair>, stream: &str) -> (Action, String) {
-    let (action, effect) = match repair {
-        None => (Action::Retry, "tries again"),
-        Some(Repair::SkipEvent(_)) => (Action::Skip, "sets that event aside"),
-        Some(Repair::SkipBadRecords(_)) => (Action::Skip, "sets those that were read so far aside"),
-        Some(Repair::ContinueAfter(_) | Repair::ForgetRounds) => {
-            (Action::Accept, "continues, and may repeat output")
-        }
-        Some(Repair::Reopen) => (Action::Accept, "continues without them"),
-        Some(Repair::ForgetKind(_)) => (Action::Accept, "deletes that state"),
-    };
-    (action, format!("`mobula streams {} {stream}` {effect}", format!("{action:?}").to_lowercase()))
 }

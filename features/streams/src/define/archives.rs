@@ -1,12 +1,13 @@
-//! Writes the input of a stream to an archive, and reads it again.
+//! Writes the input of a stream to an archive, and reads that or its dead letters again.
 
 use std::path::Path;
 
 use mobula_actors::Wire;
-use mobula_connectors::{FileOutput, LinesInput};
+use mobula_connectors::FileOutput;
 
 use super::Source;
 use crate::graph::Layout;
+use crate::kept::{Content, KeptInput};
 
 impl<T: Wire> Source<T> {
     /// Copies the records to a folder, in the order and with the times in which they are handled. Call it
@@ -19,8 +20,19 @@ impl<T: Wire> Source<T> {
     }
 
     /// Reads what [`archive`](Self::archive) has written. The events have their archived times, whatever
-    /// [`time`](Self::time) says.
+    /// [`time`](Self::time) says. The [`option`](Self::option) `source` selects the records of one of the
+    /// merged sources by its name, such as `kafka:users`.
     pub fn archived(folder: impl AsRef<Path>) -> Self {
-        Self::with_layout(Box::new(LinesInput::new(folder.as_ref())), Layout::Archive)
+        Self::with_layout(
+            Box::new(KeptInput::new(folder.as_ref(), Content::Archive)),
+            Layout::Archive,
+        )
+    }
+
+    /// Reads the records that [`bad`](crate::Stream::bad) or [`late`](crate::Stream::late) has written to a
+    /// folder of JSON lines, as their sources had them. Merge it into the corrected stream to send them again.
+    /// It has the option `source`, like [`archived`](Self::archived).
+    pub fn dead_letters(folder: impl AsRef<Path>) -> Self {
+        Self::new(KeptInput::new(folder.as_ref(), Content::DeadLetters))
     }
 }

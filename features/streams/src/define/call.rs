@@ -8,9 +8,10 @@ use mobula_connectors::Outcome;
 use tokio::time::timeout;
 
 use super::Sink;
-use crate::batch::{self, Batch, Event, Events, Stamp, typed_mut};
-use crate::destination::{Destination, Receiver};
+use crate::batch::{self, Batch, Event, Events, Stamp, Unsendable, typed_mut};
+use crate::destination::{Destination, Naming, Pace, Receiver};
 use crate::limits::{CALL_TIMEOUT, ROUND_RECORDS};
+use crate::steps::Scope;
 use crate::time::Millis;
 
 /// A result that is passed to the function of [`Sink::call`].
@@ -19,21 +20,31 @@ pub struct Effect<T> {
     /// The event.
     pub value: T,
     stamp: Stamp,
-    stream: Arc<str>,
+    naming: Naming,
 }
 
 impl<T> Effect<T> {
     /// Returns an idempotency key: unique among the results of this sink, and the same each time that the
-    /// result is delivered.
+    /// result is delivered, also after a deploy that adds or removes stages. A revision has a key of its own.
     #[must_use]
     pub fn key(&self) -> String {
-        self.stamp.id(&self.stream)
+        match &self.naming {
+            Naming::Present(stream) => self.stamp.id(stream),
+            Naming::Former(stream) => self.stamp.former_id(stream),
+        }
     }
 
     /// Returns the event time.
     #[must_use]
     pub fn time(&self) -> Millis {
-        self.stamp.time
+        self.stamp.own_time()
+    }
+
+    /// Returns how many results of the same window have come before this one, which replaces them. It is 0
+    /// for whatever is no result of a window.
+    #[must_use]
+    pub fn revision(&self) -> u32 {
+        self.stamp.origin().map_or(0, |origin| origin.revision)
     }
 }
 
@@ -42,7 +53,8 @@ impl<T: Wire + Clone> Sink<T> {
     /// it gets those since the last checkpoint again, and can recognise them by [`Effect::key`].
     ///
     /// A batch is retried until the function succeeds within 60 s, and the stream waits meanwhile. After a
-    /// [permanent](Fault::permanent) fault, the stream is stuck.
+    /// [permanent](Fault::permanent) fault, the stream is stuck. After such a fault or three others, it gets smaller
+    /// batches, so that the stream can name a result that it fails for, which `skip` then sets aside.
     ///
     /// # Examples
     /// ```
@@ -71,28 +83,46 @@ impl<T: fmt::Debug> fmt::Debug for Effect<T> {
 struct Function<T>(Box<dyn Fn(Vec<Effect<T>>) -> Outcome<'static, ()> + Send + Sync>);
 
 impl<T: Wire + Clone> Receiver for Function<T> {
-    fn copy(&self, events: &mut Batch, from: Millis) -> Batch {
+    fn copy(&self, events: &mut Batch, sink: usize, from: Millis, scope: &mut Scope) -> Batch {
         let events = typed_mut::<T>(events);
         let mut copies = Vec::with_capacity(events.len());
-        copies.extend(events.iter().filter(|event| event.stamp.time >= from).cloned());
+        let is_copied = |it: &&Event<T>| {
+            scope.is_output(&it.stamp, from) && !scope.skips_result(it, sink, from)
+        };
+        copies.extend(events.iter().filter(is_copied).cloned());
         Box::new(Events::from(copies))
     }
 
-    fn decode(&self, bytes: &[u8]) -> Result<Batch, String> {
+    fn decode(&self, bytes: &[u8]) -> Result<Batch, Unsendable> {
         batch::decode::<T>(bytes)
     }
 
-    fn receive<'a>(&'a self, stream: Arc<str>, results: &'a mut Batch) -> Outcome<'a, ()> {
+    fn receive<'a>(
+        &'a self,
+        naming: Naming,
+        pace: Pace,
+        results: &'a mut Batch,
+    ) -> Outcome<'a, ()> {
         let results = typed_mut::<T>(results);
         Box::pin(async move {
-            while let count @ 1.. = results.len().min(ROUND_RECORDS as usize) {
+            let (full, mut is_searching) = (ROUND_RECORDS as usize, pace == Pace::Searching);
+            let mut size = if is_searching { 1 } else { full };
+            while let count @ 1.. = results.len().min(size) {
                 let effect =
-                    |Event { stamp, value }| Effect { value, stamp, stream: stream.clone() };
+                    |Event { stamp, value }| Effect { value, stamp, naming: naming.clone() };
                 let effects = results.range(..count).cloned().map(effect).collect();
                 let too_slow =
                     |_| Fault::new(format!("it has not returned within {CALL_TIMEOUT:?}"));
-                timeout(CALL_TIMEOUT, (self.0)(effects)).await.map_err(too_slow)??;
-                results.drain(..count);
+                match timeout(CALL_TIMEOUT, (self.0)(effects)).await.map_err(too_slow).flatten() {
+                    Ok(()) => {
+                        results.drain(..count);
+                        size = full.min(2 * size);
+                    }
+                    Err(fault) if count > 1 && (is_searching || fault.is_permanent()) => {
+                        (size, is_searching) = (1, true)
+                    }
+                    Err(fault) => return Err(fault),
+                }
             }
             Ok(())
         })

@@ -14,4 +14,4 @@ pub use self::sink::Sink;
 pub use self::source::Source;
 #[cfg(feature = "python")]
 pub(crate) use self::source::{json_error, set_on_sources, text};
-pub use self::stream::Stream;
+pub use self::stream::{Stream, compound_key};

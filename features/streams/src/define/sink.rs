@@ -8,9 +8,9 @@ use bytes::Bytes;
 use mobula_actors::{Fault, Wire};
 use mobula_connectors::{Output, check_size};
 
-use crate::batch::{Batch, Event, Events, typed};
+use crate::batch::{Batch, Event, Events, Place, Stamp, typed_mut};
 use crate::destination::{Destination, Encoded, Receiver};
-use crate::error::{Work, catch_panic};
+use crate::error::{TryAgain, Work, catch_panic};
 use crate::graph::Graph;
 use crate::steps::{Scope, Step};
 use crate::time::Millis;
@@ -37,8 +37,8 @@ impl<T: Wire> Sink<T> {
         Self::to(Destination::Connector(Box::new(output)))
     }
 
-    /// Encodes events with this function. An error, or more than 512 KiB, sets the event aside. It is a
-    /// mistake for a sink that stores fields rather than bytes.
+    /// Encodes events with this function. An error, or more than 512 KiB, sets the event aside, except for
+    /// [`TryAgain`]. It is a mistake for a sink that stores fields rather than bytes.
     pub fn encode(
         mut self,
         encode: impl Fn(&T) -> Result<Vec<u8>, Fault> + Send + Sync + 'static,
@@ -108,7 +108,8 @@ struct Tee {
 
 impl Step for Tee {
     fn run<'a>(&'a self, mut batch: Batch, scope: &'a mut Scope) -> Work<'a, Batch> {
-        scope.outputs[self.sink] = Some(self.function.copy(&mut batch, self.from));
+        scope.outputs[self.sink] =
+            Some(self.function.copy(&mut batch, self.sink, self.from, scope));
         Box::pin(ready(Ok(batch)))
     }
 }
@@ -123,17 +124,43 @@ struct Write<T> {
 }
 
 impl<T: Wire> Step for Write<T> {
-    fn run<'a>(&'a self, batch: Batch, scope: &'a mut Scope) -> Work<'a, Batch> {
+    fn run<'a>(&'a self, mut batch: Batch, scope: &'a mut Scope) -> Work<'a, Batch> {
+        Box::pin(async move {
+            let (bad, mut attempts) = (scope.bad.len(), 0);
+            while let Err((stamp, why)) = self.encode_all(typed_mut(&mut batch), scope) {
+                scope.bad.truncate(bad);
+                let reason = format!("{stamp} cannot be encoded for {} now: {why}", self.name);
+                scope.wait(reason, stamp.at(Place::Sink(self.sink)), &mut attempts).await;
+            }
+            scope.end_wait(attempts);
+            Ok(batch)
+        })
+    }
+}
+
+impl<T: Wire> Write<T> {
+    /// Fails with the event for which the encoder has asked to be tried again.
+    fn encode_all(&self, events: &Events<T>, scope: &mut Scope) -> Result<(), (Stamp, String)> {
         // All results share one buffer, which saves an allocation for each.
-        let (events, mut buffer, mut written) = (typed::<T>(batch), Vec::new(), Vec::new());
-        for event in events.iter().filter(|event| event.stamp.time >= self.from) {
+        let (mut buffer, mut written) = (Vec::new(), Vec::new());
+        let (watch, place) = (scope.watch.clone(), Place::Sink(self.sink));
+        let _watched = watch.begin(&self.name, place);
+        for event in events {
+            if !scope.is_output(&event.stamp, self.from)
+                || scope.skips_result(event, self.sink, self.from)
+            {
+                continue;
+            }
+            watch.enter(&event.stamp);
             let start = buffer.len();
             match catch_panic(|| self.append(event, &mut buffer)).flatten() {
                 Ok(end) => written.push((&event.stamp, end..buffer.len(), start..end)),
-                Err(why) => scope.set_aside(
-                    &event.stamp,
-                    format!("it cannot be written to {}: {why}", self.name),
-                ),
+                Err(why) => match TryAgain::reason_in(&why) {
+                    Some(reason) => return Err((event.stamp.clone(), reason.to_owned())),
+                    None => {
+                        scope.refuse(event, format!("it cannot be written to {}: {why}", self.name))
+                    }
+                },
             }
         }
         let buffer = Bytes::from(buffer);
@@ -142,11 +169,9 @@ impl<T: Wire> Step for Write<T> {
             value: Encoded(self.key.is_some().then(|| buffer.slice(key)), buffer.slice(place)),
         });
         scope.outputs[self.sink] = Some(Box::new(results.collect::<Events<_>>()));
-        Box::pin(ready(Ok(Box::new(events) as Batch)))
+        Ok(())
     }
-}
 
-impl<T> Write<T> {
     /// Encodes an event and then its key, and returns where that begins.
     fn append(&self, event: &Event<T>, buffer: &mut Vec<u8>) -> Result<usize, String> {
         let start = buffer.len();

@@ -12,6 +12,7 @@ use mobula_connectors::{Input, Output};
 use super::{Sink, Stream};
 use crate::actor::StreamActor;
 use crate::destination::Destination;
+use crate::error::TryAgain;
 use crate::graph::{Graph, Layout, SourceSpec, Timing};
 use crate::limits::DISORDER_DEFAULT;
 use crate::steps::Step;
@@ -49,7 +50,8 @@ impl<T: Wire> Source<T> {
         Self::with_layout(Box::new(input), Layout::Log)
     }
 
-    /// Decodes records with this function, for example as Avro or Protobuf. An error sets the record aside.
+    /// Decodes records with this function, for example as Avro or Protobuf. An error sets the record aside,
+    /// except for [`TryAgain`].
     pub fn decode(
         self,
         decode: impl Fn(&[u8]) -> Result<T, Fault> + Send + Sync + 'static,
@@ -70,7 +72,8 @@ impl<T: Wire> Source<T> {
     }
 
     /// Lets event time advance without a partition that has been empty for this long. By default, that
-    /// happens at once if the newest event is less than a minute old, and otherwise after 10 s. With
+    /// happens at once if the newest event is less than a minute old, and otherwise after 10 s. The
+    /// timers of a followed folder wait for a minute, since its next file may be on its way. With
     /// `Duration::MAX`, only events move the time.
     pub fn idle_after(self, wait: Duration) -> Self {
         self.set(|origin| &mut origin.idle_after, millis(wait))
@@ -117,6 +120,14 @@ impl<T: Wire> Source<T> {
         Stream::from(self).map(map)
     }
 
+    /// See [`Stream::flat_map`].
+    pub fn flat_map<U: Wire, I: IntoIterator<Item = U>>(
+        self,
+        map: impl Fn(T) -> I + Send + Sync + 'static,
+    ) -> Stream<U> {
+        Stream::from(self).flat_map(map)
+    }
+
     /// See [`Stream::filter`].
     pub fn filter(self, keep: impl Fn(&T) -> bool + Send + Sync + 'static) -> Stream<T> {
         Stream::from(self).filter(keep)
@@ -155,7 +166,8 @@ impl<T: Wire> Source<T> {
 
 impl<T: Wire> From<Source<T>> for Stream<T> {
     fn from(Source { origins, archive, mistakes }: Source<T>) -> Self {
-        let mut graph = Graph { mistakes, ..Graph::new() };
+        let mut graph = Graph::new();
+        graph.mistakes = mistakes;
         graph.archive = archive.map(|sink| graph.add_sink(Destination::Connector(sink)));
         for origin in origins {
             graph.mistakes.extend(origin.mistake());
@@ -191,15 +203,32 @@ impl<T: Wire> Origin<T> {
             Layout::Log => self.disorder.unwrap_or_else(|| millis(DISORDER_DEFAULT)),
             Layout::Unsorted | Layout::Archive => 0,
         };
-        Timing { disorder, idle_after: self.idle_after, span: self.span.clone() }
+        Timing {
+            disorder,
+            idle_after: self.idle_after,
+            is_timed: self.time.is_some(),
+            span: self.span.clone(),
+        }
     }
 
     fn decoder(&self) -> Box<dyn Step> {
         let (decode, time) =
             (self.decode.clone(), self.time.clone().filter(|_| self.layout != Layout::Archive));
-        each("decoding", move |stamp, record: Bytes, _| {
+        each("decoding", move |stamp, record: Bytes, scope| {
+            // The whole batch is going to be decoded again.
+            if scope.undecided.is_some() {
+                return Ok(None);
+            }
             let event = match &decode {
-                Some(decode) => decode(&record).map_err(|fault| fault.to_string())?,
+                Some(decode) => {
+                    decode(&record).map_err(|fault| fault.to_string()).inspect_err(|why| {
+                        if let Some(reason) = TryAgain::reason_in(why) {
+                            scope
+                                .undecided
+                                .get_or_insert_with(|| (stamp.clone(), reason.to_owned()));
+                        }
+                    })?
+                }
                 None => serde_json::from_str(text(&record)?).map_err(|error| json_error(&error))?,
             };
             stamp.time = time.as_ref().map_or(stamp.time, |time| time(&event));
@@ -216,6 +245,11 @@ impl<T> fmt::Debug for Source<T> {
 
 /// Checking the whole record at once is faster than checking each of its strings.
 pub(crate) fn text(record: &[u8]) -> Result<&str, String> {
+    // A Schema Registry's serializers put a zero and the four bytes of the schema's id first.
+    if let [0, _, _, _, _, rest @ ..] = record {
+        let json = str::from_utf8(rest).ok().filter(|it| it.trim_start().starts_with(['{', '[']));
+        return json.ok_or_else(|| "it has the prefix of a Schema Registry, and no JSON after it: for Avro or Protobuf, give the source a `decode`".into());
+    }
     let text =
         str::from_utf8(record).map_err(|error| format!("it is not JSON in UTF-8: {error}"))?;
     Ok(text.trim_start_matches('\u{feff}'))

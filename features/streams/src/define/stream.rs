@@ -16,10 +16,11 @@ use crate::graph::Graph;
 use crate::status::{SetAside, StreamStatus};
 use crate::steps::Step;
 use crate::steps::keyed::ByKey;
-use crate::steps::plain::each;
+use crate::steps::plain::{branch, each};
 #[cfg(feature = "serve")]
 use crate::steps::{ask::Ask, served::Served};
-use crate::time::Millis;
+use crate::time::{Millis, millis};
+use crate::windows::Lateness;
 
 /// The definition of a stream whose latest step gives events of the type `T`. It begins as a
 /// [`Source`](crate::Source), and is run by [`run`](Self::run) or [`Streams`](crate::Streams).
@@ -49,6 +50,38 @@ impl<T: Wire> Stream<T> {
     /// Replaces each event, and keeps its time.
     pub fn map<U: Wire>(self, map: impl Fn(T) -> U + Send + Sync + 'static) -> Stream<U> {
         self.step(each("`map`", move |_, event, _| Ok(Some(map(event)))))
+    }
+
+    /// Replaces each event by any number of events, which have its time.
+    pub fn flat_map<U: Wire, I: IntoIterator<Item = U>>(
+        self,
+        map: impl Fn(T) -> I + Send + Sync + 'static,
+    ) -> Stream<U> {
+        let lists = each("`flat_map`", move |_, event, _| Ok(Some(Vec::from_iter(map(event)))));
+        let mut stream = self.step(lists);
+        stream.graph.add_flattening::<U>();
+        stream
+    }
+
+    /// Takes copies of the events through further steps and sinks, and continues with the events as they are.
+    /// A keyed stage in a branch is a mistake.
+    ///
+    /// # Examples
+    /// ```
+    /// use mobula_streams::{Sink, Source, Stream};
+    ///
+    /// let amounts = Stream::from(Source::<u64>::json_lines("amounts/"))
+    ///     .branch(|all| all.filter(|it| *it >= 1_000).write(Sink::json_lines("large/")))
+    ///     .branch(|all| all.filter(|it| *it < 1_000).write(Sink::json_lines("small/")));
+    /// ```
+    pub fn branch<U>(self, build: impl FnOnce(Self) -> Stream<U>) -> Self
+    where
+        T: Clone,
+    {
+        let place = self.graph.begin_branch();
+        let mut graph = build(self).graph;
+        let steps = graph.end_branch(place);
+        Self::of(graph).step(branch::<T>(steps))
     }
 
     /// Drops the events for which `keep` is false.
@@ -88,12 +121,26 @@ impl<T: Wire> Stream<T> {
         self
     }
 
-    /// Diverts late events to a sink. By default, they are handled at the watermark that they have missed.
+    /// Diverts late events to a sink. By default, handlers get them, and they revise their windows.
     pub fn late(mut self, sink: Sink<SetAside>) -> Self {
         let step = sink.attach(Millis::MIN, &mut self.graph);
         if self.graph.late.replace(step).is_some() {
             self.graph.mistakes.push("a stream has only one sink for late events".into());
         }
+        self
+    }
+
+    /// Sets for how long after its end a late event revises a window. Later ones are left out of it, counted
+    /// and logged. By default that is an hour, but only for the latest 60 windows of a field of a key.
+    pub fn lateness(mut self, lateness: Duration) -> Self {
+        self.graph.lateness = Lateness::stated(millis(lateness));
+        self
+    }
+
+    /// Sets how long a handler or a function may take for one event (default 60 s). After that, the stream
+    /// is stuck and names the event. The thread of such code is lost until the code returns.
+    pub fn deadline(mut self, deadline: Duration) -> Self {
+        self.graph.deadline = deadline;
         self
     }
 
@@ -125,7 +172,8 @@ impl<T: Wire> Stream<T> {
     }
 
     /// Runs the stream on this node until its input ends, and returns its final status. It uses no journal,
-    /// so each run begins afresh. Timers that are still set at the end fire once.
+    /// so each run begins afresh. Timers that are still set at the end fire, as do those that they set,
+    /// unless that would never end.
     ///
     /// # Errors
     /// Fails on a mistake in the definition, on whatever would make a stream stuck, and if a server fails for
@@ -145,6 +193,18 @@ impl<T: Wire> Stream<T> {
         self.graph.add_step(step);
         Stream::of(self.graph)
     }
+}
+
+/// Joins several values into one key, with `/` between them. A `/` or `%` within one is written as in a URL.
+///
+/// # Examples
+/// ```
+/// assert_eq!(mobula_streams::compound_key(["de", "a/b"]), "de/a%2Fb");
+/// ```
+pub fn compound_key(parts: impl IntoIterator<Item: fmt::Display>) -> String {
+    let escaped =
+        parts.into_iter().map(|it| it.to_string().replace('%', "%25").replace('/', "%2F"));
+    escaped.collect::<Vec<_>>().join("/")
 }
 
 impl<T> fmt::Debug for Stream<T> {

@@ -67,7 +67,7 @@ struct Delivery {
 }
 
 impl InputSpec {
-    pub(super) fn source(&self) -> Source<Json> {
+    pub(super) fn source(&self, _code: &Arc<Code>) -> Source<Json> {
         match self {
             Self::JsonLines(path) => Source::json_lines(path),
             Self::Archived(folder) => Source::archived(folder),

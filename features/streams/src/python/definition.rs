@@ -15,8 +15,9 @@ use crate::define::Stream;
 use crate::graph::Graph;
 use crate::status::SetAside;
 use crate::steps::Step;
-use crate::steps::plain::each;
+use crate::steps::plain::{branch, each};
 use crate::time::Millis;
+use crate::windows::Lateness;
 
 #[derive(Deserialize)]
 pub(super) struct Definition {
@@ -36,12 +37,17 @@ enum StreamCall {
     },
     Map(Getter),
     Filter(Getter),
+    FlatMap(Getter),
+    BeginBranch,
+    EndBranch,
     #[cfg(all(feature = "serve", feature = "cli"))]
     Ask(super::ask::Target),
     Write(SinkSpec),
     Bad(SinkSpec),
     Late(SinkSpec),
     BadRowsMax(f64),
+    Lateness(Millis),
+    Deadline(u64),
     Memory(u64),
     Workers(usize),
     CheckpointInterval(u64),
@@ -50,13 +56,15 @@ enum StreamCall {
 impl Definition {
     pub(super) fn build(&self, code: &Arc<Code>) -> Stream<Json> {
         let mut graph = self.source.graph(code);
-        self.calls.iter().for_each(|call| call.apply(&mut graph, code));
+        let mut branches = Vec::new();
+        self.calls.iter().for_each(|call| call.apply(&mut graph, &mut branches, code));
         Stream::of(graph)
     }
 }
 
 impl StreamCall {
-    fn apply(&self, graph: &mut Graph, code: &Arc<Code>) {
+    /// `branches` has the places at which the unfinished ones begin.
+    fn apply(&self, graph: &mut Graph, branches: &mut Vec<(usize, usize)>, code: &Arc<Code>) {
         match self {
             Self::By { key, class, kind, fields, keep } => {
                 graph.add_step(key.step(Purpose::Key { kind: kind.clone() }, code));
@@ -71,6 +79,16 @@ impl StreamCall {
             }
             Self::Map(function) => graph.add_step(function.step(Purpose::Map, code)),
             Self::Filter(function) => graph.add_step(function.step(Purpose::Filter, code)),
+            Self::FlatMap(function) => {
+                graph.add_step(function.step(Purpose::Map, code));
+                graph.add_step(each("`flat_map`", |_, list: Json, _| list.items().map(Some)));
+                graph.add_flattening::<Json>();
+            }
+            Self::BeginBranch => branches.push(graph.begin_branch()),
+            Self::EndBranch => {
+                let steps = branches.pop().map(|place| graph.end_branch(place));
+                graph.add_step(branch::<Json>(steps.unwrap_or_default()));
+            }
             #[cfg(all(feature = "serve", feature = "cli"))]
             Self::Ask(target) => graph.add_step(target.step(code)),
             Self::Write(sink) => {
@@ -80,6 +98,8 @@ impl StreamCall {
             Self::Bad(sink) => graph.bad = Some(divert(sink, graph, code)),
             Self::Late(sink) => graph.late = Some(divert(sink, graph, code)),
             Self::BadRowsMax(share) => graph.bad_share = *share,
+            Self::Lateness(ms) => graph.lateness = Lateness::stated(*ms),
+            Self::Deadline(ms) => graph.deadline = Duration::from_millis(*ms),
             Self::Memory(bytes) => graph.memory_bytes = *bytes,
             Self::Workers(count) => graph.workers_per_node = Some(*count),
             Self::CheckpointInterval(ms) => {

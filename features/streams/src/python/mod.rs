@@ -8,6 +8,7 @@ mod ask;
 mod connectors;
 mod definition;
 mod fields;
+mod keys;
 mod process;
 mod requests;
 mod sources;
@@ -25,7 +26,9 @@ use mobula_durable::python::LoadedApp;
 use mobula_node::extension::engine;
 use mobula_node::{Node, NodeBuilder};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
+use serde::ser::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
 
 use self::definition::Definition;
 use self::process::{Code, Origin};
@@ -69,6 +72,7 @@ struct Listeners(Mutex<Vec<Box<dyn Send>>>);
 
 /// An event, with what has been computed for the next stage or sink.
 #[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 struct Json {
     /// Valid JSON on one line.
     text: Bytes,
@@ -165,6 +169,31 @@ impl Listen {
 impl Json {
     fn of(text: Bytes) -> Self {
         Self { text, ..Self::default() }
+    }
+
+    /// Returns the items of a list.
+    fn items(&self) -> Result<Vec<Self>, String> {
+        let items: Vec<&RawValue> =
+            serde_json::from_slice(&self.text).map_err(|error| error.to_string())?;
+        Ok(items.iter().map(|item| Self::of(self.text.slice_ref(item.get().as_bytes()))).collect())
+    }
+}
+
+/// In text, as in a dead letter, it is only the event.
+impl Serialize for Json {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if !serializer.is_human_readable() {
+            return Self::serialize(self, serializer);
+        }
+        serde_json::from_slice::<&RawValue>(&self.text)
+            .map_err(S::Error::custom)?
+            .serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Json {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::deserialize(deserializer)
     }
 }
 

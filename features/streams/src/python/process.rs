@@ -4,7 +4,10 @@ use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::{DEADLINE_MAX, Payload, Reply, protocol};
@@ -14,9 +17,11 @@ use mobula_node::{Node, WeakNode};
 use mobula_platform::files::private_folder;
 use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
+use tokio::time::timeout;
 
 use crate::error::Halt;
 use crate::steps::Scope;
+use crate::steps::watch::missed;
 use crate::time::Millis;
 
 /// The code of a stream, whose functions and classes are known by number.
@@ -41,12 +46,18 @@ pub(super) struct Process {
     stream: String,
     /// The process maps this file, and notes in it what it is handling.
     cursor: File,
+    /// How long it may take for one event.
+    deadline: Duration,
+    has_hung: AtomicBool,
 }
 
-/// What a process was handling when it ended.
-pub(super) enum Place {
+/// What a process is handling, or was when it failed.
+#[derive(PartialEq, Eq)]
+pub(super) enum Doing {
     Event(usize),
     Timer(Millis, String),
+    /// It reads or stores the state of this key.
+    State(String),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -95,7 +106,9 @@ impl Code {
         if let Some(process) = scope.process.as_ref().and_then(|kept| kept.downcast_ref()) {
             return Ok(Arc::clone(process));
         }
-        let process = Arc::new(self.start().await?);
+        let mut process = self.start().await?;
+        process.deadline = scope.deadline;
+        let process = Arc::new(process);
         scope.process = Some(Box::new(process.clone()));
         Ok(process)
     }
@@ -105,7 +118,13 @@ impl Code {
         let folder = private_folder("mobula-cursor-").map_err(not_started)?;
         let path = folder.path().join("cursor");
         let cursor = File::create_new(&path).map_err(not_started)?;
-        let process = Process { process: self.spawn().await?, stream: self.stream.clone(), cursor };
+        let process = Process {
+            process: self.spawn().await?,
+            stream: self.stream.clone(),
+            cursor,
+            deadline: Duration::MAX,
+            has_hung: AtomicBool::new(false),
+        };
         let origin = self.origin.clone();
         let load =
             process.process.actor().call(|reply| ProcessMsg::Load { origin, cursor: path, reply });
@@ -140,15 +159,16 @@ impl Process {
         let (values, details) = (Payload(values.into()), Payload(encode(details)));
         let work =
             |reply| ProcessMsg::Work { number, method: method.into(), values, details, reply };
-        let Answer { lines, printed } =
-            match self.process.actor().call(work).timeout(DEADLINE_MAX).await {
-                Ok(answer) => answer,
-                Err(error) => {
-                    let reason =
-                        format!("Python has crashed: {}", self.process.explain(error).await);
-                    return Err(Halt::Crashed { reason, event: None });
-                }
-            };
+        let Answer { lines, printed } = match self
+            .within_deadline(self.process.actor().call(work).timeout(DEADLINE_MAX).into_future())
+            .await?
+        {
+            Ok(answer) => answer,
+            Err(error) => {
+                let reason = format!("Python has crashed: {}", self.process.explain(error).await);
+                return Err(Halt::Crashed { reason, event: None });
+            }
+        };
         self.show(&printed.0);
         // Events outlive the call, and the process has few segments of shared memory.
         let all = Bytes::copy_from_slice(&lines.map_err(Halt::stuck)?.0);
@@ -156,17 +176,39 @@ impl Process {
         Ok(lines.map(|line| all.slice_ref(line.as_bytes())).collect())
     }
 
+    pub(super) fn has_hung(&self) -> bool {
+        self.has_hung.load(Ordering::Relaxed)
+    }
+
     /// `python/mobula/_streams/cursor.py` describes the file.
-    pub(super) fn place(&self) -> Option<Place> {
+    pub(super) fn doing(&self) -> Option<Doing> {
         let mut bytes = [0; 16 + 256];
         self.cursor.read_exact_at(&mut bytes, 0).ok()?;
         let (event, rest) = bytes.split_first_chunk()?;
         let (time, key) = rest.split_first_chunk()?;
         let key = String::from_utf8_lossy(key.split(|byte| *byte == 0).next()?);
         match i64::from_ne_bytes(*event) {
-            -2 => Some(Place::Timer(Millis::from_ne_bytes(*time), key.into())),
-            index => index.try_into().ok().map(Place::Event),
+            -3 => Some(Doing::State(key.into())),
+            -2 => Some(Doing::Timer(Millis::from_ne_bytes(*time), key.into())),
+            index => index.try_into().ok().map(Doing::Event),
         }
+    }
+
+    /// Gives a call up when the process has been doing the same for too long.
+    async fn within_deadline<T>(&self, call: impl Future<Output = T>) -> Result<T, Halt> {
+        let pause = (self.deadline / 4).clamp(Duration::from_millis(1), Duration::from_secs(1));
+        let (mut call, mut doing, mut waited) = (pin!(call), None, Duration::ZERO);
+        while waited < self.deadline {
+            if let Ok(answer) = timeout(pause, &mut call).await {
+                return Ok(answer);
+            }
+            let before = std::mem::replace(&mut doing, self.doing());
+            waited =
+                if doing.is_some() && doing == before { waited + pause } else { Duration::ZERO };
+        }
+        self.has_hung.store(true, Ordering::Relaxed);
+        self.process.actor().kill();
+        Err(Halt::stuck(missed(self.deadline)))
     }
 
     fn show(&self, printed: &[u8]) {

@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 
 use super::definition::Definition;
 use super::process::{Code, Origin};
-use super::{Declared, PythonStreams, parse};
+use super::{Declared, PythonStreams, fields, parse};
 use crate::error::StreamError;
-use crate::protocol::Action;
+use crate::protocol::{Action, Rewind};
 use crate::service::{StreamRef, StreamsNode};
 use crate::steps::Form;
 
@@ -39,6 +39,8 @@ enum Request {
         form: Form,
     },
     Repair(String, Action),
+    /// The time is JSON.
+    Rewind(String, String, Rewind),
 }
 
 #[derive(Deserialize)]
@@ -87,6 +89,10 @@ pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String
             Request::Repair(name, action) => {
                 find(&request, &name).repair(action).await.map(|()| Value::Null)
             }
+            Request::Rewind(name, time, output) => match fields::time(&time, 1_000_000) {
+                Ok(time) => find(&request, &name).rewind(time, output).await.map(|()| Value::Null),
+                Err(why) => Err(StreamError::Invalid(why)),
+            },
         };
         Ok(serde_json::to_string::<Result<Value, StreamError>>(&answer)?)
     })

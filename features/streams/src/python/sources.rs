@@ -47,7 +47,7 @@ struct Decoder {
 impl SourceSpec {
     /// Returns the graph of a stream that has only these sources.
     pub(super) fn graph(&self, code: &Arc<Code>) -> Graph {
-        let (source, decoders) = self.build();
+        let (source, decoders) = self.build(code);
         let mut graph = Stream::from(source).graph;
         for (source, decoder) in graph.sources.iter_mut().zip(decoders) {
             source.decode = decoder.step(source.layout, code);
@@ -55,21 +55,26 @@ impl SourceSpec {
         graph
     }
 
-    fn build(&self) -> (Source<Json>, Vec<Decoder>) {
+    fn build(&self, code: &Arc<Code>) -> (Source<Json>, Vec<Decoder>) {
         let mut decoders = vec![Decoder::default()];
         let source = self
             .calls
             .iter()
-            .fold(self.input.source(), |source, call| call.apply(source, &mut decoders));
+            .fold(self.input.source(code), |source, call| call.apply(source, &mut decoders, code));
         (source, decoders)
     }
 }
 
 impl SourceCall {
     /// The source gets stand-ins for the functions, so that it can check whether it needs them.
-    fn apply(&self, mut source: Source<Json>, decoders: &mut Vec<Decoder>) -> Source<Json> {
+    fn apply(
+        &self,
+        mut source: Source<Json>,
+        decoders: &mut Vec<Decoder>,
+        code: &Arc<Code>,
+    ) -> Source<Json> {
         let mut added = |other: &SourceSpec| {
-            let (other, more) = other.build();
+            let (other, more) = other.build(code);
             decoders.extend(more);
             other
         };

@@ -12,15 +12,18 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::Json;
-use super::process::{Code, Place, Process, as_lines, decode, encode, malformed};
+use super::process::{Code, Doing, Process, as_lines, decode, encode, malformed};
 use super::steps::blame;
 use crate::actor::Order;
-use crate::batch::{self, Batch, Event, Events, Stamp, typed};
+use crate::batch::{self, Batch, Event, Events, Place, Unsendable, typed};
 use crate::error::{Halt, Work};
 use crate::format::{Shards, StoredKey, Tick};
+use crate::steps::keyed::StageName;
+use crate::steps::scope::{SKIPPED, text_if_unrecorded};
 use crate::steps::table::{Occasion, State, StateTable};
 use crate::steps::{Form, Holdings, Keyed, Scope, Stage, keyed};
 use crate::time::Millis;
+use crate::windows::{Lateness, Origin};
 
 #[derive(Clone)]
 pub(super) struct Class {
@@ -33,7 +36,7 @@ pub(super) struct Class {
 
 struct Actors {
     class: Class,
-    stage: usize,
+    name: StageName,
     table: StateTable<Infallible>,
     /// The sections of the checkpoint that the process has yet to get.
     unsent: Vec<Bytes>,
@@ -47,20 +50,30 @@ struct Round<'a> {
     times: Vec<Millis>,
     watermark: Millis,
     until: Millis,
-    skipped_events: Vec<usize>,
+    lateness: Lateness,
+    /// The index, the own time and the origin of each event that is late or has one, and whether it is skipped.
+    unusual: Vec<(usize, Millis, Option<Origin>, bool)>,
     skipped_timers: Vec<(Millis, String)>,
+    /// The keys whose states are checked after each handler. `None` stands for all.
+    checked_keys: Option<Vec<&'a str>>,
 }
 
 /// The line after the outputs of a round. A *cause* is an index into its events, followed by `timers`.
 #[derive(Deserialize)]
 struct Handled {
-    timers: Vec<(Millis, String)>,
+    /// An overdue one has the cause that has set it.
+    timers: Vec<(Millis, String, Option<usize>)>,
     /// The cause of each output.
     causes: Vec<usize>,
+    /// The outputs that are results of windows.
+    results: Vec<(usize, Origin)>,
     /// The causes that were refused, or without a reason, skipped.
     bad: Vec<(usize, Option<String>)>,
     keys: u64,
     due: Option<Millis>,
+    left_out: u64,
+    has_unseen_revision: bool,
+    has_endless_timers: bool,
 }
 
 impl Keyed for Class {
@@ -76,13 +89,14 @@ impl Keyed for Class {
         keyed::split(&self.kind, &|event: &Json| event.key.clone(), batch, workers, scope)
     }
 
-    fn decode(&self, bytes: &[u8]) -> Result<Batch, String> {
+    fn decode(&self, bytes: &[u8]) -> Result<Batch, Unsendable> {
         batch::decode::<Json>(bytes)
     }
 
-    fn start(&self, stage: usize) -> Box<dyn Stage> {
-        let table = StateTable::new(self.keep);
-        Box::new(Actors { class: self.clone(), stage, table, unsent: Vec::new(), ahead: None })
+    fn start(&self, stage: usize, lateness: Millis) -> Box<dyn Stage> {
+        let (name, table) =
+            (StageName::new(stage, &self.kind), StateTable::new(self.keep, lateness));
+        Box::new(Actors { class: self.clone(), name, table, unsent: Vec::new(), ahead: None })
     }
 }
 
@@ -127,10 +141,18 @@ impl Stage for Actors {
     ) -> Work<'a, Vec<(u8, Bytes)>> {
         Box::pin(async move {
             if self.ahead.take().is_some() {
-                self.catch_up(now, scope).await?;
+                self.catch_up(scope).await?;
             }
-            let saved = self.table.save(whole, now, |state, _| match *state {});
-            saved.map_err(|why| Halt::stuck(format!("{}: {why}", self.class.kind)))
+            if self.table.sweep(now) {
+                let details = json!({"now": now, "lateness": scope.lateness.span});
+                self.process(scope)
+                    .await?
+                    .call(self.class.number, "sweep", Vec::new(), &details)
+                    .await?;
+            }
+            self.table
+                .save(whole, |state, _| match *state {})
+                .map_err(|error| error.halt(&self.class.kind))
         })
     }
 
@@ -147,6 +169,9 @@ impl Stage for Actors {
             match process.call(self.class.number, "read", Vec::new(), &details).await {
                 // The state is lost, but readers must not be able to make a stream stuck.
                 Err(Halt::Crashed { reason, .. }) => Err(Halt::Transient(reason)),
+                Err(halt) if process.has_hung() => {
+                    Err(Halt::Transient(format!("in the `view` of {key:?}, {}", halt.reason())))
+                }
                 lines => Ok(lines?.pop()),
             }
         })
@@ -173,30 +198,52 @@ impl Actors {
         tick: Tick,
         scope: &mut Scope,
     ) -> Result<Vec<Bytes>, Halt> {
+        let process = self.process(scope).await?;
+        let unusual = events.iter().enumerate().filter_map(|(index, Event { stamp, .. })| {
+            let (time, origin, is_skipped) =
+                (stamp.own_time(), stamp.origin(), scope.is_skipped(stamp, Place::Handler));
+            (time != stamp.time || origin.is_some() || is_skipped)
+                .then_some((index, time, origin, is_skipped))
+        });
+        let (kind, repairs) = (&self.class.kind, &scope.repairs);
+        let checked =
+            repairs.checked.keys.iter().filter(|it| it.0 == *kind).map(|it| it.1.as_str());
+        let checked: Vec<_> = checked.collect();
         let round = Round {
             keys: events.iter().map(|event| event.value.key.as_str()).collect(),
             times: events.iter().map(|event| event.stamp.time).collect(),
             watermark: tick.watermark,
             until: tick.until(),
-            skipped_events: scope
+            lateness: scope.lateness,
+            unusual: unusual.collect(),
+            skipped_timers: repairs
                 .skipped
                 .iter()
-                .filter_map(|it| events.iter().position(|event| event.stamp == *it))
+                .filter_map(|it| it.as_timer(self.name.number))
                 .collect(),
-            skipped_timers: scope.skipped.iter().filter_map(|it| it.as_timer(self.stage)).collect(),
+            checked_keys: (checked.is_empty() || tick.number > repairs.checked.until)
+                .then_some(checked),
         };
-        let process = self.process(scope).await?;
         let values = as_lines(events.iter().map(|event| &event.value.text));
         process.call(self.class.number, "run", values, &round).await.map_err(|halt| {
-            let culprit = process.place().and_then(|place| match place {
-                Place::Event(index) => {
-                    events.get(index).map(|it| (it.stamp.clone(), it.value.key.clone()))
+            let (stamp, key) = match process.doing() {
+                Some(Doing::Event(index)) if index < events.len() => {
+                    (events[index].stamp.clone(), events[index].value.key.clone())
                 }
-                Place::Timer(time, key) => Some((Stamp::of_timer(time, self.stage, &key), key)),
-            });
-            let Some((stamp, key)) = culprit else { return halt };
-            blame(halt, &format!("{} {key:?}", self.class.kind), stamp)
+                Some(Doing::Timer(time, key)) => (self.name.timer(time, &key), key),
+                _ => return self.blame_state(&process, halt),
+            };
+            blame(halt, &format!("{kind} {key:?}"), stamp)
         })
+    }
+
+    fn blame_state(&self, process: &Process, halt: Halt) -> Halt {
+        match (process.doing(), halt) {
+            (Some(Doing::State(key)), Halt::Stuck { reason, .. }) => {
+                Halt::of_key(&self.class.kind, &key, reason)
+            }
+            (_, halt) => halt,
+        }
     }
 
     fn outputs(
@@ -205,36 +252,54 @@ impl Actors {
         mut lines: Vec<Bytes>,
         scope: &mut Scope,
     ) -> Result<Events<Json>, Halt> {
-        let Handled { timers, causes, bad, keys, due } = decode(&lines.pop().unwrap_or_default())?;
-        self.ahead = Some((keys, due));
-        let timers = timers.iter().map(|(time, key)| Stamp::of_timer(*time, self.stage, key));
-        let stamps: Vec<_> = events.into_iter().map(|event| event.stamp).chain(timers).collect();
-        let stamp_of =
-            |cause: usize| stamps.get(cause).ok_or_else(|| malformed("it names no event"));
-        for (cause, reason) in bad {
-            match reason {
-                Some(reason) => scope.set_aside(stamp_of(cause)?, reason),
-                None => _ = scope.skips(stamp_of(cause)?),
-            }
+        let handled: Handled = decode(&lines.pop().unwrap_or_default())?;
+        let (name, unknown) = (&mut self.name, || malformed("it names no event"));
+        self.ahead = Some((handled.keys, handled.due));
+        name.count_left_out(handled.left_out, scope);
+        if handled.has_unseen_revision {
+            name.warn_of_unseen_revision(scope);
         }
-        let places = causes.chunk_by(usize::eq).flat_map(|same| same.iter().enumerate());
+        if handled.has_endless_timers {
+            name.warn_of_endless_timers(scope);
+        }
+        // A timer stands among the causes as an event without a text.
+        let (count, mut causes) = (events.len(), Vec::from(events));
+        for (time, key, root) in handled.timers {
+            let stamp = match root {
+                None => name.timer(time, &key),
+                Some(root) => causes.get(root).ok_or_else(unknown)?.stamp.overdue(time, name.hash),
+            };
+            causes.push(Event { stamp, value: Json { key, ..Json::default() } });
+        }
+        for (index, reason) in handled.bad {
+            let cause = causes.get(index).ok_or_else(unknown)?;
+            let text = if index < count { text_if_unrecorded(cause) } else { String::new() };
+            scope.set_aside(&cause.stamp, text, reason.unwrap_or_else(|| SKIPPED.into()));
+        }
+        let places = handled.causes.chunk_by(usize::eq).flat_map(|same| same.iter().enumerate());
+        let mut results = handled.results.into_iter().peekable();
         let mut outputs = Events::with_capacity(lines.len());
         for ((index, cause), text) in places.zip(lines) {
-            outputs
-                .push_back(Event { stamp: stamp_of(*cause)?.output(index), value: Json::of(text) });
+            let Event { stamp, value } = causes.get(*cause).ok_or_else(unknown)?;
+            let window = results.next_if(|(output, _)| *output == outputs.len()).map(|it| it.1);
+            outputs.push_back(Event {
+                stamp: name.output(stamp, index, &value.key, window),
+                value: Json::of(text),
+            });
         }
         Ok(outputs)
     }
 
     /// Copies the changed keys into the table. Each has a line with its state, which is empty if it is gone.
-    async fn catch_up(&mut self, now: Millis, scope: &mut Scope) -> Result<(), Halt> {
+    async fn catch_up(&mut self, scope: &mut Scope) -> Result<(), Halt> {
         let process = self.process(scope).await?;
-        let mut states =
-            process.call(self.class.number, "save", Vec::new(), &json!({"now": now})).await?;
+        let saved = process.call(self.class.number, "save", Vec::new(), &json!({})).await;
+        let mut states = saved.map_err(|halt| self.blame_state(&process, halt))?;
         let keys: Vec<(String, Millis, Vec<Millis>)> = decode(&states.pop().unwrap_or_default())?;
         for ((key, last_event, timers), state) in keys.into_iter().zip(states) {
             self.table.apply(&key, Order::Forget);
-            *self.table.touch(&key, Occasion::Event(last_event)) = State::Stored(state[..].into());
+            let occasion = Occasion::Event { now: last_event, time: last_event };
+            *self.table.touch(&key, occasion) = State::Stored(state[..].into());
             timers.into_iter().for_each(|time| self.table.apply(&key, Order::WakeAt(time)));
             if state.is_empty() {
                 self.table.apply(&key, Order::Forget);

@@ -6,20 +6,21 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::process::{Code, Place, as_lines, decode, malformed};
-use super::{Json, fields};
-use crate::batch::{Batch, Event, Events, Stamp, typed};
+use super::process::{Code, Doing, as_lines, decode, malformed};
+use super::{Json, fields, keys};
+use crate::batch::{Batch, Event, Events, Place, Stamp, typed};
 use crate::define::text;
-use crate::error::{Halt, Work};
+use crate::error::{Halt, Repair, Work};
 use crate::steps::plain::each;
+use crate::steps::scope::text_if_unrecorded;
 use crate::steps::{Scope, Step};
-use crate::time::Millis;
 
 /// Where a value comes from.
 #[derive(Clone, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Getter {
     Field(String),
+    Fields(Vec<String>),
     Function(usize),
 }
 
@@ -50,9 +51,15 @@ impl Getter {
     pub(super) fn step(&self, purpose: Purpose, code: &Arc<Code>) -> Box<dyn Step> {
         match self.clone() {
             Self::Function(number) => Box::new(Function { code: code.clone(), number, purpose }),
+            Self::Fields(names) => each("reading fields", move |stamp, event: Json, _| {
+                let values: Result<Vec<_>, _> =
+                    names.iter().map(|it| keys::field(&event.text, it)).collect();
+                let list = values.map(|values| format!("[{}]", values.join(",")).into());
+                purpose.apply(stamp, event, list)
+            }),
             Self::Field(name) => each("reading a field", move |stamp, event: Json, _| {
                 let value =
-                    fields::field(&event.text, &name).map(|it| event.text.slice_ref(it.as_bytes()));
+                    keys::field(&event.text, &name).map(|it| event.text.slice_ref(it.as_bytes()));
                 purpose.apply(stamp, event, value)
             }),
         }
@@ -66,7 +73,7 @@ impl Purpose {
         mut event: Json,
         value: Result<Bytes, String>,
     ) -> Result<Option<Json>, String> {
-        let key = |json: Bytes| fields::key(text(&json)?);
+        let key = |json: Bytes| keys::of_value(text(&json)?);
         match self {
             Self::Decode | Self::Map => event = Json::of(value?),
             Self::Filter => return Ok((value? == "true").then_some(event)),
@@ -89,42 +96,68 @@ impl Purpose {
         Ok(Some(event))
     }
 
-    /// Returns the stamp by which an operator skips an event. Before it has its own time, it has the clock's.
-    fn identity(&self, stamp: &Stamp) -> Stamp {
-        let mut stamp = stamp.clone();
+    fn place(&self) -> Place {
         if matches!(self, Self::Decode | Self::Time { .. }) {
-            stamp.time = Millis::MAX;
+            Place::Decoder
+        } else {
+            Place::Handler
         }
-        stamp
     }
 }
 
 impl Function {
     async fn apply(&self, mut events: Events<Json>, scope: &mut Scope) -> Result<Batch, Halt> {
-        if !scope.skipped.is_empty() {
-            events.retain(|event| !scope.skips(&self.purpose.identity(&event.stamp)));
-        }
-        let lines = if events.is_empty() { Vec::new() } else { self.call(&events, scope).await? };
+        let place = self.purpose.place();
+        events.retain(|event| !scope.skips(event, place));
+        let lines = if events.is_empty() {
+            Vec::new()
+        } else {
+            self.call_until_decided(&events, scope).await?
+        };
         if lines.len() != events.len() {
             return Err(malformed("it lacks results"));
         }
         let mut results = Events::with_capacity(events.len());
-        for (Event { mut stamp, value }, line) in events.into_iter().zip(lines) {
+        for (event, line) in events.into_iter().zip(lines) {
+            let (text, Event { mut stamp, value }) = (text_if_unrecorded(&event), event);
             match self.purpose.apply(&mut stamp, value, outcome(line)?) {
                 Ok(value) => results.extend(value.map(|value| Event { stamp, value })),
-                Err(reason) => scope.set_aside(&stamp, reason),
+                Err(reason) => scope.set_aside(&stamp, text, reason),
             }
         }
         Ok(Box::new(results))
     }
 
-    async fn call(&self, events: &Events<Json>, scope: &mut Scope) -> Result<Vec<Bytes>, Halt> {
+    /// Calls the function again from the event for which it has asked for that.
+    async fn call_until_decided(
+        &self,
+        events: &Events<Json>,
+        scope: &mut Scope,
+    ) -> Result<Vec<Bytes>, Halt> {
+        let (mut lines, mut attempts) = (self.call(events, 0, scope).await?, 0);
+        while let Some(line) = lines.pop_if(|line| line.starts_with(b"?")) {
+            let stamp =
+                &events.get(lines.len()).ok_or_else(|| malformed("it names no event"))?.stamp;
+            let reason = format!("at {stamp}, {}", decode::<String>(&line[1..])?);
+            scope.wait(reason, stamp.at(self.purpose.place()), &mut attempts).await;
+            lines.extend(self.call(events, lines.len(), scope).await?);
+        }
+        scope.end_wait(attempts);
+        Ok(lines)
+    }
+
+    async fn call(
+        &self,
+        events: &Events<Json>,
+        first: usize,
+        scope: &mut Scope,
+    ) -> Result<Vec<Bytes>, Halt> {
         let process = self.code.process(scope).await?;
-        let values = as_lines(events.iter().map(|event| &event.value.text));
+        let values = as_lines(events.range(first..).map(|event| &event.value.text));
         process.call(self.number, "each", values, &json!({})).await.map_err(|halt| {
-            let Some(Place::Event(index)) = process.place() else { return halt };
-            let Some(Event { stamp, .. }) = events.get(index) else { return halt };
-            blame(halt, "a function", self.purpose.identity(stamp))
+            let Some(Doing::Event(index)) = process.doing() else { return halt };
+            let Some(Event { stamp, .. }) = events.get(first + index) else { return halt };
+            blame(halt, "a function", stamp.at(self.purpose.place()))
         })
     }
 }
@@ -149,18 +182,24 @@ impl Step for Steps {
 impl Step for Unskipped {
     fn run<'a>(&'a self, batch: Batch, scope: &'a mut Scope) -> Work<'a, Batch> {
         Box::pin(async {
-            let skipped = std::mem::take(&mut scope.skipped);
+            let skipped = std::mem::take(&mut scope.repairs.skipped);
+            // Only a letter that the sink itself has refused is skipped here.
+            scope.repairs.skipped.extend(skipped.iter().filter(|it| it.is_at_a_sink()).cloned());
             let result = self.0.run(batch, scope).await;
-            scope.skipped = skipped;
+            scope.repairs.skipped = skipped;
             result
         })
     }
 }
 
-/// Makes a crash name its event.
+/// Makes a halt name its event, so that an operator can skip that.
 pub(super) fn blame(halt: Halt, who: &str, stamp: Stamp) -> Halt {
-    let Halt::Crashed { reason, .. } = halt else { return halt };
-    Halt::Crashed { reason: format!("at {stamp}, in {who}, {reason}"), event: Some(stamp) }
+    let reason = format!("at {stamp}, in {who}, {}", halt.reason());
+    match halt {
+        Halt::Crashed { .. } => Halt::Crashed { reason, event: Some(stamp) },
+        Halt::Stuck { .. } => Halt::Stuck { reason, repair: Some(Repair::SkipEvent(stamp)) },
+        Halt::Transient(_) | Halt::Fenced => halt,
+    }
 }
 
 /// A line has the result of a function, or `!` and its exception.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use mobula_actors::{CallError, Why};
 use mobula_node::keys::Directory;
@@ -12,10 +13,10 @@ use super::Streams;
 use crate::actor::StreamActor;
 use crate::error::StreamError;
 use crate::limits::{BACKOFF_MIN, REQUEST_TIMEOUT};
-use crate::protocol::{Action, Answer, Found, Question, Request, StreamsMsg, label};
+use crate::protocol::{Action, Answer, Found, Question, Request, Rewind, StreamsMsg, label};
 use crate::status::{StreamState, StreamStatus};
 use crate::steps::Form;
-use crate::time::Millis;
+use crate::time::{Millis, age};
 
 /// Adds streams to a [`Node`], which need not run them.
 pub trait StreamsNode {
@@ -55,6 +56,14 @@ pub struct Reading<A> {
     pub time: Millis,
 }
 
+impl<A> Reading<A> {
+    /// Returns how far its [`time`](Self::time) is behind the clock. This grows while the stream is stuck.
+    #[must_use]
+    pub fn age(&self) -> Duration {
+        age(self.time)
+    }
+}
+
 impl StreamsNode for Node {
     fn stream(&self, name: &str) -> StreamRef {
         let hosts = Directory::of(self, &label(name));
@@ -64,10 +73,10 @@ impl StreamsNode for Node {
 
 impl StreamRef {
     /// Returns the state of a key, or `None` if it has none. It includes all events whose results have been
-    /// delivered.
+    /// delivered. While the stream is stuck or waits for a model, it is the state of the last checkpoint.
     ///
     /// # Errors
-    /// Fails if the stream has no such stage, is stuck, or does not answer.
+    /// Fails if the stream has no such stage, is stuck without a checkpoint, or does not answer.
     pub async fn read<A: StreamActor>(&self, key: &str) -> Result<Option<Reading<A>>, StreamError> {
         let Some((time, bytes)) = self.find(A::KIND, key, Form::State).await? else {
             return Ok(None);
@@ -83,7 +92,7 @@ impl StreamRef {
     /// # Errors
     /// Fails if no node answers for the stream.
     pub async fn status(&self) -> Result<StreamStatus, StreamError> {
-        self.request(Request::Status).await
+        self.request(Request::Status).await.map(StreamStatus::unpacked)
     }
 
     /// Waits until the input has ended and all results are delivered, however long that takes.
@@ -111,10 +120,10 @@ impl StreamRef {
         self.repair(Action::Retry).await
     }
 
-    /// Sets aside the event that crashes a handler, or the bad records of which there are too many.
+    /// Sets aside the event that the status names, or the bad records of which there are too many.
     ///
     /// # Errors
-    /// Fails unless the stream is stuck for one of these reasons.
+    /// Fails unless the status offers that.
     pub async fn skip(&self) -> Result<(), StreamError> {
         self.repair(Action::Skip).await
     }
@@ -128,14 +137,24 @@ impl StreamRef {
         self.repair(Action::Accept).await
     }
 
+    /// **Deletes the state of all keys**, and reads each source again from its first record with a broker's
+    /// timestamp from `time` on. This fills a window that a deploy has added, or repeats the work with corrected
+    /// code. Choose a time from which all state can be built again.
+    ///
+    /// # Errors
+    /// Fails if a source cannot be read from a time on, as files cannot. Nothing has changed then.
+    pub async fn rewind(&self, time: Millis, output: Rewind) -> Result<(), StreamError> {
+        self.request(|reply| Request::Ask(Question::Rewind { time, output, reply })).await
+    }
+
     pub(crate) async fn repair(&self, action: Action) -> Result<(), StreamError> {
         // Otherwise the request could wait, and then allow something that nobody has seen.
-        match self.status().await?.state {
-            StreamState::Stuck => {
-                self.request(|reply| Request::Ask(Question::Repair(action, reply))).await
-            }
-            state => Err(StreamError::Invalid(format!("the stream is not stuck, but {state}"))),
+        let StreamStatus { state, reason, .. } = self.status().await?;
+        let offers_skip = reason.is_some_and(|it| it.contains("`mobula streams skip "));
+        if state != StreamState::Stuck && !(action == Action::Skip && offers_skip) {
+            return Err(StreamError::Invalid(format!("the stream is not stuck, but {state}")));
         }
+        self.request(|reply| Request::Ask(Question::Repair(action, reply))).await
     }
 
     pub(crate) async fn find(

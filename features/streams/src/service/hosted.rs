@@ -99,7 +99,7 @@ impl Hosted {
             Request::Released => self.released.notify_one(),
             Request::Status(reply) => {
                 if let Some(status) = self.status(node) {
-                    reply.send(Ok(status));
+                    reply.send(Ok(status.packed()));
                 }
             }
             Request::Ask(question) => {

@@ -125,7 +125,7 @@ impl Extension for Streams {
         // Observers need no right to read records.
         let mut statuses = self.statuses();
         statuses.iter_mut().flat_map(|it| &mut it.latest_bad).for_each(|bad| bad.record.clear());
-        statuses
+        statuses.into_iter().map(StreamStatus::packed).collect()
     }
 
     async fn tables(&self) -> Vec<StatusTable> {

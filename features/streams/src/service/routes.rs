@@ -11,12 +11,14 @@ use super::StreamRef;
 use crate::error::StreamError;
 use crate::graph::check_name;
 use crate::steps::Form;
+use crate::time::{age, millis};
 
 impl StreamRef {
     /// Returns the route `GET /STREAM/KIND/KEY` for `Http::merge`. It answers with the actor's
     /// [view](crate::StreamActor::view) as JSON, and with its event time in the header `Event-Time`.
+    /// `State-Age` says by how many milliseconds that is behind the clock.
     ///
-    /// An unknown kind or key gets 404, and a stream that is stuck or does not answer gives 503.
+    /// An unknown kind or key gets 404. A stream that does not answer, or is stuck without a checkpoint, gives 503.
     ///
     /// # Panics
     /// Panics if no stream can have the name of this handle.
@@ -36,9 +38,11 @@ async fn view(
     Path((kind, key)): Path<(String, String)>,
 ) -> Result<impl IntoResponse, HttpError> {
     match stream.find(&kind, &key, Form::View).await {
-        Ok(Some((time, json))) => {
-            Ok(([(header::CONTENT_TYPE, "application/json")], [("event-time", time)], json))
-        }
+        Ok(Some((time, json))) => Ok((
+            [(header::CONTENT_TYPE, "application/json")],
+            [("event-time", time), ("state-age", millis(age(time)))],
+            json,
+        )),
         Ok(None) => {
             Err(HttpError::new(StatusCode::NOT_FOUND, format!("there is no {kind} {key:?}")))
         }

@@ -19,6 +19,7 @@ pub(super) fn overview(streams: &[StreamStatus]) -> Option<StatusTable> {
         "Slowest stage",
         "Checkpoint age",
         "Late",
+        "Left out",
         "Bad",
         "Reason",
     ];
@@ -34,14 +35,21 @@ pub(super) fn overview(streams: &[StreamStatus]) -> Option<StatusTable> {
             stream.slowest().map(|stage| stage.name.as_str()).into(),
             stream.checkpoint_at.map(age).into(),
             stream.late.into(),
+            stream.left_out.into(),
             stream.bad.into(),
-            stream.reason.clone().map(StatusValue::Warning).into(),
+            stream
+                .reason
+                .as_ref()
+                .or_else(|| stream.warnings.last())
+                .cloned()
+                .map(StatusValue::Warning)
+                .into(),
         ]);
     }
     (!streams.is_empty()).then_some(table)
 }
 
-pub(super) fn details(stream: &StreamStatus) -> [StatusTable; 3] {
+pub(super) fn details(stream: &StreamStatus) -> Vec<StatusTable> {
     let mut stages = StatusTable::new("Stages", ["Stage", "Busy (%)", "Keys", "Size"]);
     for stage in &stream.stages {
         let busy = StatusValue::Number(100.0 * stage.busy);
@@ -68,7 +76,14 @@ pub(super) fn details(stream: &StreamStatus) -> [StatusTable; 3] {
             [&record.source, &record.position, &record.reason].map(|text| text.as_str().into()),
         );
     }
+    let mut warnings = StatusTable::new("Warnings", ["Warning"]);
+    for text in &stream.warnings {
+        warnings.push([StatusValue::Warning(text.clone())]);
+    }
     [stages, partitions, bad]
+        .into_iter()
+        .chain((!stream.warnings.is_empty()).then_some(warnings))
+        .collect()
 }
 
 /// Sets the gauges of a stream. Those of an earlier report become 0 once another node speaks for it.
@@ -90,6 +105,7 @@ fn gauges(status: &StreamStatus) -> Vec<(Gauge, f64)> {
         ("mobula_stream_stuck", is(StreamState::Stuck)),
         ("mobula_stream_records", status.records as f64),
         ("mobula_stream_late_records", status.late as f64),
+        ("mobula_stream_left_out_records", status.left_out as f64),
         ("mobula_stream_bad_records", status.bad as f64),
         ("mobula_stream_watermark_age_seconds", seconds(status.watermark)),
         ("mobula_stream_checkpoint_age_seconds", seconds(status.checkpoint_at)),

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use super::letters::{Child, Letter, Notice, Parcel, Report, WorkerMsg};
 use super::post::Post;
-use crate::batch::{Batch, Cause, Event, Events};
+use crate::batch::{Batch, Events, Place};
 use crate::error::Halt;
 use crate::format::{Section, Tick};
 use crate::limits::BAD_RECORDS_KEPT;
 use crate::status::SetAside;
-use crate::steps::{Holdings, Scope};
+use crate::steps::{Holdings, Refusal, Scope};
 use crate::time::NEVER;
 
 pub(super) struct Chain {
@@ -29,7 +29,7 @@ pub(super) struct Chain {
 /// What only the reader or the stage knows of its round.
 pub(super) struct Summary {
     pub(super) name: String,
-    pub(super) holdings: Holdings,
+    pub(super) holdings: Option<Holdings>,
     pub(super) sections: Vec<Section>,
     /// All the time that the round has taken on this thread.
     pub(super) busy: Duration,
@@ -41,8 +41,14 @@ impl Chain {
         let scope = Scope {
             node: post.node.clone(),
             process: None,
-            waits_for: Box::new(move |reason| status.notify(Notice::Waits(me, reason))),
-            skipped: post.plan.skipped.clone(),
+            deadline: post.graph.deadline,
+            lateness: post.graph.lateness,
+            watch: post.watch_for_thread(),
+            tell: Box::new(move |remark| status.notify(Notice::Remark(me, remark))),
+            repairs: post.plan.repairs.clone(),
+            quiet_until: post.plan.rewound.map_or(NEVER, |it| it.quiet_until),
+            left_out: 0,
+            undecided: None,
             outputs: post.graph.sinks.iter().map(|_| None).collect(),
             bad: Vec::new(),
         };
@@ -65,24 +71,27 @@ impl Chain {
         let shares = events.map(|events| stage.split(events, plan.workers.len(), &mut self.scope));
         let mut shares = shares.into_iter().flatten();
         for (worker, its_site) in plan.workers.iter().enumerate() {
-            let events = Parcel::pack(shares.next(), its_site == site, stage.kind())?;
+            let events =
+                Parcel::pack(shares.next(), its_site == site, (stage.kind(), Place::Step))?;
             self.post.send(Letter::Worker(worker, WorkerMsg::Events { stage: next, tick, events }));
         }
         Ok(())
     }
 
-    pub(super) async fn report(&mut self, tick: Tick, summary: Summary) -> Result<(), Halt> {
+    pub(super) async fn report(&mut self, round: u64, summary: Summary) -> Result<(), Halt> {
         let Summary { name, holdings, sections, busy } = summary;
+        let refused = take(&mut self.scope.bad);
         let (bad, latest_bad) = self.divert_bad().await?;
         let own = busy.saturating_sub(self.busy.iter().map(|(_, time)| *time).sum());
         self.busy.push((name.clone(), own));
-        let pack = |results: &mut Option<Batch>| {
-            Parcel::pack(results.take(), self.post.site == 0, "a sink")
+        let pack = |(sink, results): (usize, &mut Option<Batch>)| {
+            Parcel::pack(results.take(), self.post.site == 0, ("a sink", Place::Sink(sink)))
         };
-        let outputs = self.scope.outputs.iter_mut().map(pack).collect::<Result<_, _>>()?;
+        let outputs =
+            self.scope.outputs.iter_mut().enumerate().map(pack).collect::<Result<_, _>>()?;
         self.post.notify(Notice::Done(Box::new(Report {
             from: self.me,
-            round: tick.number,
+            round,
             name,
             holdings,
             busy: take(&mut self.busy),
@@ -90,6 +99,8 @@ impl Chain {
             late: take(&mut self.late),
             bad,
             latest_bad,
+            refused,
+            left_out: take(&mut self.scope.left_out),
             outputs,
             sections,
         })));
@@ -99,8 +110,8 @@ impl Chain {
     async fn run_steps(&mut self, next: usize, mut events: Batch) -> Result<Batch, Halt> {
         let graph = &self.post.graph;
         // History has built all state by now, so no model has to score it.
-        if next == graph.stages.len() && graph.output_from != NEVER {
-            events.review(&mut |stamp| stamp.time >= graph.output_from);
+        if next == graph.stages.len() && graph.output_from.max(self.scope.quiet_until) != NEVER {
+            events.review(&mut |stamp| self.scope.is_output(stamp, graph.output_from));
         }
         for step in &graph.steps[next] {
             let began = Instant::now();
@@ -112,24 +123,16 @@ impl Chain {
 
     /// Gives the bad records to their sink, and returns their number and the last ones.
     async fn divert_bad(&mut self) -> Result<(u64, Vec<SetAside>), Halt> {
-        let (graph, mut bad) = (&self.post.graph, take(&mut self.bad));
-        for (stamp, reason) in self.scope.bad.drain(..) {
-            let source = match stamp.cause {
-                Cause::Record(from) => graph.sources.get(usize::from(from.source)),
-                Cause::Timer(_) => None,
-            };
-            let source = source.map(|source| source.input.name()).unwrap_or_default();
-            let value =
-                SetAside { source, position: stamp.to_string(), reason, record: String::new() };
-            bad.push_back(Event { stamp, value });
-        }
+        let (graph, bad) = (&self.post.graph, take(&mut self.bad));
         let latest = bad.iter().skip(bad.len().saturating_sub(BAD_RECORDS_KEPT));
         let result = (bad.len() as u64, latest.map(|event| event.value.shortened()).collect());
         if let Some(sink) = graph.bad.as_ref().filter(|_| !bad.is_empty()) {
             sink.run(Box::new(bad), &mut self.scope).await?;
         }
         match self.scope.bad.pop() {
-            Some((_, why)) => Err(Halt::stuck(format!("the sink for bad records fails: {why}"))),
+            Some(Refusal { reason, .. }) => {
+                Err(Halt::stuck(format!("the sink for bad records fails: {reason}")))
+            }
             None => Ok(result),
         }
     }

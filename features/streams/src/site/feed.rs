@@ -15,8 +15,8 @@ use crate::error::{Halt, Repair};
 use crate::format::{Chunk, Progress};
 use crate::graph::{Graph, Layout};
 use crate::limits::{AHEAD_BYTES_MAX, ROUND_RECORDS};
-use crate::steps::Scope;
-use crate::time::{NEVER, now};
+use crate::steps::{Remark, Scope};
+use crate::time::{NEVER, millis, now};
 
 /// The pause before a source that had nothing is asked again.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -42,6 +42,8 @@ struct Lane {
     chunks: VecDeque<Ahead>,
     records: usize,
     is_finished: bool,
+    /// What the source has said last.
+    lag: u64,
 }
 
 struct Ahead {
@@ -134,8 +136,11 @@ impl Feed {
         limit: usize,
         scope: &mut Scope,
     ) -> Result<Offer, Halt> {
-        let seen_at = now();
+        let mut seen_at = now();
         let Fetched { records, position, rest, lag } = self.fetch(partition, limit, scope).await?;
+        if rest == Rest::CaughtUp {
+            seen_at -= millis(self.connection.answer_age(partition.number.into()));
+        }
         let mut offer =
             Offer { partition, reached: progress.reached, chunk: None, rest, lag, seen_at };
         let lane = self.lanes.entry(partition).or_default();
@@ -203,13 +208,19 @@ impl Feed {
         };
         let problem = self.problems.values().next().cloned();
         if problem != before {
-            (scope.waits_for)(problem);
+            (scope.tell)(problem.map_or(Remark::Continues, |reason| Remark::Waits(reason, None)));
         }
+        self.connection
+            .take_warnings()
+            .into_iter()
+            .for_each(|text| (scope.tell)(Remark::Warns(text)));
+        let lane = self.lanes.entry(partition).or_default();
+        lane.lag = fetched.as_ref().map_or(lane.lag, |fetched| fetched.lag);
         Ok(fetched.unwrap_or_else(|_| Fetched {
             records: Vec::new(),
             position: Position::new(),
             rest: Rest::More,
-            lag: 0,
+            lag: lane.lag,
         }))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::batch::{self, AnyEvents, Batch, Event, Events, PartitionId};
+use crate::batch::{self, AnyEvents, Batch, Event, Events, PartitionId, Stamp};
 use crate::format::Section;
 use crate::steps::Holdings;
 use crate::time::Millis;
@@ -20,13 +20,16 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Passes the time and the record of each event to `keep`, which may change that time or drop the
-    /// event. Afterwards, each record has the time of its event.
-    pub(super) fn review(&mut self, mut keep: impl FnMut(&mut Millis, &Event<Bytes>) -> bool) {
+    /// Passes the stamp and the record of each event to `keep`, which may change the times or drop the event.
+    /// Afterwards, each record has the times of its event.
+    pub(super) fn review(&mut self, mut keep: impl FnMut(&mut Stamp, &Event<Bytes>) -> bool) {
         let (records, mut next, mut kept) = (&mut self.records, 0, 0);
         self.events.review(&mut |stamp| {
-            let is_kept = keep(&mut stamp.time, &records[next]);
+            let is_kept = keep(stamp, &records[next]);
             records[next].stamp.time = stamp.time;
+            if stamp.own_time() != stamp.time {
+                records[next].stamp.set_own_time(stamp.own_time());
+            }
             if is_kept && kept < next {
                 records.swap(kept, next);
             }
@@ -84,12 +87,17 @@ impl Held {
     }
 
     pub(super) fn save(&self) -> impl Iterator<Item = Section> {
-        let stored =
-            |Event { stamp, value }: &Event<Bytes>| (stamp.time, stamp.offset, value.clone());
-        self.runs
-            .values()
-            .chain(&self.fresh)
-            .map(move |run| Section::Held(run.partition, run.records.iter().map(stored).collect()))
+        self.runs.values().chain(&self.fresh).flat_map(|run| {
+            let (mut timely, mut late) = (Vec::new(), Vec::new());
+            for Event { stamp, value } in &run.records {
+                match stamp.own_time() {
+                    own if own == stamp.time => timely.push((own, stamp.offset, value.clone())),
+                    own => late.push((stamp.time, own, stamp.offset, value.clone())),
+                }
+            }
+            let late = (!late.is_empty()).then_some(Section::HeldLate(run.partition, late));
+            [Section::Held(run.partition, timely)].into_iter().chain(late)
+        })
     }
 
     pub(super) fn holdings(&self) -> Holdings {
@@ -98,6 +106,7 @@ impl Held {
             keys: 0,
             bytes: self.bytes as u64,
             due: self.fresh.iter().flat_map(Run::times).chain(earliest).min(),
+            sweep_at: None,
         }
     }
 

@@ -54,9 +54,9 @@ async fn set_times(
     let readable: Events<_> = records.iter().filter_map(event).collect();
     let mut run = decode(source, partition, readable, &mut Vec::new(), scope).await?;
     let mut records = records.iter_mut();
-    run.review(|time, decoded| {
+    run.review(|stamp, decoded| {
         if let Some(record) = records.find(|it| it.offset == decoded.stamp.offset) {
-            record.time = Some(*time);
+            record.time = Some(stamp.time);
         }
         true
     });

@@ -7,13 +7,16 @@ use mobula_connectors::{Record, check_size};
 
 use super::held::Run;
 use crate::archive;
-use crate::batch::{Event, Events, PartitionId, Stamp};
+use crate::batch::{Event, Events, PartitionId, Place, Stamp};
 use crate::error::Halt;
 use crate::format::Chunk;
 use crate::graph::{Layout, SourceSpec, Timing};
 use crate::limits::FUTURE_MAX;
 use crate::steps::Scope;
 use crate::time::{Millis, NEVER, millis};
+
+/// As seconds, this is in 2001. As milliseconds, it is in January 1970.
+const FIRST_SECOND: Millis = 1_000_000_000;
 
 /// A record that is set aside, with the reason.
 pub(super) type Refused = (Event<Bytes>, String);
@@ -46,11 +49,10 @@ pub(super) async fn decode_chunk(
 ) -> Result<Decoded, Halt> {
     let (mut readable, mut bad) = (Events::with_capacity(records.len()), Vec::new());
     for mut record in records {
-        if source.layout == Layout::Archive {
-            archive::unwrap(&mut record);
-        }
-        let stamp =
+        let own_time = (source.layout == Layout::Archive).then(|| archive::unwrap(&mut record));
+        let mut stamp =
             Stamp::of_record(record.time.unwrap_or(chunk.clock), chunk.partition, record.offset);
+        own_time.flatten().into_iter().for_each(|time| stamp.set_own_time(time));
         match record.value.and_then(|value| check_size(&value).map(|()| value)) {
             Ok(value) => readable.push_back(Event { stamp, value }),
             Err(reason) => bad.push((Event { stamp, value: Bytes::new() }, reason)),
@@ -58,7 +60,7 @@ pub(super) async fn decode_chunk(
     }
     let mut run = decode(source, chunk.partition, readable, &mut bad, scope).await?;
     let (mut newest, latest) = (NEVER, chunk.clock + millis(FUTURE_MAX));
-    run.review(|time, record| {
+    run.review(|Stamp { time, .. }, record| {
         if !(NEVER / 2..=latest).contains(time) {
             bad.push((record.clone(), impossible_time(*time)));
             return false;
@@ -80,9 +82,17 @@ pub(super) async fn decode(
     bad: &mut Vec<Refused>,
     scope: &mut Scope,
 ) -> Result<Run, Halt> {
-    let events = source.decode.run(Box::new(records.clone()), scope).await?;
+    let mut attempts = 0;
+    let events = loop {
+        let events = source.decode.run(Box::new(records.clone()), scope).await?;
+        let Some((stamp, why)) = scope.undecided.take() else { break events };
+        scope.bad.clear();
+        let reason = format!("{}, {stamp}, cannot be decoded now: {why}", source.input.name());
+        scope.wait(reason, stamp.at(Place::Decoder), &mut attempts).await;
+    };
+    scope.end_wait(attempts);
     let mut reasons: HashMap<_, _> =
-        scope.bad.drain(..).map(|(stamp, why)| (stamp.offset, why)).collect();
+        scope.bad.drain(..).map(|it| (it.stamp.offset, it.reason)).collect();
     if !reasons.is_empty() {
         records.retain(|record| {
             let Some(reason) = reasons.remove(&record.stamp.offset) else { return true };
@@ -104,6 +114,11 @@ pub(super) struct Lateness<'a> {
 }
 
 impl Lateness<'_> {
+    /// Whether a time is in seconds, although the other events of its partition are in milliseconds.
+    pub(super) fn is_in_seconds(&self, time: Millis) -> bool {
+        *self.reached / 1_000 >= FIRST_SECOND && looks_like_seconds(time, self.clock)
+    }
+
     /// Returns the time at which the next event is handled, if it is late.
     pub(super) fn missed_by(&mut self, time: Millis) -> Option<Millis> {
         // No round has handled this time yet, so the event finds its place among those of other partitions.
@@ -116,7 +131,7 @@ impl Lateness<'_> {
 /// Refuses a partition whose first time is evidently in seconds, with which no window would ever expire.
 pub(super) fn check_unit(source: &SourceSpec, first: &Decoded, clock: Millis) -> Result<(), Halt> {
     match first.run.records.front().map(|record| record.stamp.time) {
-        Some(time) if (1_000_000_000..clock / 999).contains(&time) => Err(Halt::stuck(format!(
+        Some(time) if looks_like_seconds(time, clock) => Err(Halt::stuck(format!(
             "{} begins at the time {time}, which looks like seconds: give milliseconds, or in Python `unit=\"s\"`",
             source.input.name()
         ))),
@@ -124,12 +139,8 @@ pub(super) fn check_unit(source: &SourceSpec, first: &Decoded, clock: Millis) ->
     }
 }
 
-/// Returns a record as text that loses none of its bytes.
-pub(super) fn text_of(record: &[u8]) -> String {
-    record
-        .utf8_chunks()
-        .map(|it| format!("{}{}", it.valid(), it.invalid().escape_ascii()))
-        .collect()
+fn looks_like_seconds(time: Millis, clock: Millis) -> bool {
+    (FIRST_SECOND..clock / 999).contains(&time)
 }
 
 fn impossible_time(time: Millis) -> String {

@@ -5,11 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::batch::{Batch, PartitionId, Stamp};
-use crate::error::{Halt, StreamError};
-use crate::format::{Chunk, Round, Section, Tick};
+use crate::batch::{Batch, PartitionId, Place, Stamp, Unsendable};
+use crate::error::{Halt, Repair, StreamError};
+use crate::format::{Chunk, Repairs, Rewound, Round, Section, Tick};
 use crate::status::SetAside;
-use crate::steps::{Form, Holdings};
+use crate::steps::{Form, Holdings, Refusal, Remark};
 use crate::time::Millis;
 
 /// The name under which the time for encoding checkpoints is reported. No kind can have it.
@@ -25,7 +25,10 @@ pub(crate) struct Plan {
     pub(crate) workers: Vec<usize>,
     /// The watermark of the checkpoint.
     pub(crate) watermark: Millis,
-    pub(crate) skipped: Vec<Stamp>,
+    pub(crate) repairs: Repairs,
+    /// The last round whose effects have keys of the former kind.
+    pub(crate) former_until: u64,
+    pub(crate) rewound: Option<Rewound>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -68,7 +71,10 @@ pub(crate) enum Letter {
 pub(crate) enum ReaderMsg {
     Restore(Section),
     Open,
-    Round(Round),
+    /// A round, and the last one that is computed.
+    Round(Round, u64),
+    /// Asks for dead letters for the events of a round that were set aside after their decoding.
+    Describe(u64, Vec<Refusal>),
     /// The recorded rounds have been sent, so the reader may offer new records.
     ReadAhead,
     /// The latest checkpoint is complete.
@@ -111,30 +117,35 @@ impl Parcel {
     pub(super) fn pack(
         events: Option<Batch>,
         is_local: bool,
-        receiver: &str,
+        receiver: (&str, Place),
     ) -> Result<Self, Halt> {
         match events.filter(|events| events.count() > 0) {
             None => Ok(Self::Empty),
             Some(events) if is_local => Ok(Self::Local(events)),
-            Some(events) => events.encode().map(Self::Encoded).map_err(|why| {
-                Halt::stuck(format!("an event for {receiver} cannot be encoded: {why}"))
+            Some(events) => events.encode().map(Self::Encoded).map_err(|(event, why)| {
+                unsendable(event, receiver, &format!("cannot be encoded: {why}"))
             }),
         }
     }
 
     pub(super) fn unpack(
         self,
-        receiver: &str,
-        decode: impl Fn(&[u8]) -> Result<Batch, String>,
+        receiver: (&str, Place),
+        decode: impl Fn(&[u8]) -> Result<Batch, Unsendable>,
     ) -> Result<Option<Batch>, Halt> {
         match self {
             Self::Empty => Ok(None),
             Self::Local(batch) => Ok(Some(batch)),
-            Self::Encoded(bytes) => decode(&bytes).map(Some).map_err(|why| {
-                Halt::stuck(format!("an event for {receiver} from another node cannot be decoded: {why}: its `Deserialize` must read what its `Serialize` writes, and a new field needs a default"))
-            }),
-        }
+            Self::Encoded(bytes) => decode(&bytes).map(Some).map_err(|(event, why)| {
+ let remedy = "its `Deserialize` must read what its `Serialize` writes, and a new field needs a default";
+ unsendable(event, receiver, &format!("from another node cannot be decoded: {why}: {remedy}")) }), }
     }
+}
+
+fn unsendable(event: Option<Stamp>, (receiver, place): (&str, Place), problem: &str) -> Halt {
+    let at = event.as_ref().map(|event| format!("at {event}, ")).unwrap_or_default();
+    let repair = event.map(|event| Repair::SkipEvent(event.at(place)));
+    Halt::Stuck { reason: format!("{at}an event for {receiver} {problem}"), repair }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -162,7 +173,7 @@ pub(crate) enum Notice {
         id: u64,
         answer: Result<Option<(Millis, Bytes)>, StreamError>,
     },
-    Waits(Child, Option<String>),
+    Remark(Child, Remark),
     Halt(Halt),
 }
 
@@ -186,13 +197,17 @@ pub(crate) struct Report {
     pub(crate) round: u64,
     /// The name of the source, or the kind.
     pub(crate) name: String,
-    pub(crate) holdings: Holdings,
+    /// It is `None` in the answer to [`ReaderMsg::Describe`].
+    pub(crate) holdings: Option<Holdings>,
     pub(crate) busy: Vec<(String, Duration)>,
     /// The number of events that a reader has passed on, some of which earlier rounds have read.
     pub(crate) released: u64,
     pub(crate) late: u64,
     pub(crate) bad: u64,
     pub(crate) latest_bad: Vec<SetAside>,
+    /// The events that are set aside, and have yet to be described and counted.
+    pub(crate) refused: Vec<Refusal>,
+    pub(crate) left_out: u64,
     pub(crate) outputs: Vec<Parcel>,
     pub(crate) sections: Vec<Section>,
 }

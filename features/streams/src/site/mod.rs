@@ -5,6 +5,7 @@
 //! them ends, the coordinator ends all sites and starts new ones.
 
 mod chain;
+mod deadlines;
 mod feed;
 mod held;
 mod history;
@@ -36,7 +37,8 @@ pub(crate) struct StreamSite {
     post: Arc<Post>,
     /// The frames of each other site that await their last one.
     frames: HashMap<usize, Vec<Bytes>>,
-    links: JoinSet<()>,
+    /// The links to the other sites, and the watch over deadlines.
+    tasks: JoinSet<()>,
     /// Ends a site whose coordinator has given up before connecting it.
     orphaned: Timer,
 }
@@ -57,7 +59,9 @@ impl Actor for StreamSite {
         };
         post.children.get_or_init(|| children);
         let orphaned = ctx.after(REQUEST_TIMEOUT, SiteMsg::End);
-        Ok(Self { orphaned, post, frames: HashMap::new(), links: JoinSet::new() })
+        let mut tasks = JoinSet::new();
+        tasks.spawn(deadlines::enforce(post.clone()));
+        Ok(Self { orphaned, post, frames: HashMap::new(), tasks })
     }
 
     async fn handle(&mut self, message: SiteMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
@@ -89,7 +93,7 @@ impl StreamSite {
         for (number, site) in sites.into_iter().enumerate().filter(|it| it.0 != self.post.site) {
             let ((link, queue), post, me) = (unbounded_channel(), self.post.clone(), me.clone());
             links.insert(number, link);
-            self.links.spawn(async move {
+            self.tasks.spawn(async move {
                 let Err(fault) = post::carry(post.site, site, queue).await else { return };
                 match number {
                     0 => me.stop(),

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use mobula_actors::{Actor, ActorRef, Context, Fault, Reply, protocol};
 use mobula_connectors::Rest;
 use mobula_node::WeakNode;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::timeout;
@@ -20,6 +21,7 @@ use super::letters::{Child, Letter, Notice, Plan, ReaderMsg, WorkerMsg, WriterMs
 use crate::error::Halt;
 use crate::graph::Graph;
 use crate::limits::REQUEST_TIMEOUT;
+use crate::steps::watch::Watch;
 
 /// The size of a message between sites, well within the limit of the network.
 const FRAME_BYTES: usize = 512 << 10;
@@ -41,7 +43,7 @@ pub(crate) enum SiteMsg {
     },
     End,
 }
-protocol!(SiteMsg = "mobula.streams.site/2");
+protocol!(SiteMsg = "mobula.streams.site/3");
 
 /// What the children of a site know of their attempt, and their way to the others.
 pub(crate) struct Post {
@@ -53,6 +55,8 @@ pub(crate) struct Post {
     /// Idle readers go on reporting while the coordinator waits for the journal.
     pub(crate) unheard_offers: AtomicUsize,
     pub(super) children: OnceLock<Children>,
+    /// What each reader and worker of this site is handling.
+    pub(super) watches: Mutex<Vec<Arc<Watch>>>,
     pub(super) links: OnceLock<HashMap<usize, UnboundedSender<Letter>>>,
 }
 
@@ -71,8 +75,18 @@ impl Post {
         site: usize,
         coordinator: Option<UnboundedSender<Notice>>,
     ) -> Arc<Self> {
-        let (children, links, unheard_offers) = Default::default();
-        Arc::new(Self { node, graph, plan, site, coordinator, unheard_offers, children, links })
+        let (children, watches, links, unheard_offers) = Default::default();
+        Arc::new(Self {
+            node,
+            graph,
+            plan,
+            site,
+            coordinator,
+            unheard_offers,
+            children,
+            watches,
+            links,
+        })
     }
 
     pub(crate) fn send(&self, letter: Letter) {
@@ -86,6 +100,12 @@ impl Post {
             Some(link) => _ = link.send(letter),
             None => _ = self.deliver(letter),
         }
+    }
+
+    pub(super) fn watch_for_thread(&self) -> Arc<Watch> {
+        let watch = Arc::<Watch>::default();
+        self.watches.lock().push(watch.clone());
+        watch
     }
 
     pub(super) fn notify(&self, notice: Notice) {

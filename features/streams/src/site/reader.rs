@@ -1,5 +1,6 @@
 //! The actor that takes some partitions of a source into rounds.
 
+use std::collections::{HashMap, VecDeque};
 use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,6 +21,7 @@ use crate::destination::Encoded;
 use crate::error::Halt;
 use crate::format::{Chunk, Progress, Round, Section};
 use crate::status::SetAside;
+use crate::steps::Refusal;
 use crate::time::{Millis, NEVER};
 
 /// After this long without a round, a reader looks for records ten times less often.
@@ -35,11 +37,16 @@ pub(super) struct StreamReader {
     /// The partitions as the latest checkpoint has them.
     saved: Partitions,
     held: Held,
+    /// The records of each round that may still be computed, for dead letters.
+    passed: VecDeque<(u64, Vec<Passed>)>,
     watermark: Millis,
     last_round: Instant,
     /// The time of reading ahead since then.
     busy: Duration,
 }
+
+/// The partition and the offset of a record, and its content.
+type Passed = ((Option<PartitionId>, u64), Bytes);
 
 impl Actor for StreamReader {
     type Args = (Arc<Post>, usize);
@@ -56,6 +63,7 @@ impl Actor for StreamReader {
             partitions: plan.partitions.iter().map(|id| (*id, unread.clone())).collect(),
             saved: Partitions::new(),
             held: Held::default(),
+            passed: VecDeque::new(),
             watermark: post.plan.watermark,
             last_round: Instant::now(),
             busy: Duration::ZERO,
@@ -67,7 +75,11 @@ impl Actor for StreamReader {
         let result = match message {
             ReaderMsg::Restore(section) => self.restore(section).await,
             ReaderMsg::Open => self.open().await,
-            ReaderMsg::Round(round) => self.run(round).await,
+            ReaderMsg::Round(round, computed) => {
+                self.passed.retain(|(number, _)| *number > computed);
+                self.run(round).await
+            }
+            ReaderMsg::Describe(round, refused) => self.write_dead_letters(round, refused).await,
             ReaderMsg::ReadAhead => self.read_ahead(ctx).await,
             ReaderMsg::Stored => self.confirm(),
         };
@@ -79,7 +91,12 @@ impl StreamReader {
     async fn restore(&mut self, section: Section) -> Result<(), Halt> {
         match section {
             Section::Partition(id, progress) => _ = self.partitions.insert(id, progress),
-            Section::Held(id, records) => self.hold_again(id, records).await?,
+            Section::Held(id, records) => {
+                let records =
+                    records.into_iter().map(|(time, offset, value)| (time, time, offset, value));
+                self.hold_again(id, records.collect()).await?;
+            }
+            Section::HeldLate(id, records) => self.hold_again(id, records).await?,
             Section::Keys { .. } => {}
         }
         Ok(())
@@ -88,17 +105,22 @@ impl StreamReader {
     async fn hold_again(
         &mut self,
         id: PartitionId,
-        records: Vec<(Millis, u64, Bytes)>,
+        records: Vec<(Millis, Millis, u64, Bytes)>,
     ) -> Result<(), Halt> {
         let Chain { post, scope, .. } = &mut self.chain;
-        let event =
-            |(time, offset, value)| Event { stamp: Stamp::of_record(time, id, offset), value };
+        let event = |(time, own_time, offset, value)| {
+            let mut stamp = Stamp::of_record(time, id, offset);
+            if own_time != time {
+                stamp.set_own_time(own_time);
+            }
+            Event { stamp, value }
+        };
         let (records, mut bad) = (records.into_iter().map(event).collect(), Vec::new());
         let mut run =
             intake::decode(&post.graph.sources[self.source], id, records, &mut bad, scope).await?;
         // A late event has had its time changed.
-        run.review(|time, record| {
-            *time = record.stamp.time;
+        run.review(|stamp, record| {
+            stamp.time = record.stamp.time;
             true
         });
         self.held.add(run);
@@ -145,16 +167,21 @@ impl StreamReader {
         if let Some(sink) = post.graph.late.as_ref().filter(|_| !late.is_empty()) {
             sink.run(Box::new(late), scope).await?;
         }
-        let mut archived = Events::new();
+        let (mut archived, mut passed) = (Events::new(), Vec::new());
+        let archived_until = post.plan.rewound.map_or(NEVER, |it| it.from);
+        let source = (post.graph.sources.len() > 1).then_some(&*self.name);
         let events = self.held.release(tick.until(), |Event { stamp, value }| {
-            *released += 1;
-            if post.graph.archive.is_some() {
+            let place = (stamp.partition(), stamp.offset);
+            if post.graph.archive.is_some() && stamp.time > archived_until {
                 archived.push_back(Event {
-                    value: Encoded(None, archive::line(stamp.time, &value)),
+                    value: Encoded(None, archive::line(&stamp, source, &value)),
                     stamp,
                 });
             }
+            passed.push((place, value));
         });
+        *released = passed.len() as u64;
+        self.passed.push_back((tick.number, passed));
         if let Some(sink) = post.graph.archive {
             scope.outputs[sink] = Some(Box::new(archived));
         }
@@ -163,16 +190,47 @@ impl StreamReader {
         let busy = take(&mut self.busy) + self.last_round.elapsed();
         self.chain
             .report(
-                tick,
-                Summary { name: self.name.clone(), holdings: self.held.holdings(), sections, busy },
+                tick.number,
+                Summary {
+                    name: self.name.clone(),
+                    holdings: Some(self.held.holdings()),
+                    sections,
+                    busy,
+                },
             )
             .await
+    }
+
+    /// Gives the events that steps and stages have set aside in a round their records and positions.
+    async fn write_dead_letters(&mut self, round: u64, refused: Vec<Refusal>) -> Result<(), Halt> {
+        let passed = self.passed.iter().filter(|(number, _)| *number == round);
+        let records: HashMap<_, _> = passed.flat_map(|(_, records)| records).cloned().collect();
+        for Refusal { stamp, reason, event } in refused {
+            let value = match stamp.partition().zip(records.get(&(stamp.partition(), stamp.offset)))
+            {
+                Some((partition, record)) => self.set_aside(partition, &stamp, record, reason),
+                None => SetAside {
+                    source: String::new(),
+                    position: stamp.to_string(),
+                    reason,
+                    record: event,
+                },
+            };
+            self.chain.bad.push_back(Event { stamp, value });
+        }
+        let summary = Summary {
+            name: self.name.clone(),
+            holdings: None,
+            sections: Vec::new(),
+            busy: Duration::ZERO,
+        };
+        self.chain.report(round, summary).await
     }
 
     /// Adds the events of a chunk to those that wait, and returns the late ones that are diverted.
     async fn admit(&mut self, chunk: Chunk) -> Result<Events<SetAside>, Halt> {
         let Chain { post, scope, late, .. } = &mut self.chain;
-        let (Decoded { mut run, bad, .. }, position) =
+        let (Decoded { mut run, mut bad, .. }, position) =
             opened(&mut self.feed)?.take(chunk, scope).await?;
         let progress = self.partitions.get_mut(&chunk.partition).ok_or_else(out_of_turn)?;
         progress.position = Some(position);
@@ -180,14 +238,23 @@ impl StreamReader {
         let mut lateness =
             Lateness { timing, watermark: self.watermark, reached, clock: chunk.clock };
         let mut diverted = Vec::new();
-        run.review(|time, record| {
-            let Some(watermark) = lateness.missed_by(*time) else { return true };
+        run.review(|stamp, record| {
+            let time = stamp.time;
+            let Some(watermark) = lateness.missed_by(time) else { return true };
+            if lateness.is_in_seconds(time) {
+                bad.push((
+                    record.clone(),
+                    format!("its time {time} is in seconds, but the others are in milliseconds"),
+                ));
+                return false;
+            }
             *late += 1;
             if post.graph.late.is_some() {
-                let delay = (watermark - *time).max(1);
+                let delay = (watermark - time).max(1);
                 diverted.push((record.clone(), format!("it came {delay} ms too late")));
             }
-            *time = watermark;
+            stamp.set_own_time(stamp.own_time());
+            stamp.time = watermark;
             post.graph.late.is_none()
         });
         self.held.add(run);
@@ -217,15 +284,25 @@ impl StreamReader {
     }
 
     fn describe(&self, partition: PartitionId, refused: Vec<Refused>) -> Events<SetAside> {
-        let describe = |(Event { stamp, value }, reason): Refused| {
-            let position = match &self.feed {
-                Some(feed) => feed.connection.locate(partition.number.into(), stamp.offset),
-                None => stamp.to_string(),
-            };
-            let record = intake::text_of(&value);
-            Event { stamp, value: SetAside { source: self.name.clone(), position, reason, record } }
+        let describe = |(Event { stamp, value }, reason): Refused| Event {
+            value: self.set_aside(partition, &stamp, &value, reason),
+            stamp,
         };
         refused.into_iter().map(describe).collect()
+    }
+
+    fn set_aside(
+        &self,
+        partition: PartitionId,
+        stamp: &Stamp,
+        record: &[u8],
+        reason: String,
+    ) -> SetAside {
+        let position = match &self.feed {
+            Some(feed) => feed.connection.locate(partition.number.into(), stamp.offset),
+            None => stamp.to_string(),
+        };
+        SetAside { source: self.name.clone(), position, reason, record: SetAside::text_of(record) }
     }
 }
 

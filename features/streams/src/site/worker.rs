@@ -9,7 +9,7 @@ use mobula_actors::{Actor, Context, Fault};
 use super::chain::{Chain, Summary};
 use super::letters::{Child, Notice, Parcel, SAVING, WorkerMsg};
 use super::post::{Post, conclude};
-use crate::batch::{self, Batch};
+use crate::batch::{self, Batch, Place};
 use crate::error::{Halt, StreamError};
 use crate::format::{Section, Tick};
 use crate::steps::Stage;
@@ -36,7 +36,7 @@ impl Actor for StreamWorker {
     async fn start((post, number): Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
         let shares = post.graph.stages.iter().enumerate().map(|(number, stage)| Share {
             kind: stage.kind().to_owned(),
-            stage: stage.start(number),
+            stage: stage.start(number, post.graph.lateness.span),
             watermark: post.plan.watermark,
             inbox: HashMap::new(),
         });
@@ -91,7 +91,8 @@ impl StreamWorker {
         let (Post { graph, plan, .. }, Share { kind, inbox, .. }) =
             (&*self.chain.post, &mut self.shares[stage]);
         let received = inbox.entry(tick.number).or_default();
-        received.push(events.unpack(kind, |bytes| graph.stages[stage].decode(bytes))?);
+        received
+            .push(events.unpack((kind, Place::Step), |bytes| graph.stages[stage].decode(bytes))?);
         let senders = if stage == 0 { plan.readers.len() } else { plan.workers.len() };
         if received.len() < senders {
             return Ok(None);
@@ -118,10 +119,10 @@ impl StreamWorker {
         }
         let summary = Summary {
             name: kind.clone(),
-            holdings: stage.holdings(),
+            holdings: Some(stage.holdings()),
             sections,
             busy: began.elapsed(),
         };
-        self.chain.report(tick, summary).await
+        self.chain.report(tick.number, summary).await
     }
 }

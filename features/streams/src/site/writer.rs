@@ -9,12 +9,16 @@ use tokio::time::sleep;
 
 use super::letters::{Child, Notice, Parcel, WriterMsg};
 use super::post::{Post, conclude};
-use crate::batch::{Batch, Event, merged, typed};
-use crate::destination::{Destination, Encoded, Receiver};
-use crate::error::Halt;
+use crate::batch::{Batch, Event, Place, Stamp, merged, typed};
+use crate::destination::{Destination, Encoded, Naming, Pace, Receiver};
+use crate::error::{Halt, Repair};
 use crate::format::Tick;
 use crate::limits::ROUND_RECORDS;
+use crate::steps::Remark;
 use crate::time::backoff;
+
+/// After so many failures, a function gets small batches.
+const SEARCH_AFTER: u32 = 3;
 
 pub(super) struct StreamWriter {
     post: Arc<Post>,
@@ -27,10 +31,13 @@ pub(super) struct StreamWriter {
 struct Load {
     /// A connector gets these items.
     items: Vec<Item>,
+    stamps: Vec<Stamp>,
     /// Each round, with the index of its first item.
     rounds: Vec<(Tick, usize)>,
     /// A function gets these batches.
-    batches: Vec<Batch>,
+    batches: Vec<(Naming, Batch)>,
+    /// The result for which the last attempt has failed, if one is to blame.
+    refused: Option<Stamp>,
 }
 
 impl Actor for StreamWriter {
@@ -63,23 +70,31 @@ impl StreamWriter {
     async fn deliver(&mut self, rounds: Vec<(Tick, Vec<Parcel>)>) -> Result<Option<u64>, Halt> {
         let graph = self.post.graph.clone();
         let sink = &graph.sinks[self.sink];
-        let mut load = Load::of(rounds, sink)?;
-        let (me, mut failures) = (Child::Writer(self.sink), 0);
+        let mut load = Load::of(rounds, self.sink, &self.post)?;
+        let mut failures = 0;
         loop {
             let result = match sink {
                 Destination::Connector(output) => self.write(&**output, &mut load).await,
                 Destination::Function(function) => {
-                    self.call(&**function, &mut load).await.map(|()| None)
+                    let pace = if failures < SEARCH_AFTER { Pace::Full } else { Pace::Searching };
+                    load.pass_to(&**function, pace).await.map(|()| None)
                 }
             };
-            match result.map_err(|fault| Halt::of(&sink.name(), &fault)) {
+            let refused = load.refused.take();
+            let skippable = refused.as_ref().map(|stamp| stamp.at(Place::Sink(self.sink)));
+            let name =
+                refused.map_or_else(|| sink.name(), |it| format!("at {it}, {}", sink.name()));
+            match result.map_err(|fault| Halt::of(&name, &fault)) {
                 // With an unfinished file, all rounds since the checkpoint are lost.
                 Err(Halt::Transient(reason)) if !sink.waits_for_checkpoints() => {
-                    self.post.notify(Notice::Waits(me, Some(reason)));
+                    self.tell(Remark::Waits(reason, skippable));
+                }
+                Err(Halt::Stuck { reason, .. }) => {
+                    return Err(Halt::Stuck { reason, repair: skippable.map(Repair::SkipEvent) });
                 }
                 result => {
                     if failures > 0 {
-                        self.post.notify(Notice::Waits(me, None));
+                        self.tell(Remark::Continues);
                     }
                     return result;
                 }
@@ -89,13 +104,8 @@ impl StreamWriter {
         }
     }
 
-    async fn call(&mut self, function: &dyn Receiver, load: &mut Load) -> Result<(), Fault> {
-        // The results of a stream that was created again must not be mistaken for repeats.
-        let stream = format!("{}/{:x}", self.post.plan.stream, self.post.plan.created_at);
-        for batch in &mut load.batches {
-            function.receive(stream.as_str().into(), batch).await?;
-        }
-        Ok(())
+    fn tell(&self, remark: Remark) {
+        self.post.notify(Notice::Remark(Child::Writer(self.sink), remark));
     }
 
     async fn write(&mut self, output: &dyn Output, load: &mut Load) -> Result<Option<u64>, Fault> {
@@ -106,43 +116,70 @@ impl StreamWriter {
         let delivered = connection.delivered();
         let first_new = load.rounds.iter().find(|(tick, _)| Some(tick.number) > delivered);
         if let Some(((_, start), (last, _))) = first_new.zip(load.rounds.last()) {
-            if *start < load.items.len() {
-                connection.write(last.number, &load.items[*start..]).await?;
+            if *start < load.items.len()
+                && let Err(fault) = connection.write(last.number, &load.items[*start..]).await
+            {
+                load.refused =
+                    connection.refused_item().and_then(|it| load.stamps.get(start + it).cloned());
+                return Err(fault);
             }
             if last.checkpoint.is_some() {
                 connection.publish(last.number).await?;
             }
         }
+        connection.take_warnings().into_iter().for_each(|text| self.tell(Remark::Warns(text)));
         self.connection = Some(connection);
         Ok(delivered)
     }
 }
 
 impl Load {
-    fn of(rounds: Vec<(Tick, Vec<Parcel>)>, sink: &Destination) -> Result<Self, Halt> {
+    fn of(rounds: Vec<(Tick, Vec<Parcel>)>, number: usize, post: &Post) -> Result<Self, Halt> {
+        let (sink, plan) = (&post.graph.sinks[number], &post.plan);
+        // The results of a stream that was created again must not be mistaken for repeats.
+        let stream: Arc<str> = format!("{}/{:x}", plan.stream, plan.created_at).into();
         let (mut load, name) = (Self::default(), sink.name());
         for (tick, parcels) in rounds {
             load.rounds.push((tick, load.items.len()));
-            let unpack =
-                |parcel: Parcel| parcel.unpack(&name, |bytes| sink.decode(bytes)).transpose();
+            let unpack = |parcel: Parcel| {
+                parcel.unpack((&name, Place::Sink(number)), |bytes| sink.decode(bytes)).transpose()
+            };
             let batches = parcels.into_iter().filter_map(unpack).collect::<Result<_, _>>()?;
-            merged(batches).into_iter().for_each(|results| load.add(results, sink));
+            let naming =
+                if tick.number > plan.former_until { Naming::Present } else { Naming::Former };
+            merged(batches)
+                .into_iter()
+                .for_each(|results| load.add(results, sink, naming(stream.clone())));
         }
         Ok(load)
     }
 
-    fn add(&mut self, results: Batch, sink: &Destination) {
-        let item =
-            |Event { stamp, value: Encoded(key, value) }| Item { time: stamp.time, key, value };
+    fn add(&mut self, results: Batch, sink: &Destination, naming: Naming) {
         match (sink, self.batches.last_mut()) {
             (Destination::Connector(_), _) => {
-                self.items.extend(typed(results).into_iter().map(item))
+                for Event { stamp, value: Encoded(key, value) } in typed(results) {
+                    self.items.push(Item { time: stamp.own_time(), key, value });
+                    self.stamps.push(stamp);
+                }
             }
             // A slow function gets several small rounds in one call.
-            (_, Some(last)) if last.count() + results.count() <= ROUND_RECORDS as usize => {
+            (_, Some((same, last)))
+                if *same == naming && last.count() + results.count() <= ROUND_RECORDS as usize =>
+            {
                 last.extend_with(results)
             }
-            _ => self.batches.push(results),
+            _ => self.batches.push((naming, results)),
         }
+    }
+
+    async fn pass_to(&mut self, function: &dyn Receiver, pace: Pace) -> Result<(), Fault> {
+        for (naming, batch) in &mut self.batches {
+            if let Err(fault) = function.receive(naming.clone(), pace, batch).await {
+                let is_single = pace == Pace::Searching || fault.is_permanent();
+                self.refused = batch.first_stamp().filter(|_| is_single);
+                return Err(fault);
+            }
+        }
+        Ok(())
     }
 }

@@ -6,8 +6,8 @@ use mobula_node::WeakNode;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::{Scope, Step};
-use crate::batch::{Batch, Event, Events, Stamp, typed};
+use super::{Remark, Scope, Step};
+use crate::batch::{Batch, Event, Events, Place, Stamp, typed};
 use crate::error::{Halt, Repair, Work};
 use crate::limits::{ASK_EVENTS_MAX, ASKS_AT_ONCE, CRASHES_MAX};
 use crate::time::backoff;
@@ -34,7 +34,8 @@ pub(crate) struct Ask<M: Model> {
 
 impl<M: Model> Step for Ask<M> {
     fn run<'a>(&'a self, batch: Batch, scope: &'a mut Scope) -> Work<'a, Batch> {
-        let events = typed::<M::In>(batch).into_iter().filter(|event| !scope.skips(&event.stamp));
+        let events =
+            typed::<M::In>(batch).into_iter().filter(|event| !scope.skips(event, Place::Handler));
         let (stamps, values): (Vec<_>, Vec<_>) = events.map(|it| (it.stamp, it.value)).unzip();
         Box::pin(async move {
             let answers = self.answer_all(&stamps, &values, scope).await?;
@@ -66,7 +67,7 @@ impl<M: Model> Ask<M> {
         while let Err(halt) = self.answer_rest(&node, values, &mut answers).await {
             let Halt::Transient(reason) = halt else { return Err(halt) };
             if let Some(reason) = self.model.recover(reason, scope).await? {
-                (scope.waits_for)(Some(format!("{}: {reason}", self.label())));
+                (scope.tell)(Remark::Waits(format!("{}: {reason}", self.label()), None));
             }
             sleep(backoff(failures)).await;
             failures += 1;
@@ -80,7 +81,7 @@ impl<M: Model> Ask<M> {
             }
         }
         if failures > 0 {
-            (scope.waits_for)(None);
+            (scope.tell)(Remark::Continues);
         }
         Ok(answers)
     }

@@ -1,19 +1,21 @@
 //! The work that is done to batches of events. Only this and `define` know their types.
 
+mod actors;
 #[cfg(feature = "serve")]
 pub(crate) mod ask;
 pub(crate) mod keyed;
 pub(crate) mod plain;
-mod scope;
+pub(crate) mod scope;
 #[cfg(feature = "serve")]
 pub(crate) mod served;
 pub(crate) mod table;
+pub(crate) mod watch;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::scope::Scope;
-use crate::batch::Batch;
+pub(crate) use self::scope::{Refusal, Remark, Scope};
+use crate::batch::{Batch, Unsendable};
 use crate::error::{Halt, Work};
 use crate::format::{Shards, Tick};
 use crate::time::Millis;
@@ -36,9 +38,9 @@ pub(crate) trait Keyed: Send + Sync {
     /// Divides its input among the workers, and sets events with an invalid key aside.
     fn split(&self, batch: Batch, workers: usize, scope: &mut Scope) -> Vec<Batch>;
     /// Decodes input from another node.
-    fn decode(&self, bytes: &[u8]) -> Result<Batch, String>;
+    fn decode(&self, bytes: &[u8]) -> Result<Batch, Unsendable>;
     /// Creates one worker's share of the stage with this number.
-    fn start(&self, number: usize) -> Box<dyn Stage>;
+    fn start(&self, number: usize, lateness: Millis) -> Box<dyn Stage>;
 }
 
 /// The keys of a stage in one worker.
@@ -91,6 +93,8 @@ pub(crate) struct Holdings {
     pub(crate) bytes: u64,
     /// The earliest timer or waiting event.
     pub(crate) due: Option<Millis>,
+    /// The time at which expired keys are to be removed next.
+    pub(crate) sweep_at: Option<Millis>,
 }
 
 /// Returns the worker that has a shard.

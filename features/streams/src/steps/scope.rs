@@ -1,10 +1,18 @@
 //! What the steps on one thread share, and what they produce beside their batches.
 
 use std::any::Any;
+use std::sync::Arc;
+use std::time::Duration;
 
 use mobula_node::WeakNode;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Sleep, sleep};
 
-use crate::batch::{Batch, Stamp};
+use super::watch::Watch;
+use crate::batch::{Batch, Event, Place, Stamp};
+use crate::format::Repairs;
+use crate::time::{Millis, backoff};
+use crate::windows::Lateness;
 
 pub(crate) struct Scope {
     #[cfg_attr(not(feature = "serve"), expect(dead_code, reason = "only `ask` needs it"))]
@@ -12,29 +20,115 @@ pub(crate) struct Scope {
     /// The Python process of this thread, once a step has needed it.
     #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "steps in Rust need none"))]
     pub(crate) process: Option<Box<dyn Any + Send>>,
-    /// Tells the status what this thread is waiting for, or that it continues.
-    pub(crate) waits_for: Box<dyn Fn(Option<String>) + Send + Sync>,
-    /// The events that an operator has set aside.
-    pub(crate) skipped: Vec<Stamp>,
+    #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "the site watches Rust"))]
+    pub(crate) deadline: Duration,
+    pub(crate) lateness: Lateness,
+    pub(crate) watch: Arc<Watch>,
+    pub(crate) tell: Box<dyn Fn(Remark) + Send + Sync>,
+    pub(crate) repairs: Repairs,
+    /// The watermark up to which a rewound stream has no output.
+    pub(crate) quiet_until: Millis,
     /// The results of the current round, for each sink.
     pub(crate) outputs: Vec<Option<Batch>>,
-    /// The bad events of the current round, each with the reason.
-    pub(crate) bad: Vec<(Stamp, String)>,
+    /// The bad events of the current round.
+    pub(crate) bad: Vec<Refusal>,
+    /// The number of events that a window has left out in the current round.
+    pub(crate) left_out: u64,
+    /// The event for which a decoder has asked to be tried again, and why.
+    pub(crate) undecided: Option<(Stamp, String)>,
+}
+
+/// What a thread tells the status.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Remark {
+    /// It waits for this reason. If it names an event, skipping that would let it continue.
+    Waits(String, Option<Stamp>),
+    Continues,
+    Warns(String),
+}
+
+/// An event that is set aside.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Refusal {
+    pub(crate) stamp: Stamp,
+    pub(crate) reason: String,
+    /// The event as JSON, if it does not follow from a record.
+    pub(crate) event: String,
 }
 
 impl Scope {
+    /// `event` is from [`text_if_unrecorded`].
     #[cold]
-    pub(crate) fn set_aside(&mut self, stamp: &Stamp, reason: String) {
-        self.bad.push((stamp.clone(), reason));
+    pub(crate) fn set_aside(&mut self, stamp: &Stamp, event: String, reason: String) {
+        self.bad.push(Refusal { stamp: stamp.clone(), reason, event });
+    }
+
+    #[cold]
+    pub(crate) fn refuse<T: Serialize>(&mut self, event: &Event<T>, reason: String) {
+        self.set_aside(&event.stamp, text_if_unrecorded(event), reason);
+    }
+
+    /// Says why the thread waits, and pauses after this many earlier attempts. Skipping `event` would end that.
+    pub(crate) fn wait(&self, reason: String, event: Stamp, attempts: &mut u32) -> Sleep {
+        (self.tell)(Remark::Waits(reason, Some(event)));
+        *attempts += 1;
+        sleep(backoff(*attempts - 1))
+    }
+
+    /// Says that the thread continues, if it has waited.
+    pub(crate) fn end_wait(&self, attempts: u32) {
+        if attempts > 0 {
+            (self.tell)(Remark::Continues);
+        }
+    }
+
+    /// Whether an operator has asked to skip an event at a place.
+    #[inline]
+    pub(crate) fn is_skipped(&self, stamp: &Stamp, place: Place) -> bool {
+        !self.repairs.skipped.is_empty() && self.repairs.skipped.contains(&stamp.at(place))
     }
 
     /// Sets the event aside if an operator has asked for that.
     #[inline]
-    pub(crate) fn skips(&mut self, stamp: &Stamp) -> bool {
-        let is_skipped = self.skipped.contains(stamp);
+    pub(crate) fn skips<T: Serialize>(&mut self, event: &Event<T>, place: Place) -> bool {
+        let is_skipped = self.is_skipped(&event.stamp, place);
         if is_skipped {
-            self.set_aside(stamp, "it kept failing, and an operator has skipped it".into());
+            self.refuse(event, SKIPPED.into());
         }
         is_skipped
+    }
+
+    /// Like [`skips`](Self::skips), at a sink that takes events from a time on. What the sinks for records that
+    /// are set aside refuse can only be dropped.
+    #[inline]
+    pub(crate) fn skips_result<T: Serialize>(
+        &mut self,
+        event: &Event<T>,
+        sink: usize,
+        from: Millis,
+    ) -> bool {
+        match from {
+            Millis::MIN => self.is_skipped(&event.stamp, Place::Sink(sink)),
+            _ => self.skips(event, Place::Sink(sink)),
+        }
+    }
+
+    /// Whether an event reaches a sink that takes those from a time on. The sinks for records that are set
+    /// aside take all.
+    #[inline]
+    pub(crate) fn is_output(&self, stamp: &Stamp, from: Millis) -> bool {
+        from == Millis::MIN || (stamp.time >= from && stamp.due() > self.quiet_until)
+    }
+}
+
+/// The reason for an event that an operator has set aside.
+pub(crate) const SKIPPED: &str = "it kept failing, and an operator has skipped it";
+
+/// Returns an event as JSON if a timer has caused it. For the others, the reader still has the record.
+#[inline]
+pub(crate) fn text_if_unrecorded<T: Serialize>(event: &Event<T>) -> String {
+    match event.stamp.partition() {
+        Some(_) => String::new(),
+        None => serde_json::to_string(&event.value).unwrap_or_default(),
     }
 }

@@ -5,6 +5,8 @@
 //! - **MZ-1** A checkpoint stores every key that has changed since the last one, and all keys of some
 //!   shards. A deleted key is stored with an empty state, which removes it when it is restored.
 //! - **MZ-2** Timers fire in the order of their times, and each fires once.
+//! - **MZ-3** A key that is forgotten when it closes a window stays *hidden* for the lateness. Only an event
+//!   from before that time finds its state, as it would have if it had not been late.
 
 use std::collections::BTreeSet;
 use std::hint::black_box;
@@ -18,11 +20,14 @@ use super::Holdings;
 use crate::actor::Order;
 use crate::error::Halt;
 use crate::format::{SHARDS, Section, Shards, StoredKey, shard_of};
-use crate::limits::STATE_BYTES_MAX;
-use crate::time::Millis;
+use crate::limits::{STATE_BYTES_MAX, SWEEP_INTERVAL};
+use crate::time::{Millis, NEVER, millis};
 
 /// About what the table needs for a key or a timer, beside the text of the key and the state.
 const OVERHEAD_BYTES: usize = 100;
+
+/// As the only timer of a key, this marks it as hidden since its last event (MZ-3).
+const HIDDEN: Millis = Millis::MIN;
 
 /// Short keys lie within the table, which saves a cache miss for each event.
 type Key = SmallVec<[u8; 22]>;
@@ -30,10 +35,19 @@ type Key = SmallVec<[u8; 22]>;
 pub(crate) struct StateTable<S> {
     shards: Vec<Shard<S>>,
     timers: BTreeSet<(Millis, String)>,
-    /// How long a key without timers outlives its last event, in event time.
-    keep: Option<Millis>,
+    lifetimes: Lifetimes,
+    /// No key expires before this time.
+    first_expiry: Option<Millis>,
+    swept_at: Millis,
     /// The sum of [`Entry::bytes`].
     bytes: usize,
+}
+
+/// How long a key outlives its last event, in event time.
+#[derive(Clone, Copy)]
+struct Lifetimes {
+    without_timers: Option<Millis>,
+    hidden: Millis,
 }
 
 struct Shard<S> {
@@ -61,7 +75,11 @@ pub(crate) enum State<S> {
 /// Why a handler runs.
 #[derive(Clone, Copy)]
 pub(crate) enum Occasion {
-    Event(Millis),
+    /// An event is handled at `now`, which is later than its own time if it is late.
+    Event {
+        now: Millis,
+        time: Millis,
+    },
     Timer,
 }
 
@@ -80,10 +98,29 @@ pub(crate) enum SaveError {
     Format(#[from] postcard::Error),
 }
 
+impl SaveError {
+    pub(crate) fn halt(self, kind: &str) -> Halt {
+        let reason = format!("{kind}: {self}");
+        match self {
+            Self::Unencodable { key, .. } | Self::TooLarge { key, .. } => {
+                Halt::of_key(kind, &key, reason)
+            }
+            Self::Key(_) | Self::Format(_) => Halt::stuck(reason),
+        }
+    }
+}
+
 impl<S> StateTable<S> {
-    pub(crate) fn new(keep: Option<Millis>) -> Self {
+    pub(crate) fn new(keep: Option<Millis>, lateness: Millis) -> Self {
         let shards = (0..SHARDS).map(|_| Shard { entries: HashMap::new(), changed: Vec::new() });
-        Self { shards: shards.collect(), timers: BTreeSet::new(), keep, bytes: 0 }
+        Self {
+            shards: shards.collect(),
+            timers: BTreeSet::new(),
+            lifetimes: Lifetimes { without_timers: keep, hidden: lateness },
+            first_expiry: None,
+            swept_at: NEVER,
+            bytes: 0,
+        }
     }
 
     /// Brings the entries of some keys into the cache. In a tight loop, their misses overlap.
@@ -104,12 +141,15 @@ impl<S> StateTable<S> {
             EntryRef::Occupied(entry) => entry.into_mut(),
             EntryRef::Vacant(place) => place.insert_with_key(key.as_bytes().into(), Entry::new()),
         };
-        if let Occasion::Event(time) = occasion {
-            // The result must not depend on whether a checkpoint has removed the key already.
-            if entry.has_expired(self.keep, time) {
+        if let Occasion::Event { now, time } = occasion {
+            // The result must not depend on whether a sweep has removed the key already.
+            let has_expired = entry.has_expired(self.lifetimes, now);
+            let was_hidden = entry.is_hidden() && entry.timers.remove(&HIDDEN);
+            if has_expired || (was_hidden && time >= entry.last_event) {
                 entry.state = State::New;
             }
-            entry.last_event = time;
+            entry.last_event = now;
+            self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
         }
         if !std::mem::replace(&mut entry.is_changed, true) {
             changed.push(Key::from_slice(key.as_bytes()));
@@ -122,6 +162,10 @@ impl<S> StateTable<S> {
         let entries = &mut self.shards[usize::from(shard_of(key))].entries;
         let Some(entry) = entries.get_mut(key.as_bytes()) else { return };
         match order {
+            Order::WakeAt(HIDDEN) => {
+                entry.timers.insert(HIDDEN);
+                self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
+            }
             Order::WakeAt(time) => {
                 if entry.timers.insert(time) {
                     self.timers.insert((time, key.to_owned()));
@@ -141,6 +185,22 @@ impl<S> StateTable<S> {
         }
     }
 
+    /// Forgets a [touched](Self::touch) key as of a time, except for late events (MZ-3).
+    pub(crate) fn hide(&mut self, key: &str, time: Millis) {
+        let entries = &mut self.shards[usize::from(shard_of(key))].entries;
+        let Some(entry) = entries.get_mut(key.as_bytes()) else { return };
+        entry.last_event = time;
+        for time in std::mem::take(&mut entry.timers) {
+            self.timers.remove(&(time, key.to_owned()));
+        }
+        self.apply(key, Order::WakeAt(HIDDEN));
+    }
+
+    pub(crate) fn timers_of(&self, key: &str) -> BTreeSet<Millis> {
+        let entry = self.shards[usize::from(shard_of(key))].entries.get(key.as_bytes());
+        entry.map(|entry| entry.timers.clone()).unwrap_or_default()
+    }
+
     /// Removes the earliest timer, if it is due (MZ-2).
     pub(crate) fn take_timer(&mut self, until: Millis) -> Option<(Millis, String)> {
         let (time, key) = self.timers.first().filter(|(time, _)| *time <= until)?.clone();
@@ -151,7 +211,7 @@ impl<S> StateTable<S> {
     /// Returns the state of a key, for reading or decoding only.
     pub(crate) fn get(&mut self, key: &str, now: Millis) -> Option<&mut State<S>> {
         let entry = self.shards[usize::from(shard_of(key))].entries.get_mut(key.as_bytes())?;
-        (!entry.has_expired(self.keep, now)).then_some(&mut entry.state)
+        (!entry.is_hidden() && !entry.has_expired(self.lifetimes, now)).then_some(&mut entry.state)
     }
 
     /// Adds the keys of one section of a checkpoint. A later version of a key replaces an earlier one.
@@ -168,6 +228,7 @@ impl<S> StateTable<S> {
             let state = State::Stored(stored.state.into());
             let bytes = footprint(&stored);
             let entry = Entry { state, bytes, last_event: stored.last_event, ..Entry::new() };
+            self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
             self.shards[usize::from(shard_of(stored.key))].entries.insert(key, entry);
             self.bytes += bytes;
             stored.timers.iter().for_each(|time| self.apply(stored.key, Order::WakeAt(*time)));
@@ -175,11 +236,32 @@ impl<S> StateTable<S> {
         Ok(())
     }
 
-    /// Encodes the changed keys, and all keys of some shards, from which it first removes the expired ones.
+    /// Removes the expired keys if it is time for that, and returns whether it was. Checkpoints need not note
+    /// their removal, since they are still expired when they are restored.
+    pub(crate) fn sweep(&mut self, now: Millis) -> bool {
+        if self.sweep_at().is_none_or(|due| due > now) {
+            return false;
+        }
+        (self.first_expiry, self.swept_at) = (None, now);
+        for Shard { entries, .. } in &mut self.shards {
+            entries.retain(|_, entry| {
+                let has_expired = entry.has_expired(self.lifetimes, now);
+                if has_expired {
+                    self.bytes -= entry.bytes;
+                } else {
+                    self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
+                }
+                !has_expired
+            });
+            entries.shrink_to(2 * entries.len());
+        }
+        true
+    }
+
+    /// Encodes the changed keys, and all keys of some shards.
     pub(crate) fn save(
         &mut self,
         whole: Shards,
-        now: Millis,
         encode: Encode<S>,
     ) -> Result<Vec<(u8, Bytes)>, SaveError> {
         let mut writer = SectionWriter { total: self.bytes, ..SectionWriter::default() };
@@ -187,8 +269,7 @@ impl<S> StateTable<S> {
             writer.shard = number;
             if whole.contains(number) {
                 changed.clear();
-                let expired = entries.extract_if(|_, entry| entry.has_expired(self.keep, now));
-                writer.total -= expired.map(|(_, entry)| entry.bytes).sum::<usize>();
+
                 entries.iter_mut().try_for_each(|(key, entry)| writer.add(key, entry, encode))?;
             }
             for key in changed.drain(..) {
@@ -211,7 +292,12 @@ impl<S> StateTable<S> {
             keys: self.shards.iter().map(|shard| shard.entries.len() as u64).sum(),
             bytes: self.bytes as u64,
             due: self.timers.first().map(|(time, _)| *time),
+            sweep_at: self.sweep_at(),
         }
+    }
+
+    fn sweep_at(&self) -> Option<Millis> {
+        self.first_expiry.map(|time| time.max(self.swept_at + millis(SWEEP_INTERVAL)))
     }
 }
 
@@ -226,9 +312,24 @@ impl<S> Entry<S> {
         }
     }
 
-    fn has_expired(&self, keep: Option<Millis>, now: Millis) -> bool {
-        keep.is_some_and(|keep| self.timers.is_empty() && now - self.last_event >= keep)
+    fn is_hidden(&self) -> bool {
+        self.timers.first() == Some(&HIDDEN)
     }
+
+    /// Returns when it expires unless it has a timer then.
+    fn expiry(&self, lifetimes: Lifetimes) -> Option<Millis> {
+        let lifetime = if self.is_hidden() { lifetimes.hidden } else { lifetimes.without_timers? };
+        Some(self.last_event.saturating_add(lifetime))
+    }
+
+    fn has_expired(&self, lifetimes: Lifetimes, now: Millis) -> bool {
+        self.expiry(lifetimes).is_some_and(|expiry| expiry <= now)
+            && (self.timers.is_empty() || self.is_hidden())
+    }
+}
+
+fn earlier(first: Option<Millis>, second: Option<Millis>) -> Option<Millis> {
+    first.into_iter().chain(second).min()
 }
 
 /// Appends a state to a buffer.

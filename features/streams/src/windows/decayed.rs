@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::setting::leaves_revision_out;
 use crate::time::Millis;
 
 /// A sum in which each value loses half of its weight every `HALF_LIFE` milliseconds.
@@ -24,7 +25,7 @@ pub struct Decayed<const HALF_LIFE: Millis>(Option<Millis>, f64);
 impl<const HALF_LIFE: Millis> Decayed<HALF_LIFE> {
     /// Adds a value. Times may step back. NaN and infinity are taken as missing, and are left out.
     pub fn add(&mut self, time: Millis, value: f64) {
-        if value.is_finite() {
+        if value.is_finite() && !leaves_revision_out() {
             let newest = time.max(self.0.unwrap_or(time));
             *self = Self(Some(newest), self.at(newest) + Self(Some(time), value).at(newest));
         }

@@ -4,10 +4,13 @@
 
 mod closing;
 mod decayed;
+mod panes;
+mod setting;
 mod sliding;
 mod stats;
 
 pub use self::closing::{Session, Tumbling, Window};
 pub use self::decayed::Decayed;
+pub(crate) use self::setting::{Findings, Lateness, Origin, Setting};
 pub use self::sliding::Sliding;
 pub use self::stats::{Merge, Stats};

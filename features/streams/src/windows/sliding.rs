@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::setting::{Findings, leaves_revision_out};
 use super::{Merge, Stats};
 use crate::time::Millis;
 
@@ -39,10 +40,13 @@ pub struct Sliding<const SPAN: Millis, V = Stats> {
 impl<const SPAN: Millis, V: Merge> Sliding<SPAN, V> {
     /// Adds a value, and drops the buckets that have expired by its time. Times may step back.
     pub fn add(&mut self, time: Millis, value: impl Into<V>) {
+        if leaves_revision_out() {
+            return;
+        }
         let (start, value) = (Self::bucket_start(time), value.into());
         match &mut self.newest {
             Some((newest, bucket)) if start == *newest => return bucket.merge(&value),
-            Some((newest, _)) if Self::has_expired(start, *newest) => return,
+            Some((newest, _)) if Self::has_expired(start, *newest) => return Findings::leave_out(),
             Some((newest, _)) if start < *newest => return self.add_earlier(start, value),
             Some((_, bucket)) => self.older_total.merge(bucket),
             None => self.oldest_start = start,

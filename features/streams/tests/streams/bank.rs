@@ -73,7 +73,11 @@ pub(crate) fn bank(payments: Source<Payment>) -> Stream<Payment> {
 pub(crate) fn records(seed: u64, count: usize) -> Vec<String> {
     let mut random = fastrand::Rng::with_seed(seed);
     let record = |number| {
-        let delay = if random.u8(..50) == 0 { random.i64(0..500) } else { random.i64(0..DISORDER) };
+        let delay = if random.u8(..50) == 0 {
+            random.i64(0..STATEMENT_AFTER)
+        } else {
+            random.i64(0..DISORDER)
+        };
         let payment = Payment {
             time: number as Millis - delay,
             card: random.u32(..200),
@@ -104,10 +108,10 @@ impl Expected {
         let mut plain = Self::default();
         let mut payments: Vec<_> =
             partitions.iter().flat_map(|records| plain.read(records)).collect();
-        payments.sort_by_key(|payment| payment.time);
-        for payment in payments {
-            plain.send_statements(payment.time);
-            plain.charge(&payment);
+        payments.sort_by_key(|(now, _)| *now);
+        for (now, payment) in payments {
+            plain.send_statements(now);
+            plain.charge(now, &payment);
         }
         plain.send_statements(Millis::MAX);
         plain
@@ -120,20 +124,21 @@ impl Expected {
         assert_eq!(results.len(), self.results.len());
     }
 
-    fn read(&mut self, records: &[String]) -> Vec<Payment> {
-        let mut payments: Vec<Payment> =
+    /// Returns each payment with the time at which it is handled.
+    fn read(&mut self, records: &[String]) -> Vec<(Millis, Payment)> {
+        let payments: Vec<Payment> =
             records.iter().flat_map(|it| serde_json::from_str(it)).collect();
         self.bad += (records.len() - payments.len()) as u64;
         let mut watermark = Millis::MIN;
-        for payment in &mut payments {
+        let timed = |payment: Payment| {
             self.late += u64::from(payment.time < watermark);
-            payment.time = payment.time.max(watermark);
             watermark = watermark.max(payment.time - DISORDER);
-        }
-        payments
+            (payment.time.max(watermark), payment)
+        };
+        payments.into_iter().map(timed).collect()
     }
 
-    fn charge(&mut self, payment: &Payment) {
+    fn charge(&mut self, now: Millis, payment: &Payment) {
         if payment.cents == 0 {
             self.bad += 1;
             return;
@@ -144,7 +149,7 @@ impl Expected {
         }
         let cents = mix(before.unwrap_or(0), payment.cents);
         self.cards.insert(payment.card, cents);
-        self.book(&Payment { cents, ..*payment });
+        self.book(now, &Payment { cents, ..*payment });
     }
 
     fn send_statements(&mut self, until: Millis) {
@@ -152,15 +157,14 @@ impl Expected {
             let (time, card) = self.statements.pop_first().unwrap();
             let card = card.parse().unwrap();
             let cents = self.cards.remove(&card).unwrap();
-            self.book(&Payment { time, card, shop: 0, cents });
+            self.book(time, &Payment { time, card, shop: 0, cents });
         }
     }
 
-    fn book(&mut self, payment: &Payment) {
-        let kept =
-            self.shops.get(&payment.shop).filter(|(last, _)| payment.time - last < SHOP_KEPT);
+    fn book(&mut self, now: Millis, payment: &Payment) {
+        let kept = self.shops.get(&payment.shop).filter(|(last, _)| now - last < SHOP_KEPT);
         let cents = mix(kept.map_or(0, |(_, cents)| *cents), payment.cents);
-        self.shops.insert(payment.shop, (payment.time, cents));
+        self.shops.insert(payment.shop, (now, cents));
         self.results.push(Payment { cents, ..*payment });
     }
 }

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use mobula_actors::Fault;
 use mobula_streams::StreamState::Stuck;
-use mobula_streams::{Effect, Sink, StreamActor, StreamContext, StreamsNode};
+use mobula_streams::{Effect, Sink, Stream, StreamActor, StreamContext, StreamsNode};
 use serde::{Deserialize, Serialize};
 use tempfile::tempdir;
 
 use crate::bank::{Expected, Payment, bank};
 use crate::memory::{MemoryTable, Topic};
 use crate::support::{
-    NAME, Sale, assert_reason, finish, journal, sales, start, status_when, totals,
+    NAME, Sale, Total, assert_reason, finish, journal, sales, start, status_when, totals,
 };
 
 /// A later version of `Total`, whose new field has a default only as an `Option`.
@@ -30,6 +30,20 @@ impl<N: Default + mobula_actors::Wire> StreamActor for Later<N> {
     fn handle(&mut self, (.., amount): Sale, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
         self.sum += amount;
         ctx.emit(self.sum);
+        Ok(())
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Relay;
+
+impl StreamActor for Relay {
+    const KIND: &'static str = "relay";
+    type In = Sale;
+    type Out = Sale;
+
+    fn handle(&mut self, sale: Sale, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        ctx.emit(sale);
         Ok(())
     }
 }
@@ -136,6 +150,32 @@ async fn write_fixture(file: &Path, records: &[String]) {
         }
         node.stop().await;
     }
+}
+
+/// SP-2.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_keys_of_effects_survive_a_further_stage() {
+    let (topic, folder, copy) = (Topic::new(1), tempdir().unwrap(), tempdir().unwrap());
+    topic.push(0, [(1, "a", 1), (2, "a", 1)]);
+    let (sender, mut keys) = tokio::sync::mpsc::unbounded_channel();
+    let stream = |source: Stream<Sale>| {
+        let sender = sender.clone();
+        let sink = Sink::call(move |effects: Vec<Effect<i64>>| {
+            effects.iter().for_each(|effect| sender.send(effect.key()).unwrap());
+            async { Ok(()) }
+        });
+        let twice = source.by::<Total>(|it| it.1.clone()).flat_map(|sum| [sum, sum]);
+        twice.write(sink).checkpoint_interval(Duration::MAX)
+    };
+    let node = start(folder.path(), stream(sales(&topic).into())).await;
+    let first = [keys.recv().await, keys.recv().await];
+    // The copy has the round, but no checkpoint.
+    journal(folder.path()).await.backup(copy.path().join("journal.db")).await.unwrap();
+    node.stop().await;
+    let node = start(copy.path(), stream(sales(&topic).by::<Relay>(|it| it.1.clone()))).await;
+    assert_eq!([keys.recv().await, keys.recv().await], first);
+    assert_ne!(first[0], first[1]);
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

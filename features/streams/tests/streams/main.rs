@@ -7,8 +7,11 @@ mod files;
 mod kills;
 mod memory;
 mod order;
+mod records;
 #[cfg(feature = "serve")]
 mod services;
+mod shapes;
 mod stuck;
 mod support;
+mod time;
 mod windows;

@@ -1,6 +1,7 @@
 //! A source and a sink in memory, which outlive the nodes of a test.
 
 use std::collections::HashMap;
+use std::future::ready;
 use std::sync::Arc;
 
 use mobula_actors::{Fault, Wire};
@@ -21,6 +22,9 @@ pub(crate) struct Log {
     pub(crate) partitions: Vec<Vec<String>>,
     pub(crate) is_closed: bool,
     pub(crate) is_down: bool,
+    /// It has records, but gives none, like a broker with an open transaction.
+    pub(crate) holds_back: bool,
+    pub(crate) begins_at_end: bool,
 }
 
 impl Topic {
@@ -67,14 +71,31 @@ impl Input for Topic {
         Box::pin(async { Ok(self.0.lock().partitions.len() as u32) })
     }
 
+    fn first_positions<'a>(&'a self, _: &'a str) -> Outcome<'a, Vec<(u32, Position)>> {
+        let log = self.0.lock();
+        let ends = (0..).zip(&log.partitions).map(|(number, all)| (number, all.len().to_string()));
+        Box::pin(ready(Ok(ends.filter(|_| log.begins_at_end).collect())))
+    }
+
+    /// The broker's timestamp of a record is its offset.
+    fn positions_at(&self, time: i64) -> Outcome<'_, Vec<(u32, Position)>> {
+        Box::pin(ready(Ok(vec![(0, time.to_string())])))
+    }
+
+    fn lags<'a>(&'a self, from: &'a [(u32, Option<Position>)]) -> Outcome<'a, Vec<(u32, u64)>> {
+        let log = self.0.lock();
+        let lag = |(number, at): &(u32, Option<Position>)| {
+            (*number, log.partitions[*number as usize].len().saturating_sub(index(at)) as u64)
+        };
+        Box::pin(ready(Ok(from.iter().map(lag).collect())))
+    }
+
     fn open<'a>(
         &'a self,
         _: &'a str,
         from: &'a [(u32, Option<Position>)],
     ) -> Outcome<'a, Box<dyn Reader>> {
-        let next = from
-            .iter()
-            .map(|(number, at)| (*number, at.as_ref().map_or(0, |at| at.parse().unwrap())));
+        let next = from.iter().map(|(number, at)| (*number, index(at)));
         let reader = Cursor {
             topic: self.clone(),
             next: next.collect(),
@@ -82,6 +103,10 @@ impl Input for Topic {
         };
         Box::pin(async { Ok(Box::new(reader) as _) })
     }
+}
+
+fn index(position: &Option<Position>) -> usize {
+    position.as_ref().map_or(0, |at| at.parse().unwrap())
 }
 
 struct Cursor {
@@ -98,7 +123,8 @@ impl Reader for Cursor {
                 return Err(Fault::new("it is down"));
             }
             let all = &log.partitions[partition as usize];
-            let taken = *next..all.len().min(*next + self.random.usize(1..=limit.min(200)));
+            let most = if log.holds_back { 0 } else { self.random.usize(1..=limit.min(200)) };
+            let taken = *next..all.len().min(*next + most);
             let record = |at: usize| Record {
                 offset: at as u64,
                 time: None,
@@ -131,6 +157,8 @@ pub(crate) struct Rows {
     /// Each write takes effect, but is reported as failed.
     pub(crate) loses_answers: bool,
     pub(crate) refuses_writes: bool,
+    /// It refuses a row with this text for good.
+    pub(crate) refuses: Option<&'static str>,
 }
 
 impl MemoryTable {
@@ -162,16 +190,25 @@ impl Output for MemoryTable {
         self.0.into()
     }
 
+    fn takes_any_bytes(&self) -> bool {
+        true
+    }
+
     fn open<'a>(&'a self, _: &'a str) -> Outcome<'a, Box<dyn Writer>> {
-        Box::pin(async { Ok(Box::new(Session(self.clone(), self.1.lock().round)) as _) })
+        Box::pin(async { Ok(Box::new(Session(self.clone(), self.1.lock().round, None)) as _) })
     }
 }
 
-struct Session(MemoryTable, Option<u64>);
+/// The table, its round when it was opened or last written, and the index of a refused row.
+struct Session(MemoryTable, Option<u64>, Option<usize>);
 
 impl Writer for Session {
     fn delivered(&self) -> Option<u64> {
         self.1
+    }
+
+    fn refused_item(&self) -> Option<usize> {
+        self.2
     }
 
     fn write<'a>(&'a mut self, round: u64, items: &'a [Item]) -> Outcome<'a, ()> {
@@ -179,6 +216,12 @@ impl Writer for Session {
             let mut rows = self.0.1.lock();
             if rows.refuses_writes || rows.round != self.1 {
                 return Err(Fault::new("it refuses this writer"));
+            }
+            self.2 = rows
+                .refuses
+                .and_then(|text| items.iter().position(|it| it.value == format!("{text:?}")));
+            if self.2.is_some() {
+                return Err(Fault::permanent("it refuses a row"));
             }
             rows.items.extend_from_slice(items);
             (rows.round, self.1) = (Some(round), Some(round));

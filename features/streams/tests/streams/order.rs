@@ -59,7 +59,11 @@ async fn any_number_of_workers_and_partitions_gives_the_results_of_a_plain_loop(
 #[tokio::test(flavor = "multi_thread")]
 async fn timers_fire_before_events_of_their_time_and_once_after_the_end() {
     let (topic, out) = (Topic::of([(0, "a", 0), (20, "a", 0)]), MemoryTable::new("out"));
-    run(sales(&topic).by::<Clock>(|it| it.1.clone()).write(out.sink())).await.unwrap();
+    let status = run(sales(&topic).by::<Clock>(|it| it.1.clone()).write(out.sink())).await.unwrap();
+    assert!(
+        status.warnings[0].contains("clock has timers that would go on for ever"),
+        "{status:?}"
+    );
     assert_eq!(out.rows::<String>(), ["event 0", "wake 10", "wake 20", "event 20", "wake 30"]);
 }
 

@@ -58,7 +58,7 @@ fn the_stored_bytes_stay_the_same() {
     for (time, value) in [(59_000, 2.0), (60_000, 2.0), (60_000, 4.0)] {
         all.add(time, value);
     }
-    all.tumbling.close(MINUTE);
+
     all.decayed = Decayed::default();
     all.decayed.add(5, 2.0);
     let [two, four, six, eight] =
@@ -66,14 +66,27 @@ fn the_stored_bytes_stay_the_same() {
     #[rustfmt::skip]
     let stored = [
         &b"\x84\xa7sliding\x92\x92\xcd\xe6\x78\x91"[..], &two, b"\x92\xcd\x03\xe8\x94", &six, &two, &four, b"\x02",
-        b"\xa8tumbling\x82\xa6closed\xcd\xea\x60",
-        b"\xa4open\x91\x93\xcd\xea\x60\xce\x00\x01\xd4\xc0\x94", &six, &two, &four, b"\x02",
+        b"\xa8tumbling\x82\xa6closed\xc0\xa4open\x92\x93\x00\xcd\xea\x60\x91", &two,
+        b"\x93\xcd\xea\x60\xce\x00\x01\xd4\xc0\x94", &six, &two, &four, b"\x02",
         b"\xa7session\x82\xa6closed\xc0",
         b"\xa4open\x91\x93\xcd\xe6\x78\xce\x00\x01\xd4\xc0\x94", &eight, &two, &four, b"\x03",
         b"\xa7decayed\x92\x05", &two,
     ].concat();
     assert_eq!(encoded(&all), stored);
     assert_eq!(all, rmp_serde::from_slice(&stored).unwrap());
+}
+
+#[test]
+fn closed_windows_keep_their_stored_form_and_the_earlier_one_is_read() {
+    let mut sales: Tumbling<10> =
+        serde_json::from_value(json!({"closed": 10, "open": [[10, 20, [2.0]]]})).unwrap();
+    sales.add(9, 1.0);
+    assert_eq!(sales.close(20).map(|it| (it.start, it.value.sum)), Some((10, 2.0)));
+    let value = json!({"count": 1, "sum": 2.0, "min": 2.0, "max": 2.0});
+    let pane = json!({"start": 10, "end": 20, "value": value, "results": 1, "is_open": false});
+    let content = json!({"horizon": 10, "panes": [pane], "parts": [], "settled": null});
+    assert_eq!(json!(sales), json!({"closed": Millis::MIN, "content": content}));
+    assert_eq!(sales, postcard::from_bytes(&postcard::to_allocvec(&sales).unwrap()).unwrap());
 }
 
 #[test]

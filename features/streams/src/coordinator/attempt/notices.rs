@@ -11,6 +11,7 @@ use crate::coordinator::rounds::Computed;
 use crate::error::{Halt, Repair};
 use crate::site::Post;
 use crate::site::letters::{Child, Letter, Notice, SAVING, WriterMsg};
+use crate::steps::Remark;
 use crate::time::now;
 
 impl Attempt<'_> {
@@ -23,6 +24,9 @@ impl Attempt<'_> {
         }
         self.sites.post.unheard_offers.store(0, Ordering::Relaxed);
         notices.into_iter().try_for_each(|notice| self.take(notice))?;
+        if self.rounds.open() == 0 || self.progress.0 != self.rounds.delivered.number {
+            self.progress = (self.rounds.delivered.number, Instant::now());
+        }
         for (sink, rounds) in self.rounds.loads() {
             self.sites.post.send(Letter::Writer(sink, WriterMsg::Deliver(rounds)));
         }
@@ -45,7 +49,9 @@ impl Attempt<'_> {
                 offers.iter().for_each(|offer| self.frontier.offer(offer, now()))
             }
             Notice::Done(report) => {
-                if let Some(round) = self.rounds.report(*report) {
+                let number = report.round;
+                self.rounds.report(*report, |refused| self.sites.describe(number, refused));
+                while let Some(round) = self.rounds.take_computed() {
                     self.computed(round)?;
                 }
             }
@@ -53,13 +59,14 @@ impl Attempt<'_> {
                 self.rounds.load_delivered(sink);
                 self.figures.add_time(&self.sink_name(sink), Child::Writer(sink), busy);
             }
-            Notice::Read { id, answer } => {
-                if let Some(reply) = self.reads.remove(&id) {
-                    reply.send(answer);
-                }
+            Notice::Read { id, answer } => self.reads.answer(id, answer),
+            Notice::Remark(child, Remark::Waits(reason, event)) => {
+                _ = self.problems.insert(child, (reason, event))
             }
-            Notice::Waits(child, Some(reason)) => _ = self.problems.insert(child, reason),
-            Notice::Waits(child, None) => _ = self.problems.remove(&child),
+            Notice::Remark(child, Remark::Continues) => _ = self.problems.remove(&child),
+            Notice::Remark(_, Remark::Warns(text)) => {
+                self.store.warn(&self.sites.post.plan.stream, text)
+            }
             Notice::Halt(halt) => return Err(halt),
         }
         Ok(())

@@ -1,0 +1,318 @@
+//! Where an event stands in the order of a stream, and where it comes from.
+//!
+//! - **SP-1** The result of a window comes after all other events of the window's last millisecond, and so
+//!   before the timers that close windows of later stages.
+//! - **SP-2** The id of an event does not depend on the number or the position of the stages before it.
+
+use std::cmp::Ordering;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use crate::time::Millis;
+use crate::windows::Origin;
+
+/// A partition of one of the sources of a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct PartitionId {
+    pub(crate) source: u16,
+    pub(crate) number: u16,
+}
+
+/// What has set a chain of events off. Timers come before records of the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Cause {
+    /// The negated number of the stage: its own timers come before the output of earlier stages' timers.
+    Timer(i8),
+    Record(PartitionId),
+    /// A timer of this stage, which has closed a window in the next millisecond (SP-1).
+    Closing(i8),
+}
+
+/// The place of an event in an order that depends neither on workers nor on timing (SR-1).
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Stamp {
+    /// When it is handled. This is later than its [own time](Self::own_time) if it is late.
+    pub(crate) time: Millis,
+    pub(crate) cause: Cause,
+    pub(crate) offset: u64,
+    /// The key of a timer, and then the index among the outputs of each handler.
+    path: SmallVec<[u8; 16]>,
+    /// Most events have none. It has no part in the order.
+    #[serde(default)]
+    trace: Option<Box<Trace>>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Trace {
+    own_time: Option<Millis>,
+    origin: Option<Origin>,
+    /// A hash of the places at which the event was not the first output (SP-2).
+    branch: u64,
+}
+
+/// The kind of code at which an event has failed. Skipping it there leaves it to the code before.
+#[derive(Clone, Copy)]
+pub(crate) enum Place {
+    Decoder,
+    Step,
+    Handler,
+    Sink(usize),
+}
+
+impl Stamp {
+    pub(crate) fn of_record(time: Millis, partition: PartitionId, offset: u64) -> Self {
+        Self { time, cause: Cause::Record(partition), offset, path: SmallVec::new(), trace: None }
+    }
+
+    /// Returns the stamp of a timer of the stage with this number and this [`hash`] of its kind.
+    pub(crate) fn of_timer(time: Millis, stage: usize, kind: u64, key: &str) -> Self {
+        let path = key.bytes().chain([0]).collect();
+        let trace = Some(Box::new(Trace { branch: kind, ..Trace::default() }));
+        Self { time, cause: Cause::Timer(-(stage as i8)), offset: 0, path, trace }
+    }
+
+    /// Returns a stamp without a trace, which is enough to name its event and to skip it.
+    pub(crate) fn of_parts(time: Millis, cause: Cause, offset: u64, path: &[u8]) -> Self {
+        Self { time, cause, offset, path: path.into(), trace: None }
+    }
+
+    pub(crate) fn set_own_time(&mut self, time: Millis) {
+        self.trace.get_or_insert_default().own_time = Some(time);
+    }
+
+    /// Makes an output of a timer the result of a window, with that window's last millisecond as its time.
+    pub(crate) fn set_origin(&mut self, origin: Origin) {
+        if let Cause::Timer(stage) = self.cause
+            && self.own_time() == self.time
+        {
+            (self.time, self.cause) = (self.time - 1, Cause::Closing(-stage));
+        }
+        self.set_own_time(origin.end - 1);
+        self.trace.get_or_insert_default().origin = Some(origin);
+    }
+
+    /// Returns the time that handlers and sinks see.
+    #[inline]
+    pub(crate) fn own_time(&self) -> Millis {
+        self.trace.as_ref().and_then(|trace| trace.own_time).unwrap_or(self.time)
+    }
+
+    /// Returns the watermark at which the event comes to be.
+    #[inline]
+    pub(crate) fn due(&self) -> Millis {
+        self.time + Millis::from(matches!(self.cause, Cause::Closing(_)))
+    }
+
+    /// Returns the window whose result the event is, or follows from.
+    #[inline]
+    pub(crate) fn origin(&self) -> Option<Origin> {
+        self.trace.as_ref()?.origin
+    }
+
+    #[inline]
+    pub(crate) fn partition(&self) -> Option<PartitionId> {
+        match self.cause {
+            Cause::Record(partition) => Some(partition),
+            Cause::Timer(_) | Cause::Closing(_) => None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn path(&self) -> &[u8] {
+        &self.path
+    }
+
+    /// Returns the stamp of an output for this event. `maker` is the [`hash`] of the name of its step.
+    #[inline]
+    pub(crate) fn output(&self, index: usize, maker: u64) -> Self {
+        let mut output = self.clone();
+        output.path.push(index.min(255) as u8);
+        if index >= 255 {
+            output.path.extend((index as u32).to_be_bytes());
+        }
+        if index > 0 {
+            output.branch_off(maker, index as u64);
+        }
+        output
+    }
+
+    /// Returns the stamp of a timer that this event has set for a time that the stream has passed.
+    pub(crate) fn overdue(&self, time: Millis, maker: u64) -> Self {
+        let mut timer = self.marked(OVERDUE);
+        timer.path.extend((time as u64 ^ (1 << 63)).to_be_bytes());
+        timer.branch_off(!maker, time as u64);
+        timer.set_own_time(time);
+        timer.trace.get_or_insert_default().origin = None;
+        timer
+    }
+
+    /// Reverses [`of_timer`](Self::of_timer), if this is a timer of that stage.
+    #[cfg(feature = "python")]
+    pub(crate) fn as_timer(&self, stage: usize) -> Option<(Millis, String)> {
+        let key = str::from_utf8(self.key()).ok()?;
+        (*self == Self::of_timer(self.time, stage, 0, key)).then(|| (self.time, key.to_owned()))
+    }
+
+    /// Returns the stamp by which an operator skips the event at a place.
+    pub(crate) fn at(&self, place: Place) -> Self {
+        match place {
+            // Before a record has its own time, it may have that of the clock.
+            Place::Decoder => Self { time: Millis::MAX, ..self.clone() },
+            Place::Step => self.marked(AT_STEP),
+            Place::Handler => self.clone(),
+            Place::Sink(sink) => self.marked(AT_STEP - 1 - sink as u32),
+        }
+    }
+
+    /// Whether it is from [`at`](Self::at) for a sink.
+    #[cfg(feature = "python")]
+    pub(crate) fn is_at_a_sink(&self) -> bool {
+        let Some([255, index @ ..]) = self.path.last_chunk::<5>().copied() else { return false };
+        (1 << 31..AT_STEP).contains(&u32::from_be_bytes(index))
+    }
+
+    /// Returns a text that no other event at the same place of the stream has (SP-2). `format!` would be
+    /// slower than most handlers.
+    pub(crate) fn id(&self, stream: &str) -> String {
+        let mut id = Id::new(stream);
+        match self.partition() {
+            Some(from) => id.extend([from.source, from.number]),
+            None => id.extend([-1].into_iter().chain(self.key().iter().map(|it| i32::from(*it)))),
+        }
+        let last = if self.partition().is_some() { self.offset } else { self.due() as u64 };
+        let mut id = id.end(last);
+        if let Some(trace) = self.trace.as_ref().filter(|trace| trace.branch != 0) {
+            id.extend(["-", itoa::Buffer::new().format(trace.branch)]);
+        }
+        id
+    }
+
+    /// Returns the id that the event had before version 3 of the format, for rounds from that time.
+    pub(crate) fn former_id(&self, stream: &str) -> String {
+        let (first, second, last) = match self.cause {
+            Cause::Timer(stage) | Cause::Closing(stage) => {
+                (-1, i32::from(stage.abs()), self.due() as u64)
+            }
+            Cause::Record(from) => (from.source.into(), from.number.into(), self.offset),
+        };
+        let mut id = Id::new(stream);
+        id.extend([first, second].into_iter().chain(self.path.iter().map(|it| i32::from(*it))));
+        id.end(last)
+    }
+
+    /// Returns the key of the timer that has caused the event.
+    fn key(&self) -> &[u8] {
+        self.path.split(|byte| *byte == 0).next().unwrap_or_default()
+    }
+
+    fn marked(&self, index: u32) -> Self {
+        let mut marked = self.clone();
+        marked.path.push(255);
+        marked.path.extend(index.to_be_bytes());
+        marked
+    }
+
+    fn branch_off(&mut self, maker: u64, index: u64) {
+        let trace = self.trace.get_or_insert_default();
+        trace.branch = hash([trace.branch, maker, index].into_iter().flat_map(u64::to_le_bytes));
+    }
+}
+
+/// Indices of outputs that no handler reaches.
+const OVERDUE: u32 = u32::MAX;
+const AT_STEP: u32 = u32::MAX - 1;
+
+/// The derived one would copy the path byte by byte.
+impl Clone for Stamp {
+    #[inline]
+    fn clone(&self) -> Self {
+        Self { path: SmallVec::from_slice(&self.path), trace: self.trace.clone(), ..*self }
+    }
+}
+
+impl Ord for Stamp {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let order =
+            (self.time, self.cause, self.offset).cmp(&(other.time, other.cause, other.offset));
+        order.then_with(|| self.path.cmp(&other.path))
+    }
+}
+
+impl PartialOrd for Stamp {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Stamp {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Stamp {}
+
+impl fmt::Display for Stamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.partition() {
+            Some(from) => write!(f, "partition {}, offset {}", from.number, self.offset),
+            None => {
+                let key = String::from_utf8_lossy(self.key());
+                write!(f, "the timer of {key:?} at {}", self.due())
+            }
+        }
+    }
+}
+
+/// Returns the FNV-1a hash. Ids and stored windows contain it.
+pub(crate) fn hash(bytes: impl IntoIterator<Item = u8>) -> u64 {
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    bytes.into_iter().fold(0xcbf2_9ce4_8422_2325, step)
+}
+
+/// The name of a stream and some numbers with dots between them.
+struct Id(String);
+
+impl Id {
+    fn new(stream: &str) -> Self {
+        let mut text = String::with_capacity(stream.len() + 32);
+        text.extend([stream, "/"]);
+        Self(text)
+    }
+
+    fn extend(&mut self, numbers: impl IntoIterator<Item: itoa::Integer>) {
+        for number in numbers {
+            self.0.extend([itoa::Buffer::new().format(number), "."]);
+        }
+    }
+
+    fn end(self, number: u64) -> String {
+        self.0 + itoa::Buffer::new().format(number)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// SP-1.
+    #[test]
+    fn outputs_keep_their_order_however_many_there_are() {
+        let record = Stamp::of_record(5, PartitionId { source: 0, number: 0 }, 0);
+        let mut stamps =
+            vec![Stamp::of_timer(5, 1, 2, "z"), Stamp::of_timer(5, 0, 1, "a").output(300, 1)];
+        stamps.push(Stamp::of_timer(5, 0, 1, "ab"));
+        stamps.extend((0..600).flat_map(|n| [0, 400].map(|it| record.output(n, 1).output(it, 2))));
+        let mut result = Stamp::of_timer(6, 0, 1, "a").output(0, 1);
+        result.set_origin(Origin { source: 0, start: 0, end: 6, revision: 0 });
+        stamps.extend([result, Stamp::of_timer(6, 1, 2, "a")]);
+        assert!(stamps.is_sorted_by(|a, b| a < b));
+        let ids: std::collections::HashSet<_> = stamps.iter().map(|it| it.id("s")).collect();
+        assert_eq!(ids.len(), stamps.len());
+    }
+}

@@ -1,0 +1,131 @@
+//! Passes reads to the workers that have their keys, or to a copy of the checkpoint while those cannot answer.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use mobula_node::WeakNode;
+use tokio::sync::mpsc;
+
+use super::sites::Sites;
+use super::store::Store;
+use crate::error::{Halt, StreamError};
+use crate::format::shard_of;
+use crate::graph::Graph;
+use crate::protocol::{Answer, Found};
+use crate::site::Post;
+use crate::site::letters::{Letter, Notice, WorkerMsg};
+use crate::steps::{Form, owner};
+use crate::time::{Millis, NEVER};
+
+/// The number of reads that may wait in each queue. Beyond that, their callers ask again.
+pub(super) const READS_MAX: usize = 4_096;
+
+pub(super) struct Read {
+    pub(super) kind: String,
+    pub(super) key: String,
+    pub(super) form: Form,
+    pub(super) reply: Answer<Found>,
+}
+
+/// The reads that a worker has yet to answer.
+#[derive(Default)]
+pub(super) struct Reads {
+    by_id: HashMap<u64, Read>,
+    sent: u64,
+}
+
+/// Workers on this node that have loaded the checkpoint only to answer reads. Dropping this ends them.
+pub(super) struct Standby {
+    /// The number of the round of the checkpoint.
+    pub(super) checkpoint: u64,
+    queue: mpsc::Sender<Read>,
+}
+
+impl Reads {
+    /// The windows of a view move on to `now`, if that is later than the stage.
+    pub(super) fn send(&mut self, post: &Post, read: Read, now: Millis) {
+        let Some(stage) = post.graph.stage_of(&read.kind) else {
+            let (kind, kinds) = (&read.kind, post.graph.kinds());
+            let why = format!("the stream has no stage {kind:?}, but only {kinds:?}");
+            return read.reply.send(Err(StreamError::Invalid(why)));
+        };
+        let (id, key, form) = (self.sent, read.key.clone(), read.form);
+        let worker = owner(shard_of(&key), post.plan.workers.len());
+        self.sent += 1;
+        self.by_id.insert(id, read);
+        post.send(Letter::Worker(worker, WorkerMsg::Read { id, stage, key, form, now }));
+    }
+
+    pub(super) fn answer(&mut self, id: u64, answer: Result<Found, StreamError>) {
+        if let Some(read) = self.by_id.remove(&id) {
+            read.reply.send(answer);
+        }
+    }
+
+    pub(super) fn take_back(&mut self) -> impl Iterator<Item = Read> {
+        self.by_id.drain().map(|(_, read)| read)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.by_id.len() < READS_MAX
+    }
+}
+
+impl Standby {
+    pub(super) async fn start(
+        name: &str,
+        graph: &Arc<Graph>,
+        node: WeakNode,
+        store: &Store,
+    ) -> Self {
+        let (queue, mut reads) = mpsc::channel(READS_MAX);
+        let sites = Sites::start_for_reads(name, graph, node, store).await;
+        tokio::spawn(async move {
+            let mut open = Reads::default();
+            let Err(halt) = serve(sites, &mut reads, &mut open).await else { return };
+            let failure = || Err(StreamError::Stuck(halt.reason().to_owned()));
+            open.take_back().for_each(|read| read.reply.send(failure()));
+            // After a passing failure, the closed queue makes the next read load the checkpoint again.
+            while !matches!(halt, Halt::Transient(_))
+                && let Some(read) = reads.recv().await
+            {
+                read.reply.send(failure());
+            }
+        });
+        Self { checkpoint: store.history.checkpoint.tick.number, queue }
+    }
+
+    pub(super) fn read(&self, read: Read) {
+        // If too many wait, the caller asks again.
+        let _ = self.queue.try_send(read);
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.queue.is_closed()
+    }
+}
+
+async fn serve(
+    sites: Result<Sites, Halt>,
+    reads: &mut mpsc::Receiver<Read>,
+    open: &mut Reads,
+) -> Result<(), Halt> {
+    let mut sites = sites?;
+    loop {
+        tokio::select! {
+            read = reads.recv(), if open.has_room() => match read {
+                Some(read) => open.send(&sites.post, read, NEVER),
+                None => return Ok(()),
+            },
+            Some(notice) = sites.notices.recv() => match notice {
+                Notice::Read { id, answer } => open.answer(id, answer),
+                Notice::Halt(halt) => return Err(halt),
+                _ => {}
+            },
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! What a term does with reads and with the requests of operators.
+//!
+//! - **CT-4** While no worker can answer, reads get the state of the last checkpoint.
+
+use super::Term;
+use crate::coordinator::attempt::Attempt;
+use crate::coordinator::reads::{READS_MAX, Read, Standby};
+use crate::coordinator::store::{Starts, Store};
+use crate::error::{Halt, Repair, StreamError};
+use crate::graph::Graph;
+use crate::protocol::{Action, Answer, Question, Rewind};
+use crate::status::StreamState;
+use crate::time::Millis;
+
+/// A request that needs the attempt to end.
+pub(super) enum Order {
+    /// Without a repair, the stream only tries again.
+    Repair(Option<Repair>, Answer<()>),
+    Rewind {
+        starts: Starts,
+        output: Rewind,
+        reply: Answer<()>,
+    },
+}
+
+impl Term {
+    /// `repair` is what would let the stream continue, and `stuck` says why it is stuck (CT-2).
+    pub(super) async fn take_question(
+        &mut self,
+        question: Question,
+        repair: Option<&Repair>,
+        stuck: Option<&str>,
+    ) {
+        let refused = |why: String| Err(StreamError::Invalid(why));
+        match question {
+            Question::Read { kind, key, form, reply } => {
+                // If too many wait, the caller asks again.
+                if self.parked.len() < READS_MAX {
+                    self.parked.push(Read { kind, key, form, reply });
+                }
+            }
+            Question::Repair(_, reply) | Question::Rewind { reply, .. } if self.order.is_some() => {
+                reply.send(refused("the stream is carrying out another request".into()));
+            }
+            Question::Repair(action, reply) => {
+                let is_offered = repair.is_some() && action == advice(repair, "").0;
+                match stuck {
+                    _ if is_offered => self.order = Some(Order::Repair(repair.cloned(), reply)),
+                    Some(_) if action == Action::Retry => {
+                        self.order = Some(Order::Repair(None, reply))
+                    }
+                    Some(reason) => reply.send(refused(format!("that would not help: {reason}"))),
+                    None => reply.send(refused("the stream is not stuck".into())),
+                }
+            }
+            Question::Rewind { time, output, reply } => {
+                match starts_at(&self.shared.graph, time).await {
+                    Ok(starts) => self.order = Some(Order::Rewind { starts, output, reply }),
+                    Err(why) => reply.send(refused(why)),
+                }
+            }
+        }
+    }
+
+    pub(super) async fn carry_out(&mut self, order: Order, store: &mut Store) -> Result<(), Halt> {
+        let reply = match order {
+            Order::Repair(None, reply) => reply,
+            Order::Repair(Some(repair), reply) => store.repair(&repair).await.map(|()| reply)?,
+            Order::Rewind { starts, output, reply } => {
+                (self.lags, self.standby) = (None, None);
+                store.rewind(starts, output == Rewind::Quiet).await.map(|()| reply)?
+            }
+        };
+        self.announce(StreamState::Starting, None);
+        reply.send(Ok(()));
+        Ok(())
+    }
+
+    pub(super) async fn pass_reads_on(&mut self, attempt: &mut Attempt<'_>) {
+        if (self.parked.is_empty() && attempt.reads.is_empty()) || !attempt.blocks_reads() {
+            // A read during the replay could see an older state than an earlier read did.
+            while attempt.has_caught_up()
+                && attempt.reads.has_room()
+                && let Some(read) = self.parked.pop()
+            {
+                attempt.read(read);
+            }
+        } else {
+            self.parked.extend(attempt.reads.take_back());
+            self.read_from_checkpoint(attempt.store, None).await;
+        }
+    }
+
+    /// Answers the reads that wait (CT-4). Without a checkpoint, they fail if the stream is stuck.
+    pub(super) async fn read_from_checkpoint(&mut self, store: &Store, stuck: Option<&str>) {
+        let checkpoint = &store.history.checkpoint;
+        let node = self
+            .directory
+            .node()
+            .filter(|_| checkpoint.taken_at.is_some() && !self.parked.is_empty());
+        let Some(node) = node.map(|node| node.downgrade()) else {
+            if let Some(reason) = stuck {
+                let failure = || Err(StreamError::Stuck(reason.to_owned()));
+                self.parked.drain(..).for_each(|read| read.reply.send(failure()));
+            }
+            return;
+        };
+        let standby = match self.standby.take() {
+            Some(standby)
+                if standby.checkpoint == checkpoint.tick.number && !standby.has_ended() =>
+            {
+                standby
+            }
+            _ => Standby::start(&self.shared.name, &self.shared.graph, node, store).await,
+        };
+        self.parked.drain(..).for_each(|read| standby.read(read));
+        self.standby = Some(standby);
+    }
+}
+
+/// Returns the action that carries out a repair, and how an operator is told of it.
+pub(super) fn advice(repair: Option<&Repair>, stream: &str) -> (Action, String) {
+    let (action, effect) = match repair {
+        None => (Action::Retry, "tries again"),
+        Some(Repair::SkipEvent(_)) => (Action::Skip, "sets that event aside"),
+        Some(Repair::CheckStates { .. }) => {
+            (Action::Skip, "sets the events aside that leave a state so, or find it so")
+        }
+        Some(Repair::SkipBadRecords(_)) => (Action::Skip, "sets those that were read so far aside"),
+        Some(Repair::ContinueAfter(_) | Repair::ForgetRounds) => {
+            (Action::Accept, "continues, and may repeat output")
+        }
+        Some(Repair::Reopen) => (Action::Accept, "continues without them"),
+        Some(Repair::ForgetKind(_)) => (Action::Accept, "deletes that state"),
+    };
+    (action, format!("`mobula streams {} {stream}` {effect}", format!("{action:?}").to_lowercase()))
+}
+
+/// Returns the positions from which a rewound stream reads. History before `then` is read whole.
+async fn starts_at(graph: &Graph, time: Millis) -> Result<Starts, String> {
+    let mut starts = Starts::new();
+    for source in graph.sources.iter().filter(|source| source.timing.span.end == Millis::MAX) {
+        let (name, positions) = (source.input.name(), source.input.positions_at(time).await);
+        starts.insert(name.clone(), positions.map_err(|fault| format!("{name}: {fault}"))?);
+    }
+    Ok(starts)
+}

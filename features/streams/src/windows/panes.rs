@@ -1,0 +1,274 @@
+//! The open windows of one field, and the closed ones that late events can still revise.
+//! `python/mobula/_streams/closing.py` does the same.
+//!
+//! - **PN-1** A value counts in the window of its time, or in none.
+//! - **PN-2** A value that follows from the result of another window is kept apart for a while, so that a
+//!   revision of that result replaces it.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::Range;
+
+use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::setting::{Findings, Origin, Setting};
+use super::{Merge, Window};
+use crate::limits::REPLACEABLE_RESULTS_MAX;
+use crate::time::Millis;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Panes<V>(Content<V>);
+
+/// How a time is assigned to a window.
+#[derive(Clone, Copy)]
+pub(super) enum Shape {
+    Tumbling(Millis),
+    Session(Millis),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Content<V> {
+    /// The end of the last window that was dropped. No earlier time can count any more.
+    horizon: Option<Millis>,
+    /// They are in order, and do not overlap.
+    panes: Vec<Pane<V>>,
+    /// The time, the origin and the value of each (PN-2).
+    parts: VecDeque<(Millis, Origin, V)>,
+    /// Results up to this end may have become part of their panes.
+    settled: Option<Millis>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Pane<V> {
+    start: Millis,
+    end: Millis,
+    value: V,
+    /// How often it has been closed.
+    results: u32,
+    is_open: bool,
+}
+
+impl<V: Merge> Panes<V> {
+    /// Returns the end of the window of the time, also if the value is left out.
+    pub(super) fn add(&mut self, shape: Shape, time: Millis, value: V) -> Millis {
+        let (content, setting) = (&mut self.0, Setting::current());
+        let index = content.panes.partition_point(|pane| pane.end <= time);
+        let span = content.span_for(shape, time, index);
+        if !content.takes(shape, time, &span, index, &setting) {
+            Findings::leave_out();
+            return span.end;
+        }
+        let pane = content.cover(span, index);
+        let end = pane.end;
+        match setting.origin {
+            None => pane.value.merge(&value),
+            Some(origin) => content.add_part(time, origin, value, &setting),
+        }
+        end
+    }
+
+    pub(super) fn close(&mut self, shape: Shape, now: Millis) -> Option<Window<V>> {
+        let (Shape::Tumbling(span) | Shape::Session(span), content) = (shape, &mut self.0);
+        let pane = content.panes.iter_mut().find(|it| it.is_open).filter(|it| it.end <= now)?;
+        let (start, end, revision, mut value) = (pane.start, pane.end, pane.results, V::default());
+        (pane.is_open, pane.results) = (false, revision.saturating_add(1));
+        value.merge(&pane.value);
+        let parts = content.parts.iter().filter(|(time, ..)| (start..end).contains(time));
+        parts.for_each(|(.., part)| value.merge(part));
+        let origin = Origin { source: span as u64, start, end, revision };
+        Findings::note(|findings| findings.closed = Some(origin));
+        content.drop_old(now);
+        Some(Window { start, end, value })
+    }
+
+    pub(super) fn end(&self) -> Option<Millis> {
+        self.0.panes.iter().find(|pane| pane.is_open).map(|pane| pane.end)
+    }
+}
+
+impl<V: Merge> Content<V> {
+    /// Returns the span that the window of a time has once the time is in it. The panes before `index` are
+    /// over at that time.
+    fn span_for(&self, shape: Shape, time: Millis, index: usize) -> Range<Millis> {
+        match (shape, self.panes.get(index)) {
+            (Shape::Tumbling(_), Some(pane)) if pane.start <= time => pane.start..pane.end,
+            (Shape::Tumbling(span), next) => {
+                // After a deploy that changes the span, a window has what its neighbours leave.
+                let start = time.saturating_sub(time.rem_euclid(span));
+                let previous = self.panes[..index].last().map(|pane| pane.end).or(self.horizon);
+                let end = start.saturating_add(span).min(next.map_or(Millis::MAX, |it| it.start));
+                start.max(previous.unwrap_or(start))..end
+            }
+            (Shape::Session(gap), _) => {
+                let own = time..time.saturating_add(gap);
+                let joined = self.panes[index..].iter().take_while(|pane| pane.start < own.end);
+                joined.fold(own.clone(), |all, it| all.start.min(it.start)..all.end.max(it.end))
+            }
+        }
+    }
+
+    fn takes(
+        &self,
+        shape: Shape,
+        time: Millis,
+        span: &Range<Millis>,
+        index: usize,
+        setting: &Setting,
+    ) -> bool {
+        let is_settled = |origin: Origin| {
+            origin.revision > 0
+                && self.settled > Some(origin.start)
+                && !self.parts.iter().any(|(_, earlier, _)| origin.replaces(earlier))
+        };
+        if self.horizon > Some(time) || setting.origin.is_some_and(is_settled) {
+            return false;
+        }
+        match (self.panes.get(index).filter(|pane| pane.start < span.end), shape) {
+            (Some(pane), _) => pane.is_open || setting.allows(span.end),
+            (None, _) if setting.late_at < Some(span.end) => true,
+            (None, Shape::Tumbling(_)) => {
+                setting.allows(span.end) && !setting.may_have_lost(span.start)
+            }
+            (None, Shape::Session(gap)) => {
+                setting.allows(span.end) && !setting.may_have_lost(time.saturating_sub(gap))
+            }
+        }
+    }
+
+    /// Returns an open pane with this span, which takes the place of all those that it overlaps.
+    fn cover(&mut self, Range { start, end }: Range<Millis>, index: usize) -> &mut Pane<V> {
+        let count = self.panes[index..].iter().take_while(|pane| pane.start < end).count();
+        if count == 0 {
+            let pane = Pane { start, end, value: V::default(), results: 0, is_open: true };
+            self.panes.insert(index, pane);
+        }
+        for _ in 1..count {
+            let (later, pane) = (self.panes.remove(index + 1), &mut self.panes[index]);
+            pane.value.merge(&later.value);
+            pane.results = pane.results.max(later.results);
+        }
+        let pane = &mut self.panes[index];
+        (pane.start, pane.end) = (start, end);
+        pane.reopen();
+        pane
+    }
+
+    fn add_part(&mut self, time: Millis, origin: Origin, value: V, setting: &Setting) {
+        Findings::note(|findings| findings.has_seen_revision = true);
+        let Self { panes, parts, .. } = self;
+        let mut place = None;
+        for index in (0..parts.len()).rev().filter(|_| origin.revision > 0) {
+            if origin.replaces(&parts[index].1) {
+                // The earlier result of a session has another time, which may be in another window.
+                pane_at(panes, parts[index].0).into_iter().for_each(Pane::reopen);
+                parts.remove(index);
+                place = Some(index);
+            }
+        }
+        parts.insert(place.unwrap_or(parts.len()), (time, origin, value));
+        let now = setting.late_at.unwrap_or(origin.end);
+        while let Some((_, oldest, _)) = self.parts.front()
+            && (self.parts.len() > REPLACEABLE_RESULTS_MAX
+                || now.saturating_sub(oldest.end) >= setting.lateness.span)
+            && let Some((time, oldest, value)) = self.parts.pop_front()
+        {
+            self.settled = self.settled.max(Some(oldest.end));
+            pane_at(&mut self.panes, time).into_iter().for_each(|pane| pane.value.merge(&value));
+        }
+    }
+
+    /// Drops the closed windows that can no longer be revised.
+    fn drop_old(&mut self, now: Millis) {
+        let lateness = Setting::current().lateness;
+        let closed = self.panes.iter().take_while(|pane| !pane.is_open).count();
+        let expired = self.panes[..closed]
+            .partition_point(|pane| now.saturating_sub(pane.end) >= lateness.span);
+        let count = expired.max(closed.saturating_sub(lateness.windows));
+        if let Some(last) = self.panes.drain(..count).next_back() {
+            self.horizon = Some(last.end);
+            self.parts.retain(|(time, ..)| *time >= last.end);
+        }
+    }
+}
+
+impl<V> Pane<V> {
+    fn reopen(&mut self) {
+        if !std::mem::replace(&mut self.is_open, true) {
+            Findings::note(|findings| findings.reopened.push(self.end));
+        }
+    }
+}
+
+fn pane_at<V>(panes: &mut [Pane<V>], time: Millis) -> Option<&mut Pane<V>> {
+    panes.get_mut(panes.partition_point(|pane| pane.end <= time))
+}
+
+/// In place of the end of the last closed window, this says that the second field is `content`. Formats
+/// without the names of fields need that.
+const HAS_CONTENT: Option<Millis> = Some(Millis::MIN);
+
+/// Windows that have nothing to revise keep the form `{closed, open: [[start, end, value], ..]}`.
+impl<V: Serialize> Serialize for Panes<V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Content { horizon, panes, parts, settled } = &self.0;
+        let mut fields = serializer.serialize_struct("Windows", 2)?;
+        if parts.is_empty() && settled.is_none() && panes.iter().all(|pane| pane.results == 0) {
+            let open: Vec<_> = panes.iter().map(|it| (it.start, it.end, &it.value)).collect();
+            fields.serialize_field("closed", horizon)?;
+            fields.serialize_field("open", &open)?;
+        } else {
+            fields.serialize_field("closed", &HAS_CONTENT)?;
+            fields.serialize_field("content", &self.0)?;
+        }
+        fields.end()
+    }
+}
+
+impl<'de, V: Deserialize<'de>> Deserialize<'de> for Panes<V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_struct("Windows", &["closed", "open"], EitherForm(PhantomData))
+    }
+}
+
+struct EitherForm<V>(PhantomData<V>);
+
+impl<V> EitherForm<V> {
+    fn plain(horizon: Option<Millis>, open: Vec<(Millis, Millis, V)>) -> Content<V> {
+        let pane = |(start, end, value)| Pane { start, end, value, results: 0, is_open: true };
+        let panes = open.into_iter().map(pane).collect();
+        Content { horizon, panes, parts: VecDeque::new(), settled: None }
+    }
+}
+
+impl<'de, V: Deserialize<'de>> Visitor<'de> for EitherForm<V> {
+    type Value = Panes<V>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the windows of a `Tumbling` or a `Session`")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Panes<V>, A::Error> {
+        let (mut closed, mut open, mut content) = (None, None, None);
+        while let Some(name) = fields.next_key::<String>()? {
+            match name.as_str() {
+                "closed" => closed = fields.next_value()?,
+                "open" => open = Some(fields.next_value()?),
+                "content" => content = Some(fields.next_value()?),
+                _ => _ = fields.next_value::<IgnoredAny>()?,
+            }
+        }
+        let content = content.or_else(|| Some(Self::plain(closed, open?)));
+        content.map(Panes).ok_or_else(|| Error::missing_field("open"))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Panes<V>, A::Error> {
+        let content = match list.next_element()?.flatten() {
+            HAS_CONTENT => list.next_element()?,
+            closed => list.next_element()?.map(|open| Self::plain(closed, open)),
+        };
+        content.map(Panes).ok_or_else(|| Error::missing_field("open"))
+    }
+}

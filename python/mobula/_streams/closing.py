@@ -1,0 +1,226 @@
+"""The windows that have an end, at which a timer closes them. They behave like
+`features/streams/src/windows/panes.rs`, which states the invariants. What `dump` returns is a stored format.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from itertools import takewhile
+from math import isfinite
+from typing import Any, Optional
+
+from .setting import CLOSED, REOPENED, Origin, current
+from .windows import Spanned, Stats, Window, field_of
+
+REPLACEABLE_RESULTS_MAX = 1_024
+#: In place of the first open window, this version of the format says that the other form follows.
+WITH_REVISIONS = 3
+
+#: A number that follows from the result of another window, with its time. A revision replaces it.
+Part = tuple[int, Origin, Optional[float]]
+
+
+@dataclass
+class Pane:
+    __slots__ = ("end", "is_open", "results", "start", "value")
+    start: int
+    end: int
+    #: How often it has been closed.
+    results: int
+    is_open: bool
+    value: Stats
+
+    def reopen(self) -> None:
+        if not self.is_open:
+            self.is_open = True
+            current.note(REOPENED, self.end)
+
+
+class Closing(Spanned):
+    __slots__ = ("_horizon", "_panes", "_parts", "_settled")
+    # The end of the last window that was dropped. No earlier time can count any more.
+    _horizon: int | None
+    # They are in order, and do not overlap.
+    _panes: list[Pane]
+    _parts: list[Part]
+    # Results up to this end may have become part of their panes.
+    _settled: int | None
+
+    def add(self, time: int, value: float | None) -> int:
+        """Adds a number to the window of its time, and returns the end of that window for `ctx.wake_at`.
+
+        A window stays until it is closed, even if later ones open meanwhile. A late number opens its closed
+        window again, within the `lateness` of the stream, and is left out beyond that.
+        """
+        number = float(value) if value is not None and isfinite(value) else None
+        panes, index = self._panes, len(self._panes)
+        while index and panes[index - 1].end > time:
+            index -= 1
+        start, end = self._span_for(time, index)
+        is_usual = index == len(panes) - 1 and panes[index].is_open and panes[index].start <= time
+        if is_usual and current.origin is None:
+            pane = panes[index]
+            pane.end = end
+        elif self._takes(time, start, end, index):
+            pane = self._cover(start, end, index)
+        else:
+            current.leave_out()
+            return end
+        if current.origin is not None:
+            self._add_part((time, current.origin, number))
+        elif number is not None:
+            pane.value._add(number)
+        return end
+
+    def end(self) -> int | None:
+        """Returns the end of the oldest open window, if there is one."""
+        return next((pane.end for pane in self._panes if pane.is_open), None)
+
+    def close(self, now: int) -> Window | None:
+        """Closes and returns the oldest open window, if it is over at `now`."""
+        pane = next((pane for pane in self._panes if pane.is_open), None)
+        if pane is None or pane.end > now:
+            return None
+        if current.is_timer:
+            current.closed = Origin(self._span, pane.start, pane.end, pane.results)
+        current.note(CLOSED, 0)
+        pane.is_open, pane.results = False, pane.results + 1
+        window = self._window_of(pane)
+        self._drop_old(now)
+        return window
+
+    def dump(self) -> list[Any]:
+        if not self._parts and self._settled is None and not any(it.results for it in self._panes):
+            return [self._span, self._horizon, *([it.start, it.end, *it.value.dump()] for it in self._panes)]
+        panes = [[it.start, it.end, it.results, it.is_open, *it.value.dump()] for it in self._panes]
+        parts = [[time, number, *origin] for time, origin, number in self._parts]
+        return [self._span, self._horizon, WITH_REVISIONS, panes, parts, self._settled]
+
+    def _restore(self, horizon: int | None = None, *rest: Any) -> None:
+        if rest[:1] == (WITH_REVISIONS,):
+            _, panes, parts, self._settled = rest
+        else:
+            panes, parts, self._settled = [[*it[:2], 0, True, *it[2:]] for it in rest], [], None
+        self._horizon = horizon
+        self._panes = [Pane(it[0], it[1], it[2], it[3], Stats(*it[4:])) for it in panes]
+        self._parts = [(time, Origin(*origin), number) for time, number, *origin in parts]
+
+    def _view(self, _: int) -> list[Window]:
+        return [self._window_of(pane) for pane in self._panes if pane.is_open]
+
+    def _span_for(self, time: int, index: int) -> tuple[int, int]:
+        """The span of the window of a time once the time is in it. The panes before `index` are over then."""
+        raise NotImplementedError
+
+    def _earliest_neighbour(self, time: int, start: int) -> int:
+        """The earliest time of another number that would be in the same window."""
+        raise NotImplementedError
+
+    def _takes(self, time: int, start: int, end: int, index: int) -> bool:
+        if (self._horizon is not None and time < self._horizon) or self._has_settled(current.origin):
+            return False
+        if index < len(self._panes) and self._panes[index].start < end:
+            return self._panes[index].is_open or current.allows(end)
+        if current.late_at is None or current.late_at < end:
+            return True
+        return current.allows(end) and not current.may_have_lost(self._earliest_neighbour(time, start))
+
+    def _has_settled(self, origin: Origin | None) -> bool:
+        if origin is None or not origin.revision or self._settled is None or self._settled <= origin.start:
+            return False
+        return not any(origin.replaces(earlier) for _, earlier, _ in self._parts)
+
+    def _cover(self, start: int, end: int, index: int) -> Pane:
+        """Returns an open pane with this span, which takes the place of all those that it overlaps."""
+        covered = list(takewhile(lambda pane: pane.start < end, self._panes[index:]))
+        pane = covered[0] if covered else Pane(start, end, 0, True, Stats())
+        for later in covered[1:]:
+            pane.value._merge(later.value)
+            pane.results = max(pane.results, later.results)
+        self._panes[index : index + len(covered)] = [pane]
+        pane.start, pane.end = start, end
+        pane.reopen()
+        return pane
+
+    def _add_part(self, part: Part) -> None:
+        current.has_seen_revision = True
+        parts, origin, place = self._parts, part[1], len(self._parts)
+        for index in reversed(range(len(parts) if origin.revision else 0)):
+            if origin.replaces(parts[index][1]):
+                # The earlier result of a session has another time, which may be in another window.
+                self._pane_at(parts.pop(index)[0]).reopen()
+                place = index
+        parts.insert(place, part)
+        now = origin.end if current.late_at is None else current.late_at
+        while parts and (len(parts) > REPLACEABLE_RESULTS_MAX or now - parts[0][1].end >= current.lateness):
+            time, oldest, number = parts.pop(0)
+            self._settled = oldest.end if self._settled is None else max(self._settled, oldest.end)
+            if number is not None:
+                self._pane_at(time).value._add(number)
+
+    def _pane_at(self, time: int) -> Pane:
+        return next(pane for pane in reversed(self._panes) if pane.start <= time)
+
+    def _window_of(self, pane: Pane) -> Window:
+        value = Stats(*pane.value.dump())
+        for time, _, number in self._parts:
+            if pane.start <= time < pane.end and number is not None:
+                value._add(number)
+        return Window(pane.start, pane.end, value)
+
+    def _drop_old(self, now: int) -> None:
+        """Drops the closed windows that can no longer be revised."""
+        closed = list(takewhile(lambda pane: not pane.is_open, self._panes))
+        expired = sum(now - pane.end >= current.lateness for pane in closed)
+        if count := max(expired, len(closed) - current.windows):
+            self._horizon = horizon = closed[count - 1].end
+            del self._panes[:count]
+            self._parts = [part for part in self._parts if part[0] >= horizon]
+
+
+class Tumbling(Closing):
+    """Consecutive windows of one length, counted from 1970 in UTC, as in `Tumbling(minutes=5)`."""
+
+    __slots__ = ()
+
+    def _span_for(self, time: int, index: int) -> tuple[int, int]:
+        later = self._panes[index] if index < len(self._panes) else None
+        if later is not None and later.start <= time:
+            return later.start, later.end
+        # After a deploy that changes the length, a window has what its neighbours leave.
+        start = time - time % self._span
+        end = start + self._span if later is None else min(start + self._span, later.start)
+        previous = self._panes[index - 1].end if index else self._horizon
+        return (start if previous is None else max(start, previous)), end
+
+    def _earliest_neighbour(self, time: int, start: int) -> int:
+        return start
+
+
+class Session(Closing):
+    """Windows that start with a number and end a gap after their last one, as in `Session(minutes=30)`.
+
+    A late number joins two sessions if it fills the gap between them.
+    """
+
+    __slots__ = ()
+
+    def _span_for(self, time: int, index: int) -> tuple[int, int]:
+        start, end = time, time + self._span
+        for pane in self._panes[index:]:
+            if pane.start < time + self._span:
+                start, end = min(start, pane.start), max(end, pane.end)
+        return start, end
+
+    def _earliest_neighbour(self, time: int, start: int) -> int:
+        return time - self._span
+
+
+def tumbling(**span: float) -> Tumbling:
+    """Declares a field of a dataclass, as in `sales: Tumbling = tumbling(minutes=5)`."""
+    return field_of(Tumbling(**span))
+
+
+def session(**gap: float) -> Session:
+    """Declares a field of a dataclass, as in `visit: Session = session(minutes=30)`."""
+    return field_of(Session(**gap))

@@ -1,0 +1,145 @@
+"""The keys of a stage in one worker, with their states and timers. It behaves like
+`features/streams/src/steps/table.rs`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from copy import copy
+from heapq import heappop, heappush
+from typing import Any
+
+from .._durable.kept import Kept
+from .._durable.reading import Doubt, Mismatch
+from .._serving.answers import encode
+from .actors import keep_of, kind_of
+from .cursor import Cursor
+from .errors import StreamStuck, explained
+from .events import encode_plain
+from .states import WINDOWS, codec_of, without_names
+
+#: As the only timer of a key, this says that it was forgotten at its last event, except for late events.
+HIDDEN = -(1 << 63)
+
+
+class Entry:
+    __slots__ = ("kept", "last_event", "state", "timers")
+
+    def __init__(self, state: Any, last_event: int, timers: set[int] | None = None) -> None:
+        #: The actor, or its JSON until the first event after a restart.
+        self.state = state
+        self.last_event, self.timers = last_event, timers
+        #: The stored fields of the state that this code does not know.
+        self.kept: Kept | None = None
+
+    def is_hidden(self) -> bool:
+        return self.timers is not None and HIDDEN in self.timers
+
+
+class Entries:
+    def __init__(self, cls: Any, cursor: Cursor) -> None:
+        self.cls, self.kind, self.keep, self.codec = cls, kind_of(cls), keep_of(cls), codec_of(cls)
+        self.cursor = cursor
+        self.entries: dict[str, Entry] = {}
+        self.changed: set[str] = set()
+        #: The timers by time and key. One that its entry lacks has been cancelled.
+        self.heap: list[tuple[int, str]] = []
+        #: The size of the heap when the cancelled timers were last removed.
+        self.live_timers = 0
+
+    def restore(self, sections: Iterable[list[Any]]) -> list[str]:
+        for section in sections:
+            for key, last_event, timers, state in section:
+                self.entries[key] = Entry(state, last_event, set(timers) or None)
+                for time in timers:
+                    if time != HIDDEN:
+                        heappush(self.heap, (time, key))
+                if not state:
+                    del self.entries[key]
+        return []
+
+    def save(self, _: object) -> list[str]:
+        """Returns the states of the changed keys, and then a line with the rest of their entries."""
+        if len(self.heap) > 2 * max(self.live_timers, len(self.entries)):
+            timers = ((time, key) for key, it in self.entries.items() for time in it.timers or ())
+            self.heap = sorted(it for it in timers if it[0] != HIDDEN)
+            self.live_timers = len(self.heap)
+        states, keys, deleted = [], [], Entry("", 0)
+        for key in self.changed:
+            entry = self.entries.get(key, deleted)
+            states.append(self.encoded(key, entry.state, entry.kept))
+            keys.append((key, entry.last_event, tuple(entry.timers or ())))
+        self.changed = set()
+        return [*states, encode_plain(keys)]
+
+    def sweep(self, _: object, now: int, lateness: int) -> list[str]:
+        """Frees the memory of the expired keys, which the node has removed from its own table."""
+        self.entries = {
+            key: it for key, it in self.entries.items() if not self.has_expired(it, now, lateness)
+        }
+        return []
+
+    def read(self, _: object, key: str, now: int, is_view: bool) -> list[str]:
+        entry = self.entries.get(key)
+        if entry is None or entry.is_hidden() or self.has_expired(entry, now, 0):
+            return []
+        self.cursor.set_key(key)
+        state = self.live(key, entry)
+        if not is_view:
+            # The reader may know more fields than this code.
+            return [self.encoded(key, state, copy(entry.kept))]
+        stored = self.encoded(key, state)
+        try:
+            # It gets a copy, because results must not depend on who has read what.
+            actor, view = self.codec.load(plain := json.loads(stored)), getattr(self.cls, "view", None)
+            seen = view(actor, now) if callable(view) else _default_view(actor, without_names(plain), now)
+            return [encode(seen)]
+        except Exception as error:
+            raise StreamStuck(f"its `view` has failed: {explained(error)}") from None
+
+    def due(self) -> int | None:
+        """Returns the time of the earliest timer, which is then the first in the heap."""
+        while self.heap:
+            time, key = self.heap[0]
+            if (entry := self.entries.get(key)) and entry.timers and time in entry.timers:
+                return time
+            heappop(self.heap)
+        return None
+
+    def has_expired(self, entry: Entry, now: int, lateness: int) -> bool:
+        if entry.timers:
+            return HIDDEN in entry.timers and now - entry.last_event >= lateness
+        return self.keep is not None and now - entry.last_event >= self.keep
+
+    def live(self, key: str, entry: Entry) -> Any:
+        if type(entry.state) is str:
+            try:
+                entry.state, entry.kept = self.codec.load_state(json.loads(entry.state))
+            except Exception as error:
+                self.cursor.set_key(key)
+                problem = f"the stored state of {self.name(key)} does not fit its class: {_why(error)}"
+                remedy = "give a new field a default, and one of another type a new name"
+                raise StreamStuck(problem if isinstance(error, Doubt) else f"{problem}: {remedy}") from None
+        return entry.state
+
+    def encoded(self, key: str, state: Any, kept: Kept | None = None) -> str:
+        try:
+            return state if type(state) is str else encode_plain(self.codec.dump(state, kept))
+        except Exception as error:
+            self.cursor.set_key(key)
+            problem = f"the state of {self.name(key)} cannot be stored: {_why(error)}"
+            raise StreamStuck(f"{problem}: declare each field with the type that it has") from None
+
+    def name(self, key: str) -> str:
+        return f"{self.kind} {encode_plain(key)}"
+
+
+def _default_view(actor: Any, stored: dict[str, Any], now: int) -> dict[str, Any]:
+    """Returns the stored fields, but for each window what it holds at this time."""
+    fields = {name: getattr(actor, name) for name in stored}
+    return {name: it._view(now) if isinstance(it, WINDOWS) else stored[name] for name, it in fields.items()}
+
+
+def _why(error: Exception) -> str:
+    return str(error) if isinstance(error, Mismatch) else explained(error)

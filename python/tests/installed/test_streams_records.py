@@ -1,0 +1,212 @@
+"""Late events, single records that fail, and streams that are more than one line."""
+
+import json
+import random
+import time
+from collections import defaultdict
+from dataclasses import dataclass
+from itertools import groupby
+
+import mobula
+from mobula import streams
+from streams_app import Shop, written
+from test_streams import StreamCase
+
+from support import PATIENCE_S, eventually
+
+
+@dataclass
+class Sales:
+    spans: streams.Tumbling = streams.tumbling(milliseconds=10)
+    visits: streams.Session = streams.session(milliseconds=7)
+
+    def handle(self, sale, ctx):
+        ctx.wake_at(self.spans.add(ctx.time, sale["amount"]))
+        ctx.wake_at(self.visits.add(ctx.time, sale["amount"]))
+
+    def wake(self, ctx):
+        for kind in "spans", "visits":
+            if window := getattr(self, kind).close(ctx.time):
+                ctx.emit([kind, ctx.key, window.start, window.end, window.value.count, window.value.sum])
+
+
+@dataclass
+class RollUp:
+    spans: streams.Tumbling = streams.tumbling(milliseconds=50)
+
+    def handle(self, result, ctx):
+        ctx.wake_at(self.spans.add(ctx.time, result[-1]))
+
+    def wake(self, ctx):
+        if window := self.spans.close(ctx.time):
+            ctx.emit(["rolled", ctx.key, window.start, window.end, window.value.count, window.value.sum])
+
+
+@dataclass
+class Forgetful:
+    spans: streams.Tumbling = streams.tumbling(milliseconds=10)
+
+    def handle(self, _, ctx):
+        ctx.wake_at(self.spans.add(ctx.time, 1))
+
+    def wake(self, ctx):
+        if window := self.spans.close(ctx.time):
+            ctx.emit([window.start, window.value.count, ctx.revision])
+            ctx.forget()
+
+
+@dataclass
+class Counting:
+    def handle(self, result, ctx):
+        ctx.emit(result)
+
+
+@dataclass
+class Fragile:
+    country: str = ""
+
+    def handle(self, event, ctx):
+        if ctx.key == "hangs":
+            time.sleep(3_600)
+        self.country = None if ctx.key == "null" else "DE"
+        ctx.emit(ctx.key)
+
+
+def delayed_sales(shops):
+    """The sales of each shop are in order, but come in batches with random delays."""
+    sales = []
+    for shop in range(shops):
+        draw, arrival = random.Random(shop).randrange, 0
+        for at in sorted(draw(250) for _ in range(40)):
+            arrival = max(arrival, at + (draw(150) if draw(10) == 0 else 0))
+            sales.append((arrival, {"t": at, "shop": str(shop), "amount": draw(100)}))
+    return [sale for _, sale in sorted(sales, key=lambda it: it[0])]
+
+
+def plain_computation(sales):
+    results, rolled = [], defaultdict(list)
+    for shop, own in groupby(sorted(sales, key=lambda it: it["shop"]), lambda it: it["shop"]):
+        own, visits = list(own), []
+        for sale in own:
+            if not visits or sale["t"] - visits[-1][-1]["t"] >= 7:
+                visits.append([])
+            visits[-1].append(sale)
+        groups = [("visits", it[0]["t"], it[-1]["t"] + 7, it) for it in visits]
+        groups += [("spans", at, at + 10, list(it)) for at, it in groupby(own, lambda it: it["t"] // 10 * 10)]
+        for kind, start, end, group in groups:
+            results.append([kind, shop, start, end, len(group), sum(it["amount"] for it in group)])
+            rolled[f"{kind}/{int(shop) // 5}", (end - 1) // 50 * 50].append(results[-1][-1])
+    results += [["rolled", key, at, at + 50, len(sums), sum(sums)] for (key, at), sums in rolled.items()]
+    return sorted(results)
+
+
+def after_revisions(results):
+    latest = defaultdict(list)
+    for result in results:
+        kind, key, start, end, count, _ = result
+        latest[kind, key] = [it for it in latest[kind, key] if it[3] <= start or end <= it[2]]
+        latest[kind, key] += [result] if count else []
+    return sorted(it for same in latest.values() for it in same)
+
+
+class Time(StreamCase):
+    def test_delayed_batches_change_no_window_and_no_roll_up(self):
+        sales, first = delayed_sales(shops=100), self.folder / "first"
+        shops = self.source(sales).time("t").disorder(0).by("shop", Sales).write(streams.json_lines(first))
+        rolled = self.results(shops.by(lambda it: (it[0], int(it[1]) // 5), RollUp))
+        self.assertGreater(self.status.late, 1_000)
+        self.assertEqual((self.status.left_out, self.status.warnings), (0, []))
+        self.assertTrue(after_revisions(written(first) + rolled) == plain_computation(sales))
+
+    def test_a_late_event_revises_its_window_within_the_lateness_also_if_the_key_was_forgotten(self):
+        events = [{"t": at, "k": key} for at, key in zip([1, 30, 2, 50, 3], "abaca")]
+        counts = self.source(events).time("t").disorder(0).by("k", Forgetful).lateness(0.04)
+        found = self.results(counts.by(lambda _: "", Counting))
+        self.assertEqual(found, [[0, 1, 0], [0, 2, 1], [30, 1, 0], [50, 1, 0]])
+        self.assertEqual((self.status.late, self.status.left_out), (2, 1))
+        left_out, unseen = sorted(self.status.warnings, reverse=True)
+        self.assertIn("forgetful has left events out", left_out)
+        self.assertIn("counting has handled a revised result", unseen)
+
+    def test_the_end_of_the_input_fires_the_timers_that_timers_set(self):
+        @dataclass
+        class Visit:
+            last: int = -1
+
+            def handle(self, _, ctx):
+                if self.last < 0:
+                    ctx.wake_at(ctx.time + 100)
+                self.last = ctx.time
+
+            def wake(self, ctx):
+                ctx.emit(self.last) if ctx.time >= self.last + 100 else ctx.wake_at(self.last + 100)
+
+        visits = self.source([{"t": 0}, {"t": 60}]).time("t").by(lambda _: "", Visit)
+        self.assertEqual((self.results(visits), self.status.warnings), ([60], []))
+
+    def test_expired_keys_are_freed_when_time_has_advanced(self):
+        class Brief(Shop):
+            keep = 1
+
+        def keys():
+            return sum(stage["keys"] for stage in stream.status().stages)
+
+        source = self.source([{"t": key // 999, "k": key} for key in range(1_000)]).follow()
+        with self.start(source.time("t").disorder(0).idle_after(float("inf")).by("k", Brief)) as stream:
+            eventually(lambda: keys() == 999)
+            self.source([{"t": 60_000, "k": 0}])
+            eventually(lambda: keys() == 0)
+
+
+class Records(StreamCase):
+    def test_skip_sets_a_hung_event_and_a_null_aside_and_reads_go_on_meanwhile(self):
+        cards = self.source([{"k": "a"}]).follow().by("k", Fragile).deadline(1).bad_rows_max(1)
+        with self.start(cards.bad(streams.json_lines(self.folder / "bad"))) as stream:
+            eventually(lambda: written(self.folder / "out"))
+            for key, words in ("hangs", 'fragile "hangs", .* within 1s'), ("null", '"null" cannot be stored'):
+                self.source([{"k": key}, {"k": f"after {key}"}])
+                self.assertRaisesRegex(streams.StreamStuck, words, stream.finished, PATIENCE_S)
+                self.assertEqual(stream.read(Fragile, "a").state, Fragile("DE"))
+                stream.skip()
+                eventually(lambda key=key: f"after {key}" in written(self.folder / "out"))
+        letters = written(self.folder / "bad")
+        self.assertEqual([json.loads(it["record"]) for it in letters], [{"k": "hangs"}, {"k": "null"}])
+        self.assertRegex(letters[1]["position"], "in.jsonl, line 4$")
+        self.assertEqual(written(self.folder / "out"), ["a", "after hangs", "after null"])
+
+    def test_a_decoder_waits_through_an_outage_and_is_stuck_at_a_fatal_error(self):
+        (outage := self.folder / "outage").touch()
+
+        def decode(record):
+            if record == b"2" and outage.exists():
+                raise ValueError("no schema") from ConnectionRefusedError()
+            if record == b"3":
+                raise mobula.Fatal("never")
+            return int(record)
+
+        with self.start(self.source([1, 2, 3, 4]).decode(decode).bad_rows_max(1)) as stream:
+            eventually(lambda: "no schema" in (stream.status().reason or ""))
+            outage.unlink()
+            self.assertRaisesRegex(streams.StreamStuck, "offset 3.*never", stream.finished, PATIENCE_S)
+            stream.skip()
+            self.assertEqual(stream.finished(PATIENCE_S).bad, 1)
+        self.assertEqual(written(self.folder / "out"), [1, 2, 4])
+
+
+class Shapes(StreamCase):
+    def test_orders_are_split_into_items_that_have_compound_keys_and_go_to_several_sinks(self):
+        def items(order):
+            for name in order["items"]:
+                yield {"shop": {"id": order["shop"]}, "name": name}
+
+        orders = self.source([{"shop": 1, "items": ["a/b", "c", "a/b"]}, {"shop": 2, "items": []}])
+        counted = orders.flat_map(items).by(("shop.id", "name"), Shop)
+        again = streams.json_lines(self.folder / "again")
+        stream = counted.branch(lambda it: it.filter(lambda it: it["number"] > 1).map(len).write(again))
+        with self.start(stream) as running:
+            running.finished(PATIENCE_S)
+            self.assertEqual(running.read(Shop, (1, "a/b")).state, Shop(2))
+            self.assertEqual(running.read(Shop, "1/c").state, Shop(1))
+            self.assertRaisesRegex(streams.StreamError, "from a time on", running.rewind, "2026-01-01")
+        self.assertEqual([it["number"] for it in written(self.folder / "out")], [1, 1, 2])
+        self.assertEqual(written(self.folder / "again"), [4])
