@@ -111,6 +111,8 @@ nav:
       - Streams:
           - guides/streams/python.md
           - Streams in Rust: guides/streams/rust.md
+          - guides/streams/time.md
+          - guides/streams/repairs.md
           - guides/streams/files.md
           - guides/streams/brokers.md
       - Operating:

@@ -213,6 +213,11 @@ class Renaming(unittest.TestCase):
         )
 
     def test_json_may_have_other_keys_and_leave_out_defaults_but_that_is_reported(self):
+        newer = define("dataclass", "Approve", by="", at_most=0)("anna", 5)
+        warnings = []
+        values.decode_sent(values.encode_signal("it", newer), Approve, is_new=False, warn=warnings.append)
+        self.assertRegex(*warnings, "has `at_most`, which Approve does not know")
+
         warnings, data = [], values.packed({"by": "anna", "why": "late"})
         self.assertEqual(values.decode_sent(data, Reject, is_new=True, warn=warnings.append), Reject("anna"))
         self.assertRegex(*warnings, "has `why`.* lacks `reason`")

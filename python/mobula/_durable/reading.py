@@ -102,13 +102,18 @@ class Reading:
     def note(self, record: Any, stored: Any, unknown: dict[Any, Any], missing: Collection[str]) -> None:
         """Notes a record that has been read. Raises `Doubt` if one of its fields seems to be renamed."""
         self.records.append(Record(record, unknown))
-        if unknown and missing:
-            problem = _renaming(type(record).__name__, unknown, missing)
-            kind: Any = type(record)
-            is_instance = type(stored) is Named and stored.name in names_of(kind)
+        if not unknown:
+            return
+        kind: Any = type(record)
+        is_instance = type(stored) is Named and stored.name in names_of(kind)
+        if missing:
+            problem = _renaming(kind.__name__, unknown, missing)
             if is_instance or not self.rules.is_sent:
                 raise Doubt(problem)
             self.doubts.append(problem)
+        elif is_instance and self.rules.is_sent:
+            remedy = "deploy the code that has it, or list it in `__retired_fields__`"
+            self.doubts.append(f"has `{next(iter(unknown))}`, which {kind.__name__} does not know: {remedy}")
 
     def as_set(self, kind: type, items: list[Any]) -> Any:
         """Raises `Doubt` if items would become one because they differ only in unknown fields."""

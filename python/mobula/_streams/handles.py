@@ -131,8 +131,8 @@ class StreamHandle:
     def rewind(self, to: float | str | datetime, *, quiet: bool = False) -> None:
         """Deletes the state of all keys, and reads the brokers again from a time on.
 
-        A number is in milliseconds since 1970. With `quiet`, the sinks get nothing until the stream is back at
-        its watermark, which fills a window that a deploy has added. Raises `StreamError` for files.
+        A number is in milliseconds since 1970. With `quiet`, the sinks get nothing until the stream is back
+        at its watermark, which fills a window that a deploy has added. Raises `StreamError` for files.
         """
         ask({"rewind": [self.name, encode_event(to), "Quiet" if quiet else "Repeat"]})
 

@@ -63,12 +63,12 @@ class Round:
     ) -> None:
         self.stage, self.count, self.ctx = stage, count, Context()
         self.watermark, self.until = watermark, until
-        #: For the events that are late, skipped or follow from a window: their own time, origin and whether.
+        #: The own time and the origin of each event that is late or has one, and whether it is skipped.
         self.unusual = {index: rest for index, *rest in unusual}
         self.skipped_timers = skipped_timers
         #: The keys whose states are checked after each handler. None stands for all.
         self.checked_keys = checked_keys
-        #: The time and the key of each timer that has fired, and if it was overdue, the cause that has set it.
+        #: The time and the key of each timer that has fired, and the cause that has set an overdue one.
         self.fired: list[tuple[int, str, int | None]] = []
         self.bad: list[tuple[int, str | None]] = []
         #: The overdue timers by key and time, each with that cause. All were set at the moment `now`.

@@ -44,7 +44,7 @@ async def step_with_context(
         if not isinstance(result, dict) or CHANGES not in result:
             return result
         for record in result.pop(CHANGES):
-            for warning in shared.apply(record):
+            for warning in shared.apply(record, flow._execution.differ):
                 flow._warn(warning)
         return result.get(RESULT, result)
 
@@ -117,8 +117,11 @@ class _Context:
     def unapplied(self) -> list[dict[str, Any]]:
         return [it for number, it in self._records.items() if number not in self._applied]
 
-    def apply(self, record: dict[str, Any]) -> list[str]:
-        """Makes the changes of a record in the context. Returns the warnings about them."""
+    def apply(self, record: dict[str, Any], differ: Callable[[str, str], object] | None = None) -> list[str]:
+        """Makes the changes of a record in the context. Returns the warnings about them.
+
+        `differ` is told the reason and the remedy if a replay finds the context other than the first run.
+        """
         if record["call"] in self._applied:
             return []
         self._applied.add(record["call"])
@@ -127,6 +130,10 @@ class _Context:
         is_replay = record["call"] not in self._records
         conflicts = apply(record["changes"], self._value, self._unstored, is_replay=is_replay)
         self._known = Snapshot(self._value) if is_known else None
+        if conflicts and is_replay and differ is not None:
+            reason = f"the step {record['step']!r} has changed `{conflicts[0]}`, which is now missing or differs"
+            differ(reason, "declare a renamed field in `__renamed_fields__`, and make a context for each run")
+            conflicts = []
         return _warnings(record, conflicts)
 
     def _is_copy_usable(self) -> bool:

@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 from uuid import UUID
 
 from .._durable import values
-from .._durable.classes import class_at, is_model, path_of
+from .._durable.classes import class_at, is_model, is_record, past_of, path_of
 from .._durable.limits import RESULT_BYTES_MAX
 
 Change = dict[str, Any]
@@ -105,7 +105,7 @@ class _Node(NamedTuple):
 
 
 class _Unstored(Exception):
-    """The value existed only in the process that ran the tool."""
+    """The value existed only in the process that ran the tool, or its field is retired."""
 
 
 class _Writer:
@@ -164,6 +164,8 @@ class _Reader:
             read["items"] = [self._value(it) for it in stored["items"]]
         path = tuple(self._value(it) for it in stored["path"])
         target = reduce(_part, path, self._context)
+        if "key" in read:
+            read["key"] = _present_key(target, read["key"])
         if isinstance(target, IMMUTABLE) or isinstance(target, (list, deque)) != ("items" in stored):
             raise TypeError("the context has another shape")
         return path, target, {**stored, **read}
@@ -242,7 +244,17 @@ def _entries(parts: Any) -> Any:
 
 
 def _part(value: Any, key: Any) -> Any:
-    return value[key] if isinstance(value, (list, deque, tuple)) else _parts(value)[key]
+    return value[key] if isinstance(value, (list, deque, tuple)) else _parts(value)[_present_key(value, key)]
+
+
+def _present_key(value: Any, key: Any) -> Any:
+    """Follows what the class of a record says about the fields that a deploy has renamed or removed."""
+    if not is_record(type(value)):
+        return key
+    past = past_of(type(value))
+    if key in past.retired:
+        raise _Unstored
+    return past.renamed.get(key, key)
 
 
 def _copied(value: Any, copies: dict[int, Any], is_data: bool) -> Any:

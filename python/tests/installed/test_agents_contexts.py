@@ -94,6 +94,25 @@ class Changes(TestCase):
                 self.assertEqual(warnings_of(context, records) + warnings_of(_Context(replay), records), [])
                 self.assertEqual((first, replay), (expected, expected), f"seed {seed}")
 
+    def test_a_replay_follows_renamed_fields_and_reports_those_that_are_not_declared(self):
+        @dataclass
+        class Later:
+            basket: list = field(default_factory=list)
+            total: int = 0
+
+        class Declared(Later):
+            __renamed_fields__ = {"cart": "basket", "count": "total"}  # noqa: RUF012
+
+        def tool(shop):
+            shop.cart.append("tea")
+            shop.count = 1
+
+        (stored,), differ = record(_Context(Shop()), 1, tool), mock.Mock()
+        _Context(declared := Declared()).apply(stored, differ)
+        self.assertEqual((vars(declared), differ.called), ({"basket": ["tea"], "total": 1}, False))
+        _Context(Later()).apply(stored, differ)
+        self.assertIn("has changed `context.cart`, which is now missing", differ.call_args[0][0])
+
     def test_results_that_arrive_in_another_order_make_each_change_once(self):
         """AC-3."""
         context = _Context(shop := Shop())

@@ -85,8 +85,8 @@ def delayed_sales(shops):
 
 def plain_computation(sales):
     results, rolled = [], defaultdict(list)
-    for shop, own in groupby(sorted(sales, key=lambda it: it["shop"]), lambda it: it["shop"]):
-        own, visits = list(own), []
+    for shop, same in groupby(sorted(sales, key=lambda it: it["shop"]), lambda it: it["shop"]):
+        own, visits = list(same), []
         for sale in own:
             if not visits or sale["t"] - visits[-1][-1]["t"] >= 7:
                 visits.append([])

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::memory::{MemoryTable, Topic};
-use crate::support::{NAME, Sale, run, sales, start, status_when};
+use crate::support::{NAME, Sale, finish, journal, run, sales, start, status_when};
 
 const SPAN: Millis = 10;
 const GAP: Millis = 7;
@@ -196,20 +196,28 @@ async fn a_window_that_has_expired_with_its_key_is_not_sent_again_with_a_part_of
     assert_eq!(out.rows::<(Millis, u64, u32)>(), [(0, 1, 0), (30, 1, 0)]);
 }
 
+/// The fixture has a closed window of a forgotten key, and a late event for it that waits.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_event_that_waits_during_a_restart_keeps_its_own_time() {
-    let (topic, out, folder) =
-        (Topic::new(2), MemoryTable::new("out"), tempfile::tempdir().unwrap());
-    let stream = || sales(&topic).by::<Forgetful<MINUTE>>(|it| it.1.clone()).write(out.sink());
-    // The second partition holds the watermark back.
+async fn a_late_event_that_waits_during_a_restart_keeps_its_own_time_in_the_third_format() {
+    let (topic, [first, second]) = (Topic::new(2), [(); 2].map(|()| tempfile::tempdir().unwrap()));
+    let counts = || sales(&topic).by::<Forgetful<MINUTE>>(|it| it.1.clone());
     topic.push(0, [(1, "a", 0), (30, "b", 0), (2, "a", 0)]);
+    // This partition holds the watermark back.
     topic.push(1, [(29, "c", 0)]);
-    let node = start(folder.path(), stream()).await;
-    status_when(&node, |status| status.late == 1).await;
+    let node = start(first.path(), counts().checkpoint_interval(Duration::ZERO)).await;
+    status_when(&node, |status| status.records == 4).await;
     node.stop().await;
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-3.sqlite");
+    if std::env::var_os("MOBULA_WRITE_FIXTURE").is_some() {
+        journal(first.path()).await.backup(fixture).await.unwrap();
+    }
+    std::fs::copy(fixture, second.path().join("journal.db")).unwrap();
     topic.close();
-    crate::support::finish(folder.path(), stream()).await;
-    assert!(out.rows::<(Millis, u64, u32)>().contains(&(0, 2, 1)));
+    for folder in [first, second] {
+        let out = MemoryTable::new("out");
+        finish(folder.path(), counts().write(out.sink())).await;
+        assert_eq!(out.rows::<(Millis, u64, u32)>(), [(20, 1, 0), (0, 2, 1), (30, 1, 0)]);
+    }
 }
 
 /// AT-2.
