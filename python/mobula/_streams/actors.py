@@ -8,6 +8,7 @@ from collections import deque
 from math import ceil
 from typing import Any
 
+from .._durable.classes import hints_of, name_of, past_of
 from .._durable.readers import Mismatch
 from .._durable.steps import FOREVER_MS, milliseconds
 from .events import encode_event
@@ -126,6 +127,13 @@ def keep_of(cls: type) -> int | None:
     if not (keep_ms := milliseconds(keep, "keep")):
         raise ValueError(f"`{cls.__name__}.keep` must be positive")
     return keep_ms
+
+
+def declared_fields(cls: type) -> dict[str, Any]:
+    """What `mobula check` compares with the class that is running."""
+    hints, past = hints_of(cls), past_of(cls)
+    types = {name: name_of(hints[name]) for name in field_names(cls)}
+    return {"types": types, "renamed": dict(past.renamed), "retired": sorted(past.retired)}
 
 
 def field_names(cls: type) -> set[str]:

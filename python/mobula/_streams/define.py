@@ -12,7 +12,7 @@ from .._runtime.env import Path
 from .._runtime.options import parse_bytes
 from .._serving.replica import public_methods
 from . import running
-from .actors import check_class, field_names, keep_of, kind_of
+from .actors import check_class, declared_fields, keep_of, kind_of
 from .handles import StreamHandle, StreamStatus
 from .parts import Function, Getter, Part, function_part, getter_part
 from .sinks import Sink, sink_spec
@@ -45,7 +45,7 @@ class Stream:
         stage = {"class": Part(Stage, cls), "kind": kind_of(cls), "keep": keep_of(cls)}
         is_fields = isinstance(key, tuple) and key and all(isinstance(it, str) for it in key)
         getter = key if is_fields else getter_part(cast(Getter, key), "by")
-        return self._add(by={"key": getter, "fields": sorted(field_names(cls)), **stage})
+        return self._add(by={"key": getter, "fields": declared_fields(cls), **stage})
 
     def map(self, function: Callable[[Any], Any]) -> Stream:
         """Replaces each event, and keeps its time."""

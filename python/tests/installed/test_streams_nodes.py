@@ -110,6 +110,14 @@ class Clusters(Nodes):
 
         eventually(lambda: shows(nodes=3, records=300, state="running"))
         self.assertEqual(cluster.python("import app; print(app.seen.start('1').result())")[0], "cards\n")
+        edited = (self.folder / "streams_app.py").read_text().replace("due: int = 0", "later: int = 0")
+        (self.folder / "new").mkdir()
+        (self.folder / "new/streams_app.py").write_text(edited.replace("events: int", "events: float"))
+        shutil.copy(self.folder / "app.py", self.folder / "new")
+        check = ["mobula", "check", "--accept=gained", "--", "mobula", "node", "--app=new/app.py"]
+        refused, unchecked = cluster.run(*check)[0].splitlines()
+        self.assertRegex(refused, "refused: stream cards: .* card has lost `due` and gained `later`")
+        self.assertRegex(unchecked, "unchecked: stream cards: shop.events was int and is float")
         poison = {"time": 3_000, "card": "poison", "is_poison": True}
         append(self.folder / "in.jsonl", [poison, *self.events[300:400]])
         eventually(lambda: shows(state="stuck"))

@@ -14,8 +14,9 @@ use super::steps::{Getter, Purpose, Steps, Unskipped};
 use crate::define::Stream;
 use crate::graph::Graph;
 use crate::status::SetAside;
-use crate::steps::Step;
+
 use crate::steps::plain::{branch, each};
+use crate::steps::{Fields, Step};
 use crate::time::Millis;
 use crate::windows::Lateness;
 
@@ -32,7 +33,7 @@ enum StreamCall {
         key: Getter,
         class: usize,
         kind: String,
-        fields: Vec<String>,
+        fields: Fields,
         keep: Option<Millis>,
     },
     Map(Getter),

@@ -21,7 +21,7 @@ use crate::format::{Shards, StoredKey, Tick};
 use crate::steps::keyed::StageName;
 use crate::steps::scope::{SKIPPED, text_if_unrecorded};
 use crate::steps::table::{Occasion, State, StateTable};
-use crate::steps::{Form, Holdings, Keyed, Scope, Stage, keyed};
+use crate::steps::{Fields, Form, Holdings, Keyed, Scope, Stage, keyed};
 use crate::time::Millis;
 use crate::windows::{Lateness, Origin};
 
@@ -30,7 +30,7 @@ pub(super) struct Class {
     pub(super) code: Arc<Code>,
     pub(super) number: usize,
     pub(super) kind: String,
-    pub(super) fields: Vec<String>,
+    pub(super) fields: Fields,
     pub(super) keep: Option<Millis>,
 }
 
@@ -82,7 +82,11 @@ impl Keyed for Class {
     }
 
     fn fields(&self) -> Vec<String> {
-        self.fields.clone()
+        self.fields.types.keys().cloned().collect()
+    }
+
+    fn declared_fields(&self) -> Option<Fields> {
+        Some(self.fields.clone())
     }
 
     fn split(&self, batch: Batch, workers: usize, scope: &mut Scope) -> Vec<Batch> {

@@ -1,5 +1,6 @@
 //! The part of a node that runs streams.
 
+mod check;
 mod handle;
 mod hosted;
 #[cfg(feature = "serve")]
@@ -14,6 +15,7 @@ use futures::future::join_all;
 use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, SpawnBoxed};
 use mobula_net::Verb;
+use mobula_node::check::{Description, Finding};
 use mobula_node::{Extension, NoNode, Node, NodeBuilder, StatusTable, WeakNode};
 use tokio::runtime::Handle;
 
@@ -137,6 +139,19 @@ impl Extension for Streams {
             .iter()
             .filter(|status| status.name == name)
             .flat_map(tables::details)
+            .collect()
+    }
+
+    fn describe(&self, program: &mut Description) {
+        self.hosted
+            .iter()
+            .for_each(|it| check::describe(&it.shared.name, &it.shared.graph, program));
+    }
+
+    async fn findings(&self, running: &Description) -> Vec<Finding> {
+        self.hosted
+            .iter()
+            .flat_map(|it| check::findings(&it.shared.name, &it.shared.graph, running))
             .collect()
     }
 

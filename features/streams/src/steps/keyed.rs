@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use mobula_actors::Wire;
+use mobula_node::check::Description;
 use mobula_node::keys::check_key;
 
 use super::actors::KeyedActors;
@@ -30,6 +31,10 @@ impl<A: StreamActor> Keyed for ByKey<A> {
     fn fields(&self) -> Vec<String> {
         let state = serde_json::to_value(A::default()).unwrap_or_default();
         state.as_object().into_iter().flat_map(|fields| fields.keys().cloned()).collect()
+    }
+
+    fn describe(&self, subject: &str, program: &mut Description) {
+        program.stored::<A>(subject);
     }
 
     fn split(&self, batch: Batch, workers: usize, scope: &mut Scope) -> Vec<Batch> {

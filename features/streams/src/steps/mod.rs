@@ -11,7 +11,10 @@ pub(crate) mod served;
 pub(crate) mod table;
 pub(crate) mod watch;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
+use mobula_node::check::Description;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::scope::{Refusal, Remark, Scope};
@@ -35,6 +38,12 @@ pub(crate) trait Keyed: Send + Sync {
     fn kind(&self) -> &str;
     /// Returns the names of the fields of its state. Old code would drop a new field of a key that it gets.
     fn fields(&self) -> Vec<String>;
+    /// Adds the type of a state in Rust.
+    fn describe(&self, _subject: &str, _program: &mut Description) {}
+    /// Returns the fields of a state in Python.
+    fn declared_fields(&self) -> Option<Fields> {
+        None
+    }
     /// Divides its input among the workers, and sets events with an invalid key aside.
     fn split(&self, batch: Batch, workers: usize, scope: &mut Scope) -> Vec<Batch>;
     /// Decodes input from another node.
@@ -75,6 +84,15 @@ pub(crate) trait Stage: Send {
         scope: &'a mut Scope,
     ) -> Work<'a, Option<Bytes>>;
     fn holdings(&self) -> Holdings;
+}
+
+/// The fields of a class in Python, and what it says about its earlier versions.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Fields {
+    /// The annotation of each.
+    pub(crate) types: BTreeMap<String, String>,
+    pub(crate) renamed: BTreeMap<String, String>,
+    pub(crate) retired: Vec<String>,
 }
 
 /// What a read returns.

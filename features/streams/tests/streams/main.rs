@@ -1,6 +1,8 @@
 //! Streams from end to end, with a source and a sink that the tests control.
 
 mod bank;
+#[cfg(feature = "postgres")]
+mod changes;
 mod cluster;
 mod deploys;
 mod files;

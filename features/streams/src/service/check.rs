@@ -1,0 +1,103 @@
+//! Says what a new definition would do to the state of a running stream, for `mobula check`.
+
+use std::collections::BTreeMap;
+
+use mobula_node::check::{Description, Effect, Finding};
+use serde::{Deserialize, Serialize};
+
+use crate::graph::Graph;
+use crate::steps::Fields;
+
+/// What a version states about a stream. Later releases read it, so fields may only be added.
+#[derive(Serialize, Deserialize)]
+struct Outline {
+    sources: Vec<String>,
+    /// By kind. The types of states in Rust are compared like all stored types, and have no fields here.
+    stages: BTreeMap<String, Option<Fields>>,
+}
+
+pub(super) fn describe(stream: &str, graph: &Graph, program: &mut Description) {
+    for stage in &graph.stages {
+        stage.describe(&subject(stream, stage.kind()), program);
+    }
+    program.state(&fact(stream), &serde_json::to_string(&Outline::of(graph)).unwrap_or_default());
+}
+
+pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Vec<Finding> {
+    let old = running.fact(&fact(stream)).and_then(|json| serde_json::from_str(json).ok());
+    let Some(Outline { sources, stages }) = old else { return Vec::new() };
+    let (new, mut findings) = (Outline::of(graph), Vec::new());
+    let mut find = |effect, text: String| findings.push(Finding::new(effect, fact(stream), text));
+    match new.sources.strip_prefix(&*sources) {
+        Some([]) => {}
+        Some(added) => find(
+            Effect::Changed,
+            format!("it also reads {}, whose old events are late", added.join(", ")),
+        ),
+        None => find(
+            Effect::Refused,
+            format!(
+                "it would be stuck if it has read {}: merge new sources after the old ones",
+                sources.join(", ")
+            ),
+        ),
+    }
+    for (kind, _) in
+        stages.iter().filter(|(kind, it)| it.is_some() && !new.stages.contains_key(*kind))
+    {
+        find(Effect::Lost, format!("it would be stuck until `accept` deletes the state of {kind}"));
+    }
+    for (kind, fields) in &new.stages {
+        match (stages.get(kind), fields) {
+            (None, _) => find(Effect::Changed, format!("the stage {kind} begins empty")),
+            (Some(Some(old)), Some(new)) => compare(kind, old, new, &mut find),
+            (Some(None), None) => {}
+            (Some(_), _) => {
+                find(Effect::Refused, format!("{kind} cannot read a state from another language"))
+            }
+        }
+    }
+    findings
+}
+
+fn compare(kind: &str, old: &Fields, new: &Fields, find: &mut impl FnMut(Effect, String)) {
+    let present = |name: &String| new.renamed.get(name).unwrap_or(name).clone();
+    let kept = old.types.iter().filter(|(name, _)| !new.retired.contains(name));
+    let kept: BTreeMap<_, _> = kept.map(|(name, its_type)| (present(name), its_type)).collect();
+    let gone = kept.keys().find(|name| !new.types.contains_key(*name));
+    for (name, its_type) in &new.types {
+        match (kept.get(name), gone) {
+            (None, Some(gone)) => find(
+                Effect::Refused,
+                format!(
+                    "it would be stuck, since {kind} has lost `{gone}` and gained `{name}`: declare `__renamed_fields__` or `__retired_fields__`"
+                ),
+            ),
+            (None, None) => {
+                find(Effect::Changed, format!("{kind}.{name} begins with its default in each key"))
+            }
+            (Some(&former), _) if former != its_type => find(
+                Effect::Unchecked,
+                format!(
+                    "{kind}.{name} was {former} and is {its_type}: it would be stuck at a stored value that does not fit"
+                ),
+            ),
+            (Some(_), _) => {}
+        }
+    }
+}
+
+impl Outline {
+    fn of(graph: &Graph) -> Self {
+        let stages = graph.stages.iter().map(|it| (it.kind().to_owned(), it.declared_fields()));
+        Self { sources: graph.source_names(), stages: stages.collect() }
+    }
+}
+
+fn fact(stream: &str) -> String {
+    format!("stream {stream}")
+}
+
+fn subject(stream: &str, kind: &str) -> String {
+    format!("{kind} in the stream {stream}")
+}
