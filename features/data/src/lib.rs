@@ -63,6 +63,8 @@ pub use listing::Pipelines;
 pub use models::{Embedder, EmbedderMsg, Model, Pooling};
 pub use pipeline::{Job, Pipeline, RowStream, read_parquet};
 pub use progress::{Activity, Progress, Report, StageProgress};
+#[doc(hidden)]
+pub use source::{CELLS_KEY, RowRun};
 
 #[cfg(feature = "fuzz")]
 #[doc(hidden)]

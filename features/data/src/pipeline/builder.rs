@@ -94,6 +94,7 @@ impl Pipeline {
             limit: None,
             piece_rows: None,
             samples_types: false,
+            locates_rows: false,
             observer: None,
         };
         Self { definition, mistake: None }

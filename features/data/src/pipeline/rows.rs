@@ -18,7 +18,7 @@ use crate::batch::Batch;
 use crate::control::Control;
 use crate::error::DataError;
 use crate::run::{Definition, Event, stream};
-use crate::source::chunks;
+use crate::source::{RowRun, chunks};
 use crate::widening;
 
 /// These run the pipeline without a folder, so nothing continues after a crash. The first bad row is an error,
@@ -72,6 +72,13 @@ impl Pipeline {
         RowStream::new(self.clone(), None, node)
     }
 
+    /// Like [`stream`](Self::stream), but with [`RowStream::take_places`]. It is for pipelines without stages.
+    #[doc(hidden)]
+    pub fn stream_with_places(mut self, node: &Node) -> RowStream {
+        self.definition.locates_rows = true;
+        RowStream::new(self, None, node)
+    }
+
     /// Like [`stream`](Self::stream), but all batches except the last have so many rows.
     pub fn stream_batches(&self, rows: usize, node: &Node) -> RowStream {
         RowStream::new(
@@ -90,6 +97,8 @@ pub struct RowStream {
     running: Option<BoxFuture<'static, Result<(), DataError>>>,
     failure: Option<DataError>,
     bad_rows: Vec<BadRow>,
+    notes: Vec<String>,
+    places: Vec<RowRun>,
 }
 
 impl RowStream {
@@ -106,13 +115,26 @@ impl RowStream {
         std::mem::take(&mut self.bad_rows)
     }
 
+    /// Takes the notes since the last call. They name the files that are left out and what was guessed about
+    /// the input, and arrive before the first batch.
+    pub fn take_notes(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.notes)
+    }
+
+    /// Takes the places of further rows, in their order. They arrive no later than those rows.
+    #[doc(hidden)]
+    pub fn take_places(&mut self) -> Vec<RowRun> {
+        std::mem::take(&mut self.places)
+    }
+
     fn new(pipeline: Pipeline, batch_rows: Option<usize>, node: &Node) -> Self {
         let (sender, events) = mpsc::channel(2);
         let (running, failure) = match pipeline.checked() {
             Ok(definition) => (Some(stream::rows(definition, batch_rows, sender, node)), None),
             Err(mistake) => (None, Some(mistake)),
         };
-        Self { events, running, failure, bad_rows: Vec::new() }
+        let (bad_rows, notes, places) = Default::default();
+        Self { events, running, failure, bad_rows, notes, places }
     }
 
     pub(crate) fn poll_event(
@@ -142,7 +164,11 @@ impl Stream for RowStream {
                     tracing::warn!(target: "mobula::data", "skipped {row}");
                     self.bad_rows.push(row);
                 }
-                Some(Event::Note(note)) => tracing::warn!(target: "mobula::data", "{note}"),
+                Some(Event::Note(note)) => {
+                    tracing::warn!(target: "mobula::data", "{note}");
+                    self.notes.push(note);
+                }
+                Some(Event::Places(runs)) => self.places.extend(runs),
                 None => return Poll::Ready(None),
             }
         }

@@ -85,6 +85,13 @@ impl Pipeline {
         self.csv_option("keep_text", |it| it.types.push((column.into(), DataType::Utf8)))
     }
 
+    /// Detects no types, so that the program can apply its own. The columns without a stated type hold their
+    /// cells as JSON, and have [`CELLS_KEY`](crate::CELLS_KEY) in their metadata.
+    #[doc(hidden)]
+    pub fn keep_cells(self) -> Self {
+        self.csv_option("keep_cells", |it| it.keeps_cells = true)
+    }
+
     fn csv_option(self, name: &str, set: impl FnOnce(&mut TextOptions)) -> Self {
         let is_csv =
             matches!(self.definition.input.origin, Origin::Files { format: Format::Csv, .. });

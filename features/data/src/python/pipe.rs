@@ -34,6 +34,7 @@ impl Pipe {
                 Event::Rows(rows) => self.send_rows(&rows).await?,
                 Event::Bad(row) => self.send(b'W', format!("skipped {row}").as_bytes()).await?,
                 Event::Note(note) => self.send(b'W', note.as_bytes()).await?,
+                Event::Places(_) => {}
             }
         }
         Ok(())

@@ -9,13 +9,18 @@ use crate::bad::BadRow;
 use crate::control::Control;
 use crate::error::{DataError, Result};
 use crate::limits::NOTES_MAX;
-use crate::source::Outline;
+use crate::source::{Outline, RowRun};
 use crate::widening;
+
+/// A note names at most this many of the files that are left out.
+const NAMED_FILES_MAX: usize = 10;
 
 pub(crate) enum Event {
     Rows(RecordBatch),
     Bad(BadRow),
     Note(String),
+    /// Where the next rows are in the input.
+    Places(Vec<RowRun>),
 }
 
 /// Which of the waiting rows are sent.
@@ -70,10 +75,7 @@ impl<'a> Outlet<'a> {
             self.metadata = outline.metadata.clone();
             self.metadata.retain(|key, _| !key.starts_with("mobula."));
         }
-        let left_out = outline.left_out.first().map(|first| match outline.left_out.len() {
-            1 => format!("{first} is left out"),
-            files => format!("{files} files are left out, such as {first}"),
-        });
+        let left_out = left_out_note(&outline.left_out);
         let mut notes = left_out.iter().chain(&outline.notes).take(NOTES_MAX);
         notes.try_for_each(|note| self.send(Event::Note(note.clone())))
     }
@@ -128,4 +130,15 @@ impl<'a> Outlet<'a> {
         let Some(events) = &self.events else { return Ok(()) };
         self.control.block_on(events.send(event))?.map_err(|_| DataError::Stopped)
     }
+}
+
+fn left_out_note(files: &[String]) -> Option<String> {
+    let names = files[..files.len().min(NAMED_FILES_MAX)].join(", ");
+    let fact = match files.len() {
+        0 => return None,
+        1 => format!("{names} is left out"),
+        count @ ..=NAMED_FILES_MAX => format!("{count} files are left out: {names}"),
+        count => format!("{count} files are left out, such as {names}"),
+    };
+    Some(format!("{fact}; to read a file with another name, rename it or match it with a pattern"))
 }

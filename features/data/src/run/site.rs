@@ -27,6 +27,8 @@ pub(crate) struct Definition {
     pub(crate) limit: Option<u64>,
     pub(crate) piece_rows: Option<u64>,
     pub(crate) samples_types: bool,
+    /// Whether a stream tells where the rows of its input are.
+    pub(crate) locates_rows: bool,
     pub(crate) observer: Option<Observer>,
 }
 

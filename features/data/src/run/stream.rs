@@ -31,7 +31,7 @@ use crate::error::{DataError, Result};
 use crate::limits::FIRST_FAILURES_MAX;
 use crate::memory::{Account, bytes_of};
 use crate::output::Output;
-use crate::source::{Opened, ReadOptions, Source, StoredPlan};
+use crate::source::{Chunk, Opened, ReadOptions, Source, StoredPlan};
 use crate::stage::Stage;
 
 /// Up to this limit, one worker computes no more rows than it must.
@@ -272,6 +272,12 @@ impl Turn<'_, '_> {
 }
 
 impl Sink for Turn<'_, '_> {
+    fn begin_chunk(&mut self, chunk: &Chunk) {
+        if self.streaming.definition.locates_rows {
+            self.waiting.push(Event::Places(chunk.places()));
+        }
+    }
+
     fn write(&mut self, rows: &RecordBatch, account: &mut Account<'_>) -> Result<()> {
         self.bytes += bytes_of(rows);
         self.waiting.push(Event::Rows(rows.clone()));

@@ -15,10 +15,13 @@ use crate::bad::{BadRow, Failed};
 use crate::error::Result;
 use crate::limits::CALL_ROWS_DEFAULT;
 use crate::memory::{Account, added_bytes, bytes_of};
-use crate::source::Reader;
+use crate::source::{Chunk, Reader};
 
 /// Where the rows of one piece go.
 pub(super) trait Sink {
+    /// Is shown each chunk of the input before its rows are processed.
+    fn begin_chunk(&mut self, _chunk: &Chunk) {}
+
     fn write(&mut self, rows: &RecordBatch, account: &mut Account<'_>) -> Result<()>;
 
     fn write_bad(&mut self, failed: Failed) -> Result<()>;
@@ -114,6 +117,7 @@ impl<'a> Worker<'a> {
         self.unreported = taken;
         self.hold(bytes);
         self.set_aside(&chunk.bad)?;
+        self.sink.begin_chunk(&chunk);
         for (index, mut failed) in self.push(0, &chunk.rows, bytes + chunk.scratch_bytes)? {
             (failed.row.file, failed.row.row) = (chunk.place)(index);
             self.sink.write_bad(failed)?;

@@ -21,6 +21,7 @@ use arrow::datatypes::{Metadata, SchemaRef};
 
 pub(crate) use self::format::Format;
 pub(crate) use self::input::{Input, Opened, Origin, ReadOptions, StoredPlan};
+pub use self::text::CELLS_KEY;
 pub(crate) use self::text::TextOptions;
 #[cfg(feature = "fuzz")]
 pub(crate) use self::text::fuzz_json;
@@ -126,6 +127,15 @@ pub(crate) struct Chunk {
     pub(crate) scratch_bytes: usize,
 }
 
+/// Consecutive rows or lines of one file.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct RowRun {
+    pub file: String,
+    /// Their numbers, from 1.
+    pub rows: Range<u64>,
+}
+
 impl Chunk {
     fn new(rows: RecordBatch, place: impl Fn(usize) -> (String, u64) + 'static) -> Self {
         Self {
@@ -135,6 +145,18 @@ impl Chunk {
             place: Box::new(place),
             scratch_bytes: 0,
         }
+    }
+
+    /// Says where all of `rows` are.
+    pub(crate) fn places(&self) -> Vec<RowRun> {
+        let mut runs = Vec::<RowRun>::new();
+        for (file, row) in (0..self.rows.num_rows()).map(&self.place) {
+            match runs.last_mut() {
+                Some(run) if run.rows.end == row && run.file == file => run.rows.end += 1,
+                _ => runs.push(RowRun { file, rows: row..row + 1 }),
+            }
+        }
+        runs
     }
 
     /// How many rows of the input this covers.

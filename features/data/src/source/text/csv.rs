@@ -13,7 +13,7 @@ use mobula_tables::{Grid, Notation, Options, Segment, Segments, Table, TableErro
 use super::cells::{self, Kinds};
 use super::compression::Content;
 use super::scan::{Counted, Inspector, Scanned, scan};
-use super::{Converted, Rows, Syntax, TextOptions, bad_line};
+use super::{Converted, Rows, Syntax, TextOptions, bad_line, undecided};
 use crate::columns;
 use crate::error::{DataError, Result};
 use crate::rules::Rules;
@@ -139,6 +139,9 @@ fn schema(
         let earlier = listing.earlier_types.get(*name).map(Kinds::of).unwrap_or_default();
         let stated =
             options.types.iter().rfind(|(column, _)| column == *name).map(|it| it.1.clone());
+        if options.keeps_cells && stated.is_none() {
+            return undecided::field(name);
+        }
         Field::new(
             *name,
             stated.unwrap_or_else(|| kinds.merge(earlier).data_type(listing.rules)),
@@ -204,7 +207,13 @@ impl Rows for CsvRows<'_> {
             cells::convert(cells.clone(), kind, self.csv.rules).map(|column| (cells, column))
         };
         for field in schema.fields() {
-            columns.push(convert(field.name(), field.data_type())?.1);
+            columns.push(if undecided::is_field(field) {
+                undecided::column(
+                    self.grid.column(self.head.positions[field.name()], range.clone()),
+                )
+            } else {
+                convert(field.name(), field.data_type())?.1
+            });
         }
         // The same rows are bad whichever columns are wanted.
         for (name, kind) in &self.csv.stated {

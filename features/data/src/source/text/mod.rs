@@ -11,6 +11,7 @@ mod json_flat;
 mod json_kind;
 pub(super) mod lines;
 mod scan;
+mod undecided;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use self::compression::Content;
 #[cfg(feature = "fuzz")]
 pub(crate) use self::json::fuzz as fuzz_json;
 use self::scan::{Counted, Scanned};
+pub use self::undecided::CELLS_KEY;
 use super::listing::Listing;
 use super::{Block, BlockIndex, Chunk, Outline, Reader, Source};
 use crate::bad::BadRow;
@@ -38,6 +40,8 @@ pub(crate) struct TextOptions {
     pub(crate) table: Options,
     pub(crate) names: Option<Vec<String>>,
     pub(crate) types: Vec<(String, DataType)>,
+    /// Whether the columns without a stated type are left [`undecided`].
+    pub(crate) keeps_cells: bool,
 }
 
 impl TextOptions {
