@@ -23,6 +23,7 @@
 mod annotations;
 mod bad;
 mod batch;
+mod categories;
 mod columns;
 #[cfg(feature = "cli")]
 pub mod command;

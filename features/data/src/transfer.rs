@@ -2,7 +2,6 @@
 
 use arrow::array::RecordBatch;
 use arrow::buffer::Buffer;
-use arrow::compute::concat_batches;
 use arrow::error::ArrowError;
 use arrow::ipc::reader::StreamDecoder;
 use arrow::ipc::writer::StreamWriter;
@@ -66,7 +65,7 @@ pub(crate) fn from_ipc(bytes: Bytes) -> Result<RecordBatch, Fault> {
     }
     decoder.finish()?;
     let schema = decoder.schema().ok_or_else(|| Fault::new("the batch has no schema"))?;
-    Ok(concat_batches(&schema, &batches)?)
+    Ok(crate::categories::concat(&schema, &batches)?)
 }
 
 /// Waits for the object store from synchronous code. Tokio does not allow that on a thread that

@@ -9,11 +9,12 @@ use arrow::array::{
     Array, ArrayRef, AsArray, FixedSizeListArray, GenericListArray, OffsetSizeTrait, RecordBatch,
     RecordBatchOptions, StructArray, new_null_array,
 };
-use arrow::compute::{CastOptions, cast_with_options, concat_batches};
+use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use serde::Deserialize;
 
+use crate::categories;
 use crate::columns::check_exact;
 
 const EXTENSION_KEY: &str = "ARROW:extension:name";
@@ -52,7 +53,7 @@ pub(crate) fn concat(batches: &[RecordBatch]) -> Result<RecordBatch, String> {
         batches.iter().try_fold(batches[0].schema(), |all, it| widened(&all, it.schema_ref()))?;
     let batches =
         batches.iter().map(|rows| convert(rows, &schema)).collect::<Result<Vec<_>, _>>()?;
-    concat_batches(&schema, &batches).map_err(|cause| cause.to_string())
+    categories::concat(&schema, &batches).map_err(|cause| cause.to_string())
 }
 
 /// The error is the name of a field whose types have nothing in common.

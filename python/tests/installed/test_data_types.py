@@ -123,11 +123,39 @@ class RoundTrips(TestCase):
         for file, parts in self.copies(write):
             pd.testing.assert_frame_equal(pd.read_parquet(parts), pd.read_parquet(file))
 
-    def test_ordered_categories_do_not_get_a_wrong_order(self):
-        sizes = pd.DataFrame({"size": pd.Categorical(["large", "small"], ["small", "large"], ordered=True)})
-        self.assertIn("`size` lose their order", str(mobula.from_pandas(sizes).write_parquet(self.folder)))
-        found = pd.read_parquet(self.folder)["size"]
-        self.assertEqual((found.tolist(), found.cat.ordered), (["large", "small"], False))
+    def test_ordered_categories_keep_their_order_and_their_unused_values(self):
+        sizes = pd.CategoricalDtype(["small", "unused", "medium", "large", "huge"], ordered=True)
+        values = ["huge", None, "small", "large", "medium"] * 4_000
+        frame = pd.DataFrame({"id": range(len(values)), "size": pd.Series(values, dtype=sizes)})
+        frame.to_parquet(self.folder / "in.parquet", row_group_size=7_000)
+        rows = mobula.read_parquet(self.folder / "in.parquet")
+        pipelines = [rows, rows.shuffle(1).map(lambda it: it.to_pandas(), rows=3_000).map_rows(lambda it: it)]
+        pipelines.append(mobula.sql("select * from t order by id desc", t=rows))
+        for number, pipeline in enumerate(pipelines):
+            self.assertEqual(pipeline.write_parquet(self.folder / str(number)).notes, [])
+            written = mobula.read_parquet(self.folder / str(number)).shuffle(2).to_pandas()
+            for found in pd.read_parquet(self.folder / str(number)), written:
+                pd.testing.assert_frame_equal(found.sort_values("id", ignore_index=True), frame)
+
+    def test_an_order_that_cannot_be_kept_is_named(self):
+        numbers = mobula.from_pandas(pd.DataFrame({"n": pd.Categorical([1, 2], [2, 1], ordered=True)}))
+        self.assertIn("`n` lose their order", str(numbers.write_parquet(self.folder / "a")))
+        own = numbers.map(lambda it: {"s": pd.Categorical([str(it["n"][0])], ordered=True)}, rows=1)
+        self.assertIn("`s` differ between batches", str(own.write_parquet(self.folder / "b")))
+        ranked = mobula.sql("select * from t order by n", t=numbers)
+        self.assertIn("compares the categories of `n`", str(ranked.write_parquet(self.folder / "c")))
+
+    def test_footers_without_a_count_of_rows_or_without_repetitions(self):
+        table = pa.table({"n": [1, 2, 3]}, pa.schema([pa.field("n", pa.int64(), nullable=False)]))
+        pq.write_table(table, self.folder / "a.parquet", store_schema=False)
+        content = (self.folder / "a.parquet").read_bytes()
+        start = len(content) - 8 - int.from_bytes(content[-8:-4], "little")
+        for right, flawed in (b"\x16\x06\x19\x1c", b"\x16\x00\x19\x1c"), (b"\x25\x00\x18\x01n", b"\x38\x01n"):
+            self.assertEqual(content[start:].count(right), 1)
+            footer = content[start:-8].replace(right, flawed)
+            tail = len(footer).to_bytes(4, "little") + b"PAR1"
+            (self.folder / "a.parquet").write_bytes(content[:start] + footer + tail)
+            self.assertEqual(mobula.read_parquet(self.folder).to_arrow().to_pydict(), {"n": [1, 2, 3]})
 
     def test_polars(self):
         def write(table, file):

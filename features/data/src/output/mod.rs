@@ -12,6 +12,7 @@
 mod export;
 mod files;
 mod layout;
+mod ordered;
 mod parquet;
 mod part;
 mod partitioned;
@@ -32,7 +33,7 @@ pub(crate) use self::export::{check_rows, settle};
 pub(crate) use self::layout::QUERY_PREFIX;
 pub(crate) use self::layout::{BAD, Layout, PARQUET_EXTENSIONS, PLAN, SUCCESS, is_marker};
 use self::layout::{CLEARING, MIXED, PIECES, is_data, is_scratch, plan_name};
-pub(crate) use self::parquet::{ParquetWriter, decoded_bytes, storable, unordered};
+pub(crate) use self::parquet::{ParquetWriter, decoded_bytes, storable};
 pub(crate) use self::part::{Part, Summary, common_schema};
 pub(crate) use self::partitioned::{NULL_PARTITION, PARTITIONS_KEY};
 #[cfg(feature = "models")]

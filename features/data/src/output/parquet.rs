@@ -1,19 +1,24 @@
 //! Writes and reads back Parquet with a bounded buffer.
 
+use std::sync::Arc;
+
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Metadata, Schema, SchemaRef, TimeUnit};
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use bytes::Bytes;
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
 use parquet::basic::{Compression, ConvertedType, Encoding, Type};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::{ColumnChunkMetaData, KeyValue, RowGroupMetaData};
 use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
-use parquet::file::reader::ChunkReader;
+use parquet::file::reader::{ChunkReader, Length};
 use parquet::schema::types::ColumnDescPtr;
 use tempfile::NamedTempFile;
 
+use super::ordered::OrderedWriter;
 use crate::annotations::Annotations;
+use crate::categories::{is_ordered_text, ordered_only_if};
 use crate::columns::map_leaves;
 use crate::limits::BATCH_ROWS_MAX;
 use crate::storage::evict;
@@ -25,9 +30,14 @@ const ROW_GROUP_BYTES_MAX: usize = 32 << 20;
 const DICTIONARY_BYTES: usize = 128 << 10;
 
 pub(crate) struct ParquetWriter {
-    writer: ArrowWriter<NamedTempFile>,
+    writer: Writer,
     schema: SchemaRef,
     buffer_bytes: usize,
+}
+
+enum Writer {
+    Plain(Box<ArrowWriter<NamedTempFile>>),
+    Ordered(Box<OrderedWriter>),
 }
 
 impl ParquetWriter {
@@ -48,7 +58,12 @@ impl ParquetWriter {
             .with_properties(stored.columns().iter().fold(defaults, tune).build())
             .with_skip_arrow_metadata(annotations.are_complete)
             .with_parquet_schema(stored);
-        let writer = ArrowWriter::try_new_with_options(file, schema.clone(), options)?;
+        let claimed = ordered_only_if(schema, is_ordered_text);
+        let writer = ArrowWriter::try_new_with_options(file, claimed, options)?;
+        let writer = match schema.fields().iter().any(|field| is_ordered_text(field)) {
+            true => Writer::Ordered(OrderedWriter::new(writer, schema)?.into()),
+            false => Writer::Plain(writer.into()),
+        };
         Ok(Self {
             writer,
             schema: schema.clone(),
@@ -57,8 +72,11 @@ impl ParquetWriter {
     }
 
     pub(crate) fn write(&mut self, rows: &RecordBatch) -> Result<()> {
-        self.writer
-            .write(&widening::convert(rows, &self.schema).map_err(ParquetError::General)?)?;
+        let rows = widening::convert(rows, &self.schema).map_err(ParquetError::General)?;
+        match &mut self.writer {
+            Writer::Plain(writer) => writer.write(&rows)?,
+            Writer::Ordered(writer) => writer.write(&rows)?,
+        }
         if self.buffered_bytes() >= self.buffer_bytes {
             self.flush()?;
         }
@@ -67,7 +85,12 @@ impl ParquetWriter {
 
     /// Ends the row group.
     pub(super) fn flush(&mut self) -> Result<()> {
-        self.writer.flush().inspect(|()| evict(self.writer.inner().as_file()))
+        match &mut self.writer {
+            Writer::Plain(writer) => writer.flush().inspect(|()| evict(writer.inner().as_file())),
+            Writer::Ordered(writer) => {
+                writer.flush().inspect(|()| evict(writer.file.inner().as_file()))
+            }
+        }
     }
 
     pub(super) fn schema(&self) -> &SchemaRef {
@@ -75,14 +98,21 @@ impl ParquetWriter {
     }
 
     pub(crate) fn buffered_bytes(&self) -> usize {
-        self.writer.memory_size()
+        match &self.writer {
+            Writer::Plain(writer) => writer.memory_size(),
+            Writer::Ordered(writer) => writer.memory_size(),
+        }
     }
 
-    pub(crate) fn finish(mut self, metadata: Option<KeyValue>) -> Result<NamedTempFile> {
+    pub(crate) fn finish(self, metadata: Option<KeyValue>) -> Result<NamedTempFile> {
+        let mut file = match self.writer {
+            Writer::Plain(writer) => writer.into_serialized_writer()?.0,
+            Writer::Ordered(mut writer) => writer.flush().map(|()| writer.file)?,
+        };
         if let Some(metadata) = metadata {
-            self.writer.append_key_value_metadata(metadata);
+            file.append_key_value_metadata(metadata);
         }
-        self.writer.into_inner()
+        file.into_inner()
     }
 }
 
@@ -90,11 +120,45 @@ impl ParquetWriter {
 pub(super) fn batches(
     file: impl ChunkReader + 'static,
 ) -> Result<impl Iterator<Item = Result<RecordBatch>>> {
-    let reader = ParquetRecordBatchReaderBuilder::try_new(file)?;
-    let groups = reader.metadata().row_groups().iter();
+    let footer = ArrowReaderMetadata::load(&file, Default::default())?;
+    let file = Arc::new(file);
+    let groups = footer.metadata().row_groups().iter();
     let row_bytes = groups.map(|group| decoded_bytes(group) / group.num_rows().max(1) as u64).max();
     let rows = (READ_BYTES / row_bytes.unwrap_or(0).max(1)) as usize;
-    Ok(reader.with_batch_size(rows.clamp(1, BATCH_ROWS_MAX)).build()?.map(|rows| Ok(rows?)))
+    let groups = 0..footer.metadata().num_row_groups();
+    let read = move |group| {
+        let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(
+            Shared(file.clone()),
+            footer.clone(),
+        );
+        reader.with_row_groups(vec![group]).with_batch_size(rows.clamp(1, BATCH_ROWS_MAX)).build()
+    };
+    // A batch from two row groups would get a new dictionary, and lose the order of its categories.
+    Ok(groups.map(read).flat_map(|reader| {
+        let (batches, failure) = reader.map_or_else(|it| (None, Some(it)), |it| (Some(it), None));
+        batches.into_iter().flatten().map(|rows| Ok(rows?)).chain(failure.map(Err))
+    }))
+}
+
+/// A file that the readers of several row groups use in turn.
+struct Shared<F>(Arc<F>);
+
+impl<F: Length> Length for Shared<F> {
+    fn len(&self) -> u64 {
+        self.0.len()
+    }
+}
+
+impl<F: ChunkReader> ChunkReader for Shared<F> {
+    type T = F::T;
+
+    fn get_read(&self, start: u64) -> Result<F::T> {
+        self.0.get_read(start)
+    }
+
+    fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes> {
+        self.0.get_bytes(start, length)
+    }
 }
 
 /// Encoded columns can be far smaller than their values in memory.
@@ -118,13 +182,6 @@ pub(crate) fn storable(schema: &Schema, metadata: Metadata) -> SchemaRef {
         kind => kind.clone(),
     });
     Schema::new_with_metadata(fields, metadata).into()
-}
-
-/// The writer numbers categories as they appear, so it must not claim that this is their order.
-pub(crate) fn unordered(schema: &Schema) -> SchemaRef {
-    let fields =
-        schema.fields().iter().map(|field| field.as_ref().clone().with_dict_is_ordered(false));
-    Schema::new_with_metadata(fields.collect::<Vec<_>>(), schema.metadata().clone()).into()
 }
 
 /// By default the writer hashes every value into a dictionary, which is most of its time and pays only

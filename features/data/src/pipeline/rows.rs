@@ -5,7 +5,6 @@ use std::path::Path;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt};
@@ -19,7 +18,7 @@ use crate::control::Control;
 use crate::error::DataError;
 use crate::run::{Definition, Event, stream};
 use crate::source::{RowRun, chunks};
-use crate::widening;
+use crate::{categories, widening};
 
 /// These run the pipeline without a folder, so nothing continues after a crash. The first bad row is an error,
 /// unless [`bad_rows_max`](Pipeline::bad_rows_max) is set; skipped rows and guesses are then logged as warnings.
@@ -115,8 +114,8 @@ impl RowStream {
         std::mem::take(&mut self.bad_rows)
     }
 
-    /// Takes the notes since the last call. They name the files that are left out and what was guessed about
-    /// the input, and arrive before the first batch.
+    /// Takes the notes since the last call. Those that name the files that are left out, and what was
+    /// guessed about the input, arrive before the first batch.
     pub fn take_notes(&mut self) -> Vec<String> {
         std::mem::take(&mut self.notes)
     }
@@ -192,7 +191,8 @@ pub async fn read_parquet(path: impl AsRef<Path>) -> Result<Batch, DataError> {
         let source = input.source(&options, &control)?;
         let batches =
             chunks(&*source).map(|chunk| chunk.map(|it| it.rows)).collect::<Result<Vec<_>, _>>()?;
-        concat_batches(&source.outline().schema, &batches).map_err(|it| DataError::input(&path, it))
+        categories::concat(&source.outline().schema, &batches)
+            .map_err(|it| DataError::input(&path, it))
     });
     Ok(read.await.map_err(|cause| DataError::Thread(cause.to_string()))??.into())
 }

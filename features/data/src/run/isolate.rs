@@ -5,10 +5,11 @@
 use std::ops::Range;
 
 use arrow::array::{RecordBatch, UInt32Array};
-use arrow::compute::{concat_batches, take_record_batch};
+use arrow::compute::take_record_batch;
 
 use super::execution::Execution;
 use crate::bad::{BadRow, Failed};
+use crate::categories;
 use crate::error::Result;
 use crate::stage::outcomes::{self, RowOutcome};
 use crate::stage::{Outcome, Stage};
@@ -47,7 +48,7 @@ impl<'a> Applied<'a> {
             Some(schema) if !outputs.is_empty() => {
                 let converted: Result<Vec<_>, _> =
                     outputs.iter().map(|it| widening::convert(it, &schema)).collect();
-                concat_batches(&schema, &converted.map_err(|it| stage.error(it))?)
+                categories::concat(&schema, &converted.map_err(|it| stage.error(it))?)
                     .map_err(|it| stage.error(it))?
             }
             _ => input.slice(0, 0),

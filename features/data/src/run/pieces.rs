@@ -14,7 +14,7 @@ use super::worker::{Sink, Worker};
 use crate::bad::{BadRow, Failed};
 use crate::error::{DataError, Result};
 use crate::memory::Account;
-use crate::output::{Output, Part, Plan, Retries, Summary, storable, unordered};
+use crate::output::{Output, Part, Plan, Retries, Summary, storable};
 use crate::progress::Observer;
 use crate::rules::Rules;
 use crate::source::Source;
@@ -120,8 +120,7 @@ impl Pieces<'_> {
         };
         match self.plan.rules {
             Rules::FORMAT_1 => self.run.types.output(),
-            Rules::FORMAT_2 => storable(&self.run.types.output(), metadata),
-            _ => unordered(&storable(&self.run.types.output(), metadata)),
+            _ => storable(&self.run.types.output(), metadata),
         }
     }
 }

@@ -13,6 +13,8 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use arrow::datatypes::Schema;
+
 use super::claims::Claims;
 use super::cuts;
 use super::execution::Execution;
@@ -21,6 +23,7 @@ use super::pieces::{Feed, Pieces};
 use super::probe::{self, Probed, Sampling};
 use super::site::{Definition, Site};
 use super::types::Types;
+use crate::categories::{is_ordered, is_ordered_text};
 use crate::error::{DataError, Result};
 use crate::output::{Difference, Identity, Layout, Output, Plan, Summary, common_schema};
 use crate::progress;
@@ -171,7 +174,6 @@ impl<'a> Rounds<'a> {
             Some(probed) => probed,
             None => probe::sample(stages, &*source, sampling)?,
         };
-        self.note_ordered_categories(&probed);
         let types = Types::new(&probed, stages.len());
         self.include_earlier_types(&types, past)?;
         if let Some(last) = past.plans.last() {
@@ -198,7 +200,10 @@ impl<'a> Rounds<'a> {
         self.check_identity(&plan, &identity)?;
         self.check_schemas(&plan, &probed)?;
         self.mark_if_mixed(past.plans.iter().chain([&plan]), &identity, Some(&probed))?;
-        self.execute(&plan, Feed::Source(&*source, &skipped), &types, &options)
+        self.execute(&plan, Feed::Source(&*source, &skipped), &types, &options)?;
+        self.note_lost_orders(&probed, &types.output());
+        self.findings.borrow_mut().notes.extend(types.notes());
+        Ok(())
     }
 
     fn read_options(
@@ -213,12 +218,14 @@ impl<'a> Rounds<'a> {
         ReadOptions { rules, only_files, earlier_types, ..self.definition.options.clone() }
     }
 
-    fn note_ordered_categories(&self, probed: &Probed) {
+    /// The parts of an earlier release have no order either, and the later parts must agree with them.
+    fn note_lost_orders(&self, probed: &Probed, written: &Schema) {
+        let is_kept = |name| written.fields().find(name).is_some_and(|it| is_ordered_text(it.1));
         let fields = probed.output.fields().iter();
-        for field in fields.filter(|field| field.dict_is_ordered() == Some(true)) {
+        for field in fields.filter(|field| is_ordered(field) && !is_kept(field.name())) {
             let name = field.name();
             let note = format!(
-                "the categories of `{name}` lose their order; store their codes to keep it"
+                "the categories of `{name}` lose their order; make them text, or store their codes"
             );
             self.findings.borrow_mut().notes.push(note);
         }

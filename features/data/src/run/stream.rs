@@ -150,6 +150,7 @@ impl<'a> Streaming<'a> {
             types = self.pass(&open(None)?, outline.rows(), &stages)?;
         }
         let mut outlet = self.outlet.lock();
+        types.notes().into_iter().try_for_each(|note| outlet.send(Event::Note(note)))?;
         outlet.flush(Flush::All)?;
         if outlet.taken() == 0 {
             // An empty batch tells the program the columns.

@@ -8,6 +8,7 @@ use arrow::datatypes::{DataType, FieldRef, Fields, Int64Type, Schema, SchemaRef}
 use parking_lot::Mutex;
 
 use super::probe::Probed;
+use crate::categories::Watch;
 use crate::columns::{self, EXACT_MAX};
 use crate::output::MODEL_KEY;
 use crate::widening;
@@ -23,6 +24,7 @@ struct Step {
     schema: Option<SchemaRef>,
     /// The columns that have had integers which a float would round.
     long: BTreeSet<String>,
+    categories: Watch,
 }
 
 impl Types {
@@ -63,6 +65,15 @@ impl Types {
         self.after(self.steps.len() - 1).unwrap_or_else(|| self.guess.clone())
     }
 
+    pub(super) fn observe_input(&self, rows: &RecordBatch) {
+        self.steps[0].lock().categories.observe(rows);
+    }
+
+    /// Names the columns whose ordered categories have differed between batches.
+    pub(super) fn notes(&self) -> BTreeSet<String> {
+        self.steps.iter().flat_map(|step| Vec::from_iter(step.lock().categories.notes())).collect()
+    }
+
     /// Converts the output of a stage to its types, and widens those if it has to. Otherwise says why the
     /// rows do not fit.
     pub(super) fn fit(&self, stage: usize, rows: &RecordBatch) -> Result<RecordBatch, String> {
@@ -85,6 +96,7 @@ impl Types {
         let rows = widening::convert(rows, &schema)?;
         step.schema = Some(schema);
         step.long.extend(long);
+        step.categories.observe(&rows);
         Ok(rows)
     }
 }

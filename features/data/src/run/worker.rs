@@ -6,12 +6,12 @@
 use std::ops::Range;
 
 use arrow::array::RecordBatch;
-use arrow::compute::concat_batches;
 
 use super::execution::Execution;
 use super::isolate::{Applied, Indexed};
 use super::meter::Meter;
 use crate::bad::{BadRow, Failed};
+use crate::categories;
 use crate::error::Result;
 use crate::limits::CALL_ROWS_DEFAULT;
 use crate::memory::{Account, added_bytes, bytes_of};
@@ -92,7 +92,7 @@ impl<'a> Worker<'a> {
         group: &[(BadRow, RecordBatch)],
         bytes: usize,
     ) -> Result<()> {
-        let rows = concat_batches(group[0].1.schema_ref(), group.iter().map(|it| &it.1));
+        let rows = categories::concat(group[0].1.schema_ref(), group.iter().map(|it| &it.1));
         let rows = rows.map_err(|cause| self.run.stages[stage].error(cause))?;
         for (index, mut failed) in self.push(stage, &rows, bytes)? {
             (failed.row.file, failed.row.row) = (group[index].0.file.clone(), group[index].0.row);
@@ -118,6 +118,7 @@ impl<'a> Worker<'a> {
         self.hold(bytes);
         self.set_aside(&chunk.bad)?;
         self.sink.begin_chunk(&chunk);
+        self.run.types.observe_input(&chunk.rows);
         for (index, mut failed) in self.push(0, &chunk.rows, bytes + chunk.scratch_bytes)? {
             (failed.row.file, failed.row.row) = (chunk.place)(index);
             self.sink.write_bad(failed)?;

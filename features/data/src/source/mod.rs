@@ -2,6 +2,7 @@
 
 mod batches;
 mod files;
+mod footer;
 mod format;
 mod input;
 mod listing;

@@ -20,14 +20,15 @@ use parquet::file::serialized_reader::SerializedPageReader;
 use serde_json::Value;
 
 use super::listing::Listing;
-use super::{Block, BlockIndex, Chunk, Outline, Reader, Source};
+use super::{Block, BlockIndex, Chunk, Outline, Reader, Source, footer};
 use crate::annotations::{ANNOTATIONS_KEY, Annotations};
-use crate::columns;
+use crate::categories::{is_ordered_text, ordered_only_if};
 use crate::error::{DataError, Result, catch_panic};
 use crate::limits::BATCH_ROWS_MAX;
 use crate::output::{PARTITIONS_KEY, decoded_bytes};
 use crate::rules::Rules;
 use crate::storage::{OpenFile, Storage};
+use crate::{columns, widening};
 
 /// The usual size of a data page and a dictionary page together.
 const PAGES_BYTES: i64 = 2 << 20;
@@ -39,18 +40,21 @@ struct Files {
     /// The file of each block, and its row group there.
     groups: Vec<(usize, usize)>,
     rules: Rules,
+    /// Whether a file has INT96 or a flawed footer, which other readers would take differently.
     #[cfg_attr(not(feature = "sql"), expect(dead_code))]
-    has_int96: bool,
+    is_unusual: bool,
 }
 
 pub(super) fn open(listing: Listing) -> Result<Arc<dyn Source>> {
-    let (rules, has_int96, shared) = (listing.rules, AtomicBool::new(false), Mutex::new(None));
+    let (rules, is_unusual, shared) = (listing.rules, AtomicBool::new(false), Mutex::new(None));
     let footers = listing.scan(|file| {
-        let footer = footer(&file, rules)?;
-        has_int96.fetch_or(int96_columns(&footer).any(|it| it), Ordering::Relaxed);
+        let (footer, is_mended) = footer::load(&file)?;
+        let footer = with_far_times(footer, rules)?;
+        is_unusual.fetch_or(is_mended || int96_columns(&footer).any(|it| it), Ordering::Relaxed);
         keep_common(&mut shared.lock(), &metadata_of(&footer, rules));
         let blocks: Vec<_> = footer.metadata().row_groups().iter().map(block).collect();
-        Ok((columns::planned(footer.schema()).map_err(Fault::new)?, blocks))
+        let schema = ordered_only_if(footer.schema(), is_ordered_text);
+        Ok((columns::planned(&schema).map_err(Fault::new)?, blocks))
     })?;
     let (mut schema, mut blocks, mut groups) = (footers[0].0.clone(), Vec::new(), Vec::new());
     for (number, (file, (its_schema, its_blocks))) in listing.files.iter().zip(footers).enumerate()
@@ -67,16 +71,11 @@ pub(super) fn open(listing: Listing) -> Result<Arc<dyn Source>> {
     let (storage, index) = (listing.storage.clone(), BlockIndex::of(&blocks));
     let metadata = shared.into_inner().unwrap_or_default();
     let outline = Outline { metadata, ..listing.outline(schema, blocks) };
-    let has_int96 = has_int96.into_inner();
-    Ok(Arc::new(Files { outline, storage, index, groups, rules, has_int96 }))
+    let is_unusual = is_unusual.into_inner();
+    Ok(Arc::new(Files { outline, storage, index, groups, rules, is_unusual }))
 }
 
-fn footer(file: &OpenFile, rules: Rules) -> Result<ArrowReaderMetadata, Fault> {
-    let footer = ArrowReaderMetadata::load(file, ArrowReaderOptions::new()).map_err(|cause| {
-        Fault::new(format!(
-            "{cause}; if it is truncated or not Parquet, replace it or leave it out"
-        ))
-    })?;
+fn with_far_times(footer: ArrowReaderMetadata, rules: Rules) -> Result<ArrowReaderMetadata, Fault> {
     if rules < Rules::FORMAT_2 || has_arrow_schema(&footer) || !int96_columns(&footer).any(|it| it)
     {
         return Ok(footer);
@@ -194,7 +193,7 @@ impl Source for Files {
 
     #[cfg(feature = "sql")]
     fn is_plain_parquet(&self) -> bool {
-        !self.has_int96
+        !self.is_unusual
     }
 }
 
@@ -233,7 +232,10 @@ impl FileReader<'_> {
             .batches
             .next()
             .ok_or_else(|| Fault::new("it has fewer rows than its footer says"))??;
-        let batch = columns::conform(&batch, &self.columns).map_err(Fault::new)?;
+        // Schemas are equal whether or not they claim an order, so the batch may still have the file's claim.
+        let batch = columns::conform(&batch, &self.columns)
+            .and_then(|it| widening::convert(&it, &self.columns));
+        let batch = batch.map_err(Fault::new)?;
         cursor.rows.start += batch.num_rows() as u64;
         let scratch_bytes = cursor.pages_bytes;
         self.cursor = (!cursor.rows.is_empty()).then_some(cursor);
@@ -274,7 +276,7 @@ impl FileReader<'_> {
             return Ok((file.clone(), footer.clone()));
         }
         let file = self.source.storage.open(&self.source.outline.files[number])?;
-        let footer = footer(&file, self.source.rules)?;
+        let footer = with_far_times(footer::load(&file)?.0, self.source.rules)?;
         self.file = Some((number, file.clone(), footer.clone()));
         Ok((file, footer))
     }

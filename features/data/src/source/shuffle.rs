@@ -10,10 +10,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use arrow::compute::interleave_record_batch;
 use arrow::datatypes::SchemaRef;
 
 use super::{Block, BlockIndex, Chunk, Outline, Reader, Source};
+use crate::categories;
 use crate::error::{DataError, Result};
 use crate::limits::BATCH_ROWS_MAX;
 
@@ -138,7 +138,7 @@ impl Reader for WindowReader<'_> {
         }
         let chunks = window.chunks.clone();
         let batches: Vec<&RecordBatch> = chunks.iter().map(|chunk| &chunk.rows).collect();
-        let rows = interleave_record_batch(&batches, &good)
+        let rows = categories::interleave(&batches, &good)
             .map_err(|cause| DataError::Invalid(format!("cannot shuffle these rows: {cause}")))?;
         let scratch_bytes = chunks.iter().map(|chunk| chunk.bytes).sum::<usize>()
             + chunks.iter().map(|chunk| chunk.scratch_bytes).max().unwrap_or(0);

@@ -6,6 +6,7 @@
 //! An [`Engine`] runs the query: DataFusion is either part of this program (`embedded.rs`), or the
 //! Python package of the same name in a child process (`python/query.rs`).
 
+mod categories;
 #[cfg(feature = "sql")]
 mod embedded;
 pub(crate) mod engine;
@@ -59,12 +60,15 @@ impl Query {
             .collect();
         let description = format!("the query `{text}` over {}", names.join(", "));
         let left_out = tables.iter().flat_map(|(_, it)| it.outline().left_out.clone()).collect();
-        let notes = tables.iter().flat_map(|(_, it)| it.outline().notes.clone()).collect();
+        let mut notes: Vec<_> =
+            tables.iter().flat_map(|(_, it)| it.outline().notes.clone()).collect();
         let memory_bytes = options.memory_bytes as usize;
         let statement = Statement { text: text.into(), tables, memory_bytes };
         let schema =
             engine.schema(&statement, control).map_err(|cause| refusal(&statement, cause))?;
         let schema = columns::planned(&schema).map_err(failed)?;
+        notes.extend(categories::notes(text, &schema, &statement.tables));
+        let schema = categories::of_result(&schema, &statement.tables);
         Ok(Self {
             outline: Outline {
                 files,
@@ -148,6 +152,9 @@ impl Query {
         let (schema, buffer_bytes) = (&self.outline.schema, self.statement.memory_bytes / 32);
         let mut writer =
             ParquetWriter::new(output.draft()?, schema, buffer_bytes).map_err(failed)?;
+        for sample in categories::samples(schema, &self.statement.tables).map_err(Failure::Job)? {
+            writer.write(&sample).map_err(failed)?;
+        }
         let mut write = |rows: &RecordBatch| {
             writer.write(&columns::conform(rows, schema).map_err(failed)?).map_err(failed)
         };
