@@ -72,6 +72,10 @@ impl Detection<'_> {
         };
         match judge(row, &self.sample.below(at)) {
             Verdict::Header => Ok(Some(at)),
+            // Many programs quote all names, even if they are numbers, and only those values that need it.
+            _ if at == 0 && self.sample.quotes_only_first_row && row.iter().any(is_number) => {
+                Ok(Some(0))
+            }
             // What looked like a title has names for only some of the columns.
             Verdict::Data if at == 1 && rows[0].1.len() == *width => Ok(Some(0)),
             Verdict::Data => Ok(None),
@@ -222,6 +226,9 @@ impl Detection<'_> {
         if header_line.is_none() && self.options.header.is_none() {
             guesses.push("the first row is taken for data; set `header`".into());
         }
+        if skipped == 1 && self.options.header.is_none() && self.sample.rows[0].1.iter().eq(["0"]) {
+            guesses.push("the `0` in the first row is taken for a name; set `header`".into());
+        }
         guesses
     }
 }
@@ -247,6 +254,11 @@ fn decimal_guess(
         (separator == b',' && decimals == Decimals::Comma) || decimals == Decimals::LikelyComma;
     let cell = present().find(|it| is_doubtful && it.contains(','))?;
     Some(format!("{} in `{name}` is read as a fraction; set `decimal`", quoted(cell)))
+}
+
+/// A number that would need no quotes as a value.
+fn is_number(cell: &str) -> bool {
+    cell.parse().is_ok_and(f64::is_finite)
 }
 
 /// What a column is called, also if its header is empty.

@@ -9,6 +9,10 @@ use crate::number::{self, Decimals, NoNumber};
 use crate::records::filled;
 use crate::time;
 
+/// So many rows, with so many digits after the point, are taken for measurements.
+const MEASURED_ROWS: usize = 20;
+const MEASURED_DIGITS: usize = 6;
+
 /// A header has no numbers or dates, except for periods as in `country,2023,2024`.
 pub(crate) fn is_header(row: &StringRecord, below: &[&StringRecord]) -> bool {
     let values: Vec<_> = (0..row.len()).filter(|&at| is_value(&row[at])).collect();
@@ -33,6 +37,9 @@ pub(crate) enum Verdict {
 /// Numbers can name columns, as in `region,2022` or `team,0,1,2`. One sign of that is a doubt, and two are
 /// proof.
 pub(crate) fn judge(row: &StringRecord, below: &[&StringRecord]) -> Verdict {
+    if is_unnamed_series(row, below) || names_formats(row, below) {
+        return Verdict::Header;
+    }
     let values: Vec<_> = (0..row.len()).filter(|&at| is_value(&row[at])).collect();
     let is_name = |at| values.contains(&at) || is_word(&row[at]) || (at == 0 && row[at].is_empty());
     let are_names =
@@ -55,6 +62,39 @@ pub(crate) fn judge(row: &StringRecord, below: &[&StringRecord]) -> Verdict {
         false if differs => Verdict::Doubt,
         false => Verdict::Data,
     }
+}
+
+/// pandas calls a single column without a name `0`. Scattered measurements with long fractions hardly begin
+/// with exactly that.
+fn is_unnamed_series(row: &StringRecord, below: &[&StringRecord]) -> bool {
+    let measurement = |cells: &&StringRecord| {
+        let cell = cells.get(0).filter(|cell| cell.contains('.'))?;
+        cell.parse::<f64>().ok()
+    };
+    let is_long =
+        |cell: &str| cell.split_once('.').is_some_and(|(_, it)| it.len() >= MEASURED_DIGITS);
+    if row.len() != 1 || &row[0] != "0" || below.len() < MEASURED_ROWS || !mostly(below, 0, is_long)
+    {
+        return false;
+    }
+    // A signal or a sum that starts at 0 moves in steps that are smaller than its spread.
+    let Some(numbers) = below.iter().map(measurement).collect::<Option<Vec<_>>>() else {
+        return false;
+    };
+    let mean = numbers.iter().sum::<f64>() / numbers.len() as f64;
+    let steps: f64 = numbers.windows(2).map(|pair| (pair[1] - pair[0]).abs()).sum();
+    steps > numbers.iter().map(|number| (number - mean).abs()).sum()
+}
+
+/// Formats such as `#,##0.00` look almost like numbers, but no column of numbers has them.
+fn names_formats(row: &StringRecord, below: &[&StringRecord]) -> bool {
+    let is_format = |cell: &str| {
+        cell.contains('#')
+            && cell.contains(['.', ','])
+            && cell.chars().all(|it| "#0.,%".contains(it))
+    };
+    2 * row.iter().filter(|cell| is_format(cell)).count() > row.len()
+        && !below.iter().any(|cells| cells.iter().any(is_format))
 }
 
 /// Whether a row has a word above a column of numbers or dates.

@@ -23,7 +23,11 @@ fn follows_preamble(rows: &[NumberedRow], at: usize) -> bool {
     if 2 * full_rows <= below.len() || !is_header(row, &below) {
         return false;
     }
-    let is_wider = rows[..at].iter().all(|(_, cells)| filled(cells) < filled(row));
+    // A row with fewer names than one above it is data, even if it reaches further to the right.
+    let count = |cells: &StringRecord| cells.iter().filter(|it| !it.trim().is_empty()).count();
+    let is_wider = rows[..at]
+        .iter()
+        .all(|(_, cells)| filled(cells) < filled(row) && count(cells) <= count(row));
     // Some programs leave an empty line after every row.
     let is_set_off = follows_empty_line(rows, at) && !follows_empty_line(rows, at + 1);
     let has_types = names_values(row, &below);

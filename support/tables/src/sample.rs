@@ -25,6 +25,8 @@ pub(crate) struct Sample {
     pub(crate) width: usize,
     /// How many rows speak for the separator, because they have that many.
     even_rows: usize,
+    /// Whether the first row has all its cells in quotes, and no other row has.
+    pub(crate) quotes_only_first_row: bool,
 }
 
 impl Sample {
@@ -113,7 +115,9 @@ impl Sample {
         let most = widths.into_iter().max_by_key(|(width, rows)| (*rows, *width));
         let (width, rows_of_it) = most.unwrap_or_default();
         let even_rows = if width > 1 { rows_of_it } else { 0 };
-        Self { separator, rows, fault, width, even_rows }
+        let quotes_only_first_row =
+            options.quote.byte().is_some_and(|it| quotes_only_first_row(&head.bytes, &rows, it));
+        Self { separator, rows, fault, width, even_rows, quotes_only_first_row }
     }
 
     /// The separator with the highest rank is the right one: it shows the wanted columns, in as many
@@ -159,4 +163,19 @@ impl Sample {
         let expected = "either one column or a title above several; set `separator`";
         Err(TableError::at(self.rows[1].0, expected, shown(&self.rows[1].1, self.separator)))
     }
+}
+
+/// It counts the quotes of each line, and so holds only for a table with a line for each row.
+fn quotes_only_first_row(text: &[u8], rows: &[NumberedRow], quote: u8) -> bool {
+    let lines = text.split(|byte| matches!(byte, b'\n' | b'\r')).filter(|line| !line.is_empty());
+    let is_quoted = |(line, (_, cells)): (&[u8], &NumberedRow)| {
+        let filled = cells.iter().filter(|cell| !cell.is_empty()).count();
+        line.iter().filter(|byte| **byte == quote).count() >= 2 * filled
+    };
+    let mut are_quoted = lines.zip(rows).map(is_quoted);
+    rows.len() > 2
+        && are_quoted.next() == Some(true)
+        && !are_quoted.any(|it| it)
+        && !rows.iter().any(|(_, cells)| cells.as_slice().contains(['\n', '\r']))
+        && !rows[0].1.as_slice().contains(char::from(quote))
 }

@@ -66,3 +66,31 @@ fn what_may_be_one_column_of_sentences_or_a_title_is_refused() {
     assert_eq!(read("Cities\n\nname, land\nRome, Italy\n").unwrap(), ["name|land", "Rome|Italy"]);
     assert_eq!(read("Cities\nname, size\nRome, 3\n").unwrap(), ["name|size", "Rome|3"]);
 }
+
+// TB-1
+#[test]
+fn an_outline_with_few_cells_in_each_row_keeps_its_header() {
+    let rows = read("Survey,,,\n,,,\nGroup,Team,Role,\n,,,\nA,,,Sales\n,A1,,North\n,,A1x,Agent\n")
+        .unwrap();
+    assert_eq!(rows[..2], ["Group|Team|Role|column 4", "A|||Sales"]);
+}
+
+// TB-1
+#[test]
+fn names_that_look_like_numbers_are_found_by_their_quotes_or_their_form() {
+    assert_eq!(read("\"+0\",\"0%\"\n+1,5%\n+2,7%\n").unwrap()[0], "+0|0%");
+    assert_eq!(read("#.#;#,##0;0.00\n1.5;7;2.25\n2.5;8;3.25\n").unwrap()[0], "#.#|#,##0|0.00");
+    for data in ["\"7\",\"5\"\n\"1\",\"5\"\n\"2\",\"7\"\n", "\"1,5\",\"2,5\"\n1,5\n2,7\n"] {
+        assert_eq!(read(data).unwrap()[0], "column 1|column 2");
+    }
+}
+
+// TB-1
+#[test]
+fn zero_names_a_column_of_measurements_but_begins_a_curve() {
+    let column = |step: f64| {
+        String::from_iter((1..50).map(|it| format!("{:.9}\n", (f64::from(it) * step).sin())))
+    };
+    assert_eq!(read(&format!("0\n{}", column(2.0))).unwrap()[0], "0");
+    assert_eq!(read(&format!("0\n{}", column(0.2))).unwrap()[..2], ["column 1", "0"]);
+}
