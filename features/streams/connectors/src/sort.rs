@@ -142,10 +142,14 @@ impl Reader for Sorted {
         })
     }
 
+    fn take_warnings(&mut self) -> Vec<String> {
+        self.origin.as_mut().map(|origin| origin.take_warnings()).unwrap_or_default()
+    }
+
     fn locate(&self, partition: u32, offset: u64) -> String {
         match &self.origin {
             Some(origin) => origin.locate(partition, offset),
-            None => format!("record {offset}"),
+            None => format!("record {offset} of all files together"),
         }
     }
 }

@@ -8,17 +8,17 @@ use std::time::{Duration, Instant, SystemTime};
 use mobula_actors::Fault;
 use serde::{Deserialize, Serialize};
 
+use super::left_out::LeftOut;
 use super::{existing, failed, modified_ns};
 
 /// The pause between listings for each file in the folder, if the folder's timestamp has changed.
 const PAUSE_IF_CHANGED: Duration = Duration::from_micros(4);
-/// The same if it has not. Timestamps are too coarse to show every change.
+/// The same if it has not, because some file systems do not keep it up to date.
 const PAUSE_OTHERWISE: Duration = Duration::from_micros(200);
+/// A change of a folder may leave its timestamp as it is, if that is younger than this.
+const TIMESTAMP_STEP: Duration = Duration::from_secs(2);
 /// Of the files that have been read, so many are checked in each interval.
 const AUDIT: (usize, Duration) = (256, Duration::from_millis(100));
-const IGNORED_ENDINGS: [&str; 8] =
-    ["~", ".tmp", ".temp", ".part", ".partial", ".crdownload", ".swp", ".bak"];
-const IGNORED_NAMES: [&str; 3] = ["thumbs.db", "desktop.ini", "lost+found"];
 
 /// Sums up the files before the current one. It is part of stored positions, for which a list is too long.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
@@ -33,12 +33,21 @@ pub(super) struct Earlier {
 pub(super) struct Folder {
     pub(super) path: PathBuf,
     pub(super) earlier: Earlier,
+    pub(super) left_out: LeftOut,
     known: HashSet<String>,
     waiting: BTreeSet<Ranked>,
     /// The files that have been read, with their sizes. The first is the next to be checked.
     done: VecDeque<(String, u64)>,
-    listed: Option<(Instant, Option<SystemTime>)>,
+    listed: Option<Listing>,
     audited: Option<Instant>,
+}
+
+#[derive(Clone, Copy)]
+struct Listing {
+    at: Instant,
+    /// The timestamp of the folder, and when that was first seen.
+    modified: Option<SystemTime>,
+    unchanged_since: Instant,
 }
 
 /// A name after the key by which it is sorted.
@@ -84,8 +93,8 @@ impl Folder {
 
     /// Looks for new files if that is due. Returns false if there may be some that it has not seen.
     pub(super) fn watch(&mut self, current: &str) -> Result<bool, Fault> {
-        if let Some((at, modified)) = self.listed {
-            let is_same = self.modified()? == modified;
+        if let Some(Listing { at, modified, unchanged_since }) = self.listed {
+            let is_same = at >= unchanged_since + TIMESTAMP_STEP && self.modified()? == modified;
             let pause = if is_same { PAUSE_OTHERWISE } else { PAUSE_IF_CHANGED };
             if at.elapsed() < pause * self.known.len() as u32 {
                 return Ok(is_same);
@@ -157,18 +166,20 @@ impl Folder {
                 self.waiting.insert(file);
             }
         }
-        self.listed = Some((Instant::now(), modified));
+        let (at, same) = (Instant::now(), self.listed.filter(|it| it.modified == modified));
+        let unchanged_since = same.map_or(at, |it| it.unchanged_since);
+        self.listed = Some(Listing { at, modified, unchanged_since });
         Ok(())
     }
 
-    fn new_files(&self) -> Result<Vec<Ranked>, Fault> {
+    fn new_files(&mut self) -> Result<Vec<Ranked>, Fault> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.path).map_err(failed(&self.path))? {
             let entry = entry.map_err(failed(&self.path))?;
             let name = entry.file_name().into_string().map_err(|name| {
                 Fault::permanent(format!("the name {name:?} is not UTF-8: rename that file"))
             })?;
-            if self.known.contains(&name) || is_ignored(&name) {
+            if self.known.contains(&name) || self.left_out.takes(&name, &entry) {
                 continue;
             }
             if entry.file_type().is_ok_and(|it| it.is_dir()) {
@@ -193,13 +204,6 @@ impl Folder {
 
 const REMEDY: &str =
     "put its new lines into a file whose name sorts last, and move it out of the folder";
-
-fn is_ignored(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    name.starts_with(['.', '_', '#'])
-        || IGNORED_ENDINGS.iter().any(|ending| name.ends_with(ending))
-        || IGNORED_NAMES.contains(&name.as_str())
-}
 
 /// Puts its length before each number, so that 9 sorts before 10.
 fn ranked(name: String) -> Ranked {

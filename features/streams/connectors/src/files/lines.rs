@@ -3,6 +3,7 @@
 use std::fs::{self, File, Metadata};
 use std::io::{Read, Seek, SeekFrom};
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use memchr::{memchr, memmem};
@@ -16,6 +17,8 @@ use crate::{FETCH_BYTES, RECORD_BYTES_MAX};
 const LINE_BYTES_MAX: u64 = 2 * RECORD_BYTES_MAX as u64 + 1_024;
 /// So many bytes before a place identify the content of its file.
 const CHECKED_BYTES: usize = 1_024;
+/// A line without its end counts as unread input until its file has not grown for this long.
+const UNFINISHED_WAIT: Duration = Duration::from_secs(1);
 const BOM: &[u8] = b"\xef\xbb\xbf";
 
 /// A place in a file. It is part of stored positions.
@@ -38,6 +41,7 @@ pub(super) struct Lines {
     searched: usize,
     /// How much of an over-long line lies before the cursor.
     dropped: u64,
+    grown_at: Instant,
 }
 
 impl Lines {
@@ -52,7 +56,9 @@ impl Lines {
         }
         let file = File::open(&path).map_err(failed(&path))?;
         let (buffer, start, cursor, searched, dropped) = Default::default();
-        let mut lines = Self { path, file, metadata, buffer, start, cursor, searched, dropped };
+        let grown_at = Instant::now();
+        let mut lines =
+            Self { path, file, metadata, buffer, start, cursor, searched, dropped, grown_at };
         lines.load(mark)?;
         Ok(Some(lines))
     }
@@ -94,6 +100,9 @@ impl Lines {
             self.file = File::open(&self.path).map_err(failed(&self.path))?;
         }
         self.load(self.mark())?;
+        if self.end() > end {
+            self.grown_at = Instant::now();
+        }
         Ok(self.end() > end || memchr(b'\n', &self.buffer[self.cursor..]).is_some())
     }
 
@@ -106,6 +115,11 @@ impl Lines {
     pub(super) fn unread_bytes(&self) -> u64 {
         let buffered = self.buffer[self.cursor..].trim_ascii_start().len();
         buffered as u64 + self.metadata.len().saturating_sub(self.end())
+    }
+
+    /// Whether the rest of the last line is probably about to arrive.
+    pub(super) fn is_being_written(&self) -> bool {
+        self.grown_at.elapsed() < UNFINISHED_WAIT && self.unread_bytes() > 0
     }
 
     fn end(&self) -> u64 {

@@ -1,9 +1,12 @@
 //! Files of lines as a source, and a folder as a sink.
 
 mod folder;
+mod left_out;
 mod lines;
 mod sink;
 mod source;
+#[cfg(feature = "tables")]
+mod widening;
 
 use std::fs::Metadata;
 use std::io::{self, ErrorKind};

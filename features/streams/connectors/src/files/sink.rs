@@ -10,6 +10,8 @@ use memchr::memchr2;
 use mobula_actors::Fault;
 use tempfile::NamedTempFile;
 
+#[cfg(feature = "tables")]
+use super::widening::Published;
 use super::{existing, failed, require_local};
 #[cfg(feature = "tables")]
 use crate::tables::{parquet::Converter, parse_types};
@@ -29,7 +31,10 @@ pub struct FileOutput {
 enum Format {
     JsonLines,
     #[cfg(feature = "tables")]
-    Parquet(Converter),
+    Parquet {
+        converter: Converter,
+        may_rewrite: bool,
+    },
 }
 
 struct FileWriter {
@@ -39,6 +44,8 @@ struct FileWriter {
     has_published: bool,
     /// The items since the checkpoint, as JSON lines.
     pending: Option<BufWriter<NamedTempFile>>,
+    refused_item: Option<usize>,
+    warnings: Vec<String>,
 }
 
 impl FileOutput {
@@ -50,7 +57,8 @@ impl FileOutput {
     /// Describes a folder of Parquet files.
     #[cfg(feature = "tables")]
     pub fn parquet(folder: &Path) -> Self {
-        Self { folder: folder.to_owned(), format: Format::Parquet(Converter::default()) }
+        let format = Format::Parquet { converter: Converter::default(), may_rewrite: true };
+        Self { folder: folder.to_owned(), format }
     }
 }
 
@@ -64,7 +72,12 @@ impl Output for FileOutput {
     #[cfg(feature = "tables")]
     fn set(&mut self, option: &str, value: &str) -> Result<(), String> {
         match (&mut self.format, option) {
-            (Format::Parquet(converter), "types") => converter.stated.extend(parse_types(value)?),
+            (Format::Parquet { converter, .. }, "types") => {
+                converter.stated.extend(parse_types(value)?)
+            }
+            (Format::Parquet { may_rewrite, .. }, "rewrite") => {
+                *may_rewrite = crate::flag(option, value)?
+            }
             _ => return Err(crate::unknown_option(&self.name(), option)),
         }
         Ok(())
@@ -79,15 +92,23 @@ impl Output for FileOutput {
             require_local(&self.folder)?;
             fs::create_dir_all(&self.folder).map_err(failed(&self.folder))?;
             let (output, stream) = (self.clone(), stream.to_owned());
-            let mut writer =
-                FileWriter { output, stream, delivered: None, has_published: false, pending: None };
+            let (delivered, has_published, pending, refused_item, warnings) = Default::default();
+            let mut writer = FileWriter {
+                output,
+                stream,
+                delivered,
+                has_published,
+                pending,
+                refused_item,
+                warnings,
+            };
             // A stream that is refused must leave the files of the other one alone.
             writer.last_round()?;
             writer.remove_temporaries()?;
             writer.delivered = writer.last_round()?;
             #[cfg(feature = "tables")]
             if let Some(path) = writer.delivered.map(|round| writer.path(round))
-                && let Format::Parquet(converter) = &mut writer.output.format
+                && let Format::Parquet { converter, .. } = &mut writer.output.format
                 && let Some(file) = existing(File::open(&path), &path)?
             {
                 converter.resume(file, &path)?;
@@ -104,6 +125,14 @@ impl Writer for FileWriter {
 
     fn write<'a>(&'a mut self, _: u64, items: &'a [Item]) -> Outcome<'a, ()> {
         Box::pin(async move {
+            #[cfg(feature = "tables")]
+            if let Format::Parquet { converter, .. } = &mut self.output.format {
+                for (index, item) in items.iter().enumerate() {
+                    converter
+                        .admit(&item.value)
+                        .inspect_err(|_| self.refused_item = Some(index))?;
+                }
+            }
             let mut file = match self.pending.take() {
                 Some(file) => file,
                 None => BufWriter::with_capacity(BUFFER_BYTES, temporary(&self.output.folder)?),
@@ -119,32 +148,54 @@ impl Writer for FileWriter {
             let Some(pending) = self.pending.take() else { return Ok(()) };
             let lines = pending.into_inner().map_err(|it| it.into_error())?;
             let path = self.path(round);
-            let file = match &mut self.output.format {
-                Format::JsonLines => lines,
-                #[cfg(feature = "tables")]
-                Format::Parquet(converter) => {
-                    let table = temporary(&self.output.folder)?;
-                    converter.convert(lines.as_file(), table.as_file(), &path)?;
-                    table
-                }
-            };
             if !self.has_published {
                 // Another stream may have found the folder empty too.
                 self.last_round()?;
             }
+            let file = match &mut self.output.format {
+                Format::JsonLines => lines,
+                #[cfg(feature = "tables")]
+                Format::Parquet { converter, .. } => {
+                    let table = temporary(&self.output.folder)?;
+                    if converter.convert(lines.as_file(), table.as_file())? || !self.has_published {
+                        self.widen_earlier_files()?;
+                    }
+                    table
+                }
+            };
             self.reveal(file, &path)?;
             self.has_published = true;
             Ok(())
         })
     }
+
+    fn refused_item(&self) -> Option<usize> {
+        self.refused_item
+    }
+
+    fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
+    }
 }
 
 impl FileWriter {
+    #[cfg(feature = "tables")]
+    fn widen_earlier_files(&mut self) -> Result<(), Fault> {
+        let FileOutput { folder, format } = &self.output;
+        let Format::Parquet { converter, may_rewrite } = format else { return Ok(()) };
+        let own = |name: &String| Some(self.path(round_of(name)?)).filter(|it| it.ends_with(name));
+        let mut files: Vec<_> = self.names()?.iter().filter_map(own).collect();
+        files.sort();
+        self.warnings
+            .extend(Published { folder, files, may_rewrite: *may_rewrite }.widen(converter));
+        Ok(())
+    }
+
     fn path(&self, round: u64) -> PathBuf {
         let extension = match self.output.format {
             Format::JsonLines => "jsonl",
             #[cfg(feature = "tables")]
-            Format::Parquet(_) => "parquet",
+            Format::Parquet { .. } => "parquet",
         };
         self.output.folder.join(format!("{round:0ROUND_DIGITS$}-{}.{extension}", self.stream))
     }
@@ -158,8 +209,7 @@ impl FileWriter {
     fn last_round(&self) -> Result<Option<u64>, Fault> {
         let mut last = None;
         for name in self.names()? {
-            let number = name.split_once('-').filter(|(number, _)| number.len() == ROUND_DIGITS);
-            let Some(round) = number.and_then(|(number, _)| number.parse().ok()) else { continue };
+            let Some(round) = round_of(&name) else { continue };
             // A file that was compressed afterwards still counts.
             let own = self.path(round);
             if !name.starts_with(&*own.file_name().unwrap_or_default().to_string_lossy()) {
@@ -205,8 +255,12 @@ impl FileWriter {
     }
 }
 
+fn round_of(name: &str) -> Option<u64> {
+    name.split_once('-').filter(|(number, _)| number.len() == ROUND_DIGITS)?.0.parse().ok()
+}
+
 /// Unlike most temporary files, it has the usual permissions.
-fn temporary(folder: &Path) -> Result<NamedTempFile, Fault> {
+pub(super) fn temporary(folder: &Path) -> Result<NamedTempFile, Fault> {
     let mut names = tempfile::Builder::new();
     names.prefix(".mobula-").rand_bytes(16).suffix(".tmp");
     names.make_in(folder, |path| File::create_new(path)).map_err(failed(folder))

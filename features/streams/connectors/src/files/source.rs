@@ -15,6 +15,8 @@ use crate::{Fetched, Input, Outcome, Position, Reader, Record, Rest, unknown_opt
 
 /// A reader that never ends can locate the records of so many files.
 const LOCATED_FILES_MAX: usize = 100_000;
+/// After a restart, it can locate those of so many files before the current one.
+const RECENT_FILES_MAX: usize = 8;
 
 /// A file or a folder with a record on each line.
 #[derive(Clone, Debug)]
@@ -39,6 +41,10 @@ struct Place {
     /// Whether the file was known to have further lines.
     has_more: bool,
     earlier: Earlier,
+    /// The last files before this one, each after the number of lines before it. A checkpoint may hold
+    /// records of them that still wait for their turn.
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    recent: VecDeque<(u64, String)>,
 }
 
 struct LinesReader {
@@ -79,7 +85,8 @@ impl LinesInput {
                 place.file
             )));
         }
-        let begun = [(place.lines_before, path)].into();
+        let recent = place.recent.iter().map(|(before, name)| (*before, self.path.join(name)));
+        let begun = recent.chain([(place.lines_before, path)]).collect();
         Ok(LinesReader { input: self.clone(), folder, lines, place, begun })
     }
 }
@@ -100,6 +107,10 @@ impl Input for LinesInput {
 
     fn ends(&self) -> bool {
         !self.follows
+    }
+
+    fn comes_in_batches(&self) -> bool {
+        self.follows && self.path.is_dir()
     }
 
     fn open<'a>(
@@ -128,6 +139,14 @@ impl Reader for LinesReader {
             let lag = if rest == Rest::More { self.lag() } else { 0 };
             Ok(Fetched { records, position, rest, lag })
         })
+    }
+
+    fn take_warnings(&mut self) -> Vec<String> {
+        let Some(folder) = &mut self.folder else { return Vec::new() };
+        if self.input.follows {
+            folder.left_out.excuse_unfinished();
+        }
+        Vec::from_iter(folder.left_out.take_warning(&folder.path))
     }
 
     fn locate(&self, _: u32, offset: u64) -> String {
@@ -173,7 +192,11 @@ impl LinesReader {
 
     /// Returns `None` if there are new ones.
     fn look_for_files(&mut self) -> Result<Option<Rest>, Fault> {
-        let mut rest = if self.input.follows { Rest::CaughtUp } else { Rest::Finished };
+        let mut rest = match self.input.follows {
+            true if self.lines.as_ref().is_some_and(Lines::is_being_written) => Rest::More,
+            true => Rest::CaughtUp,
+            false => Rest::Finished,
+        };
         let Some(folder) = &mut self.folder else { return Ok(Some(rest)) };
         if rest == Rest::Finished {
             folder.audit_all(&self.place.file)?;
@@ -201,6 +224,7 @@ impl LinesReader {
                 self.place.file
             )));
         }
+        self.place.remember_file();
         folder.advance(std::mem::replace(&mut self.place.file, name), finished);
         (self.lines, self.place.lines_before) = (Some(next), self.place.lines);
         if self.input.follows && self.begun.len() == LOCATED_FILES_MAX {
@@ -229,6 +253,15 @@ impl LinesReader {
 }
 
 impl Place {
+    fn remember_file(&mut self) {
+        if self.lines > self.lines_before {
+            self.recent.push_back((self.lines_before, self.file.clone()));
+        }
+        if self.recent.len() > RECENT_FILES_MAX {
+            self.recent.pop_front();
+        }
+    }
+
     #[inline]
     fn count(&mut self, line: Result<Bytes, String>, records: &mut Vec<Record>) {
         self.lines += 1;

@@ -3,18 +3,26 @@
 use mobula_actors::Fault;
 use tokio_postgres::Row;
 
+use super::values::{ColumnType, TextInBytea};
 use crate::Item;
 use crate::fields::{Fields, fields};
 
 /// The size of the rows from which a further statement is begun.
 const INSERT_BYTES: usize = 256 << 10;
 
-/// The server quotes all names, so that none of the user's text becomes SQL.
+/// The server quotes all names, so that none of the user's text becomes SQL. Domains and arrays may be
+/// stacked in any order above the type of the values.
 pub(super) const COLUMNS: &str =
     "SELECT attrelid::regclass::text, attname::text, quote_ident(attname),
-        format_type(atttypid, atttypmod), coalesce(base.typname, own.typname)::text
-    FROM pg_attribute JOIN pg_type own ON own.oid = atttypid
-        LEFT JOIN pg_type base ON base.oid = own.typbasetype
+        format_type(atttypid, atttypmod), base.name, base.is_array
+    FROM pg_attribute, LATERAL (
+        WITH RECURSIVE layer (id, is_array) AS (
+            SELECT atttypid, false
+            UNION ALL
+            SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END, is_array OR typtype <> 'd'
+            FROM layer JOIN pg_type ON pg_type.oid = id WHERE typtype = 'd' OR typcategory = 'A')
+        SELECT typname::text AS name, is_array FROM layer JOIN pg_type ON pg_type.oid = id
+        WHERE typtype <> 'd' AND typcategory <> 'A') AS base
     WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
 #[derive(Default)]
@@ -26,9 +34,9 @@ pub(super) struct PostgresTable {
 struct Column {
     name: String,
     quoted: String,
-    /// Its type as SQL spells it, and the short name of the type beneath a domain.
-    kind: String,
-    base: String,
+    /// The type as which its field is read, and the expression that makes its value of that.
+    read_as: String,
+    value: String,
     is_key: bool,
 }
 
@@ -40,13 +48,24 @@ pub(super) struct Insert {
 
 impl PostgresTable {
     /// Takes the result of [`COLUMNS`].
-    pub(super) fn new(rows: &[Row], key: &[String]) -> Result<Self, Fault> {
+    pub(super) fn new(rows: &[Row], key: &[String], bytea: TextInBytea) -> Result<Self, Fault> {
         let mut table = Self::default();
         for row in rows {
             table.quoted = row.try_get(0)?;
-            let (name, quoted, kind, base) =
-                (row.try_get(1)?, row.try_get(2)?, row.try_get(3)?, row.try_get(4)?);
-            table.columns.push(Column { is_key: key.contains(&name), name, quoted, kind, base });
+            let (name, quoted): (String, String) = (row.try_get(1)?, row.try_get(2)?);
+            let kind = ColumnType {
+                sql: row.try_get(3)?,
+                base: row.try_get(4)?,
+                is_array: row.try_get(5)?,
+            };
+            let (read_as, value) = kind.reading(&format!("item.{quoted}"), bytea);
+            table.columns.push(Column {
+                is_key: key.contains(&name),
+                name,
+                quoted,
+                read_as,
+                value,
+            });
         }
         key.iter().try_for_each(|name| table.require(name, "correct `upsert`"))?;
         Ok(table)
@@ -105,8 +124,8 @@ impl PostgresTable {
             used().filter_map(part).collect::<Vec<_>>().join(", ")
         };
         let names = list(|it| Some(it.quoted.clone()));
-        let types = list(|it| Some(format!("{} {}", it.quoted, it.reading().0)));
-        let values = list(|it| Some(format!("{} AS {}", it.reading().1, it.quoted)));
+        let types = list(|it| Some(format!("{} {}", it.quoted, it.read_as)));
+        let values = list(|it| Some(format!("{} AS {}", it.value, it.quoted)));
         let rows = format!(
             "(SELECT {values}, mobula_order FROM ROWS FROM (json_to_recordset($1::json) AS ({types}))
             WITH ORDINALITY AS item ({names}, mobula_order)) AS item"
@@ -122,36 +141,5 @@ impl PostgresTable {
             "INSERT INTO {table} ({names}) SELECT DISTINCT ON ({key}) {names} FROM {rows}
             ORDER BY {key}, mobula_order DESC ON CONFLICT ({key}) DO {action} {changes}"
         ))
-    }
-}
-
-impl Column {
-    /// Returns the type as which its field is read, and the expression that makes its value of that.
-    fn reading(&self) -> (&str, String) {
-        let (field, kind) = (format!("item.{}", self.quoted), &self.kind);
-        let text = format!("({field} #>> '{{}}')");
-        let span = format!("{text}::float8 * interval '1 millisecond'");
-        let (form, value) = match self.base.as_str() {
-            "timestamp" | "timestamptz" | "date" => {
-                ("number", format!("timestamptz 'epoch' + {span}"))
-            }
-            // The sums of windows are floats. A cast from a number would round a real fraction.
-            "int2" | "int4" | "int8" => ("number", format!("regexp_replace({text}, '[.]0$', '')")),
-            "interval" => ("number", span),
-            // Serde writes bytes as an array. A number that is no byte gives invalid digits.
-            "bytea" => (
-                "array",
-                format!(
-                    "SELECT decode(coalesce(string_agg(CASE WHEN byte::int BETWEEN 0 AND 255
-                    THEN lpad(to_hex(byte::int), 2, '0') ELSE '?' END, ''), ''), 'hex')
-                    FROM json_array_elements_text({field}) AS bytes (byte)"
-                ),
-            ),
-            _ => return (kind, field),
-        };
-        let choice = format!(
-            "CASE json_typeof({field}) WHEN '{form}' THEN ({value})::{kind} ELSE {text}::{kind} END"
-        );
-        ("json", choice)
     }
 }

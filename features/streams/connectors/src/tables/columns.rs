@@ -2,14 +2,17 @@
 //!
 //! Arrow's own reader would cut fractions off and round long integers. Here a value fits or is an error.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use mobula_actors::Fault;
+use mobula_data::arrow::array::timezone::Tz;
 use mobula_data::arrow::array::{
-    ArrayRef, BooleanArray, Float64Array, Int64Array, ListArray, NullArray, StringArray,
-    StructArray, TimestampMicrosecondArray, UInt64Array,
+    ArrayRef, BooleanArray, Date32Array, Float64Array, Int64Array, ListArray, NullArray,
+    StringArray, StructArray, TimestampMicrosecondArray, UInt64Array,
 };
 use mobula_data::arrow::buffer::OffsetBuffer;
+use mobula_data::arrow::compute::kernels::cast_utils::string_to_datetime;
 use mobula_data::arrow::datatypes::{DataType, Field, FieldRef, Fields};
 use serde_json::value::RawValue;
 
@@ -19,15 +22,28 @@ use crate::fields::{Text, fields};
 const FIELDS_MAX: usize = 4_096;
 /// Readers of Parquet refuse much deeper types.
 const DEPTH_MAX: usize = 24;
+/// A float holds all integers with fewer digits.
+const LONG_DIGITS: usize = 16;
 const NULL: &str = "null";
+const DAY_US: i64 = 86_400_000_000;
 
 /// The narrowest type for the values so far.
+#[derive(Clone, Debug)]
 pub(super) enum Kind {
     Plain(DataType),
+    Number(Number),
     /// The user has chosen it, so it never changes.
     Stated(DataType),
     List(Box<Self>),
     Object(Vec<(String, Self)>),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Number {
+    kind: DataType,
+    has_negative: bool,
+    /// Whether there is an integer that a float would round.
+    has_long: bool,
 }
 
 impl Kind {
@@ -38,6 +54,9 @@ impl Kind {
         match kind {
             DataType::List(item) => Self::List(Self::of(item.data_type()).into()),
             DataType::Struct(fields) => Self::Object(fields.iter().map(member).collect()),
+            DataType::Int64 | DataType::UInt64 | DataType::Float64 => {
+                Self::Number(Number { kind: kind.clone(), has_negative: false, has_long: false })
+            }
             plain => Self::Plain(plain.clone()),
         }
     }
@@ -45,7 +64,9 @@ impl Kind {
     pub(super) fn data_type(&self) -> DataType {
         let field = |(name, kind): &(String, Self)| Field::new(name, kind.data_type(), true);
         match self {
-            Self::Plain(kind) | Self::Stated(kind) => kind.clone(),
+            Self::Plain(kind) | Self::Stated(kind) | Self::Number(Number { kind, .. }) => {
+                kind.clone()
+            }
             Self::List(item) => DataType::new_list(item.data_type(), true),
             // Parquet has no type for an object without fields.
             Self::Object(members) if members.is_empty() => DataType::Null,
@@ -53,18 +74,23 @@ impl Kind {
         }
     }
 
-    /// Makes room for a further value.
+    /// Makes room for a further value, or fails if no type holds it together with the earlier ones.
     pub(super) fn widen(&mut self, json: &str, depth: usize) -> Result<(), Fault> {
-        use DataType::{Float64, Int64, Null, Timestamp, UInt64};
+        use DataType::{Date32, Null, Timestamp};
         if depth > DEPTH_MAX {
             return Err(Fault::new(format!("it is nested more than {DEPTH_MAX} levels deep")));
         }
         match (&mut *self, Self::outermost(json)) {
-            (Self::Stated(_), _) | (_, Self::Plain(Null)) => {}
+            (_, Self::Plain(Null)) => {}
+            (Self::Stated(kind) | Self::Plain(kind @ (Date32 | Timestamp(..))), _)
+                if fits(json, kind) => {}
+            // Parquet cannot hold half of a surrogate pair, which JSON has an escape for.
+            (_, Self::Plain(DataType::Utf8)) if json.contains("\\u") && text(json).is_none() => {
+                return Err(unfit(json, &DataType::Utf8));
+            }
             (Self::Plain(known), Self::Plain(found)) if *known == found => {}
-            (Self::Plain(Float64 | UInt64 | Timestamp(..)), Self::Plain(Int64 | UInt64)) => {}
-            (Self::Plain(Int64 | UInt64), found @ Self::Plain(Float64 | UInt64))
-            | (Self::Plain(Null), found) => {
+            (Self::Number(known), Self::Number(found)) => known.widen(json, found.kind)?,
+            (Self::Plain(Null), found) => {
                 *self = found;
                 self.widen(json, depth)?;
             }
@@ -85,10 +111,39 @@ impl Kind {
             Some(b'{') => Self::Object(Vec::new()),
             Some(b'"') => Self::Plain(DataType::Utf8),
             Some(b't' | b'f') => Self::Plain(DataType::Boolean),
-            _ if json.parse::<i64>().is_ok() => Self::Plain(DataType::Int64),
-            _ if json.parse::<u64>().is_ok() => Self::Plain(DataType::UInt64),
-            _ => Self::Plain(DataType::Float64),
+            _ if json.parse::<i64>().is_ok() => Self::of(&DataType::Int64),
+            _ if json.parse::<u64>().is_ok() => Self::of(&DataType::UInt64),
+            _ => Self::of(&DataType::Float64),
         }
+    }
+}
+
+impl Number {
+    fn widen(&mut self, json: &str, found: DataType) -> Result<(), Fault> {
+        self.has_negative |= json.starts_with('-');
+        self.has_long |= json.len() >= LONG_DIGITS && float(json).is_none();
+        let wider = match (&self.kind, found) {
+            (DataType::Float64, _) | (_, DataType::Int64) => self.kind.clone(),
+            (_, found) => found,
+        };
+        match wider {
+            DataType::Float64 if self.has_long => return Err(unfit(json, &self.kind)),
+            DataType::UInt64 if self.has_negative => return Err(unfit(json, &self.kind)),
+            _ => self.kind = wider,
+        }
+        Ok(())
+    }
+}
+
+/// Whether a column of a type that never widens takes a value.
+fn fits(json: &str, kind: &DataType) -> bool {
+    match kind {
+        DataType::Boolean => json.parse::<bool>().is_ok(),
+        DataType::Int64 => integer(json).is_some(),
+        DataType::Float64 => float(json).is_some(),
+        DataType::Timestamp(..) => micros(json).is_some(),
+        DataType::Date32 => days(json).is_some(),
+        _ => text(json).is_some(),
     }
 }
 
@@ -106,10 +161,10 @@ fn column(kind: &DataType, values: &[&str]) -> Result<ArrayRef, Fault> {
         }
         DataType::Float64 => Arc::new(parsed::<Float64Array, _>(kind, values, float)?),
         DataType::Timestamp(_, zone) => {
-            let times: TimestampMicrosecondArray =
-                parsed(kind, values, |it| integer(it)?.checked_mul(1_000))?;
+            let times: TimestampMicrosecondArray = parsed(kind, values, micros)?;
             Arc::new(times.with_timezone_opt(zone.clone()))
         }
+        DataType::Date32 => Arc::new(parsed::<Date32Array, _>(kind, values, days)?),
         DataType::List(item) => {
             let lists = values.iter().map(|it| items(it)).collect::<Result<Vec<_>, _>>()?;
             let offsets = OffsetBuffer::from_lengths(lists.iter().map(Vec::len));
@@ -120,10 +175,7 @@ fn column(kind: &DataType, values: &[&str]) -> Result<ArrayRef, Fault> {
         DataType::Struct(members) => {
             Arc::new(StructArray::try_new(members.clone(), columns(members, values)?, valid())?)
         }
-        _ => Arc::new(parsed::<StringArray, _>(kind, values, |it| match it.starts_with('"') {
-            true => serde_json::from_str(it).map(|Text(text)| text).ok(),
-            false => Some(it.into()),
-        })?),
+        _ => Arc::new(parsed::<StringArray, _>(kind, values, text)?),
     })
 }
 
@@ -180,15 +232,38 @@ fn items(list: &str) -> serde_json::Result<Vec<&RawValue>> {
     serde_json::from_str(list).map(Option::unwrap_or_default)
 }
 
+/// Takes a string as it is, and any other value as JSON.
+fn text(json: &str) -> Option<Cow<'_, str>> {
+    match json.starts_with('"') {
+        true => serde_json::from_str(json).map(|Text(text)| text).ok(),
+        false => Some(json.into()),
+    }
+}
+
 fn integer(json: &str) -> Option<i64> {
     json.strip_suffix(".0").unwrap_or(json).parse().ok()
 }
 
-/// Refuses an integer that would be rounded, which takes at least 16 digits.
+/// Reads Unix milliseconds, or a time in ISO 8601, which is in UTC unless it has an offset.
+fn micros(json: &str) -> Option<i64> {
+    let Ok(Text(text)) = serde_json::from_str(json) else {
+        return integer(json)?.checked_mul(1_000);
+    };
+    let utc: Tz = "+00:00".parse().ok()?;
+    Some(string_to_datetime(&utc, &text).ok()?.timestamp_micros())
+}
+
+/// Refuses a time of day, which would be lost.
+fn days(json: &str) -> Option<i32> {
+    micros(json).filter(|it| it % DAY_US == 0).and_then(|it| (it / DAY_US).try_into().ok())
+}
+
+/// Refuses an integer that would be rounded.
 fn float(json: &str) -> Option<f64> {
     let number: f64 = json.parse().ok()?;
-    let is_exact =
-        json.len() < 16 || json.contains(['.', 'e', 'E']) || format!("{number:.0}") == json;
+    let is_exact = json.len() < LONG_DIGITS
+        || json.contains(['.', 'e', 'E'])
+        || format!("{number:.0}") == json;
     is_exact.then_some(number)
 }
 

@@ -2,6 +2,7 @@
 
 mod columns;
 pub(crate) mod parquet;
+mod places;
 mod rows;
 mod source;
 
@@ -22,9 +23,10 @@ pub(crate) fn parse_types(list: &str) -> Result<Types, String> {
             "float" => DataType::Float64,
             "boolean" => DataType::Boolean,
             "timestamp" => DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
+            "date" => DataType::Date32,
             _ => {
                 return Err(format!(
-                    "the option `types` has {entry:?}: write COLUMN:TYPE with text, integer, float, boolean or timestamp"
+                    "the option `types` has {entry:?}: write COLUMN:TYPE with text, integer, float, boolean, timestamp or date"
                 ));
             }
         };

@@ -1,4 +1,4 @@
-//! Converts the JSON lines of a checkpoint to Parquet, in one pass for the types and one for the values.
+//! Converts the JSON lines of a checkpoint to Parquet. Their types are found as they are written.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Seek};
@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mobula_actors::Fault;
-use mobula_data::arrow::array::RecordBatch;
-use mobula_data::arrow::datatypes::{DataType, Fields, Schema};
+use mobula_data::arrow::array::{ArrayRef, RecordBatch};
+use mobula_data::arrow::datatypes::{DataType, FieldRef, Fields, Schema, SchemaRef};
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use parquet::basic::{Compression, ZstdLevel};
@@ -15,6 +15,7 @@ use parquet::file::properties::WriterProperties;
 
 use super::Types;
 use super::columns::{Kind, columns};
+use super::rows::{Form, to_json};
 
 const BATCH_BYTES: usize = 256 << 10;
 const ROW_GROUP_BYTES: usize = 64 << 20;
@@ -24,6 +25,8 @@ const ROW_GROUP_BYTES: usize = 64 << 20;
 pub(crate) struct Converter {
     pub(crate) stated: Types,
     previous: Fields,
+    /// The kind of the rows for the next file.
+    next: Option<Kind>,
 }
 
 impl Converter {
@@ -36,38 +39,48 @@ impl Converter {
         Ok(())
     }
 
-    /// Writes the file that will be published as `path`.
-    pub(crate) fn convert(
-        &mut self,
-        lines: &File,
-        target: &File,
-        path: &Path,
-    ) -> Result<(), Fault> {
-        let fields = self.fields_for(lines)?;
-        let schema = Arc::new(Schema::new(fields.clone()));
-        let properties =
-            WriterProperties::builder().set_compression(Compression::ZSTD(ZstdLevel::default()));
-        let mut writer = ArrowWriter::try_new(target, schema.clone(), Some(properties.build()))?;
-        for_batches(lines, |rows| {
-            let columns = columns(&fields, rows).map_err(refused)?;
-            writer.write(&RecordBatch::try_new(schema.clone(), columns)?)?;
-            if writer.memory_size() >= ROW_GROUP_BYTES {
-                writer.flush()?;
-            }
-            Ok(())
-        })?;
-        writer.close()?;
-        if !self.previous.is_empty() && self.previous != fields {
-            let changed =
-                fields.iter().filter(|field| !self.previous.iter().any(|it| it == *field));
-            let columns: Vec<_> = changed.map(|field| field.name()).collect();
-            tracing::warn!(target: "mobula::streams", file = %path.display(), ?columns, "columns differ from those of earlier files: read the folder with the schema of its last file, or state them in the option `types`");
-        }
-        self.previous = fields;
-        Ok(())
+    /// Makes room in the next file for an event. This fails if no type holds it together with the others.
+    pub(crate) fn admit(&mut self, event: &[u8]) -> Result<(), Fault> {
+        let json = str::from_utf8(event)?.trim_start();
+        let kind = self.next.take().unwrap_or_else(|| self.first_kind());
+        let widened = match json.starts_with('{') {
+            true => self.next.insert(kind).widen(json, 0),
+            false => self.next.insert(kind).widen(&format!(r#"{{"value":{json}}}"#), 0),
+        };
+        widened.map_err(refused)
     }
 
-    fn fields_for(&self, lines: &File) -> Result<Fields, Fault> {
+    /// Writes the next file, and returns whether its columns differ from those of the one before.
+    pub(crate) fn convert(&mut self, lines: &File, target: &File) -> Result<bool, Fault> {
+        let Some(DataType::Struct(fields)) = self.next.take().map(|kind| kind.data_type()) else {
+            return Err(refused(Fault::new("the events have no fields")));
+        };
+        let mut writer = TableWriter::new(target, &fields)?;
+        for_batches(lines, |rows| writer.write(columns(&fields, rows).map_err(refused)?))?;
+        writer.finish()?;
+        Ok(std::mem::replace(&mut self.previous, fields) != self.previous)
+    }
+
+    /// Returns the columns of the last file that another file lacks or has with another type.
+    pub(crate) fn changes_since(&self, earlier: File) -> Result<Vec<String>, Fault> {
+        let footer = ParquetRecordBatchReaderBuilder::try_new(earlier)?;
+        let is_new = |field: &&FieldRef| !footer.schema().fields().iter().any(|it| it == *field);
+        Ok(self.previous.iter().filter(is_new).map(|field| field.name().clone()).collect())
+    }
+
+    /// Copies a file with the columns of the last one. This fails if a value does not fit them.
+    pub(crate) fn widen(&self, earlier: File, target: &File) -> Result<(), Fault> {
+        let mut writer = TableWriter::new(target, &self.previous)?;
+        for rows in ParquetRecordBatchReaderBuilder::try_new(earlier)?.build()? {
+            let objects = to_json(&rows?, Form::Exact)?;
+            let objects = objects.iter().map(|it| str::from_utf8(it));
+            writer.write(columns(&self.previous, &objects.collect::<Result<Vec<_>, _>>()?)?)?;
+        }
+        writer.finish()
+    }
+
+    /// Returns the kind of the rows of a file that has none yet.
+    fn first_kind(&self) -> Kind {
         let known = self.previous.iter().map(|it| (it.name().clone(), Kind::of(it.data_type())));
         let mut members: Vec<_> = known.collect();
         for (name, kind) in &self.stated {
@@ -76,14 +89,34 @@ impl Converter {
                 None => members.push((name.clone(), Kind::Stated(kind.clone()))),
             }
         }
-        let mut kind = Kind::Object(members);
-        for_batches(lines, |rows| {
-            rows.iter().try_for_each(|it| kind.widen(it, 0)).map_err(refused)
-        })?;
-        match kind.data_type() {
-            DataType::Struct(fields) => Ok(fields),
-            _ => Err(refused(Fault::new("the events have no fields"))),
+        Kind::Object(members)
+    }
+}
+
+struct TableWriter<'a> {
+    writer: ArrowWriter<&'a File>,
+    schema: SchemaRef,
+}
+
+impl<'a> TableWriter<'a> {
+    fn new(target: &'a File, fields: &Fields) -> Result<Self, Fault> {
+        let schema = Arc::new(Schema::new(fields.clone()));
+        let properties =
+            WriterProperties::builder().set_compression(Compression::ZSTD(ZstdLevel::default()));
+        let writer = ArrowWriter::try_new(target, schema.clone(), Some(properties.build()))?;
+        Ok(Self { writer, schema })
+    }
+
+    fn write(&mut self, columns: Vec<ArrayRef>) -> Result<(), Fault> {
+        self.writer.write(&RecordBatch::try_new(self.schema.clone(), columns)?)?;
+        if self.writer.memory_size() >= ROW_GROUP_BYTES {
+            self.writer.flush()?;
         }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<(), Fault> {
+        Ok(self.writer.close().map(drop)?)
     }
 }
 

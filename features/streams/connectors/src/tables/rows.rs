@@ -1,10 +1,14 @@
-//! Turns rows into JSON objects, with times in milliseconds and floats that lose nothing.
+//! Turns rows into JSON objects.
 
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use mobula_data::CELLS_KEY;
 use mobula_data::arrow::array::{
-    Array, AsArray, Float64Array, Int64Array, RecordBatch, StructArray,
+    Array, AsArray, Float64Array, Int64Array, LargeBinaryArray, RecordBatch, StringArray,
+    StructArray,
 };
 use mobula_data::arrow::compute::cast;
 use mobula_data::arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
@@ -12,11 +16,21 @@ use mobula_data::arrow::error::ArrowError;
 use mobula_data::arrow::json::writer::{NullableEncoder, make_encoder};
 use mobula_data::arrow::json::{Encoder, EncoderFactory, EncoderOptions};
 
-pub(super) fn to_json(rows: &RecordBatch) -> Result<Vec<Bytes>, ArrowError> {
+/// How the values are written that JSON has no type for. Floats lose nothing in either form.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Form {
+    /// Times are whole milliseconds, and bytes are hexadecimal. Stored positions depend on each byte of it.
+    #[default]
+    Plain,
+    /// Times are in ISO 8601, durations are milliseconds with a fraction, and bytes are Base64.
+    Exact,
+}
+
+pub(super) fn to_json(rows: &RecordBatch, form: Form) -> Result<Vec<Bytes>, ArrowError> {
     let rows = StructArray::from(rows.clone());
     let field = Arc::new(Field::new("", rows.data_type().clone(), false));
     let options =
-        EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(Arc::new(Numbers));
+        EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(Arc::new(form));
     let mut encoder = make_encoder(&field, &rows, &options)?;
     let (mut buffer, mut places) = (Vec::new(), Vec::with_capacity(rows.len()));
     for row in 0..rows.len() {
@@ -28,30 +42,40 @@ pub(super) fn to_json(rows: &RecordBatch) -> Result<Vec<Bytes>, ArrowError> {
     Ok(places.into_iter().map(|place| buffer.slice(place)).collect())
 }
 
-#[derive(Debug)]
-struct Numbers;
-
 struct Floats(Float64Array);
 
 struct Times {
     values: Int64Array,
     unit_ns: i128,
+    form: Form,
 }
 
-impl EncoderFactory for Numbers {
+struct Base64(LargeBinaryArray);
+
+/// The cells of CSV, which are JSON already.
+struct Cells(StringArray);
+
+impl EncoderFactory for Form {
     fn make_default_encoder<'a>(
         &self,
-        _: &'a FieldRef,
+        field: &'a FieldRef,
         array: &'a dyn Array,
         _: &'a EncoderOptions,
     ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
-        let encoder: Box<dyn Encoder> = if let Some(unit_ns) = unit_ns(array.data_type()) {
-            Box::new(Times {
-                values: cast(array, &DataType::Int64)?.as_primitive().clone(),
-                unit_ns,
-            })
-        } else if array.data_type().is_floating() {
+        let (kind, is_exact) = (array.data_type(), *self == Self::Exact);
+        let unit_ns = unit_ns(kind).filter(|_| !is_exact || matches!(kind, DataType::Duration(_)));
+        let encoder: Box<dyn Encoder> = if let Some(unit_ns) = unit_ns {
+            let values = cast(array, &DataType::Int64)?.as_primitive().clone();
+            Box::new(Times { values, unit_ns, form: *self })
+        } else if kind.is_floating() {
             Box::new(Floats(cast(array, &DataType::Float64)?.as_primitive().clone()))
+        } else if is_exact && is_binary(kind) {
+            Box::new(Base64(cast(array, &DataType::LargeBinary)?.as_binary().clone()))
+        } else if is_exact
+            && field.metadata().contains_key(CELLS_KEY)
+            && let Some(cells) = array.as_string_opt()
+        {
+            Box::new(Cells(cells.clone()))
         } else {
             return Ok(None);
         };
@@ -72,9 +96,34 @@ impl Encoder for Floats {
 
 impl Encoder for Times {
     fn encode(&mut self, row: usize, json: &mut Vec<u8>) {
-        let millis = (i128::from(self.values.value(row)) * self.unit_ns).div_euclid(1_000_000);
-        serde_json::to_writer(json, &millis).expect("a vector takes any number");
+        let nanos = i128::from(self.values.value(row)) * self.unit_ns;
+        if self.form == Form::Exact && nanos % 1_000_000 != 0 {
+            let (sign, size) = (if nanos < 0 { "-" } else { "" }, nanos.abs());
+            json.extend(format!("{sign}{}.{:06}", size / 1_000_000, size % 1_000_000).bytes());
+        } else {
+            let millis = nanos.div_euclid(1_000_000);
+            serde_json::to_writer(json, &millis).expect("a vector takes any number");
+        }
     }
+}
+
+impl Encoder for Base64 {
+    fn encode(&mut self, row: usize, json: &mut Vec<u8>) {
+        json.push(b'"');
+        json.extend(BASE64_STANDARD.encode(self.0.value(row)).bytes());
+        json.push(b'"');
+    }
+}
+
+impl Encoder for Cells {
+    fn encode(&mut self, row: usize, json: &mut Vec<u8>) {
+        json.extend(self.0.value(row).bytes());
+    }
+}
+
+fn is_binary(kind: &DataType) -> bool {
+    use DataType::{Binary, BinaryView, FixedSizeBinary, LargeBinary};
+    matches!(kind, Binary | BinaryView | FixedSizeBinary(_) | LargeBinary)
 }
 
 fn unit_ns(kind: &DataType) -> Option<i128> {

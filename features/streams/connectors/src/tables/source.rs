@@ -4,10 +4,12 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 use mobula_actors::Fault;
-use mobula_data::{DataError, Pipeline, RowStream};
+use mobula_data::{BadRow, DataError, Pipeline, RowRun, RowStream};
 use mobula_node::Node;
 
-use super::{parse_types, rows};
+use super::parse_types;
+use super::places::Places;
+use super::rows::{self, Form};
 use crate::{Fetched, Input, Outcome, Position, Reader, Record, Rest, flag, unknown_option};
 
 const PIPELINE_BYTES: u64 = 128 << 20;
@@ -19,22 +21,33 @@ const UNREADABLE: u64 = 1 << 62;
 pub struct TableInput {
     name: String,
     is_csv: bool,
+    form: Form,
     pipeline: Pipeline,
 }
 
+#[derive(Default)]
 struct TableReader {
     /// The pipeline with a node of its own, until it has ended.
     running: Option<(RowStream, Node)>,
     ready: VecDeque<Record>,
+    form: Form,
     rows: u64,
-    unreadable: u64,
+    readable: Places,
+    unreadable: Places,
+    /// What the places count.
+    unit: &'static str,
+    warnings: Vec<String>,
 }
 
 impl TableInput {
+    /// The option with which a stream asks for rows that lose nothing, because it knows the type of its
+    /// events.
+    pub const EXACT: &str = "mobula.exact";
+
     /// Describes the Parquet files that a path or a pattern names.
     pub fn parquet(path: &Path) -> Self {
         let name = format!("parquet:{}", path.display());
-        Self { name, is_csv: false, pipeline: Pipeline::parquet(path) }
+        Self { name, is_csv: false, form: Form::Plain, pipeline: Pipeline::parquet(path) }
     }
 
     /// Describes the CSV files that a path or a pattern names.
@@ -42,6 +55,7 @@ impl TableInput {
         Self {
             name: format!("csv:{}", path.display()),
             is_csv: true,
+            form: Form::Plain,
             pipeline: Pipeline::csv(path),
         }
     }
@@ -58,6 +72,10 @@ impl Input for TableInput {
         let (pipeline, list) = (self.pipeline.clone(), value.split(',').map(str::trim));
         self.pipeline = match option {
             "columns" => pipeline.columns(list),
+            Self::EXACT => {
+                self.form = Form::Exact;
+                if self.is_csv { pipeline.keep_cells() } else { pipeline }
+            }
             _ if !self.is_csv => return Err(unknown_option(&self.name, option)),
             "header" => pipeline.header(flag(option, value)?),
             "names" => pipeline.names(list),
@@ -88,10 +106,10 @@ impl Input for TableInput {
         Box::pin(async {
             let node = Node::local();
             // The stream decides how many bad rows it tolerates.
-            let rows = self.pipeline.clone().memory(PIPELINE_BYTES).bad_rows_max(1.0).stream(&node);
-            let running = Some((rows, node));
-            Ok(Box::new(TableReader { running, ready: VecDeque::new(), rows: 0, unreadable: 0 })
-                as _)
+            let pipeline = self.pipeline.clone().memory(PIPELINE_BYTES).bad_rows_max(1.0);
+            let running = Some((pipeline.stream_with_places(&node), node));
+            let (form, unit) = (self.form, if self.is_csv { "line" } else { "row" });
+            Ok(Box::new(TableReader { running, form, unit, ..TableReader::default() }) as _)
         })
     }
 }
@@ -109,8 +127,19 @@ impl Reader for TableReader {
         })
     }
 
+    fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
+    }
+
     fn locate(&self, _: u32, offset: u64) -> String {
-        if offset < UNREADABLE { format!("row {offset}") } else { "an unreadable row".into() }
+        let place = match offset.checked_sub(UNREADABLE) {
+            Some(number) => self.unreadable.find(number),
+            None => self.readable.find(offset),
+        };
+        match place {
+            Some((file, row)) => format!("{file}, {} {row}", self.unit),
+            None => format!("row {offset} of all files together"),
+        }
     }
 }
 
@@ -121,22 +150,20 @@ impl TableReader {
             DataError::Stopped => Fault::from(error),
             _ => Fault::permanent(error.to_string()),
         })?;
-        for bad in stream.take_bad_rows() {
-            self.unreadable += 1;
-            let line = format!("line {}: ", bad.row);
-            let value =
-                Err(format!("{}, {line}{}", bad.file, bad.reason.trim_start_matches(&line)));
-            self.ready.push_back(Record {
-                offset: UNREADABLE + self.unreadable,
-                time: None,
-                value,
-            });
+        self.warnings.extend(stream.take_notes());
+        for run in stream.take_places() {
+            self.readable.add(run);
+        }
+        for BadRow { file, row, reason, .. } in stream.take_bad_rows() {
+            let offset = UNREADABLE + self.unreadable.add(RowRun { file, rows: row..row + 1 });
+            let value = Err(reason.trim_start_matches(&format!("line {row}: ")).to_owned());
+            self.ready.push_back(Record { offset, time: None, value });
         }
         let Some(batch) = batch else {
             self.running = None;
             return Ok(());
         };
-        let objects = rows::to_json(batch.arrow()?).map_err(|error| {
+        let objects = rows::to_json(batch.arrow()?, self.form).map_err(|error| {
             Fault::permanent(format!("{error}: name the other columns in the option `columns`"))
         })?;
         for object in objects {

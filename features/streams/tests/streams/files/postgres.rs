@@ -59,6 +59,83 @@ async fn fields_go_into_their_columns_and_the_others_keep_their_defaults() {
 }
 
 #[tokio::test]
+async fn bytes_and_times_are_stored_as_such_in_every_type_of_their_kind() {
+    const NOON: &str = r#""2025-03-01T12:00:00.25+05:00""#;
+    let cases: &[(&str, &str, &str)] = &[
+        ("bytea", r#""AQL/""#, r"\x0102ff"),
+        ("bytea", r#""\\x0102ff""#, r"\x0102ff"),
+        ("digest", r#""AQL/""#, r"\x0102ff"),
+        ("digest[]", r#"["AQL/",[1],null]"#, r#"{"\\x0102ff","\\x01",NULL}"#),
+        ("bytea[]", "[[1],[]]", r#"{"\\x01","\\x"}"#),
+        ("timestamp", NOON, "2025-03-01 07:00:00.25"),
+        ("timestamp", r#""infinity""#, "infinity"),
+        (
+            "timestamptz",
+            r#"{"secs_since_epoch":1,"nanos_since_epoch":5000}"#,
+            "1970-01-01 00:00:01.000005+00",
+        ),
+        (
+            "timestamp[]",
+            &format!("[{NOON},0]"),
+            r#"{"2025-03-01 07:00:00.25","1970-01-01 00:00:00"}"#,
+        ),
+        ("timestamp[]", &format!("[[{NOON}]]"), r#"{{"2025-03-01 07:00:00.25"}}"#),
+        ("date[]", r#""{2025-03-01}""#, "{2025-03-01}"),
+        ("date[]", "[]", "{}"),
+        ("date[]", "null", ""),
+        ("date", r#""2025-03-01""#, "2025-03-01"),
+        ("time", r#""12:00:00+05:00""#, "07:00:00"),
+        ("time", NOON, "07:00:00.25"),
+        ("time[]", r#"["12:00:00",1500]"#, "{12:00:00,00:00:01.5}"),
+        ("timetz", r#""12:00:00+05:00""#, "12:00:00+05"),
+        ("interval", r#""-P1DT5.5S""#, "-1 days -00:00:05.5"),
+        (
+            "interval[]",
+            r#"[{"secs":1,"nanos":5000},[-2,500000000],"PT1S"]"#,
+            "{00:00:01.000005,-00:00:01.5,00:00:01}",
+        ),
+        ("int4[]", "[1.0,2]", "{1,2}"),
+    ];
+    let list = |part: fn(usize, &(&str, &str, &str)) -> String| {
+        Vec::from_iter(cases.iter().enumerate().map(|(at, case)| part(at, case))).join(",")
+    };
+    let Some(db) = Database::with(&format!(
+        "CREATE DOMAIN blob AS bytea; CREATE DOMAIN digest AS blob; CREATE TABLE t ({})",
+        list(|at, case| format!("c{at} {}", case.0))
+    )) else {
+        return;
+    };
+    let event = format!("{{{}}}", list(|at, case| format!(r#""c{at}":{}"#, case.1)));
+    deliver(&db.output(&[("bytea", "base64")]), &[&event]).await.unwrap();
+    assert_eq!(
+        Vec::from_iter(db.sql("TABLE t").split('|')),
+        Vec::from_iter(cases.iter().map(|it| it.2))
+    );
+    deliver(&db.output(&[]), &[r#"{"c0":"AQL/"}"#]).await.unwrap();
+    assert_eq!(db.sql("SELECT encode(c0, 'escape') FROM t WHERE c1 IS NULL"), "AQL/");
+}
+
+#[tokio::test]
+async fn the_row_that_a_table_refuses_is_named() {
+    let table = "CREATE TABLE t (k int UNIQUE, late int UNIQUE DEFERRABLE INITIALLY DEFERRED)";
+    let Some(db) = Database::with(table) else { return };
+    for (bad, cause) in [
+        (r#"{"k":0}"#, "(k)=(0)"),
+        (r#"{"late":0}"#, "(late)=(0)"),
+        (r#"{"k":"x"}"#, "invalid input"),
+        (r#"{"z":1}"#, "no column `z`"),
+    ] {
+        let mut rows = Vec::from_iter((0..20).map(|it| format!(r#"{{"k":{it},"late":{it}}}"#)));
+        rows[13] = bad.into();
+        let mut writer = db.output(&[]).open(NAME).await.unwrap();
+        let rows = items(&Vec::from_iter(rows.iter().map(String::as_str)));
+        assert_refused(writer.write(1, &rows).await, cause);
+        assert_eq!(writer.refused_item(), Some(13));
+    }
+    assert_eq!(db.sql("TABLE t"), "");
+}
+
+#[tokio::test]
 async fn the_last_upsert_of_each_field_wins() {
     let Some(db) = Database::with("CREATE TABLE t (k int PRIMARY KEY, a int, b int)") else {
         return;

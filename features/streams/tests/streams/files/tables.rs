@@ -32,7 +32,7 @@ async fn csv_without_a_header_is_sorted_and_passes_through_parquet() {
     let source = Source::csv(path).option("names", "a,b,c,d").option("types", "a:text, c:integer");
     let stream = source.time(millis).write(Sink::parquet(table.path())).bad_rows_max(1.0);
     let bad = run(stream).await.unwrap().latest_bad;
-    assert!(bad.len() == 1 && bad[0].reason.contains("a.csv, line 2"), "{bad:?}");
+    assert!(bad.len() == 1 && bad[0].position.ends_with("a.csv, line 2"), "{bad:?}");
     let expected = [
         r#"{"a":"7","b":2,"c":4,"d":1289241911.72836}"#,
         r#"{"a":"6","b":5,"c":-2,"d":1289241941.53378}"#,
@@ -77,14 +77,55 @@ async fn values_come_back_from_parquet_exactly() {
 }
 
 #[tokio::test]
-async fn columns_widen_and_never_narrow_across_restarts() {
+async fn all_files_get_the_widest_columns_across_restarts() {
     let folder = Folder::new();
     for value in [r#"{"n":1,"t":null}"#, r#"{"t":"a","n":1.5}"#, r#"{"n":2}"#] {
         deliver(&FileOutput::parquet(folder.path()), &[value]).await.unwrap();
     }
     let expected = [r#"{"n":1.0,"t":null}"#, r#"{"n":1.5,"t":"a"}"#, r#"{"n":2.0,"t":null}"#];
     assert_eq!(rows(folder.path()).await, expected);
-    assert_eq!(rows(&folder.join(&folder.names()[2])).await, expected[2..]);
+    for (name, row) in folder.names().iter().zip(expected) {
+        assert_eq!(rows(&folder.join(name)).await, [row]);
+    }
+}
+
+#[tokio::test]
+async fn files_that_cannot_be_widened_are_left_with_a_warning() {
+    for (first, rewrite, cause) in
+        [("9007199254740993", "true", "does not fit"), ("1", "false", "is off")]
+    {
+        let folder = Folder::new();
+        let mut output = FileOutput::parquet(folder.path());
+        output.set("rewrite", rewrite).unwrap();
+        deliver(&output, &[first]).await.unwrap();
+        // The second writer finds the files as the first has left them.
+        for round in [2, 3] {
+            let mut writer = output.open(NAME).await.unwrap();
+            writer.write(round, &items(&["0.5"])).await.unwrap();
+            writer.publish(round).await.unwrap();
+            let warning = writer.take_warnings().concat();
+            assert!(warning.contains("differ in `value`") && warning.contains(cause), "{warning}");
+        }
+        assert_eq!(
+            rows(&folder.join(&folder.names()[0])).await,
+            [format!(r#"{{"value":{first}}}"#)]
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_event_that_no_column_holds_is_named() {
+    for bad in
+        [r#"{"n":0.5}"#, r#"{"n":"x"}"#, r#"{"day":"2025-03-01T12:00:00Z"}"#, r#"{"t":"\ud800"}"#]
+    {
+        let folder = Folder::new();
+        let mut output = FileOutput::parquet(folder.path());
+        output.set("types", "day:date").unwrap();
+        let mut writer = output.open(NAME).await.unwrap();
+        writer.write(1, &items(&[r#"{"n":9007199254740993}"#])).await.unwrap();
+        assert_refused(writer.write(2, &items(&["{}", bad, "{}"])).await, "does not fit");
+        assert_eq!(writer.refused_item(), Some(1));
+    }
 }
 
 #[tokio::test]
