@@ -112,6 +112,7 @@ nav:
           - guides/streams/python.md
           - Streams in Rust: guides/streams/rust.md
           - guides/streams/files.md
+          - guides/streams/types.md
           - guides/streams/brokers.md
       - Operating:
           - guides/operating/running.md

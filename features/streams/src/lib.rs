@@ -36,6 +36,7 @@ mod site;
 mod status;
 mod steps;
 mod time;
+mod values;
 mod windows;
 
 pub use actor::{StreamActor, StreamContext};

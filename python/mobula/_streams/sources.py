@@ -12,6 +12,7 @@ from .define import Stream
 from .events import encode_event
 from .parts import Getter, function_part, getter_part
 from .sinks import Sink, option_pair
+from .typed import declaration
 
 UNITS_NS = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
 
@@ -22,6 +23,15 @@ class Source(Stream):
     def decode(self, function: Callable[[bytes], Any]) -> Source:
         """Decodes records in place of JSON, for example as Avro. An exception sets the record aside."""
         return self._set(decode=function_part(function, "decode"))
+
+    def typed(self, cls: type) -> Source:
+        """Declares the class of the events, which then have the same values from every kind of source.
+
+        `cls` is a dataclass or a `TypedDict`. Functions and handlers get instances of it, up to the first
+        step that replaces the events. A record that does not fit is set aside. Raises `TypeError` for a
+        field whose type not every source can hold.
+        """
+        return self._set(typed=declaration(cls))
 
     def time(self, time: Getter, unit: Literal["s", "ms", "us", "ns"] = "ms") -> Source:
         """Takes the time of each event from it: a number of `unit` since 1970, a `datetime`, or ISO 8601.

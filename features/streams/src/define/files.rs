@@ -19,7 +19,8 @@ use crate::graph::Layout;
 /// ```
 impl<T: Wire> Source<T> {
     /// Reads an event from each line of a file, or of the files in a folder in the order of their names,
-    /// where `9` comes before `10`. Hidden and temporary files are left out.
+    /// where `9` comes before `10`. Hidden and temporary files are left out, and a warning names those
+    /// that may have been meant. `NaN` is read as null.
     ///
     /// The stream is stuck if a file is not text in UTF-8, is truncated or replaced, or if lines appear
     /// before the place that it has reached.
@@ -43,8 +44,9 @@ impl<T: Wire> Source<T> {
     }
 
     /// Reads the rows of a Parquet file, a folder or a pattern, [`sorted`](Self::sorted) by their
-    /// [`time`](Self::time). Timestamps and dates are Unix milliseconds. The [`option`](Self::option)
-    /// `columns` selects some, as in `card,time`.
+    /// [`time`](Self::time). Unless it is [`typed`](Self::typed), timestamps and dates are Unix milliseconds.
+    /// The [`option`](Self::option) `columns` selects some, as in `card,time`. A warning names the files of a
+    /// folder that are left out.
     #[cfg(feature = "tables")]
     pub fn parquet(path: impl AsRef<Path>) -> Self {
         Self::new(mobula_connectors::TableInput::parquet(path.as_ref())).sorted()
@@ -67,15 +69,17 @@ impl<T: Wire> Sink<T> {
     }
 
     /// Like [`json_lines`](Self::json_lines), with a Parquet column for each field. A file has the columns of
-    /// the one before it, widened if its values need that. The [`option`](Self::option) `types` fixes them, as
-    /// in `score:float,time:timestamp`. The stream is stuck if no type holds all values of a column.
+    /// the one before it, widened if its values need that. The earlier files are then rewritten, or a warning
+    /// says why they are not. The [`option`](Self::option) `types` fixes the columns, as in
+    /// `score:float,time:timestamp`. The stream is stuck if no type holds all values of a column.
     #[cfg(feature = "tables")]
     pub fn parquet(folder: impl AsRef<Path>) -> Self {
         Self::new(FileOutput::parquet(folder.as_ref()))
     }
 
     /// Inserts each event once into an existing table, with each field in the column of its name. A number
-    /// in a column of timestamps means Unix milliseconds. The stream is stuck if the table refuses a row.
+    /// in a column of timestamps means Unix milliseconds, and a column without a zone gets times in UTC. The
+    /// stream is stuck if the table refuses a row.
     ///
     /// The URL has the same form as for a journal. The sink creates the table `mobula_output` for its progress.
     #[cfg(feature = "postgres")]

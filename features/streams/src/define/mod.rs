@@ -12,6 +12,7 @@ mod stream;
 pub use self::call::Effect;
 pub use self::sink::Sink;
 pub use self::source::Source;
+pub(crate) use self::source::json_error;
 #[cfg(feature = "python")]
-pub(crate) use self::source::{json_error, set_on_sources, text};
+pub(crate) use self::source::{set_on_sources, text};
 pub use self::stream::Stream;

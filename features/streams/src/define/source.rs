@@ -1,5 +1,7 @@
 //! Where the events of a stream come from, and how they are decoded and timed.
 
+mod files;
+
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;

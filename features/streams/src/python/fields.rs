@@ -8,13 +8,13 @@ use std::borrow::Cow;
 use std::fmt;
 
 use bytes::Bytes;
-use chrono::{DateTime, FixedOffset};
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::define::{json_error, text};
 use crate::time::Millis;
+use crate::values::{iso_time, without_nan};
 
 /// The depth to which `serde_json` reads values.
 const DEPTH_MAX: usize = 128;
@@ -30,7 +30,9 @@ pub(super) fn checked(record: &Bytes) -> Result<Bytes, String> {
     } else {
         serde_json::from_str::<serde_json::Value>(json).map(drop)
     };
-    valid.map_err(|error| json_error(&error))?;
+    if let Err(error) = valid {
+        return without_nan(json).map_or_else(|| Err(json_error(&error)), |it| checked(&it.into()));
+    }
     if json.contains('\n') || json.contains('\r') {
         // In valid JSON, a raw line break can only be white space.
         Ok(json.replace(['\n', '\r'], " ").into())
@@ -70,10 +72,7 @@ pub(super) fn time(json: &str, unit_ns: u32) -> Result<Millis, String> {
         let micros = (number * (f64::from(unit_ns) / 1e3)).round();
         return Ok((micros / 1e3).floor() as Millis);
     }
-    // The parser needs a full time with an offset, so each possible missing end is tried.
-    let completed = |end| [time, end].concat().parse::<DateTime<FixedOffset>>().ok();
-    let moment = ["", "Z", ":00", ":00Z", "T00:00:00Z"].into_iter().find_map(completed);
-    moment.map(|moment| moment.timestamp_millis()).ok_or_else(|| {
+    iso_time(time).map(|moment| moment.timestamp_millis()).ok_or_else(|| {
         format!("{json:.50} is neither a number nor a time such as \"2025-03-01T12:00:00Z\"")
     })
 }

@@ -11,10 +11,11 @@ use super::connectors::InputSpec;
 use super::process::{Code, encode};
 use super::steps::{Getter, Purpose, Steps, characters_of};
 use super::{Json, fields};
-use crate::define::{Source, Stream, set_on_sources};
+use crate::define::{Source, Stream, set_on_sources, text};
 use crate::graph::{Graph, Layout};
 use crate::steps::Step;
 use crate::steps::plain::each;
+use crate::values::Shape;
 
 #[derive(Deserialize)]
 pub(super) struct SourceSpec {
@@ -26,6 +27,8 @@ pub(super) struct SourceSpec {
 #[serde(rename_all = "snake_case")]
 enum SourceCall {
     Decode(Getter),
+    /// The function checks what the shape does not, such as the values of an enum.
+    Typed(Shape, Getter),
     Time(Getter, u32),
     Disorder(u64),
     IdleAfter(u64),
@@ -41,13 +44,18 @@ enum SourceCall {
 #[derive(Default)]
 struct Decoder {
     decode: Option<Getter>,
+    typed: Option<(Shape, Getter)>,
     time: Option<(Getter, u32)>,
 }
 
 impl SourceSpec {
     /// Returns the graph of a stream that has only these sources.
     pub(super) fn graph(&self, code: &Arc<Code>) -> Graph {
-        let (source, decoders) = self.build();
+        let (mut source, decoders) = self.build();
+        // Python has checked that all sources have a type if one has.
+        if decoders.iter().any(|decoder| decoder.typed.is_some()) {
+            source.keep_values_of_tables();
+        }
         let mut graph = Stream::from(source).graph;
         for (source, decoder) in graph.sources.iter_mut().zip(decoders) {
             source.decode = decoder.step(source.layout, code);
@@ -77,6 +85,10 @@ impl SourceCall {
             Self::Decode(function) => {
                 set_on_sources(decoders, |decoder| &mut decoder.decode, function);
                 source.decode(|_| Ok(Json::default()))
+            }
+            Self::Typed(shape, check) => {
+                set_on_sources(decoders, |it| &mut it.typed, &(shape.clone(), check.clone()));
+                source
             }
             Self::Time(time, unit_ns) => {
                 set_on_sources(decoders, |decoder| &mut decoder.time, &(time.clone(), *unit_ns));
@@ -108,6 +120,12 @@ impl Decoder {
             Ok(Some(Json::of(text)))
         })];
         steps.extend(self.decode.map(|function| function.step(Purpose::Decode, code)));
+        if let Some((shape, check)) = self.typed {
+            steps.push(each("decoding", move |_, event: Json, _| {
+                Ok(Some(Json::of(shape.conform(text(&event.text)?)?.into())))
+            }));
+            steps.push(check.step(Purpose::Decode, code));
+        }
         let time = self.time.filter(|_| layout != Layout::Archive);
         steps.extend(time.map(|(time, unit_ns)| time.step(Purpose::Time { unit_ns }, code)));
         Box::new(Steps(steps))

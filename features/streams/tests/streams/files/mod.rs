@@ -2,6 +2,7 @@
 
 mod folders;
 mod lines;
+mod notices;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod sinks;
@@ -9,3 +10,5 @@ mod sorting;
 mod support;
 #[cfg(feature = "tables")]
 mod tables;
+#[cfg(feature = "tables")]
+mod typed;

@@ -1,0 +1,105 @@
+"""Describes the class of events to the node. `features/streams/src/values/shape.rs` is the other side."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from msgspec import NODEFAULT
+from msgspec import inspect as kinds
+
+from .events import encode_event
+
+#: A `msgspec.Struct` of a script would reach the workers without its fields.
+RECORDS = (kinds.DataclassType, kinds.TypedDictType)
+SCALARS: dict[type, str] = {
+    kinds.AnyType: "any",
+    kinds.BoolType: "boolean",
+    kinds.ByteArrayType: "bytes",
+    kinds.BytesType: "bytes",
+    kinds.DateType: "date",
+    kinds.DecimalType: "decimal",
+    kinds.FloatType: "float",
+    kinds.IntType: "integer",
+    kinds.StrType: "text",
+    kinds.TimeDeltaType: "duration",
+    kinds.TimeType: "text",
+    kinds.UUIDType: "uuid",
+}
+
+
+class Description:
+    """Raises `TypeError` unless every source can hold the values of the class."""
+
+    def __init__(self, cls: type) -> None:
+        kind = kinds.type_info(cls) if isinstance(cls, type) else None
+        if not isinstance(kind, RECORDS):
+            raise TypeError(f"`typed` takes a dataclass or a TypedDict, not {cls!r}")
+        #: The keys of an event.
+        self.keys = frozenset(it.name for it in kind.fields)
+        #: The class, and those of the records within it.
+        self.classes: list[type] = []
+        self._open: list[type] = []
+        self.shape = self._shape(kind, cls.__name__)
+
+    def _shape(self, kind: kinds.Type, name: str) -> Any:
+        if type(kind) in SCALARS:
+            return SCALARS[type(kind)]
+        if isinstance(kind, kinds.Metadata):
+            return self._shape(kind.type, name)
+        if isinstance(kind, kinds.DateTimeType):
+            return "local_time" if kind.tz is False else "time"
+        if isinstance(kind, kinds.EnumType):
+            return _choice([it.value for it in kind.cls], name)
+        if isinstance(kind, kinds.LiteralType):
+            return _choice(kind.values, name)
+        if isinstance(kind, kinds.UnionType):
+            return {"optional": self._shape(_besides_none(kind, name), name)}
+        if isinstance(kind, kinds.CollectionType):
+            return {"list": self._shape(kind.item_type, name)}
+        if isinstance(kind, kinds.TupleType):
+            return {"tuple": [self._shape(it, name) for it in kind.item_types]}
+        if isinstance(kind, kinds.DictType):
+            return {"map": self._shape(kind.value_type, name)}
+        if isinstance(kind, RECORDS):
+            return {"record": self._fields(kind, name)}
+        raise TypeError(f"no source has values for the type of `{name}`: use plain values and dataclasses")
+
+    def _fields(self, kind: Any, name: str) -> list[dict[str, Any]]:
+        if kind.cls in self._open:
+            raise TypeError(f"`{name}` contains its own class, which no table can hold: declare it as `Any`")
+        self.classes.append(kind.cls)
+        self._open.append(kind.cls)
+        fields = [self._field(it, kind, f"{name}.{it.name}") for it in kind.fields]
+        self._open.pop()
+        return fields
+
+    def _field(self, field: kinds.Field, record: kinds.Type, name: str) -> dict[str, Any]:
+        if isinstance(record, kinds.TypedDictType) and not field.required:
+            raise TypeError(f"a table has `{name}` in every row: make it required and `Optional`")
+        shape = self._shape(field.type, name)
+        return {"name": field.name, "shape": shape, "default": _default_of(field, name)}
+
+
+def _default_of(field: kinds.Field, name: str) -> str | None:
+    """The node adds the defaults, because msgspec misreads those of a dataclass that was pickled."""
+    if field.default_factory is NODEFAULT:
+        return None if field.default is NODEFAULT else encode_event(field.default)
+    if (default := field.default_factory()) != field.default_factory():
+        raise TypeError(f"the default of `{name}` varies, so a restart would change events: make it constant")
+    return encode_event(default)
+
+
+def _besides_none(union: kinds.UnionType, name: str) -> kinds.Type:
+    first, *others = (it for it in union.types if not isinstance(it, kinds.NoneType))
+    if others:
+        raise TypeError(f"CSV could not tell the types of `{name}` apart: declare one, or `Any`")
+    return first
+
+
+def _choice(values: Iterable[Any], name: str) -> Any:
+    types = set(map(type, values))
+    shape = {frozenset([str]): "text", frozenset([int]): "integer"}.get(frozenset(types - {type(None)}))
+    if shape is None:
+        raise TypeError(f"the choices of `{name}` must be all text or all whole numbers")
+    return {"optional": shape} if type(None) in types else shape
