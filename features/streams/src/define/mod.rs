@@ -15,4 +15,4 @@ pub use self::source::Source;
 pub(crate) use self::source::json_error;
 #[cfg(feature = "python")]
 pub(crate) use self::source::{set_on_sources, text};
-pub use self::stream::Stream;
+pub use self::stream::{Stream, compound_key};
