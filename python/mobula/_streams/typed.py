@@ -67,9 +67,17 @@ def with_classes(source: dict[str, Any], calls: Sequence[dict[str, Any]]) -> tup
         return source, list(calls)
     for it in classes:
         it.drop_caches()
-    end = next((index + 1 for index, call in enumerate(calls) if call.keys() & REPLACING), len(calls))
-    typed = [call if call.keys() & DIVERTING else _marked(call, classes) for call in calls[:end]]
-    return _marked(source, classes), [*typed, *calls[end:]]
+    # The stream and each open branch have the classes, until a step replaces their events.
+    marked, branches = [], [classes]
+    for call in calls:
+        marked.append(call if call.keys() & DIVERTING else _marked(call, branches[-1]))
+        if call.keys() & REPLACING:
+            branches[-1] = []
+        elif "begin_branch" in call:
+            branches.append(branches[-1])
+        elif "end_branch" in call:
+            branches.pop()
+    return _marked(source, classes), marked
 
 
 def reader_of(part: Part) -> Callable[[bytes], Any]:

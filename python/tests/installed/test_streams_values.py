@@ -125,6 +125,7 @@ class Declared(WithNode):
         tiers = streams.json_lines(append(self.folder / "tiers", [{"card": 1, "since": 0}])).typed(Tier)
         source = self.lines(LINE).typed(Payment).time("at").merge(tiers.time(lambda it: it["since"]))
         tier = {"card": "1", "since": datetime(1970, 1, 1, tzinfo=timezone.utc)}
+        source = source.branch(lambda it: it.map(repr).filter(str.strip))
         self.assertEqual(self.results(source.map(repr).map(str.strip)), [repr(tier), repr(EXPECTED)])
 
     def test_classes_of_a_script_reach_the_workers(self):
