@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import repeat
 from typing import Any, Callable, Union
 
@@ -38,6 +38,9 @@ class Effect(Struct, frozen=True):
 
 class Part:
     """Stands for `runner(*args, cursor)`. The node knows it by its number."""
+
+    #: The declared classes of the events that it gets.
+    classes: Sequence[Any] = ()
 
     def __init__(self, runner: type, *args: Any) -> None:
         self.runner, self.args = runner, args

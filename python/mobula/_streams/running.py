@@ -21,6 +21,7 @@ from .handles import StreamHandle, StreamStatus, ask, note_losses, note_warnings
 from .parts import Model, Part, numbered
 from .stage import Stage
 from .states import annotations_in
+from .typed import with_classes
 
 Calls = Sequence[dict[str, Any]]
 
@@ -95,7 +96,7 @@ def _packed(name: str, source: dict[str, Any], calls: Calls, services: ExitStack
 
 def _definition(name: str, source: dict[str, Any], calls: Calls, services: ExitStack | None) -> Any:
     """A script starts the `services` of its classes now. Those of an app are left to its workers."""
-    calls = list(calls)
+    source, calls = with_classes(source, calls)
     for index, call in enumerate(calls):
         if "model" in call.get("ask", ()):
             cls, options = call["ask"]["model"]

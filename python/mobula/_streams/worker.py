@@ -15,6 +15,7 @@ from .._runtime import parcel
 from .cursor import Cursor
 from .errors import StreamStuck
 from .events import decode
+from .typed import reader_of
 
 # With the default of 700, each batch would make the collector look at its events and the states many times.
 OBJECTS_PER_COLLECTION = 200_000
@@ -32,6 +33,7 @@ class Worker(Actor):
                 cls.__annotations__.update(types)
         self.cursor = Cursor(cursor)
         self.runners = [part.runner(*part.args, self.cursor) for part in parts]
+        self.readers = list(map(reader_of, parts))
         sys.stdout = self.printed = StringIO()
         gc.freeze()
         gc.set_threshold(OBJECTS_PER_COLLECTION)
@@ -39,9 +41,10 @@ class Worker(Actor):
     def work(self, number: int, method: str, values: bytes, details: bytes) -> dict[str, Any]:
         run = getattr(self.runners[number], method)
         self.cursor.clear()
+        read = decode if method == "restore" else self.readers[number]
         try:
             # A value that is decoded just before its use is still in the cache.
-            lines = run(map(decode, bytes(values).split(b"\n")[:-1]), **decode(details))
+            lines = run(map(read, bytes(values).split(b"\n")[:-1]), **decode(details))
             answer: dict[str, Any] = {"Ok": _payload("\n".join(lines))}
             self.cursor.clear()
         except StreamStuck as error:

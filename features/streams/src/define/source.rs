@@ -171,6 +171,7 @@ impl<T: Wire> From<Source<T>> for Stream<T> {
         let mut graph = Graph::new();
         graph.mistakes = mistakes;
         graph.archive = archive.map(|sink| graph.add_sink(Destination::Connector(sink)));
+        let untimed = files::untimed_history(&origins);
         for origin in origins {
             graph.mistakes.extend(origin.mistake());
             graph.output_from = graph.output_from.max(origin.span.start);
@@ -182,6 +183,7 @@ impl<T: Wire> From<Source<T>> for Stream<T> {
                 timing,
             });
         }
+        graph.mistakes.extend(untimed);
         Self::of(graph)
     }
 }
@@ -231,7 +233,7 @@ impl<T: Wire> Origin<T> {
                         }
                     })?
                 }
-                None => serde_json::from_str(text(&record)?).map_err(|error| json_error(&error))?,
+                None => files::from_json(text(&record)?)?,
             };
             stamp.time = time.as_ref().map_or(stamp.time, |time| time(&event));
             Ok(Some(event))
