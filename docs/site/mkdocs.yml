@@ -114,6 +114,7 @@ nav:
           - guides/streams/time.md
           - guides/streams/repairs.md
           - guides/streams/files.md
+          - guides/streams/types.md
           - guides/streams/brokers.md
       - Operating:
           - guides/operating/running.md

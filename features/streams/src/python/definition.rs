@@ -14,7 +14,6 @@ use super::steps::{Getter, Purpose, Steps, Unskipped};
 use crate::define::Stream;
 use crate::graph::Graph;
 use crate::status::SetAside;
-
 use crate::steps::plain::{branch, each};
 use crate::steps::{Fields, Step};
 use crate::time::Millis;
