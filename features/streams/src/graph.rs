@@ -43,6 +43,8 @@ pub(crate) struct Graph {
     pub(crate) checkpoint_interval: Option<Duration>,
     /// What the methods of the definition have refused.
     pub(crate) mistakes: Vec<String>,
+    /// What they have accepted, although it is probably not meant.
+    pub(crate) warnings: Vec<String>,
 }
 
 pub(crate) struct SourceSpec {
@@ -106,6 +108,7 @@ impl Graph {
             workers_per_node: None,
             checkpoint_interval: None,
             mistakes: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 

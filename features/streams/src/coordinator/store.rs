@@ -35,6 +35,7 @@ impl Store {
 
     /// Reads the history for an attempt. Its commit also shows that no other node has taken over.
     pub(super) async fn begin(&mut self, name: &str, graph: &Graph) -> Result<(), Halt> {
+        graph.warnings.iter().for_each(|warning| self.warn(name, warning.clone()));
         let Some(log) = &mut self.log else { return self.find_starts(name, graph).await };
         for record in log.records().await? {
             match record {

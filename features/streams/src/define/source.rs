@@ -183,7 +183,7 @@ impl<T: Wire> From<Source<T>> for Stream<T> {
                 timing,
             });
         }
-        graph.mistakes.extend(untimed);
+        graph.warnings.extend(untimed);
         Self::of(graph)
     }
 }

@@ -50,15 +50,15 @@ impl<T: Wire> Source<T> {
     }
 }
 
-/// Refuses a file whose events would get the moment of reading, and so come after all of a history.
+/// Returns a warning about a file whose events get the moment of reading, and so come after all of a history.
 pub(super) fn untimed_history<T>(origins: &[Origin<T>]) -> Option<String> {
     let is_timed = |origin: &Origin<T>| origin.time.is_some() || origin.layout == Layout::Archive;
-    let is_history = origins.iter().all(|it| it.input.ends()) && origins.iter().any(is_timed);
+    let has_history = origins.iter().any(is_timed);
     let untimed =
-        origins.iter().filter(|it| !is_timed(it) && (is_history || it.span.end < Millis::MAX));
+        origins.iter().filter(|it| !is_timed(it) && (has_history || it.span.end < Millis::MAX));
     let name = untimed.map(|origin| origin.input.name()).find(|name| name.starts_with("file:"))?;
     Some(format!(
-        "{name} has no `time`, so its events would come after all of the history: state their time, or let `time` return 0 for a table that is valid from the start"
+        "{name} has no `time`, so its events come after all earlier ones of the other sources: state their time, or let `time` return 0 for a table that is valid from the start"
     ))
 }
 

@@ -50,13 +50,15 @@ async fn an_unfinished_line_is_unread_input_for_a_while() {
 }
 
 #[tokio::test]
-async fn a_table_without_a_time_is_refused_beside_a_history() {
+async fn a_table_without_a_time_is_named_beside_a_history() {
     let folder = Folder::new();
     let lines = |name| Source::<i64>::json_lines(folder.append(name, "5\n"));
-    assert_fails(lines("events").time(|it| *it).merge(lines("table")), "table has no `time`").await;
-    assert_fails(lines("old").then(9, lines("new").follow()), "old has no `time`").await;
+    let untimed = run(lines("events").time(|it| *it).merge(lines("table")).into()).await.unwrap();
+    assert!(untimed.warnings[0].contains("table has no `time`"), "{untimed:?}");
+    let untimed = run(lines("old").then(9, lines("new")).into()).await.unwrap();
+    assert!(untimed.warnings[0].contains("old has no `time`"), "{untimed:?}");
     let both = lines("a").time(|it| *it).merge(lines("b").time(|_| 0));
-    assert_eq!(run(both.into()).await.unwrap().records, 2);
+    assert_eq!(run(both.into()).await.unwrap().warnings, [""; 0]);
 }
 
 #[tokio::test]
