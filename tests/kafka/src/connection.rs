@@ -2,8 +2,9 @@
 
 use std::error::Error;
 use std::io::{Read, Write};
-use std::mem;
 use std::net::TcpStream;
+use std::time::Duration;
+use std::{mem, thread};
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
@@ -11,13 +12,15 @@ use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, ProduceRequest, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, decode_request_header_from_buffer};
 
-use crate::{Shared, records, topics};
+use crate::{Shared, records, sasl, topics};
 
 const REQUEST_BYTES_MAX: usize = 100 << 20;
 
 /// These versions name topics rather than their ids, and one group or transaction at a time.
-const VERSIONS: [(ApiKey, i16, i16); 19] = [
+const VERSIONS: [(ApiKey, i16, i16); 21] = [
     (ApiKey::ApiVersions, 0, 3),
+    (ApiKey::SaslHandshake, 0, 1),
+    (ApiKey::SaslAuthenticate, 0, 1),
     (ApiKey::Metadata, 1, 8),
     (ApiKey::FindCoordinator, 0, 2),
     (ApiKey::CreateTopics, 2, 4),
@@ -52,6 +55,7 @@ pub(crate) fn serve(mut socket: TcpStream, shared: &Shared) -> Closing<()> {
     socket.set_nodelay(true)?;
     loop {
         let mut request = read_frame(&mut socket)?;
+        let request_bytes = request.len();
         let header = decode_request_header_from_buffer(&mut request)?;
         let key = ApiKey::try_from(header.request_api_key).map_err(|()| "unknown request")?;
         let version = header.request_api_version;
@@ -63,10 +67,21 @@ pub(crate) fn serve(mut socket: TcpStream, shared: &Shared) -> Closing<()> {
         if matches!(key, ApiKey::Produce | ApiKey::EndTxn | ApiKey::InitProducerId) {
             shared.changed.notify_all();
         }
+        if matches!(key, ApiKey::Produce | ApiKey::Fetch) {
+            throttle(request_bytes + exchange.response.len(), shared);
+        }
         if let Some((size, body)) = exchange.response.split_first_chunk_mut() {
             *size = (body.len() as u32).to_be_bytes();
             socket.write_all(&exchange.response)?;
         }
+    }
+}
+
+/// Delays an answer until its bytes fit the quota.
+fn throttle(bytes: usize, shared: &Shared) {
+    let quota = shared.state.lock().hardships.quota;
+    if let Some(bytes_per_second) = quota {
+        thread::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64));
     }
 }
 
@@ -84,13 +99,15 @@ fn read_frame(socket: &mut TcpStream) -> Closing<Bytes> {
 impl Exchange {
     fn handle(&mut self, key: ApiKey, shared: &Shared) -> Closing<()> {
         let mut state = shared.state.lock();
-        shared.changed.wait_while(&mut state, |state| state.is_hung);
-        state.abort_overdue_transactions();
+        shared.changed.wait_while(&mut state, |state| state.hardships.is_hung);
+        state.end_overdue_transactions();
         match key {
             _ if state.has_ended => Err("the broker has ended".into()),
             ApiKey::ApiVersions => self.versions(),
+            ApiKey::SaslHandshake => self.answer(sasl::handshake),
+            ApiKey::SaslAuthenticate => self.answer(|it| state.authenticate(it)),
             ApiKey::Metadata => self.answer(|it| state.metadata(it, shared.address)),
-            ApiKey::FindCoordinator => self.answer(|it| topics::coordinator(it, shared.address)),
+            ApiKey::FindCoordinator => self.answer(|it| state.coordinator(it, shared.address)),
             ApiKey::CreateTopics => self.answer(|it| state.create_topics(it)),
             ApiKey::DescribeConfigs => self.answer(topics::configs),
             ApiKey::Produce => {
@@ -109,7 +126,7 @@ impl Exchange {
             ApiKey::TxnOffsetCommit => self.answer(|it| state.add_offsets(it)),
             ApiKey::EndTxn => {
                 self.answer(|it| state.end_transaction(it))?;
-                if mem::take(&mut state.loses_commit_answer) {
+                if mem::take(&mut state.hardships.loses_commit_answer) {
                     return Err("the answer is lost".into());
                 }
                 Ok(())

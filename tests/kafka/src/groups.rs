@@ -15,14 +15,18 @@ use kafka_protocol::messages::{
     LeaveGroupResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
     OffsetFetchResponse, SyncGroupRequest, SyncGroupResponse,
 };
+use kafka_protocol::protocol::StrBytes;
 
 use crate::{Partition, Refusable, State, error_code};
+
+/// The offset of each partition, with its metadata.
+pub(crate) type Offsets = HashMap<Partition, (i64, Option<StrBytes>)>;
 
 #[derive(Default)]
 pub(crate) struct Group {
     /// This is also the id of the member.
     generation: i32,
-    pub(crate) offsets: HashMap<Partition, i64>,
+    pub(crate) offsets: Offsets,
 }
 
 impl Group {
@@ -78,7 +82,9 @@ impl State {
             let partitions = topic.partitions.iter().map(|it| {
                 if result.is_ok() {
                     let partition = (topic.name.to_string(), it.partition_index);
-                    group.offsets.insert(partition, it.committed_offset);
+                    group
+                        .offsets
+                        .insert(partition, (it.committed_offset, it.committed_metadata.clone()));
                 }
                 OffsetCommitResponsePartition::default()
                     .with_partition_index(it.partition_index)
@@ -99,10 +105,13 @@ impl State {
         let topics = topics.iter().map(|topic| {
             let partitions = topic.partition_indexes.iter().map(|&index| {
                 let offset = self.offset(request, &(topic.name.to_string(), index));
+                let code = error_code(&offset);
+                let (offset, metadata) = offset.ok().flatten().unwrap_or((-1, None));
                 OffsetFetchResponsePartition::default()
                     .with_partition_index(index)
-                    .with_error_code(error_code(&offset))
-                    .with_committed_offset(offset.unwrap_or(-1))
+                    .with_error_code(code)
+                    .with_committed_offset(offset)
+                    .with_metadata(metadata)
             });
             OffsetFetchResponseTopic::default()
                 .with_name(topic.name.clone())
@@ -111,10 +120,14 @@ impl State {
         OffsetFetchResponse::default().with_topics(topics.collect())
     }
 
-    fn offset(&mut self, request: &OffsetFetchRequest, partition: &Partition) -> Refusable<i64> {
+    fn offset(
+        &mut self,
+        request: &OffsetFetchRequest,
+        partition: &Partition,
+    ) -> Refusable<Option<(i64, Option<StrBytes>)>> {
         if request.require_stable && self.has_pending_offset(&request.group_id, partition) {
             return Err(ResponseError::UnstableOffsetCommit);
         }
-        Ok(self.group(&request.group_id).offsets.get(partition).copied().unwrap_or(-1))
+        Ok(self.group(&request.group_id).offsets.get(partition).cloned())
     }
 }

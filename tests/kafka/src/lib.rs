@@ -1,7 +1,9 @@
 //! A small Kafka broker in memory, for tests and benchmarks.
 //!
-//! It has transactions with fencing, and keeps all records. It is a single node on loopback without TLS,
-//! SASL or compaction, and a consumer group has one member: the last that has joined.
+//! It has transactions with fencing, and cuts batches off at the size of a fetch. On request it shows what
+//! else makes Kafka hard for a client, such as quotas and compaction. It is a single node on loopback without
+//! TLS, and a consumer group has one member: the last that has joined. A client may authenticate with
+//! OAUTHBEARER, for which each token is valid that begins with `valid`.
 //!
 //! # Examples
 //! ```
@@ -11,10 +13,13 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 
+mod compaction;
 mod connection;
 mod groups;
+mod hardships;
 mod log;
 mod records;
+mod sasl;
 mod topics;
 mod transactions;
 
@@ -25,6 +30,8 @@ use std::{fmt, io, thread};
 
 use kafka_protocol::ResponseError;
 use parking_lot::{Condvar, Mutex};
+
+pub use crate::hardships::Coordinator;
 
 /// A running broker, which ends when it is dropped.
 pub struct Broker(Arc<Shared>);
@@ -42,8 +49,9 @@ struct State {
     /// The producers that have a transactional id.
     producers: HashMap<String, transactions::Producer>,
     last_producer_id: i64,
-    loses_commit_answer: bool,
-    is_hung: bool,
+    hardships: hardships::Hardships,
+    /// The tokens with which clients have tried to authenticate.
+    tokens: Vec<String>,
     has_ended: bool,
 }
 
@@ -81,28 +89,10 @@ impl Broker {
         self.0.change(|state| state.create_topic(name, partitions));
     }
 
-    /// Makes the records of a partition before an offset unavailable, as retention does.
-    ///
-    /// # Panics
-    /// Panics if there is no such partition.
-    pub fn expire(&self, topic: &str, partition: i32, offset: i64) {
-        self.0
-            .change(|state| state.log(topic, partition).expect("no such partition").start = offset);
-    }
-
-    /// Carries out the next request that ends a transaction, but closes its connection without an answer.
-    pub fn lose_next_commit_answer(&self) {
-        self.0.change(|state| state.loses_commit_answer = true);
-    }
-
-    /// Keeps its connections open, but handles no further request until [`resume`](Self::resume).
-    pub fn hang(&self) {
-        self.0.change(|state| state.is_hung = true);
-    }
-
-    /// Handles requests again.
-    pub fn resume(&self) {
-        self.0.change(|state| state.is_hung = false);
+    /// Returns the tokens with which clients have tried to authenticate, in their order.
+    #[must_use]
+    pub fn tokens(&self) -> Vec<String> {
+        self.0.state.lock().tokens.clone()
     }
 }
 

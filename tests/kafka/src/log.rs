@@ -1,13 +1,14 @@
-//! A partition. Batches are stored as they arrive, and only their headers are read.
+//! A partition. Batches are stored as they arrive, and mostly only their headers are read.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
 use kafka_protocol::records::{
-    Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
+    Compression, Record, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
 
 use crate::Refusable;
@@ -23,7 +24,9 @@ pub(crate) struct Log {
     pub(crate) start: i64,
     end: i64,
     /// Each batch, after the offset that follows it.
-    batches: Vec<(i64, Vec<u8>)>,
+    pub(crate) batches: Vec<(i64, Vec<u8>)>,
+    /// The offset before which records are in tiered storage, and how long it takes to read them.
+    pub(crate) remote: (i64, Duration),
     /// The first offset of each producer's open transaction.
     open: HashMap<i64, i64>,
     /// The producer and the offsets of each aborted transaction, including its marker.
@@ -95,7 +98,21 @@ impl Log {
         self.open.values().copied().min().filter(|_| isolation_level == 1).unwrap_or(self.end)
     }
 
-    /// Reads batches until they have at least `bytes`.
+    /// Returns the first offset from a time on, or -1. A compressed batch counts as a whole.
+    pub(crate) fn offset_at(&self, time: i64, isolation_level: i8) -> i64 {
+        let found = self.batches.iter().find_map(|(end, batch)| {
+            let (first, newest) = ((&batch[..]).get_i64(), (&batch[35..]).get_i64());
+            if *end <= self.start || newest < time {
+                return None;
+            }
+            let Some(records) = decode(batch) else { return Some(first.max(self.start)) };
+            let is_wanted = |it: &&Record| it.offset >= self.start && it.timestamp >= time;
+            records.iter().find(is_wanted).map(|record| record.offset)
+        });
+        found.filter(|offset| *offset < self.end(isolation_level)).unwrap_or(-1)
+    }
+
+    /// Reads up to `bytes`, and cuts the last batch off there unless it is the only one.
     pub(crate) fn read(&self, from: i64, bytes: usize, isolation_level: i8) -> PartitionData {
         let data = PartitionData::default()
             .with_log_start_offset(self.start)
@@ -109,7 +126,8 @@ impl Log {
             if *end > limit || records.len() >= bytes {
                 break;
             }
-            records.extend_from_slice(batch);
+            let room = if records.is_empty() { batch.len() } else { bytes - records.len() };
+            records.extend_from_slice(&batch[..batch.len().min(room)]);
             to = *end;
         }
         let aborted = self.aborted.iter().filter(|(_, it)| it.start < to && it.end > from);
@@ -129,6 +147,19 @@ impl Log {
     }
 }
 
+/// Returns the records of a batch, unless it is compressed.
+pub(crate) fn decode(batch: &[u8]) -> Option<Vec<Record>> {
+    RecordBatchDecoder::decode(&mut Bytes::copy_from_slice(batch)).ok().map(|set| set.records)
+}
+
+/// Returns a batch with one record.
+pub(crate) fn encode(record: &Record) -> Vec<u8> {
+    let mut batch = Vec::new();
+    let options = RecordEncodeOptions { version: 2, compression: Compression::None };
+    RecordBatchEncoder::encode(&mut batch, [record], &options).expect("the record is valid");
+    batch
+}
+
 fn marker((producer_id, producer_epoch): Identity, is_committed: bool) -> Vec<u8> {
     let record = Record {
         transactional: true,
@@ -145,8 +176,5 @@ fn marker((producer_id, producer_epoch): Identity, is_committed: bool) -> Vec<u8
         value: Some(Bytes::from_static(&[0; 6])),
         headers: Default::default(),
     };
-    let mut batch = Vec::new();
-    let options = RecordEncodeOptions { version: 2, compression: Compression::None };
-    RecordBatchEncoder::encode(&mut batch, [&record], &options).expect("a marker is valid");
-    batch
+    encode(&record)
 }

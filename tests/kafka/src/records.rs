@@ -23,7 +23,7 @@ pub(crate) fn fetch(
     mut state: MutexGuard<'_, State>,
     changed: &Condvar,
 ) -> FetchResponse {
-    let deadline = Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64);
+    let deadline = Instant::now() + wait_of(request);
     loop {
         let response = state.read(request);
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
@@ -59,6 +59,7 @@ impl State {
                 let offset = log.and_then(|log| match it.timestamp {
                     -2 => Ok(log.start),
                     -1 => Ok(log.end(request.isolation_level)),
+                    time @ 0.. => Ok(log.offset_at(time, request.isolation_level)),
                     _ => Err(ResponseError::UnsupportedForMessageFormat),
                 });
                 ListOffsetsPartitionResponse::default()
@@ -87,6 +88,11 @@ impl State {
             let partitions = topic.partitions.iter().map(|it| {
                 let bytes = room.min(it.partition_max_bytes.max(1) as usize);
                 let data = match self.log(&topic.topic, it.partition) {
+                    Ok(log)
+                        if it.fetch_offset < log.remote.0 && wait_of(request) < log.remote.1 =>
+                    {
+                        log.read(it.fetch_offset, 0, request.isolation_level)
+                    }
                     Ok(log) => log.read(it.fetch_offset, bytes, request.isolation_level),
                     Err(error) => PartitionData::default()
                         .with_error_code(error.code())
@@ -101,6 +107,10 @@ impl State {
         });
         FetchResponse::default().with_responses(topics.collect())
     }
+}
+
+fn wait_of(request: &FetchRequest) -> Duration {
+    Duration::from_millis(request.max_wait_ms.max(0) as u64)
 }
 
 fn size(data: &PartitionData) -> usize {

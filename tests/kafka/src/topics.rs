@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
 };
 
 use crate::log::Log;
-use crate::{Refusable, State};
+use crate::{Coordinator, Refusable, State};
 
 const ME: BrokerId = BrokerId(1);
 /// The settings of every topic, whatever it was created with.
@@ -66,6 +66,20 @@ impl State {
             .with_topics(topics)
     }
 
+    pub(crate) fn coordinator(
+        &self,
+        request: &FindCoordinatorRequest,
+        at: SocketAddr,
+    ) -> FindCoordinatorResponse {
+        let wanted =
+            if request.key_type == 0 { Coordinator::Groups } else { Coordinator::Transactions };
+        let response = FindCoordinatorResponse::default();
+        if self.hardships.missing_coordinator == Some(wanted) {
+            return response.with_error_code(ResponseError::CoordinatorNotAvailable.code());
+        }
+        response.with_node_id(ME).with_host(at.ip().to_string().into()).with_port(at.port().into())
+    }
+
     fn describe(&self, name: &str) -> MetadataResponseTopic {
         let topic =
             MetadataResponseTopic::default().with_name(Some(TopicName(name.to_owned().into())));
@@ -81,13 +95,6 @@ impl State {
         });
         topic.with_partitions(partitions.collect())
     }
-}
-
-pub(crate) fn coordinator(_: &FindCoordinatorRequest, at: SocketAddr) -> FindCoordinatorResponse {
-    FindCoordinatorResponse::default()
-        .with_node_id(ME)
-        .with_host(at.ip().to_string().into())
-        .with_port(at.port().into())
 }
 
 pub(crate) fn configs(request: &DescribeConfigsRequest) -> DescribeConfigsResponse {

@@ -16,6 +16,7 @@ use kafka_protocol::messages::{
     InitProducerIdResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 
+use crate::groups::Offsets;
 use crate::log::Identity;
 use crate::{Partition, Refusable, State, error_code};
 
@@ -28,10 +29,20 @@ pub(crate) struct Producer {
 }
 
 struct Transaction {
+    /// When it is aborted, or when the markers of its outcome are written.
     deadline: Instant,
+    /// Whether its producer has asked to commit or to abort it.
+    outcome: Option<bool>,
     partitions: HashSet<Partition>,
     /// The offsets for each group.
-    offsets: HashMap<String, HashMap<Partition, i64>>,
+    offsets: HashMap<String, Offsets>,
+}
+
+impl Producer {
+    /// Returns the outcome of a transaction that only waits for its markers.
+    fn outcome(&self) -> Option<bool> {
+        self.open.as_ref()?.outcome
+    }
 }
 
 impl State {
@@ -85,7 +96,8 @@ impl State {
             let partitions = topic.partitions.iter().map(|it| {
                 let partition = (topic.name.to_string(), it.partition_index);
                 let offsets = self.pending_offsets(request);
-                let result = offsets.map(|offsets| offsets.insert(partition, it.committed_offset));
+                let offset = (it.committed_offset, it.committed_metadata.clone());
+                let result = offsets.map(|offsets| offsets.insert(partition, offset));
                 TxnOffsetCommitResponsePartition::default()
                     .with_partition_index(it.partition_index)
                     .with_error_code(error_code(&result))
@@ -99,19 +111,32 @@ impl State {
 
     pub(crate) fn end_transaction(&mut self, request: &EndTxnRequest) -> EndTxnResponse {
         let identity = (*request.producer_id, request.producer_epoch);
-        self.finish(identity, request.committed);
+        match &mut self.hardships.commits_left {
+            Some(0) => _ = self.fence(identity),
+            Some(left) => *left -= 1,
+            None => {}
+        }
+        let markers_at = Instant::now() + self.hardships.marker_delay;
         let result = self.producer(identity).and_then(|producer| {
+            if let Some(open) = producer.open.as_mut().filter(|it| it.outcome.is_none()) {
+                (open.deadline, open.outcome) = (markers_at, Some(request.committed));
+                producer.has_committed = open.outcome;
+            }
             let outcome = producer.has_committed.filter(|it| *it == request.committed);
             outcome.ok_or(ResponseError::InvalidTxnState)
         });
+        self.end_overdue_transactions();
         EndTxnResponse::default().with_error_code(error_code(&result))
     }
 
-    pub(crate) fn abort_overdue_transactions(&mut self) {
+    pub(crate) fn end_overdue_transactions(&mut self) {
         let now = Instant::now();
-        let is_overdue = |it: &&Producer| it.open.as_ref().is_some_and(|it| it.deadline < now);
+        let is_overdue = |it: &&Producer| it.open.as_ref().is_some_and(|it| it.deadline <= now);
         while let Some(producer) = self.producers.values().find(is_overdue) {
-            self.fence(producer.identity);
+            match producer.outcome() {
+                Some(is_committed) => self.finish(producer.identity, is_committed),
+                None => _ = self.fence(producer.identity),
+            }
         }
     }
 
@@ -139,6 +164,9 @@ impl State {
             self.producer((*request.producer_id, request.producer_epoch))?;
         }
         if let Some(earlier) = self.producers.get(name.as_str()) {
+            if earlier.outcome().is_some() {
+                return Err(ResponseError::ConcurrentTransactions);
+            }
             identity = self.fence(earlier.identity);
         }
         let timeout = Duration::from_millis(request.transaction_timeout_ms.max(0) as u64);
@@ -153,18 +181,20 @@ impl State {
     }
 
     fn begin(&mut self, identity: Identity) -> Refusable<&mut Transaction> {
-        let Producer { open, timeout, .. } = self.producer(identity)?;
+        let producer = self.producer(identity)?;
+        if producer.outcome().is_some() {
+            return Err(ResponseError::ConcurrentTransactions);
+        }
+        let Producer { open, timeout, .. } = producer;
         Ok(open.get_or_insert_with(|| Transaction {
             deadline: Instant::now() + *timeout,
+            outcome: None,
             partitions: HashSet::new(),
             offsets: HashMap::new(),
         }))
     }
 
-    fn pending_offsets(
-        &mut self,
-        request: &TxnOffsetCommitRequest,
-    ) -> Refusable<&mut HashMap<Partition, i64>> {
+    fn pending_offsets(&mut self, request: &TxnOffsetCommitRequest) -> Refusable<&mut Offsets> {
         self.group(&request.group_id).check_member(&request.member_id)?;
         let open = self.producer((*request.producer_id, request.producer_epoch))?.open.as_mut();
         let offsets = open.and_then(|it| it.offsets.get_mut(request.group_id.as_str()));
