@@ -68,6 +68,7 @@ mod features {
         test_ray test_ray_actors test_ray_command test_ray_scheduling test_ray_tasks test_released
         test_research test_served_classes test_served_types test_services_on_cluster test_serving
         test_shortcuts test_sql test_streams test_streams_nodes test_streams_states test_surviving
+        test_streams_kafka
         test_tensors test_training test_tutorials test_types test_values test_windows test_workers
         test_workflow_changes test_workflow_crashes test_workflow_differences test_workflow_inbox
         test_workflow_replays test_workflow_values test_workflows

@@ -19,6 +19,7 @@ from ._streams.connectors import archived, call, csv, jetstream, json_lines, kaf
 from ._streams.define import Stream
 from ._streams.errors import StreamError, StreamStuck
 from ._streams.handles import Reading, StreamHandle, StreamStatus, find
+from ._streams.kafka import Kafka, KafkaRecord
 from ._streams.parts import Effect
 from ._streams.sinks import Sink
 from ._streams.sources import Place, Source
@@ -39,6 +40,8 @@ __all__ = [
     "Context",
     "Decayed",
     "Effect",
+    "Kafka",
+    "KafkaRecord",
     "Place",
     "Reading",
     "Session",

@@ -40,6 +40,8 @@ mod windows;
 
 pub use actor::{StreamActor, StreamContext};
 pub use define::{Effect, Sink, Source, Stream};
+#[cfg(feature = "kafka")]
+pub use define::{Kafka, KafkaRecord};
 pub use error::StreamError;
 pub use service::{Reading, StreamRef, Streams, StreamsBuilder, StreamsNode};
 pub use status::{PartitionStatus, SetAside, StageStatus, StreamState, StreamStatus};

@@ -7,6 +7,7 @@ from typing import Any, Callable
 
 from .._runtime.env import Path
 from .actors import check_function
+from .kafka import Kafka
 from .parts import Effect, Part, Receiver
 from .running import Location
 from .sinks import Sink
@@ -34,12 +35,15 @@ def archived(folder: Path) -> Source:
 
 
 def kafka(servers: str, topic: str) -> Place:
-    """Reads all partitions of a topic from their beginning, or writes each result to it once."""
-    return _place(kafka=_texts(servers=servers, topic=topic))
+    """Reads the values in all partitions of a topic, or writes each result to it once.
+
+    A new stream begins with the oldest record, unless the option `start` says otherwise.
+    """
+    return Kafka(servers).topic(topic)
 
 
 def jetstream(url: str, stream: str) -> Source:
-    """Reads a stream of NATS JetStream from its beginning."""
+    """Reads a stream of NATS JetStream, from its beginning unless the option `start` says otherwise."""
     return _source(jetstream=_texts(url=url, stream=stream))
 
 

@@ -28,7 +28,7 @@ pub use input::{Fetched, Input, Position, Reader, Record, Rest};
 #[cfg(feature = "nats")]
 pub use jetstream::JetStreamInput;
 #[cfg(feature = "kafka")]
-pub use kafka::{KafkaInput, KafkaOutput};
+pub use kafka::{KafkaInput, KafkaOutput, KafkaRecord, KafkaTokens};
 pub use output::{Item, Output, Writer};
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresOutput;

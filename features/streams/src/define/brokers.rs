@@ -5,8 +5,10 @@ use mobula_actors::Wire;
 use super::Source;
 
 impl<T: Wire> Source<T> {
-    /// Reads the committed records of a Kafka topic, beginning with the oldest. `servers` has the form
-    /// `host:port,host:port`. Tombstones are skipped.
+    /// Reads the committed records of a Kafka topic. `servers` has the form `host:port,host:port`. An event
+    /// is the value of a record, and tombstones are skipped; [`Kafka`](crate::Kafka) gives whole records.
+    ///
+    /// A new stream begins with the oldest record, unless the option `start` is `end`, a time or `group:NAME`.
     ///
     /// The stream waits while the topic is missing or a broker is down, and is stuck if records expire
     /// before it has read them. `docs/guides/streams/brokers.md` lists the [options](Self::option).
@@ -22,7 +24,8 @@ impl<T: Wire> Source<T> {
         Self::new(mobula_connectors::KafkaInput::new(servers, topic))
     }
 
-    /// Reads a stream of NATS JetStream as one partition, beginning with its oldest message.
+    /// Reads a stream of NATS JetStream as one partition. A new stream begins with its oldest message,
+    /// unless the option `start` is `end` or a time.
     ///
     /// The stream waits while its source is missing or the server is down, and is stuck if messages expire
     /// before it has read them. `docs/guides/streams/brokers.md` lists the [options](Self::option).

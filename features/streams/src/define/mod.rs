@@ -5,11 +5,15 @@ mod archives;
 mod brokers;
 mod call;
 mod files;
+#[cfg(feature = "kafka")]
+mod kafka;
 mod sink;
 mod source;
 mod stream;
 
 pub use self::call::Effect;
+#[cfg(feature = "kafka")]
+pub use self::kafka::{Kafka, KafkaRecord};
 pub use self::sink::Sink;
 pub use self::source::Source;
 #[cfg(feature = "python")]

@@ -8,6 +8,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::Json;
+#[cfg(feature = "kafka")]
+use super::kafka::TopicSpec;
 use super::process::{Code, Process, as_lines};
 use super::steps::{Getter, Purpose, Steps, outcome};
 use crate::define::{Effect, Sink, Source};
@@ -27,7 +29,7 @@ pub(super) enum InputSpec {
     #[cfg(feature = "tables")]
     Csv(PathBuf),
     #[cfg(feature = "kafka")]
-    Kafka(String, String),
+    Kafka(TopicSpec),
     #[cfg(feature = "nats")]
     Jetstream(String, String),
 }
@@ -47,7 +49,7 @@ enum OutputSpec {
     #[cfg(feature = "tables")]
     Parquet(PathBuf),
     #[cfg(feature = "kafka")]
-    Kafka(String, String),
+    Kafka(TopicSpec),
     #[cfg(feature = "postgres")]
     Postgres(String, String),
     Call(usize),
@@ -67,7 +69,8 @@ struct Delivery {
 }
 
 impl InputSpec {
-    pub(super) fn source(&self) -> Source<Json> {
+    #[cfg_attr(not(feature = "kafka"), expect(unused_variables, reason = "only tokens need code"))]
+    pub(super) fn source(&self, code: &Arc<Code>) -> Source<Json> {
         match self {
             Self::JsonLines(path) => Source::json_lines(path),
             Self::Archived(folder) => Source::archived(folder),
@@ -76,7 +79,7 @@ impl InputSpec {
             #[cfg(feature = "tables")]
             Self::Csv(path) => Source::csv(path),
             #[cfg(feature = "kafka")]
-            Self::Kafka(servers, topic) => Source::kafka(servers, topic),
+            Self::Kafka(topic) => Source::new(topic.input(code)),
             #[cfg(feature = "nats")]
             Self::Jetstream(url, stream) => Source::jetstream(url, stream),
         }
@@ -120,7 +123,7 @@ impl OutputSpec {
             #[cfg(feature = "tables")]
             Self::Parquet(folder) => Sink::parquet(folder),
             #[cfg(feature = "kafka")]
-            Self::Kafka(servers, topic) => Sink::kafka(servers, topic),
+            Self::Kafka(topic) => Sink::new(topic.output(code)),
             #[cfg(feature = "postgres")]
             Self::Postgres(url, table) => Sink::postgres(url, table),
             Self::Call(number) => {

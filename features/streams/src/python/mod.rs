@@ -8,6 +8,8 @@ mod ask;
 mod connectors;
 mod definition;
 mod fields;
+#[cfg(feature = "kafka")]
+mod kafka;
 mod process;
 mod requests;
 mod sources;

@@ -1,6 +1,7 @@
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, UNIX_EPOCH};
 
 use async_nats::ConnectOptions;
 use async_nats::jetstream::stream::{Config, RetentionPolicy};
@@ -10,7 +11,7 @@ use mobula_node::testing::eventually;
 use tempfile::TempDir;
 use test_support::{ChildGuard, needs, skip};
 
-use crate::{fault_with, open, read, texts};
+use crate::{begin, fault_with, open, read, texts};
 
 /// A `nats-server` with the stream `SHOP`.
 struct Server {
@@ -116,13 +117,51 @@ async fn expired_messages_and_a_replaced_stream_are_passed_only_on_request() {
 async fn messages_that_expire_ahead_of_a_slow_reader_are_noticed() {
     let Some(server) = Server::start().await else { return };
     server.send("shop.paid", 1..=4_000).await;
-    let mut reader = open(&server.input("SHOP", &[]), None).await;
+    let mut reader = open(&server.input("SHOP", &[]), Some("1")).await;
     eventually(async || reader.fetch(0, 1).await.is_ok_and(|it| it.records.len() == 1)).await;
     server.purge_before(4_000).await;
     let fault =
         eventually(async || reader.fetch(0, 1_000).await.err().filter(|it| it.is_permanent()))
             .await;
     assert!(fault.to_string().contains("to 3999 have expired"), "{fault}");
+}
+
+#[tokio::test]
+async fn a_new_stream_passes_the_part_of_its_backlog_that_expires() {
+    let Some(server) = Server::start().await else { return };
+    server.send("shop.paid", ["a", "b", "c", "d"]).await;
+    let input = server.input("SHOP", &[]);
+    let mut reader = open(&input, None).await;
+    let first =
+        eventually(async || reader.fetch(0, 1).await.ok().filter(|it| it.records.len() == 1)).await;
+    server.purge_before(4).await;
+    let mut reader = open(&input, Some(&first.position)).await;
+    assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["d"]);
+    assert!(matches!(&reader.take_warnings()[..], [it] if it.contains("2 to 3 have expired")));
+}
+
+#[tokio::test]
+async fn a_stream_begins_at_the_end_or_at_a_time_and_knows_its_lag() {
+    let Some(server) = Server::start().await else { return };
+    server.send("shop.paid", ["old"]).await;
+    let time = UNIX_EPOCH.elapsed().unwrap().as_millis() as u64 + 1;
+    eventually(async || UNIX_EPOCH.elapsed().unwrap() > Duration::from_millis(time)).await;
+    server.send("shop.sent", ["recent"]).await;
+    let mut readers = Vec::new();
+    for start in ["2001-01-01", &time.to_string(), "2999-01-01", "end"] {
+        readers.push(begin(&server.input("SHOP", &[("start", start)])).await);
+    }
+    server.send("shop.paid", ["new"]).await;
+    for (mut reader, skipped) in readers.into_iter().zip([0, 1, 2, 2]) {
+        let records = read(&mut *reader, 0, 3 - skipped).await;
+        assert_eq!(texts(&records), ["old", "recent", "new"][skipped..]);
+    }
+    let (all, paid) =
+        (server.input("SHOP", &[]), server.input("SHOP", &[("subject", "shop.paid")]));
+    assert_eq!(all.lags(&[(0, None)]).await.unwrap(), [(0, 3)]);
+    assert_eq!(all.lags(&[(0, Some("2".into()))]).await.unwrap(), [(0, 2)]);
+    assert_eq!(paid.lags(&[(0, Some("2".into()))]).await.unwrap(), [(0, 1)]);
+    assert!(server.input("SHOP", &[]).set("start", "group:billing").is_err());
 }
 
 #[tokio::test]

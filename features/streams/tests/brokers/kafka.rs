@@ -50,6 +50,12 @@ impl Topic {
         KafkaInput::new(&self.servers, &self.name)
     }
 
+    pub(crate) fn input_with(&self, option: &str, value: &str) -> KafkaInput {
+        let mut input = self.input();
+        input.set(option, value).unwrap();
+        input
+    }
+
     pub(crate) fn output(&self) -> KafkaOutput {
         KafkaOutput::new(&self.servers, &self.name)
     }
@@ -78,6 +84,17 @@ impl Topic {
         for (partition, value) in records {
             let record = BaseRecord::<(), _>::to(&self.name).payload(value.as_ref());
             producer.send(record.partition(partition as i32)).unwrap();
+        }
+        producer.flush(PATIENCE).unwrap();
+    }
+
+    /// Writes keys with values or tombstones to partition 0, all with one timestamp.
+    pub(crate) fn send_rows(&self, time: i64, rows: &[(&str, Option<&str>)]) {
+        let producer = self.producer();
+        for &(key, value) in rows {
+            let mut record = BaseRecord::<_, str>::to(&self.name).key(key).timestamp(time);
+            record.payload = value;
+            producer.send(record.partition(0)).unwrap();
         }
         producer.flush(PATIENCE).unwrap();
     }

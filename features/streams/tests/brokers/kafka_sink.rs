@@ -1,11 +1,122 @@
+use std::time::Duration;
+
 use bytes::Bytes;
-use mobula_connectors::{Input, Item, Output, RECORD_BYTES_MAX};
+use mobula_connectors::{Input, Item, KafkaOutput, Output, RECORD_BYTES_MAX, Writer};
+use mobula_node::testing::eventually;
+use test_broker::Coordinator;
 
 use crate::kafka::Topic;
 use crate::{read, texts};
 
 fn item(value: impl Into<Bytes>) -> Item {
     Item { time: 1_000, key: None, value: value.into() }
+}
+
+/// Returns a sink whose transactions take no further items after 250 ms.
+fn hasty(topic: &Topic) -> KafkaOutput {
+    let mut output = topic.output();
+    output.set("compression.type", "none").unwrap();
+    output.set("transaction.timeout.ms", "2000").unwrap();
+    output
+}
+
+async fn take_over(output: &KafkaOutput) -> Box<dyn Writer> {
+    eventually(async || output.open("test").await).await
+}
+
+fn load(name: &str) -> Vec<Item> {
+    (0..100).map(|n| item(format!("{name}{n:01000}"))).collect()
+}
+
+/// Lets a writer commit only the first part of a load that ends with round 9. Returns what the topic has.
+async fn interrupt(topic: &Topic, items: &[Item]) -> Vec<Bytes> {
+    topic.broker().set_quota(Some(200_000));
+    topic.broker().limit_commits(Some(1));
+    let fault = take_over(&hasty(topic)).await.write(9, items).await.unwrap_err();
+    assert!(!fault.is_permanent(), "{fault}");
+    topic.broker().set_quota(None);
+    topic.broker().limit_commits(None);
+    let committed = values(topic, 1).await;
+    assert!((20..items.len()).contains(&committed.len()));
+    committed
+}
+
+async fn values(topic: &Topic, count: usize) -> Vec<Bytes> {
+    topic.read(count).await.into_iter().map(|record| record.value.unwrap()).collect()
+}
+
+#[tokio::test]
+async fn a_load_that_takes_longer_than_a_transaction_may_is_split() {
+    let topic = Topic::on_test_broker(1);
+    let items: Vec<_> = ["a", "b", "c", "d", "e"].into_iter().flat_map(load).collect();
+    topic.broker().set_quota(Some(200_000));
+    topic.broker().delay_markers(Duration::from_millis(30));
+    take_over(&hasty(&topic)).await.write(1, &items).await.unwrap();
+    topic.broker().set_quota(None);
+    assert!(values(&topic, 500).await.iter().eq(items.iter().map(|it| &it.value)));
+}
+
+#[tokio::test]
+async fn an_interrupted_load_is_completed_once_although_its_rounds_come_in_other_loads() {
+    let (topic, items) = (Topic::on_test_broker(1), load("a"));
+    interrupt(&topic, &items).await;
+    let mut writer = take_over(&hasty(&topic)).await;
+    assert!(writer.delivered() < Some(1));
+    writer.write(2, &items[..10]).await.unwrap();
+    let mut writer = take_over(&hasty(&topic)).await;
+    assert_eq!(writer.delivered(), Some(2));
+    writer.write(3, &items[10..15]).await.unwrap();
+    writer.write(10, &items[15..]).await.unwrap();
+    assert_eq!(writer.take_warnings(), [""; 0]);
+    assert!(values(&topic, 100).await.iter().eq(items.iter().map(|it| &it.value)));
+}
+
+#[tokio::test]
+async fn other_results_are_not_mistaken_for_those_of_an_interrupted_load() {
+    for (round, count) in [(2, 5), (9, 100)] {
+        let topic = Topic::on_test_broker(1);
+        let mut expected = interrupt(&topic, &load("old")).await;
+        let mut writer = take_over(&hasty(&topic)).await;
+        writer.write(round, &load("new")[..count]).await.unwrap();
+        assert!(writer.take_warnings()[0].contains("differ from their repetition"));
+        expected.extend(load("new").drain(..count).map(|it| it.value));
+        assert_eq!(values(&topic, expected.len()).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_missing_coordinator_and_a_silent_broker_are_named_with_their_settings() {
+    let topic = Topic::on_test_broker(1);
+    let mut output = topic.output();
+    output.set("transaction.timeout.ms", "1000").unwrap();
+    for (coordinator, setting) in [
+        (Coordinator::Transactions, "`transaction.state.log.replication.factor`"),
+        (Coordinator::Groups, "`offsets.topic.replication.factor`"),
+    ] {
+        topic.broker().set_missing_coordinator(Some(coordinator));
+        let fault = output.open("test").await.err().unwrap();
+        assert!(!fault.is_permanent() && fault.to_string().contains(setting), "{fault}");
+    }
+    topic.broker().set_missing_coordinator(None);
+    let mut writer = take_over(&output).await;
+    topic.broker().hang();
+    let fault = writer.write(1, &[item("a")]).await.unwrap_err();
+    assert!(
+        !fault.is_permanent() && fault.to_string().contains("`min.insync.replicas`"),
+        "{fault}"
+    );
+}
+
+#[tokio::test]
+async fn a_writer_waits_for_slow_markers_and_warns_if_its_progress_has_expired() {
+    let topic = Topic::on_test_broker(1);
+    topic.broker().delay_markers(Duration::from_millis(200));
+    topic.output().open("test").await.unwrap().write(4, &[item("a")]).await.unwrap();
+    assert_eq!(topic.output().open("test").await.unwrap().delivered(), Some(4));
+    topic.broker().expire_offsets("mobula:test:events");
+    let mut writer = topic.output().open("test").await.unwrap();
+    assert_eq!(writer.delivered(), None);
+    assert!(writer.take_warnings()[0].contains("`offsets.retention.minutes`"));
 }
 
 #[tokio::test]
@@ -76,7 +187,9 @@ async fn the_largest_bad_record_fits_and_one_that_the_broker_refuses_has_a_remed
     let mut output = topic.output();
     output.open("test").await.unwrap().write(1, &items).await.unwrap();
     output.set("compression.type", "none").unwrap();
-    let fault = output.open("test").await.unwrap().write(2, &items).await.unwrap_err();
+    let mut writer = output.open("test").await.unwrap();
+    let fault = writer.write(2, &items).await.unwrap_err();
+    assert_eq!(writer.refused_item(), Some(1));
     assert!(fault.is_permanent() && fault.to_string().contains("max.message.bytes"), "{fault}");
     assert_eq!(topic.read(2).await.len(), 2);
 }

@@ -45,7 +45,12 @@ async fn only_committed_records_are_read() {
     topic.send_with(&producer, [(0, "open")]);
     topic.send([(0, "plain")]);
     let mut reader = open(&topic.input(), None).await;
-    assert_eq!(read(&mut *reader, 0, 0).await, []);
+    eventually(async || {
+        let fetched = reader.fetch(0, 9).await.unwrap();
+        assert_eq!(fetched.records, []);
+        fetched.lag == 2
+    })
+    .await;
     producer.commit_transaction(PATIENCE).unwrap();
     assert_eq!(texts(&read(&mut *reader, 0, 2).await), ["open", "plain"]);
 }
@@ -151,7 +156,9 @@ async fn expired_and_truncated_offsets_are_passed_only_on_request() {
         let mut reader = open(&input, Some(position)).await;
         assert!(fault_with(&mut *reader, "`auto.offset.reset` to `earliest`").await.is_permanent());
         input.set("auto.offset.reset", "earliest").unwrap();
-        assert_eq!(texts(&read(&mut *open(&input, Some(position)).await, 0, 0).await), ["c"]);
+        let mut reader = open(&input, Some(position)).await;
+        assert_eq!(texts(&read(&mut *reader, 0, 0).await), ["c"]);
+        assert_eq!(reader.take_warnings().len(), 1);
     }
 }
 
@@ -181,6 +188,9 @@ async fn options_that_are_unknown_harmful_or_idle_are_refused() {
         ("topic.auto.offset.reset", "latest"),
         ("fetch.wait.max.ms", "soon"),
         ("linger.ms", "5"),
+        ("start", "yesterday"),
+        ("start", "1735689600"),
+        ("start", "group:"),
     ] {
         let refusal = input.set(option, value).unwrap_err();
         assert!(refusal.contains(option) && !refusal.contains("secret"), "{refusal}");

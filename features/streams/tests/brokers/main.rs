@@ -4,8 +4,12 @@
 
 mod jetstream;
 mod kafka;
+mod kafka_idleness;
+mod kafka_records;
 mod kafka_sink;
 mod kafka_source;
+mod kafka_starts;
+mod kafka_tokens;
 mod once;
 
 use mobula_actors::Fault;
@@ -15,6 +19,12 @@ use mobula_node::testing::eventually;
 /// Opens partition 0.
 async fn open(input: &dyn Input, position: Option<&str>) -> Box<dyn Reader> {
     input.open("test", &[(0, position.map(String::from))]).await.unwrap()
+}
+
+/// Opens partition 0 as a new stream does.
+async fn begin(input: &dyn Input) -> Box<dyn Reader> {
+    let positions = input.first_positions("test").await.unwrap();
+    open(input, positions.first().map(|(_, position)| position.as_str())).await
 }
 
 /// Reads until there are at least `count` records and the partition has no more.

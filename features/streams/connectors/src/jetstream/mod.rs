@@ -1,10 +1,12 @@
 //! A stream of NATS JetStream as one partition, whose offsets are its sequence numbers.
 
 mod pull;
+mod sequences;
 mod settings;
 
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::mem;
+use std::time::{Duration, Instant};
 
 use mobula_actors::Fault;
 use tokio::sync::mpsc;
@@ -12,7 +14,7 @@ use tokio::task::JoinHandle;
 
 use self::pull::{Batch, Puller};
 use self::settings::Settings;
-use crate::broker::{ANSWER_LIFETIME, offset_of};
+use crate::broker::{ANSWER_LIFETIME, Place, Start};
 use crate::{FETCH_BYTES, Fetched, Input, Outcome, Position, Reader, Record, Rest};
 
 /// How many batches wait for a reader.
@@ -39,18 +41,36 @@ impl Input for JetStreamInput {
         self.0.set(option, value)
     }
 
+    fn first_positions<'a>(&'a self, _stream: &'a str) -> Outcome<'a, Vec<(u32, Position)>> {
+        match self.0.start {
+            Start::Time(time) => self.positions_at(time),
+            Start::End => Box::pin(async { Ok(vec![(0, sequences::end(&self.0).await?)]) }),
+            Start::Oldest | Start::Group(_) => Box::pin(async { Ok(Vec::new()) }),
+        }
+    }
+
+    fn positions_at(&self, time: i64) -> Outcome<'_, Vec<(u32, Position)>> {
+        Box::pin(async move { Ok(vec![(0, sequences::at(&self.0, time).await?)]) })
+    }
+
+    fn lags<'a>(&'a self, from: &'a [(u32, Option<Position>)]) -> Outcome<'a, Vec<(u32, u64)>> {
+        Box::pin(async {
+            let next = place_in(from)?.map(|place| place.next);
+            Ok(vec![(0, sequences::lag(&self.0, next).await?)])
+        })
+    }
+
     fn open<'a>(
         &'a self,
         _stream: &'a str,
         partitions: &'a [(u32, Option<Position>)],
     ) -> Outcome<'a, Box<dyn Reader>> {
         Box::pin(async {
-            let position = partitions.first().and_then(|(_, position)| position.as_deref());
-            let next = position.map(offset_of).transpose()?;
+            let place = place_in(partitions)?;
             let (sender, batches) = mpsc::channel(BATCHES_AHEAD);
-            let puller = tokio::spawn(Puller::new(self.0.clone(), next, sender).run());
-            let latest = Ok(Batch { records: VecDeque::new(), pending: 0, ended_at: None });
-            Ok(Box::new(JetStreamReader { batches, latest, puller }) as _)
+            let puller = tokio::spawn(Puller::new(self.0.clone(), place, sender).run());
+            let (latest, warnings) = (Ok(Batch::default()), Vec::new());
+            Ok(Box::new(JetStreamReader { batches, latest, warnings, puller }) as _)
         })
     }
 }
@@ -58,6 +78,7 @@ impl Input for JetStreamInput {
 struct JetStreamReader {
     batches: mpsc::Receiver<Result<Batch, Fault>>,
     latest: Result<Batch, Fault>,
+    warnings: Vec<String>,
     puller: JoinHandle<()>,
 }
 
@@ -67,18 +88,30 @@ impl Reader for JetStreamReader {
             while self.latest.as_ref().map_or(true, |batch| batch.records.is_empty()) {
                 let Ok(next) = self.batches.try_recv() else { break };
                 self.latest = next;
+                self.warnings.extend(self.latest.iter_mut().flat_map(|it| it.warnings.drain(..)));
             }
             let batch = self.latest.as_mut().map_err(|fault| fault.clone())?;
             let records = take(&mut batch.records, limit);
             let is_fresh = |at: Instant| at.elapsed() < ANSWER_LIFETIME;
             let is_at_end = batch.ended_at.is_some_and(is_fresh);
+            let after =
+                |last: &Record| Place { next: last.offset + 1, backlog_end: batch.backlog_end };
             Ok(Fetched {
-                position: records.last().map(|it| (it.offset + 1).to_string()).unwrap_or_default(),
+                position: records.last().map(|last| after(last).to_string()).unwrap_or_default(),
                 records,
                 rest: if is_at_end { Rest::CaughtUp } else { Rest::More },
                 lag: batch.pending.saturating_add(batch.records.len() as u64),
             })
         })
+    }
+
+    fn answer_age(&self, _: u32) -> Duration {
+        let asked_at = self.latest.as_ref().ok().and_then(|batch| batch.ended_at);
+        asked_at.map_or(Duration::ZERO, |at| at.elapsed())
+    }
+
+    fn take_warnings(&mut self) -> Vec<String> {
+        mem::take(&mut self.warnings)
     }
 
     fn locate(&self, _: u32, offset: u64) -> String {
@@ -90,6 +123,10 @@ impl Drop for JetStreamReader {
     fn drop(&mut self) {
         self.puller.abort();
     }
+}
+
+fn place_in(partitions: &[(u32, Option<Position>)]) -> Result<Option<Place>, Fault> {
+    partitions.first().and_then(|(_, position)| position.as_deref()).map(Place::parse).transpose()
 }
 
 fn take(waiting: &mut VecDeque<Record>, limit: usize) -> Vec<Record> {

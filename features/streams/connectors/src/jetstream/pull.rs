@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::fmt::Display;
+use std::mem;
 use std::time::{Duration, Instant};
 
-use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, PullConsumer, pull};
+use async_nats::jetstream::consumer::{DeliverPolicy, PullConsumer};
 use async_nats::jetstream::stream::State;
 use futures::TryStreamExt;
 use mobula_actors::Fault;
@@ -13,7 +14,7 @@ use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
 use super::settings::Settings;
-use crate::broker::{SILENCE_MAX, records_lost};
+use crate::broker::{Place, SILENCE_MAX, records_lost, records_passed};
 use crate::{Record, check_size};
 
 /// The size that a batch aims at, and the least and the greatest number of messages that it asks for.
@@ -23,15 +24,17 @@ const IDLE_PAUSE: Duration = Duration::from_millis(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How often the bounds of the stream are checked while its sequence numbers have no gaps.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The server deletes a consumer that has not been used for this long.
-const CONSUMER_LIFETIME: Duration = Duration::from_secs(60);
 
+#[derive(Default)]
 pub(super) struct Batch {
     pub(super) records: VecDeque<Record>,
     /// The number of messages that follow.
     pub(super) pending: u64,
     /// When the server was asked, if it had nothing.
     pub(super) ended_at: Option<Instant>,
+    /// See [`Place::backlog_end`].
+    pub(super) backlog_end: u64,
+    pub(super) warnings: Vec<String>,
 }
 
 pub(super) struct Puller {
@@ -41,21 +44,26 @@ pub(super) struct Puller {
     next: Option<u64>,
     /// The first sequence number whose expiry would be a loss. It also passes those of other subjects.
     needed: Option<u64>,
+    backlog_end: Option<u64>,
+    warnings: Vec<String>,
 }
 
 struct Cursor {
     consumer: PullConsumer,
     deliveries: u64,
     batch_records: usize,
+    /// The number of messages that the server has announced.
+    pending: u64,
 }
 
 impl Puller {
     pub(super) fn new(
         settings: Settings,
-        next: Option<u64>,
+        place: Option<Place>,
         batches: Sender<Result<Batch, Fault>>,
     ) -> Self {
-        Self { settings, batches, next, needed: next }
+        let (next, backlog_end) = place.map(|it| (it.next, it.backlog_end)).unzip();
+        Self { settings, batches, next, needed: next, backlog_end, warnings: Vec::new() }
     }
 
     pub(super) async fn run(mut self) {
@@ -72,8 +80,13 @@ impl Puller {
     async fn pull(&mut self) -> Result<Infallible, Fault> {
         let mut stream = self.settings.connect().await?;
         self.check(&stream.cached_info().state, self.needed)?;
-        let consumer = answer(stream.create_consumer(self.consumer())).await?;
-        let mut cursor = Cursor { consumer, deliveries: 0, batch_records: BATCH_RECORDS.0 };
+        let end = stream.cached_info().state.last_sequence + 1;
+        let backlog_end = *self.backlog_end.get_or_insert(end);
+        let config = self.settings.consumer(from_sequence(self.next));
+        let consumer = answer(stream.create_consumer(config)).await?;
+        let pending = consumer.cached_info().num_pending;
+        let mut cursor =
+            Cursor { consumer, deliveries: 0, batch_records: BATCH_RECORDS.0, pending };
         let mut checked_at = Instant::now();
         loop {
             let known_end = stream.cached_info().state.last_sequence + 1;
@@ -89,22 +102,11 @@ impl Puller {
             }
             self.next = after.or(self.next);
             self.needed = self.needed.max(after);
-            self.batches.send(Ok(batch)).await?;
+            let warnings = mem::take(&mut self.warnings);
+            self.batches.send(Ok(Batch { backlog_end, warnings, ..batch })).await?;
             if after.is_none() {
                 sleep(IDLE_PAUSE).await;
             }
-        }
-    }
-
-    fn consumer(&self) -> pull::Config {
-        let from = |start_sequence| DeliverPolicy::ByStartSequence { start_sequence };
-        pull::Config {
-            deliver_policy: self.next.map_or(DeliverPolicy::All, from),
-            filter_subject: self.settings.get("subject").unwrap_or_default().into(),
-            ack_policy: AckPolicy::None,
-            inactive_threshold: CONSUMER_LIFETIME,
-            memory_storage: true,
-            ..pull::Config::default()
         }
     }
 
@@ -114,7 +116,7 @@ impl Puller {
         Some(batch.records.iter().fold(first, |next, it| next + u64::from(it.offset == next)))
     }
 
-    /// Fails if a sequence number lies outside of the stream, unless the program accepts that.
+    /// Fails if a sequence number lies outside of the stream, unless that loss is acceptable.
     fn check(&mut self, state: &State, needed: Option<u64>) -> Result<(), Fault> {
         let (first, end) = (state.first_sequence, state.last_sequence + 1);
         let Some(needed) = needed.filter(|it| !(first..=end).contains(it)) else { return Ok(()) };
@@ -123,11 +125,12 @@ impl Puller {
         } else {
             format!("the stream was replaced by one that ends before message {}", needed - 1)
         };
-        if self.settings.get("auto.offset.reset") != Some("earliest") {
+        let is_backlog = needed < first && Some(first) <= self.backlog_end;
+        if !is_backlog && self.settings.get("auto.offset.reset") != Some("earliest") {
             return Err(records_lost(&cause));
         }
-        tracing::warn!(target: "mobula::streams", source = self.settings.connector(), "{cause}");
-        self.needed = None;
+        self.warnings.push(records_passed(&cause));
+        self.needed = Some(first);
         if needed > end {
             self.next = None;
         }
@@ -156,11 +159,21 @@ impl Cursor {
                 value: check_size(&message.payload).map(|()| message.payload.clone()),
             });
         }
-        Ok(Batch { ended_at: records.is_empty().then_some(asked_at), records, pending })
+        // A server may answer with nothing for a moment, although it has announced messages.
+        let is_at_end = mem::replace(&mut self.pending, pending) == 0 && records.is_empty();
+        Ok(Batch { ended_at: is_at_end.then_some(asked_at), records, pending, ..Batch::default() })
     }
 }
 
-async fn answer<T, E: Display>(request: impl Future<Output = Result<T, E>>) -> Result<T, Fault> {
+pub(super) fn from_sequence(next: Option<u64>) -> DeliverPolicy {
+    next.map_or(DeliverPolicy::All, |start_sequence| DeliverPolicy::ByStartSequence {
+        start_sequence,
+    })
+}
+
+pub(super) async fn answer<T, E: Display>(
+    request: impl Future<Output = Result<T, E>>,
+) -> Result<T, Fault> {
     match timeout(SILENCE_MAX, request).await {
         Ok(result) => result.map_err(|error| Fault::new(error.to_string())),
         Err(_) => Err(Fault::new("the server does not answer")),

@@ -2,28 +2,48 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::time::Duration;
 
+use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, pull};
 use async_nats::jetstream::context::GetStreamErrorKind;
 use async_nats::jetstream::stream::{RetentionPolicy, Stream};
 use async_nats::jetstream::{self, ErrorCode};
 use async_nats::{ConnectOptions, ServerAddr};
 use mobula_actors::Fault;
 
+use crate::broker::Start;
 use crate::unknown_option;
 
-const OPTIONS: [&str; 8] =
-    ["subject", "user", "password", "token", "tls_ca", "tls_cert", "tls_key", "auto.offset.reset"];
+/// The server deletes a consumer that has not been used for this long.
+const CONSUMER_LIFETIME: Duration = Duration::from_secs(60);
+const OPTIONS: [&str; 9] = [
+    "subject",
+    "start",
+    "user",
+    "password",
+    "token",
+    "tls_ca",
+    "tls_cert",
+    "tls_key",
+    "auto.offset.reset",
+];
 
 #[derive(Clone)]
 pub(super) struct Settings {
     url: String,
     stream: String,
     options: HashMap<String, String>,
+    pub(super) start: Start,
 }
 
 impl Settings {
     pub(super) fn new(url: &str, stream: &str) -> Self {
-        Self { url: url.into(), stream: stream.into(), options: HashMap::new() }
+        Self {
+            url: url.into(),
+            stream: stream.into(),
+            options: HashMap::new(),
+            start: Start::Oldest,
+        }
     }
 
     /// The name includes the filter, since the records after a position depend on it.
@@ -40,6 +60,10 @@ impl Settings {
             "auto.offset.reset" if !matches!(value, "earliest" | "error") => {
                 Err(format!("the `{option}` of {name} must be `error` or `earliest`"))
             }
+            "start" if value.starts_with("group:") => {
+                Err(format!("{name} has no groups: its `start` is `oldest`, `end` or a time"))
+            }
+            "start" => Start::parse(&name, value).map(|start| self.start = start),
             "subject"
                 if value.contains(char::is_whitespace) || value.split('.').any(str::is_empty) =>
             {
@@ -77,6 +101,18 @@ impl Settings {
             ));
         }
         Ok(stream)
+    }
+
+    /// Describes a temporary consumer of the subject.
+    pub(super) fn consumer(&self, deliver_policy: DeliverPolicy) -> pull::Config {
+        pull::Config {
+            deliver_policy,
+            filter_subject: self.get("subject").unwrap_or_default().into(),
+            ack_policy: AckPolicy::None,
+            inactive_threshold: CONSUMER_LIFETIME,
+            memory_storage: true,
+            ..pull::Config::default()
+        }
     }
 
     fn servers(&self) -> Result<Vec<ServerAddr>, Fault> {

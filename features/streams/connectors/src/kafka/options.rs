@@ -69,12 +69,12 @@ pub(super) fn check(role: &[&str], option: &str, value: &str) -> Result<(), Stri
             "the stream sets it itself or has no use for it; docs/guides/streams/brokers.md lists the options"
         }
         "auto.offset.reset" if !matches!(value, "earliest" | "error") => {
-            "it must be `error` or `earliest`, since a stream skips no record that exists"
+            "it must be `error` or `earliest`; for a new stream to begin at the end, set the option `start` to `end`"
         }
         "sasl.mechanism" | "sasl.mechanisms"
-            if !matches!(value, "PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512") =>
+            if !matches!(value, "PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512" | "OAUTHBEARER") =>
         {
-            "it must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"
+            "it must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
         }
         "group.id" if value.is_empty() => "it is empty",
         _ => return Ok(()),

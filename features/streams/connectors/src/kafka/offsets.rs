@@ -1,0 +1,147 @@
+//! Asks the brokers for offsets. All of these functions block their thread.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mobula_actors::Fault;
+use rdkafka::consumer::Consumer;
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::{Offset, TopicPartitionList};
+
+use super::client::{CONNECT_TIMEOUT, KafkaConsumer, Topic, serve};
+use super::remedies;
+use crate::Position;
+use crate::broker::{Place, Start};
+
+/// An offset for each partition.
+pub(super) type Offsets = BTreeMap<u32, u64>;
+
+/// With this setting, a partition ends before its first open transaction.
+const COMMITTED: (&str, &str) = ("isolation.level", "read_committed");
+/// With this setting, a partition ends at its high watermark.
+pub(super) const UNCOMMITTED: (&str, &str) = ("isolation.level", "read_uncommitted");
+
+/// A connection for some questions about all partitions of a topic.
+pub(super) struct Inquiry {
+    consumer: KafkaConsumer,
+    topic: String,
+    pub(super) partitions: Vec<u32>,
+}
+
+impl Inquiry {
+    pub(super) fn open(topic: &Topic, settings: &[(&str, &str)]) -> Result<Self, Fault> {
+        let consumer = topic.without_group().consumer(settings)?;
+        let count = topic.partitions(consumer.client(), &|| serve(&consumer))?;
+        Ok(Self { consumer, topic: topic.name.clone(), partitions: (0..count).collect() })
+    }
+
+    fn list(&self, which: Offset) -> Result<Offsets, Fault> {
+        list(&self.consumer, &self.topic, &self.partitions, which, CONNECT_TIMEOUT)
+            .map_err(|error| self.explain(&error, remedies::NO_LEADER))
+    }
+
+    fn committed(&self) -> Result<Offsets, Fault> {
+        let mut list = TopicPartitionList::new();
+        for &partition in &self.partitions {
+            list.add_partition(&self.topic, partition as i32);
+        }
+        let answers = self.consumer.committed_offsets(list, CONNECT_TIMEOUT);
+        answers
+            .and_then(|answers| offsets_in(&answers))
+            .map_err(|error| self.explain(&error, remedies::NO_GROUPS))
+    }
+
+    fn explain(&self, error: &KafkaError, silence: &str) -> Fault {
+        serve(&self.consumer);
+        self.consumer.context().explain(&described_or(error, silence))
+    }
+}
+
+/// Returns the positions at which a stream begins.
+pub(super) fn positions(topic: &Topic, start: &Start) -> Result<Vec<(u32, Position)>, Fault> {
+    let backlog_from = |which| {
+        let inquiry = Inquiry::open(topic, &[COMMITTED])?;
+        // The ends are asked for first, so that no record can come in between and be missed.
+        let (ends, firsts) = (inquiry.list(Offset::End)?, inquiry.list(which)?);
+        let place = |(partition, backlog_end)| {
+            let first = firsts.get(&partition).filter(|_| which != Offset::End);
+            (partition, Place { next: *first.unwrap_or(&backlog_end), backlog_end }.to_string())
+        };
+        Ok(ends.into_iter().map(place).collect())
+    };
+    match start {
+        Start::Oldest => backlog_from(Offset::Beginning),
+        Start::End => backlog_from(Offset::End),
+        Start::Time(time) => backlog_from(Offset::Offset((*time).max(0))),
+        Start::Group(group) => positions_of_group(topic, group),
+    }
+}
+
+/// Returns how many offsets follow each position, also behind an open transaction.
+pub(super) fn lags(
+    topic: &Topic,
+    from: &[(u32, Option<Position>)],
+) -> Result<Vec<(u32, u64)>, Fault> {
+    let inquiry = Inquiry::open(topic, &[UNCOMMITTED])?;
+    let (starts, ends) = (inquiry.list(Offset::Beginning)?, inquiry.list(Offset::End)?);
+    let mut lags = Vec::new();
+    for (partition, position) in from {
+        let next = position.as_deref().map(Place::parse).transpose()?.map_or(0, |it| it.next);
+        if let Some((start, end)) = starts.get(partition).zip(ends.get(partition)) {
+            lags.push((*partition, end.saturating_sub(next.max(*start))));
+        }
+    }
+    Ok(lags)
+}
+
+/// Returns the beginning, the end or the first offset from a time on, with one request to each leader. A
+/// partition that has no record from that time on is left out.
+pub(super) fn list(
+    consumer: &KafkaConsumer,
+    topic: &str,
+    partitions: &[u32],
+    which: Offset,
+    timeout: Duration,
+) -> KafkaResult<Offsets> {
+    let mut list = TopicPartitionList::new();
+    for &partition in partitions {
+        list.add_partition(topic, partition as i32).set_offset(which)?;
+    }
+    offsets_in(&consumer.offsets_for_times(list, timeout)?)
+}
+
+/// Returns an error with its remedy. `silence` replaces one that only says that no answer has come.
+pub(super) fn described_or(error: &KafkaError, silence: &str) -> String {
+    match error.rdkafka_error_code() {
+        Some(
+            Code::OperationTimedOut
+            | Code::TimedOutQueue
+            | Code::WaitingForCoordinator
+            | Code::CoordinatorNotAvailable,
+        ) => silence.into(),
+        _ => remedies::described(error),
+    }
+}
+
+fn positions_of_group(topic: &Topic, group: &str) -> Result<Vec<(u32, Position)>, Fault> {
+    let settings = [COMMITTED, ("group.id", group), ("enable.auto.commit", "false")];
+    let offsets = Inquiry::open(topic, &settings)?.committed()?;
+    if offsets.is_empty() {
+        return Err(Fault::permanent(format!(
+            "the group {group:?} has no offsets for this topic, or they have expired after the broker's `offsets.retention.minutes`: give another `start`"
+        )));
+    }
+    let position = |(partition, next)| (partition, Place::at(next).to_string());
+    Ok(offsets.into_iter().map(position).collect())
+}
+
+fn offsets_in(answers: &TopicPartitionList) -> KafkaResult<Offsets> {
+    let mut offsets = Offsets::new();
+    for answer in answers.elements() {
+        answer.error()?;
+        if let Offset::Offset(offset @ 0..) = answer.offset() {
+            offsets.insert(answer.partition() as u32, offset as u64);
+        }
+    }
+    Ok(offsets)
+}

@@ -1,0 +1,83 @@
+//! SASL, above all with tokens.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::UNIX_EPOCH;
+
+use mobula_actors::Fault;
+use mobula_connectors::{Input, Item, KafkaInput, KafkaTokens, Output};
+use mobula_node::testing::eventually;
+
+use crate::kafka::Topic;
+use crate::{open, read, texts};
+
+/// Returns tokens that are numbered from 0 on.
+fn numbered(name: &'static str, life_ms: i64) -> Option<KafkaTokens> {
+    let count = AtomicU32::new(0);
+    Some(KafkaTokens::new(move || {
+        let token = format!("{name}-{}", count.fetch_add(1, Ordering::Relaxed));
+        Box::pin(async move { Ok((token, UNIX_EPOCH.elapsed()?.as_millis() as i64 + life_ms)) })
+    }))
+}
+
+fn input(topic: &Topic, tokens: Option<KafkaTokens>) -> KafkaInput {
+    topic.input_with("security.protocol", "sasl_plaintext").tokens(tokens)
+}
+
+#[tokio::test]
+async fn readers_and_writers_renew_their_tokens() {
+    let topic = Topic::on_test_broker(1);
+    let mut output = topic.output().tokens(numbered("valid-writer", 1_500));
+    output.set("security.protocol", "sasl_plaintext").unwrap();
+    let mut writer = eventually(async || output.open("test").await).await;
+    let mut reader = open(&input(&topic, numbered("valid-reader", 1_500)), None).await;
+    // Meanwhile the token of the idle writer expires.
+    eventually(async || {
+        let is_renewed =
+            |token: &String| token.as_str() >= "valid-reader-2" && token.contains("reader");
+        reader.fetch(0, 1).await.is_ok() && topic.broker().tokens().iter().any(is_renewed)
+    })
+    .await;
+    writer.write(1, &[Item { time: 0, key: None, value: "a".into() }]).await.unwrap();
+    assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["a"]);
+}
+
+#[tokio::test]
+async fn a_function_that_gives_no_token_is_named_and_waited_for() {
+    let topic = Topic::on_test_broker(1);
+    let failing = KafkaTokens::new(|| Box::pin(async { Err(Fault::new("the issuer is down")) }));
+    for (tokens, cause) in
+        [(Some(failing), "the issuer is down"), (numbered("valid-secret", -1), "in milliseconds")]
+    {
+        let fault = input(&topic, tokens).partitions().await.unwrap_err();
+        let text = fault.to_string();
+        assert!(
+            !fault.is_permanent() && text.contains(cause) && !text.contains("secret"),
+            "{text}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_refused_token_is_reported_and_replaced() {
+    let topic = Topic::on_test_broker(1);
+    let input = input(&topic, numbered("revoked", 3_600_000));
+    crate::fault_with(&mut *open(&input, None).await, "the token is not valid").await;
+    let _reader = open(&input, None).await;
+    eventually(async || topic.broker().tokens().iter().any(|token| token != "revoked-0")).await;
+}
+
+#[tokio::test]
+async fn incomplete_settings_of_sasl_name_what_is_missing() {
+    let topic = Topic::on_test_broker(1);
+    for (mechanism, tokens, remedy) in [
+        (None, None, "`sasl.enabled.mechanisms`"),
+        (Some("PLAIN"), None, "`sasl.username`"),
+        (Some("OAUTHBEARER"), None, "a function for `tokens`"),
+        (Some("PLAIN"), numbered("valid", 1_000), "leave those out"),
+    ] {
+        let mut input = input(&topic, tokens);
+        mechanism.into_iter().for_each(|it| input.set("sasl.mechanisms", it).unwrap());
+        let fault = input.partitions().await.unwrap_err();
+        assert!(fault.is_permanent() && fault.to_string().contains(remedy), "{fault}");
+    }
+}
