@@ -16,23 +16,24 @@ use crate::{Shared, records, sasl, topics};
 
 const REQUEST_BYTES_MAX: usize = 100 << 20;
 
-/// These versions name topics rather than their ids, and one group or transaction at a time.
-const VERSIONS: [(ApiKey, i16, i16); 21] = [
+/// These versions name one group or transaction at a time.
+const VERSIONS: [(ApiKey, i16, i16); 22] = [
     (ApiKey::ApiVersions, 0, 3),
     (ApiKey::SaslHandshake, 0, 1),
     (ApiKey::SaslAuthenticate, 0, 1),
-    (ApiKey::Metadata, 1, 8),
+    (ApiKey::Metadata, 1, 12),
     (ApiKey::FindCoordinator, 0, 2),
     (ApiKey::CreateTopics, 2, 4),
     (ApiKey::DescribeConfigs, 1, 2),
-    (ApiKey::Produce, 3, 7),
-    (ApiKey::Fetch, 4, 11),
-    (ApiKey::ListOffsets, 1, 3),
+    (ApiKey::Produce, 3, 10),
+    (ApiKey::Fetch, 4, 16),
+    (ApiKey::ListOffsets, 1, 6),
+    (ApiKey::OffsetForLeaderEpoch, 2, 4),
     (ApiKey::InitProducerId, 0, 4),
-    (ApiKey::AddPartitionsToTxn, 0, 2),
-    (ApiKey::AddOffsetsToTxn, 0, 2),
+    (ApiKey::AddPartitionsToTxn, 0, 3),
+    (ApiKey::AddOffsetsToTxn, 0, 3),
     (ApiKey::TxnOffsetCommit, 0, 3),
-    (ApiKey::EndTxn, 0, 2),
+    (ApiKey::EndTxn, 0, 3),
     (ApiKey::OffsetCommit, 2, 7),
     (ApiKey::OffsetFetch, 1, 7),
     (ApiKey::JoinGroup, 0, 5),
@@ -120,6 +121,7 @@ impl Exchange {
             }
             ApiKey::Fetch => self.answer(|it| records::fetch(it, state, &shared.changed)),
             ApiKey::ListOffsets => self.answer(|it| state.list_offsets(it)),
+            ApiKey::OffsetForLeaderEpoch => self.answer(|it| state.epoch_ends(it)),
             ApiKey::InitProducerId => self.answer(|it| state.init_producer(it)),
             ApiKey::AddPartitionsToTxn => self.answer(|it| state.add_partitions(it)),
             ApiKey::AddOffsetsToTxn => self.answer(|it| state.add_group(it)),

@@ -71,6 +71,17 @@ impl Broker {
         });
     }
 
+    /// Gives a partition a new leader that has only the batches before an offset. If there were more, that
+    /// is an unclean election.
+    ///
+    /// # Panics
+    /// Panics if there is no such partition.
+    pub fn elect_leader(&self, topic: &str, partition: i32, end: i64) {
+        self.0.change(|state| {
+            state.log(topic, partition).expect("no such partition").elect_leader(end)
+        });
+    }
+
     /// Drops the offsets of a group, as `offsets.retention.minutes` does.
     pub fn expire_offsets(&self, group: &str) {
         self.0.change(|state| state.group(group).offsets.clear());

@@ -1,9 +1,10 @@
 //! A small Kafka broker in memory, for tests and benchmarks.
 //!
-//! It has transactions with fencing, and cuts batches off at the size of a fetch. On request it shows what
-//! else makes Kafka hard for a client, such as quotas and compaction. It is a single node on loopback without
-//! TLS, and a consumer group has one member: the last that has joined. A client may authenticate with
-//! OAUTHBEARER, for which each token is valid that begins with `valid`.
+//! It has transactions with fencing, topic ids and leader epochs, and cuts batches off at the size of a
+//! fetch. On request it shows what else makes Kafka hard for a client, such as quotas and compaction.
+//!
+//! It is a single node on loopback without TLS, and a consumer group has one member: the last that has
+//! joined. A client may authenticate with OAUTHBEARER, where a token is valid if it begins with `valid`.
 //!
 //! # Examples
 //! ```
@@ -15,6 +16,7 @@
 
 mod compaction;
 mod connection;
+mod epochs;
 mod groups;
 mod hardships;
 mod log;

@@ -27,6 +27,8 @@ pub(crate) struct Log {
     pub(crate) batches: Vec<(i64, Vec<u8>)>,
     /// The offset before which records are in tiered storage, and how long it takes to read them.
     pub(crate) remote: (i64, Duration),
+    /// The offset at which each earlier leader has ended.
+    pub(crate) epoch_ends: Vec<i64>,
     /// The first offset of each producer's open transaction.
     open: HashMap<i64, i64>,
     /// The producer and the offsets of each aborted transaction, including its marker.
@@ -93,6 +95,18 @@ impl Log {
         }
     }
 
+    /// Begins the epoch of a leader that has only the batches before an offset.
+    pub(crate) fn elect_leader(&mut self, end: i64) {
+        self.batches.retain(|(after, _)| *after <= end);
+        self.end = self.batches.last().map_or(0, |(after, _)| *after);
+        self.epoch_ends.push(self.end);
+        self.epoch_ends.iter_mut().for_each(|it| *it = self.end.min(*it));
+    }
+
+    pub(crate) fn epoch(&self) -> i32 {
+        self.epoch_ends.len() as i32
+    }
+
     /// Returns where the log ends for a reader. Level 1 is `read_committed`.
     pub(crate) fn end(&self, isolation_level: i8) -> i64 {
         self.open.values().copied().min().filter(|_| isolation_level == 1).unwrap_or(self.end)
@@ -139,9 +153,9 @@ impl Log {
     }
 
     fn push(&mut self, mut batch: Vec<u8>, records: i64) {
-        // The checksum covers neither the offset nor the leader's epoch, which is unknown.
+        // The checksum covers neither the offset nor the leader's epoch.
         batch[..8].copy_from_slice(&self.end.to_be_bytes());
-        batch[12..16].fill(0xff);
+        batch[12..16].copy_from_slice(&self.epoch().to_be_bytes());
         self.end += records;
         self.batches.push((self.end, batch));
     }

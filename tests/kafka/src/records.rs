@@ -55,7 +55,7 @@ impl State {
     pub(crate) fn list_offsets(&mut self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|it| {
-                let log = self.log(&topic.name, it.partition_index);
+                let log = self.led_log(&topic.name, it.partition_index, it.current_leader_epoch);
                 let offset = log.and_then(|log| match it.timestamp {
                     -2 => Ok(log.start),
                     -1 => Ok(log.end(request.isolation_level)),
@@ -85,9 +85,12 @@ impl State {
     fn read(&mut self, request: &FetchRequest) -> FetchResponse {
         let mut room = request.max_bytes.max(1) as usize;
         let topics = request.topics.iter().map(|topic| {
+            // Newer versions have only the id.
+            let name =
+                self.name_of(topic.topic_id.as_u128()).unwrap_or_else(|| topic.topic.to_string());
             let partitions = topic.partitions.iter().map(|it| {
                 let bytes = room.min(it.partition_max_bytes.max(1) as usize);
-                let data = match self.log(&topic.topic, it.partition) {
+                let data = match self.led_log(&name, it.partition, it.current_leader_epoch) {
                     Ok(log)
                         if it.fetch_offset < log.remote.0 && wait_of(request) < log.remote.1 =>
                     {
@@ -103,6 +106,7 @@ impl State {
             });
             FetchableTopicResponse::default()
                 .with_topic(topic.topic.clone())
+                .with_topic_id(topic.topic_id)
                 .with_partitions(partitions.collect())
         });
         FetchResponse::default().with_responses(topics.collect())

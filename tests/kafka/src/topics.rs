@@ -1,5 +1,6 @@
 //! The requests that create and describe topics, and that find this broker.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
 
 use kafka_protocol::ResponseError;
@@ -34,6 +35,10 @@ impl State {
         log.ok_or(ResponseError::UnknownTopicOrPartition)
     }
 
+    pub(crate) fn name_of(&self, id: u128) -> Option<String> {
+        self.topics.keys().find(|name| id_of(name) == id).cloned()
+    }
+
     pub(crate) fn create_topics(&mut self, request: &CreateTopicsRequest) -> CreateTopicsResponse {
         let topics = request.topics.iter().map(|topic| {
             let result = CreatableTopicResult::default().with_name(topic.name.clone());
@@ -51,7 +56,11 @@ impl State {
     pub(crate) fn metadata(&self, request: &MetadataRequest, at: SocketAddr) -> MetadataResponse {
         let topics = match &request.topics {
             Some(topics) => {
-                topics.iter().flat_map(|it| &it.name).map(|it| self.describe(it)).collect()
+                let names = topics.iter().filter_map(|it| {
+                    self.name_of(it.topic_id.as_u128())
+                        .or_else(|| Some(it.name.as_ref()?.to_string()))
+                });
+                names.map(|name| self.describe(&name)).collect()
             }
             None => self.topics.keys().map(|name| self.describe(name)).collect(),
         };
@@ -86,14 +95,16 @@ impl State {
         let Some(logs) = self.topics.get(name) else {
             return topic.with_error_code(ResponseError::UnknownTopicOrPartition.code());
         };
-        let partitions = (0..logs.len() as i32).map(|index| {
+        let partitions = (0..).zip(logs).map(|(index, log)| {
             MetadataResponsePartition::default()
                 .with_partition_index(index)
                 .with_leader_id(ME)
+                .with_leader_epoch(log.epoch())
                 .with_replica_nodes(vec![ME])
                 .with_isr_nodes(vec![ME])
         });
-        topic.with_partitions(partitions.collect())
+        let id = format!("{:032x}", id_of(name)).parse().expect("32 digits are a UUID");
+        topic.with_topic_id(id).with_partitions(partitions.collect())
     }
 }
 
@@ -111,4 +122,9 @@ pub(crate) fn configs(request: &DescribeConfigsRequest) -> DescribeConfigsRespon
             .with_configs(configs.to_vec())
     });
     DescribeConfigsResponse::default().with_results(results.collect())
+}
+
+/// A topic is never deleted, so its name can decide its id.
+fn id_of(name: &str) -> u128 {
+    (1 << 64) | u128::from(BuildHasherDefault::<DefaultHasher>::default().hash_one(name))
 }

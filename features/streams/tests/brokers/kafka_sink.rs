@@ -3,6 +3,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use mobula_connectors::{Input, Item, KafkaOutput, Output, RECORD_BYTES_MAX, Writer};
 use mobula_node::testing::eventually;
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::{Offset, TopicPartitionList};
 use test_broker::Coordinator;
 
 use crate::kafka::Topic;
@@ -69,6 +71,26 @@ async fn an_interrupted_load_is_completed_once_although_its_rounds_come_in_other
     writer.write(10, &items[15..]).await.unwrap();
     assert_eq!(writer.take_warnings(), [""; 0]);
     assert!(values(&topic, 100).await.iter().eq(items.iter().map(|it| &it.value)));
+}
+
+/// Kafka keeps these marks through upgrades. Release 0.3.0 wrote only the first form.
+#[tokio::test]
+async fn stored_progress_is_read_with_and_without_a_partial_load() {
+    let partial = r#"{"items":1,"until":6,"first":3904355907,"sum":3904355907}"#;
+    for (metadata, expected) in [("", &["a", "b"][..]), (partial, &["b"])] {
+        let topic = Topic::on_test_broker(1);
+        let group: BaseConsumer =
+            topic.config().set("group.id", "mobula:test:events").create().unwrap();
+        let mut offsets = TopicPartitionList::new();
+        let mut place = offsets.add_partition("events", 0);
+        place.set_offset(Offset::Offset(5)).unwrap();
+        place.set_metadata(metadata);
+        group.commit(&offsets, CommitMode::Sync).unwrap();
+        let mut writer = topic.output().open("test").await.unwrap();
+        assert_eq!(writer.delivered(), Some(5));
+        writer.write(6, &[item("a"), item("b")]).await.unwrap();
+        assert_eq!(texts(&topic.read(1).await), expected);
+    }
 }
 
 #[tokio::test]

@@ -163,6 +163,20 @@ async fn expired_and_truncated_offsets_are_passed_only_on_request() {
 }
 
 #[tokio::test]
+async fn a_new_leader_is_followed_unless_it_lacks_records_that_were_read() {
+    let topic = Topic::on_test_broker(1);
+    topic.send([(0, "a")]);
+    let mut reader = open(&topic.input(), None).await;
+    read(&mut *reader, 0, 1).await;
+    topic.broker().elect_leader("events", 0, 1);
+    topic.send([(0, "b")]);
+    assert_eq!(texts(&read(&mut *reader, 0, 1).await), ["b"]);
+    topic.broker().elect_leader("events", 0, 1);
+    topic.send([(0, "other"), (0, "records")]);
+    assert!(fault_with(&mut *reader, "was truncated").await.is_permanent());
+}
+
+#[tokio::test]
 async fn a_missing_topic_is_waited_for() {
     let topic = Topic { name: "later".into(), ..Topic::on_test_broker(1) };
     for fault in [topic.input().partitions().await.err(), topic.output().open("test").await.err()] {
