@@ -1,16 +1,21 @@
 //! Whole records, and compacted topics as tables.
 
-use std::time::UNIX_EPOCH;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 use mobula_actors::Fault;
 use mobula_connectors::Input;
 use mobula_durable::{Durable, DurableBuilder, Journal};
 use mobula_node::Node;
-use mobula_node::testing::PATIENCE;
-use mobula_streams::{Kafka, KafkaRecord, StreamActor, StreamContext, Streams, StreamsBuilder};
+use mobula_node::testing::{PATIENCE, eventually};
+use mobula_streams::{
+    Kafka, KafkaRecord, StreamActor, StreamContext, StreamState, Streams, StreamsBuilder,
+    StreamsNode,
+};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, Producer};
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Runtime;
 
 use crate::kafka::Topic;
 use crate::{begin, open, read, texts};
@@ -90,30 +95,63 @@ async fn the_first_rows_of_a_table_keep_the_time_0_through_compaction_and_a_rest
     assert!(table.set("start", "end").unwrap_err().contains("needs all its rows"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn events_are_looked_up_in_a_table_from_which_tombstones_delete() {
+/// Returns the topics of the users, the payments and the results.
+fn topics() -> [Topic; 3] {
     let users = Topic::on_test_broker(1);
     let [payments, out] = ["payments", "out"].map(|name| {
         users.broker().create_topic(name, 1);
         Topic { servers: users.servers.clone(), name: name.into(), broker: None }
     });
-    // The rows are newer than the payments that need them.
-    payments.send_rows(now() - 5_000, &[("ann", Some("")), ("bob", Some(""))]);
-    users.send_rows(now(), &[("ann", Some("gold")), ("bob", Some("gold")), ("bob", None)]);
+    [users, payments, out]
+}
+
+/// Starts a stream that takes no checkpoint, and so repeats everything after a crash.
+async fn start(users: &Topic, folder: &Path) -> Node {
     let kafka = Kafka::new(&users.servers);
     let key = |record: &KafkaRecord| text(record.key.clone()).unwrap();
     let stream = kafka
         .records("payments", move |record| Ok((key(&record), Event::Payment)))
         .merge(kafka.table("events", move |row| Ok((key(&row), Event::Row(text(row.value))))))
         .by::<User>(|(user, _)| user.clone())
-        .write(kafka.sink("out"));
-    let folder = tempfile::tempdir().unwrap();
-    let journal = Journal::open(folder.path().join("journal.db").to_str().unwrap()).await.unwrap();
+        .write(kafka.sink("out"))
+        .checkpoint_interval(Duration::from_secs(3_600));
+    let journal = Journal::open(folder.join("journal.db").to_str().unwrap()).await.unwrap();
     let builder = Node::builder().durable(Durable::new(journal));
-    let _node = builder.streams(Streams::new().stream("tiers", stream)).start().await.unwrap();
+    builder.streams(Streams::new().stream("tiers", stream)).start().await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_are_looked_up_in_a_table_from_which_tombstones_delete() {
+    let ([users, payments, out], folder) = (topics(), tempfile::tempdir().unwrap());
+    // The rows are newer than the payments that need them.
+    payments.send_rows(now() - 5_000, &[("ann", Some("")), ("bob", Some(""))]);
+    users.send_rows(now(), &[("ann", Some("gold")), ("bob", Some("gold")), ("bob", None)]);
+    let _node = start(&users, folder.path()).await;
     assert_eq!(texts(&out.read(2).await), [r#""ann: gold""#, r#""bob: none""#]);
 
     users.send_rows(now(), &[("ann", None), ("bob", Some("silver"))]);
     payments.send_rows(now(), &[("ann", Some("")), ("bob", Some(""))]);
     assert_eq!(texts(&out.read(4).await)[2..], [r#""ann: none""#, r#""bob: silver""#]);
+}
+
+#[test]
+fn a_table_that_is_compacted_before_its_repetition_is_read_again_on_request() {
+    let ([users, payments, out], folder) = (topics(), tempfile::tempdir().unwrap());
+    users.send_rows(now(), &[("ann", Some("silver")), ("ann", Some("gold"))]);
+    users.send_rows(now(), &[("bob", Some("gold"))]);
+    payments.send_rows(now(), &[("ann", Some(""))]);
+    let crashing = Runtime::new().unwrap();
+    let node = crashing.block_on(start(&users, folder.path()));
+    crashing.block_on(out.read(1));
+    drop((crashing, node));
+
+    users.broker().compact("events", 0);
+    Runtime::new().unwrap().block_on(async {
+        let node = start(&users, folder.path()).await;
+        let stream = node.stream("tiers");
+        eventually(async || stream.status().await.is_ok_and(|it| it.state == StreamState::Stuck))
+            .await;
+        stream.accept().await.unwrap();
+        assert_eq!(texts(&out.read(2).await), [r#""ann: gold""#; 2]);
+    });
 }
