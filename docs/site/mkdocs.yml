@@ -111,7 +111,10 @@ nav:
       - Streams:
           - guides/streams/python.md
           - Streams in Rust: guides/streams/rust.md
+          - guides/streams/time.md
+          - guides/streams/repairs.md
           - guides/streams/files.md
+          - guides/streams/types.md
           - guides/streams/brokers.md
       - Operating:
           - guides/operating/running.md

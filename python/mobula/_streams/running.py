@@ -21,6 +21,7 @@ from .handles import StreamHandle, StreamStatus, ask, note_losses, note_warnings
 from .parts import Model, Part, numbered
 from .stage import Stage
 from .states import annotations_in
+from .typed import with_classes
 
 Calls = Sequence[dict[str, Any]]
 
@@ -61,9 +62,10 @@ def start(
         stored = {"journal": Location(journal), "journal_key": key and Location(key)}
         url = ask({"start": {"interpreter": sys.executable, "stream": stream, **stored}}, code)
         session, pid = current(), os.getpid()
-        handle = StreamHandle(name, url, stopping := ExitStack())
+        stopping = ExitStack()
+        handle = StreamHandle(name, url, stopping)
         stopping.push(running.pop_all())
-        stopping.callback(lambda: session.ended or os.getpid() != pid or _stop(handle))
+        stopping.callback(_stop, handle, session, pid)
     # The last checkpoint publishes what has been written to files.
     atexit.register(handle.stop)
     return handle
@@ -77,8 +79,10 @@ def declare(name: str, source: dict[str, Any], calls: Calls, http: dict[str, Any
     apps.declare_stream(name, apps.DeclaredStream(next(importing, "__main__"), *numbered(stream)))
 
 
-def _stop(handle: StreamHandle) -> None:
-    """A script that has never asked for the status would not see its warnings."""
+def _stop(handle: StreamHandle, session: Any, pid: int) -> None:
+    if session.ended or os.getpid() != pid:
+        return
+    # A script that has never asked for the status would not see its warnings.
     with suppress(StreamError):
         handle.status()
     ask({"stop": handle.name})
@@ -95,7 +99,7 @@ def _packed(name: str, source: dict[str, Any], calls: Calls, services: ExitStack
 
 def _definition(name: str, source: dict[str, Any], calls: Calls, services: ExitStack | None) -> Any:
     """A script starts the `services` of its classes now. Those of an app are left to its workers."""
-    calls = list(calls)
+    source, calls = with_classes(source, calls)
     for index, call in enumerate(calls):
         if "model" in call.get("ask", ()):
             cls, options = call["ask"]["model"]
