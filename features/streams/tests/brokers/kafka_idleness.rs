@@ -1,4 +1,4 @@
-//! A partition is caught up only if its leader has just confirmed that it has nothing more (KR-1).
+//! A partition is caught up only if its leader has just confirmed that it has nothing more (KF-1).
 
 use std::time::{Duration, Instant};
 

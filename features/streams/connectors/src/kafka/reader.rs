@@ -1,6 +1,6 @@
 //! Reads assigned partitions of a topic, each through a queue of its own.
 //!
-//! - **KR-1** A partition is caught up only if it has been read up to a high watermark that its leader has
+//! - **KF-1** A partition is caught up only if it has been read up to a high watermark that its leader has
 //!   just reported. So neither an outage nor an open transaction looks like idleness.
 
 use std::collections::{BTreeMap, HashMap};
