@@ -42,6 +42,8 @@ mod windows;
 
 pub use actor::{StreamActor, StreamContext};
 pub use define::{Effect, Sink, Source, Stream, compound_key};
+#[cfg(feature = "kafka")]
+pub use define::{Kafka, KafkaRecord};
 pub use error::{StreamError, TryAgain};
 pub use protocol::Rewind;
 pub use service::{Reading, StreamRef, Streams, StreamsBuilder, StreamsNode};

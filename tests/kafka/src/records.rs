@@ -23,7 +23,7 @@ pub(crate) fn fetch(
     mut state: MutexGuard<'_, State>,
     changed: &Condvar,
 ) -> FetchResponse {
-    let deadline = Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64);
+    let deadline = Instant::now() + wait_of(request);
     loop {
         let response = state.read(request);
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
@@ -55,10 +55,11 @@ impl State {
     pub(crate) fn list_offsets(&mut self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|it| {
-                let log = self.log(&topic.name, it.partition_index);
+                let log = self.led_log(&topic.name, it.partition_index, it.current_leader_epoch);
                 let offset = log.and_then(|log| match it.timestamp {
                     -2 => Ok(log.start),
                     -1 => Ok(log.end(request.isolation_level)),
+                    time @ 0.. => Ok(log.offset_at(time, request.isolation_level)),
                     _ => Err(ResponseError::UnsupportedForMessageFormat),
                 });
                 ListOffsetsPartitionResponse::default()
@@ -84,9 +85,17 @@ impl State {
     fn read(&mut self, request: &FetchRequest) -> FetchResponse {
         let mut room = request.max_bytes.max(1) as usize;
         let topics = request.topics.iter().map(|topic| {
+            // Newer versions have only the id.
+            let name =
+                self.name_of(topic.topic_id.as_u128()).unwrap_or_else(|| topic.topic.to_string());
             let partitions = topic.partitions.iter().map(|it| {
                 let bytes = room.min(it.partition_max_bytes.max(1) as usize);
-                let data = match self.log(&topic.topic, it.partition) {
+                let data = match self.led_log(&name, it.partition, it.current_leader_epoch) {
+                    Ok(log)
+                        if it.fetch_offset < log.remote.0 && wait_of(request) < log.remote.1 =>
+                    {
+                        log.read(it.fetch_offset, 0, request.isolation_level)
+                    }
                     Ok(log) => log.read(it.fetch_offset, bytes, request.isolation_level),
                     Err(error) => PartitionData::default()
                         .with_error_code(error.code())
@@ -97,10 +106,15 @@ impl State {
             });
             FetchableTopicResponse::default()
                 .with_topic(topic.topic.clone())
+                .with_topic_id(topic.topic_id)
                 .with_partitions(partitions.collect())
         });
         FetchResponse::default().with_responses(topics.collect())
     }
+}
+
+fn wait_of(request: &FetchRequest) -> Duration {
+    Duration::from_millis(request.max_wait_ms.max(0) as u64)
 }
 
 fn size(data: &PartitionData) -> usize {
