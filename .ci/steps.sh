@@ -56,7 +56,7 @@ data_tools() {
     [[ -x $target/venv/bin/pip ]] || python3 -m venv "$target/venv"
     # Hundreds of processes import these two, and may be told not to write bytecode themselves.
     pip_install --compile numpy pyarrow
-    pip_install confluent-kafka flask flask-cors 'moto[s3]' onnxruntime
+    pip_install 'confluent-kafka[avro]' flask flask-cors 'moto[s3]' onnxruntime
     if [[ ${CI-} == true ]]; then
         export MOBULA_TEST_MODEL=all-MiniLM-L6-v2
     fi

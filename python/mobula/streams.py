@@ -16,7 +16,17 @@
 
 from ._streams.actors import Context
 from ._streams.closing import Session, Tumbling, session, tumbling
-from ._streams.connectors import archived, call, csv, jetstream, json_lines, kafka, parquet, postgres
+from ._streams.connectors import (
+    archived,
+    call,
+    csv,
+    dead_letters,
+    jetstream,
+    json_lines,
+    kafka,
+    parquet,
+    postgres,
+)
 from ._streams.define import Stream
 from ._streams.errors import StreamError, StreamStuck, TryAgain
 from ._streams.handles import Reading, StreamHandle, StreamStatus, find
@@ -50,6 +60,7 @@ __all__ = [
     "archived",
     "call",
     "csv",
+    "dead_letters",
     "decayed",
     "find",
     "jetstream",

@@ -99,7 +99,7 @@ class Windows(unittest.TestCase):
         window = Tumbling.load([10, 10, [10, 20, 1, 2.0, 2.0, 2.0]])
         window.add(9, 1)
         self.assertEqual(window.close(20), Window(10, 20, Stats(1, 2, 2, 2)))
-        self.assertEqual(window.dump(), [10, 10, 3, [[10, 20, 1, False, 1, 2, 2, 2]], [], None])
+        self.assertEqual(window.dump(), [10, 10, 3, [[10, 20, 1, False, 1, 2, 2, 2]], [], None, 0])
 
     def test_a_sliding_window_of_format_1_is_read(self):
         window = Sliding.load([1000, [0, 2.0], [500, 2, 6.0, 2.0, 4.0]])

@@ -124,7 +124,7 @@ impl<A: StreamActor> StreamContext<A> {
     /// Passes an event on, with the current time. After `wake` has closed a window, the event is the result of
     /// that window, and has its last millisecond as its time.
     pub fn emit(&mut self, event: A::Out) {
-        self.outputs.push((event, self.is_timer.then(Findings::last_closed).flatten()));
+        self.outputs.push((event, self.is_timer.then(Findings::take_result).flatten()));
     }
 
     /// Runs [`StreamActor::wake`] at an event time, before any event of that time. A key can have many
@@ -139,7 +139,8 @@ impl<A: StreamActor> StreamContext<A> {
         self.orders.push(Order::CancelWake(time));
     }
 
-    /// Deletes the state and all timers of this key when the handler has returned.
+    /// Deletes the state and all timers of this key when the handler has returned. A `wake` that a late
+    /// event has caused forgets nothing while the key has later timers.
     pub fn forget(&mut self) {
         self.orders.push(Order::Forget);
     }

@@ -47,4 +47,5 @@ def check_workflows(
     checked = subprocess.run(command, env=environment, capture_output=True, encoding="utf-8")
     if checked.returncode not in CHECKED or not checked.stdout:
         raise WorkflowError(checked.stderr.strip().removeprefix("mobula: "))
-    return [f"{it['subject']}: {it['text']}" for it in json.loads(checked.stdout)["findings"]]
+    findings = json.loads(checked.stdout)["findings"]
+    return [f"{it['subject']}: {it['text']}" for it in findings if it["effect"] != "unchecked"]

@@ -57,7 +57,7 @@ class Context:
         self._outputs.append(encode_event(event))
         self._causes.append(self._cause)
         if current.closed is not None:
-            self._results[len(self._outputs) - 1] = current.closed
+            self._results[len(self._outputs) - 1] = current.take_result(current.closed)
 
     def wake_at(self, time: float) -> None:
         """Runs the actor's `wake` at an event time, before any event of that time.
@@ -71,7 +71,10 @@ class Context:
         self._orders.append((CANCEL_WAKE, ceil(time)))
 
     def forget(self) -> None:
-        """Deletes the state and all timers of this key when the handler has returned."""
+        """Deletes the state and all timers of this key when the handler has returned.
+
+        A `wake` that a late event has caused forgets nothing while the key has later timers.
+        """
         self._orders.append((FORGET, 0))
 
     def __repr__(self) -> str:

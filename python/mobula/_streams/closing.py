@@ -5,11 +5,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from hashlib import blake2b
 from itertools import takewhile
 from math import isfinite
 from typing import Any, Optional
 
-from .setting import CLOSED, REOPENED, Origin, current
+from .setting import CLOSED, OPEN, REOPENED, Origin, current
 from .windows import Spanned, Stats, Window, field_of
 
 REPLACEABLE_RESULTS_MAX = 1_024
@@ -37,7 +38,7 @@ class Pane:
 
 
 class Closing(Spanned):
-    __slots__ = ("_horizon", "_panes", "_parts", "_settled")
+    __slots__ = ("_horizon", "_id", "_panes", "_parts", "_settled")
     # The end of the last window that was dropped. No earlier time can count any more.
     _horizon: int | None
     # They are in order, and do not overlap.
@@ -45,6 +46,8 @@ class Closing(Spanned):
     _parts: list[Part]
     # Results up to this end may have become part of their panes.
     _settled: int | None
+    # Tells this field from the others of its key, once a timer has closed a window of it.
+    _id: int
 
     def add(self, time: int, value: float | None) -> int:
         """Adds a number to the window of its time, and returns the end of that window for `ctx.wake_at`.
@@ -57,8 +60,11 @@ class Closing(Spanned):
         while index and panes[index - 1].end > time:
             index -= 1
         start, end = self._span_for(time, index)
+        for pane in panes if current.late_at is not None else ():
+            if pane.is_open:
+                current.note(OPEN, pane.end)
         is_usual = index == len(panes) - 1 and panes[index].is_open and panes[index].start <= time
-        if is_usual and current.origin is None:
+        if is_usual and current.origin is None and current.lost_until is None:
             pane = panes[index]
             pane.end = end
         elif self._takes(time, start, end, index):
@@ -78,11 +84,15 @@ class Closing(Spanned):
 
     def close(self, now: int) -> Window | None:
         """Closes and returns the oldest open window, if it is over at `now`."""
+        for lost in self._panes if current.lost_until is not None else ():
+            lost.is_open = lost.is_open and lost.end > (current.lost_until or 0)
         pane = next((pane for pane in self._panes if pane.is_open), None)
-        if pane is None or pane.end > now:
+        if (pane is None or pane.end > now) and (pane := self._sibling(now)) is None:
             return None
         if current.is_timer:
-            current.closed = Origin(self._span, pane.start, pane.end, pane.results)
+            self._id = self._id or _mix(current.call, len(current.closings))
+            source = _mix(pane.start, pane.end) if isinstance(self, Tumbling) else self._id
+            current.add_closing(self._id, Origin(source, pane.start, pane.end, pane.results, current.call))
         current.note(CLOSED, 0)
         pane.is_open, pane.results = False, pane.results + 1
         window = self._window_of(pane)
@@ -90,17 +100,19 @@ class Closing(Spanned):
         return window
 
     def dump(self) -> list[Any]:
-        if not self._parts and self._settled is None and not any(it.results for it in self._panes):
+        is_plain = not (self._id or self._parts or any(it.results for it in self._panes))
+        if is_plain and self._settled is None:
             return [self._span, self._horizon, *([it.start, it.end, *it.value.dump()] for it in self._panes)]
         panes = [[it.start, it.end, it.results, it.is_open, *it.value.dump()] for it in self._panes]
         parts = [[time, number, *origin] for time, origin, number in self._parts]
-        return [self._span, self._horizon, WITH_REVISIONS, panes, parts, self._settled]
+        return [self._span, self._horizon, WITH_REVISIONS, panes, parts, self._settled, self._id]
 
     def _restore(self, horizon: int | None = None, *rest: Any) -> None:
         if rest[:1] == (WITH_REVISIONS,):
-            _, panes, parts, self._settled = rest
+            _, panes, parts, self._settled, self._id = rest
         else:
-            panes, parts, self._settled = [[*it[:2], 0, True, *it[2:]] for it in rest], [], None
+            panes, parts = [[*it[:2], 0, True, *it[2:]] for it in rest], []
+            self._settled, self._id = None, 0
         self._horizon = horizon
         self._panes = [Pane(it[0], it[1], it[2], it[3], Stats(*it[4:])) for it in panes]
         self._parts = [(time, Origin(*origin), number) for time, number, *origin in parts]
@@ -116,8 +128,18 @@ class Closing(Spanned):
         """The earliest time of another number that would be in the same window."""
         raise NotImplementedError
 
+    def _sibling(self, now: int) -> Pane | None:
+        """Returns the closed pane that an overdue timer closes again."""
+        if not (current.is_overdue and isinstance(self, Tumbling) and current.allows(now)):
+            return None
+        is_lost = current.lost_until is not None and now <= current.lost_until
+        if is_lost or (self._id, now) in current.closings:
+            return None
+        return next((pane for pane in reversed(self._panes) if pane.end == now), None)
+
     def _takes(self, time: int, start: int, end: int, index: int) -> bool:
-        if (self._horizon is not None and time < self._horizon) or self._has_settled(current.origin):
+        is_lost = any(it is not None and time < it for it in (self._horizon, current.lost_until))
+        if is_lost or self._has_settled(current.origin):
             return False
         if index < len(self._panes) and self._panes[index].start < end:
             return self._panes[index].is_open or current.allows(end)
@@ -214,6 +236,11 @@ class Session(Closing):
 
     def _earliest_neighbour(self, time: int, start: int) -> int:
         return time - self._span
+
+
+def _mix(first: int, second: int) -> int:
+    """Returns a hash that is the same in every version of Python."""
+    return int.from_bytes(blake2b(f"{first} {second}".encode(), digest_size=8).digest(), "little")
 
 
 def tumbling(**span: float) -> Tumbling:

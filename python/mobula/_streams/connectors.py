@@ -34,6 +34,11 @@ def archived(folder: Path) -> Source:
     return _source(archived=Location(folder))
 
 
+def dead_letters(folder: Path) -> Source:
+    """Reads the records that `bad` or `late` has written to a folder of JSON lines, to send them again."""
+    return _source(dead_letters=Location(folder))
+
+
 def kafka(servers: str, topic: str) -> Place:
     """Reads the values in all partitions of a topic, or writes each result to it once.
 

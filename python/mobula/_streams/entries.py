@@ -21,10 +21,13 @@ from .states import WINDOWS, codec_of, without_names
 
 #: As the only timer of a key, this says that it was forgotten at its last event, except for late events.
 HIDDEN = -(1 << 63)
+#: Among the stored timers, this comes before the two times of `Entry.past`.
+PAST = HIDDEN + 1
+NEVER = -(1 << 60)
 
 
 class Entry:
-    __slots__ = ("kept", "last_event", "state", "timers")
+    __slots__ = ("kept", "last_event", "past", "state", "timers")
 
     def __init__(self, state: Any, last_event: int, timers: set[int] | None = None) -> None:
         #: The actor, or its JSON until the first event after a restart.
@@ -32,6 +35,8 @@ class Entry:
         self.last_event, self.timers = last_event, timers
         #: The stored fields of the state that this code does not know.
         self.kept: Kept | None = None
+        #: Up to when its windows are lost, and as of when it was hidden before a late event came.
+        self.past: tuple[int, int] | None = None
 
     def is_hidden(self) -> bool:
         return self.timers is not None and HIDDEN in self.timers
@@ -47,11 +52,17 @@ class Entries:
         self.heap: list[tuple[int, str]] = []
         #: The size of the heap when the cancelled timers were last removed.
         self.live_timers = 0
+        #: Whether any key has been hidden. Otherwise no event has to look for that.
+        self.has_hidden_keys = False
 
     def restore(self, sections: Iterable[list[Any]]) -> list[str]:
         for section in sections:
             for key, last_event, timers, state in section:
-                self.entries[key] = Entry(state, last_event, set(timers) or None)
+                past = (timers[1], timers[2]) if timers[:1] == [PAST] else None
+                timers = timers[3:] if past else timers
+                self.entries[key] = entry = Entry(state, last_event, set(timers) or None)
+                entry.past = past
+                self.has_hidden_keys |= timers == [HIDDEN]
                 for time in timers:
                     if time != HIDDEN:
                         heappush(self.heap, (time, key))
@@ -69,7 +80,8 @@ class Entries:
         for key in self.changed:
             entry = self.entries.get(key, deleted)
             states.append(self.encoded(key, entry.state, entry.kept))
-            keys.append((key, entry.last_event, tuple(entry.timers or ())))
+            past = (PAST, *entry.past) if entry.past else ()
+            keys.append((key, entry.last_event, (*past, *(entry.timers or ()))))
         self.changed = set()
         return [*states, encode_plain(keys)]
 

@@ -31,6 +31,9 @@ def is_passing(error: BaseException | None) -> bool:
     while error is not None and error not in seen:
         if isinstance(error, (TryAgain, ConnectionError, TimeoutError, socket.timeout, socket.gaierror)):
             return True
+        # A server that drops the connection leaves httpx without an error of the socket.
+        if any(kind.__name__ == "TransportError" for kind in type(error).__mro__):
+            return True
         seen.append(error)
         error = error.__cause__ or error.__context__
     return False

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterable, Sequence
-from itertools import repeat
+
 from typing import Any, Callable, Union
 
 from msgspec import Struct
@@ -101,7 +101,7 @@ class Receiver:
         self.function = function
 
     def deliver(
-        self, events: Iterable[Any], keys: list[str], times: list[int], revisions: Iterable[int] = repeat(0)
+        self, events: Iterable[Any], keys: list[str], times: list[int], revisions: list[int]
     ) -> list[str]:
         try:
             self.function(list(map(Effect, keys, times, events, revisions)))

@@ -6,24 +6,27 @@ a handler, the defaults apply. `features/streams/src/windows/setting.rs` does th
 
 from __future__ import annotations
 
+from random import SystemRandom
 from typing import NamedTuple
 
 # What a handler and its windows leave for the stage, each with a time.
-WAKE_AT, CANCEL_WAKE, FORGET, REOPENED, CLOSED, LEFT_OUT = range(6)
+WAKE_AT, CANCEL_WAKE, FORGET, REOPENED, OPEN, CLOSED, LEFT_OUT = range(7)
 
 
 class Origin(NamedTuple):
     """A result of a window."""
 
-    #: A hash of the kind, the key and the span. Until the node has added the first two, it is the span.
+    #: A hash of the kind, the key and the field. The node adds the first two.
     source: int
     start: int
     end: int
     revision: int
+    #: The results of one call of `wake` do not replace each other.
+    call: int
 
     def replaces(self, earlier: Origin) -> bool:
         overlaps = self.start < earlier.end and earlier.start < self.end
-        return self.source == earlier.source and self.revision > earlier.revision and overlaps
+        return self.source == earlier.source and self.revision > 0 and self.call != earlier.call and overlaps
 
 
 class Setting:
@@ -37,9 +40,18 @@ class Setting:
         self.origin: Origin | None = None
         #: Whether that is a revision, and whether the handler or one of its windows has asked.
         self.is_revision = self.has_seen_revision = False
-        #: Whether a timer is firing, and the last window that it has closed.
-        self.is_timer = False
+        #: The windows of the key before this time are lost, because it was forgotten or a timer was skipped.
+        self.lost_until: int | None = None
+        #: Whether a timer is firing, and a number that no other call of `wake` has.
+        self.is_timer = self.is_overdue = False
+        self.call = SystemRandom().getrandbits(62)
+        #: The last window that it has closed, and the fields that have closed one, each with its end.
         self.closed: Origin | None = None
+        self.closings: list[tuple[int, int]] = []
+        #: None if an event was emitted since that window, and otherwise whether unlike ones came before it.
+        self.unsent: bool | None = None
+        #: Whether an event was emitted after unlike windows in this round.
+        self.is_mixed = False
         #: Those of the context, during a round.
         self.orders: list[tuple[int, int]] | None = None
 
@@ -50,6 +62,20 @@ class Setting:
     def may_have_lost(self, start: int) -> bool:
         """Whether a window from this time on may have been deleted together with its key."""
         return self.keep is not None and self.late_at is not None and self.late_at - start >= self.keep
+
+    def add_closing(self, field: int, window: Origin) -> None:
+        """Windows with the same source that are closed in a row have one result."""
+        self.closings.append((field, window.end))
+        if self.closed is None or self.unsent is None:
+            self.closed, self.unsent = window, False
+        else:
+            self.unsent |= (self.closed.source, self.closed.end) != (window.source, window.end)
+            self.closed = window._replace(revision=max(window.revision, self.closed.revision))
+
+    def take_result(self, window: Origin) -> Origin:
+        """Notes that `wake` emits the result of the window that it has closed last."""
+        self.is_mixed, self.unsent = self.is_mixed or bool(self.unsent), None
+        return window
 
     def note(self, finding: int, time: int) -> None:
         if self.orders is not None:

@@ -13,11 +13,11 @@ from heapq import heappop, heappush
 from typing import Any, Callable
 
 from .actors import Context
-from .cursor import Cursor
-from .entries import HIDDEN, Entries, Entry
+
+from .entries import HIDDEN, NEVER, Entries, Entry
 from .errors import StreamStuck, explained
 from .events import encode_plain
-from .setting import CANCEL_WAKE, CLOSED, FORGET, LEFT_OUT, REOPENED, WAKE_AT, Origin, current
+from .setting import CANCEL_WAKE, CLOSED, FORGET, LEFT_OUT, OPEN, REOPENED, WAKE_AT, Origin, current
 
 # How many timers may fire in one round, beyond one for each key. Each takes memory until the round ends.
 TIMERS_MAX = 4 << 20
@@ -26,22 +26,13 @@ STATE_BYTES_MAX = 512 << 10
 
 
 class Stage(Entries):
-    def __init__(self, cls: Any, cursor: Cursor) -> None:
-        super().__init__(cls, cursor)
-        self.has_hidden_keys = False
-
-    def restore(self, sections: Iterable[list[Any]]) -> list[str]:
-        sections = list(sections)
-        self.has_hidden_keys |= any(timers == [HIDDEN] for it in sections for _, _, timers, _ in it)
-        return super().restore(sections)
-
     def run(
         self, events: Iterable[Any], keys: list[str], times: list[int], lateness: dict[str, int], **rest: Any
     ) -> list[str]:
         """Returns the outputs, and then a line about the round."""
         work = Round(self, len(keys), **rest)
         current.lateness, current.windows, current.keep = lateness["span"], lateness["windows"], self.keep
-        current.orders = work.ctx._orders
+        current.orders, current.is_mixed = work.ctx._orders, False
         try:
             work.handle_all(events, keys, times)
         finally:
@@ -76,7 +67,8 @@ class Round:
         self.now = 0
         #: After the end of the input, whether the timers of a key come to an end.
         self.endings: dict[str, bool] = {}
-        self.left_out, self.has_unseen_revision = 0, False
+        self.left_out = 0
+        self.has_unseen_revision = self.has_unsent_revision = False
 
     def handle_all(self, events: Iterable[Any], keys: list[str], times: list[int]) -> None:
         stage, ctx, overdue = self.stage, self.ctx, self.overdue
@@ -93,7 +85,7 @@ class Round:
             elif entry.timers and stage.has_hidden_keys and HIDDEN in entry.timers:
                 entry = entries[key] = self._revived(entry, index, time)
             entry.last_event = time
-            if index in unusual:
+            if entry.past or index in unusual:
                 self._handle_unusual(index, entry, event, time)
                 continue
             if type(entry.state) is str:
@@ -118,6 +110,8 @@ class Round:
             "due": stage.due(),
             "left_out": self.left_out,
             "has_unseen_revision": self.has_unseen_revision,
+            "has_unsent_revision": self.has_unsent_revision,
+            "is_mixed": current.is_mixed,
             "has_endless_timers": not all(self.endings.values()),
         }
         return [*ctx._outputs, encode_plain(report)]
@@ -125,9 +119,14 @@ class Round:
     def _revived(self, entry: Entry, index: int, now: int) -> Entry:
         """Only an event from before a key was forgotten finds its state."""
         time = self.unusual.get(index, [now])[0]
-        if time >= entry.last_event or self.stage.has_expired(entry, now, current.lateness):
+        if self.stage.has_expired(entry, now, current.lateness):
             return Entry(self.stage.cls(), now)
-        entry.timers = None
+        lost_until, hidden_at = entry.past or (NEVER, NEVER)
+        if time >= entry.last_event:
+            lost_until, entry = entry.last_event, Entry(self.stage.cls(), now)
+        else:
+            hidden_at, entry.timers = entry.last_event, None
+        entry.past = lost_until, hidden_at
         return entry
 
     def _handle_unusual(self, index: int, entry: Entry, event: Any, now: int) -> None:
@@ -177,19 +176,28 @@ class Round:
         stage.changed.add(key)
         if [time, key] in self.skipped_timers:
             self.bad.append((ctx._cause, None))
+            # Otherwise the next timer would meet the window at which this one has failed.
+            lost_until, hidden_at = entry.past or (NEVER, NEVER)
+            entry.past = max(lost_until, time), hidden_at
             return
         if len(self.fired) > TIMERS_MAX + len(stage.changed):
             problem = f"timers of {stage.kind} fire millions of times across a gap in event time"
             raise StreamStuck(f"{problem}: let a periodic timer end when its key is quiet")
-        current.is_timer = True
+        current.is_timer, current.is_overdue, current.call = True, root is not None, current.call + 1
         self._call(entry, now, lambda actor: actor.wake(ctx))
-        current.is_timer, current.closed = False, None
+        if current.closed is not None:
+            self.has_unsent_revision |= current.unsent is not None and current.closed.revision > 0
+            current.closed, current.closings, current.unsent = None, [], None
+        current.is_timer = current.is_overdue = False
         if (
             now > self.watermark
             and any(it == WAKE_AT for it, _ in ctx._orders)
             and not self._timers_end(entry)
         ):
             ctx._orders[:] = [it for it in ctx._orders if it[0] != WAKE_AT]
+        if root is not None and (entry.timers or self.overdue.get(key)):
+            # In time, the key would have been forgotten before the events that have set those timers.
+            ctx._orders[:] = [it for it in ctx._orders if it[0] != FORGET]
         self._obey(entry, now, ctx._cause if root is None else root)
 
     def _call(self, entry: Entry, now: int, handler: Callable[[Any], object]) -> None:
@@ -197,6 +205,7 @@ class Round:
         is_checked = self.checked_keys is None or key in self.checked_keys
         before = None
         current.late_at = now if self.ctx.time < now else None
+        current.lost_until = entry.past[0] if entry.past else None
         try:
             actor = stage.live(key, entry)
             before = stage.encoded(key, actor, copy(entry.kept)) if is_checked else None
@@ -212,7 +221,7 @@ class Round:
             if not is_checked:
                 raise
             entry.state, refusal = before or entry.state, str(error)
-        current.late_at = None
+        current.late_at = current.lost_until = None
         if refusal is not None:
             self._set_aside(refusal)
 
@@ -235,13 +244,15 @@ class Round:
                 elif time not in timers:
                     timers.add(time)
                     heappush(self.stage.heap, (time, key))
-            elif order == CANCEL_WAKE:
+            # A handler that cancels its previous timer does not expect an earlier event.
+            elif order == CANCEL_WAKE and (OPEN, time) not in orders:
                 timers.discard(time)
                 self.overdue.get(key, {}).pop(time, None)
             elif order == FORGET:
                 self.overdue.pop(key, None)
                 if (CLOSED, 0) in orders:
-                    timers, entry.last_event, self.stage.has_hidden_keys = {HIDDEN}, self.ctx.time, True
+                    timers, self.stage.has_hidden_keys = {HIDDEN}, True
+                    entry.last_event = max(self.ctx.time, entry.past[1] if entry.past else NEVER)
                 else:
                     del self.stage.entries[key]
                 break

@@ -131,7 +131,9 @@ class _Context:
         conflicts = apply(record["changes"], self._value, self._unstored, is_replay=is_replay)
         self._known = Snapshot(self._value) if is_known else None
         if conflicts and is_replay and differ is not None:
-            reason = f"the step {record['step']!r} has changed `{conflicts[0]}`, which is now missing or differs"
+            reason = (
+                f"the step {record['step']!r} has changed `{conflicts[0]}`, which is now missing or differs"
+            )
             differ(reason, "declare a renamed field in `__renamed_fields__`, and make a context for each run")
             conflicts = []
         return _warnings(record, conflicts)

@@ -9,7 +9,7 @@ from itertools import groupby
 
 import mobula
 from mobula import streams
-from streams_app import Shop, written
+from streams_app import Shop, append, written
 from test_streams import StreamCase
 
 from support import PATIENCE_S, eventually
@@ -128,6 +128,58 @@ class Time(StreamCase):
         self.assertIn("forgetful has left events out", left_out)
         self.assertIn("counting has handled a revised result", unseen)
 
+    def test_a_late_session_neither_forgets_an_open_one_nor_cancels_its_timer(self):
+        @dataclass
+        class Visit:
+            visits: streams.Session = streams.session(milliseconds=10)
+            due: int = 0
+
+            def handle(self, _, ctx):
+                ctx.cancel_wake(self.due)
+                self.due = self.visits.add(ctx.time, 1)
+                ctx.wake_at(self.due)
+
+            def wake(self, ctx):
+                if window := self.visits.close(ctx.time):
+                    ctx.emit(window.start)
+                    ctx.forget()
+
+        events = [{"t": at, "k": key} for at, key in zip([100, 101, 20, 900, 901, 105], "abaaba")]
+        found = self.results(self.source(events).time("t").disorder(0).by("k", Visit))
+        self.assertEqual((found, self.status.left_out), ([20, 100, 101, 900, 901], 1))
+
+    def test_a_result_that_is_made_of_two_windows_is_revised_whole_also_in_a_roll_up(self):
+        @dataclass
+        class Till:
+            cash: streams.Tumbling = streams.tumbling(milliseconds=10)
+            card: streams.Tumbling = streams.tumbling(milliseconds=10)
+
+            def handle(self, sale, ctx):
+                ctx.wake_at(getattr(self, sale["by"]).add(ctx.time, 1))
+
+            def wake(self, ctx):
+                if windows := [it for it in (self.cash.close(ctx.time), self.card.close(ctx.time)) if it]:
+                    ctx.emit([sum(it.value.count for it in windows)])
+
+        def receive(effects):
+            append(folder / "got.jsonl", [(it.value[-2:], it.revision) for it in effects])
+
+        sales = [{"t": at, "by": by} for at, by in [(1, "cash"), (60, "cash"), (2, "card"), (3, "cash")]]
+        tills, folder = self.source(sales, "in").time("t").disorder(0).by(lambda _: "", Till), self.folder
+        status = tills.by(lambda _: "", RollUp).write(streams.call(receive)).workers(1).run()
+        self.assertEqual((written(folder), status.warnings), ([[[1, 1], 0], [[1, 3], 1], [[1, 1], 0]], []))
+
+    def test_results_whose_revisions_a_roll_up_cannot_follow_are_reported(self):
+        class Unclear(Sales):
+            def wake(self, ctx):
+                windows = self.spans.close(ctx.time), self.visits.close(ctx.time)
+                if all(windows) and not ctx.revision:
+                    ctx.emit([1])
+
+        sales = self.source([{"t": at, "amount": 1} for at in (3, 60, 2)]).time("t").disorder(0)
+        self.results(sales.by(lambda _: "", Unclear).by(lambda _: "", RollUp))
+        self.assertRegex(" ".join(self.status.warnings), "closes unlike windows.*emitted nothing for a revised")
+
     def test_the_end_of_the_input_fires_the_timers_that_timers_set(self):
         @dataclass
         class Visit:
@@ -173,6 +225,25 @@ class Records(StreamCase):
         self.assertEqual([json.loads(it["record"]) for it in letters], [{"k": "hangs"}, {"k": "null"}])
         self.assertRegex(letters[1]["position"], "in.jsonl, line 4$")
         self.assertEqual(written(self.folder / "out"), ["a", "after hangs", "after null"])
+
+    def test_a_record_has_one_dead_letter_however_many_of_its_events_fail_and_can_be_sent_again(self):
+        source, letters = self.source([[1, 0, 0], [2]]), self.folder / "letters"
+        self.results(source.flat_map(lambda it: it).map(lambda it: 2 // it).bad(streams.json_lines(letters)))
+        again = streams.dead_letters(letters).flat_map(lambda it: it)
+        self.assertEqual((self.status.bad, self.results(again, "again")), (1, [1, 0, 0]))
+
+    def test_skipping_a_timer_gives_up_the_window_at_which_it_fails(self):
+        class Unlucky(Forgetful):
+            def wake(self, ctx):
+                if window := self.spans.close(ctx.time):
+                    ctx.emit(window.start) if window.start else time.sleep(3_600)
+
+        counts = self.source([{"t": 1}, {"t": 11}]).time("t").by(lambda _: "", Unlucky)
+        with self.start(counts.deadline(1).bad_rows_max(1)) as stream:
+            self.assertRaisesRegex(streams.StreamStuck, "at 10,", stream.finished, PATIENCE_S)
+            stream.skip()
+            stream.finished(PATIENCE_S)
+        self.assertEqual(written(self.folder / "out"), [10])
 
     def test_a_decoder_waits_through_an_outage_and_is_stuck_at_a_fatal_error(self):
         (outage := self.folder / "outage").touch()

@@ -104,12 +104,20 @@ impl WorkflowArgs {
 
     /// Replays the open workflows of the journal with the app, and returns the findings as JSON.
     pub(crate) fn replay(&self, interpreter: Option<std::path::PathBuf>) -> Result<String, Fault> {
+        use mobula_node::check::{Effect, Finding};
+
         let interpreter = interpreter.unwrap_or_else(mobula_command::python_beside_program);
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             let app =
                 python::load_app(&interpreter, self.app.clone(), self.app_folder.clone()).await?;
+            let remedy =
+                "`mobula check -- mobula node --app FILE` compares them with a running cluster";
+            let unchecked = (!app.streams.is_empty())
+                .then(|| Finding::new(Effect::Unchecked, "streams", remedy));
             let durable = self.durable(Journal::options().must_exist(), Some(app)).await?;
-            Ok(serde_json::to_string(&durable.check_workflows().await?)?)
+            let mut findings = durable.check_workflows().await?;
+            findings.extend(unchecked);
+            Ok(serde_json::to_string(&findings)?)
         })
     }
 }

@@ -309,7 +309,7 @@ mod tests {
         stamps.push(Stamp::of_timer(5, 0, 1, "ab"));
         stamps.extend((0..600).flat_map(|n| [0, 400].map(|it| record.output(n, 1).output(it, 2))));
         let mut result = Stamp::of_timer(6, 0, 1, "a").output(0, 1);
-        result.set_origin(Origin { source: 0, start: 0, end: 6, revision: 0 });
+        result.set_origin(Origin { source: 0, start: 0, end: 6, revision: 0, call: 0 });
         stamps.extend([result, Stamp::of_timer(6, 1, 2, "a")]);
         assert!(stamps.is_sorted_by(|a, b| a < b));
         let ids: std::collections::HashSet<_> = stamps.iter().map(|it| it.id("s")).collect();

@@ -1,6 +1,6 @@
 //! Plans who runs where, starts the sites, and gives them the checkpoint.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use futures::future::try_join_all;
@@ -110,6 +110,11 @@ impl Sites {
     /// readers that are.
     pub(super) fn describe(&self, round: u64, mut refused: Vec<Refusal>) -> usize {
         refused.sort_by(|a, b| a.stamp.cmp(&b.stamp));
+        // A record gets one letter, however many of its events have failed, so that it is sent again only once.
+        let record =
+            |it: &Refusal| it.stamp.partition().map(|partition| (partition, it.stamp.offset));
+        let mut seen = HashSet::new();
+        refused.retain(|refusal| record(refusal).is_none_or(|record| seen.insert(record)));
         let mut shares = BTreeMap::<usize, Vec<_>>::new();
         for refusal in refused {
             let reader = refusal.stamp.partition().and_then(|it| self.post.plan.reader_of(it));

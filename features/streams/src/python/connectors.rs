@@ -24,6 +24,7 @@ use crate::time::Millis;
 pub(super) enum InputSpec {
     JsonLines(PathBuf),
     Archived(PathBuf),
+    DeadLetters(PathBuf),
     #[cfg(feature = "tables")]
     Parquet(PathBuf),
     #[cfg(feature = "tables")]
@@ -66,6 +67,7 @@ struct Receiver {
 struct Delivery {
     keys: Vec<String>,
     times: Vec<Millis>,
+    revisions: Vec<u32>,
 }
 
 impl InputSpec {
@@ -74,6 +76,7 @@ impl InputSpec {
         match self {
             Self::JsonLines(path) => Source::json_lines(path),
             Self::Archived(folder) => Source::archived(folder),
+            Self::DeadLetters(folder) => Source::dead_letters(folder),
             #[cfg(feature = "tables")]
             Self::Parquet(path) => Source::parquet(path),
             #[cfg(feature = "tables")]
@@ -155,7 +158,8 @@ impl Receiver {
         };
         let (keys, times) = effects.iter().map(|it| (it.key(), it.time())).unzip();
         let values = as_lines(effects.iter().map(|effect| &effect.value.text));
-        let details = Delivery { keys, times };
+        let details =
+            Delivery { keys, times, revisions: effects.iter().map(Effect::revision).collect() };
         let mut lines = process.call(self.number, "deliver", values, &details).await?;
         *self.idle.lock() = Some(process);
         outcome(lines.pop().unwrap_or_default())?.map(drop).map_err(Halt::Transient)

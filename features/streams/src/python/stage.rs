@@ -74,6 +74,8 @@ struct Handled {
     left_out: u64,
     has_unseen_revision: bool,
     has_endless_timers: bool,
+    is_mixed: bool,
+    has_unsent_revision: bool,
 }
 
 impl Keyed for Class {
@@ -260,6 +262,7 @@ impl Actors {
         let (name, unknown) = (&mut self.name, || malformed("it names no event"));
         self.ahead = Some((handled.keys, handled.due));
         name.count_left_out(handled.left_out, scope);
+        name.warn_of_unclear_results(handled.is_mixed, handled.has_unsent_revision, scope);
         if handled.has_unseen_revision {
             name.warn_of_unseen_revision(scope);
         }
@@ -303,8 +306,8 @@ impl Actors {
         for ((key, last_event, timers), state) in keys.into_iter().zip(states) {
             self.table.apply(&key, Order::Forget);
             let occasion = Occasion::Event { now: last_event, time: last_event };
-            *self.table.touch(&key, occasion) = State::Stored(state[..].into());
-            timers.into_iter().for_each(|time| self.table.apply(&key, Order::WakeAt(time)));
+            *self.table.touch(&key, occasion).0 = State::Stored(state[..].into());
+            self.table.restore_timers(&key, &timers);
             if state.is_empty() {
                 self.table.apply(&key, Order::Forget);
             }

@@ -43,6 +43,7 @@ impl Chain {
             process: None,
             deadline: post.graph.deadline,
             lateness: post.graph.lateness,
+            stage_count: post.graph.stages.len(),
             watch: post.watch_for_thread(),
             tell: Box::new(move |remark| status.notify(Notice::Remark(me, remark))),
             repairs: post.plan.repairs.clone(),

@@ -160,11 +160,16 @@ impl<A: StreamActor> KeyedActors<A> {
         scope: &mut Scope,
         handler: impl FnOnce(&mut A, &mut StreamContext<A>) -> Result<(), Fault>,
     ) -> Result<(), Halt> {
-        let (Self { table, ctx, tick, .. }, stamp) = (&mut *self, call.stamp);
+        let (Self { table, ctx, tick, name, .. }, stamp) = (&mut *self, call.stamp);
         let is_checked = scope.repairs.checks(A::KIND, &ctx.key, tick.number);
-        let state = table.touch(&ctx.key, call.occasion);
+        let is_timer = matches!(call.occasion, Occasion::Timer);
+        let (state, lost_until) = table.touch(&ctx.key, call.occasion);
         if scope.is_skipped(stamp, Place::Handler) {
             scope.set_aside(stamp, call.text, SKIPPED.into());
+            if is_timer {
+                // Otherwise the next timer would meet the window at which this one has failed.
+                table.lose_windows(&ctx.key, stamp.own_time());
+            }
             return Ok(());
         }
         let actor = match live_actor(state, &ctx.key) {
@@ -177,10 +182,17 @@ impl<A: StreamActor> KeyedActors<A> {
         };
         let before = is_checked.then(|| stored(actor).ok()).flatten();
         scope.watch.enter(stamp);
-        ctx.begin(stamp.own_time(), matches!(call.occasion, Occasion::Timer));
+        ctx.begin(stamp.own_time(), is_timer);
         let late_at = (ctx.time < stamp.time).then_some(stamp.time);
-        let setting =
-            Setting { lateness: scope.lateness, keep: A::KEEP, late_at, origin: stamp.origin() };
+        let setting = Setting {
+            lateness: scope.lateness,
+            keep: A::KEEP,
+            late_at,
+            origin: stamp.origin(),
+            lost_until,
+            call: name.next_call(),
+            is_overdue: is_timer && stamp != call.root,
+        };
         let (handled, findings) = setting.around(|| catch_panic(|| handler(actor, ctx)));
         let handled = handled.map_err(|panic| crashed(A::KIND, &ctx.key, stamp, &panic))?;
         let mut refusal = handled.err().map(|fault| format!("has refused it: {fault}"));
@@ -210,8 +222,18 @@ impl<A: StreamActor> KeyedActors<A> {
             name.warn_of_unseen_revision(scope);
         }
         let mut has_closed = false;
-        if let Some(Findings { closed, reopened, is_left_out, .. }) = findings {
+        if let Some(findings) = findings {
+            let is_timer = matches!(call.occasion, Occasion::Timer);
+            name.warn_of_unclear_results(
+                findings.is_mixed,
+                is_timer && findings.has_unsent_revision(),
+                scope,
+            );
+            let Findings { closed, reopened, open, is_left_out, .. } = findings;
             has_closed = closed.is_some();
+            // A handler that cancels its previous timer does not expect an earlier event.
+            ctx.orders
+                .retain(|order| !matches!(order, Order::CancelWake(time) if open.contains(time)));
             name.count_left_out(is_left_out.into(), scope);
             // A handler that sets no timers closes its windows by itself.
             if ctx.orders.iter().any(|order| matches!(order, Order::WakeAt(_))) {
@@ -244,6 +266,15 @@ impl<A: StreamActor> KeyedActors<A> {
                 }
                 Order::Forget => {
                     let all = (ctx.key.clone(), Millis::MIN)..=(ctx.key.clone(), Millis::MAX);
+                    // In time, this would have happened before the events that have set those timers.
+                    let is_overdue =
+                        matches!(call.occasion, Occasion::Timer) && call.stamp != call.root;
+                    if is_overdue
+                        && (overdue.range(all.clone()).next().is_some()
+                            || !table.timers_of(&ctx.key).is_empty())
+                    {
+                        continue;
+                    }
                     overdue.extract_if(all, |_, _| true).for_each(drop);
                     if has_closed {
                         table.hide(&ctx.key, ctx.time)
@@ -262,7 +293,9 @@ impl<A: StreamActor> KeyedActors<A> {
         let Self { table, ctx, endings, .. } = self;
         *endings.entry(ctx.key.clone()).or_insert_with(|| {
             let timers = table.timers_of(&ctx.key);
-            let State::Live(actor) = table.touch(&ctx.key, Occasion::Timer) else { return false };
+            let (State::Live(actor), _) = table.touch(&ctx.key, Occasion::Timer) else {
+                return false;
+            };
             let copy = stored(actor).ok().and_then(|bytes| rmp_serde::from_slice(&bytes).ok());
             let setting = Setting { lateness: scope.lateness, ..Setting::default() };
             let trial = || copy.is_some_and(|actor| rehearse::<A>(actor, timers, ctx));

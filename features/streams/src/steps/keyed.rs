@@ -2,6 +2,7 @@
 //!
 //! - **AT-3** An event without a valid key is set aside, and reaches no actor.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use mobula_actors::Wire;
@@ -84,13 +85,20 @@ pub(crate) struct StageName {
     pub(crate) number: usize,
     pub(crate) hash: u64,
     kind: String,
+    calls: u64,
     /// The warnings that this worker has given.
     warnings: Vec<&'static str>,
 }
 
 impl StageName {
     pub(crate) fn new(number: usize, kind: &str) -> Self {
-        Self { number, hash: hash(kind.bytes()), kind: kind.to_owned(), warnings: Vec::new() }
+        Self {
+            number,
+            hash: hash(kind.bytes()),
+            kind: kind.to_owned(),
+            calls: RandomState::new().hash_one(number),
+            warnings: Vec::new(),
+        }
     }
 
     pub(crate) fn timer(&self, time: Millis, key: &str) -> Stamp {
@@ -130,6 +138,30 @@ impl StageName {
     pub(crate) fn warn_of_endless_timers(&mut self, scope: &Scope) {
         let why = "has timers that would go on for ever after the end of the input, so each has fired only once: let a periodic timer end when its key is quiet";
         self.warn(why, scope);
+    }
+
+    /// Only a later stage has to know which result a revision replaces.
+    pub(crate) fn warn_of_unclear_results(
+        &mut self,
+        is_mixed: bool,
+        has_unsent_revision: bool,
+        scope: &Scope,
+    ) {
+        if self.number + 1 == scope.stage_count {
+            return;
+        }
+        if is_mixed {
+            self.warn("closes unlike windows before it emits, so a later stage cannot tell which result a revision replaces: emit after each `close`", scope);
+        }
+        if has_unsent_revision {
+            self.warn("has emitted nothing for a revised window, so a later stage keeps an earlier result if there was one: emit every window, with 0 if need be", scope);
+        }
+    }
+
+    /// Returns a number for a call of `wake`. It also differs from those before a restart.
+    pub(crate) fn next_call(&mut self) -> u64 {
+        self.calls = self.calls.wrapping_add(1);
+        self.calls
     }
 
     fn warn(&mut self, why: &'static str, scope: &Scope) {

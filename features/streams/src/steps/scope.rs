@@ -23,6 +23,7 @@ pub(crate) struct Scope {
     #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "the site watches Rust"))]
     pub(crate) deadline: Duration,
     pub(crate) lateness: Lateness,
+    pub(crate) stage_count: usize,
     pub(crate) watch: Arc<Watch>,
     pub(crate) tell: Box<dyn Fn(Remark) + Send + Sync>,
     pub(crate) repairs: Repairs,

@@ -29,6 +29,9 @@ const OVERHEAD_BYTES: usize = 100;
 /// As the only timer of a key, this marks it as hidden since its last event (MZ-3).
 const HIDDEN: Millis = Millis::MIN;
 
+/// Among the stored timers, this comes before the two times of a [`Past`].
+const PAST: Millis = Millis::MIN + 1;
+
 /// Short keys lie within the table, which saves a cache miss for each event.
 type Key = SmallVec<[u8; 22]>;
 
@@ -63,6 +66,16 @@ struct Entry<S> {
     /// Its size at the last checkpoint.
     bytes: usize,
     is_changed: bool,
+    past: Option<Box<Past>>,
+}
+
+/// What a key knows of the states that it has had before.
+#[derive(Clone, Copy)]
+struct Past {
+    /// Its windows before this time are lost.
+    lost_until: Millis,
+    /// It was hidden as of this time before a late event came.
+    hidden_at: Millis,
 }
 
 pub(crate) enum State<S> {
@@ -134,8 +147,13 @@ impl<S> StateTable<S> {
         }
     }
 
-    /// Returns the state of a key for a handler, and notes the key for the next checkpoint.
-    pub(crate) fn touch(&mut self, key: &str, occasion: Occasion) -> &mut State<S> {
+    /// Returns the state of a key for a handler and the time up to which its windows are lost, and notes the key
+    /// for the next checkpoint.
+    pub(crate) fn touch(
+        &mut self,
+        key: &str,
+        occasion: Occasion,
+    ) -> (&mut State<S>, Option<Millis>) {
         let Shard { entries, changed } = &mut self.shards[usize::from(shard_of(key))];
         let entry = match entries.entry_ref(key.as_bytes()) {
             EntryRef::Occupied(entry) => entry.into_mut(),
@@ -145,8 +163,13 @@ impl<S> StateTable<S> {
             // The result must not depend on whether a sweep has removed the key already.
             let has_expired = entry.has_expired(self.lifetimes, now);
             let was_hidden = entry.is_hidden() && entry.timers.remove(&HIDDEN);
-            if has_expired || (was_hidden && time >= entry.last_event) {
+            if has_expired {
+                (entry.state, entry.past) = (State::New, None);
+            } else if was_hidden && time >= entry.last_event {
                 entry.state = State::New;
+                entry.past().lost_until = entry.last_event;
+            } else if was_hidden {
+                entry.past().hidden_at = entry.last_event;
             }
             entry.last_event = now;
             self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
@@ -154,7 +177,7 @@ impl<S> StateTable<S> {
         if !std::mem::replace(&mut entry.is_changed, true) {
             changed.push(Key::from_slice(key.as_bytes()));
         }
-        &mut entry.state
+        (&mut entry.state, entry.past.as_ref().map(|past| past.lost_until))
     }
 
     /// Carries out an order of the handler of a [touched](Self::touch) key.
@@ -189,11 +212,31 @@ impl<S> StateTable<S> {
     pub(crate) fn hide(&mut self, key: &str, time: Millis) {
         let entries = &mut self.shards[usize::from(shard_of(key))].entries;
         let Some(entry) = entries.get_mut(key.as_bytes()) else { return };
-        entry.last_event = time;
+        entry.last_event = entry.past.as_ref().map_or(time, |past| past.hidden_at.max(time));
         for time in std::mem::take(&mut entry.timers) {
             self.timers.remove(&(time, key.to_owned()));
         }
         self.apply(key, Order::WakeAt(HIDDEN));
+    }
+
+    /// Gives the windows of a key up to a time up.
+    pub(crate) fn lose_windows(&mut self, key: &str, until: Millis) {
+        if let Some(entry) = self.shards[usize::from(shard_of(key))].entries.get_mut(key.as_bytes())
+        {
+            entry.past().lost_until = until.max(entry.past().lost_until);
+        }
+    }
+
+    /// Gives a key its timers as a checkpoint has them.
+    pub(crate) fn restore_timers(&mut self, key: &str, mut timers: &[Millis]) {
+        if let [PAST, lost_until, hidden_at, rest @ ..] = timers
+            && let Some(entry) =
+                self.shards[usize::from(shard_of(key))].entries.get_mut(key.as_bytes())
+        {
+            *entry.past() = Past { lost_until: *lost_until, hidden_at: *hidden_at };
+            timers = rest;
+        }
+        timers.iter().for_each(|time| self.apply(key, Order::WakeAt(*time)));
     }
 
     pub(crate) fn timers_of(&self, key: &str) -> BTreeSet<Millis> {
@@ -231,7 +274,7 @@ impl<S> StateTable<S> {
             self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
             self.shards[usize::from(shard_of(stored.key))].entries.insert(key, entry);
             self.bytes += bytes;
-            stored.timers.iter().for_each(|time| self.apply(stored.key, Order::WakeAt(*time)));
+            self.restore_timers(stored.key, &stored.timers);
         }
         Ok(())
     }
@@ -309,7 +352,12 @@ impl<S> Entry<S> {
             last_event: 0,
             bytes: 0,
             is_changed: false,
+            past: None,
         }
+    }
+
+    fn past(&mut self) -> &mut Past {
+        self.past.get_or_insert_with(|| Box::new(Past { lost_until: NEVER, hidden_at: NEVER }))
     }
 
     fn is_hidden(&self) -> bool {
@@ -369,7 +417,8 @@ impl SectionWriter {
         if state.len() > STATE_BYTES_MAX {
             return Err(SaveError::TooLarge { key: key.into(), bytes: state.len() });
         }
-        let timers = entry.timers.iter().copied().collect();
+        let past = entry.past.iter().flat_map(|past| [PAST, past.lost_until, past.hidden_at]);
+        let timers = past.chain(entry.timers.iter().copied()).collect();
         let stored = StoredKey { key, last_event: entry.last_event, timers, state };
         self.open = postcard::to_extend(&stored, std::mem::take(&mut self.open))?;
         self.total = self.total - entry.bytes + footprint(&stored);

@@ -4,6 +4,8 @@
 //! - **PN-1** A value counts in the window of its time, or in none.
 //! - **PN-2** A value that follows from the result of another window is kept apart for a while, so that a
 //!   revision of that result replaces it.
+//! - **PN-3** An overdue timer closes all `Tumbling` windows with its end again, also those that have not
+//!   changed, so that a result which is made of several is whole.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,6 +18,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::setting::{Findings, Origin, Setting};
 use super::{Merge, Window};
+use crate::batch::hash;
 use crate::limits::REPLACEABLE_RESULTS_MAX;
 use crate::time::Millis;
 
@@ -39,6 +42,8 @@ struct Content<V> {
     parts: VecDeque<(Millis, Origin, V)>,
     /// Results up to this end may have become part of their panes.
     settled: Option<Millis>,
+    /// Tells this field from the others of its key, once a handler has closed a window of it.
+    id: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -57,6 +62,10 @@ impl<V: Merge> Panes<V> {
         let (content, setting) = (&mut self.0, Setting::current());
         let index = content.panes.partition_point(|pane| pane.end <= time);
         let span = content.span_for(shape, time, index);
+        if setting.late_at.is_some() {
+            let open = content.panes.iter().filter(|pane| pane.is_open).map(|pane| pane.end);
+            Findings::note(|findings| findings.open.extend(open));
+        }
         if !content.takes(shape, time, &span, index, &setting) {
             Findings::leave_out();
             return span.end;
@@ -71,15 +80,39 @@ impl<V: Merge> Panes<V> {
     }
 
     pub(super) fn close(&mut self, shape: Shape, now: Millis) -> Option<Window<V>> {
-        let (Shape::Tumbling(span) | Shape::Session(span), content) = (shape, &mut self.0);
-        let pane = content.panes.iter_mut().find(|it| it.is_open).filter(|it| it.end <= now)?;
+        let (content, setting) = (&mut self.0, Setting::current());
+        if let Some(until) = setting.lost_until {
+            content
+                .panes
+                .iter_mut()
+                .filter(|pane| pane.end <= until)
+                .for_each(|pane| pane.is_open = false);
+        }
+        let due = content
+            .panes
+            .iter()
+            .position(|it| it.is_open)
+            .filter(|it| content.panes[*it].end <= now);
+        let index = due.or_else(|| content.sibling(shape, now, &setting))?;
+        let pane = &mut content.panes[index];
         let (start, end, revision, mut value) = (pane.start, pane.end, pane.results, V::default());
         (pane.is_open, pane.results) = (false, revision.saturating_add(1));
         value.merge(&pane.value);
         let parts = content.parts.iter().filter(|(time, ..)| (start..end).contains(time));
         parts.for_each(|(.., part)| value.merge(part));
-        let origin = Origin { source: span as u64, start, end, revision };
-        Findings::note(|findings| findings.closed = Some(origin));
+        Findings::note(|findings| {
+            if content.id == 0 {
+                content.id = mix([setting.call, findings.closings.len() as u64]);
+            }
+            let source = match shape {
+                Shape::Tumbling(_) => mix([start as u64, end as u64]),
+                Shape::Session(_) => content.id,
+            };
+            findings.add_closing(
+                content.id,
+                Origin { source, start, end, revision, call: setting.call },
+            );
+        });
         content.drop_old(now);
         Some(Window { start, end, value })
     }
@@ -110,6 +143,17 @@ impl<V: Merge> Content<V> {
         }
     }
 
+    /// Returns the closed pane that an overdue timer closes again (PN-3).
+    fn sibling(&self, shape: Shape, now: Millis, setting: &Setting) -> Option<usize> {
+        let mut is_due = false;
+        Findings::note(|findings| is_due = !findings.closings.contains(&(self.id, now)));
+        is_due &= setting.is_overdue
+            && setting.allows(now)
+            && setting.lost_until < Some(now)
+            && matches!(shape, Shape::Tumbling(_));
+        self.panes.iter().rposition(|pane| pane.end == now).filter(|_| is_due)
+    }
+
     fn takes(
         &self,
         shape: Shape,
@@ -123,7 +167,9 @@ impl<V: Merge> Content<V> {
                 && self.settled > Some(origin.start)
                 && !self.parts.iter().any(|(_, earlier, _)| origin.replaces(earlier))
         };
-        if self.horizon > Some(time) || setting.origin.is_some_and(is_settled) {
+        if self.horizon.max(setting.lost_until) > Some(time)
+            || setting.origin.is_some_and(is_settled)
+        {
             return false;
         }
         match (self.panes.get(index).filter(|pane| pane.start < span.end), shape) {
@@ -202,6 +248,10 @@ impl<V> Pane<V> {
     }
 }
 
+fn mix(numbers: [u64; 2]) -> u64 {
+    hash(numbers.into_iter().flat_map(u64::to_le_bytes))
+}
+
 fn pane_at<V>(panes: &mut [Pane<V>], time: Millis) -> Option<&mut Pane<V>> {
     panes.get_mut(panes.partition_point(|pane| pane.end <= time))
 }
@@ -213,9 +263,13 @@ const HAS_CONTENT: Option<Millis> = Some(Millis::MIN);
 /// Windows that have nothing to revise keep the form `{closed, open: [[start, end, value], ..]}`.
 impl<V: Serialize> Serialize for Panes<V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Content { horizon, panes, parts, settled } = &self.0;
+        let Content { horizon, panes, parts, settled, id } = &self.0;
         let mut fields = serializer.serialize_struct("Windows", 2)?;
-        if parts.is_empty() && settled.is_none() && panes.iter().all(|pane| pane.results == 0) {
+        if *id == 0
+            && parts.is_empty()
+            && settled.is_none()
+            && panes.iter().all(|pane| pane.results == 0)
+        {
             let open: Vec<_> = panes.iter().map(|it| (it.start, it.end, &it.value)).collect();
             fields.serialize_field("closed", horizon)?;
             fields.serialize_field("open", &open)?;
@@ -239,7 +293,7 @@ impl<V> EitherForm<V> {
     fn plain(horizon: Option<Millis>, open: Vec<(Millis, Millis, V)>) -> Content<V> {
         let pane = |(start, end, value)| Pane { start, end, value, results: 0, is_open: true };
         let panes = open.into_iter().map(pane).collect();
-        Content { horizon, panes, parts: VecDeque::new(), settled: None }
+        Content { horizon, panes, parts: VecDeque::new(), settled: None, id: 0 }
     }
 }
 

@@ -18,15 +18,17 @@ pub(crate) struct Lateness {
     pub(crate) windows: usize,
 }
 
-/// A result of a window. It replaces the results of the same source that it overlaps and that have a lower
-/// revision.
+/// A result of a window. A revision replaces the results of the same source that it overlaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Origin {
-    /// A hash of the kind, the key and the span. Until the stage has added the first two, it is the span.
+    /// A hash of the kind, the key and the field. All `Tumbling` windows of a key with the same bounds count
+    /// as one, since they are revised together (PN-3). The stage adds the kind and the key.
     pub(crate) source: u64,
     pub(crate) start: Millis,
     pub(crate) end: Millis,
     pub(crate) revision: u32,
+    /// The results of one call of `wake` do not replace each other.
+    pub(crate) call: u64,
 }
 
 /// The stage and the event of a handler.
@@ -38,6 +40,11 @@ pub(crate) struct Setting {
     /// The time that the stream has reached, if the event is late.
     pub(crate) late_at: Option<Millis>,
     pub(crate) origin: Option<Origin>,
+    /// The windows of the key before this time are lost, because it was forgotten or a timer was skipped.
+    pub(crate) lost_until: Option<Millis>,
+    /// A number that no other call of `wake` has. It is arbitrary, and reaches no sink.
+    pub(crate) call: u64,
+    pub(crate) is_overdue: bool,
 }
 
 /// What the windows have done during a handler.
@@ -45,6 +52,14 @@ pub(crate) struct Setting {
 pub(crate) struct Findings {
     /// The last window that was closed.
     pub(crate) closed: Option<Origin>,
+    /// The fields that have closed a window, each with the end of that.
+    pub(super) closings: Vec<(u64, Millis)>,
+    /// Whether nothing was emitted since that window, and whether unlike windows were closed in that time.
+    pub(super) unsent: Option<bool>,
+    /// Whether an event was emitted after unlike windows, so that it is unknown whose result it is.
+    pub(crate) is_mixed: bool,
+    /// The ends of the open windows beside which a late event has come. Their timers must stay.
+    pub(crate) open: Vec<Millis>,
     /// The ends of the closed windows that have changed, and need a timer again.
     pub(crate) reopened: Vec<Millis>,
     pub(crate) is_left_out: bool,
@@ -72,7 +87,8 @@ impl Default for Lateness {
 impl Origin {
     pub(super) fn replaces(&self, earlier: &Self) -> bool {
         self.source == earlier.source
-            && self.revision > earlier.revision
+            && self.revision > 0
+            && self.call != earlier.call
             && self.start < earlier.end
             && earlier.start < self.end
     }
@@ -116,6 +132,29 @@ impl Findings {
     #[inline]
     pub(crate) fn last_closed() -> Option<Origin> {
         FINDINGS.with_borrow(|findings| findings.as_ref()?.closed)
+    }
+
+    /// Returns the window whose result an event is that `wake` emits now.
+    pub(crate) fn take_result() -> Option<Origin> {
+        FINDINGS.with_borrow_mut(|findings| {
+            let findings = findings.as_mut()?;
+            findings.is_mixed |= findings.unsent.take().unwrap_or(false);
+            findings.closed
+        })
+    }
+
+    /// Whether a revised window was closed, and nothing was emitted for it.
+    pub(crate) fn has_unsent_revision(&self) -> bool {
+        self.unsent.is_some() && self.closed.is_some_and(|window| window.revision > 0)
+    }
+
+    /// Windows with the same source that are closed in a row have one result.
+    pub(super) fn add_closing(&mut self, field: u64, mut window: Origin) {
+        self.closings.push((field, window.end));
+        let before = self.closed.filter(|_| self.unsent.is_some());
+        window.revision = window.revision.max(before.map_or(0, |it| it.revision));
+        let is_unlike = before.is_some_and(|it| (it.source, it.end) != (window.source, window.end));
+        (self.closed, self.unsent) = (Some(window), Some(is_unlike || self.unsent == Some(true)));
     }
 
     #[cold]

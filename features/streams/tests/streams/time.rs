@@ -156,6 +156,34 @@ impl StreamActor for Reminder {
     }
 }
 
+/// Makes one result of two windows, and cancels its previous timer.
+#[derive(Default, Serialize, Deserialize)]
+struct Till([Tumbling<SPAN>; 2], Millis);
+
+impl StreamActor for Till {
+    const KIND: &'static str = "till";
+    type In = Sale;
+    type Out = Outcome;
+
+    fn handle(&mut self, (.., way): Sale, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        ctx.cancel_wake(self.1);
+        self.1 = self.0[way as usize].add(ctx.time(), 1.0);
+        ctx.wake_at(self.1);
+        Ok(())
+    }
+
+    fn wake(&mut self, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        let sum = self
+            .0
+            .iter_mut()
+            .filter_map(|it| it.close(ctx.time()))
+            .map(|it| it.value.sum as i64)
+            .sum();
+        ctx.emit((Kind::Tumbling, String::new(), 0, 0, 0, sum));
+        Ok(())
+    }
+}
+
 /// PN-1, PN-2, SP-1. `MOBULA_TEST_SEEDS` sets the number of runs.
 #[tokio::test(flavor = "multi_thread")]
 async fn pauses_outages_partitions_and_batches_change_no_window_and_no_roll_up() {
@@ -185,6 +213,28 @@ async fn a_late_event_revises_its_window_within_the_lateness_also_if_the_key_was
     assert_eq!(out.rows::<(Millis, u64, u32)>(), [(0, 1, 0), (0, 2, 1), (30, 1, 0), (50, 1, 0)]);
     assert_eq!((status.late, status.left_out), (2, 1));
     assert!(status.warnings[0].contains("forgetful has left events out"), "{status:?}");
+}
+
+/// PN-3.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_result_that_is_made_of_two_windows_is_revised_whole_also_in_a_roll_up() {
+    let (topic, out) =
+        (Topic::of([(1, "a", 0), (60, "a", 1), (2, "a", 1)]), MemoryTable::new("out"));
+    let tills = sales(&topic).by::<Till>(|it| it.1.clone());
+    let status = run(tills.by::<Region>(|_| "all".into()).write(out.sink())).await.unwrap();
+    let totals: Vec<_> = out.rows::<Outcome>().iter().map(|it| (it.2, it.4, it.5)).collect();
+    assert_eq!((totals, status.warnings), (vec![(0, 1, 1), (0, 1, 2), (50, 1, 1)], vec![]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_event_neither_forgets_an_open_window_nor_sends_a_part_of_a_forgotten_one() {
+    let events =
+        [(31, "a", 0), (32, "b", 0), (2, "a", 0), (60, "a", 0), (61, "b", 0), (33, "a", 0)];
+    let (topic, out) = (Topic::of(events), MemoryTable::new("out"));
+    let counts = sales(&topic).by::<Forgetful<MINUTE>>(|it| it.1.clone());
+    assert_eq!(run(counts.write(out.sink())).await.unwrap().left_out, 1);
+    let starts: Vec<_> = out.rows::<(Millis, u64, u32)>().iter().map(|it| it.0).collect();
+    assert_eq!(starts, [0, 30, 30, 60, 60]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -84,7 +84,7 @@ fn closed_windows_keep_their_stored_form_and_the_earlier_one_is_read() {
     assert_eq!(sales.close(20).map(|it| (it.start, it.value.sum)), Some((10, 2.0)));
     let value = json!({"count": 1, "sum": 2.0, "min": 2.0, "max": 2.0});
     let pane = json!({"start": 10, "end": 20, "value": value, "results": 1, "is_open": false});
-    let content = json!({"horizon": 10, "panes": [pane], "parts": [], "settled": null});
+    let content = json!({"horizon": 10, "panes": [pane], "parts": [], "settled": null, "id": 0});
     assert_eq!(json!(sales), json!({"closed": Millis::MIN, "content": content}));
     assert_eq!(sales, postcard::from_bytes(&postcard::to_allocvec(&sales).unwrap()).unwrap());
 }

@@ -17,6 +17,7 @@ use mobula_command::{
 };
 use mobula_environments::Python;
 use mobula_net::Rights;
+use mobula_node::check::Rehearsal;
 use mobula_node::{Node, NodeBuilder, NodeConfig, ShutdownError};
 
 use super::capacity::CapacityArgs;
@@ -181,10 +182,12 @@ impl PythonArgs {
     }
 }
 
-/// Requires one of these flags, unless the node has a driver, an invitation or this variable.
+/// Requires one of these flags, unless the node has a driver, an invitation or this variable, or is
+/// only being checked.
 fn needed(name: &'static str, flags: &[&'static str], variable: &str) -> ArgGroup {
-    let is_set =
-        [variable, INVITATION_VARIABLE].into_iter().any(|it| NodeConfig::variable(it).is_some());
+    let is_set = [variable, INVITATION_VARIABLE, Rehearsal::VARIABLE]
+        .into_iter()
+        .any(|it| NodeConfig::variable(it).is_some());
     ArgGroup::new(name).args(flags).arg("driver").multiple(true).required(!is_set)
 }
 
