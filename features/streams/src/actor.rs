@@ -139,8 +139,8 @@ impl<A: StreamActor> StreamContext<A> {
         self.orders.push(Order::CancelWake(time));
     }
 
-    /// Deletes the state and all timers of this key when the handler has returned. A `wake` that a late
-    /// event has caused forgets nothing while the key has later timers.
+    /// Deletes the state and all timers of this key when the handler has returned. Late events can make `wake`
+    /// close a window while a later one is open. It then forgets nothing.
     pub fn forget(&mut self) {
         self.orders.push(Order::Forget);
     }

@@ -73,7 +73,7 @@ class Context:
     def forget(self) -> None:
         """Deletes the state and all timers of this key when the handler has returned.
 
-        A `wake` that a late event has caused forgets nothing while the key has later timers.
+        Late events can make `wake` close a window while a later one is open. It then forgets nothing.
         """
         self._orders.append((FORGET, 0))
 

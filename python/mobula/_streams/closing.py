@@ -90,6 +90,7 @@ class Closing(Spanned):
         if (pane is None or pane.end > now) and (pane := self._sibling(now)) is None:
             return None
         if current.is_timer:
+            current.has_later_window |= any(it.is_open and it.end > now for it in self._panes)
             self._id = self._id or _mix(current.call, len(current.closings))
             source = _mix(pane.start, pane.end) if isinstance(self, Tumbling) else self._id
             current.add_closing(self._id, Origin(source, pane.start, pane.end, pane.results, current.call))

@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterable, Sequence
-
 from typing import Any, Callable, Union
 
 from msgspec import Struct

@@ -48,6 +48,8 @@ class Setting:
         #: The last window that it has closed, and the fields that have closed one, each with its end.
         self.closed: Origin | None = None
         self.closings: list[tuple[int, int]] = []
+        #: Whether such a field has a later window, which forgetting the key would lose.
+        self.has_later_window = False
         #: None if an event was emitted since that window, and otherwise whether unlike ones came before it.
         self.unsent: bool | None = None
         #: Whether an event was emitted after unlike windows in this round.

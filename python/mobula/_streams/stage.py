@@ -13,7 +13,6 @@ from heapq import heappop, heappush
 from typing import Any, Callable
 
 from .actors import Context
-
 from .entries import HIDDEN, NEVER, Entries, Entry
 from .errors import StreamStuck, explained
 from .events import encode_plain
@@ -188,14 +187,15 @@ class Round:
         if current.closed is not None:
             self.has_unsent_revision |= current.unsent is not None and current.closed.revision > 0
             current.closed, current.closings, current.unsent = None, [], None
-        current.is_timer = current.is_overdue = False
+        has_later_window = current.has_later_window
+        current.is_timer = current.is_overdue = current.has_later_window = False
         if (
             now > self.watermark
             and any(it == WAKE_AT for it, _ in ctx._orders)
             and not self._timers_end(entry)
         ):
             ctx._orders[:] = [it for it in ctx._orders if it[0] != WAKE_AT]
-        if root is not None and (entry.timers or self.overdue.get(key)):
+        if has_later_window or (root is not None and (entry.timers or self.overdue.get(key))):
             # In time, the key would have been forgotten before the events that have set those timers.
             ctx._orders[:] = [it for it in ctx._orders if it[0] != FORGET]
         self._obey(entry, now, ctx._cause if root is None else root)

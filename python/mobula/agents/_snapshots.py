@@ -249,9 +249,10 @@ def _part(value: Any, key: Any) -> Any:
 
 def _present_key(value: Any, key: Any) -> Any:
     """Follows what the class of a record says about the fields that a deploy has renamed or removed."""
-    if not is_record(type(value)):
+    kind: type = type(value)
+    if not is_record(kind):
         return key
-    past = past_of(type(value))
+    past = past_of(kind)
     if key in past.retired:
         raise _Unstored
     return past.renamed.get(key, key)

@@ -178,7 +178,7 @@ class Time(StreamCase):
 
         sales = self.source([{"t": at, "amount": 1} for at in (3, 60, 2)]).time("t").disorder(0)
         self.results(sales.by(lambda _: "", Unclear).by(lambda _: "", RollUp))
-        self.assertRegex(" ".join(self.status.warnings), "closes unlike windows.*emitted nothing for a revised")
+        self.assertRegex(" ".join(self.status.warnings), "closes unlike windows.*has emitted nothing")
 
     def test_the_end_of_the_input_fires_the_timers_that_timers_set(self):
         @dataclass

@@ -1,8 +1,8 @@
 //! Where an event stands in the order of a stream, and where it comes from.
 //!
-//! - **SP-1** The result of a window comes after all other events of the window's last millisecond, and so
+//! - **SQ-1** The result of a window comes after all other events of the window's last millisecond, and so
 //!   before the timers that close windows of later stages.
-//! - **SP-2** The id of an event does not depend on the number or the position of the stages before it.
+//! - **SQ-2** The id of an event does not depend on the number or the position of the stages before it.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -26,7 +26,7 @@ pub(crate) enum Cause {
     /// The negated number of the stage: its own timers come before the output of earlier stages' timers.
     Timer(i8),
     Record(PartitionId),
-    /// A timer of this stage, which has closed a window in the next millisecond (SP-1).
+    /// A timer of this stage, which has closed a window in the next millisecond (SQ-1).
     Closing(i8),
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Stamp {
 struct Trace {
     own_time: Option<Millis>,
     origin: Option<Origin>,
-    /// A hash of the places at which the event was not the first output (SP-2).
+    /// A hash of the places at which the event was not the first output (SQ-2).
     branch: u64,
 }
 
@@ -173,7 +173,7 @@ impl Stamp {
         (1 << 31..AT_STEP).contains(&u32::from_be_bytes(index))
     }
 
-    /// Returns a text that no other event at the same place of the stream has (SP-2). `format!` would be
+    /// Returns a text that no other event at the same place of the stream has (SQ-2). `format!` would be
     /// slower than most handlers.
     pub(crate) fn id(&self, stream: &str) -> String {
         let mut id = Id::new(stream);
@@ -300,7 +300,7 @@ impl Id {
 mod tests {
     use super::*;
 
-    /// SP-1.
+    /// SQ-1.
     #[test]
     fn outputs_keep_their_order_however_many_there_are() {
         let record = Stamp::of_record(5, PartitionId { source: 0, number: 0 }, 0);

@@ -229,6 +229,9 @@ impl<A: StreamActor> KeyedActors<A> {
                 is_timer && findings.has_unsent_revision(),
                 scope,
             );
+            ctx.orders.retain(|order| {
+                *order != Order::Forget || !(is_timer && findings.has_later_window)
+            });
             let Findings { closed, reopened, open, is_left_out, .. } = findings;
             has_closed = closed.is_some();
             // A handler that cancels its previous timer does not expect an earlier event.

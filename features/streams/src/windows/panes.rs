@@ -108,6 +108,7 @@ impl<V: Merge> Panes<V> {
                 Shape::Tumbling(_) => mix([start as u64, end as u64]),
                 Shape::Session(_) => content.id,
             };
+            findings.has_later_window |= content.panes.iter().any(|it| it.is_open && it.end > now);
             findings.add_closing(
                 content.id,
                 Origin { source, start, end, revision, call: setting.call },

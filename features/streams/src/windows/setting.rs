@@ -62,6 +62,8 @@ pub(crate) struct Findings {
     pub(crate) open: Vec<Millis>,
     /// The ends of the closed windows that have changed, and need a timer again.
     pub(crate) reopened: Vec<Millis>,
+    /// Whether a field that has closed a window has a later one, which forgetting the key would lose.
+    pub(crate) has_later_window: bool,
     pub(crate) is_left_out: bool,
     /// Whether the handler or one of its windows knows that the event may be a revision.
     pub(crate) has_seen_revision: bool,

@@ -152,7 +152,7 @@ async fn write_fixture(file: &Path, records: &[String]) {
     }
 }
 
-/// SP-2.
+/// SQ-2.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_keys_of_effects_survive_a_further_stage() {
     let (topic, folder, copy) = (Topic::new(1), tempdir().unwrap(), tempdir().unwrap());

@@ -184,7 +184,7 @@ impl StreamActor for Till {
     }
 }
 
-/// PN-1, PN-2, SP-1. `MOBULA_TEST_SEEDS` sets the number of runs.
+/// PN-1, PN-2, SQ-1. `MOBULA_TEST_SEEDS` sets the number of runs.
 #[tokio::test(flavor = "multi_thread")]
 async fn pauses_outages_partitions_and_batches_change_no_window_and_no_roll_up() {
     let seeds = std::env::var("MOBULA_TEST_SEEDS").map_or(24, |it| it.parse().unwrap());
