@@ -51,12 +51,12 @@ rivals() {
     CARGO_TARGET_DIR=$target cargo check --locked --manifest-path benches/rivals/Cargo.toml
 }
 
-# What the tests of pipelines and streams use; without it, some of them say SKIPPED.
+# What the tests of pipelines, streams and the dashboard use; without it, some of them say SKIPPED.
 data_tools() {
     [[ -x $target/venv/bin/pip ]] || python3 -m venv "$target/venv"
     # Hundreds of processes import these two, and may be told not to write bytecode themselves.
     pip_install --compile numpy pyarrow
-    pip_install 'confluent-kafka[avro]' flask flask-cors 'moto[s3]' onnxruntime
+    pip_install 'confluent-kafka[avro]' flask flask-cors kubernetes-validate 'moto[s3]' onnxruntime playwright
     if [[ ${CI-} == true ]]; then
         export MOBULA_TEST_MODEL=all-MiniLM-L6-v2
     fi
@@ -208,7 +208,6 @@ reviews() {
 operating() {
     local fixture=$target/debug/operate_fixture
     features/operate/tests/ssh.sh "$fixture"
-    pip_install kubernetes-validate playwright
     PATH=$target/venv/bin:$PATH features/operate/tests/formats.sh "$fixture"
     "$target/venv/bin/python" features/operate/tests/browser.py "$fixture"
 }
