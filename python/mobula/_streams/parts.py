@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterable, Sequence
+from itertools import repeat
 from typing import Any, Callable, Union
 
 from msgspec import Struct
@@ -103,7 +104,7 @@ class Receiver:
         self, events: Iterable[Any], keys: list[str], times: list[int], revisions: list[int]
     ) -> list[str]:
         try:
-            self.function(list(map(Effect, keys, times, events, revisions)))
+            self.function(list(map(Effect, keys, times, events, revisions or repeat(0))))
         except Fatal as error:
             raise StreamStuck(explained(error)) from None
         except Exception as error:

@@ -67,6 +67,7 @@ struct Receiver {
 struct Delivery {
     keys: Vec<String>,
     times: Vec<Millis>,
+    /// It is empty if none is a revision.
     revisions: Vec<u32>,
 }
 
@@ -158,8 +159,10 @@ impl Receiver {
         };
         let (keys, times) = effects.iter().map(|it| (it.key(), it.time())).unzip();
         let values = as_lines(effects.iter().map(|effect| &effect.value.text));
-        let details =
-            Delivery { keys, times, revisions: effects.iter().map(Effect::revision).collect() };
+        let revisions = effects.iter().map(Effect::revision);
+        let revisions =
+            if revisions.clone().any(|it| it > 0) { revisions.collect() } else { Vec::new() };
+        let details = Delivery { keys, times, revisions };
         let mut lines = process.call(self.number, "deliver", values, &details).await?;
         *self.idle.lock() = Some(process);
         outcome(lines.pop().unwrap_or_default())?.map(drop).map_err(Halt::Transient)

@@ -212,7 +212,7 @@ impl<A: StreamActor> KeyedActors<A> {
     }
 
     /// Passes on what a handler has emitted, and carries out its orders.
-    fn conclude(&mut self, call: &Call<'_>, findings: Option<Findings>, scope: &mut Scope) {
+    fn conclude(&mut self, call: &Call<'_>, findings: Option<Box<Findings>>, scope: &mut Scope) {
         let (Self { ctx, outputs, name, .. }, stamp) = (&mut *self, call.stamp);
         for (index, (value, window)) in ctx.outputs.drain(..).enumerate() {
             outputs.push_back(Event { stamp: name.output(stamp, index, &ctx.key, window), value });
@@ -232,7 +232,7 @@ impl<A: StreamActor> KeyedActors<A> {
             ctx.orders.retain(|order| {
                 *order != Order::Forget || !(is_timer && findings.has_later_window)
             });
-            let Findings { closed, reopened, open, is_left_out, .. } = findings;
+            let Findings { closed, reopened, open, is_left_out, .. } = *findings;
             has_closed = closed.is_some();
             // A handler that cancels its previous timer does not expect an earlier event.
             ctx.orders

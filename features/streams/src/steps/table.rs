@@ -142,7 +142,8 @@ impl<S> StateTable<S> {
             let entry = self.shards[usize::from(shard_of(key))].entries.get(key.as_bytes());
             // Nothing uses these fields, so the compiler would otherwise not load them.
             black_box(entry.map(|entry| {
-                (entry.is_changed, entry.last_event, std::mem::discriminant(&entry.state))
+                let rare = (entry.timers.len(), entry.past.is_some());
+                (entry.is_changed, entry.last_event, rare, std::mem::discriminant(&entry.state))
             }));
         }
     }
@@ -360,8 +361,9 @@ impl<S> Entry<S> {
         self.past.get_or_insert_with(|| Box::new(Past { lost_until: NEVER, hidden_at: NEVER }))
     }
 
+    #[inline]
     fn is_hidden(&self) -> bool {
-        self.timers.first() == Some(&HIDDEN)
+        self.timers.len() == 1 && self.timers.contains(&HIDDEN)
     }
 
     /// Returns when it expires unless it has a timer then.
@@ -376,8 +378,9 @@ impl<S> Entry<S> {
     }
 }
 
+#[inline]
 fn earlier(first: Option<Millis>, second: Option<Millis>) -> Option<Millis> {
-    first.into_iter().chain(second).min()
+    second.map_or(first, |second| Some(second.min(first.unwrap_or(second))))
 }
 
 /// Appends a state to a buffer.

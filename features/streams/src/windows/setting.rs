@@ -71,7 +71,9 @@ pub(crate) struct Findings {
 
 thread_local! {
     static CURRENT: Cell<Option<Setting>> = const { Cell::new(None) };
-    static FINDINGS: RefCell<Option<Findings>> = const { RefCell::new(None) };
+    /// The one thing that each `add` to any window has to know.
+ static IS_REVISION: Cell<bool> = const { Cell::new(false) };
+ static FINDINGS: RefCell<Option<Box<Findings>>> = const { RefCell::new(None) };
 }
 
 impl Lateness {
@@ -104,10 +106,12 @@ impl Setting {
 
     /// Runs a handler, which must not unwind.
     #[inline]
-    pub(crate) fn around<T>(self, handler: impl FnOnce() -> T) -> (T, Option<Findings>) {
+    pub(crate) fn around<T>(self, handler: impl FnOnce() -> T) -> (T, Option<Box<Findings>>) {
         CURRENT.set(Some(self));
+        IS_REVISION.set(self.origin.is_some_and(|origin| origin.revision > 0));
         let result = handler();
         CURRENT.set(None);
+        IS_REVISION.set(false);
         (result, FINDINGS.take())
     }
 
@@ -168,7 +172,7 @@ impl Findings {
 /// Leaves a revision out of a window that cannot take its earlier result back. Returns whether it has.
 #[inline]
 pub(super) fn leaves_revision_out() -> bool {
-    let is_revision = CURRENT.get().and_then(|it| it.origin).is_some_and(|it| it.revision > 0);
+    let is_revision = IS_REVISION.get();
     if is_revision {
         Findings::leave_out();
     }
