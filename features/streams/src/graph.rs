@@ -17,7 +17,7 @@ use crate::steps::{Keyed, Step};
 use crate::time::{Millis, NEVER};
 use crate::windows::Lateness;
 
-/// The version of what sites tell each other. Nodes of other versions get no share of the work.
+/// The version of the letters in the frames between sites. Nodes of other versions get no share of the work.
 const SITES_VERSION: u8 = 3;
 
 pub(crate) struct Graph {

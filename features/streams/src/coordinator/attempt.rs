@@ -7,6 +7,7 @@
 //!   same results from the same rounds.
 //! - **CA-2** If timers were fired early because the input seemed to have ended, no further round begins.
 //!   Input that comes later makes the stream stuck until an operator accepts it.
+//! - **CA-3** A stream that has work but makes no progress is waiting, and says for what.
 
 mod notices;
 mod status;

@@ -139,8 +139,10 @@ impl Sites {
         drop(node);
         for (site, host) in (1..).zip(others) {
             let (stream, plan) = (self.post.plan.stream.clone(), self.post.plan.clone());
-            let start = host
-                .call(|reply| StreamsMsg { stream, request: Request::Start { plan, site, reply } });
+            let start = host.call(|reply| StreamsMsg {
+                stream,
+                request: Request::StartSite { plan, site, reply },
+            });
             self.actors
                 .push(start.timeout(REQUEST_TIMEOUT).await?.map_err(mobula_actors::Fault::new)?);
         }

@@ -9,6 +9,7 @@
 //! - **CT-2** A stuck stream accepts only the repair that its status offers, or a retry.
 //! - **CT-3** When its node leaves or the hosts change, an attempt first takes a checkpoint, so that no
 //!   round is repeated. It ends without one if a host is lost, or after `HANDOVER_TIMEOUT`.
+//! - **CT-4** While no worker can answer, reads get the state of the last checkpoint.
 
 mod questions;
 

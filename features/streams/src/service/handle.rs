@@ -92,7 +92,7 @@ impl StreamRef {
     /// # Errors
     /// Fails if no node answers for the stream.
     pub async fn status(&self) -> Result<StreamStatus, StreamError> {
-        self.request(Request::Status).await.map(StreamStatus::unpacked)
+        self.request(Request::Status).await.map(|status| status.0.unpacked())
     }
 
     /// Waits until the input has ended and all results are delivered, however long that takes.

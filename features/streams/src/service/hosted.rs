@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::coordinator::{FindExtension, SharedStream, Term};
 use crate::format::KIND;
 use crate::graph::Graph;
-use crate::protocol::{Request, StreamsMsg, label, shape_label};
+use crate::protocol::{Request, StreamsMsg, label, released, shape_label};
 use crate::site::letters::Plan;
 use crate::site::{Post, SiteMsg, StreamSite};
 use crate::status::{StreamState, StreamStatus};
@@ -91,7 +91,8 @@ impl Hosted {
 
     pub(super) async fn answer(&self, node: &WeakNode, request: Request) {
         match request {
-            Request::Start { plan, site, reply } => {
+            Request::Start { reply, .. } => reply.send(Err("it has a later release".into())),
+            Request::StartSite { plan, site, reply } => {
                 reply.send(
                     self.start_site(node, plan, site).await.map_err(|fault| fault.to_string()),
                 );
@@ -99,7 +100,7 @@ impl Hosted {
             Request::Released => self.released.notify_one(),
             Request::Status(reply) => {
                 if let Some(status) = self.status(node) {
-                    reply.send(Ok(status.packed()));
+                    reply.send(Ok(released::Status(status.packed())));
                 }
             }
             Request::Ask(question) => {

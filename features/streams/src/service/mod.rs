@@ -98,7 +98,7 @@ impl Extension for Streams {
     type Status = Vec<StreamStatus>;
 
     fn right(message: &StreamsMsg) -> Option<Verb> {
-        Some(if matches!(message.request, Request::Start { .. }) {
+        Some(if matches!(message.request, Request::Start { .. } | Request::StartSite { .. }) {
             Verb::Start
         } else {
             Verb::Message

@@ -43,7 +43,7 @@ pub(crate) enum SiteMsg {
     },
     End,
 }
-protocol!(SiteMsg = "mobula.streams.site/3");
+protocol!(SiteMsg = "mobula.streams.site/2");
 
 /// What the children of a site know of their attempt, and their way to the others.
 pub(crate) struct Post {

@@ -1,6 +1,6 @@
 //! Divides events among the workers by their keys, and stamps what a keyed stage emits.
 //!
-//! - **AT-3** An event without a valid key is set aside, and reaches no actor.
+//! - **KZ-1** An event without a valid key is set aside, and reaches no actor.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl<A: StreamActor> Keyed for ByKey<A> {
     }
 }
 
-/// Implements [`Keyed::split`] (AT-3).
+/// Implements [`Keyed::split`] (KZ-1).
 pub(crate) fn split<T: Wire>(
     kind: &str,
     key_of: &dyn Fn(&T) -> String,

@@ -81,7 +81,7 @@ async fn timers_fire_although_no_partition_has_further_events() {
     node.stop().await;
 }
 
-/// AT-3.
+/// KZ-1.
 #[tokio::test(flavor = "multi_thread")]
 async fn late_and_bad_records_are_diverted_with_their_position_and_reason() {
     let long = "k".repeat(256);

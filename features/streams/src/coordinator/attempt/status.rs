@@ -1,6 +1,4 @@
 //! What an attempt says about itself.
-//!
-//! - **CA-3** A stream that has work but makes no progress is waiting, and says for what.
 
 use std::time::{Duration, Instant};
 

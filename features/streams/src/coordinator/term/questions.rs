@@ -1,6 +1,4 @@
 //! What a term does with reads and with the requests of operators.
-//!
-//! - **CT-4** While no worker can answer, reads get the state of the last checkpoint.
 
 use super::Term;
 use crate::coordinator::attempt::Attempt;

@@ -1,5 +1,7 @@
 //! The messages between the nodes that have streams, and the labels by which they find each other.
 
+pub(crate) mod released;
+
 use bytes::Bytes;
 use mobula_actors::{ActorRef, Reply, protocol};
 use serde::{Deserialize, Serialize};
@@ -8,7 +10,6 @@ use crate::error::StreamError;
 use crate::graph::Graph;
 use crate::site::SiteMsg;
 use crate::site::letters::Plan;
-use crate::status::StreamStatus;
 use crate::steps::Form;
 use crate::time::Millis;
 
@@ -22,16 +23,22 @@ protocol!(StreamsMsg = "mobula.streams/1", cold);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Starts a site in place of any earlier one.
+    /// What earlier releases send in place of `StartSite`.
     Start {
-        plan: Plan,
+        plan: released::Plan,
         site: usize,
         reply: Reply<Result<ActorRef<SiteMsg>, String>>,
     },
     /// The coordinator has left, so that another node can take over.
     Released,
-    Status(Answer<StreamStatus>),
+    Status(Answer<released::Status>),
     Ask(Question),
+    /// Starts a site in place of any earlier one.
+    StartSite {
+        plan: Plan,
+        site: usize,
+        reply: Reply<Result<ActorRef<SiteMsg>, String>>,
+    },
 }
 
 /// A request that the coordinator takes up between its rounds.
