@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
+#[cfg(feature = "schedules")]
 use mobula_keyed::sharding::may_host;
 use mobula_node::{Member, Node, Standing, extension};
 use parking_lot::Mutex;

@@ -11,8 +11,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+#[cfg(any(feature = "cli", feature = "python"))]
+pub(crate) use self::questions::Filter;
 pub use self::questions::WorkflowList;
-pub(crate) use self::questions::{Asker, Filter, Question};
+pub(crate) use self::questions::{Asker, Question};
 use crate::status::Status;
 
 /// One workflow as its callers see it, from [`WorkflowRef::info`](crate::WorkflowRef::info) or a [`WorkflowList`].
