@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use crate::error::Halt;
 use crate::steps::Scope;
-use crate::steps::watch::missed;
+use crate::steps::watch::{Stopwatch, missed, pause_for};
 use crate::time::Millis;
 
 /// The code of a stream, whose functions and classes are known by number.
@@ -196,15 +196,14 @@ impl Process {
 
     /// Gives a call up when the process has been doing the same for too long.
     async fn within_deadline<T>(&self, call: impl Future<Output = T>) -> Result<T, Halt> {
-        let pause = (self.deadline / 4).clamp(Duration::from_millis(1), Duration::from_secs(1));
-        let (mut call, mut doing, mut waited) = (pin!(call), None, Duration::ZERO);
-        while waited < self.deadline {
-            if let Ok(answer) = timeout(pause, &mut call).await {
+        let (mut call, mut stopwatch) = (pin!(call), Stopwatch::new());
+        loop {
+            if let Ok(answer) = timeout(pause_for(self.deadline), &mut call).await {
                 return Ok(answer);
             }
-            let before = std::mem::replace(&mut doing, self.doing());
-            waited =
-                if doing.is_some() && doing == before { waited + pause } else { Duration::ZERO };
+            if stopwatch.is_over(self.doing(), self.deadline) {
+                break;
+            }
         }
         self.has_hung.store(true, Ordering::Relaxed);
         self.process.actor().kill();

@@ -90,6 +90,32 @@ impl Drop for Watched<'_> {
     }
 }
 
+/// Measures for how long code has been doing the same. It counts pauses and not the clock, so that a machine
+/// that was suspended blames no event.
+pub(crate) struct Stopwatch<T> {
+    doing: Option<T>,
+    elapsed: Duration,
+}
+
+impl<T: PartialEq> Stopwatch<T> {
+    pub(crate) fn new() -> Self {
+        Self { doing: None, elapsed: Duration::ZERO }
+    }
+
+    /// Takes what the code is doing after a [`pause_for`] the deadline, and returns whether that has passed.
+    pub(crate) fn is_over(&mut self, doing: Option<T>, deadline: Duration) -> bool {
+        let is_same = doing.is_some() && doing == self.doing;
+        self.elapsed = if is_same { self.elapsed + pause_for(deadline) } else { Duration::ZERO };
+        self.doing = doing;
+        self.elapsed >= deadline
+    }
+}
+
+/// Returns the time between two looks at code with this deadline.
+pub(crate) fn pause_for(deadline: Duration) -> Duration {
+    (deadline / 4).clamp(Duration::from_millis(1), Duration::from_secs(1))
+}
+
 /// Says that code has outlasted the deadline.
 pub(crate) fn missed(deadline: Duration) -> String {
     format!("the code has not returned within {deadline:?}: correct it, or raise `deadline`")
