@@ -12,8 +12,8 @@ use crate::wire::stored::encode_state;
 use crate::wire::{Protocol, Wire};
 
 /// The type of the state of an actor that saves none.
-#[derive(serde::Serialize, serde::Deserialize)]
-pub(crate) struct NoState;
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
+pub struct NoState;
 
 /// A type that owns its state and handles one message at a time.
 ///

@@ -9,6 +9,7 @@ pub(crate) mod port;
 pub(crate) mod receipts;
 pub(crate) mod relations;
 mod stand_in;
+mod stash;
 pub(crate) mod timer;
 
 use std::any::Any;
@@ -26,6 +27,7 @@ use crate::cell::{Cell, CellState, Control, Envelope, Metadata};
 use crate::context::checkpoint::Checkpointing;
 use crate::context::receipts::Receipts;
 use crate::context::relations::Relations;
+use crate::context::stash::Stash;
 use crate::demand::{DeviceShare, GrantedDevices, Share};
 use crate::engine::Engine;
 use crate::error::Why;
@@ -45,7 +47,7 @@ pub const OWED_MESSAGES_MAX: usize = 256;
 pub struct Context<A: Actor> {
     pub(crate) cell: Arc<Cell<A::Msg>>,
     pub(crate) checkpoint: Checkpointing,
-    /// The deadline of the current call, until it is taken.
+    /// The deadline of the current message, until it is taken; 0 for none.
     pub(crate) deadline_ms: u32,
     /// Allocated only for actors that need it.
     cold: Option<Box<ColdState>>,
@@ -69,6 +71,7 @@ pub(crate) struct ColdState {
     /// The number of handled messages that came from timers.
     pub(crate) ticks: u64,
     departing: Option<Box<Departing>>,
+    stash: Stash,
     /// The sequence number of the last checkpoint.
     pub(crate) checkpoints: u64,
     pub(crate) on_stored: Option<Box<dyn FnMut(u64, &mut dyn Any) + Send + Sync>>,
@@ -257,6 +260,7 @@ fn admit_traced(
 impl<A: Actor> Drop for Context<A> {
     fn drop(&mut self) {
         if let Some(cold) = &mut self.cold {
+            cold.unstash_all(&self.cell);
             end_tasks(&self.cell, cold);
         }
     }

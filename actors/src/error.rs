@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 
 use crate::exit::Exit;
@@ -58,7 +58,7 @@ pub enum Why {
 }
 
 /// Why an answer is missing. The message may have been handled.
-#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Error, Deserialize)]
 #[non_exhaustive]
 pub enum Lost {
     /// The deadline passed.
@@ -73,6 +73,29 @@ pub enum Lost {
     /// The answer could not be decoded.
     #[error("the answer could not be decoded: {0}")]
     Undecodable(String),
+    /// The deadline passed while the caller's handler waited for itself, or for actors of its node that waited
+    /// for it. The text names them. In a message to another node, this becomes [`Deadline`](Self::Deadline).
+    #[error(
+        "no answer before the deadline, because {0}; cast the message, or make the call in `ctx.pipe`"
+    )]
+    #[serde(skip)]
+    Cycle(String),
+}
+
+/// Earlier releases compare the variants of this type, so `Cycle` is not among those that they see.
+impl Serialize for Lost {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Deadline | Self::Cycle(_) => {
+                serializer.serialize_unit_variant("Lost", 0, "Deadline")
+            }
+            Self::Dropped => serializer.serialize_unit_variant("Lost", 1, "Dropped"),
+            Self::Disconnected => serializer.serialize_unit_variant("Lost", 2, "Disconnected"),
+            Self::Undecodable(why) => {
+                serializer.serialize_newtype_variant("Lost", 3, "Undecodable", why)
+            }
+        }
+    }
 }
 
 /// A failed call.

@@ -2,21 +2,24 @@
 //!
 //! Invariant **E-1**: every run ends with exactly one [`Exit`].
 
+mod conversions;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::demand::device::DeviceLost;
 use crate::id::{ActorId, Epoch, NodeId};
 
-/// Why an actor cannot continue: a message for humans, converted from any error with `?`.
+/// Why an actor cannot continue: a message for humans.
 ///
-/// It does not implement [`std::error::Error`], so that every error can be converted into it.
+/// `?` converts any error into a fault, and also an `anyhow::Error`, a `Box<dyn Error>` and a text. That is why it
+/// does not implement [`std::error::Error`] itself. `?` converts it into an `anyhow::Error` or a
+/// `Box<dyn Error + Send + Sync>`; see [`into_error`](Self::into_error) for other types.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Fault {
     text: String,
-    /// Whether a [`DeviceLost`] is among the causes.
+    /// Whether a [`DeviceLost`](crate::DeviceLost) is among the causes.
     #[serde(skip)]
     lost_device: bool,
     #[serde(skip)]
@@ -100,32 +103,10 @@ impl Fault {
         self.is_permanent
     }
 
-    /// Creates a fault from an error and its causes.
-    pub(crate) fn of(error: &dyn std::error::Error) -> Self {
-        let mut fault = Self::new(error.to_string());
-        let mut source = error.source();
-        while let Some(cause) = source {
-            // Many errors already end with the text of their source.
-            let suffix = format!(": {cause}");
-            if !fault.text.contains(&suffix) {
-                fault.text.push_str(&suffix);
-            }
-            fault.lost_device |= cause.is::<DeviceLost>();
-            source = cause.source();
-        }
-        fault
-    }
-
     /// Returns the exit of a run whose handler has returned this fault.
     #[must_use]
     pub fn exit(self) -> Exit {
         if self.lost_device { Exit::DeviceLost(self.text) } else { Exit::Failed(self) }
-    }
-}
-
-impl<E: std::error::Error> From<E> for Fault {
-    fn from(error: E) -> Self {
-        Self::of(&error)
     }
 }
 
@@ -265,6 +246,7 @@ pub struct Down {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::demand::device::DeviceLost;
 
     #[test]
     fn fault_keeps_the_chain_of_causes() {

@@ -12,6 +12,7 @@ mod balance;
 mod calls;
 mod cluster;
 mod moves;
+mod pool;
 mod watch;
 
 use std::any::Any;

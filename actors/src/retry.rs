@@ -71,7 +71,7 @@ impl Retry {
     /// Dropping the future drops the current call, and no further attempt is made.
     pub async fn run<T, C>(self, mut call: impl FnMut() -> C) -> Result<T, CallError>
     where
-        C: Future<Output = Result<T, CallError>>,
+        C: IntoFuture<Output = Result<T, CallError>>,
     {
         let backoff = ExponentialBackoff::new(self.pause_min, self.pause_max);
         let mut pause = backoff.pause(0);

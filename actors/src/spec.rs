@@ -272,7 +272,9 @@ impl<A: Actor, R> Spec<A, R> {
     }
 
     /// Keeps the place that was set, or allows any node if none was.
-    fn movable(self) -> Self
+    #[doc(hidden)]
+    #[must_use]
+    pub fn movable(self) -> Self
     where
         A: Kind,
     {
@@ -305,6 +307,20 @@ impl<A: Actor, R> Spec<A, R> {
             portable: self.portable,
             state: PhantomData,
         }
+    }
+}
+
+/// Describes an actor whose argument is its first state, as is the case for `#[mobula::actor]` without `new`.
+impl<A: Actor<Args = A>> From<A> for Spec<A> {
+    fn from(actor: A) -> Self {
+        A::spec(actor)
+    }
+}
+
+impl<A: Actor<Args: Clone>, R> Clone for Spec<A, R> {
+    fn clone(&self) -> Self {
+        let (args, settings) = (self.args.clone(), self.settings.clone());
+        Self { args, settings, portable: self.portable.clone(), state: PhantomData }
     }
 }
 

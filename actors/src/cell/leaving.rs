@@ -1,6 +1,7 @@
 //! What a cell knows of a [departure](crate::runtime::departure), and the messages that it holds meanwhile.
 
 use std::any::Any;
+use std::collections::VecDeque;
 
 use crate::cell::state::{HOLDING, LEAVING, STAYS};
 use crate::cell::{CellState, Envelope, Metadata, SIGNALLED};
@@ -50,6 +51,14 @@ impl CellState {
     pub(crate) fn hold(&self, message: Held) {
         let mut inner = self.inner();
         inner.cold().held.push_back(message);
+        self.flags.fetch_or(HOLDING, Ordering::SeqCst);
+    }
+
+    /// Puts `messages`, of which there is at least one, ahead of all that wait.
+    pub(crate) fn hold_first(&self, mut messages: VecDeque<Held>) {
+        let mut inner = self.inner();
+        messages.append(&mut inner.cold().held);
+        inner.cold().held = messages;
         self.flags.fetch_or(HOLDING, Ordering::SeqCst);
     }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::time::Sleep;
 
 use crate::actor::Actor;
+use crate::cell::Held;
 use crate::context::Context;
 use crate::mailbox::Pop;
 use crate::observe::Histogram;
@@ -105,7 +106,8 @@ impl<A: Actor> Future for Fill<'_, A> {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             };
-            match consumer.pop() {
+            match cell.take_held().and_then(Held::typed).map_or_else(|| consumer.pop(), Pop::Value)
+            {
                 Pop::Value(envelope) => {
                     this.batch.extend(admit(this.ctx, envelope));
                     if let Some(origin) = this.ctx.take_origin() {

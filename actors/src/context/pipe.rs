@@ -5,9 +5,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use crate::actor::Actor;
+use crate::carrier::BoxFuture;
 use crate::cell::{Activity, CellState, Control, Envelope, Signal};
 use crate::context::{ColdState, Context, push_owed};
-use crate::exit::Exit;
+use crate::exit::{Exit, Fault};
 use crate::runtime::departure::{Departing, Departure, Step, Waiting};
 use crate::runtime::panics::{catch_panic, panic_text};
 
@@ -70,6 +71,21 @@ impl<A: Actor> Context<A> {
                 Ok(Some(message)) => cell.signal_run(epoch, cell.notice(move || message)),
                 Ok(None) => {}
                 Err(exit) => cell.signal_run(epoch, Signal::Stop(exit)),
+            }
+            drop(running);
+            cell.nudge();
+        });
+    }
+
+    /// Runs `work` as a pipe that delivers no message. A fault or a panic ends the run.
+    pub(crate) fn run_beside(&mut self, work: BoxFuture<'static, Result<(), Fault>>) {
+        let (cell, epoch) = (Arc::downgrade(&self.cell), self.epoch());
+        let running = self.cold().expect_results();
+        self.spawn_task(async move {
+            let outcome = catch_panic(work).await.and_then(|done| done.map_err(Fault::exit));
+            let Some(cell) = cell.upgrade() else { return };
+            if let Err(exit) = outcome {
+                cell.signal_run(epoch, Signal::Stop(exit));
             }
             drop(running);
             cell.nudge();

@@ -27,8 +27,7 @@ use crate::wire::Protocol;
 
 impl<A: Actor> Context<A> {
     /// Returns the remaining time of the current call, for forwarding it; `None` for a message
-    /// without a deadline. Call this once for every message, since a value that was not taken is
-    /// kept for the next one.
+    /// without a deadline, and when it is called again.
     pub fn take_rest(&mut self) -> Option<Duration> {
         match std::mem::take(&mut self.deadline_ms) {
             0 => None,

@@ -20,8 +20,8 @@ pub trait Balance<M>: Send + Sync + 'static {
 
 /// The members of a group that can get a message. There is at least one.
 pub struct Members<'a, M> {
-    members: &'a [Member<M>],
-    turn: usize,
+    pub(super) members: &'a [Member<M>],
+    pub(super) turn: usize,
 }
 
 impl<M: Send + 'static> Members<'_, M> {
@@ -50,7 +50,14 @@ impl<M: Send + 'static> Members<'_, M> {
         self.at(place).locate().ok().map(|cell| cell.backlog())
     }
 
-    fn at(&self, place: usize) -> &ActorRef<M> {
+    /// Like [`backlog`](Self::backlog), but counts one more if the member is at work.
+    #[must_use]
+    pub fn load(&self, place: usize) -> Option<usize> {
+        let cell = self.at(place).locate().ok()?;
+        Some(cell.backlog() + usize::from(!cell.queue().is_asleep()))
+    }
+
+    pub(super) fn at(&self, place: usize) -> &ActorRef<M> {
         &self.members[place % self.members.len()].actor
     }
 }
@@ -65,8 +72,8 @@ impl<M: Send + 'static> Balance<M> for RoundRobin {
     }
 }
 
-/// Selects the member with the fewest waiting messages among the next 16. The mailboxes of other
-/// nodes are not visible and count as one message.
+/// Selects the member with the fewest messages among the next 16, counting the one that it is handling. The
+/// mailboxes of other nodes are not visible and count as one message.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LeastLoaded;
 
@@ -75,7 +82,7 @@ impl<M: Send + 'static> Balance<M> for LeastLoaded {
         let first = members.turn() % members.len();
         let compared = first..first + members.len().min(COMPARED_MAX);
         // The first of several equal ones.
-        compared.min_by_key(|place| members.backlog(*place).unwrap_or(1)).unwrap_or(first)
+        compared.min_by_key(|place| members.load(*place).unwrap_or(1)).unwrap_or(first)
     }
 }
 

@@ -363,6 +363,11 @@ impl<T> Queue<T> {
         self.len() == 0
     }
 
+    /// Whether the consumer sleeps, and nothing has been pushed since.
+    pub(crate) fn is_asleep(&self) -> bool {
+        self.tail.state.load(Ordering::Acquire) & ASLEEP != 0
+    }
+
     /// The capacity; `usize::MAX` if unbounded.
     pub fn capacity(&self) -> usize {
         usize::try_from(self.tail.capacity).unwrap_or(usize::MAX)

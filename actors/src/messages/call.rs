@@ -14,6 +14,7 @@ use tokio::task::coop::poll_proceed;
 
 use crate::cell::Envelope;
 use crate::error::{CallError, Lost, Why};
+use crate::messages::cycles::Wait;
 use crate::messages::deadline::{DEADLINE_DEFAULT, DEADLINE_MAX, Deadline};
 use crate::messages::delivery::{Attempt, Delivery, Expiry, LocalSend};
 use crate::messages::reply::{CallState, PendingAnswer};
@@ -36,13 +37,16 @@ struct Request<M: Send + 'static> {
     deadline: Deadline,
     /// The message while it waits for capacity.
     waiting: Option<Box<Delivery<M>>>,
+    /// Its entry among the calls that take long.
+    long_wait: Option<Box<Wait>>,
 }
 
 impl<M: Send + 'static, T: Send + 'static> Call<M, T> {
     #[inline(always)]
     pub(crate) fn new(target: ActorRef<M>, message: M, answer: PendingAnswer<T>) -> Self {
         let deadline = Deadline::after(DEADLINE_DEFAULT);
-        let request = Request { target, message: Some(message), deadline, waiting: None };
+        let request =
+            Request { target, message: Some(message), deadline, waiting: None, long_wait: None };
         Self { request, answer, done: false }
     }
 
@@ -87,7 +91,7 @@ impl<M: Send + 'static, T: Send + 'static> Call<M, T> {
         if self.answer.poll_ready(cx).is_ready() {
             return Poll::Ready(Ok(()));
         }
-        if !self.request.deadline.has_passed(cx) {
+        if !self.request.deadline.has_passed(cx) || self.request.waits_on(cx) {
             return Poll::Pending;
         }
         let error = self.request.give_up();
@@ -111,7 +115,7 @@ impl<M: Send + 'static> Request<M> {
     fn send(&mut self, call: &CallState, cx: &mut Context<'_>) {
         let Ok(cell) = self.target.locate() else { return self.send_remote(cx) };
         call.set_local();
-        let deadline_ms = cell.engine().expiry_ms(self.deadline.begin());
+        let deadline_ms = cell.engine().expiry_ms(self.deadline.begin_in_halves());
         if cell.push_from(&mut self.message, deadline_ms) {
             return;
         }
@@ -154,6 +158,16 @@ impl<M: Send + 'static> Request<M> {
         Some(Box::new(CallError::Rejected(why)))
     }
 
+    /// Notes a long wait, and returns whether there is time left.
+    #[cold]
+    #[inline(never)]
+    fn waits_on(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.long_wait.is_none() {
+            self.long_wait = self.target.cell().and_then(|cell| Wait::begin(&cell));
+        }
+        self.deadline.resume() && !self.deadline.has_passed(cx)
+    }
+
     /// Ends the call after its deadline.
     #[cold]
     #[inline(never)]
@@ -164,7 +178,10 @@ impl<M: Send + 'static> Request<M> {
                 drop(message);
                 CallError::Rejected(Why::Expired)
             }
-            None => CallError::Unknown(Lost::Deadline),
+            None => {
+                let cycle = self.long_wait.take().and_then(|wait| wait.cycle());
+                CallError::Unknown(cycle.map_or(Lost::Deadline, Lost::Cycle))
+            }
         })
     }
 }

@@ -25,6 +25,8 @@ pub(crate) struct Deadline {
     at: Option<Moment>,
     /// Set by `begin`: the next check can skip the clock.
     is_fresh: bool,
+    /// `at` is the middle of the wait, and not its end.
+    is_halved: bool,
     /// Used instead of an alarm.
     timer: Option<Pin<Box<Sleep>>>,
 }
@@ -33,7 +35,7 @@ impl Deadline {
     /// Creates a deadline `timeout` after the first poll.
     #[inline(always)]
     pub(crate) fn after(timeout: Duration) -> Self {
-        Self { timeout, at: None, is_fresh: false, timer: None }
+        Self { timeout, at: None, is_fresh: false, is_halved: false, timer: None }
     }
 
     /// Begins the wait and returns its end. [`Deadline::has_passed`] must follow in the same poll.
@@ -45,6 +47,27 @@ impl Deadline {
             (self.at, self.is_fresh) = (Some(end), true);
         }
         end
+    }
+
+    /// Like [`begin`](Self::begin), but a long wait first passes at its middle, and has to be
+    /// [resumed](Self::resume) there.
+    #[inline]
+    pub(crate) fn begin_in_halves(&mut self) -> Moment {
+        let start = Moment::now() + LAG_MAX;
+        if self.timeout >= ALARM_MIN {
+            (self.at, self.is_fresh, self.is_halved) = (Some(start + self.timeout / 2), true, true);
+        }
+        start + self.timeout
+    }
+
+    /// Begins the second half of the wait. Returns `false` if there is none.
+    pub(crate) fn resume(&mut self) -> bool {
+        if !std::mem::take(&mut self.is_halved) {
+            return false;
+        }
+        self.at = self.at.map(|middle| middle + (self.timeout - self.timeout / 2));
+        self.timer = None;
+        true
     }
 
     /// Whether the deadline has passed; if not, the task is woken when it has.

@@ -28,6 +28,8 @@ pub struct Reply<T>(Side<T>);
 enum Side<T> {
     Local(Arc<CallSlot<T>>),
     Remote(Arc<RemoteReply>),
+    /// The message was cast, so there is no caller.
+    Unwanted,
     /// The call was answered.
     Spent,
 }
@@ -66,12 +68,38 @@ impl<T: Send + 'static> Reply<T> {
         (Self(Side::Local(slot)), PendingAnswer(waiting))
     }
 
+    /// Returns a reply that nobody waits for, so that a request can be cast or sent. Its answer is dropped, and
+    /// does not travel between nodes. It never counts as [abandoned](Self::is_abandoned).
+    ///
+    /// # Examples
+    /// ```
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/docs/counter.rs"));
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let engine = Engine::new(1, tokio::runtime::Handle::current());
+    /// # let counter = engine.spawn(Counter::spec(0)).await?;
+    /// counter.cast(CounterMsg::Get(Reply::unwanted()))?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[inline(always)]
+    pub fn unwanted() -> Self {
+        Self(Side::Unwanted)
+    }
+
+    /// Whether this reply was made by [`unwanted`](Self::unwanted).
+    #[inline(always)]
+    #[must_use]
+    pub fn is_unwanted(&self) -> bool {
+        matches!(self.0, Side::Unwanted)
+    }
+
     /// Answers the call. If the caller has given up, the value is dropped.
     pub fn send(mut self, value: T) {
         match std::mem::replace(&mut self.0, Side::Spent) {
             Side::Local(slot) => drop(slot.complete(Ok(value))),
             Side::Remote(remote) => remote.answer(&value),
-            Side::Spent => {}
+            Side::Unwanted | Side::Spent => {}
         }
     }
 
@@ -86,7 +114,7 @@ impl<T: Send + 'static> Reply<T> {
 impl<T> Drop for Reply<T> {
     #[inline]
     fn drop(&mut self) {
-        if !matches!(self.0, Side::Spent) {
+        if !matches!(self.0, Side::Unwanted | Side::Spent) {
             self.0.dropped();
         }
     }
@@ -103,7 +131,7 @@ impl<T> Side<T> {
                 }
             }
             Self::Remote(remote) => remote.dropped(),
-            Self::Spent => {}
+            Self::Unwanted | Self::Spent => {}
         }
     }
 }
@@ -174,6 +202,7 @@ impl<T> fmt::Debug for Reply<T> {
         let side = match &self.0 {
             Side::Local(_) => "here",
             Side::Remote(_) => "elsewhere",
+            Side::Unwanted => "unwanted",
             Side::Spent => "spent",
         };
         f.debug_tuple("Reply").field(&side).finish()

@@ -101,7 +101,7 @@ impl<A: Actor, L: Future<Output = Box<Exit>>, F: Fn(Running<A>) -> L> ActorTask<
         let (stage, cell, message_loop) = (this.stage, &*this.cell.0, &*this.message_loop);
         let turn = this.turns.begin(cell);
         let probed = ProbedTurn::begin(cell);
-        let polled = in_turn(this.alarm, cell.engine(), cx, |cx| {
+        let polled = in_turn(this.alarm, cell, cx, |cx| {
             catch_unwind(AssertUnwindSafe(|| stage.poll_run(cell, message_loop, cx)))
         });
         if let Some(probed) = probed {

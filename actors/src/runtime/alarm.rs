@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
-use crate::engine::Engine;
+use crate::cell::CellState;
 use crate::mailbox::sync::{AtomicU64, Ordering};
 use crate::runtime::clock::{LAG_MAX, Moment};
 
@@ -183,12 +183,14 @@ impl Drop for OwnAlarm {
 struct Turn {
     /// The address of the waker with which the actor is polled; 0 outside of turns.
     waker: usize,
+    /// The address of its cell; 0 outside of turns.
+    cell: usize,
     /// The earliest time at which the actor has to be woken.
     wake_by: Option<Moment>,
 }
 
 thread_local! {
-    static TURN: Cell<Turn> = const { Cell::new(Turn { waker: 0, wake_by: None }) };
+    static TURN: Cell<Turn> = const { Cell::new(Turn { waker: 0, cell: 0, wake_by: None }) };
 }
 
 /// Polls an actor, and then sets its alarm for the earliest deadline of the turn. `poll` must not
@@ -196,17 +198,23 @@ thread_local! {
 #[inline(always)]
 pub(crate) fn in_turn<R>(
     own: &mut OwnAlarm,
-    engine: &Engine,
+    cell: &CellState,
     cx: &mut TaskContext<'_>,
     poll: impl FnOnce(&mut TaskContext<'_>) -> R,
 ) -> R {
     // Turns can be nested: a new actor is first polled inside the turn of its spawner.
-    let outer = TURN.replace(Turn { waker: ptr::from_ref(cx.waker()).addr(), wake_by: None });
+    let waker = ptr::from_ref(cx.waker()).addr();
+    let outer = TURN.replace(Turn { waker, cell: ptr::from_ref(cell).addr(), wake_by: None });
     let polled = poll(cx);
     if let Some(at) = TURN.replace(outer).wake_by {
-        own.0.get_or_insert_with(|| Alarm::new(cx.waker(), engine.alarms())).set(at);
+        own.0.get_or_insert_with(|| Alarm::new(cx.waker(), cell.engine().alarms())).set(at);
     }
     polled
+}
+
+/// Returns the address of the cell of the actor that this thread is polling.
+pub(crate) fn current_cell() -> Option<usize> {
+    Some(TURN.get().cell).filter(|address| *address != 0)
 }
 
 /// Wakes the current actor at `at` at the latest.
@@ -235,6 +243,7 @@ mod tests {
 
     use crate::actor::Actor;
     use crate::context::Context;
+    use crate::engine::Engine;
     use crate::exit::Fault;
     use crate::messages::reply::Reply;
     use crate::reference::ActorRef;

@@ -78,6 +78,13 @@ impl Departing {
         (self.how, self.owed) = (Departure::DrainForGood, waiting);
     }
 
+    /// Adds messages that have come back from the stash to those that a drain has to handle.
+    pub(crate) fn owe(&mut self, messages: usize) {
+        if !self.is_move() {
+            self.owed += messages;
+        }
+    }
+
     pub(crate) fn has_results(&self) -> bool {
         !self.results.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }

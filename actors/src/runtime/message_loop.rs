@@ -194,6 +194,7 @@ impl<M: Send + 'static> Waiting for (&Cell<M>, &mut Consumer<'_, Envelope<M>>) {
 #[cold]
 fn handle_signal<A: Actor>(ctx: &mut Context<A>, signal: Signal) -> Option<A::Msg> {
     let mut message = None::<A::Msg>;
+    ctx.deadline_ms = 0;
     let is_receipt = matches!(signal, Signal::Stored(_));
     match signal {
         Signal::Depart(Departure::Postpone) => {
@@ -231,6 +232,7 @@ fn make_message(signal: Signal, cold: Option<&mut ColdState>, message: &mut dyn 
 #[inline(always)]
 pub(crate) fn admit<A: Actor>(ctx: &mut Context<A>, envelope: Envelope<A::Msg>) -> Option<A::Msg> {
     let (message, metadata) = envelope.split();
+    ctx.deadline_ms = 0;
     if !metadata.is_plain()
         && let Some(why) = refusal(ctx, metadata)
     {

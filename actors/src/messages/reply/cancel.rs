@@ -23,6 +23,7 @@ impl<T: Send + 'static> Reply<T> {
             Side::Remote(remote) => {
                 remote.cancelled.is_set() || remote.carrier.is_cancelled(remote.call)
             }
+            Side::Unwanted => false,
             Side::Spent => true,
         }
     }
@@ -50,6 +51,7 @@ impl<T: Send + 'static> Reply<T> {
                 remote.carrier.watch_cancel(remote.call, Arc::<RemoteReply>::downgrade(remote));
                 remote.cancelled.flag()
             }
+            Side::Unwanted => return std::future::pending().await,
             Side::Spent => return,
         };
         // Either a caller that gives up now sees the flag, or this sees that it is gone.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
-use super::remote::{EncodeAnswer, Leaving, RemoteReply, encode_answer};
+use super::remote::{EncodeAnswer, Leaving, RemoteReply, UNWANTED, encode_answer};
 use super::{Reply, Side};
 use crate::id::{ActorId, NodeId};
 use crate::interchange::{self, Extension, extension, is_reading};
@@ -60,16 +60,20 @@ impl<T: Wire> Reply<T> {
             if is_erased::<D>() { encode_answer::<T, true> } else { encode_answer::<T, false> }
         };
         match received(call, encode) {
-            Ok(remote) => Ok(Self(Side::Remote(remote))),
+            Ok(remote) => Ok(Self(remote.map_or(Side::Unwanted, Side::Remote))),
             Err(why) => detached::reply().ok_or_else(|| de::Error::custom(why)),
         }
     }
 }
 
-fn received(call: &ReceivedCall, encode: EncodeAnswer) -> Result<Arc<RemoteReply>, &'static str> {
+/// Returns `None` for an unwanted reply.
+fn received(
+    call: &ReceivedCall,
+    encode: EncodeAnswer,
+) -> Result<Option<Arc<RemoteReply>>, &'static str> {
     with_decoding(|context| {
         let call = CallId { origin: call.0.unwrap_or(context.from), number: call.1 };
-        Ok(RemoteReply::new(context, call, encode))
+        Ok((call.number != UNWANTED).then(|| RemoteReply::new(context, call, encode)))
     })
 }
 

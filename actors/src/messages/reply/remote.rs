@@ -16,6 +16,9 @@ use crate::wire::{
     Rollback, Wire, decode_into, encode_answer_as, unanswered,
 };
 
+/// No call has this number, so it stands for an unwanted reply. Earlier releases answer it, to no effect.
+pub(super) const UNWANTED: u64 = 0;
+
 /// The reply to a caller on another node.
 pub(super) struct RemoteReply {
     pub(super) carrier: Arc<dyn Carrier>,
@@ -52,6 +55,7 @@ pub(super) struct Relayed {
 pub(super) enum Leaving<'a> {
     Local(Arc<dyn LocalCall>, Arc<dyn Answer>),
     Remote(&'a Arc<RemoteReply>, PassAnswer),
+    Unwanted,
     Spent,
 }
 
@@ -95,6 +99,7 @@ impl<T: Wire> Reply<T> {
         match &self.0 {
             Side::Local(slot) => Leaving::Local(slot.clone(), slot.clone()),
             Side::Remote(remote) => Leaving::Remote(remote, pass_answer::<T, false>),
+            Side::Unwanted => Leaving::Unwanted,
             Side::Spent => Leaving::Spent,
         }
     }
@@ -104,6 +109,7 @@ impl<T: Wire> Reply<T> {
         match &self.0 {
             Side::Local(slot) => Leaving::cold(slot.clone()),
             Side::Remote(remote) => Leaving::Remote(remote, pass_answer::<T, true>),
+            Side::Unwanted => Leaving::Unwanted,
             Side::Spent => Leaving::Spent,
         }
     }
@@ -176,6 +182,9 @@ impl Leaving<'_> {
                 remote.call
             }
             Self::Remote(remote, pass) => relay(remote, pass, context)?,
+            Self::Unwanted => {
+                return Ok(CallId { origin: context.carrier.node(), number: UNWANTED });
+            }
             Self::Spent => {
                 return Err(Why::Incompatible("a reply in the message was already used".into()));
             }
