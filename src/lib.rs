@@ -3,49 +3,34 @@
 //!
 //! # An actor
 //!
-//! An actor owns its state and handles one message at a time. Others reach it through an [`ActorRef`].
+//! An actor owns its state and handles one message at a time. The attribute [`macro@actor`] makes a message of each
+//! public method, and a supervisor restarts the actor from its last checkpoint.
 //!
 //! ```
 //! use mobula::prelude::*;
 //!
-//! enum CounterMsg {
-//!     Add(i64),
-//!     Get(Reply<i64>),
+//! #[derive(Clone, Default, Serialize, Deserialize)]
+//! struct Counter {
+//!     total: i64,
 //! }
 //!
-//! struct Counter(i64);
-//!
-//! impl Actor for Counter {
-//!     type Args = i64;
-//!     type Msg = CounterMsg;
-//!
-//!     async fn start(n: i64, _: &mut Context<Self>) -> Result<Self, Fault> {
-//!         Ok(Self(n))
-//!     }
-//!
-//!     async fn handle(&mut self, msg: CounterMsg, _: &mut Context<Self>) -> Result<(), Fault> {
-//!         match msg {
-//!             CounterMsg::Add(n) => self.0 += n,
-//!             CounterMsg::Get(reply) => reply.send(self.0),
-//!         }
-//!         Ok(())
+//! #[mobula::actor(kind = "shop.counter")]
+//! impl Counter {
+//!     /// Returns the new total once a restart cannot lose it.
+//!     #[stored]
+//!     pub fn add(&mut self, n: i64) -> i64 {
+//!         self.total += n;
+//!         self.total
 //!     }
 //! }
 //!
 //! # #[tokio::main]
-//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # async fn main() -> Result<(), Fault> {
 //! let node = Node::local();
-//! let counter = node.spawn(Counter::spec(0)).await?;
-//! counter.cast(CounterMsg::Add(5))?;
-//! assert_eq!(counter.call(CounterMsg::Get).await?, 5);
-//!
-//! // A supervisor restarts it when it fails; references stay valid.
-//! let spec = Supervisor::spec(Strategy::OneForOne).child("counter", Counter::spec(7));
-//! let tree = node.supervise(spec).await?;
-//! let supervised: ActorRef<CounterMsg> = tree.child("counter").expect("it has started");
-//! supervised.kill();
-//! assert_eq!(supervised.call(CounterMsg::Get).await?, 7);
-//! node.stop().await;
+//! let counter = node.supervised(Counter::default()).await?;
+//! assert_eq!(counter.add(2).await?, 2);
+//! counter.kill();
+//! assert_eq!(counter.add(3).await?, 5);
 //! # Ok(())
 //! # }
 //! ```
@@ -54,7 +39,7 @@
 //!
 //! | you want to | start with |
 //! |---|---|
-//! | write actors: timers, streams, groups, monitors | [`Actor`], [`Context`], [`Spec`] |
+//! | write actors: timers, streams, groups, monitors | [`macro@actor`], [`Actor`], [`ActorRef`], [`Context`], [`Spec`] |
 //! | restart what fails, and keep its state | [`Supervisor`](prelude::Supervisor), [`supervision`] |
 #![cfg_attr(feature = "net", doc = "| connect nodes, with keys and certificates | [`cluster`] |")]
 #![cfg_attr(
@@ -124,6 +109,7 @@ pub use mobula_decisions::{council, gossip, machine, sim};
 pub use mobula_durable as durable;
 #[cfg(feature = "keyed")]
 pub use mobula_keyed as keyed;
+pub use mobula_macros::actor;
 #[cfg(feature = "net")]
 pub use mobula_net as net;
 pub use mobula_node as node;
@@ -243,6 +229,8 @@ mod manual {
     struct Tutorial;
     #[doc = include_str!("../docs/guides/python/inside-rust.md")]
     struct PythonInsideRust;
+    #[doc = include_str!("../docs/guides/actors/methods.md")]
+    struct Methods;
     #[doc = include_str!("../docs/guides/actors/actors.md")]
     struct Actors;
     #[doc = include_str!("../docs/guides/operating/cluster.md")]

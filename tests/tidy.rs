@@ -131,6 +131,26 @@ fn rooms_keep_away_from_what_is_not_theirs() {
     }
 }
 
+/// A method of `ActorRef` hides a user's method of the same name, so `#[mobula::actor]` refuses these names. A new
+/// one would break the programs that use it.
+#[test]
+fn the_macro_knows_every_method_of_a_reference() {
+    let mut methods = BTreeSet::new();
+    for source in rust_files(&["actors/src"]) {
+        let blocks =
+            source.text.split("\nimpl").skip(1).filter_map(|rest| rest.split("\n}").next());
+        let of_references = blocks
+            .filter(|block| block.lines().next().is_some_and(|it| it.ends_with("> ActorRef<M> {")));
+        for function in of_references.flat_map(|block| block.split("\n    pub fn ").skip(1)) {
+            let takes_self = function.split(')').next().is_some_and(|head| head.contains("&self"));
+            methods.extend(words(function).next().filter(|_| takes_self).map(str::to_owned));
+        }
+    }
+    let text = read("actors/macros/src/parse/method.rs");
+    let list = text.split("const TAKEN").nth(1).unwrap().split("];\n").next().unwrap();
+    assert_eq!(methods, list.split('"').skip(1).step_by(2).map(str::to_owned).collect());
+}
+
 #[test]
 fn libp2p_is_named_in_net_only() {
     for source in code() {

@@ -46,6 +46,9 @@ pub enum SuperviseError {
     /// The supervisor itself failed to start.
     #[error(transparent)]
     Spawn(SpawnError),
+    /// `Node::supervised` has no actor whose reference it could return.
+    #[error("there is no actor to refer to: {0}")]
+    NoActor(String),
 }
 
 /// An invalid supervisor spec.

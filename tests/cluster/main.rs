@@ -32,6 +32,7 @@ mod lives;
 #[cfg(all(feature = "device", feature = "process"))]
 mod loans;
 mod losses;
+mod methods;
 mod monitors;
 mod moves;
 mod names;

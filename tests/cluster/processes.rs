@@ -140,7 +140,7 @@ fn overflow(below: &[u8; 4_096]) -> [u8; 4_096] {
 /// What this test's program does in a child process.
 #[test]
 fn is_a_child_when_started_as_one() {
-    process::serve(&[Hosted::of::<Hand>()]);
+    process::serve(&[Hosted::of::<Hand>(), Hosted::of::<crate::methods::Account>()]);
 }
 
 pub fn hands() -> Program {

@@ -87,6 +87,7 @@ def call_ledger():
     values_and_errors_arrive(ledger)
     misfits_are_refused(ledger)
     order_survives_a_crash(ledger)
+    methods_are_called_by_name(mobula.lookup("shelf"))
     check.assertEqual(get(mobula.lookup("anna").book.remote(3)), 3)
     with check.assertRaisesRegex(mobula.MobulaError, "may not send code"):
         mobula.lookup("untrusted")
@@ -111,6 +112,14 @@ def values_and_errors_arrive(ledger):
     check.assertEqual(get(ledger.host.remote("127.0.0.9")), 9)
     large = os.urandom(3_000_000)
     check.assertTrue(get(ledger.reverse.remote(large)) == large[::-1])
+
+
+def methods_are_called_by_name(shelf):
+    check.assertEqual(get([shelf.add_item.remote("tea"), shelf.add_item.remote(count=2, item="jam")]), [None, None])
+    check.assertEqual(get([shelf.take.remote() for _ in range(3)]), ["jam", "jam", "tea"])
+    with check.assertRaises(mobula.Err) as caught:
+        get(shelf.take.remote())
+    check.assertEqual(caught.exception.value, "empty")
 
 
 def misfits_are_refused(ledger):

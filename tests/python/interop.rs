@@ -61,6 +61,23 @@ struct Ledger {
 }
 kind!(Ledger = "test.ledger");
 
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Shelf {
+    items: Vec<String>,
+}
+
+#[mobula::actor(kind = "test.shelf")]
+impl Shelf {
+    #[stored]
+    pub fn add_item(&mut self, item: &str, count: Option<usize>) {
+        self.items.extend(std::iter::repeat_n(item.to_owned(), count.unwrap_or(1)));
+    }
+
+    pub fn take(&mut self) -> Result<String, String> {
+        self.items.pop().ok_or_else(|| "empty".into())
+    }
+}
+
 /// A node that runs Python, and the node of a Rust program that has none.
 pub(super) struct Nodes {
     cluster: Cluster,
@@ -112,6 +129,7 @@ async fn python_calls_rust_actors() {
     assert_eq!(node.expose("ledger", &ledger).await, Err(InteropError::Taken("ledger".into())));
     assert_says(&node.python::<LedgerMsg>("ledger").await.unwrap_err(), "exposed Rust actor");
     node.expose("anna", &node.keyed::<Ledger>("anna")).await.unwrap();
+    node.expose("shelf", &node.supervised(Shelf::default()).await.unwrap()).await.unwrap();
     let limited = nodes.without_code(2).await;
     let untrusted = limited.spawn(Ledger::spec(String::new())).await.unwrap();
     limited.expose("untrusted", &untrusted).await.unwrap();

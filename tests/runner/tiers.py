@@ -42,6 +42,7 @@ CORE = [
     "mobula-decisions",
     "mobula-environments",
     "mobula-keyed",
+    "mobula-macros",
     "mobula-net",
     "mobula-node",
     "mobula-platform",

@@ -83,6 +83,8 @@ pub(crate) fn all() -> Vec<(&'static str, String)> {
         ("node::NAME_BYTES_MAX", bytes(node::NAME_BYTES_MAX)),
         ("node::OBJECTS_TOLD_MAX", count(node::OBJECTS_TOLD_MAX)),
         ("node::SUCCESSION_TIMEOUT", time(node::SUCCESSION_TIMEOUT)),
+        ("node::SUPERVISED_PERIOD", time(node::SUPERVISED_PERIOD)),
+        ("node::SUPERVISED_RESTARTS", count(node::SUPERVISED_RESTARTS as usize)),
         ("node::STORED_CHILDREN_MAX", count(node::STORED_CHILDREN_MAX)),
         ("node::TREE_REQUEST_TIMEOUT", time(node::TREE_REQUEST_TIMEOUT)),
         ("node::ORPHAN_GRACE", time(node::ORPHAN_GRACE)),

@@ -148,9 +148,11 @@ fn actors(wanted: Wanted<Bench, Who>, tiny: bool) -> Outcome<()> {
     let scale = if tiny { TINY } else { FULL };
     let (sides, erlang) = sides(wanted.who, Who::Erlang)?;
     let (benches, rounds) = (all_unless_named(wanted.only), wanted.rounds.into());
-    Rounds { benches, sides, ours: &[Who::Mobula], rounds }.run(|who, bench| match &erlang {
-        Some(erlang) if who == Who::Erlang => erlang.measure(bench, &scale),
-        _ => in_own_process(who, bench, tiny),
+    Rounds { benches, sides, ours: &[Who::Mobula, Who::MobulaMethods], rounds }.run(|who, bench| {
+        match &erlang {
+            Some(erlang) if who == Who::Erlang => erlang.measure(bench, &scale),
+            _ => in_own_process(who, bench, tiny),
+        }
     })
 }
 
@@ -199,6 +201,7 @@ fn give_up_late() {
 fn measured(who: Who, bench: Bench, scale: Scale) -> Outcome<Vec<Sample>> {
     match who {
         Who::Mobula => measure::<sides::mobula::Mobula>(bench, scale),
+        Who::MobulaMethods => measure::<sides::methods::Methods>(bench, scale),
         Who::Tokio => measure::<sides::tokio::Tokio>(bench, scale),
         Who::Ractor => measure::<sides::ractor::Ractor>(bench, scale),
         Who::Kameo => measure::<sides::kameo::Kameo>(bench, scale),

@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Who {
     Mobula,
+    MobulaMethods,
     Tokio,
     Ractor,
     Kameo,

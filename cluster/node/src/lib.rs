@@ -76,6 +76,7 @@ mod routing;
 #[cfg(feature = "net")]
 mod running;
 mod stopping;
+mod supervised;
 #[cfg(feature = "net")]
 pub mod testing;
 #[cfg(feature = "net")]
@@ -131,6 +132,7 @@ pub use placing::reservation::{Reservation, ReservationSpec, ReservationStatus};
 pub use placing::supervised_gang::{Gang, GangArgs, GangMsg};
 #[cfg(feature = "net")]
 pub use rejoin::OnFenced;
+pub use supervised::Supervised;
 #[cfg(feature = "net")]
 pub use trees::handle::{ClusterTree, ClusterTreeError};
 #[cfg(feature = "net")]
@@ -176,6 +178,7 @@ pub mod limits {
     pub use crate::routing::routes::ROUTES_MAX;
     pub use crate::routing::shapes::{NAME_BYTES_MAX, PROTOCOLS_MAX, SHAPES_BYTES_MAX};
     pub use crate::routing::successors::SUCCESSION_TIMEOUT;
+    pub use crate::supervised::{SUPERVISED_PERIOD, SUPERVISED_RESTARTS};
     pub use crate::trees::councils::{COUNCIL_BYTES_MAX, COUNCILS_MAX};
     pub use crate::trees::handle::TREE_REQUEST_TIMEOUT;
     pub use crate::trees::lines::TREE_LINES_MAX;

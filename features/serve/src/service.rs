@@ -5,18 +5,20 @@ mod builder;
 use std::fmt;
 use std::sync::Arc;
 
-use mobula_actors::{Actor, Protocol, Reply, Spec, StreamSender};
+use mobula_actors::{Actor, ActorRef, Protocol, Reply, SpawnBoxed, Spec, StreamSender};
 use mobula_node::{Node, WeakNode};
+use tokio::runtime::Handle;
 
 pub use self::builder::ServiceBuilder;
-use crate::balance::Balancer;
 use crate::balance::options::RequestOptions;
 use crate::balance::status::ServiceStatus;
 use crate::balance::stream::ServiceStream;
+use crate::balance::{Balancer, Policy, STABLE};
 use crate::control::follower::follow;
 use crate::control::orders::{Change, Control};
 use crate::control::version::Version;
 use crate::error::{RequestError, ServiceError};
+use crate::limits::{QUEUE_DEFAULT, SCALING_INTERVAL};
 use crate::serving::Serving;
 
 /// Replicas of an actor behind one queue. See the [crate] for an example.
@@ -29,7 +31,7 @@ pub struct Service<M> {
     pub(crate) node: WeakNode,
     /// What applies to all requests through this handle.
     pub(crate) options: RequestOptions,
-    /// `None` for a service that was found by its name.
+    /// `None` for a service that was found by its name, or made of an actor.
     control: Option<Control>,
 }
 
@@ -51,6 +53,41 @@ impl<M: Protocol> Service<M> {
     /// Returns [`ServiceError::Name`] if there is no such service or it takes other messages.
     pub async fn find(node: &Node, name: &str) -> Result<Self, ServiceError> {
         Ok(Self::of(node, follow(node, name).await?, None))
+    }
+
+    /// Makes a handle for an actor that runs already, so that routes can lead to it. The name is only that of its
+    /// metrics and its line in the dashboard.
+    ///
+    /// Requests wait in the actor's mailbox, with the default timeout of a service. Nothing replaces, scales or
+    /// stops the actor, and changes such as [`update`](Self::update) return [`ServiceError::NotOwner`].
+    ///
+    /// # Panics
+    /// Panics outside a tokio runtime.
+    ///
+    /// # Examples
+    /// ```
+    /// # use mobula_actors::{ActorRef, Reply, protocol};
+    /// # use mobula_serve::{Http, Service};
+    /// # #[derive(serde::Serialize, serde::Deserialize)]
+    /// # enum CounterMsg { Add(i64, Reply<i64>) }
+    /// # protocol!(CounterMsg = "example.counter/1");
+    /// # fn routes(node: &mobula_node::Node, counter: ActorRef<CounterMsg>) -> Http {
+    /// Http::new().post("/add", &Service::of_actor(node, "counter", &counter), CounterMsg::Add)
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn of_actor(node: &Node, name: &str, actor: &ActorRef<M>) -> Self {
+        let balancer =
+            Balancer::new(name, Policy { concurrency: QUEUE_DEFAULT, ..Policy::default() });
+        balancer.pools[STABLE].set_replicas(vec![(actor.clone(), 0)]);
+        let pool = Arc::downgrade(&balancer.pools[STABLE]);
+        // Each interval reports the metrics, and tries again an actor that has refused a request.
+        Handle::current().spawn_boxed(async move {
+            while pool.upgrade().map(|pool| pool.measure()).is_some() {
+                tokio::time::sleep(SCALING_INTERVAL).await;
+            }
+        });
+        Self::of(node, balancer, None)
     }
 
     /// Returns a handle to the same service, whose requests and routes have these options.

@@ -138,7 +138,7 @@ pub(crate) struct Supervised {
     _tree: Tree,
 }
 
-fn engine() -> Engine {
+pub(super) fn engine() -> Engine {
     static ENGINE: OnceLock<Engine> = OnceLock::new();
     ENGINE.get_or_init(|| Engine::new(1, tokio::runtime::Handle::current())).clone()
 }

@@ -1,0 +1,96 @@
+//! The function `handle`, which calls the method of a message and answers.
+
+use proc_macro2::TokenStream;
+use quote::quote;
+
+use super::local;
+use crate::parse::{Actor, Answer, Method};
+
+pub(super) fn handle(actor: &Actor) -> TokenStream {
+    let (message, ctx) = (local("message"), local("ctx"));
+    let arms = actor.methods.iter().map(|method| {
+        let (cfgs, pattern, body) =
+            (&method.function.cfgs, method.with_fields(&actor.message()), arm(actor, method));
+        quote!(#(#cfgs)* #pattern => { #body })
+    });
+    let dispatch = quote!(match #message { #(#arms)* });
+    let body = match is_ready(actor) {
+        None => dispatch,
+        Some(is_ready) => quote! {
+            let mut #message = #message;
+            if !(#is_ready)(&#message) {
+                #ctx.stash(#message);
+                return ::core::result::Result::Ok(());
+            }
+            loop {
+                #dispatch?;
+                match #ctx.take_stashed(#is_ready) {
+                    ::core::option::Option::Some(next) => #message = next,
+                    ::core::option::Option::None => return ::core::result::Result::Ok(()),
+                }
+            }
+        },
+    };
+    quote! {
+        async fn handle(
+            &mut self,
+            #message: Self::Msg,
+            #ctx: &mut ::mobula::actors::Context<Self>,
+        ) -> ::core::result::Result<(), ::mobula::actors::Fault> {
+            #body
+        }
+    }
+}
+
+/// Returns the closure that checks the `#[when(..)]` of a message, if any method has one.
+fn is_ready(actor: &Actor) -> Option<TokenStream> {
+    let (ty, message) = (actor.message(), local("message"));
+    let arms = Vec::from_iter(actor.methods.iter().filter_map(|method| {
+        let (cfgs, pattern, condition) =
+            (&method.function.cfgs, method.with_fields(&ty), method.when.as_ref()?);
+        Some(quote!(#(#cfgs)* #pattern => #condition,))
+    }));
+    (!arms.is_empty()).then(|| {
+        quote!(|#message: &#ty| -> bool { match #message { #(#arms)* #[allow(unreachable_patterns)] _ => true } })
+    })
+}
+
+/// Returns statements that end with a `Result<(), Fault>`.
+fn arm(actor: &Actor, method: &Method) -> TokenStream {
+    let [ctx, reply, value, outcome] = ["ctx", "reply", "value", "outcome"].map(local);
+    let (function, call) = (&method.function, method.function.call(&quote!(self,)));
+    let name = format!("{}::{}", actor.name, function.name);
+    let check = quote! {
+        let #outcome = ::mobula::actors::expansion::Answer { value: &#value, reply: &#reply, method: #name }.check();
+    };
+    match &method.answer {
+        Answer::None | Answer::Reply(_) | Answer::Sender(_) => {
+            let checkpoint = method.stored.map(|_| quote!(#ctx.checkpoint_now();));
+            let finished = function.finished(&call);
+            quote!(#checkpoint #finished)
+        }
+        // After a fault the state may be half changed, so it is not stored.
+        Answer::Value(_) if method.stored.is_some() => quote! {
+            let #value = #call;
+            #check
+            if #outcome.is_ok() { #ctx.reply_when_stored(#reply, #value) } else { #reply.send(#value) }
+            #outcome
+        },
+        Answer::Value(_) => quote!(let #value = #call; #check #reply.send(#value); #outcome),
+        Answer::Future(_) => quote! {
+            let #value = #call;
+            ::mobula::actors::expansion::run_beside(#ctx, async move {
+                let #value = #value.await;
+                #check
+                #reply.send(#value);
+                #outcome
+            });
+            ::core::result::Result::Ok(())
+        },
+        Answer::Stream(_) => quote! {
+            let #value = ::mobula::actors::expansion::forward(#call, #reply);
+            ::mobula::actors::expansion::run_beside(#ctx, #value);
+            ::core::result::Result::Ok(())
+        },
+    }
+}

@@ -1,0 +1,65 @@
+//! The enum of messages.
+
+use proc_macro2::TokenStream;
+use quote::{quote, quote_spanned};
+use syn::spanned::Spanned;
+
+use crate::parse::{Actor, Method};
+
+pub(super) fn expand(actor: &Actor) -> TokenStream {
+    let (message, is_sent) = (actor.message(), actor.options.kind.is_some());
+    let doc = format!("The messages of `{}`, one for each of its methods.", actor.name);
+    let variants = actor.methods.iter().map(|method| variant(method, is_sent));
+    let names = actor.methods.iter().map(|method| {
+        let (cfgs, variant, name) =
+            (&method.function.cfgs, &method.variant, method.variant.to_string());
+        quote!(#(#cfgs)* Self::#variant { .. } => #name,)
+    });
+    let derive = is_sent.then(|| {
+        quote! {
+            #[derive(::mobula::actors::expansion::serde::Serialize, ::mobula::actors::expansion::serde::Deserialize)]
+            #[serde(crate = "::mobula::actors::expansion::serde")]
+        }
+    });
+    let protocol =
+        actor.options.protocol.as_ref().map(|name| quote!(::mobula::protocol!(#message = #name);));
+
+    quote! {
+        #[doc = #doc]
+        #derive
+        #[allow(dead_code, missing_docs, private_interfaces, unreachable_pub, clippy::large_enum_variant)]
+        pub enum #message {
+            #(#variants,)*
+        }
+
+        #protocol
+
+        // The arguments are left out, since they need not implement `Debug`.
+        impl ::core::fmt::Debug for #message {
+            #[allow(unreachable_code)]
+            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+                f.write_str(match *self { #(#names)* })
+            }
+        }
+
+
+    }
+}
+
+fn variant(method: &Method, is_sent: bool) -> TokenStream {
+    let Method { function, variant, docs, serde, .. } = method;
+    let cfgs = &function.cfgs;
+    let Some(reply) = method.reply_type() else {
+        // As a tuple, the variant is the function that timers, pipes and monitors take.
+        let types = Vec::from_iter(function.arguments().map(|argument| &argument.owned));
+        let fields = (!types.is_empty()).then(|| quote!((#(#types),*)));
+        let skip = is_sent.then(|| quote!(#[serde(skip)]));
+        return quote!(#(#cfgs)* #(#docs)* #skip #variant #fields);
+    };
+    let fields = function.arguments().map(|argument| {
+        let (serde, name, ty) = (&argument.serde, &argument.name, &argument.owned);
+        quote!(#(#serde)* #name: #ty)
+    });
+    let reply = quote_spanned!(reply.span()=> reply: #reply);
+    quote!(#(#cfgs)* #(#docs)* #(#serde)* #variant { #(#fields,)* #reply })
+}

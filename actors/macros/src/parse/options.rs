@@ -1,0 +1,63 @@
+//! The options in `#[mobula::actor(..)]`.
+
+use proc_macro2::TokenStream;
+use syn::meta::ParseNestedMeta;
+use syn::parse::Parser;
+use syn::{Error, LitStr, Member, Result};
+
+#[derive(Default)]
+pub(crate) struct Options {
+    pub(crate) kind: Option<LitStr>,
+    /// Present exactly if `kind` is.
+    pub(crate) protocol: Option<LitStr>,
+    pub(crate) state: State,
+}
+
+/// What a checkpoint has.
+#[derive(Default)]
+pub(crate) enum State {
+    /// The actor itself, if serde can write and read it.
+    #[default]
+    Whole,
+    Field(Member),
+    Nothing,
+}
+
+impl Options {
+    pub(super) fn parse(tokens: TokenStream, errors: &mut Vec<Error>) -> Self {
+        let mut options = Self::default();
+        errors.extend(syn::meta::parser(|option| options.set(&option)).parse2(tokens).err());
+        options.protocol = match (&options.kind, options.protocol.take()) {
+            (Some(kind), None) => Some(LitStr::new(&format!("{}/1", kind.value()), kind.span())),
+            (None, Some(protocol)) => {
+                errors.push(Error::new_spanned(
+                    protocol,
+                    "a protocol needs a `kind = \"..\"` beside it",
+                ));
+                None
+            }
+            (_, protocol) => protocol,
+        };
+        options
+    }
+
+    fn set(&mut self, option: &ParseNestedMeta<'_>) -> Result<()> {
+        let name = option.path.get_ident().map(ToString::to_string).unwrap_or_default();
+        let has_state = !matches!(self.state, State::Whole);
+        match name.as_str() {
+            "kind" if self.kind.is_none() => self.kind = Some(option.value()?.parse()?),
+            "protocol" if self.protocol.is_none() => self.protocol = Some(option.value()?.parse()?),
+            "state" if !has_state => self.state = State::Field(option.value()?.parse()?),
+            "no_checkpoints" if !has_state => self.state = State::Nothing,
+            "kind" | "protocol" | "state" | "no_checkpoints" => {
+                return Err(option.error("this contradicts an earlier option"));
+            }
+            _ => {
+                return Err(option.error(
+                    "the options are `kind = \"..\"`, `protocol = \"..\"`, `state = field` and `no_checkpoints`",
+                ));
+            }
+        }
+        Ok(())
+    }
+}
