@@ -13,30 +13,18 @@ use mobula::net::{Allowlist, Identity};
 use mobula::node::Member;
 use mobula::prelude::*;
 
-#[derive(Serialize, Deserialize)] // only to leave the node
-enum CounterMsg {
-    Add(i64),
-    Get(Reply<i64>),
-}
-protocol!(CounterMsg = "shop.counter/1"); // only to leave the node
-
+#[derive(Default, Serialize, Deserialize)]
 struct Counter(i64);
-kind!(Counter = "shop.counter"); // only to be started by another node
 
-impl Actor for Counter {
-    type Args = i64;
-    type Msg = CounterMsg;
-
-    async fn start(n: i64, _: &mut Context<Self>) -> Result<Self, Fault> {
-        Ok(Self(n))
+// An actor that stays on its node needs neither a kind nor serde.
+#[mobula::actor(kind = "shop.counter")]
+impl Counter {
+    pub fn add(&mut self, n: i64) {
+        self.0 += n;
     }
 
-    async fn handle(&mut self, msg: CounterMsg, _: &mut Context<Self>) -> Result<(), Fault> {
-        match msg {
-            CounterMsg::Add(n) => self.0 += n,
-            CounterMsg::Get(reply) => reply.send(self.0),
-        }
-        Ok(())
+    pub fn total(&self) -> i64 {
+        self.0
     }
 }
 
@@ -51,7 +39,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 async fn here() -> Result<(), Box<dyn Error>> {
     let node = Node::local();
-    let counter = node.spawn(Counter::spec(0)).await?;
+    let counter = node.spawn(Counter::default().into()).await?;
     writeln!(stdout(), "the counter {} runs on this node", counter.id())?;
     count(&counter).await?;
     node.stop().await;
@@ -72,7 +60,7 @@ async fn on_another_node() -> Result<(), Box<dyn Error>> {
     if !first.until(Duration::from_secs(10), |members| members.iter().any(hosts)).await {
         return Err("no node offered to host a counter within 10 s".into());
     }
-    let counter = first.spawn(Counter::spec(0).anywhere()).await?;
+    let counter = first.spawn(Spec::from(Counter::default()).anywhere()).await?;
     writeln!(stdout(), "the counter {} runs on the second node", counter.id())?;
     count(&counter).await?;
     second.stop().await;
@@ -81,12 +69,12 @@ async fn on_another_node() -> Result<(), Box<dyn Error>> {
 }
 
 /// All that a client does, wherever the counter is.
-async fn count(counter: &ActorRef<CounterMsg>) -> Result<(), Box<dyn Error>> {
-    counter.cast(CounterMsg::Add(5))?; // never waits: an error gives the message back
-    counter.send(CounterMsg::Add(5)).await?; // waits for room
-    let n = counter.call(CounterMsg::Get).await?; // a variant's constructor is the request
+async fn count(counter: &CounterRef) -> Result<(), Box<dyn Error>> {
+    counter.add(5).cast()?; // never waits: an error gives the message back
+    counter.add(5).send().await?; // waits for room
+    let n = counter.total().await?; // waits for the answer
     writeln!(stdout(), "cast 5, sent 5, called: {n}")?;
-    let n = counter.call(CounterMsg::Get).timeout(Duration::from_millis(500)).await?;
+    let n = counter.total().timeout(Duration::from_millis(500)).await?;
     writeln!(stdout(), "called with a deadline of 500 ms: {n}")?;
     if n == 10 { Ok(()) } else { Err(format!("expected 10, not {n}").into()) }
 }

@@ -62,6 +62,7 @@ nav:
       - start/concepts.md
       - start/choosing.md
       - start/from-ray.md
+      - start/from-actors.md
   - Guides:
       - Python:
           - Tasks in Python: guides/python/tasks.md
@@ -71,6 +72,7 @@ nav:
           - guides/python/with-rust.md
           - guides/python/inside-rust.md
       - Actors and tasks in Rust:
+          - guides/actors/methods.md
           - guides/actors/actors.md
           - guides/actors/supervision.md
           - guides/actors/testing.md
