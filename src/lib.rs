@@ -89,6 +89,7 @@
 //! | `data` | no | data pipelines and sentence embeddings |
 //! | `images`, `sql`, `s3` | no | pipelines with images, queries, and paths in S3 |
 //! | `serve` | no | actors as HTTP services |
+//! | `websockets` | no | the WebSockets of axum, for routes of your own |
 //! | `operate` | no | `Node::from_env`, the dashboard and the autoscaler |
 //! | `otlp`, `profiling` | no | traces across nodes; flame graphs of actors |
 //! | `cli` | no | the command `mobula` |

@@ -12,6 +12,7 @@ mod balance;
 mod calls;
 mod cluster;
 mod moves;
+mod overflow;
 mod watch;
 
 use std::any::Any;
@@ -25,9 +26,10 @@ use crate::cell::Cell;
 use crate::engine::Engine;
 use crate::error::NameError;
 pub use crate::group::balance::{Balance, ByKey, LeastLoaded, Members, RoundRobin};
-pub use crate::group::calls::CallAll;
+pub use crate::group::calls::{CallAll, SendAll};
 use crate::group::cluster::ClusterLink;
 pub use crate::group::cluster::{GroupBroadcast, GroupCarrier, GroupReplica};
+use crate::group::overflow::Overflow;
 pub use crate::group::watch::GroupChange;
 use crate::group::watch::Watcher;
 use crate::id::{ActorId, NodeId, PeerKey};
@@ -94,6 +96,7 @@ struct Shared<M> {
     /// Receives messages when there is no member.
     nowhere: Arc<Cell<M>>,
     state: RwLock<State<M>>,
+    overflow: Overflow<M>,
     /// For groups of the whole cluster.
     link: Option<ClusterLink<M>>,
 }
@@ -183,6 +186,7 @@ impl Engine {
             id,
             nowhere: Cell::ended(self.clone(), id),
             state: RwLock::new(State { members: Arc::default(), watchers: Vec::new() }),
+            overflow: Overflow::default(),
             link,
         });
         groups.insert(name.to_owned(), Box::new(Arc::downgrade(&shared)));

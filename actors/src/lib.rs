@@ -79,7 +79,7 @@ pub use error::{CallError, Lost, NameError, Rejected, SpawnError, Why};
 pub use exit::{Down, Exit, Fault};
 pub use group::{
     Balance, ByKey, CallAll, Group, GroupBroadcast, GroupCarrier, GroupChange, GroupError,
-    GroupReplica, LeastLoaded, Members, RoundRobin,
+    GroupReplica, LeastLoaded, Members, RoundRobin, SendAll,
 };
 /// The old names of these.
 #[doc(hidden)]

@@ -207,3 +207,33 @@ async fn beyond_eight_nodes_a_message_to_all_is_made_once_and_reaches_each_membe
         assert_eq!(notes(actor).await, (1..=number).collect::<Vec<u64>>());
     }
 }
+
+/// GO-1: the burst is far larger than the first credit for a member on another node.
+#[tokio::test]
+async fn a_burst_that_fits_into_the_mailbox_reaches_members_on_all_nodes_in_order() {
+    let nodes = cluster(2, |_, builder| builder).await;
+    let (groups, _all) = full(&nodes).await;
+    for number in 0..1_000 {
+        assert_eq!(groups[0].cast_all(|| Msg::Note(number)), []);
+    }
+    for number in 1_000..3_000 {
+        assert_eq!(groups[0].send_all(|| Msg::Note(number)).timeout(PATIENCE).await, []);
+    }
+    let answers = groups[0].call_all(Msg::Notes).timeout(PATIENCE).await;
+    let notes = Vec::from_iter(answers.into_iter().map(|(_, notes)| notes.unwrap()));
+    assert!(notes == vec![Vec::from_iter(0..3_000); 2]);
+}
+
+#[tokio::test]
+async fn send_all_names_the_member_that_has_no_room_in_time() {
+    let node = Node::local();
+    let gate = node.spawn(crate::puppet::Gate::spec(())).await.unwrap();
+    let stuck = node.spawn(Puppet::spec(Make::Plain).mailbox(1)).await.unwrap();
+    let (free, group) = (here(&node).await, pool(&node));
+    stuck.cast(Msg::Enter(gate)).unwrap();
+    stuck.send(Msg::Note(0)).timeout(PATIENCE).await.unwrap();
+    [&stuck, &free].into_iter().for_each(|member| group.join(member).unwrap());
+    let refused = group.send_all(|| Msg::Note(1)).timeout(std::time::Duration::from_millis(20));
+    assert_eq!(refused.await, [(stuck.id(), Why::Full)]);
+    assert_eq!(notes(&free).await, [1]);
+}

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::carrier::{Address, Carrier};
+use crate::dead_letters::DeadLetter;
 use crate::engine::Engine;
 use crate::error::{NameError, Why};
 use crate::group::watch::Watcher;
@@ -186,7 +187,10 @@ impl<M: Protocol> GroupReplica for Shared<M> {
         let me = Some(link.group_carrier.node());
         let refuses = |member: &&Member<M>| {
             let message = decode::<M>(&link.carrier, from, head, payloads.into());
-            !message.is_ok_and(|message| member.actor.cast(message).is_ok())
+            let cast = |message| self.overflow.cast(&self.engine, &member.actor, message);
+            let Err(why) = message.map_err(Why::Incompatible).and_then(cast) else { return false };
+            self.engine.report_dead_letter(DeadLetter::new(member.actor.id(), M::NAME, why, 1));
+            true
         };
         let members = self.members();
         members.iter().filter(|member| member.owner() == me).filter(refuses).count()

@@ -57,7 +57,9 @@ pub use http::openai::{
     ChatItem, ChatMessage, ChatRequest, EmbeddingRequest, Embeddings, FinishReason, FullChatRequest,
 };
 pub use http::upload::{Part, Upload};
-pub use mobula_http::{Endless, HttpError, Limits, ListenError, Listener, Metrics, Server, axum};
+pub use mobula_http::{
+    Closing, Endless, HttpError, Limits, ListenError, Listener, Metrics, Server, axum,
+};
 pub use service::{Service, ServiceBuilder};
 pub use serving::{ServiceTable, Serving};
 #[cfg(feature = "proxy")]

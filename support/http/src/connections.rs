@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::extract::Request;
+use axum::http::StatusCode;
 use axum::response::Response;
 use hyper::body::{Bytes, Incoming};
 use hyper::server::conn::http1;
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use crate::accept::SWEEP_INTERVAL;
@@ -25,6 +26,7 @@ use crate::endless::until_closing;
 use crate::front::Front;
 use crate::timeouts::Timed;
 use crate::tunnel::{self, Tunnel};
+use crate::upgrade::{self, CLOSING_GRACE};
 use crate::warnings;
 
 /// How long a request beyond the limit on connections waits for idle ones to be closed.
@@ -42,8 +44,8 @@ pub(crate) struct Connection {
     place: OnceLock<OwnedSemaphorePermit>,
     activity: Arc<Activity>,
     account: Arc<Account>,
-    /// Where the bytes go after a 101.
-    tunnel: Mutex<Option<DuplexStream>>,
+    /// Where the bytes go after a 101, and how long they still do once the listener closes.
+    tunnel: Mutex<Option<(DuplexStream, Duration)>>,
     closing: watch::Receiver<()>,
 }
 
@@ -125,16 +127,18 @@ impl Connection {
 
     async fn answer(
         &self,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
     ) -> Result<Response<WatchedBody>, Infallible> {
         self.activity.begin().await;
+        let upgraded = upgrade::offer(&mut request, &self.closing).await;
         let response = if self.place.get().is_some() || Box::pin(self.find_place()).await {
             self.front.answer(request, self.peer, &self.account).await
         } else {
             Box::pin(self.front.answer_beyond_limit(request)).await
         };
-        if let Some(tunnel) = Tunnel::take(&response) {
-            *self.tunnel.lock() = Some(tunnel);
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            let tunnel = Tunnel::take(&response).map(|tunnel| (tunnel, Duration::ZERO));
+            *self.tunnel.lock() = tunnel.or_else(|| Some((upgraded?, CLOSING_GRACE)));
         }
         let response = until_closing(response, &self.closing);
         Ok(response.map(|body| WatchedBody {
@@ -153,14 +157,18 @@ impl Connection {
         &self,
         stream: impl AsyncRead + AsyncWrite,
         buffered: &[u8],
-        tunnel: DuplexStream,
+        (tunnel, grace): (DuplexStream, Duration),
     ) {
         self.activity.begin().await;
+        let closed = async {
+            self.until_closing().await;
+            sleep(grace).await;
+        };
         tokio::select! {
             result = Box::pin(tunnel::relay(stream, buffered, tunnel)) => if let Err(error) = result {
                 tracing::debug!(target: "mobula::http", peer = %self.peer, %error, "tunnel failed");
             },
-            () = self.until_closing() => {}
+            () = closed => {}
         }
     }
 

@@ -41,6 +41,7 @@ mod tls;
 mod tokens;
 mod trace;
 mod tunnel;
+mod upgrade;
 mod warnings;
 
 /// The version of `axum` that the listener serves.
@@ -54,3 +55,4 @@ pub use metrics::Metrics;
 pub use server::{Server, ServerHandle, shutdown_signal};
 pub use sites::refuse_foreign_link;
 pub use tunnel::Tunnel;
+pub use upgrade::Closing;

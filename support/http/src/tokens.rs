@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
@@ -15,6 +15,7 @@ use crate::files::{Reloaded, read_bytes, read_text, refreshed};
 /// The failed reloads in a row that revoke the tokens of a file. Fewer are tolerated, because an
 /// editor may remove a file before it writes the new one.
 const FAILURES_MAX: u32 = 3;
+const BEARER: &str = "bearer";
 const RULE: &str = "a token consists of ASCII without spaces";
 
 /// Digests, so that the time of a comparison reveals nothing about a token.
@@ -44,6 +45,9 @@ impl Tokens {
         let message = match bearer(request).map(|token| blake3::hash(token.as_bytes())) {
             Some(digest) if self.contains(digest) => return Ok(()),
             Some(_) => "the token is not valid",
+            None if request.headers().contains_key(header::SEC_WEBSOCKET_KEY) => {
+                "send the header `Authorization: Bearer TOKEN`, or the protocols `bearer, TOKEN`"
+            }
             None => "send the header `Authorization: Bearer TOKEN`",
         };
         Err(HttpError::new(StatusCode::UNAUTHORIZED, message))
@@ -55,17 +59,45 @@ impl Tokens {
     }
 }
 
-pub(crate) async fn require(tokens: State<Arc<Tokens>>, request: Request, next: Next) -> Response {
-    match tokens.check(&request) {
-        Ok(()) => next.run(request).await,
-        Err(error) => error.into_response(),
+pub(crate) async fn require(
+    tokens: State<Arc<Tokens>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    if let Err(error) = tokens.check(&request) {
+        return error.into_response();
     }
+    let Some((_, others)) = among_protocols(&request) else { return next.run(request).await };
+    match HeaderValue::from_str(&others.join(", ")).ok().filter(|others| !others.is_empty()) {
+        Some(others) => request.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, others),
+        None => request.headers_mut().remove(header::SEC_WEBSOCKET_PROTOCOL),
+    };
+    let mut response = next.run(request).await;
+    // A browser gives up unless one of its protocols is chosen.
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        let chosen = response.headers_mut().entry(header::SEC_WEBSOCKET_PROTOCOL);
+        chosen.or_insert(HeaderValue::from_static(BEARER));
+    }
+    response
 }
 
 fn bearer<B>(request: &Request<B>) -> Option<&str> {
-    let value = request.headers().get(header::AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, token) = value.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+    let Some(value) = request.headers().get(header::AUTHORIZATION) else {
+        return among_protocols(request).map(|(token, _)| token);
+    };
+    let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case(BEARER).then(|| token.trim())
+}
+
+/// A page cannot set the headers of a WebSocket, so it offers the protocols `bearer` and then its token.
+/// Returns the token and the other protocols.
+fn among_protocols<B>(request: &Request<B>) -> Option<(&str, Vec<&str>)> {
+    let offered = request.headers().get(header::SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?;
+    let mut protocols: Vec<&str> = offered.split(',').map(str::trim).collect();
+    let place = protocols.iter().position(|protocol| *protocol == BEARER)?;
+    let token = *protocols.get(place + 1)?;
+    protocols.drain(place..=place + 1);
+    Some((token, protocols))
 }
 
 /// Reads a file that must be flawless now, and follows its changes.

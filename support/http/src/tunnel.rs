@@ -3,16 +3,15 @@
 use std::io;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use axum::response::Response;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, DuplexStream, copy, split};
 
 /// What a tunnel holds in each direction before its writer waits.
-const BUFFER_BYTES: usize = 64 << 10;
+pub(crate) const BUFFER_BYTES: usize = 64 << 10;
 
 /// The extension of a 101 response that joins its connection to a stream of raw bytes, as a
-/// WebSocket needs.
+/// proxy needs. The WebSockets of axum work without it.
 ///
 /// The request must have the header `Upgrade`. After the head of the response, the listener copies
 /// bytes both ways until either side ends or the listener closes. Until then the connection counts
@@ -45,9 +44,6 @@ impl Tunnel {
 
     /// Takes the listener's end out of a response that switches protocols.
     pub(crate) fn take(response: &Response) -> Option<DuplexStream> {
-        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return None;
-        }
         response.extensions().get::<Self>()?.0.lock().take()
     }
 }

@@ -82,7 +82,7 @@ async fn a_code_protocol_is_not_passed_along_the_tree_of_a_large_group() {
     let plain = limited.group::<Message<PLAIN>>("plain").unwrap();
     eventually(async || (code.members().len(), plain.members().len()) == (9, 9)).await;
     assert_eq!(code.cast_all(|| Message::Note), [], "the tree was not used");
-    plain.cast_all(|| Message::Note);
+    assert_eq!(plain.cast_all(|| Message::Note), []);
     for (code, plain) in receivers {
         eventually(async || plain.call(Message::Notes).await == Ok(1)).await;
         assert_eq!(code.call(Message::Notes).timeout(PATIENCE).await, Ok(0));

@@ -6,6 +6,7 @@ mod crowds;
 #[cfg(unix)]
 mod process;
 mod routing;
+mod websockets;
 
 use std::fs;
 use std::net::SocketAddr;
