@@ -56,7 +56,7 @@ data_tools() {
     [[ -x $target/venv/bin/pip ]] || python3 -m venv "$target/venv"
     # Hundreds of processes import these two, and may be told not to write bytecode themselves.
     pip_install --compile numpy pyarrow
-    pip_install 'confluent-kafka[avro]' flask flask-cors kubernetes-validate 'moto[s3]' onnxruntime playwright
+    pip_install 'confluent-kafka[avro]' flask flask-cors kubernetes-validate 'moto[s3]' onnxruntime playwright websockets
     if [[ ${CI-} == true ]]; then
         export MOBULA_TEST_MODEL=all-MiniLM-L6-v2
     fi
@@ -210,6 +210,7 @@ operating() {
     features/operate/tests/ssh.sh "$fixture"
     PATH=$target/venv/bin:$PATH features/operate/tests/formats.sh "$fixture"
     "$target/venv/bin/python" features/operate/tests/browser.py "$fixture"
+    "$target/venv/bin/python" tests/chat_room.py "$target"/debug/{mobula,examples/chat_room}
 }
 
 # Examples of tasks and streams, with the wheel that the tests have installed.

@@ -61,6 +61,10 @@
     feature = "net",
     doc = "| add messages, status and metrics to every node | [`extension`] |"
 )]
+#![cfg_attr(
+    feature = "net",
+    doc = "| publish to many subscribers, and see who is present | [`topics`] |"
+)]
 //! | share bytes too large for a message | [`Node::put`], [`store`] |
 #![cfg_attr(
     feature = "process",
@@ -131,7 +135,7 @@ pub use mobula_node as node;
 pub use mobula_node::Node;
 #[cfg(feature = "net")]
 #[doc(inline)]
-pub use mobula_node::{check, testing};
+pub use mobula_node::{check, testing, topics};
 #[cfg(feature = "operate")]
 pub use mobula_operate as operate;
 #[cfg(feature = "device")]
@@ -274,6 +278,9 @@ mod manual {
     #[cfg(feature = "keyed")]
     #[doc = include_str!("../docs/guides/actors/keyed.md")]
     struct Keyed;
+    #[cfg(all(feature = "keyed", feature = "websockets"))]
+    #[doc = include_str!("../docs/guides/actors/topics.md")]
+    struct Topics;
     #[cfg(feature = "crash-test")]
     #[doc = include_str!("../docs/guides/durable/rust.md")]
     struct Durable;
@@ -346,4 +353,6 @@ pub mod prelude {
     pub use crate::streams::{StreamsBuilder as _, StreamsNode as _};
     #[cfg(feature = "tasks")]
     pub use crate::tasks::{InteropNode as _, TasksBuilder as _, TasksNode as _};
+    #[cfg(feature = "net")]
+    pub use crate::topics::{Slow, Topic};
 }

@@ -39,7 +39,7 @@ macro_rules! modules {
 mod quick {
     modules! {
         test_actor test_actors test_backend test_cluster test_executor test_pack test_programs
-        test_segments test_supervised test_tasks test_wire
+        test_segments test_supervised test_tasks test_topics test_wire
     }
 
     #[cfg(all(feature = "mdns", feature = "relay"))]

@@ -10,6 +10,7 @@ pub(crate) mod receipts;
 pub(crate) mod relations;
 mod stand_in;
 pub(crate) mod timer;
+mod topics;
 
 use std::any::Any;
 use std::collections::HashMap;

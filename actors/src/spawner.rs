@@ -108,6 +108,12 @@ pub trait Watch: Send + Sync + 'static {
     fn checkpoint_bytes_max(&self) -> usize {
         crate::limits::CHECKPOINT_BYTES_MAX
     }
+
+    /// Returns what subscribes to topics in place of the child, such as its key.
+    #[doc(hidden)]
+    fn subscriber(&self) -> Option<Box<dyn std::any::Any + Send>> {
+        None
+    }
 }
 
 /// Returns whether a lease is still valid. Internal: no promise of stability.

@@ -75,6 +75,7 @@ nav:
           - guides/actors/supervision.md
           - guides/actors/testing.md
           - guides/actors/keyed.md
+          - guides/actors/topics.md
           - guides/actors/tasks.md
           - guides/actors/objects.md
           - guides/actors/processes.md

@@ -4,11 +4,14 @@ from ._actors.actors import ActorClass, ActorHandle
 from ._actors.groups import Group, each
 from ._actors.keyed import KeyedHandle
 from ._actors.monitors import Down, monitor
+from ._actors.presence import Attendance, Presence, PresenceChange, Present
 from ._actors.resident import exit_actor
 from ._actors.specs import ActorSpec
 from ._actors.state import stored
 from ._actors.supervisors import Supervisor, kill, lookup, supervise
 from ._actors.timers import Timer, after, every
+from ._actors.topic_requests import Missed
+from ._actors.topics import Subscription, Topic, topic
 from ._runtime.driver import dashboard_url, init, is_initialized, shutdown, status
 from ._runtime.env import Env
 from ._runtime.errors import (
@@ -21,6 +24,7 @@ from ._runtime.errors import (
     SerializationError,
     TaskCancelledError,
     TaskError,
+    TopicError,
     UnschedulableError,
     VersionError,
     WorkerCrashedError,
@@ -38,6 +42,7 @@ __all__ = [
     "ActorHandle",
     "ActorSpec",
     "Asha",
+    "Attendance",
     "Down",
     "Env",
     "EnvError",
@@ -45,18 +50,25 @@ __all__ = [
     "GetTimeoutError",
     "Group",
     "KeyedHandle",
+    "Missed",
     "MobulaError",
     "ObjectLostError",
     "ObjectRef",
     "ObjectStoreError",
+    "Presence",
+    "PresenceChange",
+    "Present",
     "RemoteFunction",
     "Reservation",
     "SerializationError",
     "Stream",
+    "Subscription",
     "Supervisor",
     "TaskCancelledError",
     "TaskError",
     "Timer",
+    "Topic",
+    "TopicError",
     "UnschedulableError",
     "VersionError",
     "WorkerCrashedError",
@@ -83,6 +95,7 @@ __all__ = [
     "supervise",
     "sweep",
     "task",
+    "topic",
     "uniform",
     "wait",
 ]

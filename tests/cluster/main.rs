@@ -57,6 +57,7 @@ mod sharers;
 mod singletons;
 mod strangers;
 mod support;
+mod topics;
 mod trees;
 mod versions;
 mod waiting;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Source, crate_paths};
 
 /// The modules of `cluster/node/src`, each built on those before it.
-const ORDER: [&str; 27] = [
+const ORDER: [&str; 28] = [
     "error",
     "programs",
     "access",
@@ -15,6 +15,7 @@ const ORDER: [&str; 27] = [
     "monitors",
     "names",
     "groups",
+    "topics",
     "objects",
     "hosting",
     "placing",

@@ -49,6 +49,38 @@ pub fn digests(stored: &[u8]) -> (u64, u64) {
     names(stored).and_then(|named| named::digests(named).ok()).unwrap_or_else(|| (raw(), raw()))
 }
 
+/// Appends a value with its names to `bytes`, without a header. It can have references and payloads.
+///
+/// # Errors
+/// Returns the reason if it cannot be written.
+pub fn write_value<T: Wire>(engine: &Engine, value: &T, bytes: Vec<u8>) -> Result<Vec<u8>, String> {
+    write_erased(engine, &value, bytes)
+}
+
+/// Reads what [`write_value`] has appended.
+///
+/// # Errors
+/// Returns the type and the field that do not fit.
+pub fn read_value<T: Wire>(engine: &Engine, named: &[u8]) -> Result<T, String> {
+    let mut value = None;
+    let error = read_erased(engine, Place::cold(&mut value), named).err();
+    value.ok_or_else(|| error.unwrap_or_default())
+}
+
+fn write_erased(
+    engine: &Engine,
+    value: &dyn Encode,
+    mut bytes: Vec<u8>,
+) -> Result<Vec<u8>, String> {
+    let (written, _) = in_storing_context(&carrier(engine), || named::write(value, &mut bytes));
+    written.map(|()| bytes).map_err(|why| why.to_string())
+}
+
+fn read_erased(engine: &Engine, place: Place<'_>, named: &[u8]) -> Result<(), String> {
+    let carrier = carrier(engine);
+    in_stored_context(&carrier, || place.read_named(&carrier, named))
+}
+
 pub(crate) fn encode_args<T: Wire>(carrier: &Arc<dyn Carrier>, args: &T) -> Result<Outgoing, Why> {
     write_args(carrier, &args, Analysis::of::<T>)
 }

@@ -29,6 +29,7 @@ use crate::observe::status::StatusQuery;
 use crate::placing::queue::WaitingDemand;
 use crate::routing::Routing;
 use crate::routing::protocol::RoutingMsg;
+use crate::topics::Topics;
 use crate::trees::Trees;
 use crate::trees::protocol::TreeMsg;
 use mobula_resources::store::Store;
@@ -42,6 +43,7 @@ pub(crate) struct Cluster {
     pub(crate) monitors: Arc<Monitors>,
     pub(crate) names: Arc<Names>,
     pub(crate) groups: Arc<Groups>,
+    pub(crate) topics: Arc<Topics>,
     pub(crate) lists: Arc<KindLists>,
     pub(crate) objects: Arc<Objects>,
     pub(crate) hosting: Arc<Hosting>,
@@ -72,11 +74,13 @@ impl Cluster {
         let peers = Arc::new(Peers::new(id, engine, system, membership, changes.clone()));
         let routing = Routing::new(peers.clone(), changes, message_bytes_max);
         let hosting = Hosting::new(routing.clone(), offer);
+        let groups = Groups::new(routing.clone());
         let cluster = Self {
             revocations: Arc::new(RevocationSync::new(peers.clone())),
             monitors: Monitors::new(routing.clone()),
             names: Names::new(peers.clone()),
-            groups: Groups::new(routing.clone()),
+            topics: Topics::in_cluster(groups.clone(), message_bytes_max),
+            groups,
             lists: KindLists::new(peers.clone(), list),
             objects: Objects::new(peers.clone(), store, shared_memory),
             trees: Trees::new(routing.clone(), hosting.clone()),
@@ -95,6 +99,7 @@ impl Cluster {
         self.routing.watch_with(Arc::downgrade(&self.monitors));
         self.routing.host_with(Arc::downgrade(&self.hosting) as Weak<_>);
         self.hosting.groups.get_or_init(|| Arc::downgrade(&self.groups));
+        self.hosting.topics.get_or_init(|| Arc::downgrade(&self.topics));
         self.hosting.leave_orphans_to(Arc::downgrade(&self.trees));
         self.peers.serve(Arc::downgrade(&self.routing) as Weak<_>, self.listeners());
     }
@@ -135,6 +140,7 @@ impl Cluster {
         self.peers.receive::<ObjectMsg>(&self.objects)?;
         self.peers.receive::<RevocationMsg>(&self.revocations)?;
         self.peers.receive::<StatusQuery>(self)?;
+        self.topics.receive()?;
         self.extensions.receive(&self.peers)
     }
 }

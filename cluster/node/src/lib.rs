@@ -13,6 +13,7 @@
 //!        ├─ trees       supervision trees that outlive their node
 //!        ├─ names       names that are valid in the whole cluster
 //!        ├─ groups      groups with members on many nodes
+//!        ├─ topics      messages for any number of subscribers, and who is present
 //!        ├─ objects     which nodes hold which objects, and transfers between them
 //!        ├─ observe     answers to status queries, and the peers that send them
 //!        └─ extension   the parts that features and applications add to the node
@@ -78,6 +79,8 @@ mod running;
 mod stopping;
 #[cfg(feature = "net")]
 pub mod testing;
+#[cfg(feature = "net")]
+pub mod topics;
 #[cfg(feature = "net")]
 mod trees;
 
@@ -176,6 +179,10 @@ pub mod limits {
     pub use crate::routing::routes::ROUTES_MAX;
     pub use crate::routing::shapes::{NAME_BYTES_MAX, PROTOCOLS_MAX, SHAPES_BYTES_MAX};
     pub use crate::routing::successors::SUCCESSION_TIMEOUT;
+    pub use crate::topics::limits::{
+        PRESENCE_ENTRIES_MAX, PRESENCE_ENTRY_BYTES_MAX, TOPIC_BACKLOG_BYTES_MAX, TOPIC_BACKLOG_MAX,
+        TOPIC_MESSAGE_BYTES_MAX, TOPIC_MOVE_TIMEOUT, TOPIC_NAME_BYTES_MAX,
+    };
     pub use crate::trees::councils::{COUNCIL_BYTES_MAX, COUNCILS_MAX};
     pub use crate::trees::handle::TREE_REQUEST_TIMEOUT;
     pub use crate::trees::lines::TREE_LINES_MAX;
@@ -198,6 +205,8 @@ struct Inner {
     store: Store,
     #[cfg(feature = "net")]
     cluster: Option<running::Clustered>,
+    #[cfg(feature = "net")]
+    topics: Arc<topics::Topics>,
     runtime: Mutex<System>,
     #[cfg(feature = "net")]
     lifecycle: lifecycle::Lifecycle,
@@ -231,6 +240,8 @@ impl Node {
         store.serve(&engine);
         Self(Arc::new(Inner {
             spawner: Arc::new(engine.clone()),
+            #[cfg(feature = "net")]
+            topics: topics::Topics::local(engine.clone(), system.clone()),
             store,
             engine,
             system,
@@ -403,6 +414,8 @@ impl Drop for System {
 
 impl Inner {
     fn end(&self) {
+        #[cfg(feature = "net")]
+        self.topics.close();
         let mut runtime = self.runtime.lock();
         drop(std::mem::replace(&mut *runtime, System(None)));
     }

@@ -57,6 +57,7 @@ pub(crate) fn assemble(
         engine,
         system,
         trees: cluster.trees.started.clone(),
+        topics: cluster.topics.clone(),
         cluster: Some(Clustered { cluster, placer, tasks }),
         runtime: Mutex::new(runtime),
         lifecycle: Default::default(),

@@ -13,6 +13,8 @@ impl Node {
         Box::pin(async move {
             let engine = &self.0.engine;
             // The actors may need the extensions and each other, so nothing has been stopped yet.
+            #[cfg(feature = "net")]
+            finish_by(deadline, self.0.topics.delivered()).await;
             finish_by(deadline, engine.flush()).await;
             #[cfg(feature = "net")]
             if let Some(clustered) = &self.0.cluster {
@@ -41,6 +43,8 @@ impl Node {
                     "the time of a shutdown is up before all actors have finished: give it more time"
                 );
             }
+            #[cfg(feature = "net")]
+            self.0.topics.flush().await;
             engine.stop();
             #[cfg(feature = "net")]
             if let Some(clustered) = &self.0.cluster {

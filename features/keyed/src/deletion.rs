@@ -10,8 +10,10 @@ use crate::protocol::{Deletion, Entry, Request};
 use crate::service::{Keyed, label};
 use crate::sharding::{Directory, shard_of};
 use crate::shards::Shards;
+use crate::subscriptions::Subscribers;
 
-/// Deletes the checkpoint of a key, and returns whether it had one. The next message starts a new actor.
+/// Deletes the checkpoint of a key, and returns whether it had one. Its subscriptions end, and the next message
+/// starts a new actor.
 ///
 /// This is for a key whose actor cannot start, for example because it cannot read its state. An actor that
 /// runs deletes its own state with `ctx.stop()`.
@@ -75,6 +77,12 @@ impl<A: Kind> Shards<A> {
                 let stored = Box::new(move || reply.send(Deletion::Done { had_state: true }));
                 replica.write(key, Entry { version, state: None }, stored);
                 self.replicas.changed.notify_one();
+                drop(replica);
+                self.unsubscribe_all(key);
+            }
+            Err(answer @ Deletion::Done { .. }) => {
+                self.unsubscribe_all(key);
+                reply.send(answer);
             }
             Err(answer) => reply.send(answer),
         }

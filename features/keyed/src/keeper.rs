@@ -1,5 +1,6 @@
 //! Takes the place of a supervisor: keeps the checkpoints of one key and learns of its ends.
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -7,6 +8,7 @@ use bytes::Bytes;
 use mobula_actors::spawner::{Notice, Watch};
 use mobula_actors::{Control, Exit, Fault};
 use mobula_node::keys::hash_of;
+use mobula_node::topics::internals::SubscribedKey;
 use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
 use tokio::sync::Notify;
@@ -16,6 +18,7 @@ use crate::protocol::{Entry, Version};
 use crate::replica::{Acknowledge, Replica};
 use crate::sharding::Shard;
 use crate::shards::Replicas;
+use crate::subscriptions::Subscribers;
 
 pub(crate) struct Keeper {
     replicas: Arc<Replicas>,
@@ -67,6 +70,10 @@ impl Keeper {
     pub(crate) fn give_up(&self) {
         let waiting = std::mem::take(&mut self.writes.lock().waiting);
         drop(waiting);
+    }
+
+    fn subscribers(&self) -> Option<Arc<dyn Subscribers>> {
+        self.replicas.subscribers.get()?.upgrade()
     }
 
     fn owns(&self, replica: &Replica) -> bool {
@@ -121,6 +128,9 @@ impl Watch for Keeper {
             }
             Notice::Checkpoint { state, stored, .. } => self.write(Some(state), stored),
             Notice::Ended { exit, .. } => {
+                if let Some(subscribers) = self.subscribers().filter(|_| exit == Exit::Normal) {
+                    subscribers.unsubscribe_all(&self.key);
+                }
                 if exit == Exit::Normal && (self.checkpoint().is_some() || !self.is_owner()) {
                     self.write(None, Box::new(|| ()));
                 } else if exit.is_abnormal() && exit != Exit::Killed {
@@ -134,6 +144,10 @@ impl Watch for Keeper {
 
     fn checkpoint_bytes_max(&self) -> usize {
         STATE_BYTES_MAX
+    }
+
+    fn subscriber(&self) -> Option<Box<dyn Any + Send>> {
+        Some(Box::new(SubscribedKey { host: self.subscribers()?, key: self.key.as_str().into() }))
     }
 }
 

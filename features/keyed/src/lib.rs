@@ -20,6 +20,7 @@ mod service;
 #[doc(hidden)]
 pub mod sharding;
 mod shards;
+mod subscriptions;
 mod takeover;
 
 pub use deletion::delete;

@@ -112,13 +112,13 @@ impl<A: Kind> Keyed<A> {
             let replica = shards.replicas.get(shard);
             status.running += replica.running;
             if let Some(held) = &replica.ownership {
-                status.keys += replica.entries.len();
+                status.keys += replica.keys_count();
                 settled &= view.owner(shard) == Some(shards.me)
                     && held.backup == view.backup(shard, shards.me)
                     && held.progress == Progress::Done
                     && held.awaited.is_empty();
             } else {
-                status.copies += replica.entries.len();
+                status.copies += replica.keys_count();
             }
             status.unsettled_shards += usize::from(!settled);
         }
@@ -126,7 +126,8 @@ impl<A: Kind> Keyed<A> {
     }
 
     /// Waits until all keys have moved away. The last host handles their waiting messages instead.
-    async fn emptied(&self, directory: &Directory) {
+    async fn emptied(&self, shards: &Shards<A>) {
+        let is_empty = |shard| shards.replicas.get(shard).entries.is_empty();
         loop {
             tokio::time::sleep(VIEW_INTERVAL).await;
             let share = self.share();
@@ -134,10 +135,11 @@ impl<A: Kind> Keyed<A> {
                 return;
             }
             if share.hosts > 0
-                && share.keys + share.copies + share.unsettled_shards == 0
+                && share.unsettled_shards == 0
+                && (0..=Shard::MAX).all(is_empty)
                 && self.activations.count() == 0
             {
-                directory.send_away().await;
+                shards.directory.send_away().await;
                 return self.activations.drained().await;
             }
         }
@@ -166,6 +168,7 @@ impl<A: Kind<Args = String>> Extension for Keyed<A> {
             hurries: false.into(),
             service: Node::extension_on::<Self>,
         });
+        replicas.subscribers.get_or_init(|| Arc::downgrade(&shards) as _);
         let (copies, activations) = (replicas.clone(), Arc::downgrade(&self.activations));
         shards.directory.has_strays.get_or_init(|| {
             Box::new(move |shard| {
@@ -214,7 +217,7 @@ impl<A: Kind<Args = String>> Extension for Keyed<A> {
 
     async fn drain(&self, timeout: Duration) {
         let Some(shards) = self.shards.get() else { return };
-        let mut emptied = pin!(self.emptied(&shards.directory));
+        let mut emptied = pin!(self.emptied(shards));
         if tokio::time::timeout(time_for_pipes(timeout), &mut emptied).await.is_ok() {
             return;
         }

@@ -1,7 +1,7 @@
 //! The shards of one kind on this node, and its answers to the other hosts.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use crate::protocol::{KeyedMsg, PAGE_BYTES, Request, Update};
 use crate::replica::Replica;
 use crate::sharding::{Activations, Directory, Shard};
+use crate::subscriptions::Subscribers;
 
 /// How often a handover checks whether actors have finished.
 pub(crate) const HANDOVER_POLL: Duration = Duration::from_millis(2);
@@ -24,6 +25,7 @@ pub(crate) struct Replicas {
     pub(crate) changed: Notify,
     /// Keys may have begun to be awaited.
     pub(crate) awaits: Notify,
+    pub(crate) subscribers: OnceLock<Weak<dyn Subscribers>>,
 }
 
 impl Default for Replicas {
@@ -32,6 +34,7 @@ impl Default for Replicas {
             shards: (0..=Shard::MAX).map(|_| Mutex::default()).collect(),
             changed: Notify::new(),
             awaits: Notify::new(),
+            subscribers: OnceLock::new(),
         }
     }
 }

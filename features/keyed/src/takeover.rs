@@ -44,7 +44,7 @@ impl<A: Kind> Shards<A> {
             .is_some_and(|held| view.hosts.iter().all(|host| held.consulted.contains(host)))
     }
 
-    async fn take_over(&self, shards: &[Shard], view: &View) -> Option<()> {
+    async fn take_over(self: &Arc<Self>, shards: &[Shard], view: &View) -> Option<()> {
         let others = || view.hosts.iter().copied().filter(|host| *host != self.me);
         let released =
             join_all(others().map(|host| self.ask_to_hand_over(host, shards, view))).await;
@@ -60,6 +60,7 @@ impl<A: Kind> Shards<A> {
         merged.into_iter().collect::<Option<()>>()?;
         leavers.push((self.me, self.activations.leavers(shards)));
         shards.iter().for_each(|shard| self.begin_serving(*shard, term, view, &leavers));
+        shards.iter().for_each(|shard| self.start_subscribers(*shard));
         self.replicas.changed.notify_one();
         self.replicas.awaits.notify_one();
         Some(())

@@ -58,6 +58,8 @@ class Resident:
         self.is_restarted = False
         #: The timers that its constructor has set.
         self.first_timers: list[Any] = []
+        #: Its subscriptions by the names of their topics.
+        self.subscriptions: dict[str, Any] = {}
         self.unsaved_calls = 0
         self.is_save_due = False
         self.next_save = 0.0
@@ -89,7 +91,7 @@ class Resident:
                 self._ended(number, function)
 
     def tell(self, name: str, function: Callable[[], Any], target: Callable[..., Any]) -> None:
-        """Queues a function of a timer or a monitor, which calls the user's `target`."""
+        """Queues a function of a timer, a monitor or a topic, which calls the user's `target`."""
         if state.is_stored(target):
             function = partial(function)
             state.mark_stored(function)

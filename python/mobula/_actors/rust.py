@@ -83,7 +83,7 @@ class RustMethod:
 
         Raises `TypeError` if the arguments are not its fields, or have no form in a message.
         """
-        message = _encode(self._message(args, kwargs))
+        message = encode(self._message(args, kwargs))
         session, name = self._actor.session, self._submitter.name
         plan, result = self._submitter.plan(session), Handle(session)
         result.name, result.callee = name, self._actor.number
@@ -191,7 +191,7 @@ class Incoming:
 
     def _returned(self, result: Any) -> Encoded:
         try:
-            return Encoded(ANSWER + _encode(result if self.is_call else None))
+            return Encoded(ANSWER + encode(result if self.is_call else None))
         except CallError as error:
             return _failed(Unknown(str(error)))
 
@@ -216,10 +216,10 @@ def _restore(index: int, name: str, variants: dict[str, Variant]) -> RustHandle:
 
 
 def _failed(error: CallError) -> Encoded:
-    return Encoded(FAILURE + _encode(body_of(error)))
+    return Encoded(FAILURE + encode(body_of(error)))
 
 
-def _encode(value: Any) -> bytes:
+def encode(value: Any) -> bytes:
     out = bytearray()
     try:
         _write(value, out)
@@ -229,7 +229,7 @@ def _encode(value: Any) -> bytes:
 
 
 def _decode(data: bytes) -> Any:
-    return _read(data, 0)[0]
+    return read(data, 0)[0]
 
 
 def _plain(value: Any) -> Any:
@@ -244,4 +244,4 @@ def _extension(kind: int, _: bytes) -> Reply:
     return Reply(spent, spent)
 
 
-_read, _write = reader(_extension, arrays.read), writer(_plain)
+read, _write = reader(_extension, arrays.read), writer(_plain)

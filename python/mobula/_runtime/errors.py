@@ -43,6 +43,10 @@ class EnvError(MobulaError):
     """An environment cannot be packed or installed. The message has the output of `uv`."""
 
 
+class TopicError(MobulaError):
+    """A message was not published, a subscription was refused, or a subscriber has missed messages."""
+
+
 class GetTimeoutError(MobulaError, TimeoutError):
     """A result did not arrive in time. Its task keeps running."""
 

@@ -16,7 +16,7 @@ from typing import Callable, Union
 
 from .._platform import IS_PORTABLE, NO_SIGNAL
 
-VERSION = 4
+VERSION = 5
 # Larger data becomes an object in shared memory.
 INLINE_BYTES_MAX = 64 << 10
 SPLICE_BYTES_MIN = 4 << 20
@@ -45,7 +45,7 @@ class Request:
     HELLO, PLAN, PUT, SUBMIT, SPAWN, CALL, RELEASE, CANCEL, WATCH = range(9)
     FETCH, NAME, LOOKUP, STATUS, OUTPUT, RESULT, RAISED, RETURNED, WAITING = range(9, 18)
     FAILURE, ENVIRONMENT, FEATURE, ASK, BEGAN, STATE, KEY_STATE, LEFT, EXIT = range(18, 27)
-    ATTACH, KILL_DETACHED, CRASH, KEYS, MONITOR, PART = range(27, 33)
+    ATTACH, KILL_DETACHED, CRASH, KEYS, MONITOR, PART, TOPIC = range(27, 34)
 
 
 class Notice:

@@ -18,7 +18,7 @@ use mobula::testing::eventually;
 const PATIENCE: Duration = Duration::from_secs(110);
 
 /// Waits until these nodes share the keys of `A`, and each key has its copy.
-async fn keys_settle<A: Kind<Args = String>>(hosts: &[Node]) {
+pub async fn keys_settle<A: Kind<Args = String>>(hosts: &[Node]) {
     let is_settled = |node: &Node| {
         node.keyed_status::<A>()
             .is_some_and(|it| it.hosts == hosts.len() && it.unsettled_shards == 0)

@@ -250,11 +250,12 @@ impl Node {
         self.id() == Some(peer) || link.is_some_and(|link| link.may_start(kind, || [0; 5]).is_ok())
     }
 
-    /// Returns the [tables](Extension::tables) of all extensions on this node, and that of its dead
-    /// letters if it has any.
+    /// Returns the [tables](Extension::tables) of all extensions on this node, and those of its topics
+    /// and its dead letters if it has any.
     pub async fn extension_tables(&self) -> Vec<StatusTable> {
         let Some(cluster) = self.cluster() else { return Vec::new() };
         let mut tables = cluster.extensions.tables().await;
+        tables.extend(crate::observe::topics::table(&cluster.topics));
         tables.extend(crate::observe::table::dead_letters(&self.0.engine));
         tables
     }

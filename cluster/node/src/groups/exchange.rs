@@ -11,6 +11,7 @@
 //!   announces.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use mobula_actors::{
 };
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OnceCell, oneshot, watch};
 
 use crate::access::code::is_code_protocol;
 use crate::groups::protocol::GroupMsg;
@@ -50,6 +51,9 @@ pub(crate) struct GroupExchange {
     /// Other nodes must be notified that members have joined or left here.
     changed: Notify,
     heard: Mutex<Heard>,
+    /// Both count the changes to the members of other nodes, once the replicas have them.
+    version: AtomicU64,
+    changes: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -57,6 +61,8 @@ struct Heard {
     known: HashMap<NodeId, Known>,
     /// The nodes that are being asked, and whether they must be asked again.
     asking: HashMap<NodeId, bool>,
+    /// Who waits for the complete answer to the next request to a node.
+    waiting: HashMap<NodeId, Vec<oneshot::Sender<()>>>,
     replicas: HashMap<String, Weak<dyn GroupReplica>>,
 }
 
@@ -75,7 +81,7 @@ pub(crate) struct GroupMessage {
 /// Exchanges the members of groups with other nodes, and distributes messages to them.
 pub(crate) struct Groups {
     me: Weak<Self>,
-    pub(super) peers: Arc<Peers>,
+    pub(crate) peers: Arc<Peers>,
     routing: Arc<Routing>,
     exchange: GroupExchange,
     /// In a large cluster, the nodes with which members are exchanged.
@@ -83,6 +89,8 @@ pub(crate) struct Groups {
     pub(super) rendezvous: Mutex<Rendezvous>,
     /// The groups that this node uses, or the nodes at which it must register, may have changed.
     pub(super) uses_changed: Notify,
+    /// The nodes that this one has learned of from its seeds.
+    pub(super) first_members: OnceCell<BTreeSet<NodeId>>,
 }
 
 impl Groups {
@@ -95,6 +103,7 @@ impl Groups {
             partners: Mutex::default(),
             rendezvous: Mutex::default(),
             uses_changed: Notify::new(),
+            first_members: OnceCell::new(),
         })
     }
 }
@@ -126,6 +135,11 @@ impl PeerEvents for Groups {
 impl GroupExchange {
     fn heard(&self) -> MutexGuard<'_, Heard> {
         self.heard.lock()
+    }
+
+    fn note_change(&self) {
+        self.version.fetch_add(1, Ordering::SeqCst);
+        self.changes.send_replace(());
     }
 }
 
@@ -242,6 +256,38 @@ impl Groups {
         self.exchange.announced.groups_of(actor)
     }
 
+    /// Returns a number that changes after members of other nodes have.
+    pub(crate) fn version(&self) -> u64 {
+        self.exchange.version.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.exchange.changes.subscribe()
+    }
+
+    pub(super) fn has_members_here(&self, group: &str) -> bool {
+        !self.exchange.announced.members_of(group).is_empty()
+    }
+
+    /// Whether this node has the members of `node`, and knows of no change to them.
+    pub(super) fn has_heard(&self, node: NodeId) -> bool {
+        let heard = self.exchange.heard();
+        heard.known.contains_key(&node) && !heard.asking.contains_key(&node)
+    }
+
+    /// Like [`hear_groups`](Self::hear_groups), and tells when that is done.
+    pub(super) fn hear_again(&self, node: NodeId) -> oneshot::Receiver<()> {
+        let (sender, done) = oneshot::channel();
+        {
+            let mut heard = self.exchange.heard();
+            let waiting = heard.waiting.entry(node).or_default();
+            waiting.retain(|sender| !sender.is_closed());
+            waiting.push(sender);
+        }
+        self.hear_groups(node);
+        done
+    }
+
     pub(super) fn replica(&self, group: &str) -> Option<Arc<dyn GroupReplica>> {
         self.exchange.heard().replica(group)
     }
@@ -305,10 +351,11 @@ impl Groups {
 
     /// Sends one request. Returns false if no further one is needed.
     async fn ask_groups(&self, node: NodeId) -> bool {
-        let cursor = {
+        let (cursor, waiting) = {
             let mut heard = self.exchange.heard();
             heard.asking.insert(node, false);
-            heard.known.get(&node).map_or_else(Cursor::default, |known| known.cursor)
+            let cursor = heard.known.get(&node).map_or_else(Cursor::default, |known| known.cursor);
+            (cursor, heard.waiting.remove(&node).unwrap_or_default())
         };
         let answer = match self.peers.module(node).filter(|_| self.peers.link(node).is_some()) {
             Some(service) => {
@@ -317,24 +364,33 @@ impl Groups {
             }
             None => None,
         };
-        match answer {
-            Some(news) => self.heard_groups(node, news),
+        if let Some(news) = answer {
+            return self.heard_groups(node, news, waiting);
+        }
+        self.keep_waiting(&mut self.exchange.heard(), node, waiting);
+        match self.peers.link(node).map(drop) {
             // The next connection starts with a request.
-            None if self.peers.link(node).is_none() => {
+            None => {
                 self.exchange.heard().asking.remove(&node);
                 self.peers.request_link(node);
                 // A connection that came up in the meantime found this request still in progress.
                 self.peers.link(node).is_some() && self.exchange.heard().begin(node)
             }
-            None => {
+            Some(()) => {
                 tokio::time::sleep(ASK_AGAIN).await;
                 true
             }
         }
     }
 
+    fn keep_waiting(&self, heard: &mut Heard, node: NodeId, waiting: Vec<oneshot::Sender<()>>) {
+        if !waiting.is_empty() && !self.peers.membership.is_gone(node) {
+            heard.waiting.entry(node).or_default().extend(waiting);
+        }
+    }
+
     /// Applies an answer. Returns false if no further request is needed.
-    fn heard_groups(&self, node: NodeId, news: News) -> bool {
+    fn heard_groups(&self, node: NodeId, news: News, waiting: Vec<oneshot::Sender<()>>) -> bool {
         let more = news.more;
         let mut heard = self.exchange.heard();
         // Nothing is stored for a node that is not alive. It is asked again if it joins.
@@ -344,9 +400,19 @@ impl Groups {
         };
         let Some(changes) = changes else {
             heard.asking.remove(&node);
+            self.keep_waiting(&mut heard, node, waiting);
             return false;
         };
         changes.iter().for_each(|change| heard.pass(node, change));
+        if !changes.is_empty() {
+            self.exchange.note_change();
+        }
+        if more {
+            self.keep_waiting(&mut heard, node, waiting);
+        } else {
+            // Some may have stopped waiting.
+            waiting.into_iter().for_each(|sender| _ = sender.send(()));
+        }
         let is_running = more || heard.asking.get(&node) == Some(&true);
         if !is_running {
             heard.asking.remove(&node);
@@ -357,10 +423,12 @@ impl Groups {
     /// Removes the members of an incarnation that has ended (RO-3).
     pub(crate) fn groups_node_is_gone(&self, node: NodeId) {
         let mut heard = self.exchange.heard();
+        heard.waiting.remove(&node);
         let Some(known) = heard.known.remove(&node) else { return };
         for joined in known.members() {
             heard.pass(node, &Change::Left(joined.clone()));
         }
+        self.exchange.note_change();
     }
 
     /// Handles a message that arrived through the distribution tree.

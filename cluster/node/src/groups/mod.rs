@@ -8,6 +8,8 @@
 #[cfg(feature = "net")]
 pub(crate) mod exchange;
 #[cfg(feature = "net")]
+mod hearing;
+#[cfg(feature = "net")]
 mod moves;
 #[cfg(feature = "net")]
 mod partners;

@@ -25,7 +25,8 @@ impl Groups {
     ) {
         let member = Address { actor: actor.id(), epoch: actor.epoch(), node: self.peers.id, home };
         let joined = self.joined_by(member.actor);
-        for group in groups.iter().filter(|it| it.len() <= NAME_BYTES_MAX && !joined.contains(it)) {
+        let is_name = |group: &&String| (1..=NAME_BYTES_MAX).contains(&group.len());
+        for group in groups.iter().filter(is_name).filter(|group| !joined.contains(group)) {
             if let Err(error) = self.joined(group, protocol, member) {
                 tracing::warn!(target: "mobula::node", actor = %member.actor, group, "an actor has moved without its group: {error}");
                 continue;

@@ -45,6 +45,13 @@ impl Groups {
         }
     }
 
+    /// Registers this node for a group at once. What fails is repeated in the background.
+    pub(super) async fn register_now(&self, group: &str) {
+        let keepers = Keepers::among(&self.peers.membership.living()).of(group);
+        let has_members = self.has_members_here(group);
+        self.register(group, &Registration { keepers, has_members }).await;
+    }
+
     /// Handles the registration of a node.
     pub(super) fn enter_user(
         &self,

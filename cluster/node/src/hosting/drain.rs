@@ -94,10 +94,14 @@ impl Node {
         Box::pin(async move {
             match self.cluster() {
                 Some(cluster) => {
+                    let began = Instant::now();
                     let (drained, ()) = tokio::join!(
                         cluster.hosting.drain(timeout),
                         cluster.extensions.drain(timeout)
                     );
+                    // Subscriptions that nobody has fetched are reported when they end.
+                    let left = timeout.saturating_sub(began.elapsed());
+                    let _ = tokio::time::timeout(left, cluster.topics.handed_over()).await;
                     // Extensions may have ended actors after those that can move had left.
                     Drained { left: cluster.hosting.hosted_for_others(), ..drained }
                 }

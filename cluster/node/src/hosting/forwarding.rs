@@ -106,6 +106,9 @@ impl Hosting {
         // Senders on this node ask the home as well.
         self.routing.routes().learn(actor, Route::Unknown);
         let Some(carrier) = self.peers.carrier() else { return };
+        if let Some(topics) = self.topics.get().and_then(Weak::upgrade) {
+            topics.actor_moves(actor);
+        }
         let mut waiting = inbound.vacate(&carrier).into_iter().peekable();
         while waiting.peek().is_some() {
             let mut batch = Mail::next_batch(&mut waiting);

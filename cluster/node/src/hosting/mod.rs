@@ -44,6 +44,7 @@ use crate::hosting::reports::HostWatch;
 use crate::members::peer_events::PeerEvents;
 use crate::members::peers::Peers;
 use crate::routing::{HostedActors, Routing, end};
+use crate::topics::Topics;
 use crate::trees::Trees;
 use mobula_decisions::placement::{BUNDLE_KIND, Capacity};
 
@@ -55,6 +56,7 @@ pub(crate) struct Hosting {
     /// Takes care of the actors whose home is dead.
     trees: OnceLock<Weak<Trees>>,
     pub(crate) groups: OnceLock<Weak<Groups>>,
+    pub(crate) topics: OnceLock<Weak<Topics>>,
     pub(crate) authority: SetOnce<Arc<dyn OwnershipAuthority>>,
     books: Mutex<Books>,
     running: Mutex<HashMap<ActorId, HostedRun>>,
@@ -111,6 +113,7 @@ impl Hosting {
             routing,
             trees: OnceLock::new(),
             groups: OnceLock::new(),
+            topics: OnceLock::new(),
             authority: SetOnce::new(),
             forwarding: Forwarding::default(),
             kind_names,

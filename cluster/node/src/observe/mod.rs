@@ -4,3 +4,4 @@ mod check;
 pub(crate) mod status;
 pub(crate) mod table;
 pub(crate) mod timeline;
+pub(crate) mod topics;

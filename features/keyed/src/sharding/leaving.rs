@@ -72,6 +72,30 @@ impl<M: Protocol> Activations<M> {
         staying.next().map(|(inbox, _)| inbox.receive(open())).is_some()
     }
 
+    /// Queues a message for a key that `is_served`, so that it is among those that follow the key. Returns whether
+    /// it has.
+    pub(crate) fn offer(
+        self: &Arc<Self>,
+        key: &str,
+        message: M,
+        is_served: impl FnOnce() -> bool,
+    ) -> bool {
+        let mut table = self.table.lock();
+        !self.is_stopping()
+            && is_served()
+            && self.with_inbox_of(&mut table, key, |inbox| inbox.push(message, None)).is_ok()
+    }
+
+    /// Starts the actor of a key that sleeps.
+    pub(crate) fn rouse(self: &Arc<Self>, key: &str) {
+        let mut table = self.table.lock();
+        if !self.is_stopping() && !table.active.contains_key(key) {
+            // Unlike a wake-up, a group waits in the inbox until a run begins. None has an empty name.
+            let backlog = Backlog { groups: vec![String::new()], ..Backlog::default() };
+            self.with_inbox_of(&mut table, key, |inbox| inbox.receive(backlog));
+        }
+    }
+
     /// Calls `change` while no activation of the key exists or can begin.
     pub(crate) fn unless_active<R>(&self, key: &str, change: impl FnOnce() -> R) -> Option<R> {
         let table = self.table.lock();

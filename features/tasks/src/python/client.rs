@@ -1,6 +1,7 @@
 //! Serves the requests that drivers and workers have in common.
 
 mod actors;
+mod topics;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use mobula_environments::DriverState;
 use mobula_node::Node;
 use tokio::task::{AbortHandle, JoinSet};
 
+use self::topics::OpenTopics;
 use super::frames::{Frame, Kind, Notice};
 use super::job::Jobs;
 use super::options;
@@ -38,13 +40,14 @@ pub(super) struct Client {
     /// The requests to other features, and what they keep.
     features: HashMap<u64, AbortHandle>,
     state: DriverState,
+    topics: OpenTopics,
 }
 
 impl Client {
     pub(super) fn new(outbox: Arc<Outbox>, job: ActorRef<JobMsg>) -> Self {
-        let (plans, callers, requests, cancelled, features, state) = Default::default();
+        let (plans, callers, requests, cancelled, features, state, topics) = Default::default();
         let (owner, jobs) = (outbox.owner.clone(), Jobs::new(job));
-        Self { owner, outbox, jobs, plans, callers, requests, cancelled, features, state }
+        Self { owner, outbox, jobs, plans, callers, requests, cancelled, features, state, topics }
     }
 
     pub(super) fn handle(&mut self, frame: Frame) {
@@ -95,6 +98,7 @@ impl Client {
             (Kind::Status, _) => self.outbox.answer(id, Ok(status(&self.node()?, &self.owner))),
             (Kind::Environment, _) => self.define_environment(&frame)?,
             (Kind::Feature, code) => self.ask_feature(&frame, code)?,
+            (Kind::Topic, _) => self.use_topic(&frame)?,
             (Kind::Ask, _) => {
                 self.reply(id, ask(self.owner.clone(), self.jobs.own(), frame.inline()?.clone()));
             }
@@ -203,6 +207,7 @@ impl Client {
         self.cancelled.remove(&id);
         self.plans.remove(&id);
         self.jobs.release(id);
+        self.topics.release(id);
         self.features.remove(&id).iter().for_each(AbortHandle::abort);
     }
 

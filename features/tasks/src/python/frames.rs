@@ -11,7 +11,7 @@ use crate::error::TaskError;
 use crate::value::Data;
 
 /// The version of these frames, which a process states in its `Hello`.
-const VERSION: u64 = 4;
+const VERSION: u64 = 5;
 /// Kind, id, argument, number of inputs, number of references, length of the data.
 const HEADER_BYTES: usize = 1 + 8 + 8 + 4 + 4 + 8;
 
@@ -88,6 +88,8 @@ pub(crate) enum Kind {
     Monitor,
     /// Refers, under the id, to the result with the index in the argument, of the task in the first input.
     Part,
+    /// An operation on a topic, which `client/topics.rs` describes.
+    Topic,
 }
 
 /// What a node sends: kind, id, and the length of the values that follow.
@@ -134,7 +136,7 @@ pub(crate) struct Reader {
 }
 
 impl Kind {
-    const ALL: [Self; 33] = [
+    const ALL: [Self; 34] = [
         Self::Hello,
         Self::Plan,
         Self::Put,
@@ -168,6 +170,7 @@ impl Kind {
         Self::Keys,
         Self::Monitor,
         Self::Part,
+        Self::Topic,
     ];
 }
 

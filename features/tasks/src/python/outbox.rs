@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 use std::os::fd::AsRawFd;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes};
 use foldhash::fast::RandomState;
+use mobula_actors::id::ActorId;
 use mobula_resources::store::{ObjectError, SMALL_BYTES_MAX, SharedBlock, Store};
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
@@ -26,6 +27,8 @@ pub(crate) struct Outbox {
     pub(crate) owner: Arc<Owner>,
     pub(crate) handles: Mutex<HashMap<u64, Handle, RandomState>>,
     pub(crate) loans: Mutex<HashMap<u64, Loan, RandomState>>,
+    /// The actor that lives in the process.
+    pub(crate) actor: OnceLock<ActorId>,
     next_id: AtomicU64,
     unsent: Mutex<Vec<u8>>,
     filled: Notify,
@@ -50,6 +53,7 @@ impl Outbox {
             owner,
             handles: Mutex::default(),
             loans: Mutex::default(),
+            actor: OnceLock::new(),
             next_id: AtomicU64::new(FIRST_NODE_ID),
             unsent: Mutex::default(),
             filled: Notify::new(),

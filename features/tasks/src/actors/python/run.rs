@@ -120,6 +120,7 @@ impl Run {
         let (checkpoints, state) =
             Checkpoints::resume(self.owner.clone(), keep, copies, self.restored.clone()).await?;
         let worker = self.service.pool.take(grant).await?;
+        worker.outbox.actor.get_or_init(|| self.lease.actor.id());
         // The job of a detached actor has no terminal, and logs the output itself.
         if matches!(self.origin, Origin::Attached { .. }) {
             worker.log_output_as(self.lease.actor.id());
