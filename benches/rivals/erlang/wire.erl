@@ -1,9 +1,9 @@
 %% Erlang's side between two virtual machines, over its own distribution in clear text:
 %%   erl ... -s wire serve                            prints one line when it can be called
-%%   erl ... -s wire main -extra BENCH CALLS CASTS CALLS_EACH BULK REFS...
+%%   erl ... -s wire main -extra BENCH CALLS CASTS CALLS_EACH BULK SUBSCRIBERS PUBLISHED REFS...
 %% The second prints the samples of the bench as one JSON array.
 -module(wire).
--export([serve/0, main/0, echo/1]).
+-export([serve/0, main/0, echo/1, subscribe/2]).
 
 -define(CALL_BYTES, 64).
 -define(BULK_BYTES, 1048576).
@@ -17,7 +17,7 @@ serve() ->
 
 main() ->
     [Bench | Numbers] = init:get_plain_arguments(),
-    [Calls, Casts, Each, Bulk | Refs] = [list_to_integer(N) || N <- Numbers],
+    [Calls, Casts, Each, Bulk, Subscribers, Published | Refs] = [list_to_integer(N) || N <- Numbers],
     timer:apply_after(600000, erlang, halt, [124]),
     Echo = connect(),
     Samples = case Bench of
@@ -31,6 +31,7 @@ main() ->
         "bulk_lane" -> bulk(Echo, Bulk);
         "call_beside_bulk_p99" -> beside_bulk(Echo, Calls, Bulk);
         "remote_refs" -> lists:append([refs(Echo, Calls, N) || N <- Refs]);
+        "topic_fan_out" -> fan_out(Echo, Subscribers, Published);
         "nodes_in_process" -> []
     end,
     io:format("[~s]~n", [lists:join(",", [json(S) || S <- Samples])]),
@@ -103,6 +104,41 @@ refs(Echo, Calls, N) ->
     Bytes = max(resident() - Before, 0) / N,
     Median = lists:nth((length(Times) + 1) div 2, lists:sort(Times)),
     [{Median, "us", {refs, N}}, {Bytes, "B", {refs, N}}].
+
+fan_out(Echo, Subscribers, Published) ->
+    {ok, _} = pg:start(pg),
+    {ok, _} = rpc:call(node(Echo), pg, start, [pg]),
+    ok = rpc:call(node(Echo), ?MODULE, subscribe, [Echo, Subscribers]),
+    wait(fun() -> length(pg:get_members(news)) end, Subscribers),
+    publish(Echo, Subscribers, Published div 10),
+    {T, _} = time(fun() -> publish(Echo, Subscribers, Published) end),
+    [{Subscribers * Published * 1.0e9 / T, "msg/s", none}].
+
+subscribe(Echo, N) ->
+    pg:join(news, [spawn(fun() -> subscriber(Echo, 1) end) || _ <- lists:seq(1, N)]).
+
+%% The last message of a round has the number of messages in it.
+subscriber(Echo, Count) ->
+    receive
+        {Count, Bytes} -> Echo ! {cast, Bytes}, subscriber(Echo, 1);
+        {_, _} -> subscriber(Echo, Count + 1)
+    end.
+
+publish(Echo, Subscribers, Messages) ->
+    Bytes = binary:copy(<<7>>, 64),
+    All = fun(Last) -> lists:foreach(fun(Pid) -> Pid ! {Last, Bytes} end, pg:get_members(news)) end,
+    [All(none) || _ <- lists:seq(2, Messages)],
+    All(Messages),
+    collect(Echo, Subscribers).
+
+collect(_, 0) -> ok;
+collect(Echo, Left) -> timer:sleep(1), collect(Echo, Left - ask(Echo, count)).
+
+wait(Count, N) ->
+    case Count() of
+        N -> ok;
+        _ -> timer:sleep(10), wait(Count, N)
+    end.
 
 %% More of its kind there.
 more(Echo, N) ->

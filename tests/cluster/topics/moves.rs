@@ -34,7 +34,7 @@ fn resident_bytes() -> usize {
     pages.split(' ').nth(1).map_or(0, |pages| pages.parse::<usize>().unwrap() * 4_096)
 }
 
-/// TP-1. With `MOBULA_TEST_SUBSCRIBERS=100000`, and run alone, it also measures their memory.
+/// TP-1. With `MOBULA_TEST_SUBSCRIBERS=100000`, run alone and with `--release`, it also measures their memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn through_a_join_and_a_drain_all_subscribers_get_every_message_once_and_in_order() {
     let wanted = std::env::var("MOBULA_TEST_SUBSCRIBERS").ok().map(|it| it.parse().unwrap());
@@ -56,20 +56,17 @@ async fn through_a_join_and_a_drain_all_subscribers_get_every_message_once_and_i
     let before = resident_bytes();
     for_all(&readers, async |reader| follow(reader, true).await).await;
     let bytes = resident_bytes().saturating_sub(before) / readers.len();
-    assert!(wanted.is_none() || bytes <= 200, "a subscription takes {bytes} bytes");
+    // With fewer, what a node needs once would count.
+    assert!(readers.len() < 100_000 || bytes <= 200, "a subscription takes {bytes} bytes");
 
     let is_done = AtomicBool::new(false);
     let keep_publishing = async |publisher: usize, node: &Node| {
         let (topic, mut count) = (news(node), 0);
-        // A reader sets the pace, so that the number of messages suits that of the subscribers.
         while !is_done.load(Ordering::SeqCst) {
             publish(&topic, publisher, count..count + 1).await;
             count += 1;
-            let pacer = &readers[count as usize * 7 % readers.len()];
-            let has_it = async || {
-                pacer.call(ReaderMsg::Read).await.is_ok_and(|it| it.1.next[publisher] >= count)
-            };
-            eventually(has_it).await;
+            // The pace only keeps the number of deliveries within what two cores can do.
+            tokio::time::sleep(Duration::from_micros(25) * readers.len() as u32).await;
         }
         count
     };

@@ -22,7 +22,7 @@ async fn next(changes: &mut PresenceChanges<u32>) -> String {
     }
 }
 
-/// PZ-1.
+/// PS-1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn other_nodes_see_joins_values_and_leaves_and_forget_a_dead_node() {
     let (cluster, program) = (Cluster::new(), Program::new(|node| node));
@@ -42,7 +42,7 @@ async fn other_nodes_see_joins_values_and_leaves_and_forget_a_dead_node() {
     assert_eq!(list(&here), "");
 }
 
-/// PZ-1: the node that was cut off comes back as a new incarnation, as after it has been fenced.
+/// PS-1: the node that was cut off comes back as a new incarnation, as after it has been fenced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_side_of_a_partition_has_its_own_entries_and_all_agree_afterwards() {
     let (cluster, program) = (Cluster::new(), Program::new(|node| node));

@@ -25,6 +25,7 @@ pub(crate) enum Bench {
     CallBesideBulkP99,
     RemoteRefs,
     NodesInProcess,
+    TopicFanOut,
 }
 
 /// How much of it.
@@ -36,6 +37,9 @@ pub(crate) struct Scale {
     pub(crate) calls_each: u64,
     /// Messages of 1 MiB.
     pub(crate) bulk: u64,
+    pub(crate) subscribers: u64,
+    /// Messages to all of them.
+    pub(crate) published: u64,
     pub(crate) refs: &'static [u64],
     pub(crate) nodes: &'static [u64],
 }
@@ -46,13 +50,23 @@ pub(crate) const FULL: Scale = Scale {
     casts: 500_000,
     calls_each: 1_000,
     bulk: 1_024,
+    subscribers: 10_000,
+    published: 1_000,
     refs: &[1, 10, 100, 1_000],
     nodes: &[2, 4, 8, 16],
 };
 
 /// Enough to see that every side runs.
-pub(crate) const TINY: Scale =
-    Scale { calls: 50, casts: 1_000, calls_each: 5, bulk: 8, refs: &[1, 10], nodes: &[2] };
+pub(crate) const TINY: Scale = Scale {
+    calls: 50,
+    casts: 1_000,
+    calls_each: 5,
+    bulk: 8,
+    subscribers: 10,
+    published: 10,
+    refs: &[1, 10],
+    nodes: &[2],
+};
 
 /// Callers at the same time.
 pub(super) const CALLERS: u64 = 64;
@@ -87,6 +101,7 @@ pub(super) async fn measure<P: Peer>(
         Bench::BulkLane => bulk(peer, Road::Bulk, scale.bulk).await?,
         Bench::CallBesideBulkP99 => beside_bulk(peer, scale).await?,
         Bench::RemoteRefs => return refs(peer, scale).await,
+        Bench::TopicFanOut => return fan_out(peer, scale).await,
         Bench::NodesInProcess => return Ok(Vec::new()),
     };
     Ok(vec![sample])
@@ -199,6 +214,21 @@ async fn refs<P: Peer>(mut peer: P, scale: &Scale) -> Outcome<Vec<Sample>> {
         samples.push(Sample { of, ..Sample::new(bytes / actors as f64, Unit::Bytes) });
     }
     Ok(samples)
+}
+
+async fn fan_out<P: Peer>(mut peer: P, scale: &Scale) -> Outcome<Vec<Sample>> {
+    let Some(mut topic) = peer.topic(scale.subscribers, SMALL_BYTES).await? else {
+        return Ok(Vec::new());
+    };
+    topic(scale.published / 10).await?;
+    let clock = Instant::now();
+    topic(scale.published).await?;
+    Ok(vec![deliveries(scale, clock.elapsed())])
+}
+
+pub(super) fn deliveries(scale: &Scale, time: Duration) -> Sample {
+    let deliveries = (scale.subscribers * scale.published) as f64;
+    Sample::new(deliveries / time.as_secs_f64(), Unit::MessagesPerSecond)
 }
 
 fn micros(time: Duration) -> f64 {

@@ -27,8 +27,8 @@ pub(super) fn measure(erlang: &Erlang, turn: Turn) -> Outcome<Vec<Sample>> {
     serving.said()?;
     let mut client = erl("client@127.0.0.1");
     client.args(["-dist_listen", "false", "-s", "wire", "main", "-extra", &name(turn.bench)]);
-    let Scale { calls, casts, calls_each, bulk, refs, .. } = turn.scale();
-    let numbers = [calls, casts, calls_each, bulk];
+    let Scale { calls, casts, calls_each, bulk, subscribers, published, refs, .. } = turn.scale();
+    let numbers = [calls, casts, calls_each, bulk, subscribers, published];
     client.args(numbers.iter().chain(refs).map(u64::to_string));
     let samples = Started::start(client, Role::Measure, turn.bench)?.samples()?;
     serving.end()?;

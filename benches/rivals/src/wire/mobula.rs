@@ -8,7 +8,7 @@ use rivals_harness::Outcome;
 use tokio::runtime::Handle;
 
 use super::lanes::{identities, members};
-use super::peer::{self, CALL_BYTES, Peer, Road};
+use super::peer::{self, CALL_BYTES, Peer, Publisher, Road};
 
 const NAME: &str = "echo";
 /// How long a call may take: bulk may stand in front of it.
@@ -24,6 +24,8 @@ pub(super) enum Msg {
     Count(Reply<u64>),
     /// More of its kind.
     Spawn(u64, Reply<Vec<ActorRef<Self>>>),
+    /// So many subscribers, which cast to it when they have had all messages.
+    Subscribe(u64, Reply<()>),
     /// Never sent.
     Loose(Loose),
 }
@@ -55,7 +57,7 @@ impl Actor for Echo {
         Ok(Self { node, casts: 0 })
     }
 
-    async fn handle(&mut self, msg: Msg, _: &mut Context<Self>) -> Result<(), Fault> {
+    async fn handle(&mut self, msg: Msg, ctx: &mut Context<Self>) -> Result<(), Fault> {
         match msg {
             Msg::Cast(_) | Msg::Loose(_) => self.casts += 1,
             Msg::Bring(object) => {
@@ -71,6 +73,39 @@ impl Actor for Echo {
                 }
                 reply.send(spawned);
             }
+            Msg::Subscribe(subscribers, reply) => {
+                for _ in 0..subscribers {
+                    self.node.spawn(Subscriber::spec(ctx.me())).await?;
+                }
+                reply.send(());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The last message of a round has the number of messages in it.
+type News = (Option<u64>, Payload);
+
+struct Subscriber {
+    echo: ActorRef<Msg>,
+    count: u64,
+}
+
+impl Actor for Subscriber {
+    type Args = ActorRef<Msg>;
+    type Msg = News;
+
+    async fn start(echo: ActorRef<Msg>, ctx: &mut Context<Self>) -> Result<Self, Fault> {
+        Topic::<News>::of(ctx, NAME)?.subscribe(ctx).await?;
+        Ok(Self { echo, count: 0 })
+    }
+
+    async fn handle(&mut self, (all, payload): News, _: &mut Context<Self>) -> Result<(), Fault> {
+        self.count += 1;
+        if all == Some(self.count) {
+            self.count = 0;
+            self.echo.send(Msg::Cast(payload)).within(PATIENCE).await?;
         }
         Ok(())
     }
@@ -146,6 +181,27 @@ impl<const NETWORK_ON: bool> Peer for Mobula<NETWORK_ON> {
         let payload = Bytes::from(vec![7; CALL_BYTES]);
         let user = |echo| User { payload: payload.clone(), ..self.user(echo, 0) };
         Ok(Some(spawned.into_iter().map(user).collect()))
+    }
+
+    async fn topic(&mut self, subscribers: u64, bytes: usize) -> Outcome<Option<Publisher>> {
+        self.echo.call(|reply| Msg::Subscribe(subscribers, reply)).within(PATIENCE).await?;
+        let (node, echo) = (self.node.clone(), self.echo.clone());
+        Ok(Some(Box::new(move |messages| {
+            let (topic, echo) = (node.topic::<News>(NAME), echo.clone());
+            Box::pin(async move {
+                let (topic, payload) = (topic?, Payload(vec![7; bytes].into()));
+                for count in 1..=messages {
+                    let news = ((count == messages).then_some(count), payload.clone());
+                    topic.publish(news).timeout(PATIENCE).await?;
+                }
+                let mut done = 0;
+                while done < subscribers {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                    done += echo.call(Msg::Count).within(PATIENCE).await?;
+                }
+                Ok(())
+            })
+        })))
     }
 }
 

@@ -6,6 +6,7 @@ mod erlang;
 mod lanes;
 mod layers;
 mod mobula;
+mod nats;
 mod nodes;
 mod peer;
 mod process;
@@ -31,5 +32,6 @@ pub(crate) enum Who {
     Libp2pStream,
     Erlang,
     RactorCluster,
+    NatsServer,
     AesGcm,
 }

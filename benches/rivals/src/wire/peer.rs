@@ -1,6 +1,7 @@
 //! What every side must be able to do between two processes. The benches are written once, over
 //! this.
 
+use futures::future::BoxFuture;
 use rivals_harness::Outcome;
 
 /// What is called: 64 bytes there and the same back.
@@ -14,6 +15,9 @@ pub(super) enum Road {
     /// One for large parts, beside it.
     Bulk,
 }
+
+/// Publishes so many messages, and waits until each subscriber has handled all of them.
+pub(super) type Publisher = Box<dyn FnMut(u64) -> BoxFuture<'static, Outcome<()>> + Send>;
 
 /// A connection of the measuring process with the serving one.
 pub(super) trait Peer: Sized + Send + 'static {
@@ -41,6 +45,15 @@ pub(super) trait Peer: Sized + Send + 'static {
         &mut self,
         _actors: u64,
     ) -> impl Future<Output = Outcome<Option<Vec<Self::Caller>>>> + Send {
+        async { Ok(None) }
+    }
+
+    /// A topic with so many subscribers there, for messages of `bytes`. `None` if this side has no topics.
+    fn topic(
+        &mut self,
+        _subscribers: u64,
+        _bytes: usize,
+    ) -> impl Future<Output = Outcome<Option<Publisher>>> + Send {
         async { Ok(None) }
     }
 }

@@ -10,7 +10,7 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use super::bench::{Bench, FULL, Scale, TINY, measure};
 use super::peer::Peer;
-use super::{Who, cipher, erlang, lanes, layers, mobula, nodes, ractor_cluster};
+use super::{Who, cipher, erlang, lanes, layers, mobula, nats, nodes, ractor_cluster};
 use crate::side::a_worker_per_core;
 use crate::sides::erlang::Erlang;
 
@@ -40,6 +40,7 @@ impl Turn {
         match erlang {
             Some(erlang) if self.who == Who::Erlang => erlang::measure(erlang, self),
             _ if self.who == Who::AesGcm => cipher::measure(self.bench, &self.scale()),
+            _ if self.who == Who::NatsServer => nats::measure(self.bench, &self.scale()),
             _ => self.start(Role::Measure)?.samples(),
         }
     }
@@ -56,6 +57,7 @@ impl Turn {
             Who::Libp2pStream => self.play_with::<layers::Libp2pStream>(role),
             Who::RactorCluster => self.play_with::<ractor_cluster::RactorCluster>(role),
             Who::AesGcm => Err("the cipher needs no second process".into()),
+            Who::NatsServer => Err("the server is the second process".into()),
             Who::Erlang => Err("Erlang plays in its own virtual machines".into()),
         }
     }

@@ -13,7 +13,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mobula_actors::carrier::{Address, Carrier, InboundMessage};
 use mobula_actors::id::{ActorId, NodeId};
@@ -89,8 +89,8 @@ pub(crate) struct Groups {
     pub(super) rendezvous: Mutex<Rendezvous>,
     /// The groups that this node uses, or the nodes at which it must register, may have changed.
     pub(super) uses_changed: Notify,
-    /// The nodes that this one has learned of from its seeds.
-    pub(super) first_members: OnceCell<BTreeSet<NodeId>>,
+    /// The nodes that this one has learned of from its seeds, and when.
+    pub(super) first_members: OnceCell<(BTreeSet<NodeId>, Instant)>,
 }
 
 impl Groups {

@@ -1,7 +1,7 @@
 //! Lets a topic wait for what the exchange of members does in the background.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use mobula_actors::id::NodeId;
@@ -16,13 +16,15 @@ impl Groups {
     /// Returns the other nodes that may use a group. The first call waits until this node has met its seeds.
     pub(crate) async fn users(&self, group: &str) -> BTreeSet<NodeId> {
         let membership = &self.peers.membership;
-        let first = self.first_members.get_or_init(|| self.peers.everybody()).await;
+        let meet = async || (self.peers.everybody().await, Instant::now());
+        let (first, since) = self.first_members.get_or_init(meet).await;
         let mut users = if membership.is_large() {
             self.register_now(group).await;
             self.partners.lock().iter().copied().collect()
         } else {
             // Gossip may not have announced all of the first ones yet.
-            BTreeSet::from_iter(membership.living().into_iter().chain(first.iter().copied()))
+            let first = first.iter().copied().filter(|_| since.elapsed() < CATCH_UP_TIMEOUT);
+            BTreeSet::from_iter(membership.living().into_iter().chain(first))
         };
         users.retain(|node| *node != self.peers.id && !membership.is_gone(*node));
         users

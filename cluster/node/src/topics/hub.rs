@@ -20,7 +20,7 @@ use crate::members::peers::Peers;
 /// What precedes the name of a topic in that of its group, and of the group of its presence.
 pub(super) const TOPIC: &str = "topic:";
 pub(super) const PRESENCE: &str = "presence:";
-/// How long a stopping node waits for the others to confirm its last messages.
+/// How long a stopping node waits for its last messages to be delivered, and to be confirmed.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a node that leaves looks whether its topics are done.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
@@ -88,12 +88,17 @@ impl Topics {
         }
     }
 
-    /// Waits until the messages that are here now are in the mailboxes of their subscribers.
+    /// Waits a short time until the messages that are here now are in the mailboxes of their subscribers. A
+    /// stream that nobody reads must not use up the time of a shutdown.
     pub(crate) async fn delivered(&self) {
-        for relay in self.all() {
-            let end = relay.absorb(&mut relay.table.lock()).end;
-            relay.until(|| relay.table.lock().has_passed(end)).await;
-        }
+        let all = async {
+            for relay in self.all() {
+                let end = relay.absorb(&mut relay.table.lock()).end;
+                relay.until(|| relay.table.lock().has_passed(end)).await;
+            }
+        };
+        // The rest follows its subscribers, or becomes dead letters.
+        let _ = timeout(FLUSH_TIMEOUT, all).await;
     }
 
     /// Waits a short time until the other nodes have what was published here.

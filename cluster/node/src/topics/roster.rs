@@ -4,7 +4,7 @@
 //! node asks. That topic repeats what a broken connection has lost, and no two nodes have the same entry, so
 //! there is nothing to merge.
 //!
-//! Invariant **PZ-1**: once the nodes can reach each other and nothing changes, each has exactly the entries of
+//! Invariant **PS-1**: once the nodes can reach each other and nothing changes, each has exactly the entries of
 //! those that are members of the group, and so none of a dead node.
 
 mod entries;
@@ -219,7 +219,7 @@ impl Roster {
     }
 }
 
-/// Applies what the other nodes publish, until the node ends (PZ-1).
+/// Applies what the other nodes publish, until the node ends (PS-1).
 async fn follow(roster: Weak<Roster>, feed: Feed, mut groups: Option<watch::Receiver<()>>) {
     let (mut again, mut asked) = (interval(ASK_INTERVAL), Vec::new());
     again.set_missed_tick_behavior(MissedTickBehavior::Delay);
