@@ -11,6 +11,7 @@ pub(crate) mod relations;
 mod stand_in;
 mod stash;
 pub(crate) mod timer;
+mod topics;
 
 use std::any::Any;
 use std::collections::HashMap;
