@@ -14,7 +14,7 @@ use super::parameter::{Argument, Parameter};
 use super::types::{borrows, ungrouped, without_self, wrapped_in, yielded_by};
 
 /// The methods of `ActorRef`. The compiler prefers them to those of a trait, without a warning.
-const TAKEN: [&str; 16] = [
+const TAKEN: [&str; 17] = [
     "address",
     "call",
     "cast",
@@ -22,6 +22,7 @@ const TAKEN: [&str; 16] = [
     "fence",
     "id",
     "inspect",
+    "is_here",
     "kill",
     "notify",
     "on_down",
