@@ -34,7 +34,7 @@ impl Actor {
 
     /// The methods that others can call.
     fn public_methods(&self) -> impl Iterator<Item = &Method> {
-        self.methods.iter().filter(|method| !method.is_internal())
+        self.methods.iter().filter(|method| method.has_caller())
     }
 }
 

@@ -42,6 +42,7 @@ use syn::ItemImpl;
 /// | `#[stored]` | answers once a checkpoint with the change is stored |
 /// | `#[when(condition)]` | puts the message off until the condition on `self` holds |
 /// | `#[internal]` | makes a message that only this node can send, such as that of a timer or a pipe |
+/// | `#[subscriber]` | makes a message that a topic delivers, and that moves with the mailbox |
 /// | `#[on_start]`, `#[on_stop]` | calls the method when each run begins, and when it ends in an orderly way |
 /// | `#[serde(..)]` | applies to the variant of a method, or to the field of an argument |
 /// | `#[body]` on the only argument | makes it the whole body of an HTTP request |

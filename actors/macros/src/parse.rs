@@ -49,7 +49,7 @@ impl Actor {
             errors.extend(actor.as_mut().and_then(|actor| actor.add(function, marks).err()));
         }
         let mut actor = actor?;
-        actor.methods.sort_by_key(|method| (method.is_internal(), method.variant.to_string()));
+        actor.methods.sort_by_key(|method| (method.is_internal, method.variant.to_string()));
         Some(actor)
     }
 
@@ -58,7 +58,7 @@ impl Actor {
         let has_self = function.sig.receiver().is_some();
         if marks.on_start.is_some() || marks.on_stop.is_some() {
             self.add_hook(function, &marks)
-        } else if has_self && (is_public || marks.internal.is_some()) {
+        } else if has_self && (is_public || marks.has_no_caller()) {
             let method = Method::parse(function, marks, &self.ty, &self.options)?;
             self.methods.push(method);
             Ok(())

@@ -111,3 +111,49 @@ async fn new_can_take_the_device_of_its_actor() {
     assert_eq!(similar.nearest(&[0.1, 0.9]).await, Ok(Ok(1)));
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_waiting_messages_of_a_subscriber_move_with_it() {
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    struct Reader {
+        is_open: bool,
+        heard: Vec<u32>,
+    }
+
+    #[mobula::actor(kind = "test.reader")]
+    impl Reader {
+        #[on_start]
+        async fn subscribe(&mut self, ctx: &mut Context<Self>) -> Result<(), Fault> {
+            Ok(Topic::of(ctx, "numbers")?.subscribe_with(ctx, ReaderMsg::Hear).await?)
+        }
+
+        #[subscriber]
+        #[when(self.is_open)]
+        fn hear(&mut self, number: u32) {
+            self.heard.push(number);
+        }
+
+        pub fn open(&mut self) -> Vec<u32> {
+            self.is_open = true;
+            self.heard.clone()
+        }
+    }
+
+    let nodes = Cluster::new()
+        .start(3, |number, node| if number == 0 { node } else { node.host::<Reader>() })
+        .await;
+    let reader = nodes[0].supervised(Reader::default()).anywhere().await.unwrap();
+    let host = nodes.iter().find(|node| node.inspect(&reader).is_some()).unwrap();
+    let numbers = nodes[0].topic("numbers").unwrap();
+    for number in 0..5_u32 {
+        numbers.publish(number).await.unwrap();
+    }
+    eventually(async || host.inspect(&reader).unwrap().handled == 5).await;
+    host.stop().await;
+    numbers.publish(5).await.unwrap();
+    let has_last = |heard: &Vec<u32>| heard.contains(&5);
+    assert_eq!(
+        eventually(async || reader.open().await.ok().filter(has_last)).await,
+        [0, 1, 2, 3, 4, 5]
+    );
+}

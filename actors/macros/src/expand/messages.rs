@@ -50,11 +50,14 @@ fn variant(method: &Method, is_sent: bool) -> TokenStream {
     let Method { function, variant, docs, serde, .. } = method;
     let cfgs = &function.cfgs;
     let Some(reply) = method.reply_type() else {
-        // As a tuple, the variant is the function that timers, pipes and monitors take.
-        let types = Vec::from_iter(function.arguments().map(|argument| &argument.owned));
+        // As a tuple, the variant is the function that timers, pipes, monitors and topics take.
+        let types = Vec::from_iter(function.arguments().map(|argument| {
+            let (serde, ty) = (&argument.serde, &argument.owned);
+            quote!(#(#serde)* #ty)
+        }));
         let fields = (!types.is_empty()).then(|| quote!((#(#types),*)));
-        let skip = is_sent.then(|| quote!(#[serde(skip)]));
-        return quote!(#(#cfgs)* #(#docs)* #skip #variant #fields);
+        let skip = (is_sent && method.is_internal).then(|| quote!(#[serde(skip)]));
+        return quote!(#(#cfgs)* #(#docs)* #(#serde)* #skip #variant #fields);
     };
     let fields = function.arguments().map(|argument| {
         let (serde, name, ty) = (&argument.serde, &argument.name, &argument.owned);

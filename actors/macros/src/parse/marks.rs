@@ -7,6 +7,7 @@ pub(super) struct Marks {
     pub(super) on_start: Option<Attribute>,
     pub(super) on_stop: Option<Attribute>,
     pub(super) internal: Option<Attribute>,
+    pub(super) subscriber: Option<Attribute>,
     pub(super) stored: Option<Attribute>,
     pub(super) when: Option<Expr>,
     pub(super) serde: Vec<Attribute>,
@@ -22,8 +23,9 @@ pub(super) struct ParameterMarks {
 impl Marks {
     pub(super) fn take_from(function: &mut ImplItemFn, errors: &mut Vec<Error>) -> Self {
         let attributes = &mut function.attrs;
-        let [on_start, on_stop, internal, stored] = ["on_start", "on_stop", "internal", "stored"]
-            .map(|name| take_flag(attributes, name, errors));
+        let [on_start, on_stop, internal, subscriber, stored] =
+            ["on_start", "on_stop", "internal", "subscriber", "stored"]
+                .map(|name| take_flag(attributes, name, errors));
         let when = take_one(attributes, "when", errors).map(|when| when.parse_args());
         let when = when.and_then(|parsed| parsed.map_err(|error| errors.push(error)).ok());
         let mut parameters = Vec::new();
@@ -36,11 +38,17 @@ impl Marks {
             on_start,
             on_stop,
             internal,
+            subscriber,
             stored,
             when,
             serde: take(attributes, "serde"),
             parameters,
         }
+    }
+
+    /// Whether the method is a message that references have no method for.
+    pub(super) fn has_no_caller(&self) -> bool {
+        self.internal.is_some() || self.subscriber.is_some()
     }
 
     /// Fails if a function that is no message has a mark of one.
@@ -50,6 +58,7 @@ impl Marks {
         }
         self.internal
             .iter()
+            .chain(&self.subscriber)
             .chain(&self.stored)
             .chain(self.of_the_wire())
             .try_for_each(|mark| Err(Error::new_spanned(mark, why)))

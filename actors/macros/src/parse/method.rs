@@ -50,6 +50,8 @@ pub(crate) struct Method {
     pub(crate) function: Function,
     pub(crate) variant: Ident,
     pub(crate) answer: Answer,
+    /// It is never serialised.
+    pub(crate) is_internal: bool,
     /// Where `#[stored]` stands.
     pub(crate) stored: Option<Span>,
     pub(crate) when: Option<Expr>,
@@ -59,7 +61,7 @@ pub(crate) struct Method {
 
 /// How a method answers, and with which type.
 pub(crate) enum Answer {
-    /// The method is `#[internal]`, and has no caller.
+    /// The method is `#[internal]` or a `#[subscriber]`, and has no caller.
     None,
     Value(Type),
     Future(Type),
@@ -127,9 +129,10 @@ impl Method {
         options: &Options,
     ) -> Result<Self> {
         let mut function = Function::parse(item, &marks, actor)?;
-        let answer = match marks.internal {
-            Some(_) => Answer::None,
-            None => function.take_reply().map_or_else(|| returned(&function.output), Ok)?,
+        let answer = if marks.has_no_caller() {
+            Answer::None
+        } else {
+            function.take_reply().map_or_else(|| returned(&function.output), Ok)?
         };
         if matches!(answer, Answer::Future(_) | Answer::Stream(_)) {
             capture_nothing(&mut item.sig.output);
@@ -137,14 +140,15 @@ impl Method {
         let (variant, docs) = (variant_of(&function.name)?, named(&item.attrs, "doc"));
         let (stored, when, serde) =
             (marks.stored.as_ref().map(Spanned::span), marks.when.clone(), marks.serde.clone());
-        let method = Self { function, variant, answer, stored, when, docs, serde };
+        let is_internal = marks.internal.is_some();
+        let method = Self { function, variant, answer, is_internal, stored, when, docs, serde };
         method.check_signature()?;
         method.check_marks(&marks, options)?;
         Ok(method)
     }
 
-    pub(crate) fn is_internal(&self) -> bool {
-        matches!(self.answer, Answer::None)
+    pub(crate) fn has_caller(&self) -> bool {
+        !matches!(self.answer, Answer::None)
     }
 
     fn check_signature(&self) -> Result<()> {
@@ -155,7 +159,7 @@ impl Method {
                 "the actor outlives this call, so take `&self` or `&mut self`",
             ));
         }
-        if self.is_internal() {
+        if !self.has_caller() {
             return Ok(());
         }
         if TAKEN.iter().any(|taken| name == taken) {
@@ -175,6 +179,12 @@ impl Method {
 
     fn check_marks(&self, marks: &Marks, options: &Options) -> Result<()> {
         let refuse = |mark, why| Err(Error::new_spanned(mark, why));
+        if let (Some(internal), Some(_)) = (&marks.internal, &marks.subscriber) {
+            return refuse(
+                internal,
+                "the messages of a subscriber move with their actor, so they cannot be internal",
+            );
+        }
         if let Some(stored) = &marks.stored {
             if matches!(options.state, State::Nothing) {
                 return refuse(stored, "nothing can be stored with the option `no_checkpoints`");
@@ -187,7 +197,7 @@ impl Method {
             }
         }
         match marks.of_the_wire().next() {
-            Some(mark) if self.is_internal() => {
+            Some(mark) if self.is_internal => {
                 return refuse(mark, "an internal message is never serialised");
             }
             Some(mark) if options.kind.is_none() => {
@@ -199,10 +209,15 @@ impl Method {
             _ => {}
         }
         match marks.parameters.iter().find_map(|marks| marks.body.as_ref()) {
-            Some(body) if !self.function.arguments().map(|it| it.is_body).eq([true]) => refuse(
-                body,
-                "only a method's one and only argument can be the whole body of a request",
-            ),
+            Some(body)
+                if !self.has_caller()
+                    || !self.function.arguments().map(|it| it.is_body).eq([true]) =>
+            {
+                refuse(
+                    body,
+                    "only the one and only argument of a `pub` method can be the whole body of a request",
+                )
+            }
             _ => Ok(()),
         }
     }
