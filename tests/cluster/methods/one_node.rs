@@ -119,6 +119,18 @@ async fn a_waiting_message_is_overtaken_only_by_those_whose_condition_holds() {
 }
 
 #[tokio::test]
+async fn a_waiting_call_is_skipped_if_its_caller_has_given_up() {
+    let node = Node::local();
+    let account = node.supervised(Account::default()).await.unwrap();
+    let mut payment = account.pay_when_covered(3).into_future();
+    assert!(futures::FutureExt::now_or_never(&mut payment).is_none());
+    assert_eq!(account.balance().await, Ok(0));
+    drop(payment);
+    account.deposit(8, "").await.unwrap();
+    assert_eq!(account.balance().await, Ok(8));
+}
+
+#[tokio::test]
 async fn new_and_the_hooks_run_around_the_saved_field() {
     let (node, (spec, heard)) = (Node::local(), meter());
     let meter = node.supervised(spec).await.unwrap();

@@ -11,7 +11,12 @@ pub(super) fn handle(actor: &Actor) -> TokenStream {
     let arms = actor.methods.iter().map(|method| {
         let (cfgs, pattern, body) =
             (&method.function.cfgs, method.with_fields(&actor.message()), arm(actor, method));
-        quote!(#(#cfgs)* #pattern => { #body })
+        // A call can wait long for its condition, and must not take what its caller will never get.
+        let skip = (method.when.is_some() && method.has_caller()).then(|| {
+            let reply = local("reply");
+            quote!(if #reply.is_abandoned() { ::core::result::Result::Ok(()) } else)
+        });
+        quote!(#(#cfgs)* #pattern => #skip { #body },)
     });
     let dispatch = quote!(match #message { #(#arms)* });
     let body = match is_ready(actor) {
