@@ -59,5 +59,6 @@ pub fn actor(options: TokenStream, item: TokenStream) -> TokenStream {
     let actor = parse::Actor::take_from(&mut block, options.into(), &mut errors);
     let expansion = actor.as_ref().map(expand::all);
     let errors = errors.iter().map(syn::Error::to_compile_error);
-    quote!(#block #expansion #(#errors)*).into()
+    // `pub` marks a message here, whether or not other crates can reach the type.
+    quote!(#[allow(unreachable_pub)] #block #expansion #(#errors)*).into()
 }

@@ -26,7 +26,7 @@ mod old {
 }
 
 /// The same methods in another order.
-#[expect(dead_code, reason = "only its protocol is looked at")]
+#[allow(dead_code, reason = "only its protocol is looked at")]
 mod reordered {
     use super::*;
 

@@ -2,7 +2,7 @@
 
 struct Pinned;
 
-#[mobula::actor] // error: cannot be sent between threads
+#[mobula::actor]
 impl Pinned {
     pub async fn wait(&self) { // error: cannot be sent between threads
         let shared = std::rc::Rc::new(7);
