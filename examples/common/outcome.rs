@@ -17,17 +17,18 @@ pub fn end<R: Serialize + Display>(
 ) -> ExitCode {
     let report = match result {
         Ok(report) => report,
-        Err(failure) => return refuse(failure),
+        Err(failure) => return refuse(1, failure),
     };
     match output::print(json.then(|| serde_json::to_string(&report)), &report) {
-        Err(cause) => refuse(format_args!("the result cannot be written: {cause}")),
+        Err(cause) => refuse(1, format_args!("the result cannot be written: {cause}")),
         Ok(()) if exact(&report) => ExitCode::SUCCESS,
-        Ok(()) => refuse(differs),
+        Ok(()) => refuse(1, differs),
     }
 }
 
-fn refuse(reason: impl Display) -> ExitCode {
+/// Prints why the example fails, and returns `code`.
+pub fn refuse(code: u8, reason: impl Display) -> ExitCode {
     // Without standard error the exit code has to do.
     let _ = writeln!(std::io::stderr(), "error: {reason}");
-    ExitCode::FAILURE
+    ExitCode::from(code)
 }
