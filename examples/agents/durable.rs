@@ -9,13 +9,10 @@ use mobula::durable::{
 };
 use mobula::prelude::*;
 
+use crate::actors::{PLANNED, Person, PersonMethods, PersonRef};
 use crate::flags::Flags;
-use crate::graph::{ATTEMPTS_MAX, Graph, PLANS, State, Work};
-use crate::person::{Person, PersonMsg, Voice};
-use crate::report::Report;
-use crate::screen::Screen;
-use crate::step::PLANNED;
-use crate::words::said;
+use crate::graph::{ATTEMPTS_MAX, Graph, PLANS, State, Work, said};
+use crate::report::{Report, Screen};
 
 const ID: &str = "incident";
 const TOKENS: &str = "tokens";
@@ -42,7 +39,8 @@ impl Workflow for Investigation {
         let mut graph = Graph::default();
         while !graph.is_done_all() {
             let mut drafts = Vec::new();
-            for at in graph.ready() {
+            let ready: Vec<usize> = (0..PLANS.len()).filter(|at| graph.can_run(*at)).collect();
+            for at in ready {
                 match PLANS[at].work {
                     Work::Write(task) => drafts.push((at, said(task, &graph.heard(at)))),
                     Work::Ask(_) => {
@@ -87,7 +85,7 @@ impl Tool {
 pub async fn run(
     flags: &Flags,
     file: &Path,
-    voice: Voice,
+    person: Person,
     screen: Screen,
 ) -> Result<Report, Fault> {
     let journal = Journal::open(file).await?;
@@ -97,7 +95,7 @@ pub async fn run(
         .await?;
     let workflow = node.workflow::<Investigation>(ID).budget(TOKENS, flags.budget.into());
     let workflow = workflow.start(Tool { pace: flags.pace(), crash: flags.crash() }).await?;
-    let person = node.spawn(Person::spec((voice, screen.clone()))).await?;
+    let person = node.spawn(Person::spec(person)).await?;
     let cancel = async {
         tokio::time::sleep(flags.cancel_after().unwrap_or(Duration::MAX)).await;
         workflow.cancel().await
@@ -116,7 +114,7 @@ pub async fn run(
 async fn ask(
     journal: &Journal,
     workflow: &WorkflowRef<Investigation>,
-    person: &ActorRef<PersonMsg>,
+    person: &PersonRef,
 ) -> Result<(), Fault> {
     loop {
         let history = journal.report(Investigation::KIND, ID).await?;
@@ -124,8 +122,7 @@ async fn ask(
             && let Some(plan) = PLANS.iter().take(history.steps.len()).next_back()
             && let Work::Ask(question) = plan.work
         {
-            let answer =
-                person.call(|reply| PersonMsg::Ask { question, reply }).timeout(ANSWER_WITHIN);
+            let answer = person.ask(question).timeout(ANSWER_WITHIN);
             return Ok(workflow.signal(plan.name, answer.await??).await?);
         }
         tokio::time::sleep(REFRESH).await;
@@ -169,10 +166,9 @@ fn graph(history: &WorkflowReport) -> Graph {
 }
 
 fn report(history: &WorkflowReport) -> Report {
-    let (mut graph, status) = (graph(history), history.summary.status);
-    graph.cancel();
+    let (graph, status) = (graph(history), history.summary.status);
     let budget = history.budget.get(TOKENS).map_or(0, |tokens| *tokens as u32);
-    let mut report = Report::new(Some(graph), Vec::new(), budget, status == Status::Cancelled, "");
+    let mut report = Report::new(graph, Vec::new(), budget, status == Status::Cancelled);
     if status == Status::Stuck {
         report.reason = Some(format!("the workflow is stuck: {}", history.summary.reason));
     }

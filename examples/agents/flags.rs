@@ -10,8 +10,6 @@ use clap::Parser;
 use crate::graph::{PLANS, Work};
 use crate::model::Model;
 
-const BUDGET_MAX: i64 = 1_000_000;
-const PACE_MS_MAX: u64 = 10_000;
 /// A day.
 const TIME_MS_MAX: u64 = 86_400_000;
 /// Every answer of the tool is longer than this.
@@ -27,7 +25,7 @@ pub struct Flags {
     pub answer: Option<String>,
     /// Tokens that all steps may spend together, 1 to 1000000
     #[arg(long, value_name = "N", default_value_t = 300,
-          value_parser = clap::value_parser!(u32).range(1..=BUDGET_MAX))]
+          value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub budget: u32,
     /// Milliseconds that everything may take, the person included, 1 to 86400000
     #[arg(long, value_name = "MS", default_value_t = 120_000,
@@ -35,7 +33,7 @@ pub struct Flags {
     within_ms: u64,
     /// Milliseconds that the tool takes for a word, 0 to 10000
     #[arg(long, value_name = "MS", default_value_t = 25,
-          value_parser = clap::value_parser!(u64).range(0..=PACE_MS_MAX))]
+          value_parser = clap::value_parser!(u64).range(0..=10_000))]
     pace_ms: u64,
     /// Have a language model write, such as the example `chat` at `http://127.0.0.1:8000/v1`
     #[arg(long, value_name = "URL", conflicts_with_all = ["pace_ms", "journal"])]
@@ -66,11 +64,6 @@ fn answer(text: &str) -> Result<String, &'static str> {
 }
 
 impl Flags {
-    /// The flags of this process; ends it with exit code 2 when they cannot be used.
-    pub fn from_command_line() -> Self {
-        Self::parse()
-    }
-
     pub fn within(&self) -> Duration {
         Duration::from_millis(self.within_ms)
     }
@@ -126,7 +119,7 @@ mod tests {
         for seed in [0, 2, 3, 4, u64::MAX] {
             let (step, tokens) = parsed(&format!("--crash-seed {seed}")).unwrap().crash().unwrap();
             let Work::Write(task) = PLANS[step].work else { panic!("nobody writes in {step}") };
-            assert!((1..crate::words::said(task, &[]).len()).contains(&(tokens as usize)));
+            assert!((1..crate::graph::said(task, &[]).len()).contains(&(tokens as usize)));
         }
         assert_eq!(parsed("--no-crash").unwrap().crash(), None);
     }

@@ -1,14 +1,10 @@
-//! The steps of the workflow, what each waits for, and how far each is.
-//!
-//! - GR-1: a step begins when all that it waits for is done, and not before.
-//! - GR-2: a crashed step begins again, up to [`ATTEMPTS_MAX`] times; one that failed does not.
-//! - GR-3: tokens are counted once they are spent, whatever becomes of the step.
+//! The steps of the workflow, what each waits for, and how far each has come.
 
 use serde::{Deserialize, Serialize};
 
-use crate::words::Task;
-
-/// How often a step is tried.
+/// The most words of another step that the tool repeats.
+const QUOTED_MAX: usize = 30;
+/// How often a step that keeps crashing is tried.
 pub const ATTEMPTS_MAX: u32 = 3;
 
 /// What a step does.
@@ -18,6 +14,16 @@ pub enum Work {
     Write(Task),
     /// Asks a person.
     Ask(&'static str),
+}
+
+/// What the tool can be asked to write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Task {
+    ReadLogs,
+    ReadMetrics,
+    FindCause,
+    WriteReport,
+    CheckReport,
 }
 
 /// A step as it is planned.
@@ -52,6 +58,34 @@ pub const PLANS: [Plan; 6] = [
 
 const QUESTION: &str = "Shall the report go out as it is? Say yes, or what is to be changed.";
 
+/// Returns the scripted words of an answer, one token each. `heard` is what the steps before have
+/// said, in the order of the graph.
+pub fn said(task: Task, heard: &[String]) -> Vec<String> {
+    let one = |at: usize| quoted(heard.get(at).map_or("nothing", String::as_str));
+    let text = match task {
+        Task::ReadLogs => {
+            "from noon on the queue of the checkout grew and every second order timed out".into()
+        }
+        Task::ReadMetrics => {
+            "the database answered in nine hundred milliseconds instead of forty".into()
+        }
+        Task::FindCause => format!("The database was slow: {}. So {}.", one(1), one(0)),
+        Task::WriteReport => {
+            format!("Report. {} The person in charge was asked and said: {}", one(0), one(1))
+        }
+        Task::CheckReport => {
+            let words = heard.first().map_or(0, |report| report.split_whitespace().count());
+            format!("The report has {words} words, names a cause and quotes the person in charge.")
+        }
+    };
+    text.split_whitespace().map(Into::into).collect()
+}
+
+fn quoted(text: &str) -> String {
+    let words: Vec<&str> = text.split_whitespace().take(QUOTED_MAX).collect();
+    words.join(" ")
+}
+
 /// What a step is doing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -75,13 +109,6 @@ pub struct Step {
     pub text: Option<String>,
 }
 
-/// What follows from a crash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    Again,
-    GiveUp,
-}
-
 /// How far all steps are.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Graph {
@@ -102,30 +129,15 @@ impl Default for Graph {
 }
 
 impl Graph {
-    /// Steps that can begin now (GR-1).
-    pub fn ready(&self) -> Vec<usize> {
-        let is_ready = |at: &usize| {
-            self.steps[*at].state == State::Waiting
-                && PLANS[*at].after.iter().all(|name| self.is_done(name))
-        };
-        (0..self.steps.len()).filter(is_ready).collect()
+    /// Whether a step has yet to end, and all that it waits for is done.
+    pub fn can_run(&self, at: usize) -> bool {
+        matches!(self.steps[at].state, State::Waiting | State::Running)
+            && PLANS[at].after.iter().all(|name| self.is_done(name))
+            && self.failure().is_none()
     }
 
     fn is_done(&self, name: &str) -> bool {
         self.steps.iter().any(|step| step.name == name && step.state == State::Done)
-    }
-
-    /// Begins an attempt, and returns which one it is.
-    pub fn begin(&mut self, at: usize) -> u32 {
-        let step = &mut self.steps[at];
-        step.state = State::Running;
-        step.attempts += 1;
-        step.attempts
-    }
-
-    /// Whether this attempt is the one that runs.
-    pub fn is_running(&self, at: usize, attempt: u32) -> bool {
-        self.steps[at].state == State::Running && self.steps[at].attempts == attempt
     }
 
     /// What the steps before have said.
@@ -147,17 +159,7 @@ impl Graph {
         self.steps[at].text = Some(text);
     }
 
-    /// An attempt ended without a word (GR-2).
-    pub fn crashed(&mut self, at: usize, why: String) -> Verdict {
-        if self.steps[at].attempts < ATTEMPTS_MAX {
-            self.steps[at].state = State::Waiting;
-            return Verdict::Again;
-        }
-        self.failed(at, why);
-        Verdict::GiveUp
-    }
-
-    /// What has no end yet gets none.
+    /// Cancels the steps that have not ended.
     pub fn cancel(&mut self) {
         for step in &mut self.steps {
             if matches!(step.state, State::Waiting | State::Running) {
@@ -166,23 +168,8 @@ impl Graph {
         }
     }
 
-    /// As a planner finds it that was started again: nothing runs.
-    pub fn resumed(mut self) -> Self {
-        for step in &mut self.steps {
-            if step.state == State::Running {
-                step.state = State::Waiting;
-            }
-        }
-        self
-    }
-
-    pub fn has(&self, state: &State) -> bool {
-        self.steps.iter().any(|step| step.state == *state)
-    }
-
-    /// Whether it comes to no end any more.
-    pub fn is_broken(&self) -> bool {
-        self.has(&State::Failed) || self.has(&State::Cancelled)
+    pub fn failure(&self) -> Option<&Step> {
+        self.steps.iter().find(|step| step.state == State::Failed)
     }
 
     pub fn is_done_all(&self) -> bool {
@@ -198,86 +185,22 @@ impl Graph {
 mod tests {
     use super::*;
 
-    fn names(graph: &Graph) -> Vec<&str> {
-        graph.ready().into_iter().map(|at| PLANS[at].name).collect()
-    }
-
     #[test]
-    fn steps_wait_for_steps_before_them_only() {
-        for (at, plan) in PLANS.iter().enumerate() {
-            for name in plan.after {
-                assert!(PLANS[..at].iter().any(|before| before.name == *name), "{name}");
-            }
-        }
-    }
-
-    #[test]
-    fn steps_become_ready_in_the_order_of_the_graph() {
-        // GR-1
-        let mut graph = Graph::default();
-        let mut waves = Vec::new();
+    fn steps_can_run_in_the_order_of_the_graph() {
+        let (mut graph, mut waves) = (Graph::default(), Vec::new());
         while !graph.is_done_all() {
-            let ready = graph.ready();
-            waves.push(ready.iter().map(|&at| PLANS[at].name).collect::<Vec<_>>());
-            for at in ready {
-                graph.begin(at);
-                assert!(!graph.ready().contains(&at));
-                graph.done(at, format!("said by {}", PLANS[at].name));
-            }
+            let wave: Vec<_> = (0..PLANS.len()).filter(|at| graph.can_run(*at)).collect();
+            assert!(!wave.is_empty());
+            wave.iter().for_each(|&at| graph.done(at, PLANS[at].name.into()));
+            waves.push(wave);
         }
-        let expected: [&[&str]; 5] =
-            [&["logs", "metrics"], &["cause"], &["approve"], &["report"], &["check"]];
-        assert_eq!(waves, expected);
-        assert_eq!(graph.heard(4), ["said by cause", "said by approve"]);
+        assert_eq!(waves, [vec![0, 1], vec![2], vec![3], vec![4], vec![5]]);
+        assert_eq!(graph.heard(4), ["cause", "approve"]);
     }
 
     #[test]
-    fn one_of_two_is_not_enough() {
-        let mut graph = Graph::default();
-        graph.begin(0);
-        graph.begin(1);
-        graph.done(1, "first".into());
-        assert_eq!(names(&graph), Vec::<&str>::new()); // GR-1
-        graph.done(0, "second".into());
-        assert_eq!(names(&graph), ["cause"]);
-    }
-
-    #[test]
-    fn a_crashed_step_is_tried_again_until_it_has_had_its_attempts() {
-        // GR-2
-        let mut graph = Graph::default();
-        for attempt in 1..ATTEMPTS_MAX {
-            assert_eq!(graph.begin(0), attempt);
-            assert_eq!(graph.crashed(0, "crash".into()), Verdict::Again);
-            assert!(graph.ready().contains(&0) && !graph.is_running(0, attempt));
-        }
-        graph.begin(0);
-        assert_eq!(graph.crashed(0, "crash".into()), Verdict::GiveUp);
-        assert_eq!((&graph.steps[0].state, names(&graph)), (&State::Failed, vec!["metrics"]));
-    }
-
-    #[test]
-    fn what_was_running_is_begun_again_by_the_next_planner_and_what_was_spent_stays() {
-        let mut graph = Graph::default();
-        graph.begin(0);
-        graph.steps[0].tokens = 7;
-        graph.done(0, "said".into());
-        graph.begin(1);
-        graph.steps[1].tokens = 3;
-        let graph = graph.resumed();
-        assert_eq!((names(&graph), graph.tokens()), (vec!["metrics"], 10)); // GR-3
-    }
-
-    #[test]
-    fn a_cancelled_graph_keeps_what_was_done() {
-        let mut graph = Graph::default();
-        graph.begin(0);
-        graph.done(0, "said".into());
-        graph.begin(1);
-        graph.cancel();
-        let states: Vec<&State> = graph.steps.iter().map(|step| &step.state).collect();
-        assert_eq!(states[0], &State::Done);
-        assert!(states[1..].iter().all(|state| **state == State::Cancelled));
-        assert!(graph.ready().is_empty());
+    fn a_long_answer_is_quoted_in_part() {
+        let words = said(Task::WriteReport, &["a cause.".into(), "yes ".repeat(1_000)]);
+        assert_eq!(words.iter().filter(|word| *word == "yes").count(), QUOTED_MAX);
     }
 }

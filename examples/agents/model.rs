@@ -2,12 +2,11 @@
 
 use std::str::FromStr;
 
+use futures::{Stream, TryStreamExt, stream};
 use mobula::prelude::*;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines, Take};
 use tokio::net::TcpStream;
-
-use crate::words::{Task, said};
 
 /// For one step, so that five of them fit into the default budget.
 const TOKENS_MAX: u32 = 40;
@@ -33,16 +32,16 @@ impl FromStr for Model {
 }
 
 impl Model {
-    /// Streams the words of the model's answer. The scripted text serves as its notes.
-    pub async fn write(self, task: Task, heard: Vec<String>, mut out: StreamSender<String>) {
-        let prompt = format!("Rewrite this sentence: {}", said(task, &heard).join(" "));
-        match self.complete(&prompt, &mut out).await {
-            Ok(()) => out.finish(),
-            Err(fault) => out.fail(Fault::new(format!("the model at {}: {fault}", self.address))),
-        }
+    /// Streams the words with which the model rewrites a sentence.
+    pub fn rewrite(self, sentence: String) -> impl Stream<Item = Result<String, Fault>> {
+        let address = self.address.clone();
+        stream::once(self.complete(format!("Rewrite this sentence: {sentence}")))
+            .map_ok(|events| stream::try_unfold((Some(events), String::new()), next_word))
+            .try_flatten()
+            .map_err(move |fault| Fault::new(format!("the model at {address}: {fault}")))
     }
 
-    async fn complete(&self, prompt: &str, out: &mut StreamSender<String>) -> Result<(), Fault> {
+    async fn complete(self, prompt: String) -> Result<Body, Fault> {
         let models: Value = rest(self.request("GET", "models", "").await?).await?.parse()?;
         let request = json!({
             "model": models["data"][0]["id"],
@@ -50,20 +49,7 @@ impl Model {
             "max_tokens": TOKENS_MAX,
             "stream": true,
         });
-        let mut events = self.request("POST", "chat/completions", &request.to_string()).await?;
-        let mut text = String::new();
-        loop {
-            let token = next_token(&mut events).await?;
-            // A word can span tokens; a space completes the last one.
-            text += token.as_deref().unwrap_or(" ");
-            let unfinished = text.split_off(text.rfind(char::is_whitespace).unwrap_or(0));
-            for word in std::mem::replace(&mut text, unfinished).split_whitespace() {
-                out.send(word.to_owned()).await?;
-            }
-            if token.is_none() {
-                return Ok(());
-            }
-        }
+        self.request("POST", "chat/completions", &request.to_string()).await
     }
 
     /// Uses HTTP/1.0, in which the body is simply the rest of the connection.
@@ -82,6 +68,22 @@ impl Model {
             Some("200") => Ok(lines),
             _ => Err(Fault::new(format!("{status}: {}", rest(lines).await?))),
         }
+    }
+}
+
+/// The events that are still to come, and the text that has not been passed on.
+type Unread = (Option<Body>, String);
+
+/// A word can span several tokens, so it is complete only when a space follows.
+async fn next_word((mut events, mut text): Unread) -> Result<Option<(String, Unread)>, Fault> {
+    loop {
+        if let Some((word, rest)) = text.trim_start().split_once(char::is_whitespace) {
+            return Ok(Some((word.into(), (events, rest.into()))));
+        }
+        let Some(body) = &mut events else { return Ok(None) };
+        let token = next_token(body).await?;
+        text += token.as_deref().unwrap_or(" ");
+        events = token.and(events);
     }
 }
 

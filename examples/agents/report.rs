@@ -1,11 +1,41 @@
-//! What a run came to, for programs (one JSON object) and for people (a table).
+//! What is shown while the workflow runs, and its result.
 
 use std::fmt::{self, Display, Formatter};
+use std::io::Write;
+use std::time::Instant;
 
 use serde::Serialize;
 
 use crate::graph::{Graph, State, Step};
-use crate::screen::End;
+
+/// Prints the progress, with the time since the start.
+#[derive(Clone, Copy)]
+pub struct Screen {
+    pub print: fn(&str),
+    pub began: Instant,
+}
+
+impl Screen {
+    /// With `json`, the standard output is reserved for the result.
+    pub fn new(json: bool) -> Self {
+        // The work goes on even if nobody reads these lines.
+        let stderr: fn(&str) = |text| drop(std::io::stderr().write_all(text.as_bytes()));
+        let stdout: fn(&str) = |text| drop(std::io::stdout().write_all(text.as_bytes()));
+        Self { print: if json { stderr } else { stdout }, began: Instant::now() }
+    }
+
+    pub fn say(&self, who: &str, what: impl Display) {
+        let seconds = self.began.elapsed().as_secs_f64();
+        (self.print)(&format!("{seconds:7.2} s  {who:<10} {what}\n"));
+    }
+}
+
+/// The end of one run of an actor.
+#[derive(Clone, Debug, Serialize)]
+pub struct End {
+    pub actor: String,
+    pub exit: String,
+}
 
 /// The result of a run; the fields are the keys of the JSON object, in its order.
 #[derive(Clone, Debug, Serialize)]
@@ -28,47 +58,23 @@ pub struct Report {
 }
 
 impl Report {
-    /// `exit` is how the tree ended, for the case that the planner could not say more.
-    pub fn new(
-        graph: Option<Graph>,
-        ended: Vec<End>,
-        budget: u32,
-        cancelled: bool,
-        exit: &str,
-    ) -> Self {
-        let known = graph.is_some();
-        let graph = graph.unwrap_or_default();
-        let said = |name: &str, state: &State| {
-            let step = graph.steps.iter().find(|step| step.name == name && step.state == *state);
+    /// Steps that have not ended count as cancelled.
+    pub fn new(mut graph: Graph, ended: Vec<End>, budget: u32, cancelled: bool) -> Self {
+        graph.cancel();
+        let said = |name: &str| {
+            let step =
+                graph.steps.iter().find(|step| step.name == name && step.state == State::Done);
             step.and_then(|step| step.text.clone())
         };
-        let failed = graph.steps.iter().find(|step| step.state == State::Failed);
         let ok = graph.is_done_all();
-        let reason = match failed {
+        let reason = match graph.failure() {
+            Some(Step { name, text: Some(why), .. }) => Some(format!("{name} failed: {why}")),
             _ if ok => None,
-            Some(Step { name, text, .. }) => {
-                Some(format!("{name} failed: {}", text.as_deref().unwrap_or("for no reason")))
-            }
-            None if cancelled => Some("cancelled".into()),
-            None if known => Some("a step was stopped from outside".into()),
-            None => Some(format!("the planner gave no report; its tree ended: {exit}")),
+            _ if cancelled => Some("cancelled".into()),
+            _ => Some("a step was stopped from outside".into()),
         };
-        Self {
-            ok,
-            cancelled,
-            reason,
-            answer: said("approve", &State::Done),
-            result: said("report", &State::Done),
-            budget,
-            tokens: graph.tokens(),
-            ended,
-            steps: graph.steps,
-        }
-    }
-
-    /// The object on one line.
-    pub fn json(&self) -> Result<String, serde_json::Error> {
-        serde_json::to_string(self)
+        let (answer, result, tokens) = (said("approve"), said("report"), graph.tokens());
+        Self { ok, cancelled, reason, answer, result, budget, tokens, steps: graph.steps, ended }
     }
 }
 
@@ -87,37 +93,5 @@ impl Display for Report {
         }
         writeln!(f, "answer    {}", self.answer.as_deref().unwrap_or("-"))?;
         writeln!(f, "result    {}", self.result.as_deref().unwrap_or("-"))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_reason_is_the_failed_step_then_the_cancel_then_the_end_of_the_tree() {
-        let reason = |graph: Option<Graph>, cancelled| {
-            Report::new(graph, Vec::new(), 1, cancelled, "restarted too often").reason.unwrap()
-        };
-        let mut failed = Graph::default();
-        failed.failed(1, "no database".into());
-        failed.cancel();
-        assert_eq!(reason(Some(failed), true), "metrics failed: no database");
-        let mut cancelled = Graph::default();
-        cancelled.cancel();
-        assert_eq!(reason(Some(cancelled.clone()), true), "cancelled");
-        assert!(reason(Some(cancelled), false).contains("from outside"));
-        assert!(reason(None, false).ends_with("restarted too often"));
-    }
-
-    #[test]
-    fn a_finished_graph_is_ok_and_has_answer_and_result() {
-        let mut graph = Graph::default();
-        (0..graph.steps.len()).for_each(|at| graph.done(at, format!("said {at}")));
-        let report = Report::new(Some(graph), Vec::new(), 9, false, "shutdown");
-        assert!(report.ok && report.reason.is_none());
-        let json: serde_json::Value = serde_json::from_str(&report.json().unwrap()).unwrap();
-        assert_eq!((&json["answer"], &json["result"]), (&"said 3".into(), &"said 4".into()));
-        assert_eq!(json["steps"][0]["state"], "done");
     }
 }

@@ -1,218 +1,164 @@
-//! The tree in which a workflow runs:
-//!
-//! ```text
-//! supervisor (rest_for_one, ends with its significant child)
-//!   ├─ tool      permanent
-//!   ├─ person    permanent
-//!   ├─ planner   transient, significant
-//!   └─ steps     temporary, started by the planner as their turn comes
-//! ```
-//!
-//! Stopped in reverse: the steps first, the latest before the others, the tool last. A planner that
-//! crashes takes the steps with it, and continues from its checkpoint.
+//! Runs the workflow under a supervisor, and stops it in reverse order: first the steps, then the
+//! planner, the person and the tool.
 
-use std::future::Future;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
-use mobula::actors::Restart;
 use mobula::prelude::*;
-use mobula::supervision::{AutoShutdown, SuperviseError};
+use mobula::supervision::Event;
+use tokio::time::Instant;
 
+use crate::actors::{Person, Planner, PlannerMethods, PlannerRef, Step, Tool, WHOLE_RUN};
 use crate::flags::Flags;
-use crate::graph::Graph;
-use crate::person::{Person, Voice};
-use crate::planner::{Assignment, Planner, PlannerMsg};
-use crate::report::Report;
-use crate::screen::Screen;
-use crate::tool::Tool;
+use crate::graph::{ATTEMPTS_MAX, Graph, PLANS};
+use crate::report::{End, Report, Screen};
 
-/// How long the tree may take to stop.
 const STOP_WITHIN: Duration = Duration::from_secs(10);
-/// How long the planner is waited for: its own deadline is before.
-const REPORT_WITHIN: Duration = Duration::from_secs(2 * 24 * 60 * 60);
 
-pub struct Workflow {
-    node: Node,
-    pub tree: Tree,
+/// Runs to the end, or until `cancel` resolves. That gets the planner, so that it can watch the progress.
+pub async fn run(
+    flags: &Flags,
+    person: Person,
     screen: Screen,
-    budget: u32,
-}
-
-impl Workflow {
-    pub async fn start(
-        flags: &Flags,
-        voice: Voice,
-        screen: Screen,
-    ) -> Result<Self, SuperviseError> {
-        let assignment = Assignment {
-            budget: flags.budget,
-            deadline: Instant::now() + flags.within(),
-            crash: flags.crash(),
-            screen: screen.clone(),
-        };
-        let planner = Planner::spec(assignment).restart(Restart::Transient).significant();
-        let spec = Supervisor::spec(Strategy::RestForOne)
-            .auto_shutdown(AutoShutdown::AnySignificant)
-            .on_event(screen.hook())
-            .child("tool", Tool::spec((flags.pace(), flags.model.clone())))
-            .child("person", Person::spec((voice, screen.clone())))
-            .child("planner", planner);
-        let node = Node::local();
-        let tree = node.supervise(spec).await?;
-        Ok(Self { node, tree, screen, budget: flags.budget })
-    }
-
-    /// Runs to the end, or until `cancel` resolves: then everything is stopped in reverse order.
-    pub async fn run(self, cancel: impl Future<Output = ()>) -> Report {
-        let graph = tokio::spawn(graph_of(self.tree.clone()));
-        let (exit, cancelled) = tokio::select! {
-            exit = self.tree.wait() => (exit, false),
-            () = cancel => {
-                self.screen.say("root", "is cancelled: everything stops, the latest first");
-                self.tree.stop(STOP_WITHIN).await;
-                (Exit::Shutdown, true)
-            }
-        };
-        let graph = graph.await.ok().flatten();
-        self.node.stop().await;
-        let ended = self.screen.ended();
-        Report::new(graph, ended, self.budget, cancelled, &exit.to_string())
-    }
-}
-
-/// Has the planner run the graph, and waits for how far it came. A planner that crashed meanwhile
-/// is asked again; `None` if it is not started again.
-async fn graph_of(tree: Tree) -> Option<Graph> {
-    let planner = tree.child::<PlannerMsg>("planner")?;
-    loop {
-        let go = |reply| PlannerMsg::Go { tree: tree.clone(), reply };
-        match planner.call(go).timeout(REPORT_WITHIN).await {
-            Ok(graph) => return Some(graph),
-            Err(CallError::Rejected(_)) => return None,
-            Err(_) => {}
+    cancel: impl AsyncFnOnce(&PlannerRef),
+) -> Result<Report, Fault> {
+    let (note_end, ended) = mpsc::channel();
+    let show = move |event: &Event| match event {
+        Event::Started { id, .. } => screen.say(id, "is started"),
+        Event::Ended { id, exit, .. } => {
+            screen.say(id, format_args!("has ended: {exit}"));
+            // The receiver is gone only after the report has been made.
+            let _ = note_end.send(End { actor: id.clone(), exit: exit.to_string() });
         }
+        other => screen.say("supervisor", other),
+    };
+    let planner = Planner { graph: Graph::default(), budget: flags.budget, screen };
+    let spec = Supervisor::spec(Strategy::OneForOne).intensity(ATTEMPTS_MAX - 1, WHOLE_RUN);
+    let node = Node::local();
+    let tree = node.supervise(spec.on_event(Arc::new(show))).await?;
+    let tool = Tool { pace: flags.pace(), model: flags.model.clone() };
+    let step = Step {
+        at: 0,
+        deadline: Instant::now() + flags.within(),
+        crash: flags.crash(),
+        tool: tree.spawn("tool", Tool::spec(tool)).await?,
+        person: tree.spawn("person", Person::spec(person)).await?,
+        planner: tree.spawn("planner", Planner::spec(planner)).await?,
+    };
+    for (at, plan) in PLANS.iter().enumerate() {
+        // A transient child is restarted after a crash, but not when it is done.
+        tree.spawn(plan.name, Step::spec(Step { at, ..step.clone() }).transient()).await?;
     }
+    (screen.print)(&(tree.print().await.trim_end().to_owned() + "\n"));
+
+    let (graph, cancelled) = tokio::select! {
+        graph = step.planner.outcome().timeout(WHOLE_RUN) => (graph, false),
+        () = cancel(&step.planner) => {
+            screen.say("root", "is cancelled: everything stops, the latest first");
+            (step.planner.progress().await, true)
+        }
+    };
+    tree.stop(STOP_WITHIN).await;
+    node.stop().await;
+    let ended = ended.try_iter().collect();
+    let mut report = Report::new(graph.clone().unwrap_or_default(), ended, flags.budget, cancelled);
+    if let Err(error) = graph {
+        report.reason = Some(format!("the planner gave no report: {error}"));
+    }
+    Ok(report)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex, OnceLock, mpsc};
+    use std::future::pending;
+    use std::sync::Mutex;
 
     use clap::Parser;
-    use tokio::sync::Notify;
+    use mobula::testing::eventually;
 
     use super::*;
+    use crate::actors::{Voice, read_answer};
     use crate::graph::State;
-    use crate::screen::Target;
 
-    async fn start(line: &str, voice: Voice) -> Workflow {
-        let args = ["agents", "--pace-ms", "1"].into_iter().chain(line.split_whitespace());
-        let flags = Flags::try_parse_from(args).unwrap();
-        Workflow::start(&flags, voice, Screen::new(Target::Nowhere)).await.unwrap()
+    fn quiet() -> Screen {
+        Screen { print: |_| (), ..Screen::new(false) }
     }
 
-    async fn finished(line: &str, voice: Voice) -> Report {
-        start(line, voice).await.run(std::future::pending()).await
+    async fn run_until(line: &str, voice: Voice, cancel: impl AsyncFnOnce(&PlannerRef)) -> Report {
+        let flags = Flags::parse_from(format!("agents --pace-ms 1 {line}").split_whitespace());
+        run(&flags, Person { voice, screen: quiet() }, quiet(), cancel).await.unwrap()
     }
 
-    fn yes() -> Voice {
-        Voice::Given("yes".into())
+    async fn finished(line: &str, typed: &'static str) -> Report {
+        let voice = Arc::new(move || read_answer(typed.as_bytes(), quiet()));
+        run_until(line, voice, async |_| pending().await).await
     }
 
-    fn last_to_end(report: &Report, n: usize) -> Vec<(&str, &str)> {
-        let from = report.ended.len() - n;
-        report.ended[from..].iter().map(|end| (&*end.actor, &*end.exit)).collect()
+    /// Returns a person who answers only what is sent.
+    fn thinking() -> (mpsc::Sender<String>, Voice) {
+        let (answer, answers) = mpsc::channel();
+        let answers = Mutex::new(answers);
+        (answer, Arc::new(move || answers.lock().unwrap().recv().map_err(|_| "gone".into())))
+    }
+
+    async fn asked(planner: &PlannerRef) {
+        eventually(async || planner.progress().await.unwrap().steps[3].attempts > 0).await;
+    }
+
+    fn ends(report: &Report) -> Vec<String> {
+        report.ended.iter().map(|end| format!("{} {}", end.actor, end.exit)).collect()
     }
 
     #[tokio::test]
-    async fn a_crashed_step_is_retried_and_the_end_of_the_planner_ends_the_tree_in_reverse() {
-        let report = finished("", yes()).await;
-        assert!(report.ok, "{report}");
-        assert_eq!(report.answer.as_deref(), Some("yes"));
+    async fn a_crashed_step_is_tried_again_and_its_tokens_stay_spent() {
+        let (report, calm) =
+            tokio::join!(finished("", "\n not yet\n"), finished("--no-crash", "not yet"));
+        assert!(report.ok && calm.ok, "{report}{calm}");
+        assert_eq!(report.answer.as_deref(), Some("not yet"));
         let attempts: Vec<u32> = report.steps.iter().map(|step| step.attempts).collect();
         assert_eq!(attempts, [1, 2, 1, 1, 1, 1]);
-        let crashes = report.ended.iter().filter(|end| end.exit.starts_with("panicked"));
-        assert_eq!(crashes.map(|end| end.actor.as_str()).collect::<Vec<_>>(), ["metrics"]);
-        let last = [("planner", "normal"), ("person", "shutdown"), ("tool", "shutdown")];
-        assert_eq!(last_to_end(&report, 3), last);
+        assert!(ends(&report)[0].starts_with("metrics panicked"), "{:?}", report.ended);
+        assert_eq!((report.tokens, report.result), (calm.tokens + 2, calm.result));
     }
 
     #[tokio::test]
-    async fn two_runs_come_to_the_same_and_spend_the_same() {
-        let (one, other) = tokio::join!(finished("", yes()), finished("", yes()));
-        assert_eq!((one.steps, one.result), (other.steps, other.result));
-        let calm = finished("--no-crash", yes()).await;
-        assert!(calm.ok && calm.tokens < one.tokens && calm.tokens > 0);
+    async fn cancelling_ends_the_actors_in_reverse_order() {
+        let (_answer, voice) = thinking();
+        let report = run_until("", voice, asked).await;
+        assert_eq!((report.cancelled, report.reason.as_deref()), (true, Some("cancelled")));
+        assert_eq!(
+            [&report.steps[2].state, &report.steps[3].state],
+            [&State::Done, &State::Cancelled]
+        );
+        let last = ["check", "report", "approve", "planner", "person", "tool"];
+        let mut ends = ends(&report);
+        ends.retain(|end| end != "cause normal");
+        assert!(ends.ends_with(&last.map(|actor| format!("{actor} shutdown"))), "{ends:?}");
     }
 
     #[tokio::test]
-    async fn cancelling_ends_the_graph_in_reverse_order() {
-        let (asked, typed) = (Arc::new(Notify::new()), mpsc::channel::<String>());
-        let (is_asked, lines) = (asked.clone(), Mutex::new(typed.1));
-        let person = Voice::Lines(Arc::new(move || {
-            is_asked.notify_one();
-            Ok(lines.lock().unwrap().recv().ok())
-        }));
-        let workflow = start("", person).await;
-        let report = workflow.run(async move { asked.notified().await }).await;
-        assert!(report.cancelled && !report.ok, "{report}");
-        assert_eq!(report.reason.as_deref(), Some("cancelled"));
-        assert_eq!(report.steps[2].state, State::Done);
-        assert_eq!(report.steps[3].state, State::Cancelled);
-        let stopped = ["approve", "planner", "person", "tool"].map(|actor| (actor, "shutdown"));
-        assert_eq!(last_to_end(&report, 4), stopped);
-        drop(typed.0);
-    }
-
-    #[tokio::test]
-    async fn the_end_of_the_input_fails_the_step_that_asks() {
-        let report = finished("", Voice::Lines(Arc::new(|| Ok(None)))).await;
-        assert!(!report.ok && !report.cancelled);
-        let reason = report.reason.unwrap();
-        assert!(reason.starts_with("approve failed") && reason.contains("--answer"), "{reason}");
-    }
-
-    #[tokio::test]
-    async fn an_empty_line_is_no_answer() {
-        let lines = Mutex::new(vec!["  not yet\n".to_owned(), "\n".to_owned()]);
-        let person = Voice::Lines(Arc::new(move || Ok(lines.lock().unwrap().pop())));
-        assert_eq!(finished("", person).await.answer.as_deref(), Some("not yet"));
-    }
-
-    #[tokio::test]
-    async fn a_planner_that_is_killed_goes_on_from_what_was_done() {
-        let planner: Arc<OnceLock<ActorRef<PlannerMsg>>> = Arc::default();
-        let (victim, killed) = (planner.clone(), OnceLock::new());
-        let person = Voice::Lines(Arc::new(move || {
-            if let (Ok(()), Some(planner)) = (killed.set(()), victim.get()) {
-                planner.kill();
-            }
-            Ok(Some("yes".into()))
-        }));
-        let workflow = start("--no-crash", person).await;
-        planner.set(workflow.tree.child("planner").unwrap()).unwrap();
-        let report = workflow.run(std::future::pending()).await;
-        assert!(report.ok, "{report}");
-        assert!(report.ended.iter().any(|end| end.actor == "planner" && end.exit == "killed"));
-        // What was done before is not done again.
+    async fn a_planner_that_is_killed_continues_from_what_was_done() {
+        let (answer, voice) = thinking();
+        let kill = async |planner: &PlannerRef| {
+            asked(planner).await;
+            // Its checkpoints are stored in order, so no earlier call waits after this one.
+            planner.spend(0).await.unwrap();
+            planner.kill();
+            answer.send("yes".into()).unwrap();
+            pending().await
+        };
+        let report = run_until("--no-crash", voice, kill).await;
+        assert!(report.ok && ends(&report).contains(&"planner killed".into()), "{report}");
         assert!(report.steps[..3].iter().all(|step| step.attempts == 1), "{report}");
     }
 
     #[tokio::test]
-    async fn a_budget_that_is_used_up_fails_a_step_and_says_what_to_do() {
-        let report = finished("--budget 5", yes()).await;
-        assert!(!report.ok && report.tokens <= 5, "{report}");
-        assert!(report.reason.unwrap().contains("--budget"));
-    }
-
-    #[tokio::test]
-    async fn a_person_who_does_not_answer_fails_the_step_at_its_deadline() {
-        let (typed, lines) = mpsc::channel::<String>();
-        let lines = Mutex::new(lines);
-        let person = Voice::Lines(Arc::new(move || Ok(lines.lock().unwrap().recv().ok())));
-        let report = finished("--within-ms 1000", person).await;
-        assert!(!report.ok, "{report}");
-        assert!(report.reason.unwrap().contains("--within-ms"));
-        drop(typed);
+    async fn a_failure_names_the_flag_that_helps() {
+        assert!(finished("", "").await.reason.unwrap().contains("--answer"));
+        let poor = finished("--budget 5", "yes").await;
+        assert!(poor.tokens == 5 && poor.reason.unwrap().contains("--budget"));
+        let (_answer, voice) = thinking();
+        let late = run_until("--within-ms 200", voice, async |_| pending().await).await;
+        assert!(late.reason.unwrap().contains("--within-ms"));
     }
 }

@@ -1,0 +1,216 @@
+//! The four kinds of actors: a planner, its steps, a tool that writes, and a person.
+
+use std::io::BufRead;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{Stream, StreamExt, stream};
+use mobula::prelude::*;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::graph::{Graph, PLANS, State, Task, Work, said};
+use crate::model::Model;
+use crate::report::Screen;
+
+/// The message of the panic that the example provokes.
+pub const PLANNED: &str = "a step panics as planned";
+/// The timeout of calls that may wait for the whole workflow, whose own deadline comes first.
+pub const WHOLE_RUN: Duration = Duration::from_hours(48);
+const WORD_WITHIN: Duration = Duration::from_secs(20);
+
+/// What a step has said, or why it has failed.
+pub type Answer = Result<String, String>;
+
+/// Lets each step begin when its turn has come, and keeps the budget. A crash loses nothing,
+/// because every change is stored.
+#[derive(Clone)]
+pub struct Planner {
+    pub graph: Graph,
+    pub budget: u32,
+    pub screen: Screen,
+}
+
+#[mobula::actor(state = graph)]
+impl Planner {
+    /// Waits for the steps before this one, and returns the number of its attempt and their words.
+    #[stored]
+    #[when(self.graph.can_run(*at))]
+    pub fn begin(&mut self, at: usize) -> (u32, Vec<String>) {
+        let step = &mut self.graph.steps[at];
+        step.state = State::Running;
+        step.attempts += 1;
+        self.screen.say(&step.name, format_args!("attempt {}", step.attempts));
+        (step.attempts, self.graph.heard(at))
+    }
+
+    /// Takes a token from the budget, if one is left.
+    #[stored]
+    pub fn spend(&mut self, at: usize) -> bool {
+        let is_left = self.graph.tokens() < self.budget;
+        self.graph.steps[at].tokens += u32::from(is_left);
+        is_left
+    }
+
+    #[stored]
+    pub fn finish(&mut self, at: usize, answer: Answer) {
+        match answer {
+            Ok(text) => {
+                self.screen.say(PLANS[at].name, format_args!("says: {text}"));
+                self.graph.done(at, text);
+            }
+            Err(why) => {
+                self.screen.say(PLANS[at].name, format_args!("failed: {why}"));
+                self.graph.failed(at, why);
+            }
+        }
+    }
+
+    /// Waits until all steps are done, or one has failed.
+    #[when(self.graph.is_done_all() || self.graph.failure().is_some())]
+    pub fn outcome(&self) -> Graph {
+        self.graph.clone()
+    }
+
+    pub fn progress(&self) -> Graph {
+        self.graph.clone()
+    }
+}
+
+/// One step of the graph. If it crashes, its supervisor starts it again.
+#[derive(Clone)]
+pub struct Step {
+    /// Its place in [`PLANS`].
+    pub at: usize,
+    pub deadline: Instant,
+    /// The step that panics in its first attempt, and after how many tokens.
+    pub crash: Option<(usize, u32)>,
+    pub planner: PlannerRef,
+    pub tool: ToolRef,
+    pub person: PersonRef,
+}
+
+#[mobula::actor]
+impl Step {
+    /// The work runs beside the mailbox, so that the step can be stopped at any time.
+    #[on_start]
+    fn launch(&mut self, ctx: &mut Context<Self>) {
+        ctx.pipe(self.clone().attempt(), StepMsg::Conclude);
+    }
+
+    #[internal]
+    async fn conclude(
+        &mut self,
+        answer: Result<Answer, CallError>,
+        ctx: &mut Context<Self>,
+    ) -> Result<(), CallError> {
+        self.planner.finish(self.at, answer?).await?;
+        ctx.stop();
+        Ok(())
+    }
+}
+
+impl Step {
+    async fn attempt(self) -> Result<Answer, CallError> {
+        let (attempt, heard) = self.planner.begin(self.at).timeout(WHOLE_RUN).await?;
+        let work = async {
+            match PLANS[self.at].work {
+                Work::Write(task) => self.write(task, heard, attempt).await,
+                Work::Ask(question) => self.person.ask(question).timeout(WHOLE_RUN).await,
+            }
+        };
+        let late = "its deadline has passed; allow more time with --within-ms";
+        timeout_at(self.deadline, work).await.unwrap_or_else(|_| Ok(Err(late.into())))
+    }
+
+    async fn write(
+        &self,
+        task: Task,
+        heard: Vec<String>,
+        attempt: u32,
+    ) -> Result<Answer, CallError> {
+        let mut stream = self.tool.write(task, heard).item_timeout(WORD_WITHIN);
+        let (mut words, tokens_max) = (Vec::new(), PLANS[self.at].tokens_max);
+        while let Some(word) = stream.next().await {
+            match word.map_err(Fault::from).flatten() {
+                Ok(word) => words.push(word),
+                Err(fault) => return Ok(Err(format!("the tool failed: {fault}"))),
+            }
+            let tokens = words.len() as u32;
+            if tokens > tokens_max {
+                return Ok(Err(format!("it needs more than the {tokens_max} tokens of this step")));
+            }
+            if !self.planner.spend(self.at).await? {
+                return Ok(Err("the tokens are used up; allow more with --budget".into()));
+            }
+            if attempt == 1 && self.crash == Some((self.at, tokens)) {
+                std::panic::panic_any(PLANNED);
+            }
+        }
+        Ok(Ok(words.join(" ")))
+    }
+}
+
+/// A slow tool that answers word by word, as a language model does, to several steps at a time.
+#[derive(Clone)]
+pub struct Tool {
+    /// The pause before each word.
+    pub pace: Duration,
+    pub model: Option<Model>,
+}
+
+#[mobula::actor]
+impl Tool {
+    /// The stream ends when its step does, so a crash or a cancellation costs no more words.
+    pub fn write(
+        &self,
+        task: Task,
+        heard: Vec<String>,
+    ) -> impl Stream<Item = Result<String, Fault>> {
+        let (words, pace) = (said(task, &heard), self.pace);
+        let slowly = move |word| async move {
+            sleep(pace).await;
+            Ok(word)
+        };
+        match self.model.clone() {
+            Some(model) => model.rewrite(words.join(" ")).boxed(),
+            None => stream::iter(words).then(slowly).boxed(),
+        }
+    }
+}
+
+/// Blocks until the person has answered.
+pub type Voice = Arc<dyn Fn() -> Answer + Send + Sync>;
+
+#[derive(Clone)]
+pub struct Person {
+    pub voice: Voice,
+    pub screen: Screen,
+}
+
+#[mobula::actor]
+impl Person {
+    pub fn ask(&self, question: &str, reply: Reply<Answer>) -> std::io::Result<()> {
+        self.screen.say("person", format_args!("is asked: {question}"));
+        // Reading a terminal cannot be interrupted, so it gets a thread that nobody waits for.
+        let voice = self.voice.clone();
+        std::thread::Builder::new().spawn(move || reply.send(voice())).map(drop)
+    }
+}
+
+/// Returns the first line that is not empty.
+pub fn read_answer(input: impl BufRead, screen: Screen) -> Answer {
+    for line in input.lines() {
+        match line.as_deref().map(str::trim) {
+            Ok("") => screen.say("person", "says nothing, and is asked again"),
+            Ok(answer) => return Ok(answer.into()),
+            Err(error) => {
+                return Err(format!(
+                    "the standard input cannot be read: {error}; pass --answer TEXT"
+                ));
+            }
+        }
+    }
+    Err("the standard input ended before an answer came; run it in a terminal, write a line into \
+         the pipe, or pass --answer TEXT"
+        .into())
+}
