@@ -1,7 +1,7 @@
-//! Digits classified by scikit-learn, in Python processes that are killed at random all the while.
+//! Classifies digits with scikit-learn, in Python processes that are killed at random.
 //!
-//! One process trains a model and says what it takes each image for. The others get the model, and
-//! batches of images from actors in Rust. Then an actor in Rust evaluates the same model. All answers
+//! One process trains a model and classifies all images. The others get that model, and actors in
+//! Rust feed them batches of images. Then an actor in Rust evaluates the same model. All answers
 //! must be equal.
 //!
 //! ```text
@@ -12,126 +12,173 @@
 // An example exports nothing: `pub` marks what a module offers to the others.
 #![allow(unreachable_pub)]
 
-mod failure;
-mod feeder;
-mod flags;
-mod linear;
-mod messages;
+mod actors;
 #[path = "../common/outcome.rs"]
 mod outcome;
 #[path = "../common/output.rs"]
 mod output;
-mod pool;
-mod report;
 
+use std::fmt;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use futures::future::try_join_all;
 use mobula::machine::Rng;
 use mobula::prelude::*;
 use mobula::process::Program;
-use tokio::task::JoinSet;
+use rustix::process::{Pid, Signal, kill_process};
 
-use failure::Failure;
-use feeder::{Fed, Feeder, FeederMsg};
-use flags::Flags;
-use messages::{Lesson, PIXELS, TeacherMsg};
-use pool::Pool;
-use report::Report;
+use actors::*;
 
-/// Images that are classified at a time.
+/// The images that are classified at a time.
 const BATCH: usize = 50;
-const FEEDERS: usize = 4;
-/// How long a batch may take, kills included.
-const FED_WITHIN: Duration = Duration::from_secs(300);
+const FEEDERS: u32 = 4;
+/// The longest time between two kills.
+const LULL_MS: u64 = 500;
+/// How long an answer may take, restarts included.
+const PATIENCE: Duration = Duration::from_secs(300);
+const NEEDS_PYTHON: &str = "It needs scikit-learn: `python3 -m venv target/venv && \
+    target/venv/bin/pip install scikit-learn`, or another interpreter with `--python PATH`";
+
+/// Classifies the digits of scikit-learn in Python processes that are killed at random, and once more in
+/// Rust, and compares every answer.
+#[derive(Parser)]
+#[command(name = "digits")]
+struct Flags {
+    /// A Python with scikit-learn; without it `target/venv/bin/python3` if there is one, else `python3`
+    #[arg(long, value_name = "PATH")]
+    python: Option<PathBuf>,
+    /// Processes that classify, 1 to 64
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=64))]
+    processes: u8,
+    /// How often one of them is killed
+    #[arg(long, value_name = "N", default_value_t = 10)]
+    kills: u16,
+    /// Seed of who is killed, and when
+    #[arg(long, value_name = "S", default_value_t = 7)]
+    seed: u64,
+    /// Print the result as one JSON object on the last line
+    #[arg(long)]
+    json: bool,
+}
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let flags = Flags::parse();
-    let result = run(&flags).await;
-    outcome::end(result, flags.json, |report| report.exact, "not all answers are equal")
+    outcome::end(run(&flags).await, flags.json, |report| report.exact, "not all answers are equal")
 }
 
-async fn run(flags: &Flags) -> Result<Report, Failure> {
+async fn run(flags: &Flags) -> Result<Report, Fault> {
     let node = Node::local();
     let teacher = node.spawn(program(flags, "teacher.py").spec::<TeacherMsg, _>(())).await;
-    let lesson = teacher.map_err(Failure::Python)?.call(TeacherMsg::Lesson).await?;
-    if lesson.images.data.0.len() != lesson.answers.data.0.len() * PIXELS {
-        return Err(Failure::Images);
-    }
-    let program = program(flags, "classifier.py");
-    let pool = Pool::start(&node, &program, &lesson, flags.processes, flags.kills).await?;
-    let mut feeders = Vec::new();
-    for _ in 0..FEEDERS {
-        feeders.push(node.spawn(Feeder::spec(pool.classifiers.clone())).await?);
-    }
+    let teacher =
+        teacher.map_err(|error| format!("Python did not start: {error}\n{NEEDS_PYTHON}"))?;
+    let lesson = teacher.call(TeacherMsg::Lesson).await?;
+    let expected = &lesson.answers.data.0[..];
+    let Flags { processes, kills, .. } = *flags;
+    let (images, accuracy) = (expected.len(), lesson.accuracy);
+    let mut report = Report { images, accuracy, processes, kills, ..Report::default() };
 
-    let random = Rng::new(flags.seed);
-    let killing = tokio::spawn(pool::kill(pool.classifiers.clone(), flags.kills, random));
-    let (mut passes, mut again, mut wrong) = (0, 0, 0);
+    // A tree gives us each process by name, and counts its runs.
+    let names: Vec<_> = (1..=processes).map(|number| format!("classifier {number}")).collect();
+    let mut spec =
+        Supervisor::spec(Strategy::OneForOne).intensity(kills.into(), Duration::from_hours(24));
+    for name in &names {
+        let classifier = program(flags, "classifier.py");
+        spec = spec.child(name, classifier.spec::<ClassifierMsg, _>(lesson.model.clone()));
+    }
+    let tree = node.supervise(spec).await?;
+    let classifiers: Vec<_> = names.iter().filter_map(|name| tree.child(name)).collect();
+    let feeders = node.supervised(Feeder::spec(classifiers.clone())).replicas(FEEDERS).await?;
+
+    let killer = tokio::spawn(kill(classifiers.clone(), kills, Rng::new(flags.seed)));
     let mut is_last = false;
     while !is_last {
-        // One more when all kills are over.
-        is_last = killing.is_finished();
-        let (answers, sent_again) = classify(&feeders, &lesson).await?;
-        wrong += differences(&answers, &lesson);
-        again += sent_again;
-        passes += 1;
+        // One more pass follows the last kill.
+        is_last = killer.is_finished();
+        let classify = |batch| feeders.classify(batch).timeout(PATIENCE).into_future();
+        let mut answers = Vec::new();
+        for answer in try_join_all(lesson.images.batches(BATCH).map(classify)).await? {
+            let (digits, again) = answer?;
+            answers.extend(digits.data.0);
+            report.again += again;
+        }
+        report.wrong += differences(&answers, expected);
+        report.passes += 1;
     }
-    killing.await??;
-    let restarts = pool.settled().await?;
-    let wrong_in_rust = differences(&linear::answers(&node, &lesson).await?, &lesson);
-    pool.stop().await;
+    killer.await??;
+    for classifier in &classifiers {
+        classifier.call(ClassifierMsg::Process).timeout(PATIENCE).await?;
+    }
+    report.restarts = tree.children().await.iter().map(|child| child.epoch.0 - 1).sum();
+
+    let linear = node.spawn(Linear::spec((lesson.coefficients, lesson.intercepts))).await?;
+    report.wrong_in_rust = differences(&linear.classify(lesson.images).await?, expected);
+    report.exact = report.wrong + report.wrong_in_rust == 0;
     node.stop().await;
-    Ok(Report {
-        images: lesson.answers.data.0.len(),
-        accuracy: lesson.accuracy,
-        processes: flags.processes,
-        kills: flags.kills,
-        restarts,
-        passes,
-        again,
-        wrong,
-        wrong_in_rust,
-        exact: wrong + wrong_in_rust == 0,
-    })
+    Ok(report)
 }
 
-/// A script of this example, with the package `mobula` of this repository.
+/// Returns a script of this example, with the package `mobula` of this repository.
 fn program(flags: &Flags, script: &str) -> Program {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/digits/");
-    Program::new(flags.python())
-        .arg(format!("{folder}{script}"))
-        .env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/python"))
+    let own = Path::new("target/venv/bin/python3");
+    let default = if own.exists() { own } else { Path::new("python3") };
+    let repository = env!("CARGO_MANIFEST_DIR");
+    Program::new(flags.python.as_deref().unwrap_or(default))
+        .arg(format!("{repository}/examples/digits/{script}"))
+        .env("PYTHONPATH", format!("{repository}/python"))
 }
 
-/// Has all images classified: the answers, and how many batches had to be sent again.
-async fn classify(
-    feeders: &[ActorRef<FeederMsg>],
-    lesson: &Lesson,
-) -> Result<(Vec<u8>, u64), Failure> {
-    let mut answers = vec![u8::MAX; lesson.answers.data.0.len()];
-    let mut batches = JoinSet::new();
-    for (feeder, first) in feeders.iter().cycle().zip((0..answers.len()).step_by(BATCH)) {
-        let images = lesson.images.images(first, BATCH.min(answers.len() - first));
-        let feeder = feeder.clone();
-        batches.spawn(async move {
-            let fed =
-                feeder.call(|reply| FeederMsg::Feed(images, reply)).timeout(FED_WITHIN).await?;
-            Ok::<_, Failure>((first, fed))
-        });
+/// Kills one process after the other, whatever it is doing.
+async fn kill(
+    classifiers: Vec<ActorRef<ClassifierMsg>>,
+    kills: u16,
+    mut random: Rng,
+) -> Result<(), Fault> {
+    for _ in 0..kills {
+        tokio::time::sleep(Duration::from_millis(random.next_u64() % LULL_MS)).await;
+        let victim = &classifiers[random.next_u64() as usize % classifiers.len()];
+        let process = victim.call(ClassifierMsg::Process).timeout(PATIENCE).await?;
+        // An error means that it has just ended by itself.
+        let _ = kill_process(Pid::from_raw(process).ok_or("a process has no id")?, Signal::KILL);
     }
-    let mut sent_again = 0;
-    while let Some(batch) = batches.join_next().await {
-        let (first, Fed { answers: digits, again }) = batch??;
-        answers.iter_mut().skip(first).zip(digits).for_each(|(answer, digit)| *answer = digit);
-        sent_again += again;
-    }
-    Ok((answers, sent_again))
+    Ok(())
 }
 
-/// How many answers are not those that Python gave alone.
-fn differences(answers: &[u8], lesson: &Lesson) -> usize {
-    answers.iter().zip(&lesson.answers.data.0).filter(|(ours, theirs)| ours != theirs).count()
+/// Counts the answers that are wrong, missing or surplus.
+fn differences(answers: &[u8], expected: &[u8]) -> usize {
+    let wrong = answers.iter().zip(expected).filter(|(answer, expected)| answer != expected);
+    wrong.count() + answers.len().abs_diff(expected.len())
+}
+
+#[derive(Default, Serialize)]
+struct Report {
+    images: usize,
+    accuracy: f64,
+    processes: u8,
+    kills: u16,
+    restarts: u64,
+    /// How often all images were classified.
+    passes: u64,
+    /// The batches that were lost with a process, and sent again.
+    again: usize,
+    wrong: usize,
+    wrong_in_rust: usize,
+    exact: bool,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { images, passes, processes, kills, restarts, again, .. } = self;
+        writeln!(f, "{images} images, {passes} times over {processes} Python processes")?;
+        writeln!(
+            f,
+            "  killed        {kills} times, {restarts} restarts, {again} batches sent again"
+        )?;
+        writeln!(f, "  accuracy      {:.1} % of unseen images", self.accuracy * 100.0)?;
+        writeln!(f, "  in processes  {} answers differ from Python's alone", self.wrong)?;
+        writeln!(f, "  in Rust       {} answers differ", self.wrong_in_rust)
+    }
 }
