@@ -1,4 +1,6 @@
 //! The device stage: many texts at a time through both layers.
+//!
+//! It implements `Actor` by hand, because it takes its messages in batches with `ctx.fill`.
 
 use mobula::device::{Buffer, DeviceError, Queue};
 use mobula::prelude::*;

@@ -9,7 +9,6 @@
 #![allow(unreachable_pub)]
 
 mod embedder;
-mod failure;
 mod layers;
 #[cfg(feature = "data")]
 mod model;
@@ -21,24 +20,23 @@ mod output;
 #[path = "../common/pipelines.rs"]
 mod pipelines;
 mod reader;
-mod report;
 mod results;
 
+use std::fmt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
 use clap::builder::ArgPredicate;
+use futures::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressStyle};
+use mobula::actors::Retry;
 use mobula::prelude::*;
-use tokio::task::JoinSet;
 
 use embedder::{Embedder, EmbedderMsg, VRAM_BYTES};
-use failure::Failure;
-use layers::{Grams, embedding};
-use reader::{Reader, ReaderMsg, Skip};
-use report::{Report, Skipped};
+use layers::embedding;
+use reader::{Reader, ReaderMethods, ReaderRef, Skipped};
 use results::Results;
 
 /// Files that are under way: what bounds the memory of a run.
@@ -70,16 +68,6 @@ struct Flags {
     json: bool,
 }
 
-/// The actors that do the work.
-#[derive(Clone)]
-struct Stages {
-    readers: Vec<ActorRef<ReaderMsg>>,
-    embedder: ActorRef<EmbedderMsg>,
-}
-
-/// What became of a file.
-type Done = (PathBuf, Result<Vec<f32>, Skip>, bool);
-
 #[tokio::main]
 async fn main() -> ExitCode {
     let flags = Flags::parse();
@@ -90,110 +78,97 @@ async fn main() -> ExitCode {
         let result = Err::<Report, _>(format!("to run {name}, build with `--features data`"));
         return outcome::end(result, flags.json, |_| true, "");
     }
-    let result = run(&flags).await;
-    outcome::end(
-        result,
-        flags.json,
-        |report| report.exact,
-        "not all vectors are those of the plain loop",
-    )
+    let differs = "not all vectors are those of the plain loop";
+    outcome::end(run(&flags).await, flags.json, |report| report.exact, differs)
 }
 
-async fn run(flags: &Flags) -> Result<Report, Failure> {
+async fn run(flags: &Flags) -> Result<Report, Fault> {
     let folder = flags.folder.clone().unwrap_or_default();
-    let (all, closed) =
-        reader::files(&folder, &flags.out).map_err(|error| Failure::Folder(folder, error))?;
-    let mut results = Results::open(&flags.out)?;
-    let files = all.len();
-    let left: Vec<PathBuf> = all.into_iter().filter(|file| !results.has(file)).collect();
+    let (mut left, skipped) = reader::files(&folder, &flags.out)
+        .map_err(|error| format!("{} cannot be looked through: {error}", folder.display()))?;
+    let unusable = |error| format!("the results cannot be read or written: {error}");
+    let mut results = Results::open(&flags.out).map_err(unusable)?;
+    let files = left.len();
+    left.retain(|file| !results.has(file));
+
     let node = Node::local();
-    let (tree, stages) = start(&node).await?;
-    let device = stages.embedder.call(EmbedderMsg::Device).timeout(DONE_WITHIN).await?;
+    let threads = std::thread::available_parallelism().map_or(1, |threads| threads.get() as u32);
+    let readers = node.supervised(Reader::spec(Reader).blocking()).replicas(threads).await?;
+    let needs = Demand::device(1.0).vram(VRAM_BYTES).prefer(DeviceKind::Cuda);
+    let embedder = node.supervised(Embedder::spec(()).needs(needs));
+    let embedder = embedder.intensity(RESTARTS_MAX, DONE_WITHIN).await?;
+    let device = embedder.call(EmbedderMsg::Device).timeout(DONE_WITHIN).await?;
+
     let done_before = files - left.len();
-    let mut report = Report { files, done_before, skipped: closed, ..Report::new(device) };
-    let bar = ProgressBar::new(left.len() as u64).with_style(style());
-    let (began, mut underway) = (Instant::now(), JoinSet::new());
-    for (number, file) in left.into_iter().enumerate() {
-        if underway.len() == WINDOW {
-            note(underway.join_next().await, &mut results, &mut report, &bar)?;
+    let mut report =
+        Report { device, files, done_before, skipped, exact: true, ..Report::default() };
+    let style = ProgressStyle::with_template("{bar:40} {pos} of {len} files, {eta} left")?;
+    let (bar, began) = (ProgressBar::new(left.len() as u64).with_style(style), Instant::now());
+    let start =
+        |(number, file)| tokio::spawn(embed(readers.clone(), embedder.clone(), number, file));
+    let mut outcomes = stream::iter(left).enumerate().map(start).buffer_unordered(WINDOW);
+    while let Some(outcome) = outcomes.next().await {
+        match outcome?? {
+            Outcome::Embedded { file, vector, is_exact } => {
+                results.add(&file, &vector).map_err(unusable)?;
+                report.embedded += 1;
+                report.exact &= is_exact;
+            }
+            Outcome::Skipped(skipped) => report.skipped.push(skipped),
         }
-        underway.spawn(stages.clone().embed(number, file));
-    }
-    while let Some(done) = underway.join_next().await {
-        note(Some(done), &mut results, &mut report, &bar)?;
+        bar.inc(1);
     }
     bar.finish_and_clear();
     report.files_per_s = report.embedded as f64 / began.elapsed().as_secs_f64();
-    tree.stop(DONE_WITHIN).await;
     node.stop().await;
     Ok(report)
 }
 
-fn style() -> ProgressStyle {
-    let style = ProgressStyle::with_template("{bar:40} {pos} of {len} files, {eta} left");
-    style.unwrap_or_else(|_| ProgressStyle::default_bar())
+enum Outcome {
+    Embedded { file: PathBuf, vector: Vec<f32>, is_exact: bool },
+    Skipped(Skipped),
 }
 
-/// A reader for each thread that can run, and one embedder, which is started again when it fails.
-async fn start(node: &Node) -> Result<(Tree, Stages), Failure> {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let needs = Demand::device(1.0).vram(VRAM_BYTES).prefer(DeviceKind::Cuda);
-    let spec = Supervisor::spec(Strategy::OneForOne).intensity(RESTARTS_MAX, DONE_WITHIN);
-    let tree = node.supervise(spec.child("embedder", Embedder::spec(()).needs(needs))).await?;
-    let embedder = tree.child("embedder").ok_or(Failure::Gone)?;
-    let mut readers = Vec::new();
-    for _ in 0..threads {
-        readers.push(node.spawn(Reader::spec(())).await?);
-    }
-    Ok((tree, Stages { readers, embedder }))
+/// Takes a file through both stages.
+async fn embed(
+    readers: ReaderRef,
+    embedder: ActorRef<EmbedderMsg>,
+    number: usize,
+    file: PathBuf,
+) -> Result<Outcome, CallError> {
+    let grams = match readers.count(file.clone()).timeout(DONE_WITHIN).await? {
+        Ok(grams) => grams,
+        Err(why) => return Ok(Outcome::Skipped(Skipped::new(&file, why))),
+    };
+    // An embedder that crashes loses its batch, so its next run is asked again.
+    let ask =
+        || embedder.call(|reply| EmbedderMsg::Embed(grams.clone(), reply)).timeout(DONE_WITHIN);
+    let vector = Retry::retries(RESTARTS_MAX).idempotent().run(ask).await?;
+    let is_exact = !number.is_multiple_of(CHECKED_OF) || vector == embedding(&grams);
+    Ok(Outcome::Embedded { file, vector, is_exact })
 }
 
-/// Writes down what became of a file.
-fn note(
-    done: Option<Result<Result<Done, Failure>, tokio::task::JoinError>>,
-    results: &mut Results,
-    report: &mut Report,
-    bar: &ProgressBar,
-) -> Result<(), Failure> {
-    let Some(done) = done else { return Ok(()) };
-    let (file, vector, is_exact) = done??;
-    match vector {
-        Ok(vector) => {
-            results.add(&file, &vector)?;
-            report.embedded += 1;
+#[derive(Default, Serialize)]
+struct Report {
+    device: String,
+    files: usize,
+    done_before: usize,
+    embedded: usize,
+    skipped: Vec<Skipped>,
+    files_per_s: f64,
+    /// Whether each vector that was compared is that of the plain loop.
+    exact: bool,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { device, files, done_before, embedded, skipped, files_per_s, exact } = self;
+        writeln!(f, "{embedded} of {files} files embedded on {device}, {files_per_s:.0} a second")?;
+        writeln!(f, "  {done_before} were done before, {} are skipped", skipped.len())?;
+        for Skipped { file, why } in skipped {
+            writeln!(f, "  skipped {file}: {why}")?;
         }
-        Err(why) => report.skipped.push(Skipped::new(&file, &why)),
-    }
-    report.exact &= is_exact;
-    bar.inc(1);
-    Ok(())
-}
-
-impl Stages {
-    /// Takes a file through both stages, and says whether the vector is what a plain loop makes of it.
-    async fn embed(self, number: usize, file: PathBuf) -> Result<Done, Failure> {
-        let reader = &self.readers[number % self.readers.len()];
-        let read = |reply| ReaderMsg::Count(file.clone(), reply);
-        let grams = match reader.call(read).timeout(DONE_WITHIN).await? {
-            Ok(grams) => grams,
-            Err(why) => return Ok((file, Err(why), true)),
-        };
-        let vector = self.vector(&grams).await?;
-        let is_exact = !number.is_multiple_of(CHECKED_OF) || vector == embedding(&grams);
-        Ok((file, Ok(vector), is_exact))
-    }
-
-    /// A run of the embedder that ends takes what it had in hand along; its next run is asked again.
-    async fn vector(&self, grams: &Grams) -> Result<Vec<f32>, Failure> {
-        let mut asked = 0;
-        loop {
-            let embed = |reply| EmbedderMsg::Embed(grams.clone(), reply);
-            match self.embedder.call(embed).timeout(DONE_WITHIN).await {
-                Ok(vector) => return Ok(vector),
-                Err(error) if asked == RESTARTS_MAX => return Err(error.into()),
-                Err(_) => asked += 1,
-            }
-        }
+        writeln!(f, "  {}", if *exact { "exact" } else { "some vectors are WRONG" })
     }
 }
 
@@ -243,12 +218,12 @@ mod tests {
         assert_eq!(lines(&std::fs::read(&flags.out).unwrap()), lines(&written));
 
         let other = Results::open(&flags.out).unwrap();
-        assert!(run(&flags).await.unwrap_err().to_string().contains("another run writes there"));
+        assert!(run(&flags).await.err().unwrap().to_string().contains("another run writes there"));
         drop(other);
 
         let letter = Flags { out: folder.join("within/7.txt"), ..flags };
         let before = std::fs::read(&letter.out).unwrap();
-        assert!(matches!(run(&letter).await, Err(Failure::Results(_))));
+        assert!(run(&letter).await.err().unwrap().to_string().contains("holds something else"));
         assert_eq!(std::fs::read(&letter.out).unwrap(), before, "it was no file of results");
         std::fs::remove_dir_all(&folder).unwrap();
     }

@@ -6,59 +6,46 @@ use std::{fs, io};
 
 use encoding_rs::{Encoding, UTF_8};
 use mobula::machine::Rng;
-use mobula::prelude::*;
-use thiserror::Error;
+use serde::Serialize;
 
 use crate::layers::{BUCKETS, Grams};
-use crate::report::Skipped;
 
 /// Counts of larger files would not be exact in `f32`, and their memory is not bounded by the window.
 const BYTES_MAX: u64 = 8 << 20;
 
+#[derive(Clone)]
 pub struct Reader;
 
-pub enum ReaderMsg {
-    Count(PathBuf, Reply<Result<Grams, Skip>>),
-}
-
-/// Why a file has no vector. The others go on.
-#[derive(Debug, Error)]
-pub enum Skip {
-    #[error("its name is no text in UTF-8")]
-    Name,
-    #[error("it cannot be read: {0}")]
-    Unreadable(#[from] io::Error),
-    #[error("it has {0} bytes, more than the {BYTES_MAX} allowed")]
-    TooLarge(u64),
-    #[error("it is no text in UTF-8, nor in UTF-16 with a byte order mark")]
-    NoText,
-    #[error("it has less than three characters")]
-    TooShort,
-}
-
-impl Actor for Reader {
-    type Args = ();
-    type Msg = ReaderMsg;
-    const RUN: Run = Run::Blocking;
-
-    async fn start((): (), _: &mut Context<Self>) -> Result<Self, Fault> {
-        Ok(Self)
-    }
-
-    async fn handle(&mut self, msg: ReaderMsg, _: &mut Context<Self>) -> Result<(), Fault> {
-        let ReaderMsg::Count(file, reply) = msg;
-        reply.send(read(&file).and_then(|text| count(&text)));
-        Ok(())
+#[mobula::actor]
+impl Reader {
+    /// Counts the 3-grams of a file, or says why it gets no vector.
+    pub fn count(&self, file: PathBuf) -> Result<Grams, String> {
+        file.to_str().ok_or("its name is no text in UTF-8")?;
+        let bytes = fs::metadata(&file).map_err(unreadable)?.len();
+        if bytes > BYTES_MAX {
+            return Err(format!("it has {bytes} bytes, more than the {BYTES_MAX} allowed"));
+        }
+        let text = decoded(&fs::read(&file).map_err(unreadable)?)
+            .ok_or("it is no text in UTF-8, nor in UTF-16 with a byte order mark")?;
+        let grams = grams(&text);
+        if grams.is_empty() { Err("it has less than three characters".into()) } else { Ok(grams) }
     }
 }
 
-fn read(file: &Path) -> Result<String, Skip> {
-    file.to_str().ok_or(Skip::Name)?;
-    let bytes = fs::metadata(file)?.len();
-    if bytes > BYTES_MAX {
-        return Err(Skip::TooLarge(bytes));
+#[derive(Serialize)]
+pub struct Skipped {
+    pub file: String,
+    pub why: String,
+}
+
+impl Skipped {
+    pub fn new(file: &Path, why: String) -> Self {
+        Self { file: file.to_string_lossy().into_owned(), why }
     }
-    decoded(&fs::read(file)?).ok_or(Skip::NoText)
+}
+
+fn unreadable(error: io::Error) -> String {
+    format!("it cannot be read: {error}")
 }
 
 /// The same text for a file, whichever system has saved it.
@@ -68,7 +55,7 @@ fn decoded(bytes: &[u8]) -> Option<String> {
     Some(text.replace("\r\n", "\n"))
 }
 
-fn count(text: &str) -> Result<Grams, Skip> {
+fn grams(text: &str) -> Grams {
     let characters: Vec<char> = text.chars().flat_map(char::to_lowercase).collect();
     let mut counts = BTreeMap::new();
     for gram in characters.windows(3) {
@@ -77,7 +64,7 @@ fn count(text: &str) -> Result<Grams, Skip> {
         let bucket = Rng::new(number).below(BUCKETS as u64) as u32;
         *counts.entry(bucket).or_insert(0.0) += 1.0;
     }
-    if counts.is_empty() { Err(Skip::TooShort) } else { Ok(counts.into_iter().collect()) }
+    counts.into_iter().collect()
 }
 
 /// All files of a folder and of those within it, in order, but for the results; and what within it cannot
@@ -88,7 +75,7 @@ pub fn files(folder: &Path, results: &Path) -> io::Result<(Vec<PathBuf>, Vec<Ski
     while let Some(folder) = open.pop() {
         match look_through(&folder, results, &mut found) {
             Ok(within) => open.extend(within),
-            Err(why) => closed.push(Skipped::new(&folder, &Skip::Unreadable(why))),
+            Err(why) => closed.push(Skipped::new(&folder, unreadable(why))),
         }
     }
     found.sort_unstable();
