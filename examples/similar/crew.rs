@@ -1,16 +1,14 @@
 //! The nodes, which are all in this process, and the shards on them.
 
-use std::time::Duration;
-
-use mobula::net::{Allowlist, Identity};
+use mobula::node::NodeBuilder;
 use mobula::placement::Device;
 use mobula::prelude::*;
+use mobula::testing::Cluster;
 
 use crate::failure::Failure;
 use crate::shard::{Args, Shard, ShardMsg};
 use crate::table::Table;
 
-const TOGETHER_WITHIN: Duration = Duration::from_secs(30);
 /// What a shard has of a device's compute: two fit, so that one can move to the device of another.
 const SHARE: f32 = 0.5;
 
@@ -31,26 +29,13 @@ impl Crew {
         let args: Vec<Args> = args.collect();
         let vram_bytes = args.iter().map(Args::vram_bytes).max().unwrap_or_default();
 
-        let keys: Vec<Identity> = (0..=count).map(|_| Identity::generate()).collect();
-        let members: Allowlist = keys.iter().map(Identity::peer_key).collect();
-        let mut nodes: Vec<Node> = Vec::new();
-        for key in keys {
-            let seeds = nodes.first().map(Node::addresses).unwrap_or_default();
-            let mut builder = Node::builder().key(key).members(members.clone()).join(seeds);
-            if !nodes.is_empty() {
-                builder = builder.host::<Shard>();
-                builder =
-                    devices(2 * vram_bytes, count).into_iter().fold(builder, |b, d| b.device(d));
-            }
-            nodes.push(builder.listen("/ip4/127.0.0.1/tcp/0").start().await?);
-        }
-        let front = nodes.remove(0);
-        let hosts = |members: &[mobula::node::Member]| {
-            members.iter().filter(|member| !member.kinds.is_empty()).count() == count
+        let devices = devices(2 * vram_bytes, count);
+        let configure = |number, node: NodeBuilder| match number {
+            0 => node,
+            _ => devices.iter().cloned().fold(node.host::<Shard>(), NodeBuilder::device),
         };
-        if !front.until(TOGETHER_WITHIN, hosts).await {
-            return Err(Failure::Apart);
-        }
+        let mut nodes = Cluster::new().start(1 + count, configure).await;
+        let front = nodes.remove(0);
 
         let mut spec = Supervisor::spec(Strategy::OneForOne);
         let names: Vec<String> = (1..=count).map(|number| format!("shard {number}")).collect();
@@ -66,7 +51,7 @@ impl Crew {
     /// Has a node with a shard end without a word.
     pub async fn kill(&mut self) -> Result<(), Failure> {
         let busy = self.tree.children().await.into_iter().find_map(|child| child.node);
-        let at = self.nodes.iter().position(|node| node.id() == busy).ok_or(Failure::Apart)?;
+        let at = self.nodes.iter().position(|node| node.id() == busy).ok_or(Failure::Idle)?;
         drop(self.nodes.remove(at));
         Ok(())
     }

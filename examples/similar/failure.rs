@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use mobula::node::NodeError;
 use mobula::prelude::*;
 use mobula::supervision::SuperviseError;
 use thiserror::Error;
@@ -18,10 +17,8 @@ pub enum Failure {
     TooLarge { needed: u64, installed: u64 },
     #[error("the table cannot be read: {0}")]
     Read(#[from] std::io::Error),
-    #[error("a node did not start: {0}")]
-    Node(#[from] NodeError),
-    #[error("the nodes did not find each other")]
-    Apart,
+    #[error("no node has a shard")]
+    Idle,
     #[error("the shards did not start: {0}")]
     Shards(#[from] SuperviseError),
     #[error("a shard did not answer in time: {0}")]

@@ -10,30 +10,30 @@
 mod crew;
 mod failure;
 mod flags;
-mod measure;
 mod npy;
 mod oracle;
 #[path = "../common/outcome.rs"]
 mod outcome;
 #[path = "../common/output.rs"]
 mod output;
-mod report;
 mod search;
 mod shard;
 mod table;
 #[cfg(feature = "data")]
 mod texts;
 
+use std::fmt;
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 use clap::Parser;
 use mobula::placement::host::detect;
+use serde::Serialize;
 
 use crew::Crew;
 use failure::Failure;
 use flags::Flags;
 use oracle::Oracle;
-use report::Report;
 use search::Search;
 use table::Table;
 
@@ -47,13 +47,8 @@ async fn main() -> ExitCode {
     if let Some(query) = &flags.query {
         return outcome::end(texts::run(&flags, query).await, flags.json, |_| true, "");
     }
-    let result = run(&flags).await;
-    outcome::end(
-        result,
-        flags.json,
-        |report| report.exact,
-        "not all answers are those of the plain loop",
-    )
+    let differs = "not all answers are those of the plain loop";
+    outcome::end(run(&flags).await, flags.json, |report| report.exact, differs)
 }
 
 async fn run(flags: &Flags) -> Result<Report, Failure> {
@@ -73,7 +68,7 @@ async fn run(flags: &Flags) -> Result<Report, Failure> {
     let mut exact = true;
     let mut batches = Vec::new();
     for size in [1, 8, 64] {
-        let (batch, agrees) = measure::batch(&search, &oracle, size, flags.seconds).await?;
+        let (batch, agrees) = measure(&search, &oracle, size, flags.seconds).await?;
         exact &= agrees;
         batches.push(batch);
     }
@@ -89,6 +84,63 @@ async fn run(flags: &Flags) -> Result<Report, Failure> {
     crew.stop().await;
     let (rows, dim) = (table.rows, table.columns);
     Ok(Report { device, rows, dim, k, exact, killed, batches })
+}
+
+/// Asks for `size` queries at a time, one time after the other, and says whether all answers agree.
+async fn measure(
+    search: &Search,
+    oracle: &Oracle,
+    size: usize,
+    seconds: u64,
+) -> Result<(Batch, bool), Failure> {
+    let (mut times, mut agrees) = (Vec::new(), true);
+    let began = Instant::now();
+    while times.is_empty() || began.elapsed() < Duration::from_secs(seconds) {
+        let batch = oracle.batch(times.len(), size);
+        let clock = Instant::now();
+        let found = search.best(&batch.queries).await?;
+        times.push(clock.elapsed());
+        agrees &= oracle.agrees(&batch, &found);
+    }
+    let asked = times.iter().sum::<Duration>();
+    let queries_per_s = (times.len() * size) as f64 / asked.as_secs_f64();
+    times.sort_unstable();
+    let p99 = times[(times.len() * 99).div_ceil(100) - 1];
+    Ok((Batch { size, queries_per_s, p99_ms: p99.as_secs_f64() * 1e3 }, agrees))
+}
+
+#[derive(Debug, Serialize)]
+struct Report {
+    device: String,
+    rows: usize,
+    dim: usize,
+    k: u16,
+    /// Whether every answer was that of the plain loop.
+    exact: bool,
+    /// Nodes that were killed on the way.
+    killed: u32,
+    batches: Vec<Batch>,
+}
+
+#[derive(Debug, Serialize)]
+struct Batch {
+    /// Queries that are asked at a time.
+    size: usize,
+    queries_per_s: f64,
+    p99_ms: f64,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { device, rows, dim, k, exact, killed, batches } = self;
+        writeln!(f, "the best {k} of {rows} rows of {dim}, on {device}")?;
+        writeln!(f, "  batch    queries/s     p99 ms")?;
+        for Batch { size, queries_per_s, p99_ms } in batches {
+            writeln!(f, "  {size:>5}  {queries_per_s:>11.1}  {p99_ms:>9.1}")?;
+        }
+        let answers = if *exact { "all answers exact" } else { "some answers WRONG" };
+        writeln!(f, "  {answers}, {killed} of the nodes killed")
+    }
 }
 
 #[cfg(test)]

@@ -1,19 +1,22 @@
 //! Asks all shards, and merges what they found.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::try_join_all;
+use mobula::actors::Retry;
 use mobula::device::{Best, Scored};
 use mobula::prelude::*;
 
 use crate::failure::Failure;
 use crate::shard::{Asked, ShardMsg};
 
-/// How long a shard may take for an answer, and how long it may be away when its node has died.
+/// How long a shard may take for one answer, and for all attempts if its node has died.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const BACK_WITHIN: Duration = Duration::from_secs(60);
-/// The pace at which a shard without a node is asked again.
-const AGAIN_AFTER: Duration = Duration::from_millis(5);
+/// Searching twice does no harm.
+const RETRY: Retry = Retry::retries(u32::MAX)
+    .idempotent()
+    .backoff(Duration::from_millis(5), Duration::from_millis(100));
 
 #[derive(Clone)]
 pub struct Search {
@@ -47,21 +50,14 @@ impl Search {
         Ok((0..count).map(merge).collect())
     }
 
-    /// Asks until there is an answer: to search twice does no harm.
     async fn ask(
         &self,
         shard: &ActorRef<ShardMsg>,
         queries: &[f32],
     ) -> Result<Vec<Vec<Scored>>, Failure> {
-        let began = Instant::now();
-        loop {
-            let asked =
-                |best| ShardMsg::Search(Asked { queries: queries.to_vec(), k: self.k, best });
-            match shard.call(asked).timeout(ANSWER_WITHIN).await {
-                Ok(found) => return found.map_err(Failure::Refused),
-                Err(error) if began.elapsed() > BACK_WITHIN => return Err(error.into()),
-                Err(_) => tokio::time::sleep(AGAIN_AFTER).await,
-            }
-        }
+        let search = |best| ShardMsg::Search(Asked { queries: queries.to_vec(), k: self.k, best });
+        let found = RETRY.run(|| shard.call(search).timeout(ANSWER_WITHIN));
+        let found = tokio::time::timeout(BACK_WITHIN, found).await;
+        found.unwrap_or(Err(CallError::Unknown(Lost::Deadline)))?.map_err(Failure::Refused)
     }
 }

@@ -1,4 +1,6 @@
 //! Some rows of the table, owned on a device.
+//!
+//! A shard implements `Actor` by hand, because it takes its messages in batches with `ctx.fill`.
 
 use std::ops::Range;
 
