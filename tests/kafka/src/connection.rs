@@ -52,7 +52,20 @@ struct Exchange {
     response: Vec<u8>,
 }
 
-pub(crate) fn serve(mut socket: TcpStream, shared: &Shared) -> Closing<()> {
+pub(crate) fn accept(socket: TcpStream, shared: &Shared) -> Closing<()> {
+    let (client, mut state) = (socket.peer_addr()?, shared.state.lock());
+    if let Some(left) = state.hardships.refusals_left.checked_sub(1) {
+        state.hardships.refusals_left = left;
+        return Err("the broker is starting".into());
+    }
+    state.connections.insert(client, socket.try_clone()?);
+    drop(state);
+    let result = serve(socket, shared);
+    shared.state.lock().connections.remove(&client);
+    result
+}
+
+fn serve(mut socket: TcpStream, shared: &Shared) -> Closing<()> {
     socket.set_nodelay(true)?;
     loop {
         let mut request = read_frame(&mut socket)?;

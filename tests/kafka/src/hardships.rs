@@ -1,5 +1,6 @@
 //! What a test can make the broker do to its clients.
 
+use std::net::Shutdown;
 use std::time::Duration;
 
 use crate::Broker;
@@ -17,6 +18,9 @@ pub enum Coordinator {
 pub(crate) struct Hardships {
     pub(crate) is_hung: bool,
     pub(crate) loses_commit_answer: bool,
+    /// The number of further connections that it closes at once.
+    pub(crate) refusals_left: usize,
+    pub(crate) requires_keys: bool,
     /// The bytes that it takes or sends in a second on each connection.
     pub(crate) quota: Option<u64>,
     pub(crate) missing_coordinator: Option<Coordinator>,
@@ -48,6 +52,21 @@ impl Broker {
     /// Handles requests again.
     pub fn resume(&self) {
         self.0.change(|state| state.hardships.is_hung = false);
+    }
+
+    /// Closes all connections, and also this many further ones, so that its clients find no broker for a while.
+    pub fn restart(&self, refusals: usize) {
+        self.0.change(|state| {
+            state.hardships.refusals_left = refusals;
+            // The client may have closed it already.
+            state.connections.values().for_each(|socket| _ = socket.shutdown(Shutdown::Both));
+        });
+    }
+
+    /// Refuses a batch that has records without a key and names those, as for a compacted topic. It does not
+    /// look into compressed batches.
+    pub fn require_keys(&self) {
+        self.0.change(|state| state.hardships.requires_keys = true);
     }
 
     /// Keeps only the last record of each key, and not even that if it is a tombstone. The newest batch stays

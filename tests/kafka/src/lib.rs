@@ -4,7 +4,8 @@
 //! fetch. On request it shows what else makes Kafka hard for a client, such as quotas and compaction.
 //!
 //! It is a single node on loopback without TLS, and a consumer group has one member: the last that has
-//! joined. A client may authenticate with OAUTHBEARER, where a token is valid if it begins with `valid`.
+//! joined. A client may authenticate with OAUTHBEARER, where a token is valid if it begins with `valid`. One
+//! that ends with `@` and a time in milliseconds since 1970 expires then.
 //!
 //! # Examples
 //! ```
@@ -54,6 +55,8 @@ struct State {
     hardships: hardships::Hardships,
     /// The tokens with which clients have tried to authenticate.
     tokens: Vec<String>,
+    /// The open connections, by the address of their client.
+    connections: HashMap<SocketAddr, TcpStream>,
     has_ended: bool,
 }
 
@@ -74,7 +77,7 @@ impl Broker {
         thread::spawn(move || {
             for socket in listener.incoming().take_while(|_| !shared.state.lock().has_ended) {
                 let shared = shared.clone();
-                thread::spawn(move || connection::serve(socket?, &shared));
+                thread::spawn(move || connection::accept(socket?, &shared));
             }
         });
         Ok(broker)

@@ -7,14 +7,16 @@ use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, Partition
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use kafka_protocol::messages::produce_response::{
+    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
+};
 use kafka_protocol::messages::{
     FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, ProduceRequest,
     ProduceResponse,
 };
 use parking_lot::{Condvar, MutexGuard};
 
-use crate::log::Batch;
+use crate::log::{Batch, decode};
 use crate::{Refusable, State, error_code};
 
 /// Waits for a record or an error, as long as the request allows.
@@ -38,12 +40,17 @@ impl State {
     pub(crate) fn produce(&mut self, request: &ProduceRequest) -> ProduceResponse {
         let topics = request.topic_data.iter().map(|topic| {
             let partitions = topic.partition_data.iter().map(|it| {
-                let offset =
-                    self.append(&topic.name, it.index, it.records.as_deref().unwrap_or(&[]));
+                let batch = it.records.as_deref().unwrap_or(&[]);
+                let invalid = self.invalid_records(batch);
+                let offset = match invalid[..] {
+                    [] => self.append(&topic.name, it.index, batch),
+                    _ => Err(ResponseError::InvalidRecord),
+                };
                 PartitionProduceResponse::default()
                     .with_index(it.index)
                     .with_error_code(error_code(&offset))
                     .with_base_offset(offset.unwrap_or(-1))
+                    .with_record_errors(invalid)
             });
             TopicProduceResponse::default()
                 .with_name(topic.name.clone())
@@ -72,6 +79,12 @@ impl State {
                 .with_partitions(partitions.collect())
         });
         ListOffsetsResponse::default().with_topics(topics.collect())
+    }
+
+    fn invalid_records(&self, batch: &[u8]) -> Vec<BatchIndexAndErrorMessage> {
+        let records = self.hardships.requires_keys.then(|| decode(batch)).flatten();
+        let keyless = (0..).zip(records.unwrap_or_default()).filter(|(_, it)| it.key.is_none());
+        keyless.map(|(at, _)| BatchIndexAndErrorMessage::default().with_batch_index(at)).collect()
     }
 
     fn append(&mut self, topic: &str, partition: i32, bytes: &[u8]) -> Refusable<i64> {

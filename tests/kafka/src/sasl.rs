@@ -1,5 +1,7 @@
 //! Authentication with OAUTHBEARER.
 
+use std::time::UNIX_EPOCH;
+
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -28,11 +30,16 @@ impl State {
         let token = message.split('\u{1}').find_map(|field| field.strip_prefix("auth=Bearer "));
         self.tokens.extend(token.map(String::from));
         let response = SaslAuthenticateResponse::default();
-        if token.is_some_and(|token| token.starts_with("valid")) {
-            return response.with_session_lifetime_ms(SESSION_MS);
+        if let Some(life_ms @ 1..) = token.filter(|it| it.starts_with("valid")).map(life_ms) {
+            return response.with_session_lifetime_ms(life_ms.min(SESSION_MS));
         }
         response
             .with_error_code(ResponseError::SaslAuthenticationFailed.code())
             .with_error_message(Some("the token is not valid".into()))
     }
+}
+
+fn life_ms(token: &str) -> i64 {
+    let expiry = token.rsplit_once('@').and_then(|(_, expiry)| expiry.parse().ok());
+    expiry.unwrap_or(i64::MAX) - UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
 }

@@ -176,6 +176,36 @@ async fn a_commit_whose_answer_is_lost_counts_once() {
 }
 
 #[tokio::test]
+async fn a_writer_does_not_hang_after_a_restart_of_its_broker() {
+    let topic = Topic::on_test_broker(1);
+    let mut output = topic.output();
+    output.set("transaction.timeout.ms", "10000").unwrap();
+    let mut writer = take_over(&output).await;
+    writer.write(1, &[item("a")]).await.unwrap();
+    topic.broker().restart(10);
+    if let Err(fault) = writer.write(2, &[item("b")]).await {
+        assert!(!fault.is_permanent(), "{fault}");
+        writer = take_over(&output).await;
+        assert_eq!(writer.delivered(), Some(1));
+        writer.write(2, &[item("b")]).await.unwrap();
+    }
+    assert_eq!(texts(&topic.read(2).await), ["a", "b"]);
+}
+
+#[tokio::test]
+async fn an_invalid_record_is_named_although_others_share_its_batch() {
+    let topic = Topic::on_test_broker(1);
+    let mut output = topic.output();
+    output.set("compression.type", "none").unwrap();
+    topic.broker().require_keys();
+    let keyed = Item { key: Some("k".into()), ..item("valid") };
+    let mut writer = take_over(&output).await;
+    let fault = writer.write(1, &[keyed, item("a"), item("b")]).await.unwrap_err();
+    assert!(fault.is_permanent() && fault.to_string().contains("a `key`"), "{fault}");
+    assert_eq!(writer.refused_item(), Some(1));
+}
+
+#[tokio::test]
 async fn a_key_keeps_its_order_in_javas_partition_also_when_the_queue_is_full() {
     let topic = Topic::on_any_broker(7).await;
     let mut output = topic.output();

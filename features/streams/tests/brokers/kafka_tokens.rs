@@ -15,7 +15,8 @@ fn numbered(name: &'static str, life_ms: i64) -> Option<KafkaTokens> {
     let count = AtomicU32::new(0);
     Some(KafkaTokens::new(move || {
         let token = format!("{name}-{}", count.fetch_add(1, Ordering::Relaxed));
-        Box::pin(async move { Ok((token, UNIX_EPOCH.elapsed()?.as_millis() as i64 + life_ms)) })
+        let expiry = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 + life_ms;
+        Box::pin(async move { Ok((format!("{token}@{expiry}"), expiry)) })
     }))
 }
 
@@ -30,11 +31,13 @@ async fn readers_and_writers_renew_their_tokens() {
     output.set("security.protocol", "sasl_plaintext").unwrap();
     let mut writer = eventually(async || output.open("test").await).await;
     let mut reader = open(&input(&topic, numbered("valid-reader", 1_500)), None).await;
-    // Meanwhile the token of the idle writer expires.
+    let has_renewed = |client: &str| {
+        let (tokens, third) = (topic.broker().tokens(), format!("valid-{client}-2"));
+        tokens.iter().any(|token| *token >= third && token.contains(client))
+    };
+    // The writer does so although it is idle.
     eventually(async || {
-        let is_renewed =
-            |token: &String| token.as_str() >= "valid-reader-2" && token.contains("reader");
-        reader.fetch(0, 1).await.is_ok() && topic.broker().tokens().iter().any(is_renewed)
+        reader.fetch(0, 1).await.is_ok() && has_renewed("reader") && has_renewed("writer")
     })
     .await;
     writer.write(1, &[Item { time: 0, key: None, value: "a".into() }]).await.unwrap();
@@ -63,7 +66,8 @@ async fn a_refused_token_is_reported_and_replaced() {
     let input = input(&topic, numbered("revoked", 3_600_000));
     crate::fault_with(&mut *open(&input, None).await, "the token is not valid").await;
     let _reader = open(&input, None).await;
-    eventually(async || topic.broker().tokens().iter().any(|token| token != "revoked-0")).await;
+    eventually(async || topic.broker().tokens().iter().any(|it| !it.starts_with("revoked-0@")))
+        .await;
 }
 
 #[tokio::test]

@@ -7,11 +7,11 @@ use std::{fmt, thread};
 
 use mobula_actors::Fault;
 use parking_lot::Mutex;
-use rdkafka::client::{Client, OAuthToken};
-use rdkafka::config::FromClientConfigAndContext;
+use rdkafka::client::{Client, DefaultClientContext, OAuthToken};
+use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
-use rdkafka::producer::{BaseProducer, DeliveryResult, ProducerContext};
+use rdkafka::producer::{DeliveryResult, ProducerContext, ThreadedProducer};
 use rdkafka::{ClientConfig, ClientContext};
 
 use super::{KafkaTokens, options, remedies};
@@ -23,7 +23,8 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) const CAUSE_WAIT: Duration = Duration::from_millis(20);
 
 pub(super) type KafkaConsumer = BaseConsumer<Causes>;
-pub(super) type KafkaProducer = BaseProducer<Causes>;
+/// Its thread renews its token while the writer is idle, or waits for a transaction.
+pub(super) type KafkaProducer = ThreadedProducer<Causes>;
 
 /// A topic, and how it is reached.
 #[derive(Clone)]
@@ -79,11 +80,7 @@ impl Topic {
 
     /// Creates a producer. The program's options take precedence over `settings`.
     pub(super) fn producer(&self, settings: &[(&str, &str)]) -> Result<KafkaProducer, Fault> {
-        let producer: KafkaProducer = self.client(settings)?;
-        if self.tokens.is_some() {
-            producer.poll(CAUSE_WAIT);
-        }
-        Ok(producer)
+        self.client(settings)
     }
 
     /// Returns the topic as a client sees it that must not be in the program's group.
@@ -103,7 +100,7 @@ impl Topic {
             client.fetch_metadata(Some(&self.name), CONNECT_TIMEOUT).map_err(|error| {
                 poll();
                 client.context().explain(&format!(
-                    "no broker answers at {} (check the port, and that `security.protocol` is that of its listener): {error}",
+                    "no broker at {} accepts a connection (check the port, the credentials, and that `security.protocol` is that of its listener): {error}",
                     self.servers
                 ))
             })?;
@@ -214,14 +211,24 @@ impl Causes {
     /// Returns a transient fault with the latest cause.
     pub(super) fn explain(&self, failure: &str) -> Fault {
         match &*self.latest.lock() {
-            Some(cause) => Fault::new(format!("{failure}; {cause}")),
-            None => Fault::new(failure.to_owned()),
+            Some(cause) if !failure.contains(cause) => Fault::new(format!("{failure}; {cause}")),
+            _ => Fault::new(failure.to_owned()),
         }
     }
 }
 
 impl ClientContext for Causes {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    fn log(&self, mut level: RDKafkaLogLevel, facility: &str, message: &str) {
+        // During an outage, each client has dozens of these in a second. The stream logs the cause itself.
+        if facility == "FAIL" {
+            level = RDKafkaLogLevel::Debug;
+            let cause = message.split_once("]: ").map_or(message, |(_thread, cause)| cause);
+            self.latest.lock().get_or_insert_with(|| cause.into());
+        }
+        DefaultClientContext.log(level, facility, message);
+    }
 
     fn error(&self, error: KafkaError, reason: &str) {
         let code = error.rdkafka_error_code();

@@ -1,6 +1,7 @@
 //! Asks the brokers for offsets. All of these functions block their thread.
 
 use std::collections::BTreeMap;
+use std::iter;
 use std::time::Duration;
 
 use mobula_actors::Fault;
@@ -8,7 +9,7 @@ use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::{Offset, TopicPartitionList};
 
-use super::client::{CONNECT_TIMEOUT, KafkaConsumer, Topic, serve};
+use super::client::{CAUSE_WAIT, CONNECT_TIMEOUT, KafkaConsumer, Topic, serve};
 use super::remedies;
 use crate::Position;
 use crate::broker::{Place, Start};
@@ -37,7 +38,7 @@ impl Inquiry {
 
     fn list(&self, which: Offset) -> Result<Offsets, Fault> {
         list(&self.consumer, &self.topic, &self.partitions, which, CONNECT_TIMEOUT)
-            .map_err(|error| self.explain(&error, remedies::NO_LEADER))
+            .map_err(|error| explain(&self.consumer, error, remedies::NO_LEADER))
     }
 
     fn committed(&self) -> Result<Offsets, Fault> {
@@ -48,12 +49,7 @@ impl Inquiry {
         let answers = self.consumer.committed_offsets(list, CONNECT_TIMEOUT);
         answers
             .and_then(|answers| offsets_in(&answers))
-            .map_err(|error| self.explain(&error, remedies::NO_GROUPS))
-    }
-
-    fn explain(&self, error: &KafkaError, silence: &str) -> Fault {
-        serve(&self.consumer);
-        self.consumer.context().explain(&described_or(error, silence))
+            .map_err(|error| explain(&self.consumer, error, remedies::NO_GROUPS))
     }
 }
 
@@ -121,6 +117,14 @@ pub(super) fn described_or(error: &KafkaError, silence: &str) -> String {
         ) => silence.into(),
         _ => remedies::described(error),
     }
+}
+
+/// Returns why a request of a consumer that reads nothing has failed. If access to its group is denied, the
+/// request only times out, and the denial is among its events.
+pub(super) fn explain(consumer: &KafkaConsumer, error: KafkaError, silence: &str) -> Fault {
+    let events = iter::from_fn(|| consumer.poll(CAUSE_WAIT)).filter_map(Result::err);
+    let denial = events.filter(|it| remedies::for_denial(it).is_some()).last();
+    consumer.context().explain(&described_or(&denial.unwrap_or(error), silence))
 }
 
 fn positions_of_group(topic: &Topic, group: &str) -> Result<Vec<(u32, Position)>, Fault> {

@@ -4,19 +4,20 @@
 //! `mobula:STREAM:TOPIC`, and a [`Partial`] load as its metadata. The same name is the transactional id, so a
 //! new writer fences all earlier ones.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{mem, thread};
 
 use mobula_actors::Fault;
+use rdkafka::Offset;
 use rdkafka::consumer::{Consumer, ConsumerGroupMetadata};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::producer::{BaseRecord, Producer, PurgeConfig};
-use rdkafka::{Offset, TopicPartitionList};
 
 use super::client::{
     CAUSE_WAIT, CONNECT_TIMEOUT, KafkaConsumer, KafkaProducer, REQUEST_TIMEOUT, Topic, close,
 };
-use super::progress::{Overlap, Partial};
+use super::progress::{self, Overlap, Partial};
 use super::{KafkaOutput, offsets, remedies};
 use crate::{Item, Outcome, RECORD_BYTES_MAX, Writer};
 
@@ -33,7 +34,7 @@ const BATCH_BYTES: usize = 1_000_000;
 
 pub(super) struct KafkaWriter {
     producer: KafkaProducer,
-    group: ConsumerGroupMetadata,
+    group: Arc<ConsumerGroupMetadata>,
     topic: Topic,
     stamps_event_time: bool,
     /// How long the broker lets a transaction stay open.
@@ -62,7 +63,7 @@ impl KafkaWriter {
         let timeout_ms = topic.option("transaction.timeout.ms").and_then(|it| it.parse().ok());
         let mut writer = Self {
             producer,
-            group: consumer.group_metadata().ok_or_else(|| Fault::new("it has no group"))?,
+            group: consumer.group_metadata().ok_or_else(|| Fault::new("it has no group"))?.into(),
             topic: topic.clone(),
             stamps_event_time: output.stamps_event_time,
             timeout: Duration::from_millis(timeout_ms.unwrap_or(TRANSACTION_TIMEOUT_MS)),
@@ -83,14 +84,16 @@ impl KafkaWriter {
         let timeout = CONNECT_TIMEOUT.min(self.timeout);
         let fenced = self.producer.init_transactions(timeout);
         fenced.map_err(|error| self.fault(error, remedies::NO_TRANSACTIONS))?;
-        let stored = stored_progress(consumer, &self.topic.name, timeout);
-        if let Some((round, partial)) = stored.map_err(|it| self.fault(it, remedies::NO_GROUPS))? {
+        let stored = progress::load(consumer, &self.topic.name, timeout);
+        let stored = stored.map_err(|it| offsets::explain(consumer, it, remedies::NO_GROUPS))?;
+        if let Some((round, partial)) = stored {
             (self.delivered, self.round, self.partial) = (Some(round), round, partial);
             return Ok(());
         }
         let partitions: Vec<_> = (0..partitions).collect();
         let ends = offsets::list(consumer, &self.topic.name, &partitions, Offset::End, timeout);
-        if ends.map_err(|it| self.fault(it, remedies::NO_LEADER))?.values().any(|end| *end > 0) {
+        let ends = ends.map_err(|it| offsets::explain(consumer, it, remedies::NO_LEADER))?;
+        if ends.values().any(|end| *end > 0) {
             self.warnings.push("the topic has records, but Kafka has no progress of this stream: unless the stream is new, the results since its last checkpoint may be repeated, which a higher `offsets.retention.minutes` prevents".into());
         }
         Ok(())
@@ -144,15 +147,8 @@ impl KafkaWriter {
     }
 
     fn commit(&mut self, round: u64, partial: Partial) -> KafkaResult<()> {
-        // An idle client may have to renew its token first.
-        self.flush()?;
-        let mut progress = TopicPartitionList::new();
-        let mut place = progress.add_partition(&self.topic.name, 0);
-        place.set_offset(Offset::Offset(round as i64))?;
-        if partial.items > 0 {
-            place.set_metadata(partial.metadata());
-        }
-        self.producer.send_offsets_to_transaction(&progress, &self.group, REQUEST_TIMEOUT)?;
+        let Self { producer, group, topic, timeout, .. } = self;
+        progress::store(producer, group, &topic.name, (round, partial), *timeout / 2)?;
         self.producer.commit_transaction(REQUEST_TIMEOUT)?;
         (self.round, self.partial) = (round, partial);
         Ok(())
@@ -161,7 +157,7 @@ impl KafkaWriter {
     /// No writer follows a stuck one, so consumers would have to wait for the timeout of its transaction.
     fn abort(&self) {
         self.producer.purge(PurgeConfig::default().queue());
-        // This serves the reports of the purged records. If either step fails, that timeout remains.
+        // This awaits the reports of the purged records. If either step fails, that timeout remains.
         _ = self.flush();
         _ = self.producer.abort_transaction(CONNECT_TIMEOUT);
     }
@@ -197,13 +193,15 @@ impl KafkaWriter {
                 return Err(KafkaError::Flush(Code::OperationTimedOut));
             }
             thread::sleep(FLUSH_PAUSE);
-            self.producer.poll(Duration::ZERO);
         }
         self.first_refusal().map_or(Ok(()), Err)
     }
 
+    /// Passes over the records that have only shared their batch with an invalid one.
     fn first_refusal(&self) -> Option<KafkaError> {
-        self.producer.context().undelivered.lock().first().map(|(_, error)| error.clone())
+        let undelivered = self.producer.context().undelivered.lock();
+        let errors = undelivered.iter().map(|(_, error)| error);
+        errors.min_by_key(|it| remedies::for_refusal(it).is_none()).cloned()
     }
 
     /// `silence` is what a timeout means.
@@ -217,18 +215,21 @@ impl KafkaWriter {
         }
     }
 
-    /// A broker refuses whole batches, so an item is to blame only if it was alone in its batch.
+    /// A broker names invalid records. Otherwise it refuses whole batches, so an item is to blame only if it
+    /// was alone in its batch.
     fn culprit(&self, items: &[Item]) -> Option<usize> {
+        let first = self.first_refusal()?;
+        let code = first.rdkafka_error_code();
+        let is_named = matches!(code, Some(Code::InvalidRecord | Code::InvalidTimestamp));
         let undelivered = self.producer.context().undelivered.lock();
-        let (_, first) = undelivered.first()?;
-        let refused = undelivered.iter().filter(|(_, error)| error == first);
+        let refused = undelivered.iter().filter(|(_, error)| *error == first);
         let refused: Vec<_> = refused.map(|(index, _)| *index).collect();
         let batch_bytes = self.topic.option("batch.size").and_then(|it| it.parse().ok());
         let is_alone = |index: &usize| {
             let size = items.get(*index).map_or(0, size);
             refused.len() == 1 || size > batch_bytes.unwrap_or(BATCH_BYTES)
         };
-        refused.iter().copied().find(is_alone)
+        refused.iter().copied().find(|index| is_named || is_alone(index))
     }
 }
 
@@ -240,7 +241,11 @@ impl Writer for KafkaWriter {
     fn write<'a>(&'a mut self, round: u64, items: &'a [Item]) -> Outcome<'a, ()> {
         Box::pin(async move {
             self.deliver(round, items).map_err(|error| {
-                let fault = self.fault(error, remedies::NO_ACKNOWLEDGEMENTS);
+                let silence = match error {
+                    KafkaError::ConsumerCommit(_) => remedies::NO_PROGRESS,
+                    _ => remedies::NO_ACKNOWLEDGEMENTS,
+                };
+                let fault = self.fault(error, silence);
                 if fault.is_permanent() {
                     self.refused = self.culprit(items);
                     self.abort();
@@ -272,22 +277,6 @@ fn producer(topic: &Topic, id: &str) -> Result<KafkaProducer, Fault> {
         // A broker refuses a transaction for a moment while it completes the previous one.
         ("retry.backoff.ms", "20"),
     ])
-}
-
-fn stored_progress(
-    consumer: &KafkaConsumer,
-    topic: &str,
-    timeout: Duration,
-) -> KafkaResult<Option<(u64, Partial)>> {
-    let mut place = TopicPartitionList::new();
-    place.add_partition(topic, 0);
-    for answer in consumer.committed_offsets(place, timeout)?.elements() {
-        answer.error()?;
-        if let Offset::Offset(round) = answer.offset() {
-            return Ok(Some((round as u64, Partial::parse(answer.metadata()))));
-        }
-    }
-    Ok(None)
 }
 
 fn size(item: &Item) -> usize {
