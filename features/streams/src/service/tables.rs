@@ -37,13 +37,7 @@ pub(super) fn overview(streams: &[StreamStatus]) -> Option<StatusTable> {
             stream.late.into(),
             stream.left_out.into(),
             stream.bad.into(),
-            stream
-                .reason
-                .as_ref()
-                .or_else(|| stream.warnings.last())
-                .cloned()
-                .map(StatusValue::Warning)
-                .into(),
+            problems(stream).next().into(),
         ]);
     }
     (!streams.is_empty()).then_some(table)
@@ -76,14 +70,18 @@ pub(super) fn details(stream: &StreamStatus) -> Vec<StatusTable> {
             [&record.source, &record.position, &record.reason].map(|text| text.as_str().into()),
         );
     }
-    let mut warnings = StatusTable::new("Warnings", ["Warning"]);
-    for text in &stream.warnings {
-        warnings.push([StatusValue::Warning(text.clone())]);
-    }
-    [stages, partitions, bad]
-        .into_iter()
-        .chain((!stream.warnings.is_empty()).then_some(warnings))
-        .collect()
+    let mut table = StatusTable::new("Problems", ["Problem"]);
+    problems(stream).for_each(|problem| table.push([problem]));
+    let problems = (!table.rows.is_empty()).then_some(table);
+    problems.into_iter().chain([stages, partitions, bad]).collect()
+}
+
+/// Returns why a stream stands still, and then its warnings from the latest on. Each says which it is, because
+/// the first page of the dashboard shows it without the state.
+fn problems(stream: &StreamStatus) -> impl Iterator<Item = StatusValue> {
+    let reason = stream.reason.iter().map(|reason| format!("it is {}: {reason}", stream.state));
+    let warnings = stream.warnings.iter().rev().map(|warning| format!("it warns: {warning}"));
+    reason.chain(warnings).map(StatusValue::Warning)
 }
 
 /// Sets the gauges of a stream. Those of an earlier report become 0 once another node speaks for it.

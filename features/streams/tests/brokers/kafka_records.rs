@@ -6,8 +6,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use mobula_actors::Fault;
 use mobula_connectors::Input;
 use mobula_durable::{Durable, DurableBuilder, Journal};
-use mobula_node::Node;
 use mobula_node::testing::{PATIENCE, eventually};
+use mobula_node::{Node, StatusValue};
 use mobula_streams::{
     Kafka, KafkaRecord, StreamActor, StreamContext, StreamState, Streams, StreamsBuilder,
     StreamsNode,
@@ -151,6 +151,10 @@ fn a_table_that_is_compacted_before_its_repetition_is_read_again_on_request() {
         let stream = node.stream("tiers");
         eventually(async || stream.status().await.is_ok_and(|it| it.state == StreamState::Stuck))
             .await;
+        let problems = node.extension_details("tiers").await.remove(0);
+        let is_explained =
+            matches!(&problems.rows[0][0], StatusValue::Warning(it) if it.starts_with("it is stuck: "));
+        assert!(is_explained, "{problems:?}");
         stream.accept().await.unwrap();
         assert_eq!(texts(&out.read(2).await), [r#""ann: gold""#; 2]);
     });
