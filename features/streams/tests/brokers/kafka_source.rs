@@ -116,7 +116,8 @@ async fn a_broker_that_cannot_be_reached_is_named() {
     let mut reader = open(&topic.input(), None).await;
     read(&mut *reader, 0, 0).await;
     cluster.broker_down(1).unwrap();
-    assert!(!fault_with(&mut *reader, &topic.servers).await.is_permanent());
+    let fault = fault_with(&mut *reader, &topic.servers).await;
+    assert!(!fault.is_permanent() && !fault.to_string().contains("ms in state"), "{fault}");
 }
 
 #[tokio::test]

@@ -221,11 +221,16 @@ impl ClientContext for Causes {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
 
     fn log(&self, mut level: RDKafkaLogLevel, facility: &str, message: &str) {
-        // During an outage, each client has dozens of these in a second. The stream logs the cause itself.
-        if facility == "FAIL" {
-            level = RDKafkaLogLevel::Debug;
-            let cause = message.split_once("]: ").map_or(message, |(_thread, cause)| cause);
-            self.latest.lock().get_or_insert_with(|| cause.into());
+        let text = message.split_once("]: ").map_or(message, |(_thread, text)| text);
+        match facility {
+            "FAIL" => {
+                self.latest.lock().get_or_insert_with(|| without_timing(text));
+                // In an outage, a client has dozens of these in a second. The stream logs the cause itself.
+                level = RDKafkaLogLevel::Debug;
+            }
+            // The records of a failed transaction only say that they were purged.
+            "TXNERR" => *self.latest.lock() = Some(without_timing(text)),
+            _ => {}
         }
         DefaultClientContext.log(level, facility, message);
     }
@@ -235,7 +240,7 @@ impl ClientContext for Causes {
         match code {
             Some(Code::PartitionEOF) => *self.end.lock() = offset_in(reason),
             Some(Code::AllBrokersDown) => {}
-            _ => *self.latest.lock() = Some(reason.into()),
+            _ => *self.latest.lock() = Some(without_timing(reason)),
         }
         if let (Some(Code::Authentication), Some(tokens)) = (code, &self.tokens) {
             tokens.forget();
@@ -269,6 +274,11 @@ pub(super) fn close(consumer: impl Send + 'static) {
 /// Passes the events of a consumer that reads nothing to its [`Causes`].
 pub(super) fn serve(consumer: &KafkaConsumer) {
     while consumer.poll(CAUSE_WAIT).is_some() {}
+}
+
+/// A stream logs each new reason, so a cause must not differ from one try to the next.
+fn without_timing(cause: &str) -> String {
+    cause.rsplit_once(" (after ").map_or(cause, |(cause, _)| cause).into()
 }
 
 /// The end of a partition has an offset, which `rdkafka` passes on only as part of this text. No record
