@@ -7,11 +7,11 @@ use std::{fmt, thread};
 
 use mobula_actors::Fault;
 use parking_lot::Mutex;
-use rdkafka::client::{Client, OAuthToken};
-use rdkafka::config::FromClientConfigAndContext;
+use rdkafka::client::{Client, DefaultClientContext, OAuthToken};
+use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
-use rdkafka::producer::{BaseProducer, DeliveryResult, ProducerContext};
+use rdkafka::producer::{DeliveryResult, ProducerContext, ThreadedProducer};
 use rdkafka::{ClientConfig, ClientContext};
 
 use super::{KafkaTokens, options, remedies};
@@ -23,7 +23,8 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) const CAUSE_WAIT: Duration = Duration::from_millis(20);
 
 pub(super) type KafkaConsumer = BaseConsumer<Causes>;
-pub(super) type KafkaProducer = BaseProducer<Causes>;
+/// Its thread renews its token while the writer is idle, or waits for a transaction.
+pub(super) type KafkaProducer = ThreadedProducer<Causes>;
 
 /// A topic, and how it is reached.
 #[derive(Clone)]
@@ -79,11 +80,7 @@ impl Topic {
 
     /// Creates a producer. The program's options take precedence over `settings`.
     pub(super) fn producer(&self, settings: &[(&str, &str)]) -> Result<KafkaProducer, Fault> {
-        let producer: KafkaProducer = self.client(settings)?;
-        if self.tokens.is_some() {
-            producer.poll(CAUSE_WAIT);
-        }
-        Ok(producer)
+        self.client(settings)
     }
 
     /// Returns the topic as a client sees it that must not be in the program's group.
@@ -103,7 +100,7 @@ impl Topic {
             client.fetch_metadata(Some(&self.name), CONNECT_TIMEOUT).map_err(|error| {
                 poll();
                 client.context().explain(&format!(
-                    "no broker answers at {} (check the port, and that `security.protocol` is that of its listener): {error}",
+                    "no broker at {} accepts a connection (check the port, the credentials, and that `security.protocol` is that of its listener): {error}",
                     self.servers
                 ))
             })?;
@@ -214,8 +211,8 @@ impl Causes {
     /// Returns a transient fault with the latest cause.
     pub(super) fn explain(&self, failure: &str) -> Fault {
         match &*self.latest.lock() {
-            Some(cause) => Fault::new(format!("{failure}; {cause}")),
-            None => Fault::new(failure.to_owned()),
+            Some(cause) if !failure.contains(cause) => Fault::new(format!("{failure}; {cause}")),
+            _ => Fault::new(failure.to_owned()),
         }
     }
 }
@@ -223,12 +220,27 @@ impl Causes {
 impl ClientContext for Causes {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
 
+    fn log(&self, mut level: RDKafkaLogLevel, facility: &str, message: &str) {
+        let text = message.split_once("]: ").map_or(message, |(_thread, text)| text);
+        match facility {
+            "FAIL" => {
+                self.latest.lock().get_or_insert_with(|| without_timing(text));
+                // In an outage, a client has dozens of these in a second. The stream logs the cause itself.
+                level = RDKafkaLogLevel::Debug;
+            }
+            // The records of a failed transaction only say that they were purged.
+            "TXNERR" => *self.latest.lock() = Some(without_timing(text)),
+            _ => {}
+        }
+        DefaultClientContext.log(level, facility, message);
+    }
+
     fn error(&self, error: KafkaError, reason: &str) {
         let code = error.rdkafka_error_code();
         match code {
             Some(Code::PartitionEOF) => *self.end.lock() = offset_in(reason),
             Some(Code::AllBrokersDown) => {}
-            _ => *self.latest.lock() = Some(reason.into()),
+            _ => *self.latest.lock() = Some(without_timing(reason)),
         }
         if let (Some(Code::Authentication), Some(tokens)) = (code, &self.tokens) {
             tokens.forget();
@@ -262,6 +274,11 @@ pub(super) fn close(consumer: impl Send + 'static) {
 /// Passes the events of a consumer that reads nothing to its [`Causes`].
 pub(super) fn serve(consumer: &KafkaConsumer) {
     while consumer.poll(CAUSE_WAIT).is_some() {}
+}
+
+/// A stream logs each new reason, so a cause must not differ from one try to the next.
+fn without_timing(cause: &str) -> String {
+    cause.rsplit_once(" (after ").map_or(cause, |(cause, _)| cause).into()
 }
 
 /// The end of a partition has an offset, which `rdkafka` passes on only as part of this text. No record
