@@ -9,6 +9,7 @@ from msgspec import NODEFAULT
 from msgspec import inspect as kinds
 
 from .events import encode_event
+from .models import fields_in_records, is_model
 
 #: A `msgspec.Struct` of a script would reach the workers without its fields.
 RECORDS = (kinds.DataclassType, kinds.TypedDictType)
@@ -31,12 +32,16 @@ SCALARS: dict[type, str] = {
 class Description:
     """Raises `TypeError` unless every source can hold the values of the class."""
 
-    def __init__(self, cls: type) -> None:
+    def __init__(self, cls: Any) -> None:
         kind = kinds.type_info(cls) if isinstance(cls, type) else None
-        if not isinstance(kind, RECORDS):
-            raise TypeError(f"`typed` takes a dataclass or a TypedDict, not {cls!r}")
         #: The keys of an event.
-        self.keys = frozenset(it.name for it in kind.fields)
+        self.keys: frozenset[str]
+        if isinstance(kind, RECORDS):
+            self.keys = frozenset(it.name for it in kind.fields)
+        elif kind is not None and is_model(cls):
+            self.keys = frozenset(cls.model_fields)
+        else:
+            raise TypeError(f"`typed` takes a dataclass, a TypedDict or a model of pydantic, not {cls!r}")
         #: The class, and those of the records within it.
         self.classes: list[type] = []
         self._open: list[type] = []
@@ -61,7 +66,7 @@ class Description:
             return {"tuple": [self._shape(it, name) for it in kind.item_types]}
         if isinstance(kind, kinds.DictType):
             return {"map": self._shape(kind.value_type, name)}
-        if isinstance(kind, RECORDS):
+        if isinstance(kind, RECORDS) or (isinstance(kind, kinds.CustomType) and is_model(kind.cls)):
             return {"record": self._fields(kind, name)}
         raise TypeError(f"no source has values for the type of `{name}`: use plain values and dataclasses")
 
@@ -70,7 +75,10 @@ class Description:
             raise TypeError(f"`{name}` contains its own class, which no table can hold: declare it as `Any`")
         self.classes.append(kind.cls)
         self._open.append(kind.cls)
-        fields = [self._field(it, kind, f"{name}.{it.name}") for it in kind.fields]
+        if is_model(kind.cls):
+            fields = [self._model_field(*it, name) for it in fields_in_records(kind.cls).items()]
+        else:
+            fields = [self._field(it, kind, f"{name}.{it.name}") for it in kind.fields]
         self._open.pop()
         return fields
 
@@ -80,14 +88,26 @@ class Description:
         shape = self._shape(field.type, name)
         return {"name": field.name, "shape": shape, "default": _default_of(field, name)}
 
+    def _model_field(self, alias: str, field: Any, record: str) -> dict[str, Any]:
+        """The model adds its defaults itself, since it does not validate them."""
+        name, factory = f"{record}.{alias}", field.default_factory
+        if factory is not None and not getattr(field, "default_factory_takes_validated_data", False):
+            _constant(factory, name)
+        shape = self._shape(kinds.type_info(field.annotation), name)
+        return {"name": alias, "shape": shape, "default": None if field.is_required() else "null"}
+
 
 def _default_of(field: kinds.Field, name: str) -> str | None:
     """The node adds the defaults, because msgspec misreads those of a dataclass that was pickled."""
     if field.default_factory is NODEFAULT:
         return None if field.default is NODEFAULT else encode_event(field.default)
-    if (default := field.default_factory()) != field.default_factory():
+    return encode_event(_constant(field.default_factory, name))
+
+
+def _constant(factory: Any, name: str) -> Any:
+    if (default := factory()) != factory():
         raise TypeError(f"the default of `{name}` varies, so a restart would change events: make it constant")
-    return encode_event(default)
+    return default
 
 
 def _besides_none(union: kinds.UnionType, name: str) -> kinds.Type:

@@ -27,9 +27,9 @@ class Source(Stream):
     def typed(self, cls: type) -> Source:
         """Declares the class of the events, which then have the same values from every kind of source.
 
-        `cls` is a dataclass or a `TypedDict`. Functions and handlers get instances of it, up to the first
-        step that replaces the events. A record that does not fit is set aside. Raises `TypeError` for a
-        field whose type not every source can hold.
+        `cls` is a dataclass, a `TypedDict` or a model of pydantic. Functions and handlers get instances of
+        it, up to the first step that replaces the events. A record that does not fit is set aside. Raises
+        `TypeError` for a field whose type not every source can hold.
         """
         return self._set(typed=declaration(cls))
 

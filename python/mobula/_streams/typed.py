@@ -16,6 +16,7 @@ import msgspec
 
 from .errors import StreamError
 from .events import decode
+from .models import constructed, is_model, validated, values_of
 from .parts import Function, Part
 from .shapes import Description
 
@@ -27,12 +28,14 @@ CONSTRAINTS = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_length", "
 
 
 class EventClass:
-    """A declared class in a form that reaches a worker. Calling it makes an instance of plain values."""
+    """A declared class in a form that reaches a worker. Calling it checks an event of the source."""
 
     def __init__(self, cls: type, description: Description) -> None:
         self.cls, self.keys = cls, description.keys
+        others = [it for it in description.classes if not is_model(it)]
+        self.has_models = others != description.classes
         # An annotation in quotes may refer to a name that only the script has.
-        bases = {base for it in description.classes for base in it.__mro__ if _annotations(base)}
+        bases = {base for it in others for base in it.__mro__ if _annotations(base)}
         self.hints = {base: get_type_hints(base, include_extras=True) for base in bases}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
@@ -47,7 +50,17 @@ class EventClass:
                 delattr(base, "__msgspec_cache__")
 
     def __call__(self, event: Any) -> Any:
-        return msgspec.convert(event, self.cls, str_keys=True)
+        instance: Any = msgspec.convert(event, self.cls, str_keys=True, dec_hook=validated)
+        if not self.has_models:
+            return instance
+        checked = msgspec.to_builtins(instance, enc_hook=values_of)
+        # A validator may have returned a value of another type.
+        self.read(checked)
+        return checked
+
+    def read(self, event: Any) -> Any:
+        """Makes an instance of an event that has been checked."""
+        return msgspec.convert(event, self.cls, str_keys=True, dec_hook=constructed)
 
 
 def declaration(cls: type) -> tuple[Any, Part]:
@@ -85,13 +98,13 @@ def reader_of(part: Part) -> Callable[[bytes], Any]:
     if not part.classes:
         return decode
     if len(part.classes) == 1:
-        return msgspec.json.Decoder(part.classes[0].cls).decode
+        return msgspec.json.Decoder(part.classes[0].cls, dec_hook=constructed).decode
     return partial(_read_one_of, {it.keys: it for it in part.classes})
 
 
 def _read_one_of(classes: dict[frozenset[str], EventClass], line: bytes) -> Any:
     event = decode(line)
-    return classes[frozenset(event)](event)
+    return classes[frozenset(event)].read(event)
 
 
 def _annotations(cls: type) -> dict[str, Any]:

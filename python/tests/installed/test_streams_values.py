@@ -16,6 +16,7 @@ import msgspec
 import postgres
 import pyarrow as pa
 import pyarrow.parquet as pq
+import pydantic
 from mobula import streams
 from streams_app import append, written
 
@@ -138,6 +139,32 @@ class Declared(WithNode):
         self.assertEqual(
             self.results(source.typed(Local).map(lambda it: it.tier["since"].year + it.n)), [1971]
         )
+
+    def test_a_model_of_pydantic_validates_once_and_reaches_each_step(self):
+        class Item(pydantic.BaseModel):
+            zip: str
+            opened: Optional[date] = None
+
+        class Order(pydantic.BaseModel):
+            number: str = pydantic.Field(alias="card")
+            at: datetime
+            receipt: bytes = pydantic.Field(exclude=True)
+            amount: Decimal = pydantic.Field(gt=0)
+            shops: list[Item]
+            tries: int = 5
+
+            @pydantic.field_validator("amount", "tries")
+            @classmethod
+            def doubled(cls, value):
+                return "many" if value == 9 else 2 * value
+
+        lines = LINE, LINE.replace("NaN", "1"), LINE.replace("NaN", "9"), LINE.replace('nt": 1', 'nt": -1')
+        orders = self.lines(*lines).typed(Order).time("at").filter(lambda it: it.shops[0].opened.day == 2)
+        values = {"card": "1.10", "at": AT, "receipt": NATIVE["receipt"], "amount": EXPECTED.amount}
+        values["shops"] = NATIVE["shops"]
+        expected = [["1.10", 1_740_830_400_000, repr(Order(**values, **it))] for it in ({}, {"tries": 1})]
+        self.assertEqual(self.results(orders.by("number", Show)), expected)
+        self.assertRegex(str(self.status.latest_bad), "Expected `int`.*tries.*greater than 0")
 
     def test_mistakes_are_named(self):
         source = self.lines(LINE)
