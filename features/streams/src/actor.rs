@@ -71,8 +71,9 @@ pub trait StreamActor: Default + Wire {
 pub struct StreamContext<A: StreamActor> {
     pub(crate) key: String,
     pub(crate) time: Millis,
-    /// Each has the window that `wake` had closed last when it was emitted.
-    pub(crate) outputs: Vec<(A::Out, Option<Origin>)>,
+    pub(crate) outputs: Vec<A::Out>,
+    /// The outputs that are results of windows, by their index.
+    pub(crate) results: Vec<(usize, Origin)>,
     pub(crate) orders: Vec<Order>,
     is_timer: bool,
 }
@@ -85,9 +86,17 @@ pub(crate) enum Order {
     Forget,
 }
 
+impl Order {
+    /// Returns the time of the timer that it sets.
+    pub(crate) fn timer(&self) -> Option<Millis> {
+        if let Self::WakeAt(time) = self { Some(*time) } else { None }
+    }
+}
+
 impl<A: StreamActor> StreamContext<A> {
     pub(crate) fn new(key: String) -> Self {
-        Self { key, time: 0, outputs: Vec::new(), orders: Vec::new(), is_timer: false }
+        let (outputs, results, orders) = Default::default();
+        Self { key, time: 0, outputs, results, orders, is_timer: false }
     }
 
     /// Prepares for a handler, and drops what a failed one has left.
@@ -95,6 +104,7 @@ impl<A: StreamActor> StreamContext<A> {
     pub(crate) fn begin(&mut self, time: Millis, is_timer: bool) {
         (self.time, self.is_timer) = (time, is_timer);
         self.outputs.clear();
+        self.results.clear();
         self.orders.clear();
     }
 
@@ -121,10 +131,23 @@ impl<A: StreamActor> StreamContext<A> {
         window.map_or(0, |window| window.revision)
     }
 
+    /// Returns whether the event is late. In `wake`, it returns whether a late event has set the timer for a time
+    /// that had passed, in which case the timer may have fired before. The stream warns if such a timer emits
+    /// without having closed a window, unless it has asked this.
+    #[must_use]
+    pub fn is_late(&self) -> bool {
+        Findings::note(|findings| findings.has_seen_lateness = true);
+        let setting = Setting::current();
+        setting.late_at.is_some() || setting.is_overdue
+    }
+
     /// Passes an event on, with the current time. After `wake` has closed a window, the event is the result of
     /// that window, and has its last millisecond as its time.
     pub fn emit(&mut self, event: A::Out) {
-        self.outputs.push((event, self.is_timer.then(Findings::take_result).flatten()));
+        if self.is_timer {
+            self.results.extend(Findings::take_result().map(|window| (self.outputs.len(), window)));
+        }
+        self.outputs.push(event);
     }
 
     /// Runs [`StreamActor::wake`] at an event time, before any event of that time. A key can have many
@@ -134,7 +157,7 @@ impl<A: StreamActor> StreamContext<A> {
         self.orders.push(Order::WakeAt(time.max(self.time.saturating_add(1))));
     }
 
-    /// Removes the timer for a time, if there is one.
+    /// Removes the timer for a time, if there is one. A late event cannot remove one that an open window needs.
     pub fn cancel_wake(&mut self, time: Millis) {
         self.orders.push(Order::CancelWake(time));
     }

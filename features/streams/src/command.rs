@@ -209,15 +209,9 @@ fn ago(time: Option<Millis>) -> String {
 }
 
 fn time(text: &str) -> Result<Millis, String> {
-    match text.parse() {
-        Ok(..100_000_000_000) => {
-            Err("this looks like seconds: give milliseconds since 1970".into())
-        }
-        Ok(millis) => Ok(millis),
-        Err(_) => chrono::DateTime::parse_from_rfc3339(text)
-            .map(|it| it.timestamp_millis())
-            .map_err(|why| format!("{why}: write it as in 2026-03-01T12:00:00Z")),
-    }
+    mobula_connectors::parse_time(text).ok_or_else(|| {
+        "give milliseconds since 1970, or a time such as 2026-03-01T12:00:00Z".into()
+    })
 }
 
 fn unknown(stream: &str) -> Box<dyn Error> {

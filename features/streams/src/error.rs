@@ -56,7 +56,7 @@ impl TryAgain {
     }
 }
 
-/// Why an attempt to run a stream ends early.
+/// Why an attempt to run a stream ends early. If it has an event, the coordinator adds where that is.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Halt {
     /// Another attempt may succeed.
@@ -119,6 +119,16 @@ impl Halt {
 
     pub(crate) fn damaged(why: impl std::fmt::Display) -> Self {
         Self::stuck(format!("its data in the journal cannot be read: {why}: restore a backup"))
+    }
+
+    /// Puts the place of its event before the reason.
+    pub(crate) fn located(mut self, locate: impl Fn(&Stamp, &str) -> String) -> Self {
+        if let Self::Crashed { reason, event: Some(event) }
+        | Self::Stuck { reason, repair: Some(Repair::SkipEvent(event)) } = &mut self
+        {
+            *reason = locate(event, reason);
+        }
+        self
     }
 
     pub(crate) fn reason(&self) -> &str {

@@ -12,13 +12,14 @@ use crate::limits::{
     BAD_SHARE_DEFAULT, CHECKPOINT_INTERVAL, CHECKPOINT_INTERVAL_WITH_FILES, DEADLINE_DEFAULT,
     MEMORY_BYTES_DEFAULT, NAME_BYTES_MAX, STAGES_MAX, WORKERS_MAX,
 };
+use crate::steps::passages::Sieve;
 use crate::steps::plain::flatten;
 use crate::steps::{Keyed, Step};
 use crate::time::{Millis, NEVER};
 use crate::windows::Lateness;
 
 /// The version of the letters in the frames between sites. Nodes of other versions get no share of the work.
-const SITES_VERSION: u8 = 3;
+const SITES_VERSION: u8 = 4;
 
 pub(crate) struct Graph {
     pub(crate) sources: Vec<SourceSpec>,
@@ -39,6 +40,8 @@ pub(crate) struct Graph {
     pub(crate) deadline: Duration,
     /// The number of steps that turn one event into several.
     flattenings: usize,
+    /// The number of steps that may drop the results of windows.
+    sieves: usize,
     pub(crate) workers_per_node: Option<usize>,
     pub(crate) checkpoint_interval: Option<Duration>,
     /// What the methods of the definition have refused.
@@ -105,6 +108,7 @@ impl Graph {
             lateness: Lateness::default(),
             deadline: DEADLINE_DEFAULT,
             flattenings: 0,
+            sieves: 0,
             workers_per_node: None,
             checkpoint_interval: None,
             mistakes: Vec::new(),
@@ -116,6 +120,13 @@ impl Graph {
         self.steps[self.stages.len()].push(step);
     }
 
+    /// Adds a step that may drop events.
+    pub(crate) fn add_filter(&mut self, step: Box<dyn Step>) {
+        let Some(kind) = self.kinds().pop() else { return self.add_step(step) };
+        self.add_step(Box::new(Sieve { step, kind, number: self.sieves }));
+        self.sieves += 1;
+    }
+
     pub(crate) fn add_stage(&mut self, stage: Box<dyn Keyed>) {
         self.stages.push(stage);
         self.steps.push(Vec::new());
@@ -123,7 +134,7 @@ impl Graph {
 
     /// Adds a step that replaces each `Vec<T>` by its items.
     pub(crate) fn add_flattening<T: Wire>(&mut self) {
-        self.add_step(flatten::<T>(self.flattenings));
+        self.add_filter(flatten::<T>(self.flattenings));
         self.flattenings += 1;
     }
 
@@ -150,6 +161,18 @@ impl Graph {
 
     pub(crate) fn source_names(&self) -> Vec<String> {
         self.sources.iter().map(|source| source.input.name()).collect()
+    }
+
+    /// Names the first of the earlier sources that has lost its place, with the remedy.
+    pub(crate) fn displaced_source(&self, earlier: &[String]) -> Option<String> {
+        let names = self.source_names();
+        let (_, name) =
+            earlier.iter().enumerate().find(|(at, name)| names.get(*at) != Some(*name))?;
+        let mistake = match names.contains(name) {
+            true => "has another place among its sources now: merge new sources after the old ones",
+            false => "is no longer among its sources: keep that source",
+        };
+        Some(format!("{name}, which {mistake}, or give the stream a new name"))
     }
 
     pub(crate) fn kinds(&self) -> Vec<String> {

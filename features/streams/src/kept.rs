@@ -4,8 +4,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use mobula_actors::Fault;
-use mobula_connectors::{Fetched, Input, LinesInput, Outcome, Position, Reader, Record, Rest};
+use mobula_connectors::{
+    Fetched, Input, LinesInput, Locator, Outcome, Position, Reader, Record, Rest,
+};
 use serde::Deserialize;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
 
 use crate::status::SetAside;
 
@@ -61,6 +65,15 @@ impl Input for KeptInput {
         self.lines.ends()
     }
 
+    /// A rewound stream gets the records of dead letters from their sources again, so it skips all that are there.
+    fn positions_at(&self, time: i64) -> Outcome<'_, Vec<(u32, Position)>> {
+        if self.content == Content::Archive {
+            return self.lines.positions_at(time);
+        }
+        let (lines, runtime) = (self.lines.clone(), Handle::current());
+        Box::pin(async { spawn_blocking(move || runtime.block_on(end_of(lines))).await? })
+    }
+
     fn open<'a>(
         &'a self,
         stream: &'a str,
@@ -100,8 +113,8 @@ impl Reader for KeptReader {
         self.warnings.drain(..).chain(self.lines.take_warnings()).collect()
     }
 
-    fn locate(&self, partition: u32, offset: u64) -> String {
-        self.lines.locate(partition, offset)
+    fn locator(&self) -> Locator {
+        self.lines.locator()
     }
 }
 
@@ -146,6 +159,20 @@ impl KeptReader {
                 )))
             }
             _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the position after the last line, if there is one.
+async fn end_of(lines: LinesInput) -> Result<Vec<(u32, Position)>, Fault> {
+    let (mut reader, mut end) = (lines.open("", &[(0, None)]).await?, Vec::new());
+    loop {
+        let Fetched { records, position, rest, .. } = reader.fetch(0, 2_048).await?;
+        if !records.is_empty() {
+            end = vec![(0, position)];
+        }
+        if rest != Rest::More {
+            return Ok(end);
         }
     }
 }

@@ -36,6 +36,8 @@ pub const LATENESS_DEFAULT: Duration = Duration::from_secs(3_600);
 pub const CLOSED_WINDOWS_DEFAULT: usize = 60;
 /// The number of results of other windows that one field of a key can replace by their revisions.
 pub const REPLACEABLE_RESULTS_MAX: usize = 1_024;
+/// The number of results of windows for which a worker knows through which filters and to which keys they went.
+pub const FOLLOWED_RESULTS_MAX: usize = 65_536;
 /// How many further timers the timers of a key may set after the end of the input.
 pub const TIMERS_AFTER_END_MAX: usize = 256;
 /// The least event time between two searches for expired keys.
@@ -64,6 +66,8 @@ pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 pub const CHECKPOINT_INTERVAL_WITH_FILES: Duration = Duration::from_secs(10);
 /// How long a planned restart waits for its checkpoint.
 pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the threads and idle processes of a stream that starts again have to end before they are killed.
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of events in one request of `ask`.
 pub const ASK_EVENTS_MAX: usize = 256;
 /// The number of such requests that a worker has under way.

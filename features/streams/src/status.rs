@@ -42,7 +42,7 @@ pub struct StreamStatus {
     #[serde(default, with = "only_in_text")]
     pub left_out: u64,
     /// What may make the results differ from what was meant, with the remedy. These are the latest 20 since this
-    /// node has begun to coordinate the stream.
+    /// node has begun to coordinate the stream. Those about events and timers end with how often that has happened.
     #[serde(default, with = "only_in_text")]
     pub warnings: Vec<String>,
 }
@@ -184,12 +184,7 @@ impl SetAside {
 
 impl fmt::Display for SetAside {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The position in a file begins with its path.
-        let place = self.source.strip_prefix("file:").unwrap_or(&self.source);
-        if !self.position.starts_with(place) {
-            write!(f, "{}, ", self.source)?;
-        }
-        write!(f, "{}: {}", self.position, self.reason)
+        write!(f, "{}: {}", place_in(&self.source, &self.position), self.reason)
     }
 }
 
@@ -197,6 +192,12 @@ impl fmt::Display for StreamState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&format!("{self:?}").to_lowercase())
     }
+}
+
+/// Puts the name of a source before a position, unless that begins with the path of the source.
+pub(crate) fn place_in(source: &str, position: &str) -> String {
+    let is_named = position.starts_with(source.strip_prefix("file:").unwrap_or(source));
+    if is_named { position.to_owned() } else { format!("{source}, {position}") }
 }
 
 /// Returns the byte for which the start of a text stands, if that is `\xNN` for a backslash or beyond ASCII.

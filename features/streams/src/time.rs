@@ -1,8 +1,10 @@
 //! Event time, and pauses between attempts.
 
+use std::future::pending;
 use std::time::{Duration, SystemTime};
 
 use mobula_actors::ExponentialBackoff;
+use tokio::task::JoinSet;
 
 use crate::limits::{BACKOFF_MAX, BACKOFF_MIN};
 
@@ -37,4 +39,39 @@ pub(crate) fn age(time: Millis) -> Duration {
 /// Returns the pause after a number of earlier failures in a row.
 pub(crate) fn backoff(failures: u32) -> Duration {
     ExponentialBackoff::new(BACKOFF_MIN, BACKOFF_MAX).pause(failures)
+}
+
+/// Sleeps on the thread of a reader, a worker or a writer. Such a thread may still be at work when its runtime is
+/// dropped, and a timer of its own would then panic. This waits until the actor is killed instead.
+pub(crate) async fn pause(duration: Duration) {
+    let mut timer = JoinSet::new();
+    timer.spawn(tokio::time::sleep(duration));
+    if !matches!(timer.join_next().await, Some(Ok(()))) {
+        pending().await
+    }
+}
+
+/// Gives work up after a [`pause`].
+pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        result = work => Some(result),
+        () = pause(limit) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_pause_outlasts_its_runtime_without_a_panic() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        assert_eq!(runtime.block_on(within(Duration::ZERO, pending::<()>())), None);
+        let handle = runtime.handle().clone();
+        drop(runtime);
+        assert_eq!(handle.block_on(async { pause(Duration::ZERO).now_or_never() }), None);
+    }
 }

@@ -47,6 +47,16 @@ class Context:
         window = current.closed if current.is_timer else current.origin
         return 0 if window is None else window.revision
 
+    @property
+    def is_late(self) -> bool:
+        """Whether the event is late, or in `wake`, whether a late event has set the timer for a past time.
+
+        Such a timer may have fired before. The stream warns if it emits without having closed a window,
+        unless it has asked this.
+        """
+        current.has_seen_lateness = True
+        return current.late_at is not None or current.is_overdue
+
     def emit(self, event: Any) -> None:
         """Passes a copy of an event on, with the current time. Raises an error if JSON cannot hold it.
 
@@ -67,7 +77,7 @@ class Context:
         self._orders.append((WAKE_AT, min(max(ceil(time), self.time + 1), FOREVER_MS)))
 
     def cancel_wake(self, time: float) -> None:
-        """Removes the timer for a time, if there is one."""
+        """Removes the timer for a time. A late event cannot remove one that an open window needs."""
         self._orders.append((CANCEL_WAKE, ceil(time)))
 
     def forget(self) -> None:

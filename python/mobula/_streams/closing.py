@@ -10,7 +10,7 @@ from itertools import takewhile
 from math import isfinite
 from typing import Any, Optional
 
-from .setting import CLOSED, OPEN, REOPENED, Origin, current
+from .setting import CLOSED, GAP, REOPENED, Origin, current
 from .windows import Spanned, Stats, Window, field_of
 
 REPLACEABLE_RESULTS_MAX = 1_024
@@ -60,9 +60,6 @@ class Closing(Spanned):
         while index and panes[index - 1].end > time:
             index -= 1
         start, end = self._span_for(time, index)
-        for pane in panes if current.late_at is not None else ():
-            if pane.is_open:
-                current.note(OPEN, pane.end)
         is_usual = index == len(panes) - 1 and panes[index].is_open and panes[index].start <= time
         if is_usual and current.origin is None and current.lost_until is None:
             pane = panes[index]
@@ -101,6 +98,8 @@ class Closing(Spanned):
         return window
 
     def dump(self) -> list[Any]:
+        if current.open_ends is not None:
+            current.open_ends += [pane.end for pane in self._panes if pane.is_open]
         is_plain = not (self._id or self._parts or any(it.results for it in self._panes))
         if is_plain and self._settled is None:
             return [self._span, self._horizon, *([it.start, it.end, *it.value.dump()] for it in self._panes)]
@@ -125,8 +124,8 @@ class Closing(Spanned):
         """The span of the window of a time once the time is in it. The panes before `index` are over then."""
         raise NotImplementedError
 
-    def _earliest_neighbour(self, time: int, start: int) -> int:
-        """The earliest time of another number that would be in the same window."""
+    def _may_lack_a_part(self, time: int, start: int, end: int) -> bool:
+        """Whether an earlier state of the key may have had a part of the window of a time."""
         raise NotImplementedError
 
     def _sibling(self, now: int) -> Pane | None:
@@ -142,11 +141,11 @@ class Closing(Spanned):
         is_lost = any(it is not None and time < it for it in (self._horizon, current.lost_until))
         if is_lost or self._has_settled(current.origin):
             return False
-        if index < len(self._panes) and self._panes[index].start < end:
-            return self._panes[index].is_open or current.allows(end)
-        if current.late_at is None or current.late_at < end:
-            return True
-        return current.allows(end) and not current.may_have_lost(self._earliest_neighbour(time, start))
+        pane = self._panes[index] if index < len(self._panes) and self._panes[index].start < end else None
+        if not ((pane is not None and pane.is_open) or current.allows(end)):
+            return False
+        has_earlier_time = index > 0 or self._horizon is not None or (pane is not None and pane.start <= time)
+        return has_earlier_time or not self._may_lack_a_part(time, start, end)
 
     def _has_settled(self, origin: Origin | None) -> bool:
         if origin is None or not origin.revision or self._settled is None or self._settled <= origin.start:
@@ -216,8 +215,8 @@ class Tumbling(Closing):
         previous = self._panes[index - 1].end if index else self._horizon
         return (start if previous is None else max(start, previous)), end
 
-    def _earliest_neighbour(self, time: int, start: int) -> int:
-        return start
+    def _may_lack_a_part(self, time: int, start: int, end: int) -> bool:
+        return current.late_at is not None and end <= current.late_at and current.may_have_lost(start)
 
 
 class Session(Closing):
@@ -228,6 +227,11 @@ class Session(Closing):
 
     __slots__ = ()
 
+    def close(self, now: int) -> Window | None:
+        """Closes and returns the oldest open session, if it is over at `now`."""
+        current.note(GAP, self._span)
+        return super().close(now)
+
     def _span_for(self, time: int, index: int) -> tuple[int, int]:
         start, end = time, time + self._span
         for pane in self._panes[index:]:
@@ -235,8 +239,8 @@ class Session(Closing):
                 start, end = min(start, pane.start), max(end, pane.end)
         return start, end
 
-    def _earliest_neighbour(self, time: int, start: int) -> int:
-        return time - self._span
+    def _may_lack_a_part(self, time: int, start: int, end: int) -> bool:
+        return not current.allows(time + self._span) or current.may_have_lost(time - self._span)
 
 
 def _mix(first: int, second: int) -> int:

@@ -1,11 +1,12 @@
 """The keys of a stage in one worker, with their states and timers. It behaves like
-`features/streams/src/steps/table.rs`.
+`features/streams/src/steps/table`.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterable
+from contextlib import suppress
 from copy import copy
 from heapq import heappop, heappush
 from typing import Any
@@ -17,6 +18,7 @@ from .actors import keep_of, kind_of
 from .cursor import Cursor
 from .errors import StreamStuck, explained
 from .events import encode_plain
+from .setting import current
 from .states import WINDOWS, codec_of, without_names
 
 #: As the only timer of a key, this says that it was forgotten at its last event, except for late events.
@@ -35,8 +37,16 @@ class Entry:
         self.last_event, self.timers = last_event, timers
         #: The stored fields of the state that this code does not know.
         self.kept: Kept | None = None
-        #: Up to when its windows are lost, and as of when it was hidden before a late event came.
+        #: Up to when its windows are lost, and as of when it was last hidden. While it is hidden, the latter
+        #: is later by the gap of its sessions.
         self.past: tuple[int, int] | None = None
+
+    def hide(self, time: int, gap: int) -> None:
+        """Notes as of when it is forgotten. `gap` is the longest one of its sessions, or 0."""
+        lost_until, hidden_at = self.past or (NEVER, NEVER)
+        self.last_event = max(time, hidden_at)
+        if gap:
+            self.past = lost_until, self.last_event + gap
 
     def is_hidden(self) -> bool:
         return self.timers is not None and HIDDEN in self.timers
@@ -121,7 +131,8 @@ class Entries:
 
     def has_expired(self, entry: Entry, now: int, lateness: int) -> bool:
         if entry.timers:
-            return HIDDEN in entry.timers and now - entry.last_event >= lateness
+            hidden_at = entry.past[1] if entry.past else NEVER
+            return HIDDEN in entry.timers and now - max(entry.last_event, hidden_at) >= lateness
         return self.keep is not None and now - entry.last_event >= self.keep
 
     def live(self, key: str, entry: Entry) -> Any:
@@ -142,6 +153,16 @@ class Entries:
             self.cursor.set_key(key)
             problem = f"the state of {self.name(key)} cannot be stored: {_why(error)}"
             raise StreamStuck(f"{problem}: declare each field with the type that it has") from None
+
+    def open_ends(self, key: str, state: Any) -> list[int]:
+        """Returns the ends of all open windows of a state. Only storing it visits all its fields."""
+        ends: list[int] = []
+        current.open_ends = ends
+        # The next checkpoint reports a state that cannot be stored.
+        with suppress(StreamStuck):
+            self.encoded(key, state)
+        current.open_ends = None
+        return ends
 
     def name(self, key: str) -> str:
         return f"{self.kind} {encode_plain(key)}"

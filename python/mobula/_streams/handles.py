@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import operator
+import re
 from contextlib import ExitStack
 from dataclasses import dataclass, field, fields
 from datetime import datetime
@@ -24,6 +25,8 @@ from .states import codec_of
 State = TypeVar("State")
 
 POLL_INTERVAL_S = 0.05
+#: How a warning ends whose causes are counted.
+COUNT = re.compile(r" \((once|\d+ times)\)$")
 
 
 @dataclass(frozen=True)
@@ -152,8 +155,9 @@ class StreamHandle:
         return f"StreamHandle({self.name!r})"
 
     def _note_warnings(self, status: StreamStatus) -> None:
-        note_warnings([it for it in status.warnings if it not in self._noted])
-        self._noted.update(status.warnings)
+        warnings = {COUNT.sub("", it): it for it in status.warnings}
+        note_warnings([counted for text, counted in warnings.items() if text not in self._noted])
+        self._noted.update(warnings)
 
     def _advised(self, reason: str) -> str:
         """No command can reach the stream of a script."""

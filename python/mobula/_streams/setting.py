@@ -9,8 +9,8 @@ from __future__ import annotations
 from random import SystemRandom
 from typing import NamedTuple
 
-# What a handler and its windows leave for the stage, each with a time.
-WAKE_AT, CANCEL_WAKE, FORGET, REOPENED, OPEN, CLOSED, LEFT_OUT = range(7)
+# What a handler and its windows leave for the stage, each with a time or a length.
+WAKE_AT, CANCEL_WAKE, FORGET, REOPENED, GAP, CLOSED, LEFT_OUT = range(7)
 
 
 class Origin(NamedTuple):
@@ -52,8 +52,10 @@ class Setting:
         self.has_later_window = False
         #: None if an event was emitted since that window, and otherwise whether unlike ones came before it.
         self.unsent: bool | None = None
-        #: Whether an event was emitted after unlike windows in this round.
-        self.is_mixed = False
+        #: Whether it has emitted an event after unlike windows, and whether it has asked if it is late.
+        self.is_mixed = self.has_seen_lateness = False
+        #: While a state is searched for open windows, their ends.
+        self.open_ends: list[int] | None = None
         #: Those of the context, during a round.
         self.orders: list[tuple[int, int]] | None = None
 

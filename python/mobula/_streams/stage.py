@@ -1,4 +1,4 @@
-"""Runs the handlers of a stage in one worker. It behaves like `features/streams/src/steps/actors.rs`, and
+"""Runs the handlers of a stage in one worker. It behaves like `features/streams/src/steps/actors`, and
 `features/streams/src/python/stage.rs` is the other side.
 
 A *cause* is the index of an event in its round. The timers that fire get the numbers after the events.
@@ -7,16 +7,18 @@ A *cause* is the index of an event in its round. The timers that fire get the nu
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Iterable
 from copy import copy
 from heapq import heappop, heappush
+from math import inf
 from typing import Any, Callable
 
 from .actors import Context
 from .entries import HIDDEN, NEVER, Entries, Entry
 from .errors import StreamStuck, explained
 from .events import encode_plain
-from .setting import CANCEL_WAKE, CLOSED, FORGET, LEFT_OUT, OPEN, REOPENED, WAKE_AT, Origin, current
+from .setting import CANCEL_WAKE, CLOSED, FORGET, GAP, LEFT_OUT, REOPENED, WAKE_AT, Origin, current
 
 # How many timers may fire in one round, beyond one for each key. Each takes memory until the round ends.
 TIMERS_MAX = 4 << 20
@@ -31,7 +33,7 @@ class Stage(Entries):
         """Returns the outputs, and then a line about the round."""
         work = Round(self, len(keys), **rest)
         current.lateness, current.windows, current.keep = lateness["span"], lateness["windows"], self.keep
-        current.orders, current.is_mixed = work.ctx._orders, False
+        current.orders = work.ctx._orders
         try:
             work.handle_all(events, keys, times)
         finally:
@@ -66,8 +68,8 @@ class Round:
         self.now = 0
         #: After the end of the input, whether the timers of a key come to an end.
         self.endings: dict[str, bool] = {}
-        self.left_out = 0
-        self.has_unseen_revision = self.has_unsent_revision = False
+        #: They have the names that `features/streams/src/steps/doubts.rs` gives them.
+        self.doubts: Counter[str] = Counter()
 
     def handle_all(self, events: Iterable[Any], keys: list[str], times: list[int]) -> None:
         stage, ctx, overdue = self.stage, self.ctx, self.overdue
@@ -107,11 +109,7 @@ class Round:
             "bad": self.bad,
             "keys": len(stage.entries),
             "due": stage.due(),
-            "left_out": self.left_out,
-            "has_unseen_revision": self.has_unseen_revision,
-            "has_unsent_revision": self.has_unsent_revision,
-            "is_mixed": current.is_mixed,
-            "has_endless_timers": not all(self.endings.values()),
+            "doubts": dict(self.doubts),
         }
         return [*ctx._outputs, encode_plain(report)]
 
@@ -120,12 +118,10 @@ class Round:
         time = self.unusual.get(index, [now])[0]
         if self.stage.has_expired(entry, now, current.lateness):
             return Entry(self.stage.cls(), now)
-        lost_until, hidden_at = entry.past or (NEVER, NEVER)
-        if time >= entry.last_event:
-            lost_until, entry = entry.last_event, Entry(self.stage.cls(), now)
-        else:
-            hidden_at, entry.timers = entry.last_event, None
-        entry.past = lost_until, hidden_at
+        lost_until, hidden_at = entry.past[0] if entry.past else NEVER, entry.last_event
+        if time >= hidden_at:
+            lost_until, entry = hidden_at, Entry(self.stage.cls(), now)
+        entry.past, entry.timers = (lost_until, hidden_at), None
         return entry
 
     def _handle_unusual(self, index: int, entry: Entry, event: Any, now: int) -> None:
@@ -136,7 +132,7 @@ class Round:
         current.origin = origin and Origin(**origin)
         current.is_revision, current.has_seen_revision = bool(origin and origin["revision"]), False
         self._call(entry, now, lambda actor: actor.handle(event, self.ctx))
-        self.has_unseen_revision |= current.is_revision and not current.has_seen_revision
+        self.doubts["unseen_revision"] += current.is_revision and not current.has_seen_revision
         current.origin, current.is_revision = None, False
         self._obey(entry, now, index)
 
@@ -182,23 +178,34 @@ class Round:
         if len(self.fired) > TIMERS_MAX + len(stage.changed):
             problem = f"timers of {stage.kind} fire millions of times across a gap in event time"
             raise StreamStuck(f"{problem}: let a periodic timer end when its key is quiet")
-        current.is_timer, current.is_overdue, current.call = True, root is not None, current.call + 1
-        self._call(entry, now, lambda actor: actor.wake(ctx))
-        if current.closed is not None:
-            self.has_unsent_revision |= current.unsent is not None and current.closed.revision > 0
-            current.closed, current.closings, current.unsent = None, [], None
-        has_later_window = current.has_later_window
-        current.is_timer = current.is_overdue = current.has_later_window = False
+        has_later_window = self._call_wake(entry, now, root is not None)
         if (
             now > self.watermark
             and any(it == WAKE_AT for it, _ in ctx._orders)
             and not self._timers_end(entry)
         ):
             ctx._orders[:] = [it for it in ctx._orders if it[0] != WAKE_AT]
+            self.doubts["endless_timers"] += 1
         if has_later_window or (root is not None and (entry.timers or self.overdue.get(key))):
             # In time, the key would have been forgotten before the events that have set those timers.
             ctx._orders[:] = [it for it in ctx._orders if it[0] != FORGET]
         self._obey(entry, now, ctx._cause if root is None else root)
+
+    def _call_wake(self, entry: Entry, now: int, is_overdue: bool) -> bool:
+        """Returns whether a field that has closed a window has a later one."""
+        ctx, doubts = self.ctx, self.doubts
+        without_window = len(ctx._outputs) - len(ctx._results)
+        current.is_timer, current.is_overdue, current.call = True, is_overdue, current.call + 1
+        current.has_later_window = current.is_mixed = current.has_seen_lateness = False
+        self._call(entry, now, lambda actor: actor.wake(ctx))
+        current.is_timer = current.is_overdue = False
+        if current.closed is not None:
+            doubts["unsent_revision"] += current.unsent is not None and current.closed.revision > 0
+            doubts["mixed_results"] += current.is_mixed
+            current.closed, current.closings, current.unsent = None, [], None
+        if is_overdue and not current.has_seen_lateness:
+            doubts["repeated_timer"] += len(ctx._outputs) - len(ctx._results) > without_window
+        return current.has_later_window
 
     def _call(self, entry: Entry, now: int, handler: Callable[[Any], object]) -> None:
         stage, key = self.stage, self.ctx.key
@@ -235,7 +242,9 @@ class Round:
     def _obey(self, entry: Entry, now: int, root: int) -> None:
         key, orders, timers = self.ctx.key, self.ctx._orders, entry.timers or set()
         if len(orders) > 1 or (orders and orders[0][0] == LEFT_OUT):
-            self.left_out += (LEFT_OUT, 0) in orders
+            self.doubts["left_out"] += (LEFT_OUT, 0) in orders
+        if self.ctx.time < now and any(it == CANCEL_WAKE for it, _ in orders):
+            self._spare_timers_of_windows(entry)
         for order, time in orders:
             # A handler that sets no timers closes its windows by itself.
             if order == WAKE_AT or (order == REOPENED and any(it == WAKE_AT for it, _ in orders)):
@@ -244,20 +253,32 @@ class Round:
                 elif time not in timers:
                     timers.add(time)
                     heappush(self.stage.heap, (time, key))
-            # A handler that cancels its previous timer does not expect an earlier event.
-            elif order == CANCEL_WAKE and (OPEN, time) not in orders:
+            elif order == CANCEL_WAKE:
                 timers.discard(time)
                 self.overdue.get(key, {}).pop(time, None)
             elif order == FORGET:
                 self.overdue.pop(key, None)
                 if (CLOSED, 0) in orders:
                     timers, self.stage.has_hidden_keys = {HIDDEN}, True
-                    entry.last_event = max(self.ctx.time, entry.past[1] if entry.past else NEVER)
+                    entry.hide(self.ctx.time, max((gap for it, gap in orders if it == GAP), default=0))
                 else:
                     del self.stage.entries[key]
                 break
         entry.timers = timers or None
         orders.clear()
+
+    def _spare_timers_of_windows(self, entry: Entry) -> None:
+        """A handler that cancels its previous timer does not expect an earlier event.
+
+        That timer stays if it is at the end of an open window, or would be moved to before one.
+        """
+        orders, ends = self.ctx._orders, self.stage.open_ends(self.ctx.key, entry.state)
+        latest = max((time for it, time in orders if it == WAKE_AT), default=inf)
+        orders[:] = [
+            (order, time)
+            for order, time in orders
+            if order != CANCEL_WAKE or not any(end == time or latest < end < time for end in ends)
+        ]
 
     def _timers_end(self, entry: Entry) -> bool:
         key = self.ctx.key

@@ -4,7 +4,7 @@ import json
 import random
 import time
 from collections import defaultdict
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import groupby
 
 import mobula
@@ -148,6 +148,83 @@ class Time(StreamCase):
         found = self.results(self.source(events).time("t").disorder(0).by("k", Visit))
         self.assertEqual((found, self.status.left_out), ([20, 100, 101, 900, 901], 1))
 
+    def test_a_late_event_leaves_the_window_of_another_field_its_timer(self):
+        @dataclass
+        class Tills:
+            spans: dict[str, streams.Tumbling] = field(default_factory=dict)
+            due: int = 0
+
+            def handle(self, sale, ctx):
+                ctx.cancel_wake(self.due)
+                spans = self.spans.setdefault(sale["by"], streams.Tumbling(milliseconds=10))
+                self.due = spans.add(ctx.time, 1) + sale["grace"]
+                ctx.wake_at(self.due)
+
+            def wake(self, ctx):
+                for window in filter(None, (it.close(ctx.time) for it in self.spans.values())):
+                    ctx.emit([ctx.key, window.start])
+
+        sales = [{"t": at, "by": by, "grace": it} for at, by in [(61, "cash"), (2, "card")] for it in (0, 3)]
+        found = self.results(self.source(sales).time("t").disorder(0).by("grace", Tills))
+        self.assertEqual(sorted(found), [["0", 0], ["0", 60], ["3", 0], ["3", 60]])
+
+    def test_each_event_is_in_one_session_or_left_out_whenever_keys_are_deleted(self):
+        @dataclass
+        class Visit:
+            visits: streams.Session = streams.session(milliseconds=7)
+
+            def handle(self, _, ctx):
+                ctx.wake_at(self.visits.add(ctx.time, 1))
+
+            def wake(self, ctx):
+                if window := self.visits.close(ctx.time):
+                    ctx.emit(["visits", ctx.key, window.start, window.end, window.value.count, 0])
+                    if not hasattr(self, "keep"):
+                        ctx.forget()
+
+        class Brief(Visit):
+            keep = 0.008
+
+        draw = random.Random(1).randrange
+        sales = [{"t": at // 8 - draw(20) * (draw(3) == 0), "shop": draw(40)} for at in range(3_000)]
+        source = self.source(sales).time("t").disorder(0)
+        for name, cls, lateness in ("a", Visit, 0), ("b", Visit, 0.008), ("c", Brief, 0.004):
+            visits = after_revisions(self.results(source.by("shop", cls).lateness(lateness), name))
+            self.assertEqual(sum(it[4] for it in visits) + self.status.left_out, len(sales), name)
+            self.assertLess(self.status.left_out, self.status.late, name)
+
+    def test_revisions_that_miss_their_earlier_results_are_counted(self):
+        sales = [(1, "a", 9), (2, "b", 1), (3, "c", 9), (4, "d", 9), (60, "e", 0)]
+        sales += [(5, "a", -9), (5, "b", 1), (5, "c", 1), (5, "d", -5)]
+        source = self.source([{"t": at, "shop": shop, "amount": it} for at, shop, it in sales])
+        spans = source.time("t").disorder(0).by("shop", Sales).filter(lambda it: it[0] == "spans")
+        large = spans.filter(lambda it: it[-1] > 0).flat_map(lambda it: [it] * (it[-1] > 4))
+        self.results(large.by(lambda it: it[4], RollUp))
+        stray, dropped = sorted(self.status.warnings)
+        self.assertRegex(dropped, r"^sales has a revision that a `filter` .* \(2 times\)$")
+        self.assertRegex(stray, r"^rollup has got a revision under another key .* \(once\)$")
+
+    def test_a_timer_without_a_window_that_may_fire_again_is_counted_unless_it_asks(self):
+        @dataclass
+        class ByHand:
+            count: int = 0
+
+            def handle(self, _, ctx):
+                self.count += 1
+                ctx.wake_at(ctx.time // 10 * 10 + 10)
+
+            def wake(self, ctx):
+                ctx.emit([self.count, ctx.is_late if ctx.key == "asks" else None])
+                ctx.forget()
+
+        events = [(1, "a"), (1, "asks"), (30, "b"), (2, "a"), (2, "asks")]
+        source = self.source([{"t": at, "k": key} for at, key in events]).time("t").disorder(0)
+        self.assertEqual(
+            [it[1] for it in self.results(source.by("k", ByHand))], [None, False, None, True, None]
+        )
+        (warning,) = self.status.warnings
+        self.assertRegex(warning, r"^byhand has emitted from a timer .*`ctx.is_late`.* \(once\)$")
+
     def test_a_result_that_is_made_of_two_windows_is_revised_whole_also_in_a_roll_up(self):
         @dataclass
         class Till:
@@ -215,7 +292,10 @@ class Records(StreamCase):
         cards = self.source([{"k": "a"}]).follow().by("k", Fragile).deadline(1).bad_rows_max(1)
         with self.start(cards.bad(streams.json_lines(self.folder / "bad"))) as stream:
             eventually(lambda: written(self.folder / "out"))
-            for key, words in ("hangs", 'fragile "hangs", .* within 1s'), ("null", '"null" cannot be stored'):
+            for key, words in (
+                ("hangs", 'jsonl, line 2, in fragile "hangs", .* within 1s'),
+                ("null", '"null" cannot be stored'),
+            ):
                 self.source([{"k": key}, {"k": f"after {key}"}])
                 self.assertRaisesRegex(streams.StreamStuck, words, stream.finished, PATIENCE_S)
                 self.assertEqual(stream.read(Fragile, "a").state, Fragile("DE"))
@@ -258,7 +338,9 @@ class Records(StreamCase):
         with self.start(self.source([1, 2, 3, 4]).decode(decode).bad_rows_max(1)) as stream:
             eventually(lambda: "no schema" in (stream.status().reason or ""))
             outage.unlink()
-            self.assertRaisesRegex(streams.StreamStuck, "offset 3.*never", stream.finished, PATIENCE_S)
+            self.assertRaisesRegex(
+                streams.StreamStuck, r"in.jsonl, line 3, .*never", stream.finished, PATIENCE_S
+            )
             stream.skip()
             self.assertEqual(stream.finished(PATIENCE_S).bad, 1)
         self.assertEqual(written(self.folder / "out"), [1, 2, 4])
@@ -279,5 +361,6 @@ class Shapes(StreamCase):
             self.assertEqual(running.read(Shop, (1, "a/b")).state, Shop(2))
             self.assertEqual(running.read(Shop, "1/c").state, Shop(1))
             self.assertRaisesRegex(streams.StreamError, "from a time on", running.rewind, "2026-01-01")
+            self.assertRaisesRegex(streams.StreamError, "like seconds", running.rewind, 1_767_225_600)
         self.assertEqual([it["number"] for it in written(self.folder / "out")], [1, 1, 2])
         self.assertEqual(written(self.folder / "again"), [4])

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use chrono::{DateTime, FixedOffset};
 use mobula_actors::Fault;
+
+use crate::{LIKELY_SECONDS, parse_time};
 
 /// How long an answer of a broker shows that it has no further records.
 pub(crate) const ANSWER_LIFETIME: Duration = Duration::from_secs(1);
@@ -34,11 +35,11 @@ pub(crate) struct Place {
 impl Start {
     /// Parses the value of the option `start`.
     pub(crate) fn parse(connector: &str, value: &str) -> Result<Self, String> {
-        match (value, value.strip_prefix("group:"), time_of(value)) {
+        match (value, value.strip_prefix("group:"), parse_time(value)) {
             ("oldest", ..) => Ok(Self::Oldest),
             ("end", ..) => Ok(Self::End),
             (_, Some(group), _) if !group.is_empty() => Ok(Self::Group(group.into())),
-            (.., Some(1_000_000_000..10_000_000_000)) => Err(format!(
+            (.., Some(time)) if LIKELY_SECONDS.contains(&time) => Err(format!(
                 "the `start` of {connector} is {value}, which looks like seconds: give milliseconds"
             )),
             (.., Some(time)) => Ok(Self::Time(time)),
@@ -87,11 +88,4 @@ pub(crate) fn records_passed(cause: &str) -> String {
     format!(
         "{cause}, and the stream continues with the oldest record that is left: to avoid such a gap, raise the retention, or give a new stream a later `start`"
     )
-}
-
-/// Reads milliseconds, or a time in ISO 8601, which is in UTC unless it has an offset.
-fn time_of(text: &str) -> Option<i64> {
-    let completed = |end| [text, end].concat().parse::<DateTime<FixedOffset>>().ok();
-    let moment = ["", "Z", ":00Z", "T00:00:00Z"].into_iter().find_map(completed);
-    moment.map(|moment| moment.timestamp_millis()).or_else(|| text.parse().ok())
 }

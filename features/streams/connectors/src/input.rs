@@ -1,5 +1,6 @@
 //! What a stream needs of a source.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,7 +47,11 @@ pub trait Input: Send + Sync + 'static {
     /// Returns for each partition the position before its first record from a time on, so that a stream can
     /// be rewound. This must not block its thread.
     fn positions_at(&self, _time: i64) -> Outcome<'_, Vec<(u32, Position)>> {
-        Box::pin(async { Err(Fault::permanent("it cannot be read from a time on")) })
+        Box::pin(async {
+            Err(Fault::permanent(
+                "it cannot be read from a time on: to begin afresh, give the stream a new name",
+            ))
+        })
     }
 
     /// Asks the server about how many records follow each position, or the start. A source that cannot tell
@@ -90,13 +95,22 @@ pub trait Reader: Send {
 
     /// Says where a person finds a record that this reader has returned, as in `day.jsonl, line 7`.
     fn locate(&self, partition: u32, offset: u64) -> String {
-        format!("partition {partition}, offset {offset}")
+        self.locator()(partition, offset)
+    }
+
+    /// Returns what [`locate`](Self::locate) calls. It also knows the records that the reader returns later, and
+    /// works on other threads and after the reader has ended.
+    fn locator(&self) -> Locator {
+        Arc::new(|partition, offset| format!("partition {partition}, offset {offset}"))
     }
 
     /// Is told that a checkpoint covers a partition up to a position. This serves monitoring tools only,
     /// and does not wait.
     fn processed(&mut self, _partition: u32, _position: &Position) {}
 }
+
+/// Says where the record with a partition and an offset is.
+pub type Locator = Arc<dyn Fn(u32, u64) -> String + Send + Sync>;
 
 /// Consecutive records of a partition.
 #[derive(Debug)]

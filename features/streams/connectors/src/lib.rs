@@ -22,9 +22,10 @@ mod postgres;
 mod sort;
 #[cfg(feature = "tables")]
 mod tables;
+mod time;
 
 pub use files::{FileOutput, LinesInput};
-pub use input::{Fetched, Input, Position, Reader, Record, Rest};
+pub use input::{Fetched, Input, Locator, Position, Reader, Record, Rest};
 #[cfg(feature = "nats")]
 pub use jetstream::JetStreamInput;
 #[cfg(feature = "kafka")]
@@ -35,6 +36,7 @@ pub use postgres::PostgresOutput;
 pub use sort::Sorter;
 #[cfg(feature = "tables")]
 pub use tables::TableInput;
+pub use time::{LIKELY_SECONDS, iso_time, parse_time};
 
 /// The maximum size of a record.
 pub const RECORD_BYTES_MAX: usize = 512 << 10;

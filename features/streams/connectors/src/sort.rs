@@ -5,12 +5,13 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use mobula_actors::Fault;
 use serde::{Deserialize, Serialize};
 
-use crate::{FETCH_BYTES, Fetched, Outcome, Reader, Record, Rest, foreign_position};
+use crate::{FETCH_BYTES, Fetched, Locator, Outcome, Reader, Record, Rest, foreign_position};
 
 /// Merging holds one block of each run.
 const BLOCK_BYTES: usize = 64 << 10;
@@ -146,10 +147,10 @@ impl Reader for Sorted {
         self.origin.as_mut().map(|origin| origin.take_warnings()).unwrap_or_default()
     }
 
-    fn locate(&self, partition: u32, offset: u64) -> String {
+    fn locator(&self) -> Locator {
         match &self.origin {
-            Some(origin) => origin.locate(partition, offset),
-            None => format!("record {offset} of all files together"),
+            Some(origin) => origin.locator(),
+            None => Arc::new(|_, offset| format!("record {offset} of all files together")),
         }
     }
 }

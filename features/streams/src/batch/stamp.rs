@@ -4,6 +4,8 @@
 //!   before the timers that close windows of later stages.
 //! - **SQ-2** The id of an event does not depend on the number or the position of the stages before it.
 
+mod id;
+
 use std::cmp::Ordering;
 use std::fmt;
 
@@ -31,25 +33,43 @@ pub(crate) enum Cause {
 }
 
 /// The place of an event in an order that depends neither on workers nor on timing (SR-1).
-#[derive(Debug, Serialize, Deserialize)]
+///
+/// Its *path* has the key of a timer, and then the index among the outputs of each handler. Every event is moved
+/// many times together with its stamp, so whatever most events lack is in the trace.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(from = "Stored", into = "Stored")]
 pub(crate) struct Stamp {
     /// When it is handled. This is later than its [own time](Self::own_time) if it is late.
     pub(crate) time: Millis,
     pub(crate) cause: Cause,
     pub(crate) offset: u64,
-    /// The key of a timer, and then the index among the outputs of each handler.
-    path: SmallVec<[u8; 16]>,
-    /// Most events have none. It has no part in the order.
-    #[serde(default)]
+    short_path: [u8; 9],
+    /// The length of the path, or [`IS_LONG`].
+    length: u8,
     trace: Option<Box<Trace>>,
 }
 
+/// Only the path has a part in the order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Trace {
     own_time: Option<Millis>,
     origin: Option<Origin>,
     /// A hash of the places at which the event was not the first output (SQ-2).
     branch: u64,
+    #[serde(skip)]
+    long_path: SmallVec<[u8; 32]>,
+}
+
+/// A stamp in the journal and between nodes.
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Stamp")]
+struct Stored {
+    time: Millis,
+    cause: Cause,
+    offset: u64,
+    path: SmallVec<[u8; 16]>,
+    #[serde(default)]
+    trace: Option<Box<Trace>>,
 }
 
 /// The kind of code at which an event has failed. Skipping it there leaves it to the code before.
@@ -62,20 +82,25 @@ pub(crate) enum Place {
 }
 
 impl Stamp {
+    #[inline]
     pub(crate) fn of_record(time: Millis, partition: PartitionId, offset: u64) -> Self {
-        Self { time, cause: Cause::Record(partition), offset, path: SmallVec::new(), trace: None }
+        Self::of_parts(time, Cause::Record(partition), offset, &[])
     }
 
     /// Returns the stamp of a timer of the stage with this number and this [`hash`] of its kind.
     pub(crate) fn of_timer(time: Millis, stage: usize, kind: u64, key: &str) -> Self {
-        let path = key.bytes().chain([0]).collect();
-        let trace = Some(Box::new(Trace { branch: kind, ..Trace::default() }));
-        Self { time, cause: Cause::Timer(-(stage as i8)), offset: 0, path, trace }
+        let mut timer = Self::of_parts(time, Cause::Timer(-(stage as i8)), 0, key.as_bytes());
+        timer.extend_path(&[0]);
+        timer.trace.get_or_insert_default().branch = kind;
+        timer
     }
 
-    /// Returns a stamp without a trace, which is enough to name its event and to skip it.
+    /// Returns a stamp that is enough to name its event and to skip it.
+    #[inline]
     pub(crate) fn of_parts(time: Millis, cause: Cause, offset: u64, path: &[u8]) -> Self {
-        Self { time, cause, offset, path: path.into(), trace: None }
+        let mut stamp = Self { time, cause, offset, short_path: [0; 9], length: 0, trace: None };
+        stamp.extend_path(path);
+        stamp
     }
 
     pub(crate) fn set_own_time(&mut self, time: Millis) {
@@ -121,16 +146,25 @@ impl Stamp {
 
     #[inline]
     pub(crate) fn path(&self) -> &[u8] {
-        &self.path
+        match (self.short_path.get(..usize::from(self.length)), &self.trace) {
+            (None, Some(trace)) => &trace.long_path,
+            (path, _) => path.unwrap_or_default(),
+        }
+    }
+
+    /// Whether it is certain that the event is in time, and follows from no timer.
+    #[inline]
+    pub(crate) fn is_plain(&self) -> bool {
+        self.trace.is_none()
     }
 
     /// Returns the stamp of an output for this event. `maker` is the [`hash`] of the name of its step.
     #[inline]
     pub(crate) fn output(&self, index: usize, maker: u64) -> Self {
         let mut output = self.clone();
-        output.path.push(index.min(255) as u8);
+        output.extend_path(&[index.min(255) as u8]);
         if index >= 255 {
-            output.path.extend((index as u32).to_be_bytes());
+            output.extend_path(&(index as u32).to_be_bytes());
         }
         if index > 0 {
             output.branch_off(maker, index as u64);
@@ -141,7 +175,7 @@ impl Stamp {
     /// Returns the stamp of a timer that this event has set for a time that the stream has passed.
     pub(crate) fn overdue(&self, time: Millis, maker: u64) -> Self {
         let mut timer = self.marked(OVERDUE);
-        timer.path.extend((time as u64 ^ (1 << 63)).to_be_bytes());
+        timer.extend_path(&(time as u64 ^ (1 << 63)).to_be_bytes());
         timer.branch_off(!maker, time as u64);
         timer.set_own_time(time);
         timer.trace.get_or_insert_default().origin = None;
@@ -169,49 +203,38 @@ impl Stamp {
     /// Whether it is from [`at`](Self::at) for a sink.
     #[cfg(feature = "python")]
     pub(crate) fn is_at_a_sink(&self) -> bool {
-        let Some([255, index @ ..]) = self.path.last_chunk::<5>().copied() else { return false };
+        let Some([255, index @ ..]) = self.path().last_chunk::<5>().copied() else { return false };
         (1 << 31..AT_STEP).contains(&u32::from_be_bytes(index))
-    }
-
-    /// Returns a text that no other event at the same place of the stream has (SQ-2). `format!` would be
-    /// slower than most handlers.
-    pub(crate) fn id(&self, stream: &str) -> String {
-        let mut id = Id::new(stream);
-        match self.partition() {
-            Some(from) => id.extend([from.source, from.number]),
-            None => id.extend([-1].into_iter().chain(self.key().iter().map(|it| i32::from(*it)))),
-        }
-        let last = if self.partition().is_some() { self.offset } else { self.due() as u64 };
-        let mut id = id.end(last);
-        if let Some(trace) = self.trace.as_ref().filter(|trace| trace.branch != 0) {
-            id.extend(["-", itoa::Buffer::new().format(trace.branch)]);
-        }
-        id
-    }
-
-    /// Returns the id that the event had before version 3 of the format, for rounds from that time.
-    pub(crate) fn former_id(&self, stream: &str) -> String {
-        let (first, second, last) = match self.cause {
-            Cause::Timer(stage) | Cause::Closing(stage) => {
-                (-1, i32::from(stage.abs()), self.due() as u64)
-            }
-            Cause::Record(from) => (from.source.into(), from.number.into(), self.offset),
-        };
-        let mut id = Id::new(stream);
-        id.extend([first, second].into_iter().chain(self.path.iter().map(|it| i32::from(*it))));
-        id.end(last)
     }
 
     /// Returns the key of the timer that has caused the event.
     fn key(&self) -> &[u8] {
-        self.path.split(|byte| *byte == 0).next().unwrap_or_default()
+        self.path().split(|byte| *byte == 0).next().unwrap_or_default()
     }
 
     fn marked(&self, index: u32) -> Self {
         let mut marked = self.clone();
-        marked.path.push(255);
-        marked.path.extend(index.to_be_bytes());
+        marked.extend_path(&[255]);
+        marked.extend_path(&index.to_be_bytes());
         marked
+    }
+
+    #[inline]
+    fn extend_path(&mut self, bytes: &[u8]) {
+        let length = usize::from(self.length);
+        let Some(room) = self.short_path.get_mut(length..length + bytes.len()) else {
+            return self.extend_long_path(bytes);
+        };
+        room.copy_from_slice(bytes);
+        self.length += bytes.len() as u8;
+    }
+
+    fn extend_long_path(&mut self, bytes: &[u8]) {
+        let path = &mut self.trace.get_or_insert_default().long_path;
+        if let Some(short) = self.short_path.get(..usize::from(self.length)) {
+            (*path, self.length) = (SmallVec::from_slice(short), IS_LONG);
+        }
+        path.extend_from_slice(bytes);
     }
 
     fn branch_off(&mut self, maker: u64, index: u64) {
@@ -224,11 +247,23 @@ impl Stamp {
 const OVERDUE: u32 = u32::MAX;
 const AT_STEP: u32 = u32::MAX - 1;
 
-/// The derived one would copy the path byte by byte.
-impl Clone for Stamp {
+const IS_LONG: u8 = u8::MAX;
+
+impl From<Stored> for Stamp {
     #[inline]
-    fn clone(&self) -> Self {
-        Self { path: SmallVec::from_slice(&self.path), trace: self.trace.clone(), ..*self }
+    fn from(Stored { time, cause, offset, path, trace }: Stored) -> Self {
+        let mut stamp = Self { trace, ..Self::of_parts(time, cause, offset, &[]) };
+        stamp.extend_path(&path);
+        stamp
+    }
+}
+
+impl From<Stamp> for Stored {
+    #[inline]
+    fn from(stamp: Stamp) -> Self {
+        let path = SmallVec::from_slice(stamp.path());
+        let Stamp { time, cause, offset, trace, .. } = stamp;
+        Self { time, cause, offset, path, trace }
     }
 }
 
@@ -237,7 +272,7 @@ impl Ord for Stamp {
     fn cmp(&self, other: &Self) -> Ordering {
         let order =
             (self.time, self.cause, self.offset).cmp(&(other.time, other.cause, other.offset));
-        order.then_with(|| self.path.cmp(&other.path))
+        order.then_with(|| self.path().cmp(other.path()))
     }
 }
 
@@ -270,30 +305,10 @@ impl fmt::Display for Stamp {
 }
 
 /// Returns the FNV-1a hash. Ids and stored windows contain it.
+#[inline]
 pub(crate) fn hash(bytes: impl IntoIterator<Item = u8>) -> u64 {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     bytes.into_iter().fold(0xcbf2_9ce4_8422_2325, step)
-}
-
-/// The name of a stream and some numbers with dots between them.
-struct Id(String);
-
-impl Id {
-    fn new(stream: &str) -> Self {
-        let mut text = String::with_capacity(stream.len() + 32);
-        text.extend([stream, "/"]);
-        Self(text)
-    }
-
-    fn extend(&mut self, numbers: impl IntoIterator<Item: itoa::Integer>) {
-        for number in numbers {
-            self.0.extend([itoa::Buffer::new().format(number), "."]);
-        }
-    }
-
-    fn end(self, number: u64) -> String {
-        self.0 + itoa::Buffer::new().format(number)
-    }
 }
 
 #[cfg(test)]
@@ -314,5 +329,8 @@ mod tests {
         assert!(stamps.is_sorted_by(|a, b| a < b));
         let ids: std::collections::HashSet<_> = stamps.iter().map(|it| it.id("s")).collect();
         assert_eq!(ids.len(), stamps.len());
+        let sent: Vec<Stamp> =
+            postcard::from_bytes(&postcard::to_allocvec(&stamps).unwrap()).unwrap();
+        assert!(sent.iter().zip(&stamps).all(|(a, b)| a == b && a.id("s") == b.id("s")));
     }
 }

@@ -45,6 +45,11 @@ impl Lags {
         Self { checkpoint, by_name, _task: task }
     }
 
+    /// Returns lags that leave the figures of a status as they are.
+    pub(super) fn unknown(checkpoint: u64) -> Self {
+        Self { checkpoint, by_name: Arc::default(), _task: JoinSet::new() }
+    }
+
     pub(super) fn correct(&self, status: &mut StreamStatus) {
         for (name, &lag) in &*self.by_name.lock() {
             match status.partitions.iter_mut().find(|it| it.name == *name) {

@@ -15,6 +15,7 @@ mod rounds;
 mod sites;
 mod store;
 mod term;
+mod warnings;
 
 pub(crate) use self::once::run_once;
 pub(crate) use self::term::{FindExtension, SharedStream, Term};

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, HashMap};
 use mobula_connectors::Position;
 use mobula_durable::log::Log;
 
+use super::warnings::Warnings;
 use crate::batch::PartitionId;
 use crate::error::{Halt, Repair};
 use crate::format::{Checkpoint, History, Record, Rewound, Round, SHARDS, Section, Tick};
 use crate::graph::Graph;
-use crate::limits::WARNINGS_KEPT;
 use crate::time::{NEVER, now};
 
 /// The positions of the partitions of each source, by its name.
@@ -21,7 +21,7 @@ pub(super) struct Store {
     pub(super) log: Option<Log>,
     pub(super) history: History,
     /// These are not stored.
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Warnings,
 }
 
 impl Store {
@@ -29,13 +29,13 @@ impl Store {
         Self {
             log,
             history: History { created_at: now(), ..History::default() },
-            warnings: Vec::new(),
+            warnings: Warnings::default(),
         }
     }
 
     /// Reads the history for an attempt. Its commit also shows that no other node has taken over.
     pub(super) async fn begin(&mut self, name: &str, graph: &Graph) -> Result<(), Halt> {
-        graph.warnings.iter().for_each(|warning| self.warn(name, warning.clone()));
+        graph.warnings.iter().for_each(|warning| self.warnings.add(name, warning.clone()));
         let Some(log) = &mut self.log else { return self.find_starts(name, graph).await };
         for record in log.records().await? {
             match record {
@@ -80,14 +80,6 @@ impl Store {
             }
         }
         Ok(positions)
-    }
-
-    pub(super) fn warn(&mut self, stream: &str, warning: String) {
-        if !self.warnings.contains(&warning) {
-            tracing::warn!(target: "mobula::streams", stream, "{warning}");
-            self.warnings.push(warning);
-            self.warnings.drain(..self.warnings.len().saturating_sub(WARNINGS_KEPT));
-        }
     }
 
     /// Returns the sections of a part that still count.
@@ -204,16 +196,16 @@ fn add_round(history: &mut History, round: Round) {
     history.rounds.push(round);
 }
 
-/// Refuses a definition that would misread the stored positions, or lose state.
-fn check_fit(history: &History, graph: &Graph) -> Result<(), Halt> {
+/// Refuses a definition that would misread the stored positions. The keys of effects also depend on the places of
+/// the sources, so not even a rewind frees those.
+pub(super) fn check_sources(history: &History, graph: &Graph) -> Result<(), String> {
     let read = history.sources.get(..history.sources_read).unwrap_or(&history.sources);
-    if !graph.source_names().starts_with(read) {
-        return Err(Halt::stuck(format!(
-            "it has read {}, but now has the sources {}: merge new sources after the old ones, or give the stream a new name",
-            read.join(", "),
-            graph.source_names().join(", ")
-        )));
-    }
+    graph.displaced_source(read).map_or(Ok(()), |source| Err(format!("it has read {source}")))
+}
+
+/// Refuses such a definition, and one that would lose state.
+fn check_fit(history: &History, graph: &Graph) -> Result<(), Halt> {
+    check_sources(history, graph).map_err(Halt::stuck)?;
     match history.kinds.iter().find(|kind| graph.stage_of(kind).is_none()) {
         Some(kind) => Err(Halt::Stuck {
             reason: format!("it has state of the kind {kind}, but no such stage any more"),

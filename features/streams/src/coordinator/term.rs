@@ -57,6 +57,8 @@ pub(crate) struct SharedStream {
     /// These two exist while this node coordinates the stream.
     pub(crate) status: Mutex<Option<StreamStatus>>,
     pub(crate) questions: Mutex<Option<mpsc::Sender<Question>>>,
+    /// Whether the status of a stream that waits names an event, which may then be skipped.
+    pub(crate) offers_skip: AtomicBool,
 }
 
 /// The time in which this node coordinates a stream. Dropping it withdraws the status and the queue
@@ -164,6 +166,7 @@ impl Term {
         };
         let mut attempt = Attempt::new(sites, store);
         let result = self.drive(&mut attempt).await;
+        shared.offers_skip.store(false, Ordering::Relaxed);
         self.publish(StreamStatus {
             state: StreamState::Starting,
             reason: None,
@@ -212,6 +215,7 @@ impl Term {
                     }
                     StreamState::Starting | StreamState::Stuck => {}
                 }
+                self.shared.offers_skip.store(attempt.culprit().is_some(), Ordering::Relaxed);
                 self.publish(status);
             }
             self.pass_reads_on(attempt).await;
@@ -283,9 +287,11 @@ impl Term {
     async fn measure_lags(&mut self, store: &Store) {
         let (graph, checkpoint) = (&self.shared.graph, store.history.checkpoint.tick.number);
         if self.lags.as_ref().is_none_or(|lags| lags.checkpoint != checkpoint) {
-            // A journal that cannot be read is reported by the next attempt.
-            let positions = store.positions(graph).await.ok();
-            self.lags = positions.map(|it| Lags::start(graph.clone(), checkpoint, it));
+            self.lags = Some(match store.positions(graph).await {
+                Ok(positions) => Lags::start(graph.clone(), checkpoint, positions),
+                // Asking for the same checkpoint again would not help. The next attempt reports the cause.
+                Err(_) => Lags::unknown(checkpoint),
+            });
         }
     }
 

@@ -31,7 +31,8 @@ impl<T: Wire> Source<T> {
 
     /// Reads the records that [`bad`](crate::Stream::bad) or [`late`](crate::Stream::late) has written to a
     /// folder of JSON lines, as their sources had them. Merge it into the corrected stream to send them again.
-    /// It has the option `source`, like [`archived`](Self::archived).
+    /// It has the option `source`, like [`archived`](Self::archived). A [rewind](crate::StreamRef::rewind) skips
+    /// the letters that are there, since it reads their records from their sources again.
     pub fn dead_letters(folder: impl AsRef<Path>) -> Self {
         Self::new(KeptInput::new(folder.as_ref(), Content::DeadLetters))
     }

@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use mobula_actors::{Fault, Wire};
 use mobula_connectors::Outcome;
-use tokio::time::timeout;
 
 use super::Sink;
 use crate::batch::{self, Batch, Event, Events, Stamp, Unsendable, typed_mut};
 use crate::destination::{Destination, Naming, Pace, Receiver};
 use crate::limits::{CALL_TIMEOUT, ROUND_RECORDS};
 use crate::steps::Scope;
-use crate::time::Millis;
+use crate::time::{Millis, within};
 
 /// A result that is passed to the function of [`Sink::call`].
 #[derive(Clone, PartialEq, Eq)]
@@ -112,8 +111,8 @@ impl<T: Wire + Clone> Receiver for Function<T> {
                     |Event { stamp, value }| Effect { value, stamp, naming: naming.clone() };
                 let effects = results.range(..count).cloned().map(effect).collect();
                 let too_slow =
-                    |_| Fault::new(format!("it has not returned within {CALL_TIMEOUT:?}"));
-                match timeout(CALL_TIMEOUT, (self.0)(effects)).await.map_err(too_slow).flatten() {
+                    || Fault::new(format!("it has not returned within {CALL_TIMEOUT:?}"));
+                match within(CALL_TIMEOUT, (self.0)(effects)).await.ok_or_else(too_slow).flatten() {
                     Ok(()) => {
                         results.drain(..count);
                         size = full.min(2 * size);

@@ -129,7 +129,7 @@ impl<T: Wire> Step for Write<T> {
             let (bad, mut attempts) = (scope.bad.len(), 0);
             while let Err((stamp, why)) = self.encode_all(typed_mut(&mut batch), scope) {
                 scope.bad.truncate(bad);
-                let reason = format!("{stamp} cannot be encoded for {} now: {why}", self.name);
+                let reason = format!("an event cannot be encoded for {} now: {why}", self.name);
                 scope.wait(reason, stamp.at(Place::Sink(self.sink)), &mut attempts).await;
             }
             scope.end_wait(attempts);

@@ -84,9 +84,12 @@ impl<T: Wire> Stream<T> {
         Self::of(graph).step(branch::<T>(steps))
     }
 
-    /// Drops the events for which `keep` is false.
-    pub fn filter(self, keep: impl Fn(&T) -> bool + Send + Sync + 'static) -> Self {
-        self.step(each("`filter`", move |_, event: T, _| Ok(keep(&event).then_some(event))))
+    /// Drops the events for which `keep` is false. The stream warns if that drops the revision of a result which
+    /// has passed.
+    pub fn filter(mut self, keep: impl Fn(&T) -> bool + Send + Sync + 'static) -> Self {
+        self.graph
+            .add_filter(each("`filter`", move |_, event: T, _| Ok(keep(&event).then_some(event))));
+        self
     }
 
     /// Replaces the events by the answers of a service, which gets up to 256 at a time and returns one for
@@ -138,7 +141,8 @@ impl<T: Wire> Stream<T> {
     }
 
     /// Sets how long a handler or a function may take for one event (default 60 s). After that, the stream
-    /// is stuck and names the event. The thread of such code is lost until the code returns.
+    /// is stuck and names the event. If a `view` takes that long, its read fails and the stream starts again. The
+    /// thread of such code is lost until the code returns.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.graph.deadline = deadline;
         self

@@ -78,7 +78,7 @@ impl StreamCall {
                 }));
             }
             Self::Map(function) => graph.add_step(function.step(Purpose::Map, code)),
-            Self::Filter(function) => graph.add_step(function.step(Purpose::Filter, code)),
+            Self::Filter(function) => graph.add_filter(function.step(Purpose::Filter, code)),
             Self::FlatMap(function) => {
                 graph.add_step(function.step(Purpose::Map, code));
                 graph.add_step(each("`flat_map`", |_, list: Json, _| list.items().map(Some)));

@@ -8,13 +8,14 @@ use std::borrow::Cow;
 use std::fmt;
 
 use bytes::Bytes;
+use mobula_connectors::iso_time;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::define::{json_error, text};
 use crate::time::Millis;
-use crate::values::{iso_time, without_nan};
+use crate::values::without_nan;
 
 /// The depth to which `serde_json` reads values.
 const DEPTH_MAX: usize = 128;

@@ -16,13 +16,14 @@ use mobula_environments::{ActorProcess, IMPORT_TIMEOUT, Launch, Work};
 use mobula_node::{Node, WeakNode};
 use mobula_platform::files::private_folder;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
-use tokio::time::timeout;
 
 use crate::error::Halt;
+use crate::limits::STOP_TIMEOUT;
 use crate::steps::Scope;
 use crate::steps::watch::{Stopwatch, missed, pause_for};
-use crate::time::Millis;
+use crate::time::{Millis, within};
 
 /// The code of a stream, whose functions and classes are known by number.
 pub(super) struct Code {
@@ -49,6 +50,8 @@ pub(super) struct Process {
     /// How long it may take for one event.
     deadline: Duration,
     has_hung: AtomicBool,
+    /// Whether it has answered its last call.
+    is_idle: AtomicBool,
 }
 
 /// What a process is handling, or was when it failed.
@@ -124,12 +127,16 @@ impl Code {
             cursor,
             deadline: Duration::MAX,
             has_hung: AtomicBool::new(false),
+            is_idle: AtomicBool::new(false),
         };
         let origin = self.origin.clone();
         let load =
             process.process.actor().call(|reply| ProcessMsg::Load { origin, cursor: path, reply });
         match load.timeout(IMPORT_TIMEOUT).await {
-            Ok(()) => Ok(process),
+            Ok(()) => {
+                process.is_idle.store(true, Ordering::Relaxed);
+                Ok(process)
+            }
             Err(error) => {
                 let why = process.process.explain(error).await;
                 Err(Halt::Crashed {
@@ -159,6 +166,7 @@ impl Process {
         let (values, details) = (Payload(values.into()), Payload(encode(details)));
         let work =
             |reply| ProcessMsg::Work { number, method: method.into(), values, details, reply };
+        self.is_idle.store(false, Ordering::Relaxed);
         let Answer { lines, printed } = match self
             .within_deadline(self.process.actor().call(work).timeout(DEADLINE_MAX).into_future())
             .await?
@@ -169,6 +177,7 @@ impl Process {
                 return Err(Halt::Crashed { reason, event: None });
             }
         };
+        self.is_idle.store(true, Ordering::Relaxed);
         self.show(&printed.0);
         // Events outlive the call, and the process has few segments of shared memory.
         let all = Bytes::copy_from_slice(&lines.map_err(Halt::stuck)?.0);
@@ -198,7 +207,7 @@ impl Process {
     async fn within_deadline<T>(&self, call: impl Future<Output = T>) -> Result<T, Halt> {
         let (mut call, mut stopwatch) = (pin!(call), Stopwatch::new());
         loop {
-            if let Ok(answer) = timeout(pause_for(self.deadline), &mut call).await {
+            if let Some(answer) = within(pause_for(self.deadline), &mut call).await {
                 return Ok(answer);
             }
             if stopwatch.is_over(self.doing(), self.deadline) {
@@ -220,8 +229,17 @@ impl Process {
 }
 
 impl Drop for Process {
+    /// An idle process may end by itself, since killing it would count as its failure.
     fn drop(&mut self) {
-        self.process.actor().kill();
+        let process = self.process.clone();
+        let runtime = Handle::try_current().ok().filter(|_| *self.is_idle.get_mut());
+        let Some(runtime) = runtime else { return process.actor().kill() };
+        process.actor().stop();
+        runtime.spawn(async move {
+            if within(STOP_TIMEOUT, process.ended()).await.is_none() {
+                process.actor().kill();
+            }
+        });
     }
 }
 

@@ -3,6 +3,7 @@
 //! The process has the live states and the timers, since a timer may fire in the round that has set it. The
 //! table here has the keys as of the last checkpoint, so that Python encodes only those that have changed.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::mem::take;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::format::{Shards, StoredKey, Tick};
 use crate::steps::keyed::StageName;
 use crate::steps::scope::{SKIPPED, text_if_unrecorded};
 use crate::steps::table::{Occasion, State, StateTable};
-use crate::steps::{Fields, Form, Holdings, Keyed, Scope, Stage, keyed};
+use crate::steps::{Doubt, Fields, Form, Holdings, Keyed, Scope, Stage, keyed};
 use crate::time::Millis;
 use crate::windows::{Lateness, Origin};
 
@@ -71,11 +72,7 @@ struct Handled {
     bad: Vec<(usize, Option<String>)>,
     keys: u64,
     due: Option<Millis>,
-    left_out: u64,
-    has_unseen_revision: bool,
-    has_endless_timers: bool,
-    is_mixed: bool,
-    has_unsent_revision: bool,
+    doubts: BTreeMap<Doubt, u64>,
 }
 
 impl Keyed for Class {
@@ -259,16 +256,9 @@ impl Actors {
         scope: &mut Scope,
     ) -> Result<Events<Json>, Halt> {
         let handled: Handled = decode(&lines.pop().unwrap_or_default())?;
-        let (name, unknown) = (&mut self.name, || malformed("it names no event"));
+        let (name, unknown) = (&self.name, || malformed("it names no event"));
         self.ahead = Some((handled.keys, handled.due));
-        name.count_left_out(handled.left_out, scope);
-        name.warn_of_unclear_results(handled.is_mixed, handled.has_unsent_revision, scope);
-        if handled.has_unseen_revision {
-            name.warn_of_unseen_revision(scope);
-        }
-        if handled.has_endless_timers {
-            name.warn_of_endless_timers(scope);
-        }
+        handled.doubts.into_iter().for_each(|(doubt, count)| name.doubt(doubt, count, scope));
         // A timer stands among the causes as an event without a text.
         let (count, mut causes) = (events.len(), Vec::from(events));
         for (time, key, root) in handled.timers {
@@ -288,11 +278,11 @@ impl Actors {
         let mut outputs = Events::with_capacity(lines.len());
         for ((index, cause), text) in places.zip(lines) {
             let Event { stamp, value } = causes.get(*cause).ok_or_else(unknown)?;
-            let window = results.next_if(|(output, _)| *output == outputs.len()).map(|it| it.1);
-            outputs.push_back(Event {
-                stamp: name.output(stamp, index, &value.key, window),
-                value: Json::of(text),
-            });
+            let mut stamp = stamp.output(index, name.hash);
+            if let Some((_, window)) = results.next_if(|(output, _)| *output == outputs.len()) {
+                name.mark_result(&mut stamp, &value.key, window);
+            }
+            outputs.push_back(Event { stamp, value: Json::of(text) });
         }
         Ok(outputs)
     }

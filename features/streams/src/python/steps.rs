@@ -138,7 +138,7 @@ impl Function {
         while let Some(line) = lines.pop_if(|line| line.starts_with(b"?")) {
             let stamp =
                 &events.get(lines.len()).ok_or_else(|| malformed("it names no event"))?.stamp;
-            let reason = format!("at {stamp}, {}", decode::<String>(&line[1..])?);
+            let reason = decode(&line[1..])?;
             scope.wait(reason, stamp.at(self.purpose.place()), &mut attempts).await;
             lines.extend(self.call(events, lines.len(), scope).await?);
         }
@@ -194,7 +194,7 @@ impl Step for Unskipped {
 
 /// Makes a halt name its event, so that an operator can skip that.
 pub(super) fn blame(halt: Halt, who: &str, stamp: Stamp) -> Halt {
-    let reason = format!("at {stamp}, in {who}, {}", halt.reason());
+    let reason = format!("in {who}, {}", halt.reason());
     match halt {
         Halt::Crashed { .. } => Halt::Crashed { reason, event: Some(stamp) },
         Halt::Stuck { .. } => Halt::Stuck { reason, repair: Some(Repair::SkipEvent(stamp)) },

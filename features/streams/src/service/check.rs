@@ -28,19 +28,13 @@ pub(super) fn findings(stream: &str, graph: &Graph, running: &Description) -> Ve
     let Some(Outline { sources, stages }) = old else { return Vec::new() };
     let (new, mut findings) = (Outline::of(graph), Vec::new());
     let mut find = |effect, text: String| findings.push(Finding::new(effect, fact(stream), text));
-    match new.sources.strip_prefix(&*sources) {
-        Some([]) => {}
-        Some(added) => find(
+    if let Some(source) = graph.displaced_source(&sources) {
+        find(Effect::Refused, format!("it would be stuck if it has read {source}"));
+    } else if let Some(added @ [_, ..]) = new.sources.get(sources.len()..) {
+        find(
             Effect::Changed,
             format!("it also reads {}, whose old events are late", added.join(", ")),
-        ),
-        None => find(
-            Effect::Refused,
-            format!(
-                "it would be stuck if it has read {}: merge new sources after the old ones",
-                sources.join(", ")
-            ),
-        ),
+        );
     }
     for (kind, _) in
         stages.iter().filter(|(kind, it)| it.is_some() && !new.stages.contains_key(*kind))

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use mobula_actors::{CallError, Why};
+use mobula_connectors::LIKELY_SECONDS;
 use mobula_node::keys::Directory;
 use mobula_node::{Node, WeakNode};
 use tokio::time::{Instant, sleep};
@@ -142,18 +143,17 @@ impl StreamRef {
     /// code. Choose a time from which all state can be built again.
     ///
     /// # Errors
-    /// Fails if a source cannot be read from a time on, as files cannot. Nothing has changed then.
+    /// Fails if a source cannot be read from a time on, as files cannot, or if the time looks like seconds. Nothing
+    /// has changed then.
     pub async fn rewind(&self, time: Millis, output: Rewind) -> Result<(), StreamError> {
+        if LIKELY_SECONDS.contains(&time) {
+            let why = format!("the time {time} looks like seconds: give milliseconds since 1970");
+            return Err(StreamError::Invalid(why));
+        }
         self.request(|reply| Request::Ask(Question::Rewind { time, output, reply })).await
     }
 
     pub(crate) async fn repair(&self, action: Action) -> Result<(), StreamError> {
-        // Otherwise the request could wait, and then allow something that nobody has seen.
-        let StreamStatus { state, reason, .. } = self.status().await?;
-        let offers_skip = reason.is_some_and(|it| it.contains("`mobula streams skip "));
-        if state != StreamState::Stuck && !(action == Action::Skip && offers_skip) {
-            return Err(StreamError::Invalid(format!("the stream is not stuck, but {state}")));
-        }
         self.request(|reply| Request::Ask(Question::Repair(action, reply))).await
     }
 

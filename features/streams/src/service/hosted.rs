@@ -1,6 +1,7 @@
 //! One stream on one node: coordinates it if no other node does, and otherwise runs a site for that one.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mobula_actors::{Actor, ActorRef, ExponentialBackoff, Fault};
@@ -12,9 +13,10 @@ use tokio::sync::{Notify, SetOnce, oneshot};
 use tokio::time::sleep;
 
 use crate::coordinator::{FindExtension, SharedStream, Term};
+use crate::error::StreamError;
 use crate::format::KIND;
 use crate::graph::Graph;
-use crate::protocol::{Request, StreamsMsg, label, released, shape_label};
+use crate::protocol::{Action, Question, Request, StreamsMsg, label, released, shape_label};
 use crate::site::letters::Plan;
 use crate::site::{Post, SiteMsg, StreamSite};
 use crate::status::{StreamState, StreamStatus};
@@ -34,13 +36,14 @@ pub(super) struct Hosted {
 
 impl Hosted {
     pub(super) fn new(name: &str, graph: Graph) -> Self {
-        let (status, questions, reported, site) = Default::default();
+        let (status, questions, offers_skip, reported, site) = Default::default();
         let shared = SharedStream {
             name: name.to_owned(),
             graph: Arc::new(graph),
             leaving: SetOnce::new(),
             status,
             questions,
+            offers_skip,
         };
         Self { shared: Arc::new(shared), reported, site, released: Notify::new() }
     }
@@ -103,10 +106,17 @@ impl Hosted {
                     reply.send(Ok(released::Status(status.packed())));
                 }
             }
-            Request::Ask(question) => {
-                // If too many wait, the caller asks again.
-                let _ = self.shared.questions.lock().as_ref().map(|queue| queue.try_send(question));
-            }
+            Request::Ask(Question::Repair(action, reply)) => match self.status(node) {
+                // Otherwise the request could wait, and then allow something that nobody has seen.
+                Some(StreamStatus { state, .. }) if !self.may_repair(state, action) => {
+                    reply.send(Err(StreamError::Invalid(format!(
+                        "the stream is not stuck, but {state}"
+                    ))));
+                }
+                Some(_) => self.queue(Question::Repair(action, reply)),
+                None => {}
+            },
+            Request::Ask(question) => self.queue(question),
         }
     }
 
@@ -132,6 +142,16 @@ impl Hosted {
         site.on_down(Box::new(move |_| _ = ended.send(())));
         // A monitor that is dropped has nothing left to watch.
         let _ = has_ended.await;
+    }
+
+    fn may_repair(&self, state: StreamState, action: Action) -> bool {
+        state == StreamState::Stuck
+            || (action == Action::Skip && self.shared.offers_skip.load(Ordering::Relaxed))
+    }
+
+    fn queue(&self, question: Question) {
+        // If too many wait, the caller asks again.
+        let _ = self.shared.questions.lock().as_ref().map(|queue| queue.try_send(question));
     }
 
     async fn start_site(

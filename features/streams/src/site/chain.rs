@@ -11,6 +11,7 @@ use crate::error::Halt;
 use crate::format::{Section, Tick};
 use crate::limits::BAD_RECORDS_KEPT;
 use crate::status::SetAside;
+use crate::steps::passages::Passages;
 use crate::steps::{Holdings, Refusal, Scope};
 use crate::time::NEVER;
 
@@ -48,7 +49,8 @@ impl Chain {
             tell: Box::new(move |remark| status.notify(Notice::Remark(me, remark))),
             repairs: post.plan.repairs.clone(),
             quiet_until: post.plan.rewound.map_or(NEVER, |it| it.quiet_until),
-            left_out: 0,
+            doubts: Vec::new(),
+            passages: Passages::new(post.plan.watermark),
             undecided: None,
             outputs: post.graph.sinks.iter().map(|_| None).collect(),
             bad: Vec::new(),
@@ -101,7 +103,7 @@ impl Chain {
             bad,
             latest_bad,
             refused,
-            left_out: take(&mut self.scope.left_out),
+            doubts: take(&mut self.scope.doubts),
             outputs,
             sections,
         })));

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_connectors::{Fetched, Position, Reader, Rest};
-use tokio::time::sleep;
 
 use super::history::open_sorted;
 use super::intake::{Decoded, check_unit, chunk_of, decode_chunk};
 use super::letters::Offer;
+use super::post::Post;
 use crate::batch::PartitionId;
 use crate::error::{Halt, Repair};
 use crate::format::{Chunk, Progress};
 use crate::graph::{Graph, Layout};
 use crate::limits::{AHEAD_BYTES_MAX, ROUND_RECORDS};
 use crate::steps::{Remark, Scope};
-use crate::time::{NEVER, millis, now};
+use crate::time::{NEVER, millis, now, pause};
 
 /// The pause before a source that had nothing is asked again.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -54,24 +54,24 @@ struct Ahead {
 
 impl Feed {
     pub(super) async fn open(
-        graph: Arc<Graph>,
+        post: &Post,
         source: usize,
-        stream: &str,
         partitions: &Partitions,
         scope: &mut Scope,
     ) -> Result<Self, Halt> {
-        let spec = &graph.sources[source];
+        let (graph, spec) = (post.graph.clone(), &post.graph.sources[source]);
         let from: Vec<_> =
             partitions.iter().map(|(id, it)| (id.number.into(), it.position.clone())).collect();
         let connection = match partitions.first_key_value() {
             Some((id, progress)) if spec.layout == Layout::Unsorted => {
-                open_sorted(spec, stream, *id, progress.position.as_deref(), scope).await?
+                open_sorted(post, *id, progress.position.as_deref(), scope).await?
             }
             _ => {
-                let opened = spec.input.open(stream, &from).await;
+                let opened = spec.input.open(&post.plan.stream, &from).await;
                 opened.map_err(|fault| Halt::of(&spec.input.name(), &fault))?
             }
         };
+        post.locators.lock().insert(source, connection.locator());
         let lanes = partitions.keys().map(|id| (*id, Lane::default())).collect();
         Ok(Self { graph, source, connection, lanes, bytes: 0, problems: BTreeMap::new() })
     }
@@ -172,7 +172,7 @@ impl Feed {
         while let missing @ 1.. = chunk.records as usize - records.len() {
             let fetched = self.fetch(chunk.partition, missing, scope).await?;
             match (fetched.records.is_empty(), fetched.rest) {
-                (true, Rest::More) => sleep(POLL_INTERVAL).await,
+                (true, Rest::More) => pause(POLL_INTERVAL).await,
                 (true, _) => break,
                 (false, _) => position = fetched.position,
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::batch::{self, AnyEvents, Batch, Event, Events, PartitionId, Stamp};
+use crate::batch::{self, AnyEvents, Batch, Event, Events, PartitionId, Stamp, typed};
 use crate::format::Section;
 use crate::steps::Holdings;
 use crate::time::Millis;
@@ -23,12 +23,13 @@ impl Run {
     /// Passes the stamp and the record of each event to `keep`, which may change the times or drop the event.
     /// Afterwards, each record has the times of its event.
     pub(super) fn review(&mut self, mut keep: impl FnMut(&mut Stamp, &Event<Bytes>) -> bool) {
-        let (records, mut next, mut kept) = (&mut self.records, 0, 0);
+        let (records, mut next, mut kept) = (self.records.make_contiguous(), 0, 0);
         self.events.review(&mut |stamp| {
-            let is_kept = keep(stamp, &records[next]);
-            records[next].stamp.time = stamp.time;
+            let record = &mut records[next];
+            let is_kept = keep(stamp, record);
+            record.stamp.time = stamp.time;
             if stamp.own_time() != stamp.time {
-                records[next].stamp.set_own_time(stamp.own_time());
+                record.stamp.set_own_time(stamp.own_time());
             }
             if is_kept && kept < next {
                 records.swap(kept, next);
@@ -36,7 +37,7 @@ impl Run {
             (next, kept) = (next + 1, kept + usize::from(is_kept));
             is_kept
         });
-        records.truncate(kept);
+        self.records.truncate(kept);
     }
 
     fn times(&self) -> impl Iterator<Item = Millis> {
@@ -60,12 +61,8 @@ impl Held {
         self.fresh.push(run);
     }
 
-    /// Returns the events up to a time in order, and passes their records to `released`.
-    pub(super) fn release(
-        &mut self,
-        until: Millis,
-        mut released: impl FnMut(Event<Bytes>),
-    ) -> Option<Batch> {
+    /// Returns the events up to a time in order, and their records.
+    pub(super) fn release(&mut self, until: Millis) -> (Option<Batch>, Vec<Events<Bytes>>) {
         let mut runs = std::mem::take(&mut self.fresh);
         // Most runs leave as a whole in their first round, and then the order of their records does not matter.
         for run in runs.iter_mut().filter(|run| run.times().any(|time| time > until)) {
@@ -73,17 +70,18 @@ impl Held {
             run.records.sort();
         }
         runs.extend(self.runs.extract_if(..=(until, u64::MAX), |_, _| true).map(|(_, run)| run));
-        let mut due = Vec::new();
+        let (mut due, mut released) = (Vec::new(), Vec::new());
         for mut run in runs {
             let count = run.records.partition_point(|record| record.stamp.time <= until);
-            due.extend((count > 0).then(|| run.events.take_first(count)));
-            for record in run.records.drain(..count) {
-                self.bytes -= footprint(&record);
-                released(record);
+            if count > 0 {
+                let records = typed::<Bytes>(run.records.take_first(count));
+                self.bytes -= records.iter().map(footprint).sum::<usize>();
+                due.push(run.events.take_first(count));
+                released.push(records);
             }
             self.insert(run);
         }
-        batch::merged(due)
+        (batch::merged(due), released)
     }
 
     pub(super) fn save(&self) -> impl Iterator<Item = Section> {

@@ -3,6 +3,7 @@
 use mobula_connectors::{Reader, Record, Rest, Sorter};
 
 use super::intake::decode;
+use super::post::Post;
 use crate::batch::{Event, Events, PartitionId, Stamp};
 use crate::error::Halt;
 use crate::graph::SourceSpec;
@@ -14,19 +15,20 @@ const FETCH_RECORDS: usize = 2_048;
 
 /// Reads the only partition to its end, and returns a reader of the sorted records after a position.
 pub(super) async fn open_sorted(
-    source: &SourceSpec,
-    stream: &str,
+    post: &Post,
     partition: PartitionId,
     position: Option<&str>,
     scope: &mut Scope,
 ) -> Result<Box<dyn Reader>, Halt> {
+    let source = &post.graph.sources[usize::from(partition.source)];
     // A live stream must not wait for its history at each restart.
     let precedes_live = source.timing.span.end < Millis::MAX;
     if let Some(ended) = position.filter(|_| precedes_live).and_then(Sorter::ended) {
         return Ok(ended);
     }
     let halt = |fault| Halt::of(&source.input.name(), &fault);
-    let mut origin = source.input.open(stream, &[(0, None)]).await.map_err(halt)?;
+    let mut origin = source.input.open(&post.plan.stream, &[(0, None)]).await.map_err(halt)?;
+    post.locators.lock().insert(partition.source.into(), origin.locator());
     let mut sorter = Sorter::new(SORT_RUN_BYTES);
     loop {
         let mut fetched = origin.fetch(0, FETCH_RECORDS).await.map_err(halt)?;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use mobula_connectors::{Record, check_size};
+use mobula_connectors::{LIKELY_SECONDS, Record, check_size};
 
 use super::held::Run;
 use crate::archive;
@@ -14,9 +14,6 @@ use crate::graph::{Layout, SourceSpec, Timing};
 use crate::limits::FUTURE_MAX;
 use crate::steps::Scope;
 use crate::time::{Millis, NEVER, millis};
-
-/// As seconds, this is in 2001. As milliseconds, it is in January 1970.
-const FIRST_SECOND: Millis = 1_000_000_000;
 
 /// A record that is set aside, with the reason.
 pub(super) type Refused = (Event<Bytes>, String);
@@ -87,7 +84,7 @@ pub(super) async fn decode(
         let events = source.decode.run(Box::new(records.clone()), scope).await?;
         let Some((stamp, why)) = scope.undecided.take() else { break events };
         scope.bad.clear();
-        let reason = format!("{}, {stamp}, cannot be decoded now: {why}", source.input.name());
+        let reason = format!("a record cannot be decoded now: {why}");
         scope.wait(reason, stamp.at(Place::Decoder), &mut attempts).await;
     };
     scope.end_wait(attempts);
@@ -116,10 +113,11 @@ pub(super) struct Lateness<'a> {
 impl Lateness<'_> {
     /// Whether a time is in seconds, although the other events of its partition are in milliseconds.
     pub(super) fn is_in_seconds(&self, time: Millis) -> bool {
-        *self.reached / 1_000 >= FIRST_SECOND && looks_like_seconds(time, self.clock)
+        *self.reached / 1_000 >= LIKELY_SECONDS.start && looks_like_seconds(time, self.clock)
     }
 
     /// Returns the time at which the next event is handled, if it is late.
+    #[inline]
     pub(super) fn missed_by(&mut self, time: Millis) -> Option<Millis> {
         // No round has handled this time yet, so the event finds its place among those of other partitions.
         let earliest = self.timing.watermark(*self.reached) + 1;
@@ -139,8 +137,9 @@ pub(super) fn check_unit(source: &SourceSpec, first: &Decoded, clock: Millis) ->
     }
 }
 
+/// No event is from the future, so a larger number is taken as it is.
 fn looks_like_seconds(time: Millis, clock: Millis) -> bool {
-    (FIRST_SECOND..clock / 999).contains(&time)
+    (LIKELY_SECONDS.start..clock / 999).contains(&time)
 }
 
 fn impossible_time(time: Millis) -> String {

@@ -9,7 +9,7 @@ use crate::batch::{Batch, PartitionId, Place, Stamp, Unsendable};
 use crate::error::{Halt, Repair, StreamError};
 use crate::format::{Chunk, Repairs, Rewound, Round, Section, Tick};
 use crate::status::SetAside;
-use crate::steps::{Form, Holdings, Refusal, Remark};
+use crate::steps::{Doubt, Form, Holdings, Refusal, Remark};
 use crate::time::Millis;
 
 /// The name under which the time for encoding checkpoints is reported. No kind can have it.
@@ -137,15 +137,19 @@ impl Parcel {
             Self::Empty => Ok(None),
             Self::Local(batch) => Ok(Some(batch)),
             Self::Encoded(bytes) => decode(&bytes).map(Some).map_err(|(event, why)| {
- let remedy = "its `Deserialize` must read what its `Serialize` writes, and a new field needs a default";
- unsendable(event, receiver, &format!("from another node cannot be decoded: {why}: {remedy}")) }), }
+                let problem = format!("from another node cannot be decoded: {why}: {REMEDY}");
+                unsendable(event, receiver, &problem)
+            }),
+        }
     }
 }
 
+const REMEDY: &str =
+    "its `Deserialize` must read what its `Serialize` writes, and a new field needs a default";
+
 fn unsendable(event: Option<Stamp>, (receiver, place): (&str, Place), problem: &str) -> Halt {
-    let at = event.as_ref().map(|event| format!("at {event}, ")).unwrap_or_default();
     let repair = event.map(|event| Repair::SkipEvent(event.at(place)));
-    Halt::Stuck { reason: format!("{at}an event for {receiver} {problem}"), repair }
+    Halt::Stuck { reason: format!("an event for {receiver} {problem}"), repair }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -207,7 +211,7 @@ pub(crate) struct Report {
     pub(crate) latest_bad: Vec<SetAside>,
     /// The events that are set aside, and have yet to be described and counted.
     pub(crate) refused: Vec<Refusal>,
-    pub(crate) left_out: u64,
+    pub(crate) doubts: Vec<(String, Doubt, u64)>,
     pub(crate) outputs: Vec<Parcel>,
     pub(crate) sections: Vec<Section>,
 }

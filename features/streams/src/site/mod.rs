@@ -18,11 +18,15 @@ mod writer;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use mobula_actors::{Actor, ActorRef, Context, Fault, Timer};
 use tokio::sync::mpsc::unbounded_channel;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use self::letters::{Child, Letter, Notice};
 use self::post::Children;
@@ -31,7 +35,7 @@ use self::reader::StreamReader;
 use self::worker::StreamWorker;
 use self::writer::StreamWriter;
 use crate::error::Halt;
-use crate::limits::REQUEST_TIMEOUT;
+use crate::limits::{REQUEST_TIMEOUT, STOP_TIMEOUT};
 
 pub(crate) struct StreamSite {
     post: Arc<Post>,
@@ -81,7 +85,10 @@ impl Actor for StreamSite {
                     letters.into_iter().for_each(|letter| _ = self.post.deliver(letter));
                 }
             }
-            SiteMsg::End => ctx.stop(),
+            SiteMsg::End => {
+                stop_children(&self.post).await;
+                ctx.stop();
+            }
         }
         Ok(())
     }
@@ -105,6 +112,27 @@ impl StreamSite {
         }
         self.post.links.get_or_init(|| links);
     }
+}
+
+/// Killing them would count as their failure.
+async fn stop_children(post: &Post) {
+    let Some(Children { readers, workers, writers }) = post.children.get() else { return };
+    if post.busy_writers.load(Ordering::Relaxed) > 0 {
+        // They must not deliver beside those of the next attempt.
+        writers.values().for_each(ActorRef::kill);
+    }
+    let mut ends = Vec::from_iter(readers.values().map(stop));
+    ends.extend(workers.values().map(stop).chain(writers.values().map(stop)));
+    // Those that are too slow end with the site.
+    let _ = timeout(STOP_TIMEOUT, join_all(ends)).await;
+}
+
+/// Stops a child, and returns what waits for its end.
+fn stop<M: Send + 'static>(child: &ActorRef<M>) -> oneshot::Receiver<()> {
+    let (ended, has_ended) = oneshot::channel();
+    child.on_down(Box::new(move |_| _ = ended.send(())));
+    child.stop();
+    has_ended
 }
 
 /// Starts those of the readers, workers or writers that belong to this site.

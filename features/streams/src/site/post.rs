@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::{Actor, ActorRef, Context, Fault, Reply, protocol};
-use mobula_connectors::Rest;
+use mobula_connectors::{Locator, Rest};
 use mobula_node::WeakNode;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -18,9 +18,11 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::timeout;
 
 use super::letters::{Child, Letter, Notice, Plan, ReaderMsg, WorkerMsg, WriterMsg};
+use crate::batch::Stamp;
 use crate::error::Halt;
 use crate::graph::Graph;
 use crate::limits::REQUEST_TIMEOUT;
+use crate::status::place_in;
 use crate::steps::watch::Watch;
 
 /// The size of a message between sites, well within the limit of the network.
@@ -54,9 +56,13 @@ pub(crate) struct Post {
     coordinator: Option<UnboundedSender<Notice>>,
     /// Idle readers go on reporting while the coordinator waits for the journal.
     pub(crate) unheard_offers: AtomicUsize,
+    /// The number of writers that are opening their sinks or delivering to them.
+    pub(super) busy_writers: AtomicUsize,
     pub(super) children: OnceLock<Children>,
     /// What each reader and worker of this site is handling.
     pub(super) watches: Mutex<Vec<Arc<Watch>>>,
+    /// Where the records of each source are. A reader that hangs or has ended could not be asked.
+    pub(super) locators: Mutex<HashMap<usize, Locator>>,
     pub(super) links: OnceLock<HashMap<usize, UnboundedSender<Letter>>>,
 }
 
@@ -75,7 +81,7 @@ impl Post {
         site: usize,
         coordinator: Option<UnboundedSender<Notice>>,
     ) -> Arc<Self> {
-        let (children, watches, links, unheard_offers) = Default::default();
+        let (children, watches, locators, links, unheard_offers, busy_writers) = Default::default();
         Arc::new(Self {
             node,
             graph,
@@ -83,8 +89,10 @@ impl Post {
             site,
             coordinator,
             unheard_offers,
+            busy_writers,
             children,
             watches,
+            locators,
             links,
         })
     }
@@ -100,6 +108,18 @@ impl Post {
             Some(link) => _ = link.send(letter),
             None => _ = self.deliver(letter),
         }
+    }
+
+    /// Puts the place of an event before the reason for which it holds the stream up. The first site reads from
+    /// every source, and all files.
+    pub(crate) fn locate(&self, event: &Stamp, reason: &str) -> String {
+        let Some(partition) = event.partition() else { return format!("at {event}, {reason}") };
+        let source = usize::from(partition.source);
+        let position = match self.locators.lock().get(&source) {
+            Some(locator) => locator(partition.number.into(), event.offset),
+            None => event.to_string(),
+        };
+        format!("at {}, {reason}", place_in(&self.graph.sources[source].input.name(), &position))
     }
 
     pub(super) fn watch_for_thread(&self) -> Arc<Watch> {

@@ -37,16 +37,18 @@ pub(super) struct StreamReader {
     /// The partitions as the latest checkpoint has them.
     saved: Partitions,
     held: Held,
+    /// The records that the checkpoint holds. They are decoded once the feed can say where a bad one is.
+    restored: Vec<(PartitionId, Vec<Waiting>)>,
     /// The records of each round that may still be computed, for dead letters.
-    passed: VecDeque<(u64, Vec<Passed>)>,
+    passed: VecDeque<(u64, Vec<Events<Bytes>>)>,
     watermark: Millis,
     last_round: Instant,
     /// The time of reading ahead since then.
     busy: Duration,
 }
 
-/// The partition and the offset of a record, and its content.
-type Passed = ((Option<PartitionId>, u64), Bytes);
+/// The time at which a record is handled, its own time, its offset and its content.
+type Waiting = (Millis, Millis, u64, Bytes);
 
 impl Actor for StreamReader {
     type Args = (Arc<Post>, usize);
@@ -63,6 +65,7 @@ impl Actor for StreamReader {
             partitions: plan.partitions.iter().map(|id| (*id, unread.clone())).collect(),
             saved: Partitions::new(),
             held: Held::default(),
+            restored: Vec::new(),
             passed: VecDeque::new(),
             watermark: post.plan.watermark,
             last_round: Instant::now(),
@@ -73,7 +76,10 @@ impl Actor for StreamReader {
 
     async fn handle(&mut self, message: ReaderMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
         let result = match message {
-            ReaderMsg::Restore(section) => self.restore(section).await,
+            ReaderMsg::Restore(section) => {
+                self.restore(section);
+                Ok(())
+            }
             ReaderMsg::Open => self.open().await,
             ReaderMsg::Round(round, computed) => {
                 self.passed.retain(|(number, _)| *number > computed);
@@ -88,25 +94,20 @@ impl Actor for StreamReader {
 }
 
 impl StreamReader {
-    async fn restore(&mut self, section: Section) -> Result<(), Halt> {
+    fn restore(&mut self, section: Section) {
         match section {
             Section::Partition(id, progress) => _ = self.partitions.insert(id, progress),
             Section::Held(id, records) => {
                 let records =
                     records.into_iter().map(|(time, offset, value)| (time, time, offset, value));
-                self.hold_again(id, records.collect()).await?;
+                self.restored.push((id, records.collect()));
             }
-            Section::HeldLate(id, records) => self.hold_again(id, records).await?,
+            Section::HeldLate(id, records) => self.restored.push((id, records)),
             Section::Keys { .. } => {}
         }
-        Ok(())
     }
 
-    async fn hold_again(
-        &mut self,
-        id: PartitionId,
-        records: Vec<(Millis, Millis, u64, Bytes)>,
-    ) -> Result<(), Halt> {
+    async fn hold_again(&mut self, id: PartitionId, records: Vec<Waiting>) -> Result<(), Halt> {
         let Chain { post, scope, .. } = &mut self.chain;
         let event = |(time, own_time, offset, value)| {
             let mut stamp = Stamp::of_record(time, id, offset);
@@ -130,11 +131,12 @@ impl StreamReader {
     }
 
     async fn open(&mut self) -> Result<(), Halt> {
-        let Chain { post, me, scope, .. } = &mut self.chain;
-        self.feed = Some(
-            Feed::open(post.graph.clone(), self.source, &post.plan.stream, &self.partitions, scope)
-                .await?,
-        );
+        let Chain { post, scope, .. } = &mut self.chain;
+        self.feed = Some(Feed::open(post, self.source, &self.partitions, scope).await?);
+        for (id, records) in take(&mut self.restored) {
+            self.hold_again(id, records).await?;
+        }
+        let Chain { post, me, .. } = &self.chain;
         post.notify(Notice::Opened(*me, vec![(self.name.clone(), self.held.holdings())]));
         Ok(())
     }
@@ -167,24 +169,19 @@ impl StreamReader {
         if let Some(sink) = post.graph.late.as_ref().filter(|_| !late.is_empty()) {
             sink.run(Box::new(late), scope).await?;
         }
-        let (mut archived, mut passed) = (Events::new(), Vec::new());
-        let archived_until = post.plan.rewound.map_or(NEVER, |it| it.from);
-        let source = (post.graph.sources.len() > 1).then_some(&*self.name);
-        let events = self.held.release(tick.until(), |Event { stamp, value }| {
-            let place = (stamp.partition(), stamp.offset);
-            if post.graph.archive.is_some() && stamp.time > archived_until {
-                archived.push_back(Event {
-                    value: Encoded(None, archive::line(&stamp, source, &value)),
-                    stamp,
-                });
-            }
-            passed.push((place, value));
-        });
-        *released = passed.len() as u64;
-        self.passed.push_back((tick.number, passed));
+        let (events, records) = self.held.release(tick.until());
+        *released = records.iter().map(|run| run.len() as u64).sum();
         if let Some(sink) = post.graph.archive {
-            scope.outputs[sink] = Some(Box::new(archived));
+            let archived_until = post.plan.rewound.map_or(NEVER, |it| it.from);
+            let source = (post.graph.sources.len() > 1).then_some(&*self.name);
+            let lines =
+                records.iter().flatten().filter(|it| it.stamp.time > archived_until).map(|it| {
+                    let value = Encoded(None, archive::line(&it.stamp, source, &it.value));
+                    Event { stamp: it.stamp.clone(), value }
+                });
+            scope.outputs[sink] = Some(Box::new(lines.collect::<Events<_>>()));
         }
+        self.passed.push_back((tick.number, records));
         self.chain.pass_on(0, tick, events).await?;
         let sections = tick.checkpoint.map(|_| self.save()).unwrap_or_default();
         let busy = take(&mut self.busy) + self.last_round.elapsed();
@@ -204,7 +201,9 @@ impl StreamReader {
     /// Gives the events that steps and stages have set aside in a round their records and positions.
     async fn write_dead_letters(&mut self, round: u64, refused: Vec<Refusal>) -> Result<(), Halt> {
         let passed = self.passed.iter().filter(|(number, _)| *number == round);
-        let records: HashMap<_, _> = passed.flat_map(|(_, records)| records).cloned().collect();
+        let records = passed.flat_map(|(_, runs)| runs).flatten();
+        let records: HashMap<_, _> =
+            records.map(|it| ((it.stamp.partition(), it.stamp.offset), &it.value)).collect();
         for Refusal { stamp, reason, event } in refused {
             let value = match stamp.partition().zip(records.get(&(stamp.partition(), stamp.offset)))
             {

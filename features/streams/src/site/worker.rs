@@ -66,7 +66,8 @@ impl StreamWorker {
             }
             WorkerMsg::Read { id, stage, key, form, now } => {
                 let share = &mut self.shares[stage];
-                let now = now.max(share.watermark);
+                let (now, watch) = (now.max(share.watermark), self.chain.scope.watch.clone());
+                let _watched = watch.begin_read(id, &key);
                 let answer = match share.stage.read(&key, form, now, &mut self.chain.scope).await {
                     Ok(found) => Ok(found.map(|bytes| (now, bytes))),
                     Err(halt @ Halt::Transient(_)) => return Err(halt),

@@ -1,11 +1,11 @@
 //! The actor that delivers whole rounds to a sink.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use mobula_actors::{Actor, Context, Fault};
 use mobula_connectors::{Item, Output, Writer};
-use tokio::time::sleep;
 
 use super::letters::{Child, Notice, Parcel, WriterMsg};
 use super::post::{Post, conclude};
@@ -15,7 +15,7 @@ use crate::error::{Halt, Repair};
 use crate::format::Tick;
 use crate::limits::ROUND_RECORDS;
 use crate::steps::Remark;
-use crate::time::backoff;
+use crate::time::{backoff, pause};
 
 /// After so many failures, a function gets small batches.
 const SEARCH_AFTER: u32 = 3;
@@ -51,6 +51,7 @@ impl Actor for StreamWriter {
 
     async fn handle(&mut self, message: WriterMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
         let (sink, began) = (self.sink, Instant::now());
+        self.post.busy_writers.fetch_add(1, Ordering::Relaxed);
         let notice = match message {
             WriterMsg::Open => self
                 .deliver(Vec::new())
@@ -61,6 +62,7 @@ impl Actor for StreamWriter {
                 .await
                 .map(|_| Notice::Delivered { sink, busy: began.elapsed() }),
         };
+        self.post.busy_writers.fetch_sub(1, Ordering::Relaxed);
         conclude(notice.map(|notice| self.post.notify(notice)), &self.post, ctx)
     }
 }
@@ -80,11 +82,8 @@ impl StreamWriter {
                     load.pass_to(&**function, pace).await.map(|()| None)
                 }
             };
-            let refused = load.refused.take();
-            let skippable = refused.as_ref().map(|stamp| stamp.at(Place::Sink(self.sink)));
-            let name =
-                refused.map_or_else(|| sink.name(), |it| format!("at {it}, {}", sink.name()));
-            match result.map_err(|fault| Halt::of(&name, &fault)) {
+            let skippable = load.refused.take().map(|stamp| stamp.at(Place::Sink(self.sink)));
+            match result.map_err(|fault| Halt::of(&sink.name(), &fault)) {
                 // With an unfinished file, all rounds since the checkpoint are lost.
                 Err(Halt::Transient(reason)) if !sink.waits_for_checkpoints() => {
                     self.tell(Remark::Waits(reason, skippable));
@@ -99,7 +98,7 @@ impl StreamWriter {
                     return result;
                 }
             }
-            sleep(backoff(failures)).await;
+            pause(backoff(failures)).await;
             failures += 1;
         }
     }

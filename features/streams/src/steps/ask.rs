@@ -4,13 +4,12 @@ use futures::{StreamExt, TryStreamExt, stream};
 use mobula_actors::Wire;
 use mobula_node::WeakNode;
 use parking_lot::Mutex;
-use tokio::time::sleep;
 
 use super::{Remark, Scope, Step};
 use crate::batch::{Batch, Event, Events, Place, Stamp, typed};
 use crate::error::{Halt, Repair, Work};
 use crate::limits::{ASK_EVENTS_MAX, ASKS_AT_ONCE, CRASHES_MAX};
-use crate::time::backoff;
+use crate::time::{backoff, pause};
 
 /// After so many failures, the events of the failing batch are asked one at a time.
 const SEARCH_AFTER: u32 = 3;
@@ -69,14 +68,14 @@ impl<M: Model> Ask<M> {
             if let Some(reason) = self.model.recover(reason, scope).await? {
                 (scope.tell)(Remark::Waits(format!("{}: {reason}", self.label()), None));
             }
-            sleep(backoff(failures)).await;
+            pause(backoff(failures)).await;
             failures += 1;
             if failures >= SEARCH_AFTER
                 && let Some(why) = self.search(&node, values, &mut answers).await
             {
                 let event = stamps[answers.len()].clone();
                 let reason =
-                    format!("{} answers other events, but fails for {event}: {why}", self.label());
+                    format!("{} fails, although it answers other events: {why}", self.label());
                 return Err(Halt::Stuck { reason, repair: Some(Repair::SkipEvent(event)) });
             }
         }

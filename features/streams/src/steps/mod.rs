@@ -3,7 +3,9 @@
 mod actors;
 #[cfg(feature = "serve")]
 pub(crate) mod ask;
+mod doubts;
 pub(crate) mod keyed;
+pub(crate) mod passages;
 pub(crate) mod plain;
 pub(crate) mod scope;
 #[cfg(feature = "serve")]
@@ -17,6 +19,7 @@ use bytes::Bytes;
 use mobula_node::check::Description;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::doubts::Doubt;
 pub(crate) use self::scope::{Refusal, Remark, Scope};
 use crate::batch::{Batch, Unsendable};
 use crate::error::{Halt, Work};

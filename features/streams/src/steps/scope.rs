@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use mobula_node::WeakNode;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Sleep, sleep};
 
+use super::Doubt;
+use super::passages::Passages;
 use super::watch::Watch;
 use crate::batch::{Batch, Event, Place, Stamp};
 use crate::format::Repairs;
-use crate::time::{Millis, backoff};
+use crate::time::{Millis, backoff, pause};
 use crate::windows::Lateness;
 
 pub(crate) struct Scope {
@@ -33,8 +34,9 @@ pub(crate) struct Scope {
     pub(crate) outputs: Vec<Option<Batch>>,
     /// The bad events of the current round.
     pub(crate) bad: Vec<Refusal>,
-    /// The number of events that a window has left out in the current round.
-    pub(crate) left_out: u64,
+    /// How often each doubt about a kind has come up in the current round.
+    pub(crate) doubts: Vec<(String, Doubt, u64)>,
+    pub(crate) passages: Passages,
     /// The event for which a decoder has asked to be tried again, and why.
     pub(crate) undecided: Option<(Stamp, String)>,
 }
@@ -42,7 +44,8 @@ pub(crate) struct Scope {
 /// What a thread tells the status.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Remark {
-    /// It waits for this reason. If it names an event, skipping that would let it continue.
+    /// It waits for this reason. If it has an event, skipping that would let it continue, and the coordinator
+    /// adds where that is.
     Waits(String, Option<Stamp>),
     Continues,
     Warns(String),
@@ -69,11 +72,23 @@ impl Scope {
         self.set_aside(&event.stamp, text_if_unrecorded(event), reason);
     }
 
+    pub(crate) fn doubt(&mut self, kind: &str, doubt: Doubt, count: u64) {
+        match self.doubts.iter_mut().find(|it| it.1 == doubt && it.0 == kind) {
+            Some((.., sum)) => *sum += count,
+            None => self.doubts.extend((count > 0).then(|| (kind.to_owned(), doubt, count))),
+        }
+    }
+
     /// Says why the thread waits, and pauses after this many earlier attempts. Skipping `event` would end that.
-    pub(crate) fn wait(&self, reason: String, event: Stamp, attempts: &mut u32) -> Sleep {
+    pub(crate) fn wait(
+        &self,
+        reason: String,
+        event: Stamp,
+        attempts: &mut u32,
+    ) -> impl Future<Output = ()> + use<> {
         (self.tell)(Remark::Waits(reason, Some(event)));
         *attempts += 1;
-        sleep(backoff(*attempts - 1))
+        pause(backoff(*attempts - 1))
     }
 
     /// Says that the thread continues, if it has waited.

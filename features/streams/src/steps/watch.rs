@@ -18,8 +18,8 @@ const IS_LONG: u64 = u64::MAX;
 
 #[derive(Default)]
 pub(crate) struct Watch {
-    /// The code that has a batch, and the turn at which it has got that.
-    code: Mutex<Option<(String, Place, u64)>>,
+    /// What the thread is doing, and the turn at which it has begun that.
+    code: Mutex<Option<(Task, u64)>>,
     /// The number of events that were begun.
     turn: AtomicU64,
     time: AtomicI64,
@@ -29,13 +29,29 @@ pub(crate) struct Watch {
     long: Mutex<Option<Stamp>>,
 }
 
-/// The time in which some code has a batch.
+#[derive(Clone)]
+enum Task {
+    /// Some code has a batch.
+    Batch(String, Place),
+    /// The read with this id is being answered for a key.
+    Read(u64, String),
+}
+
+/// The time in which a thread has a task.
 pub(crate) struct Watched<'a>(&'a Watch);
 
 impl Watch {
     pub(crate) fn begin(&self, code: &str, place: Place) -> Watched<'_> {
-        *self.code.lock() = Some((code.to_owned(), place, self.turn.load(Relaxed)));
-        Watched(self)
+        self.watch(Task::Batch(code.to_owned(), place))
+    }
+
+    pub(crate) fn begin_read(&self, id: u64, key: &str) -> Watched<'_> {
+        self.watch(Task::Read(id, key.to_owned()))
+    }
+
+    /// Says that the user's code is about to run for the read.
+    pub(crate) fn enter_read(&self) {
+        self.turn.fetch_add(1, Relaxed);
     }
 
     #[inline]
@@ -59,17 +75,27 @@ impl Watch {
     /// Returns a number that changes with each event, or `None` while no event is being handled.
     pub(crate) fn turn(&self) -> Option<u64> {
         let turn = self.turn.load(Relaxed);
-        self.code.lock().as_ref().filter(|(.., first)| *first < turn).map(|_| turn)
+        self.code.lock().as_ref().filter(|(_, first)| *first < turn).map(|_| turn)
     }
 
-    /// Returns the halt for the current event, which has outlasted the deadline.
-    pub(crate) fn overdue(&self, deadline: Duration) -> Option<Halt> {
-        let (code, place, _) = self.code.lock().clone()?;
-        let stamp = self.stamp()?;
-        Some(Halt::Stuck {
-            reason: format!("at {stamp}, in {code}, {}", missed(deadline)),
-            repair: Some(Repair::SkipEvent(stamp.at(place))),
+    /// Returns the halt for code that has outlasted the deadline, and the id of its read if it is a view.
+    pub(crate) fn overdue(&self, deadline: Duration) -> Option<(Halt, Option<u64>)> {
+        let ((task, _), why) = (self.code.lock().clone()?, missed(deadline));
+        Some(match task {
+            Task::Batch(code, place) => {
+                let repair = Some(Repair::SkipEvent(self.stamp()?.at(place)));
+                (Halt::Stuck { reason: format!("in {code}, {why}"), repair }, None)
+            }
+            // Readers must not be able to make a stream stuck.
+            Task::Read(id, key) => {
+                (Halt::Transient(format!("in the `view` of {key:?}, {why}")), Some(id))
+            }
         })
+    }
+
+    fn watch(&self, task: Task) -> Watched<'_> {
+        *self.code.lock() = Some((task, self.turn.load(Relaxed)));
+        Watched(self)
     }
 
     fn stamp(&self) -> Option<Stamp> {

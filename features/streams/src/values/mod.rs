@@ -14,8 +14,6 @@ use std::fmt;
 pub(crate) use self::deserializer::from_json;
 #[cfg(feature = "python")]
 pub(crate) use self::shape::Shape;
-#[cfg(feature = "python")]
-pub(crate) use self::value::iso_time;
 
 /// Why a value does not fit its type.
 #[derive(Debug)]

@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::ops::Range;
 
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD};
-use chrono::{DateTime, Datelike, FixedOffset, NaiveTime, SecondsFormat, Utc};
+use chrono::{DateTime, Datelike, NaiveTime, SecondsFormat, Utc};
+use mobula_connectors::{LIKELY_SECONDS, iso_time};
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -16,8 +16,6 @@ use super::Misfit;
 const DEPTH_MAX: usize = 64;
 /// A number with a larger exponent is not written out.
 const EXPONENT_MAX: usize = 400;
-/// As milliseconds, these are in the first months of 1970. As seconds, they are from 2001 to 2286.
-const LIKELY_SECONDS: Range<i128> = 1_000_000_000..10_000_000_000;
 const MILLI_NS: i128 = 1_000_000;
 
 #[derive(Clone)]
@@ -156,7 +154,9 @@ impl Value<'_> {
     /// Takes ISO 8601 or Unix milliseconds. Parquet keeps no offset, so the result has none either.
     pub(super) fn time(&self) -> Result<DateTime<Utc>, Misfit> {
         let time = match self.duration_ns() {
-            Ok(nanos) if LIKELY_SECONDS.contains(&(nanos / MILLI_NS)) => {
+            Ok(nanos)
+                if (nanos / MILLI_NS).try_into().is_ok_and(|it| LIKELY_SECONDS.contains(&it)) =>
+            {
                 let remedy = "declare a number for it, since a time is in milliseconds";
                 return Err(Misfit::new(format!("{self} looks like seconds: {remedy}")));
             }
@@ -231,13 +231,6 @@ impl fmt::Display for Value<'_> {
         let quote = if self.json().is_some() { "" } else { "\"" };
         write!(f, "{quote}{:.50}{quote}", self.text)
     }
-}
-
-/// Reads a date or a time in ISO 8601, which is in UTC unless it has an offset.
-pub(crate) fn iso_time(text: &str) -> Option<DateTime<FixedOffset>> {
-    // The parser needs a full time with an offset, so each possible missing end is tried.
-    let completed = |end| [text, end].concat().parse().ok();
-    ["", "Z", ":00", ":00Z", "T00:00:00Z"].into_iter().find_map(completed)
 }
 
 /// Writes a number without an exponent and without zeros that mean nothing.

@@ -11,6 +11,6 @@ mod stats;
 
 pub use self::closing::{Session, Tumbling, Window};
 pub use self::decayed::Decayed;
-pub(crate) use self::setting::{Findings, Lateness, Origin, Setting};
+pub(crate) use self::setting::{Findings, Lateness, Origin, Setting, open_ends};
 pub use self::sliding::Sliding;
 pub use self::stats::{Merge, Stats};

@@ -16,7 +16,7 @@ use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::setting::{Findings, Origin, Setting};
+use super::setting::{Findings, Origin, Setting, show_open};
 use super::{Merge, Window};
 use crate::batch::hash;
 use crate::limits::REPLACEABLE_RESULTS_MAX;
@@ -42,7 +42,7 @@ struct Content<V> {
     parts: VecDeque<(Millis, Origin, V)>,
     /// Results up to this end may have become part of their panes.
     settled: Option<Millis>,
-    /// Tells this field from the others of its key, once a handler has closed a window of it.
+    /// Tells this field from the others of its key, once a timer has closed a window of it.
     id: u64,
 }
 
@@ -62,10 +62,6 @@ impl<V: Merge> Panes<V> {
         let (content, setting) = (&mut self.0, Setting::current());
         let index = content.panes.partition_point(|pane| pane.end <= time);
         let span = content.span_for(shape, time, index);
-        if setting.late_at.is_some() {
-            let open = content.panes.iter().filter(|pane| pane.is_open).map(|pane| pane.end);
-            Findings::note(|findings| findings.open.extend(open));
-        }
         if !content.takes(shape, time, &span, index, &setting) {
             Findings::leave_out();
             return span.end;
@@ -81,6 +77,9 @@ impl<V: Merge> Panes<V> {
 
     pub(super) fn close(&mut self, shape: Shape, now: Millis) -> Option<Window<V>> {
         let (content, setting) = (&mut self.0, Setting::current());
+        if let Shape::Session(gap) = shape {
+            Findings::note(|findings| findings.gap = findings.gap.max(gap));
+        }
         if let Some(until) = setting.lost_until {
             content
                 .panes
@@ -101,7 +100,7 @@ impl<V: Merge> Panes<V> {
         let parts = content.parts.iter().filter(|(time, ..)| (start..end).contains(time));
         parts.for_each(|(.., part)| value.merge(part));
         Findings::note(|findings| {
-            if content.id == 0 {
+            if content.id == 0 && setting.call != 0 {
                 content.id = mix([setting.call, findings.closings.len() as u64]);
             }
             let source = match shape {
@@ -173,16 +172,21 @@ impl<V: Merge> Content<V> {
         {
             return false;
         }
-        match (self.panes.get(index).filter(|pane| pane.start < span.end), shape) {
-            (Some(pane), _) => pane.is_open || setting.allows(span.end),
-            (None, _) if setting.late_at < Some(span.end) => true,
-            (None, Shape::Tumbling(_)) => {
-                setting.allows(span.end) && !setting.may_have_lost(span.start)
+        let pane = self.panes.get(index).filter(|pane| pane.start < span.end);
+        // A state that has no earlier time may have followed another one, which had a part of this window.
+        let is_whole = || match shape {
+            _ if index > 0 || self.horizon.is_some() || pane.is_some_and(|it| it.start <= time) => {
+                true
             }
-            (None, Shape::Session(gap)) => {
-                setting.allows(span.end) && !setting.may_have_lost(time.saturating_sub(gap))
+            Shape::Tumbling(_) => {
+                setting.late_at < Some(span.end) || !setting.may_have_lost(span.start)
             }
-        }
+            Shape::Session(gap) => {
+                setting.allows(time.saturating_add(gap))
+                    && !setting.may_have_lost(time.saturating_sub(gap))
+            }
+        };
+        (pane.is_some_and(|pane| pane.is_open) || setting.allows(span.end)) && is_whole()
     }
 
     /// Returns an open pane with this span, which takes the place of all those that it overlaps.
@@ -265,6 +269,7 @@ const HAS_CONTENT: Option<Millis> = Some(Millis::MIN);
 impl<V: Serialize> Serialize for Panes<V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Content { horizon, panes, parts, settled, id } = &self.0;
+        show_open(panes.iter().filter(|pane| pane.is_open).map(|pane| pane.end));
         let mut fields = serializer.serialize_struct("Windows", 2)?;
         if *id == 0
             && parts.is_empty()

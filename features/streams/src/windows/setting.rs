@@ -42,7 +42,7 @@ pub(crate) struct Setting {
     pub(crate) origin: Option<Origin>,
     /// The windows of the key before this time are lost, because it was forgotten or a timer was skipped.
     pub(crate) lost_until: Option<Millis>,
-    /// A number that no other call of `wake` has. It is arbitrary, and reaches no sink.
+    /// A number that no other call of `wake` has. It is arbitrary, reaches no sink, and is 0 in `handle`.
     pub(crate) call: u64,
     pub(crate) is_overdue: bool,
 }
@@ -58,8 +58,8 @@ pub(crate) struct Findings {
     pub(super) unsent: Option<bool>,
     /// Whether an event was emitted after unlike windows, so that it is unknown whose result it is.
     pub(crate) is_mixed: bool,
-    /// The ends of the open windows beside which a late event has come. Their timers must stay.
-    pub(crate) open: Vec<Millis>,
+    /// The longest gap of the sessions that it has tried to close.
+    pub(crate) gap: Millis,
     /// The ends of the closed windows that have changed, and need a timer again.
     pub(crate) reopened: Vec<Millis>,
     /// Whether a field that has closed a window has a later one, which forgetting the key would lose.
@@ -67,13 +67,20 @@ pub(crate) struct Findings {
     pub(crate) is_left_out: bool,
     /// Whether the handler or one of its windows knows that the event may be a revision.
     pub(crate) has_seen_revision: bool,
+    /// Whether the handler has asked if it is late.
+    pub(crate) has_seen_lateness: bool,
 }
+
+/// Dropping this brings the earlier setting back.
+pub(crate) struct Entered(Option<Setting>);
 
 thread_local! {
     static CURRENT: Cell<Option<Setting>> = const { Cell::new(None) };
     /// The one thing that each `add` to any window has to know.
- static IS_REVISION: Cell<bool> = const { Cell::new(false) };
- static FINDINGS: RefCell<Option<Box<Findings>>> = const { RefCell::new(None) };
+    static IS_REVISION: Cell<bool> = const { Cell::new(false) };
+    static FINDINGS: RefCell<Option<Box<Findings>>> = const { RefCell::new(None) };
+    /// It is there during [`open_ends`].
+    static OPEN_ENDS: RefCell<Option<Vec<Millis>>> = const { RefCell::new(None) };
 }
 
 impl Lateness {
@@ -99,20 +106,19 @@ impl Origin {
 }
 
 impl Setting {
+    /// Returns the setting for an event that is in time, and follows from no window.
+    pub(crate) fn of_stage(lateness: Lateness, keep: Option<Millis>) -> Self {
+        Self { lateness, keep, ..Self::default() }
+    }
+
     #[inline]
     pub(crate) fn current() -> Self {
         CURRENT.get().unwrap_or_default()
     }
 
-    /// Runs a handler, which must not unwind.
-    #[inline]
-    pub(crate) fn around<T>(self, handler: impl FnOnce() -> T) -> (T, Option<Box<Findings>>) {
-        CURRENT.set(Some(self));
-        IS_REVISION.set(self.origin.is_some_and(|origin| origin.revision > 0));
-        let result = handler();
-        CURRENT.set(None);
-        IS_REVISION.set(false);
-        (result, FINDINGS.take())
+    /// Makes this the current setting.
+    pub(crate) fn enter(self) -> Entered {
+        Entered(install(Some(self)))
     }
 
     /// Whether the event is within the lateness of a window with this end.
@@ -127,7 +133,19 @@ impl Setting {
     }
 }
 
+impl Drop for Entered {
+    fn drop(&mut self) {
+        install(self.0);
+    }
+}
+
 impl Findings {
+    /// Returns those of the handler that has just run, if there are any.
+    #[inline]
+    pub(crate) fn take() -> Option<Box<Self>> {
+        FINDINGS.take()
+    }
+
     pub(crate) fn note(change: impl FnOnce(&mut Self)) {
         if CURRENT.get().is_some() {
             FINDINGS.with_borrow_mut(|findings| change(findings.get_or_insert_default()));
@@ -169,6 +187,18 @@ impl Findings {
     }
 }
 
+/// Returns the ends of the open windows of a state that `serialize` writes. Nothing else visits all its fields.
+pub(crate) fn open_ends(serialize: impl FnOnce()) -> Vec<Millis> {
+    OPEN_ENDS.set(Some(Vec::new()));
+    serialize();
+    OPEN_ENDS.take().unwrap_or_default()
+}
+
+/// Is the other side of [`open_ends`].
+pub(super) fn show_open(ends: impl Iterator<Item = Millis>) {
+    OPEN_ENDS.with_borrow_mut(|all| all.as_mut().map(|all| all.extend(ends)));
+}
+
 /// Leaves a revision out of a window that cannot take its earlier result back. Returns whether it has.
 #[inline]
 pub(super) fn leaves_revision_out() -> bool {
@@ -177,4 +207,10 @@ pub(super) fn leaves_revision_out() -> bool {
         Findings::leave_out();
     }
     is_revision
+}
+
+/// Returns the earlier setting.
+fn install(setting: Option<Setting>) -> Option<Setting> {
+    IS_REVISION.set(setting.and_then(|it| it.origin).is_some_and(|origin| origin.revision > 0));
+    CURRENT.replace(setting)
 }

@@ -7,9 +7,11 @@ mod cluster;
 mod deploys;
 mod files;
 mod kills;
+mod late;
 mod memory;
 mod order;
 mod records;
+mod restarts;
 #[cfg(feature = "serve")]
 mod services;
 mod shapes;

@@ -8,7 +8,8 @@ use mobula_node::testing::in_time;
 use mobula_streams::StreamState::{Finished, Stuck, Waiting};
 use mobula_streams::limits::STATE_BYTES_MAX;
 use mobula_streams::{
-    Effect, SetAside, Sink, Source, Stream, StreamActor, StreamContext, StreamsNode, TryAgain,
+    Effect, Millis, SetAside, Sink, Source, Stream, StreamActor, StreamContext, StreamError,
+    StreamsNode, TryAgain,
 };
 use serde::{Deserialize, Serialize};
 use tempfile::tempdir;
@@ -68,6 +69,10 @@ impl StreamActor for Fragile {
     fn wake(&mut self, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
         fail_at("timer", ctx.key())
     }
+
+    fn view(&self, _: Millis) -> impl Serialize {
+        fail_at("view", &self.0).is_ok()
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,6 +116,39 @@ async fn dead_letters_give_their_records_back_byte_for_byte() {
     assert_eq!(out.rows::<Vec<u8>>(), ["C:\\xff\\x5c é".as_bytes()]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_that_is_held_up_by_a_record_of_a_file_names_the_file_and_the_line() {
+    for key in ["decoder waits", "handler panics", "function ends"] {
+        let (input, folder) = (tempdir().unwrap(), tempdir().unwrap());
+        std::fs::write(input.path().join("1"), "[1,\"a\",0]\n").unwrap();
+        std::fs::write(input.path().join("2"), format!("\n[2,{key:?},0]\n")).unwrap();
+        let stream =
+            fragile(Source::json_lines(input.path()), &MemoryTable::new("out"), Arc::default());
+        let node = start(folder.path(), stream).await;
+        let place = format!("at {}, line 2, ", input.path().join("2").display());
+        let state = if key == "decoder waits" { Waiting } else { Stuck };
+        assert_reason(&node, state, &[&place]).await;
+        assert!(matches!(node.stream(NAME).accept().await, Err(StreamError::Invalid(_))));
+        node.stop().await;
+    }
+}
+
+#[cfg(feature = "serve")]
+#[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::await_holding_lock, reason = "it is to block the thread of a worker")]
+async fn a_view_that_hangs_fails_its_read_and_the_stream_continues() {
+    let _closed = GATE.lock().unwrap();
+    let (topic, out, folder) = (Topic::new(1), MemoryTable::new("out"), tempdir().unwrap());
+    topic.push(0, [(1, "view hangs", 0), (2, "a", 0)]);
+    let node = start(folder.path(), fragile(sales(&topic), &out, Arc::default())).await;
+    out.at_least::<String>(1).await;
+    let answer = crate::services::get(&node, "/test/fragile/view%20hangs").await;
+    assert!(answer.contains("has not returned within 2s"), "{answer}");
+    topic.push(0, [(3, "b", 0)]);
+    assert_eq!(out.at_least::<String>(2).await, ["view hangs", "a"]);
+    node.stop().await;
+}
+
 /// CT-4.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stuck_stream_answers_reads_from_its_checkpoint_and_measures_its_lag_at_the_source() {
@@ -133,15 +171,25 @@ async fn a_stuck_stream_answers_reads_from_its_checkpoint_and_measures_its_lag_a
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_that_makes_no_progress_says_what_holds_it_up() {
     let (topic, held, folders) =
-        (Topic::of([1]), Topic::new(1), [(); 2].map(|()| tempdir().unwrap()));
+        (Topic::new(1), Topic::new(1), [(); 2].map(|()| tempdir().unwrap()));
     held.0.lock().holds_back = true;
     held.push(0, [1, 2]);
-    let slow = Sink::call(|_: Vec<Effect<u8>>| std::future::pending());
-    let first = start(folders[0].path(), topic.source().write(slow)).await;
+    topic.push(0, [1, 2]);
+    let (later, (closed, gate)) = (topic.clone(), std::sync::mpsc::channel::<()>());
+    let slow = Sink::call(move |_: Vec<Effect<i64>>| {
+        later.push(0, [3, 4]);
+        std::future::pending()
+    });
+    // The source is held up too, but with a later round.
+    let (gate, numbers) =
+        (Mutex::new(gate), topic.source::<i64>().time(|it| *it).disorder(Duration::ZERO));
+    let numbers = numbers.filter(move |it| *it < 3 || gate.lock().unwrap().recv().is_ok());
+    let first = start(folders[0].path(), numbers.write(slow)).await;
     let second = start(folders[1].path(), Stream::from(held.source::<u8>())).await;
     assert_reason(&first, Waiting, &["sink:call", "at work on one round"]).await;
     assert_reason(&second, Waiting, &["topic may have unread records", "open transaction"]).await;
     assert_eq!(second.stream(NAME).status().await.unwrap().lag, 2);
+    drop(closed);
     tokio::join!(first.shut_down(Duration::ZERO), second.shut_down(Duration::ZERO));
 }
 
@@ -150,7 +198,8 @@ async fn survive(key: &str, needs_skip: bool) {
     let ([out, bad], called) =
         (["out", "bad"].map(MemoryTable::new), Arc::new(Mutex::new(Vec::new())));
     out.1.lock().refuses = Some("table refuses");
-    let node = start(folder.path(), fragile(&topic, &out, called.clone()).bad(bad.sink())).await;
+    let node =
+        start(folder.path(), fragile(sales(&topic), &out, called.clone()).bad(bad.sink())).await;
     if needs_skip {
         let offers_skip =
             |it: &Option<String>| it.as_ref().is_some_and(|it| it.contains("streams skip"));
@@ -175,8 +224,12 @@ async fn survive(key: &str, needs_skip: bool) {
     node.stop().await;
 }
 
-fn fragile(topic: &Topic, out: &MemoryTable, called: Arc<Mutex<Vec<String>>>) -> Stream<String> {
-    let source = sales(topic).decode(|record| {
+fn fragile(
+    sales: Source<Sale>,
+    out: &MemoryTable,
+    called: Arc<Mutex<Vec<String>>>,
+) -> Stream<String> {
+    let source = sales.decode(|record| {
         let sale: Sale = serde_json::from_slice(record)?;
         fail_at("decoder", &sale.1).map(|()| sale)
     });

@@ -1,6 +1,7 @@
 //! A model in the middle of a stream, and its state over HTTP.
 
 use mobula_actors::{Actor, Context, Fault, Reply, protocol};
+use mobula_node::Node;
 use mobula_node::testing::in_time;
 use mobula_serve::{Http, Service};
 use mobula_streams::{StreamState, StreamsNode};
@@ -61,17 +62,7 @@ async fn the_state_of_a_key_is_read_over_http_and_the_stream_is_in_the_dashboard
     let (topic, folder) = (Topic::of([(1, "é/x", 2), (9, "é/x", 3)]), tempfile::tempdir().unwrap());
     let node = start(folder.path(), totals(sales(&topic))).await;
     in_time(node.stream(NAME).finished()).await.unwrap();
-    let server =
-        Http::new().merge(node.stream(NAME).routes()).listen("127.0.0.1:0").start().await.unwrap();
-    let get = async |path: &str| {
-        let (mut socket, mut answer) =
-            (TcpStream::connect(server.address()).await.unwrap(), String::new());
-        let request =
-            format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
-        socket.write_all(request.as_bytes()).await.unwrap();
-        socket.read_to_string(&mut answer).await.unwrap();
-        answer
-    };
+    let get = async |path| get(&node, path).await;
     let found = get("/test/total/%C3%A9/x").await;
     assert!(found.contains("event-time: 9\r") && found.ends_with(r#"{"sum":5}"#), "{found}");
     assert!(get("/test/total/b").await.starts_with("HTTP/1.1 404"));
@@ -88,8 +79,25 @@ async fn an_event_that_the_model_cannot_take_is_named_and_can_be_skipped() {
     let numbers = Topic::of([1, 2, -3, 4]).source().time(|_| 0);
     let node = start(folder.path(), numbers.ask("model", Double).write(out.sink())).await;
     let _model = Service::new("model", Model::spec(())).start(&node).await.unwrap();
-    assert_reason(&node, StreamState::Stuck, &["fails for partition 0, offset 2", "skip"]).await;
+    assert_reason(
+        &node,
+        StreamState::Stuck,
+        &["at topic, partition 0, offset 2", "answers other events", "skip"],
+    )
+    .await;
     node.stream(NAME).skip().await.unwrap();
     assert_eq!(out.at_least::<i64>(3).await, [2, 4, 8]);
     node.stop().await;
+}
+
+/// Returns the whole answer of the stream's routes.
+pub(crate) async fn get(node: &Node, path: &str) -> String {
+    let routes = Http::new().merge(node.stream(NAME).routes());
+    let server = routes.listen("127.0.0.1:0").start().await.unwrap();
+    let (mut socket, mut answer) =
+        (TcpStream::connect(server.address()).await.unwrap(), String::new());
+    let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
+    socket.write_all(request.as_bytes()).await.unwrap();
+    socket.read_to_string(&mut answer).await.unwrap();
+    answer
 }

@@ -68,6 +68,22 @@ async fn a_rewound_stream_builds_its_state_anew_and_repeats_its_output_if_asked_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rewound_stream_has_the_record_of_a_dead_letter_only_once() {
+    let (topic, out) = (Topic::of([(0, "a", 1), (1, "a", 2)]), MemoryTable::new("out"));
+    let [folder, letters] = [(); 2].map(|()| tempdir().unwrap());
+    let picky = sales(&topic).map(|sale| assert_eq!(sale.2, 1));
+    run(picky.bad(mobula_streams::Sink::json_lines(letters.path()))).await.unwrap();
+    let both = sales(&topic).merge(Source::dead_letters(letters.path()).time(|it: &Sale| it.0));
+    let node = start(folder.path(), totals(both).write(out.sink())).await;
+    assert_eq!(out.at_least::<i64>(3).await, [1, 3, 5]);
+    node.stream(NAME).rewind(0, Rewind::Repeat).await.unwrap();
+    out.at_least::<i64>(5).await;
+    mobula_node::testing::in_time(node.stream(NAME).finished()).await.unwrap();
+    assert_eq!(out.rows::<i64>()[3..], [1, 3]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_archive_of_a_join_is_read_with_a_decoder_for_each_source() {
     let (views, buys, folder) = (Topic::of([1, 3]), Topic::of([2, 3]), tempdir().unwrap());
     buys.0.lock().name = "buys";

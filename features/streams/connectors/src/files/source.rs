@@ -3,15 +3,17 @@
 use std::collections::VecDeque;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use mobula_actors::Fault;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::folder::{Earlier, Folder};
 use super::lines::{Lines, Mark};
 use super::{failed, require_local, version};
-use crate::{Fetched, Input, Outcome, Position, Reader, Record, Rest, unknown_option};
+use crate::{Fetched, Input, Locator, Outcome, Position, Reader, Record, Rest, unknown_option};
 
 /// A reader that never ends can locate the records of so many files.
 const LOCATED_FILES_MAX: usize = 100_000;
@@ -53,7 +55,7 @@ struct LinesReader {
     lines: Option<Lines>,
     place: Place,
     /// The files that were begun, each after the number of lines before it.
-    begun: VecDeque<(u64, PathBuf)>,
+    begun: Arc<Mutex<VecDeque<(u64, PathBuf)>>>,
 }
 
 impl LinesInput {
@@ -86,7 +88,7 @@ impl LinesInput {
             )));
         }
         let recent = place.recent.iter().map(|(before, name)| (*before, self.path.join(name)));
-        let begun = recent.chain([(place.lines_before, path)]).collect();
+        let begun = Arc::new(Mutex::new(recent.chain([(place.lines_before, path)]).collect()));
         Ok(LinesReader { input: self.clone(), folder, lines, place, begun })
     }
 }
@@ -149,12 +151,16 @@ impl Reader for LinesReader {
         Vec::from_iter(folder.left_out.take_warning(&folder.path))
     }
 
-    fn locate(&self, _: u32, offset: u64) -> String {
-        let later = self.begun.partition_point(|(before, _)| *before < offset);
-        match later.checked_sub(1).map(|index| &self.begun[index]) {
-            Some((before, path)) => format!("{}, line {}", path.display(), offset - before),
-            None => format!("line {offset} of all files together"),
-        }
+    fn locator(&self) -> Locator {
+        let begun = self.begun.clone();
+        Arc::new(move |_, offset| {
+            let begun = begun.lock();
+            let later = begun.partition_point(|(before, _)| *before < offset);
+            match later.checked_sub(1).map(|index| &begun[index]) {
+                Some((before, path)) => format!("{}, line {}", path.display(), offset - before),
+                None => format!("line {offset} of all files together"),
+            }
+        })
     }
 }
 
@@ -227,10 +233,11 @@ impl LinesReader {
         self.place.remember_file();
         folder.advance(std::mem::replace(&mut self.place.file, name), finished);
         (self.lines, self.place.lines_before) = (Some(next), self.place.lines);
-        if self.input.follows && self.begun.len() == LOCATED_FILES_MAX {
-            self.begun.pop_front();
+        let mut begun = self.begun.lock();
+        if self.input.follows && begun.len() == LOCATED_FILES_MAX {
+            begun.pop_front();
         }
-        self.begun.push_back((self.place.lines, path));
+        begun.push_back((self.place.lines, path));
         Ok(())
     }
 

@@ -6,6 +6,7 @@ mod settings;
 
 use std::collections::VecDeque;
 use std::mem;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mobula_actors::Fault;
@@ -15,7 +16,7 @@ use tokio::task::JoinHandle;
 use self::pull::{Batch, Puller};
 use self::settings::Settings;
 use crate::broker::{ANSWER_LIFETIME, Place, Start};
-use crate::{FETCH_BYTES, Fetched, Input, Outcome, Position, Reader, Record, Rest};
+use crate::{FETCH_BYTES, Fetched, Input, Locator, Outcome, Position, Reader, Record, Rest};
 
 /// How many batches wait for a reader.
 const BATCHES_AHEAD: usize = 2;
@@ -114,8 +115,8 @@ impl Reader for JetStreamReader {
         mem::take(&mut self.warnings)
     }
 
-    fn locate(&self, _: u32, offset: u64) -> String {
-        format!("sequence {offset}")
+    fn locator(&self) -> Locator {
+        Arc::new(|_, offset| format!("sequence {offset}"))
     }
 }
 

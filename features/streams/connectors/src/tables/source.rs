@@ -2,15 +2,19 @@
 
 use std::collections::VecDeque;
 use std::path::Path;
+use std::sync::Arc;
 
 use mobula_actors::Fault;
 use mobula_data::{BadRow, DataError, Pipeline, RowRun, RowStream};
 use mobula_node::Node;
+use parking_lot::Mutex;
 
 use super::parse_types;
 use super::places::Places;
 use super::rows::{self, Form};
-use crate::{Fetched, Input, Outcome, Position, Reader, Record, Rest, flag, unknown_option};
+use crate::{
+    Fetched, Input, Locator, Outcome, Position, Reader, Record, Rest, flag, unknown_option,
+};
 
 const PIPELINE_BYTES: u64 = 128 << 20;
 /// Unreadable rows are counted from here, because their place among the others depends on the batches.
@@ -32,8 +36,8 @@ struct TableReader {
     ready: VecDeque<Record>,
     form: Form,
     rows: u64,
-    readable: Places,
-    unreadable: Places,
+    readable: Arc<Mutex<Places>>,
+    unreadable: Arc<Mutex<Places>>,
     /// What the places count.
     unit: &'static str,
     warnings: Vec<String>,
@@ -131,15 +135,19 @@ impl Reader for TableReader {
         std::mem::take(&mut self.warnings)
     }
 
-    fn locate(&self, _: u32, offset: u64) -> String {
-        let place = match offset.checked_sub(UNREADABLE) {
-            Some(number) => self.unreadable.find(number),
-            None => self.readable.find(offset),
-        };
-        match place {
-            Some((file, row)) => format!("{file}, {} {row}", self.unit),
-            None => format!("row {offset} of all files together"),
-        }
+    fn locator(&self) -> Locator {
+        let (readable, unreadable, unit) =
+            (self.readable.clone(), self.unreadable.clone(), self.unit);
+        Arc::new(move |_, offset| {
+            let (places, number) = match offset.checked_sub(UNREADABLE) {
+                Some(number) => (unreadable.lock(), number),
+                None => (readable.lock(), offset),
+            };
+            match places.find(number) {
+                Some((file, row)) => format!("{file}, {unit} {row}"),
+                None => format!("row {offset} of all files together"),
+            }
+        })
     }
 }
 
@@ -152,10 +160,11 @@ impl TableReader {
         })?;
         self.warnings.extend(stream.take_notes());
         for run in stream.take_places() {
-            self.readable.add(run);
+            self.readable.lock().add(run);
         }
         for BadRow { file, row, reason, .. } in stream.take_bad_rows() {
-            let offset = UNREADABLE + self.unreadable.add(RowRun { file, rows: row..row + 1 });
+            let offset =
+                UNREADABLE + self.unreadable.lock().add(RowRun { file, rows: row..row + 1 });
             let value = Err(reason.trim_start_matches(&format!("line {row}: ")).to_owned());
             self.ready.push_back(Record { offset, time: None, value });
         }

@@ -61,18 +61,23 @@ impl Attempt<'_> {
             }
             Notice::Read { id, answer } => self.reads.answer(id, answer),
             Notice::Remark(child, Remark::Waits(reason, event)) => {
-                _ = self.problems.insert(child, (reason, event))
+                let located = event.as_ref().map(|event| self.sites.post.locate(event, &reason));
+                self.problems.insert(child, (located.unwrap_or(reason), event));
             }
             Notice::Remark(child, Remark::Continues) => _ = self.problems.remove(&child),
             Notice::Remark(_, Remark::Warns(text)) => {
-                self.store.warn(&self.sites.post.plan.stream, text)
+                self.store.warnings.add(&self.sites.post.plan.stream, text)
             }
-            Notice::Halt(halt) => return Err(halt),
+            Notice::Halt(halt) => {
+                return Err(halt.located(|event, reason| self.sites.post.locate(event, reason)));
+            }
         }
         Ok(())
     }
 
     fn computed(&mut self, mut round: Computed) -> Result<(), Halt> {
+        let doubts = round.reports.iter().flat_map(|report| &report.doubts);
+        self.store.warnings.count(&self.sites.post.plan.stream, round.tick.number, doubts);
         let (Post { graph, plan, .. }, history) = (&*self.sites.post, &self.store.history);
         self.figures.add(&mut round);
         self.figures.check_bad(&round, graph.bad_share, history)?;

@@ -25,7 +25,9 @@ impl Attempt<'_> {
     pub(in crate::coordinator) fn blocks_reads(&self) -> bool {
         let is_worker = |child: &Child| matches!(child, Child::Worker(_));
         self.problems.keys().any(|child| is_worker(child) || !self.has_caught_up())
-            || (self.is_stalled() && self.slow_stage().is_some())
+            || (self.is_stalled()
+                && self.rounds.slowest_sink().is_none()
+                && self.slow_stage().is_some())
     }
 
     /// Whether a partition has given neither records nor an assurance that it has none for this long.
@@ -56,7 +58,7 @@ impl Attempt<'_> {
             partitions,
             stages,
             left_out: totals.left_out,
-            warnings: self.store.warnings.clone(),
+            warnings: self.store.warnings.texts(),
         }
     }
 
@@ -87,8 +89,9 @@ impl Attempt<'_> {
     fn stall(&self) -> Option<String> {
         let graph = &self.sites.post.graph;
         if self.is_stalled() {
+            // A round that a sink has is older than all that are being computed.
             let sink = self.rounds.slowest_sink().map(|sink| graph.sinks[sink].name());
-            let name = self.slow_source().or_else(|| self.slow_stage()).or(sink)?;
+            let name = sink.or_else(|| self.slow_source()).or_else(|| self.slow_stage())?;
             return Some(format!(
                 "{name}, or a step after it, has been at work on one round for more than {STALL_AFTER:?}"
             ));

@@ -3,7 +3,7 @@
 use super::Term;
 use crate::coordinator::attempt::Attempt;
 use crate::coordinator::reads::{READS_MAX, Read, Standby};
-use crate::coordinator::store::{Starts, Store};
+use crate::coordinator::store::{Starts, Store, check_sources};
 use crate::error::{Halt, Repair, StreamError};
 use crate::graph::Graph;
 use crate::protocol::{Action, Answer, Question, Rewind};
@@ -65,6 +65,10 @@ impl Term {
             Order::Repair(None, reply) => reply,
             Order::Repair(Some(repair), reply) => store.repair(&repair).await.map(|()| reply)?,
             Order::Rewind { starts, output, reply } => {
+                if let Err(why) = check_sources(&store.history, &self.shared.graph) {
+                    reply.send(Err(StreamError::Invalid(format!("that would not help: {why}"))));
+                    return Ok(());
+                }
                 (self.lags, self.standby) = (None, None);
                 store.rewind(starts, output == Rewind::Quiet).await.map(|()| reply)?
             }

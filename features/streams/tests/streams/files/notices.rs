@@ -3,6 +3,7 @@
 use mobula_connectors::{Input, LinesInput, Rest};
 use mobula_node::testing::eventually;
 use mobula_streams::{Sink, Source};
+use serde_json::{Value, json};
 
 use super::support::*;
 
@@ -33,8 +34,15 @@ async fn a_line_of_an_earlier_file_is_located_after_a_restart() {
     let first = folder.append("a", "1\n\n2\n");
     folder.append("b", "3\n");
     let input = LinesInput::new(folder.path());
-    let position = read(&input, None).await.unwrap().1.pop();
-    let reader = open(&input, position.as_deref()).await.unwrap();
+    let stored = include_str!("../../fixtures/folder-position.json");
+    let mut position: Value = read(&input, None).await.unwrap().1[2].parse().unwrap();
+    // These depend on the file system.
+    (position["version"], position["earlier"]["modified_ns"]) = (json!([0, 0]), json!(0));
+    assert_eq!(position, stored.parse::<Value>().unwrap());
+
+    folder.append("c", "4\n");
+    let mut reader = open(&input, Some(stored)).await.unwrap();
+    assert_eq!(drain(&mut reader).await.unwrap().0, ["4"]);
     assert_eq!(reader.locate(0, 3), format!("{}, line 3", first.display()));
 }
 

@@ -1,0 +1,50 @@
+//! What a stage or a step has done that may make results differ from what was meant.
+
+use serde::{Deserialize, Serialize};
+
+/// Each is counted, and becomes a warning. `python/mobula/_streams/stage.py` uses the same names.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Doubt {
+    LeftOut,
+    UnseenRevision,
+    EndlessTimers,
+    MixedResults,
+    UnsentRevision,
+    RepeatedTimer,
+    DroppedRevision,
+    StrayRevision,
+}
+
+impl Doubt {
+    /// Returns the warning about the stage of this kind, with the remedy.
+    pub(crate) fn warning(self, kind: &str) -> String {
+        let what = match self {
+            Self::LeftOut => {
+                "has left events out of its windows, which could no longer be revised: raise `lateness` or `disorder`, and let `keep` be longer than the lateness plus twice the gap of a session"
+            }
+            Self::UnseenRevision => {
+                "has handled a revised result of a window like a new one: if it counts results, add them to a window, or look at `ctx.revision`"
+            }
+            Self::EndlessTimers => {
+                "has timers that would go on for ever after the end of the input, so each has fired only once: let a periodic timer end when its key is quiet"
+            }
+            Self::MixedResults => {
+                "closes unlike windows before it emits, so a later stage cannot tell which result a revision replaces: emit after each `close`"
+            }
+            Self::UnsentRevision => {
+                "has emitted nothing for a revised window, so a later stage keeps an earlier result if there was one: emit every window, with 0 if need be"
+            }
+            Self::RepeatedTimer => {
+                "has emitted from a timer that a late event has set for a past time, so a result may have come again with only a part of its events: keep them in a `Tumbling` or a `Session`, look at `ctx.is_late` in `wake`, or divert late events with `late`"
+            }
+            Self::DroppedRevision => {
+                "has a revision that a `filter` or a `flat_map` has dropped, so sinks and later stages keep the earlier result: let every window pass, with a mark or with 0"
+            }
+            Self::StrayRevision => {
+                "has got a revision under another key than its earlier result, which that key therefore keeps: take the key from fields that a revision does not change"
+            }
+        };
+        format!("{kind} {what}")
+    }
+}

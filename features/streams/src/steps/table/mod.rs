@@ -1,0 +1,225 @@
+//! The keys of a stage in one worker: their states and timers, and what has changed since the checkpoint.
+//!
+//! Each timer is kept twice: with its key, to be stored, and in one ordered set, to be fired.
+//!
+//! - **MZ-1** A checkpoint stores every key that has changed since the last one, and all keys of some
+//!   shards. A deleted key is stored with an empty state, which removes it when it is restored.
+//! - **MZ-2** Timers fire in the order of their times, and each fires once.
+//! - **MZ-3** A key that is forgotten when it closes a window stays *hidden* for as long as a late event
+//!   could count in that window. Only an event from before that time finds its state, as it would have if it
+//!   had not been late.
+
+mod entry;
+mod stored;
+
+use std::collections::BTreeSet;
+use std::hint::black_box;
+
+use hashbrown::HashMap;
+use hashbrown::hash_map::EntryRef;
+use smallvec::SmallVec;
+
+pub(crate) use self::entry::State;
+use self::entry::{Entry, HIDDEN, Lifetimes};
+use super::Holdings;
+use crate::actor::Order;
+use crate::format::{SHARDS, shard_of};
+use crate::limits::SWEEP_INTERVAL;
+use crate::time::{Millis, NEVER, millis};
+
+/// Short keys lie within the table, which saves a cache miss for each event.
+type Key = SmallVec<[u8; 22]>;
+
+pub(crate) struct StateTable<S> {
+    shards: Vec<Shard<S>>,
+    timers: BTreeSet<(Millis, String)>,
+    lifetimes: Lifetimes,
+    /// No key expires before this time.
+    first_expiry: Option<Millis>,
+    swept_at: Millis,
+    /// The sum of [`Entry::bytes`].
+    bytes: usize,
+}
+
+struct Shard<S> {
+    entries: HashMap<Key, Entry<S>>,
+    /// The keys that were changed or deleted since the last checkpoint.
+    changed: Vec<Key>,
+}
+
+/// Why a handler runs.
+#[derive(Clone, Copy)]
+pub(crate) enum Occasion {
+    /// An event is handled at `now`, which is later than its own time if it is late.
+    Event {
+        now: Millis,
+        time: Millis,
+    },
+    Timer,
+}
+
+impl<S> StateTable<S> {
+    pub(crate) fn new(keep: Option<Millis>, lateness: Millis) -> Self {
+        let shards = (0..SHARDS).map(|_| Shard { entries: HashMap::new(), changed: Vec::new() });
+        Self {
+            shards: shards.collect(),
+            timers: BTreeSet::new(),
+            lifetimes: Lifetimes { without_timers: keep, hidden: lateness },
+            first_expiry: None,
+            swept_at: NEVER,
+            bytes: 0,
+        }
+    }
+
+    /// Brings the entries of some keys into the cache. In a tight loop, their misses overlap.
+    pub(crate) fn prefetch(&self, keys: &[String]) {
+        for key in keys {
+            let entry = self.shards[usize::from(shard_of(key))].entries.get(key.as_bytes());
+            // Nothing uses these fields, so the compiler would otherwise not load them.
+            black_box(entry.map(|entry| {
+                let rare = (entry.timers.len(), entry.past.is_some());
+                (entry.is_changed, entry.last_event, rare, std::mem::discriminant(&entry.state))
+            }));
+        }
+    }
+
+    /// Returns the state of a key for a handler and the time up to which its windows are lost, and notes the key
+    /// for the next checkpoint.
+    #[inline]
+    pub(crate) fn touch(
+        &mut self,
+        key: &str,
+        occasion: Occasion,
+    ) -> (&mut State<S>, Option<Millis>) {
+        let Shard { entries, changed } = &mut self.shards[usize::from(shard_of(key))];
+        let entry = match entries.entry_ref(key.as_bytes()) {
+            EntryRef::Occupied(entry) => entry.into_mut(),
+            EntryRef::Vacant(place) => place.insert_with_key(key.as_bytes().into(), Entry::new()),
+        };
+        if let Occasion::Event { now, time } = occasion {
+            entry.meet_event(self.lifetimes, now, time);
+            self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
+        }
+        if !std::mem::replace(&mut entry.is_changed, true) {
+            changed.push(Key::from_slice(key.as_bytes()));
+        }
+        (&mut entry.state, entry.past.as_ref().map(|past| past.lost_until))
+    }
+
+    /// Carries out an order of the handler of a [touched](Self::touch) key.
+    pub(crate) fn apply(&mut self, key: &str, order: Order) {
+        let entries = &mut self.shards[usize::from(shard_of(key))].entries;
+        let Some(entry) = entries.get_mut(key.as_bytes()) else { return };
+        match order {
+            Order::WakeAt(HIDDEN) => {
+                entry.timers.insert(HIDDEN);
+                self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
+            }
+            Order::WakeAt(time) => {
+                if entry.timers.insert(time) {
+                    self.timers.insert((time, key.to_owned()));
+                }
+            }
+            Order::CancelWake(time) => {
+                entry.timers.remove(&time);
+                self.timers.remove(&(time, key.to_owned()));
+            }
+            Order::Forget => {
+                for time in &entry.timers {
+                    self.timers.remove(&(*time, key.to_owned()));
+                }
+                self.bytes -= entry.bytes;
+                entries.remove(key.as_bytes());
+            }
+        }
+    }
+
+    /// Forgets a [touched](Self::touch) key as of a time, except for late events (MZ-3). `gap` is the longest
+    /// one of its sessions, or 0.
+    pub(crate) fn hide(&mut self, key: &str, time: Millis, gap: Millis) {
+        let Some(entry) = self.entry(key) else { return };
+        entry.last_event = entry.past.as_ref().map_or(time, |past| past.hidden_at.max(time));
+        if gap > 0 {
+            entry.past().hidden_at = entry.last_event.saturating_add(gap);
+        }
+        for time in std::mem::take(&mut entry.timers) {
+            self.timers.remove(&(time, key.to_owned()));
+        }
+        self.apply(key, Order::WakeAt(HIDDEN));
+    }
+
+    /// Gives the windows of a key up to a time up.
+    pub(crate) fn lose_windows(&mut self, key: &str, until: Millis) {
+        if let Some(past) = self.entry(key).map(Entry::past) {
+            past.lost_until = until.max(past.lost_until);
+        }
+    }
+
+    pub(crate) fn timers_of(&self, key: &str) -> BTreeSet<Millis> {
+        let entry = self.shards[usize::from(shard_of(key))].entries.get(key.as_bytes());
+        entry.map(|entry| entry.timers.clone()).unwrap_or_default()
+    }
+
+    /// Whether a timer is due at a time.
+    #[inline]
+    pub(crate) fn is_due(&self, now: Millis) -> bool {
+        !self.timers.is_empty() && self.timers.first().is_some_and(|(time, _)| *time <= now)
+    }
+
+    /// Removes the earliest timer, if it is due (MZ-2).
+    pub(crate) fn take_timer(&mut self, until: Millis) -> Option<(Millis, String)> {
+        let (time, key) = self.timers.first().filter(|(time, _)| *time <= until)?.clone();
+        self.apply(&key, Order::CancelWake(time));
+        Some((time, key))
+    }
+
+    /// Returns the state of a key, for reading or decoding only.
+    pub(crate) fn get(&mut self, key: &str, now: Millis) -> Option<&mut State<S>> {
+        let entry = self.shards[usize::from(shard_of(key))].entries.get_mut(key.as_bytes())?;
+        (!entry.is_hidden() && !entry.has_expired(self.lifetimes, now)).then_some(&mut entry.state)
+    }
+
+    /// Removes the expired keys if it is time for that, and returns whether it was. Checkpoints need not note
+    /// their removal, since they are still expired when they are restored.
+    pub(crate) fn sweep(&mut self, now: Millis) -> bool {
+        if self.sweep_at().is_none_or(|due| due > now) {
+            return false;
+        }
+        (self.first_expiry, self.swept_at) = (None, now);
+        for Shard { entries, .. } in &mut self.shards {
+            entries.retain(|_, entry| {
+                let has_expired = entry.has_expired(self.lifetimes, now);
+                if has_expired {
+                    self.bytes -= entry.bytes;
+                } else {
+                    self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
+                }
+                !has_expired
+            });
+            entries.shrink_to(2 * entries.len());
+        }
+        true
+    }
+
+    pub(crate) fn holdings(&self) -> Holdings {
+        Holdings {
+            keys: self.shards.iter().map(|shard| shard.entries.len() as u64).sum(),
+            bytes: self.bytes as u64,
+            due: self.timers.first().map(|(time, _)| *time),
+            sweep_at: self.sweep_at(),
+        }
+    }
+
+    fn entry(&mut self, key: &str) -> Option<&mut Entry<S>> {
+        self.shards[usize::from(shard_of(key))].entries.get_mut(key.as_bytes())
+    }
+
+    fn sweep_at(&self) -> Option<Millis> {
+        self.first_expiry.map(|time| time.max(self.swept_at + millis(SWEEP_INTERVAL)))
+    }
+}
+
+#[inline]
+fn earlier(first: Option<Millis>, second: Option<Millis>) -> Option<Millis> {
+    second.map_or(first, |second| Some(second.min(first.unwrap_or(second))))
+}

@@ -1,0 +1,170 @@
+//! Writes the keys of a table to a checkpoint, and reads them from one.
+
+use bytes::Bytes;
+
+use super::entry::{Entry, HIDDEN, Past, State};
+use super::{Key, Shard, StateTable, earlier};
+use crate::actor::Order;
+use crate::error::Halt;
+use crate::format::{Section, Shards, StoredKey, shard_of};
+use crate::limits::STATE_BYTES_MAX;
+use crate::time::Millis;
+
+/// About what the table needs for a key or a timer, beside the text of the key and the state.
+const OVERHEAD_BYTES: usize = 100;
+
+/// Among the stored timers, this comes before the two times of a [`Past`].
+const PAST: Millis = HIDDEN + 1;
+
+/// Appends a state to a buffer.
+pub(crate) type Encode<S> = fn(&S, &mut Vec<u8>) -> Result<(), String>;
+
+/// Why the keys cannot be written to a checkpoint.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SaveError {
+    #[error("the state of {key:?} cannot be stored: {why}")]
+    Unencodable { key: String, why: String },
+    #[error(
+        "the state of {key:?} has {bytes} bytes, and the limit is {STATE_BYTES_MAX}: deploy a handler that keeps less"
+    )]
+    TooLarge { key: String, bytes: usize },
+    #[error(transparent)]
+    Key(#[from] std::str::Utf8Error),
+    #[error(transparent)]
+    Format(#[from] postcard::Error),
+}
+
+impl SaveError {
+    pub(crate) fn halt(self, kind: &str) -> Halt {
+        let reason = format!("{kind}: {self}");
+        match self {
+            Self::Unencodable { key, .. } | Self::TooLarge { key, .. } => {
+                Halt::of_key(kind, &key, reason)
+            }
+            Self::Key(_) | Self::Format(_) => Halt::stuck(reason),
+        }
+    }
+}
+
+impl<S> StateTable<S> {
+    /// Adds the keys of one section of a checkpoint. A later version of a key replaces an earlier one.
+    pub(crate) fn restore(&mut self, mut keys: &[u8]) -> Result<(), Halt> {
+        while !keys.is_empty() {
+            let stored: StoredKey<'_>;
+            (stored, keys) = postcard::take_from_bytes(keys).map_err(Halt::damaged)?;
+            self.apply(stored.key, Order::Forget);
+            if stored.state.is_empty() {
+                // The key was deleted (MZ-1).
+                continue;
+            }
+            let key = Key::from_slice(stored.key.as_bytes());
+            let state = State::Stored(stored.state.into());
+            let bytes = footprint(&stored);
+            let entry = Entry { state, bytes, last_event: stored.last_event, ..Entry::new() };
+            self.first_expiry = earlier(self.first_expiry, entry.expiry(self.lifetimes));
+            self.shards[usize::from(shard_of(stored.key))].entries.insert(key, entry);
+            self.bytes += bytes;
+            self.restore_timers(stored.key, &stored.timers);
+        }
+        Ok(())
+    }
+
+    /// Gives a key its timers as a checkpoint has them.
+    pub(crate) fn restore_timers(&mut self, key: &str, mut timers: &[Millis]) {
+        if let [PAST, lost_until, hidden_at, rest @ ..] = timers
+            && let Some(entry) = self.entry(key)
+        {
+            *entry.past() = Past { lost_until: *lost_until, hidden_at: *hidden_at };
+            timers = rest;
+        }
+        timers.iter().for_each(|time| self.apply(key, Order::WakeAt(*time)));
+    }
+
+    /// Encodes the changed keys, and all keys of some shards.
+    pub(crate) fn save(
+        &mut self,
+        whole: Shards,
+        encode: Encode<S>,
+    ) -> Result<Vec<(u8, Bytes)>, SaveError> {
+        let mut writer = SectionWriter { total: self.bytes, ..SectionWriter::default() };
+        for (number, Shard { entries, changed }) in (0..=u8::MAX).zip(&mut self.shards) {
+            writer.shard = number;
+            if whole.contains(number) {
+                changed.clear();
+                entries.iter_mut().try_for_each(|(key, entry)| writer.add(key, entry, encode))?;
+            }
+            for key in changed.drain(..) {
+                match entries.get_mut(&key) {
+                    Some(entry) if entry.is_changed => writer.add(&key, entry, encode)?,
+                    // The key was forgotten and created again, so it is listed twice and already stored.
+                    Some(_) => {}
+                    // The key was forgotten, and an empty state records that (MZ-1).
+                    None => writer.add(&key, &mut Entry::new(), encode)?,
+                }
+            }
+            writer.close_section();
+        }
+        self.bytes = writer.total;
+        Ok(writer.sections)
+    }
+}
+
+/// The sections of a checkpoint while they are written.
+#[derive(Default)]
+struct SectionWriter {
+    sections: Vec<(u8, Bytes)>,
+    shard: u8,
+    /// The section that is being filled.
+    open: Vec<u8>,
+    /// The encoded state of one key. It is reused to save allocations.
+    buffer: Vec<u8>,
+    /// The size of the whole table.
+    total: usize,
+}
+
+impl SectionWriter {
+    fn add<S>(
+        &mut self,
+        key: &[u8],
+        entry: &mut Entry<S>,
+        encode: Encode<S>,
+    ) -> Result<(), SaveError> {
+        let key = str::from_utf8(key)?;
+        let state: &[u8] = match &entry.state {
+            State::New => &[],
+            State::Stored(bytes) => bytes,
+            State::Live(state) => {
+                self.buffer.clear();
+                let encoded = encode(state, &mut self.buffer);
+                encoded.map_err(|why| SaveError::Unencodable { key: key.into(), why })?;
+                &self.buffer
+            }
+        };
+        if state.len() > STATE_BYTES_MAX {
+            return Err(SaveError::TooLarge { key: key.into(), bytes: state.len() });
+        }
+        let past = entry.past.iter().flat_map(|past| [PAST, past.lost_until, past.hidden_at]);
+        let timers = past.chain(entry.timers.iter().copied()).collect();
+        let stored = StoredKey { key, last_event: entry.last_event, timers, state };
+        self.open = postcard::to_extend(&stored, std::mem::take(&mut self.open))?;
+        self.total = self.total - entry.bytes + footprint(&stored);
+        entry.bytes = footprint(&stored);
+        entry.is_changed = false;
+        if self.open.len() >= Section::BYTES {
+            self.close_section();
+        }
+        Ok(())
+    }
+
+    fn close_section(&mut self) {
+        if !self.open.is_empty() {
+            self.sections.push((self.shard, Bytes::copy_from_slice(&self.open)));
+            self.open.clear();
+        }
+    }
+}
+
+/// Estimates the memory that a key takes. A deleted key takes none.
+fn footprint(StoredKey { key, timers, state, .. }: &StoredKey<'_>) -> usize {
+    if state.is_empty() { 0 } else { key.len() + state.len() + OVERHEAD_BYTES * (1 + timers.len()) }
+}

@@ -1,0 +1,168 @@
+//! Late events beside timers that are cancelled, keys that are deleted, and steps that drop results.
+
+use std::time::Duration;
+
+use mobula_actors::Fault;
+use mobula_streams::{Millis, Session, Stream, StreamActor, StreamContext, Tumbling};
+use serde::{Deserialize, Serialize};
+
+use crate::memory::{MemoryTable, Topic};
+use crate::support::{Sale, Total, finish, run, sales, start, status_when};
+
+/// The key, the start and the end of a window, and the sum in it.
+type Sum = (String, Millis, Millis, i64);
+
+/// Has a field for gains and one for losses, and one timer, which is `GRACE` after the end of the last window.
+#[derive(Default, Serialize, Deserialize)]
+struct Till<const GRACE: Millis>([Tumbling<10>; 2], Millis);
+
+impl<const GRACE: Millis> StreamActor for Till<GRACE> {
+    const KIND: &'static str = "till";
+    type In = Sale;
+    type Out = Sum;
+
+    fn handle(&mut self, (.., amount): Sale, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        ctx.cancel_wake(self.1);
+        self.1 = self.0[usize::from(amount < 0)].add(ctx.time(), amount as f64) + GRACE;
+        ctx.wake_at(self.1);
+        Ok(())
+    }
+
+    fn wake(&mut self, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        let closed: Vec<_> = self.0.iter_mut().filter_map(|it| it.close(ctx.time())).collect();
+        let sum = closed.iter().map(|it| it.value.sum as i64).sum();
+        closed
+            .first()
+            .into_iter()
+            .for_each(|it| ctx.emit((ctx.key().into(), it.start, it.end, sum)));
+        Ok(())
+    }
+}
+
+/// Without a `KEEP`, it forgets its key with each session.
+#[derive(Default, Serialize, Deserialize)]
+struct Visit<const KEEP: Millis>(Session<7>);
+
+impl<const KEEP: Millis> StreamActor for Visit<KEEP> {
+    const KIND: &'static str = "visit";
+    const KEEP: Option<Millis> = if KEEP > 0 { Some(KEEP) } else { None };
+    type In = Sale;
+    type Out = Sum;
+
+    fn handle(&mut self, _: Sale, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        ctx.wake_at(self.0.add(ctx.time(), 1.0));
+        Ok(())
+    }
+
+    fn wake(&mut self, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        if let Some(it) = self.0.close(ctx.time()) {
+            ctx.emit((ctx.key().into(), it.start, it.end, it.value.sum as i64));
+            if KEEP == 0 {
+                ctx.forget();
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Has timers without windows, and emits whether they are late if its key is `asks`.
+#[derive(Default, Serialize, Deserialize)]
+struct ByHand {}
+
+impl StreamActor for ByHand {
+    const KIND: &'static str = "by-hand";
+    type In = Sale;
+    type Out = Option<bool>;
+
+    fn handle(&mut self, _: Sale, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        ctx.wake_at(ctx.time() / 10 * 10 + 10);
+        Ok(())
+    }
+
+    fn wake(&mut self, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        ctx.emit((ctx.key() == "asks").then(|| ctx.is_late()));
+        Ok(())
+    }
+}
+
+/// AT-3.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_event_leaves_the_window_of_another_field_its_timer() {
+    let topic = Topic::of([(61, "a", 5), (2, "a", -1)]);
+    for tills in [keyed::<Till<0>>(&topic), keyed::<Till<3>>(&topic)] {
+        let out = MemoryTable::new("out");
+        run(tills.write(out.sink())).await.unwrap();
+        assert_eq!(out.rows::<Sum>(), [("a".into(), 0, 10, -1), ("a".into(), 60, 70, 5)]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_event_is_in_one_session_or_left_out_whenever_keys_are_deleted() {
+    let mut random = fastrand::Rng::with_seed(1);
+    let topic = Topic::of((0..8_000).map(|number| {
+        let delay = if random.u8(..3) == 0 { random.i64(0..20) } else { 0 };
+        (number / 8 - delay, random.u8(..40).to_string(), 0)
+    }));
+    let forgetting = || keyed::<Visit<0>>(&topic);
+    for (visits, lateness) in [(forgetting(), 0), (forgetting(), 8), (keyed::<Visit<8>>(&topic), 4)]
+    {
+        let (out, mut latest) = (MemoryTable::new("out"), Vec::<Sum>::new());
+        let visits = visits.write(out.sink()).lateness(Duration::from_millis(lateness));
+        let status = run(visits).await.unwrap();
+        for visit in out.rows::<Sum>() {
+            latest.retain(|it| it.2 <= visit.1 || visit.2 <= it.1 || it.0 != visit.0);
+            latest.push(visit);
+        }
+        let counted: i64 = latest.iter().map(|it| it.3).sum();
+        assert_eq!(counted as u64 + status.left_out, 8_000, "lateness {lateness}");
+        assert!(status.left_out < status.late, "lateness {lateness}");
+    }
+}
+
+/// MZ-3.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_session_outlasts_a_restart_while_a_late_event_could_extend_it() {
+    let (topic, out, folder) =
+        (Topic::new(1), MemoryTable::new("out"), tempfile::tempdir().unwrap());
+    let visits = || keyed::<Visit<0>>(&topic).write(out.sink()).lateness(Duration::from_millis(1));
+    topic.push(0, [(0, "a", 0), (10, "b", 0)]);
+    let node = start(folder.path(), visits()).await;
+    status_when(&node, |status| status.watermark == Some(9)).await;
+    node.stop().await;
+    topic.push(0, [(6, "a", 0)]);
+    topic.close();
+    finish(folder.path(), visits()).await;
+    assert_eq!(out.rows::<Sum>()[..2], [("a".into(), 0, 7, 1), ("a".into(), 0, 13, 2)]);
+}
+
+/// PS-1.
+#[tokio::test(flavor = "multi_thread")]
+async fn revisions_that_miss_their_earlier_results_are_counted() {
+    let timely = [(1, "a", 9), (2, "b", 1), (3, "c", 9), (4, "d", 9), (60, "e", 0)];
+    let late = [(5, "a", -9), (5, "b", 1), (5, "c", 1), (5, "d", -5)];
+    let tills = keyed::<Till<0>>(&Topic::of(timely.into_iter().chain(late)));
+    let large = tills.filter(|it| it.3 > 0).flat_map(|it| (it.3 > 4).then_some((it.1, it.0, it.3)));
+    let mut warnings = run(large.by::<Total>(|it| it.2.to_string())).await.unwrap().warnings;
+    warnings.sort();
+    let [dropped, stray, _] = &warnings[..] else { panic!("{warnings:?}") };
+    assert_warning(dropped, "till has a revision that a `filter`", "(2 times)");
+    assert_warning(stray, "total has got a revision under another key", "(once)");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timer_without_a_window_that_may_fire_again_is_counted_unless_it_asks() {
+    let events = [(1, "a", 0), (1, "asks", 0), (30, "b", 0), (2, "a", 0), (2, "asks", 0)];
+    let out = MemoryTable::new("out");
+    let status = run(keyed::<ByHand>(&Topic::of(events)).write(out.sink())).await.unwrap();
+    assert_eq!(out.rows::<Option<bool>>(), [None, Some(false), None, Some(true), None]);
+    assert_warning(&status.warnings.concat(), "by-hand has emitted from a timer", "`late` (once)");
+}
+
+fn keyed<A: StreamActor<In = Sale>>(topic: &Topic) -> Stream<A::Out> {
+    sales(topic).by::<A>(|it| it.1.clone())
+}
+
+#[track_caller]
+fn assert_warning(warning: &str, start: &str, end: &str) {
+    assert!(warning.starts_with(start) && warning.ends_with(end), "{warning}");
+}
