@@ -43,7 +43,7 @@ class Client:
         self.present: set[str] = set()
         self.acknowledged: list[str] = []
         self.troubles: list[str] = []
-        self.last_leave = 0.0
+        self.last_change = 0.0
         self.reading = asyncio.create_task(self.read())
 
     async def read(self) -> None:
@@ -52,11 +52,10 @@ class Client:
                 ((kind, value),) = json.loads(frame).items()
                 if kind == "line":
                     self.lines.append(value["text"])
-                elif kind == "joined":
-                    self.present.add(value)
-                elif kind == "left":
-                    self.present.remove(value)
-                    self.last_leave = monotonic()
+                elif kind == "presence":
+                    for name, has_joined in value:
+                        (self.present.add if has_joined else self.present.remove)(name)
+                    self.last_change = monotonic()
                 else:
                     (self.acknowledged if kind == "sent" else self.troubles).append(value)
 
@@ -101,7 +100,7 @@ async def crowd(port: int, count: int, victim: int) -> None:
         for writer in writers:
             numbers = [int(line.split()[1]) for line in client.lines if line.split()[0] == writer.name]
             assert numbers == list(range(len(numbers))), (client.name, writer.name, numbers)
-    took = max(it.last_leave for it in living()) - killed
+    took = max(it.last_change for it in living()) - killed
     print(
         f"{len(living())} of {count} clients got all {len(acknowledged)} lines, and presence in {took:.2f} s"
     )

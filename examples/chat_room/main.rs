@@ -5,6 +5,7 @@
 //! mobula run --nodes 3 -- target/release/examples/chat_room    # then open http://localhost:8000
 //! ```
 
+use futures::StreamExt;
 use mobula::prelude::*;
 use mobula::serve::axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use mobula::serve::axum::extract::{Path, State};
@@ -28,8 +29,8 @@ enum Event {
     Line(Line),
     /// All nodes have this line of the page's own, so the death of this one cannot lose it.
     Sent(String),
-    Joined(String),
-    Left(String),
+    /// Names, and whether each has joined or left.
+    Presence(Vec<(String, bool)>),
     Trouble(String),
 }
 
@@ -70,18 +71,18 @@ async fn visit(room: Topic<Line>, name: String, socket: &mut WebSocket) -> Resul
     // A page on a slow connection must not hold up the room.
     let mut lines = room.stream().when_slow(Slow::Skip).await?;
     let presence = room.presence::<()>().await?;
-    let (_attendance, mut changes) = (presence.join(&name, ())?, presence.changes());
+    let _attendance = presence.join(&name, ())?;
+    // When a node dies, all its visitors leave at once.
+    let mut changes = presence.changes().ready_chunks(1_000);
     loop {
         let event = tokio::select! {
             Some(line) = lines.next() => match line {
                 Ok(line) => Event::Line(line),
                 Err(missed) => Event::Trouble(missed.to_string()),
             },
-            Some(change) = changes.next() => match change {
-                PresenceChange::Joined(who) => Event::Joined(who.key),
-                PresenceChange::Left(who) => Event::Left(who.key),
-                PresenceChange::Updated(_) => continue,
-            },
+            Some(changes) = changes.next() => {
+                Event::Presence(changes.into_iter().filter_map(movement).collect())
+            }
             received = socket.recv() => match received.transpose()? {
                 Some(Message::Text(text)) => {
                     room.publish(Line { name: name.clone(), text: text.to_string() }).await?;
@@ -93,6 +94,14 @@ async fn visit(room: Topic<Line>, name: String, socket: &mut WebSocket) -> Resul
             },
         };
         tell(socket, event).await?;
+    }
+}
+
+fn movement(change: PresenceChange<()>) -> Option<(String, bool)> {
+    match change {
+        PresenceChange::Joined(who) => Some((who.key, true)),
+        PresenceChange::Left(who) => Some((who.key, false)),
+        PresenceChange::Updated(_) => None,
     }
 }
 

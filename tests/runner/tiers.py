@@ -62,7 +62,7 @@ RIVALS = [f"rivals-{name}" for name in ("data", "durable", "harness", "serve", "
 
 QUICK_FEATURES = "cli cuda fuzz keyed mdns operate ractor relay tasks test-util".split()
 #: Beyond the wheel, there are the features that only Rust programs use.
-OTHER_FEATURES = "images otlp profiling s3 schedules wheel".split()
+OTHER_FEATURES = "images otlp profiling s3 schedules websockets wheel".split()
 
 
 def is_quick(target: Target) -> bool:

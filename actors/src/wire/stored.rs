@@ -73,7 +73,7 @@ fn write_erased(
     mut bytes: Vec<u8>,
 ) -> Result<Vec<u8>, String> {
     let (written, _) = in_storing_context(&carrier(engine), || named::write(value, &mut bytes));
-    written.map(|()| bytes).map_err(|why| why.to_string())
+    written.map(|()| bytes)
 }
 
 fn read_erased(engine: &Engine, place: Place<'_>, named: &[u8]) -> Result<(), String> {

@@ -105,17 +105,17 @@ refs(Echo, Calls, N) ->
     Median = lists:nth((length(Times) + 1) div 2, lists:sort(Times)),
     [{Median, "us", {refs, N}}, {Bytes, "B", {refs, N}}].
 
+%% A node that does not listen is hidden from pg, so it fetches the members once.
 fan_out(Echo, Subscribers, Published) ->
-    {ok, _} = pg:start(pg),
-    {ok, _} = rpc:call(node(Echo), pg, start, [pg]),
-    ok = rpc:call(node(Echo), ?MODULE, subscribe, [Echo, Subscribers]),
-    wait(fun() -> length(pg:get_members(news)) end, Subscribers),
-    publish(Echo, Subscribers, Published div 10),
-    {T, _} = time(fun() -> publish(Echo, Subscribers, Published) end),
+    Members = rpc:call(node(Echo), ?MODULE, subscribe, [Echo, Subscribers]),
+    publish(Echo, Members, Published div 10),
+    {T, _} = time(fun() -> publish(Echo, Members, Published) end),
     [{Subscribers * Published * 1.0e9 / T, "msg/s", none}].
 
 subscribe(Echo, N) ->
-    pg:join(news, [spawn(fun() -> subscriber(Echo, 1) end) || _ <- lists:seq(1, N)]).
+    {ok, _} = pg:start(pg),
+    ok = pg:join(news, [spawn(fun() -> subscriber(Echo, 1) end) || _ <- lists:seq(1, N)]),
+    pg:get_members(news).
 
 %% The last message of a round has the number of messages in it.
 subscriber(Echo, Count) ->
@@ -124,21 +124,15 @@ subscriber(Echo, Count) ->
         {_, _} -> subscriber(Echo, Count + 1)
     end.
 
-publish(Echo, Subscribers, Messages) ->
+publish(Echo, Members, Messages) ->
     Bytes = binary:copy(<<7>>, 64),
-    All = fun(Last) -> lists:foreach(fun(Pid) -> Pid ! {Last, Bytes} end, pg:get_members(news)) end,
+    All = fun(Last) -> lists:foreach(fun(Pid) -> Pid ! {Last, Bytes} end, Members) end,
     [All(none) || _ <- lists:seq(2, Messages)],
     All(Messages),
-    collect(Echo, Subscribers).
+    collect(Echo, length(Members)).
 
 collect(_, 0) -> ok;
 collect(Echo, Left) -> timer:sleep(1), collect(Echo, Left - ask(Echo, count)).
-
-wait(Count, N) ->
-    case Count() of
-        N -> ok;
-        _ -> timer:sleep(10), wait(Count, N)
-    end.
 
 %% More of its kind there.
 more(Echo, N) ->

@@ -147,7 +147,8 @@ impl Watch for Keeper {
     }
 
     fn subscriber(&self) -> Option<Box<dyn Any + Send>> {
-        Some(Box::new(SubscribedKey { host: self.subscribers()?, key: self.key.as_str().into() }))
+        let (host, key) = (self.subscribers()?, self.key.as_str().into());
+        Some(Box::new(SubscribedKey { host, key, shard: self.shard }))
     }
 }
 

@@ -37,14 +37,14 @@ impl<A: Kind> KeyHost for Shards<A> {
         actor_of_key(self.activations.label(), key)
     }
 
-    fn serves(&self, key: &str) -> bool {
-        self.replicas.get(shard_of(key)).serving().is_some()
+    fn serves(&self, shard: Shard) -> bool {
+        self.replicas.get(shard).serving().is_some()
     }
 
-    fn offer(&self, key: &str, message: &mut dyn Any) -> Offer {
+    fn offer(&self, shard: Shard, key: &str, message: &mut dyn Any) -> Offer {
         let message = message.downcast_mut::<Option<A::Msg>>().and_then(Option::take);
         let is_taken =
-            message.is_some_and(|it| self.activations.offer(key, it, || self.serves(key)));
+            message.is_some_and(|it| self.activations.offer(key, it, || self.serves(shard)));
         if is_taken { Offer::Taken } else { Offer::Refused }
     }
 

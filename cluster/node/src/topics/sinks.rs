@@ -46,11 +46,11 @@ pub trait KeyHost: Send + Sync + 'static {
     /// Returns the id that a key has on all nodes.
     fn id(&self, key: &str) -> ActorId;
 
-    /// Whether the key belongs to this node.
-    fn serves(&self, key: &str) -> bool;
+    /// Whether a shard belongs to this node.
+    fn serves(&self, shard: u8) -> bool;
 
     /// Queues a message, which wakes the actor. It is an `Option` of the actor's messages.
-    fn offer(&self, key: &str, message: &mut dyn Any) -> Offer;
+    fn offer(&self, shard: u8, key: &str, message: &mut dyn Any) -> Offer;
 
     /// Stores with the state of the key that it has a subscription. Returns whether that was known.
     fn remember(&self, key: &str, topic: &str) -> bool;
@@ -65,6 +65,8 @@ pub struct SubscribedKey {
     pub host: Arc<dyn KeyHost>,
     /// The key.
     pub key: Box<str>,
+    /// The shard of the key, which would take longer to compute than a delivery.
+    pub shard: u8,
 }
 
 /// Where the messages of an actor go.
@@ -127,11 +129,11 @@ impl<M: Send + 'static> Mailbox<M> for ActorRef<M> {
 
 impl<M: 'static> Mailbox<M> for SubscribedKey {
     fn put(&self, message: M) -> Offer {
-        self.host.offer(&self.key, &mut Some(message))
+        self.host.offer(self.shard, &self.key, &mut Some(message))
     }
 
     fn whereabouts(&self, _: ActorId, _: &Relay) -> Whereabouts {
-        if self.host.serves(&self.key) { Whereabouts::Here } else { Whereabouts::Moving }
+        if self.host.serves(self.shard) { Whereabouts::Here } else { Whereabouts::Moving }
     }
 }
 
