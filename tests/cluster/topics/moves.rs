@@ -82,6 +82,8 @@ async fn through_a_join_and_a_drain_all_subscribers_get_every_message_once_and_i
     let next = [first, second];
     for_all(&readers, async |reader| assert_eq!(reaches(reader, next).await.1, flawless(next)))
         .await;
+    let lost = client.extension_tables().await.into_iter().find(|it| it.title == "Dead letters");
+    assert!(!format!("{lost:?}").contains("the topic"), "{lost:?}");
     println!("{} subscribers of {bytes} bytes have got {next:?} messages", readers.len());
 }
 

@@ -123,6 +123,15 @@ impl Membership {
             })
     }
 
+    /// Whether this incarnation of a node has ended without leaving in order.
+    pub(crate) fn has_died(&self, node: NodeId) -> bool {
+        let has_left = |driven: &Driven| {
+            let member = driven.gossip.member(node.key);
+            member.is_some_and(|member| member.boot == node.boot && member.state == State::Left)
+        };
+        self.is_gone(node) && !has_left(&self.driven())
+    }
+
     /// Whether this node has learned within the given time that `node` is dead or has left.
     pub(crate) fn is_gone_since_less_than(&self, node: NodeId, time: Duration) -> bool {
         self.driven().gone.get(&node).is_some_and(|since| since.elapsed() < time)

@@ -126,8 +126,8 @@ impl Relay {
             for (node, member) in
                 outbox.members.extract_if(.., |it, _| !members.contains(it)).collect::<Vec<_>>()
             {
-                // A node that has left the group by itself has nobody who wants them.
-                if self.topics.is_gone(node) {
+                // A node that has left the group or the cluster by itself has nobody who wants them.
+                if self.topics.peers().is_some_and(|peers| peers.membership.has_died(node)) {
                     self.report_unsent(Why::Unreachable, outbox.after(member.confirmed).count());
                 }
             }
