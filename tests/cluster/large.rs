@@ -162,3 +162,16 @@ async fn groups_are_complete_when_nodes_were_given_different_sizes_of_the_full_m
     }
     eventually("all groups are complete", || groups.iter().all(|it| it.members().len() == 6)).await;
 }
+
+/// TP-1: the nodes first have to find each other as users of the topic.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_reaches_a_subscriber_to_which_there_is_no_connection() {
+    let nodes = large().await;
+    let (here, there) = strangers(&nodes).await;
+    let mut numbers = there.topic::<u32>("numbers").unwrap().stream().await.unwrap();
+    for number in 0..3 {
+        disconnected(here, there).await;
+        here.topic("numbers").unwrap().publish(number).await.unwrap();
+        assert_eq!(mobula::testing::in_time(numbers.next()).await, Some(Ok(number)));
+    }
+}
