@@ -3,7 +3,7 @@
 //! A step cannot take that result back, because it no longer has it. It remembers only where the latest results
 //! of windows have gone: through a filter, or to a key.
 //!
-//! - **PS-1** A dropped revision is reported, unless its earlier result is known to have been dropped too.
+//! - **PW-1** A dropped revision is reported, unless its earlier result is known to have been dropped too.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -127,7 +127,7 @@ fn results_in(batch: &mut Batch, to: Option<u64>) -> Vec<(Origin, Option<u64>)> 
 mod tests {
     use super::*;
 
-    /// PS-1.
+    /// PW-1.
     #[test]
     fn a_dropped_revision_is_reported_if_it_is_unknown_where_its_earlier_result_went() {
         let result = |start, revision, to| {
