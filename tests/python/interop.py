@@ -115,7 +115,8 @@ def values_and_errors_arrive(ledger):
 
 
 def methods_are_called_by_name(shelf):
-    check.assertEqual(get([shelf.add_item.remote("tea"), shelf.add_item.remote(count=2, item="jam")]), [None, None])
+    added = [shelf.add_item.remote("tea"), shelf.add_item.remote(count=2, item="jam")]
+    check.assertEqual(get(added), [None, None])
     check.assertEqual(get([shelf.take.remote() for _ in range(3)]), ["jam", "jam", "tea"])
     with check.assertRaises(mobula.Err) as caught:
         get(shelf.take.remote())

@@ -57,7 +57,8 @@ QUICK_TESTS_OF_THE_ROOT = ["cli", "cluster", "corpus", "fraud", "python", "tidy"
 ALSO_WITH_FEATURES = ["fraud", "python"]
 RIGS = ["faults", "gpu_check", "recover", "scale", "siege", "simulate", "upgrade_ledger", "upgrade_probe"]
 EXAMPLES = tuple(
-    "accounts agents carts chat_room counter digits fraud fraud_stream payments photos service shop tutorial".split()
+    "accounts agents carts chat_room counter digits fraud fraud_stream payments photos service shop "
+    "tutorial".split()
 )
 RIVALS = [f"rivals-{name}" for name in ("data", "durable", "harness", "serve", "streams", "tasks")]
 
