@@ -20,8 +20,8 @@ pub trait Balance<M>: Send + Sync + 'static {
 
 /// The members of a group that can get a message. There is at least one.
 pub struct Members<'a, M> {
-    pub(super) members: &'a [Member<M>],
-    pub(super) turn: usize,
+    members: &'a [Member<M>],
+    turn: usize,
 }
 
 impl<M: Send + 'static> Members<'_, M> {
@@ -57,7 +57,7 @@ impl<M: Send + 'static> Members<'_, M> {
         Some(cell.backlog() + usize::from(!cell.queue().is_asleep()))
     }
 
-    pub(super) fn at(&self, place: usize) -> &ActorRef<M> {
+    fn at(&self, place: usize) -> &ActorRef<M> {
         &self.members[place % self.members.len()].actor
     }
 }
@@ -127,20 +127,28 @@ pub(super) fn router<M: Send + 'static>(
     Box::new(Balanced { group: group.clone(), how, turns: AtomicUsize::new(0) })
 }
 
+/// Returns the member that gets a message, and counts the turn; `None` if there is no member.
+pub(super) fn chosen<M: Send + 'static>(
+    how: &impl Balance<M>,
+    message: &M,
+    members: &[Member<M>],
+    turns: &AtomicUsize,
+) -> Option<ActorRef<M>> {
+    if members.is_empty() {
+        return None;
+    }
+    let members = Members { members, turn: turns.fetch_add(1, Ordering::Relaxed) };
+    Some(members.at(how.choose(message, &members)).clone())
+}
+
 impl<M: Send + 'static, B: Balance<M>> Router<M> for Balanced<M, B> {
     fn id(&self) -> ActorId {
         self.group.0.id
     }
 
     fn choose(&self, message: &M) -> ActorRef<M> {
-        let members = self.group.0.members();
-        if members.is_empty() {
-            return ActorRef(Route::Local(self.nowhere()));
-        }
-        let turn = self.turns.fetch_add(1, Ordering::Relaxed);
-        let choice = Members { members: &members, turn };
-        let place = self.how.choose(message, &choice);
-        choice.at(place).clone()
+        chosen(&self.how, message, &self.group.0.members(), &self.turns)
+            .unwrap_or_else(|| ActorRef(Route::Local(self.nowhere())))
     }
 
     fn nowhere(&self) -> Arc<Cell<M>> {

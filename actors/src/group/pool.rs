@@ -5,9 +5,9 @@ use std::sync::Arc;
 use crate::cell::Cell;
 use crate::engine::Engine;
 use crate::group::Member;
-use crate::group::balance::{Balance, LeastLoaded, Members};
+use crate::group::balance::{LeastLoaded, chosen};
 use crate::id::ActorId;
-use crate::mailbox::sync::{AtomicUsize, Ordering};
+use crate::mailbox::sync::AtomicUsize;
 use crate::reference::{ActorRef, Route, Router};
 
 /// Unlike a group, it keeps a member whose run ends, since a supervisor brings that back.
@@ -40,12 +40,8 @@ impl<M: Send + 'static> Router<M> for Pool<M> {
     }
 
     fn choose(&self, message: &M) -> ActorRef<M> {
-        if self.members.is_empty() {
-            return ActorRef(Route::Local(self.nowhere()));
-        }
-        let turn = self.turns.fetch_add(1, Ordering::Relaxed);
-        let members = Members { members: &self.members, turn };
-        members.at(LeastLoaded.choose(message, &members)).clone()
+        chosen(&LeastLoaded, message, &self.members, &self.turns)
+            .unwrap_or_else(|| ActorRef(Route::Local(self.nowhere())))
     }
 
     fn nowhere(&self) -> Arc<Cell<M>> {
