@@ -12,8 +12,10 @@ use mobula_supervision::{Strategy, SuperviseError, Supervisor, SupervisorSpec};
 use crate::Node;
 
 /// The restarts for each replica that [`Node::supervised`] allows within [`SUPERVISED_PERIOD`].
+#[cfg_attr(not(feature = "net"), expect(unreachable_pub, reason = "`limits` needs the feature"))]
 pub const SUPERVISED_RESTARTS: u32 = 5;
 /// The period of [`SUPERVISED_RESTARTS`].
+#[cfg_attr(not(feature = "net"), expect(unreachable_pub, reason = "`limits` needs the feature"))]
 pub const SUPERVISED_PERIOD: Duration = Duration::from_secs(5);
 
 /// An actor that is about to start under a supervisor of its own, from [`Node::supervised`]. Awaiting this starts
@@ -125,11 +127,11 @@ impl<A: Actor<Args: Clone>> Supervised<'_, A> {
         (1..=self.replicas).map(id).collect()
     }
 
-    fn tree(&self) -> SupervisorSpec {
+    fn tree(&self, ids: &[String]) -> SupervisorSpec {
         let default = (SUPERVISED_RESTARTS.saturating_mul(self.replicas), SUPERVISED_PERIOD);
         let (max, period) = self.intensity.unwrap_or(default);
         let tree = Supervisor::spec(Strategy::OneForOne).intensity(max, period);
-        let tree = self.ids().into_iter().fold(tree, |tree, id| tree.child(id, self.spec.clone()));
+        let tree = ids.iter().fold(tree, |tree, id| tree.child(id, self.spec.clone()));
         match &self.cluster {
             Some(cluster) => tree.named(&cluster.name).on_cluster(),
             None => tree,
@@ -142,7 +144,8 @@ impl<'a, A: Actor<Args: Clone>> IntoFuture for Supervised<'a, A> {
     type IntoFuture = BoxFuture<'a, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(start(self.node, self.tree(), self.ids(), self.cluster))
+        let ids = self.ids();
+        Box::pin(start(self.node, self.tree(&ids), ids, self.cluster))
     }
 }
 

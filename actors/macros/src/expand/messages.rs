@@ -41,8 +41,6 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
                 f.write_str(match *self { #(#names)* })
             }
         }
-
-
     }
 }
 
