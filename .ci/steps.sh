@@ -7,6 +7,10 @@ if pkg-config --atleast-version=3 openssl 2>/dev/null; then
     export OPENSSL_NO_VENDOR=1
 fi
 
+if [[ ${CI-} == true ]]; then
+    export MOBULA_TEST_MODEL=all-MiniLM-L6-v2
+fi
+
 # Some of these packages start servers, so they are installed only with CI=true. Tests that lack one say SKIPPED.
 packages() {
     local packages=(chromium ffmpeg iproute2 nats-server openssh-server openssl pgbouncer postgresql prometheus python3-sklearn python3-torch python3-venv)
@@ -57,9 +61,6 @@ data_tools() {
     # Hundreds of processes import these two, and may be told not to write bytecode themselves.
     pip_install --compile numpy pyarrow
     pip_install 'confluent-kafka[avro]' flask flask-cors kubernetes-validate 'moto[s3]' onnxruntime playwright websockets
-    if [[ ${CI-} == true ]]; then
-        export MOBULA_TEST_MODEL=all-MiniLM-L6-v2
-    fi
 }
 
 example() {
@@ -252,8 +253,9 @@ language_model() {
         "$target/venv/bin/python" tests/python/run_module.py python/tests/installed/test_llama.py
 }
 
+# `tests/run` takes the same lock, since two pips must not change one environment.
 pip_install() {
-    "$target/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@"
+    flock "$target/venv" "$target/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@"
 }
 
 # The text value of a field of a JSON object on one line.

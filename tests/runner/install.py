@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shlex
 import shutil
@@ -42,4 +43,10 @@ def build_wheel(program: Path) -> Path:
 
 def pip(action: str, *arguments: str | Path, **variables: str) -> None:
     command = [PYTHON, "-m", "pip", action, "--quiet", "--disable-pip-version-check", *arguments]
-    subprocess.run(command, env={**os.environ, **variables}, check=True)
+    # `.ci/run` installs further packages at the same time, and takes the same lock.
+    lock = os.open(VENV, os.O_RDONLY)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        subprocess.run(command, env={**os.environ, **variables}, check=True)
+    finally:
+        os.close(lock)
