@@ -59,7 +59,7 @@ pub use crate::wire::encoding::pass_on_named;
 pub(crate) use crate::wire::encoding::{
     EncodeContext, Mode, NotPushed, encode_answer_as, encode_message, push_message, with_encoding,
 };
-pub use crate::wire::encoding::{encode, encode_cold, pass_on, when_sent};
+pub use crate::wire::encoding::{encode, encode_cold, pass_on, when_sent, when_withdrawn};
 pub use crate::wire::outgoing::Outgoing;
 pub(crate) use crate::wire::outgoing::Rollback;
 pub use crate::wire::payload::Payload;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use mobula::node::{NodeBuilder, Standing};
 use mobula::prelude::*;
-use mobula::store::{ObjectInfo, StoreUsage};
+use mobula::store::StoreUsage;
 use test_support::skip_because;
 
 use crate::process::Process;
@@ -48,10 +48,12 @@ async fn an_object_is_read_elsewhere_and_ends_when_nobody_anywhere_holds_it() {
         drop(put);
         eventually("its node has said that it holds them", || {
             let seen = nodes[0].store().objects();
-            let is_held = |object: &ObjectInfo| object.on_way == 0 && object.leases.len() == 1;
-            seen.len() == 4 && seen.iter().all(is_held)
+            seen.len() == 4 && seen.iter().all(|object| object.leases.len() == 1)
         })
         .await;
+        // The first message to a node is encoded a second time, with names, and must count once.
+        let on_way = Vec::from_iter(nodes[0].store().objects().iter().map(|object| object.on_way));
+        assert_eq!(on_way, [0; 4]);
         for _ in 0..2 {
             for (size, read) in sizes.into_iter().zip(read(&reader).await) {
                 assert_eq!(read, Ok((size as u64, sum(&pattern(size)))));

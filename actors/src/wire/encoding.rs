@@ -12,7 +12,7 @@ use serde::Serialize;
 use smallvec::SmallVec;
 
 use super::erased::{Encode, Error};
-use super::outgoing::{Rollbacks, WhenSent};
+use super::outgoing::{Rollback, Rollbacks, WhenSent, WhenWithdrawn};
 use super::positional::Hot;
 use super::{CARRIER, CallId, OUTSIDE, Outgoing, Payloads, Protocol, Schema, named, positional};
 use crate::carrier::{Address, Carrier};
@@ -126,9 +126,19 @@ pub fn pass_on_named<M: Protocol>(
 /// Does nothing outside an encoding.
 #[doc(hidden)]
 pub fn when_sent(action: impl Fn() + Send + Sync + 'static) {
+    register(Arc::new(WhenSent(action)));
+}
+
+/// Runs `action` if nobody will read what is being encoded, because the encoding fails or is replaced by one with
+/// names. Does nothing outside an encoding.
+#[doc(hidden)]
+pub fn when_withdrawn(action: impl Fn() + Send + Sync + 'static) {
+    register(Arc::new(WhenWithdrawn(action)));
+}
+
+fn register(registration: Arc<dyn Rollback>) {
     if ENCODING.is_set() {
-        ENCODING
-            .with(|state| state.borrow_mut().outgoing.rollbacks.push(Arc::new(WhenSent(action))));
+        ENCODING.with(|state| state.borrow_mut().outgoing.rollbacks.push(registration));
     }
 }
 
@@ -323,7 +333,11 @@ fn write(
 ) -> Result<(), Why> {
     head.clear();
     let written = CARRIER.set(carrier, || ENCODING.set(state, || value.write(carrier, mode, head)));
-    written.map_err(|text| state.borrow_mut().refusal.take().unwrap_or(Why::Incompatible(text)))
+    written.map_err(|text| {
+        let mut state = state.borrow_mut();
+        state.outgoing.rollbacks.is_withdrawn = true;
+        state.refusal.take().unwrap_or(Why::Incompatible(text))
+    })
 }
 
 pub(super) struct Append<'a>(pub(super) &'a mut Vec<u8>);

@@ -15,6 +15,8 @@ pub(crate) trait Rollback: Send + Sync {
     fn roll_back(&self);
     /// Called instead if the message was sent.
     fn commit(&self) {}
+    /// Called before `roll_back` if it is certain that nobody has kept the bytes of the message.
+    fn withdraw(&self) {}
 }
 
 /// An action that runs only if the message is sent.
@@ -24,6 +26,17 @@ impl<F: Fn() + Send + Sync> Rollback for WhenSent<F> {
     fn roll_back(&self) {}
 
     fn commit(&self) {
+        self.0();
+    }
+}
+
+/// An action that runs only if the message is withdrawn.
+pub(super) struct WhenWithdrawn<F>(pub(super) F);
+
+impl<F: Fn() + Send + Sync> Rollback for WhenWithdrawn<F> {
+    fn roll_back(&self) {}
+
+    fn withdraw(&self) {
         self.0();
     }
 }
@@ -56,19 +69,26 @@ pub struct Outgoing {
 
 /// The registrations of an encoded message, which are undone when this is dropped (W-1).
 #[derive(Default)]
-pub(crate) struct Rollbacks(SmallVec<[Arc<dyn Rollback>; 1]>);
+pub(crate) struct Rollbacks {
+    registrations: SmallVec<[Arc<dyn Rollback>; 1]>,
+    /// The bytes are of no use to anybody, unless the message is sent after all.
+    pub(super) is_withdrawn: bool,
+}
 
 impl Rollbacks {
     pub(crate) fn push(&mut self, rollbacks: Arc<dyn Rollback>) {
-        self.0.push(rollbacks);
+        self.registrations.push(rollbacks);
     }
 }
 
 impl Drop for Rollbacks {
     #[inline]
     fn drop(&mut self) {
-        for rollbacks in &self.0 {
-            rollbacks.roll_back();
+        for registration in &self.registrations {
+            if self.is_withdrawn {
+                registration.withdraw();
+            }
+            registration.roll_back();
         }
     }
 }
@@ -91,6 +111,7 @@ impl Outgoing {
     #[doc(hidden)]
     pub fn ask_for_names(&mut self) -> Why {
         self.needs_names = true;
+        self.rollbacks.is_withdrawn = true;
         Why::Incompatible("its receiver may have another version of its type".into())
     }
 
@@ -102,7 +123,7 @@ impl Outgoing {
     /// Marks the message as sent, which keeps its calls registered.
     #[inline]
     pub fn sent(&mut self) {
-        while let Some(registration) = self.rollbacks.0.pop() {
+        while let Some(registration) = self.rollbacks.registrations.pop() {
             registration.commit();
         }
     }

@@ -344,6 +344,14 @@ impl Store {
                 store.sent(id);
             }
         });
+        let store = self.clone();
+        wire::when_withdrawn(move || {
+            // After a lease the count has been reset, and is that of other messages.
+            if encoded_at.elapsed() < LEASE {
+                let ended = store.state().catalog.arrived(id, 1);
+                store.ended(ended);
+            }
+        });
     }
 
     /// Keeps an object until the receiver of a reference confirms it, or for one lease.
