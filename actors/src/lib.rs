@@ -89,7 +89,7 @@ pub use group::{GroupCarrier as Herald, GroupReplica as Replica};
 pub use mailbox::wakes::together;
 pub use messages::call::Call;
 pub use messages::deadline::{DEADLINE_DEFAULT, DEADLINE_MAX};
-pub use messages::method_call::MethodCall;
+pub use messages::method_call::{MethodCall, MethodCast};
 pub use messages::reply::Reply;
 pub use messages::send::SendMessage;
 pub use messages::stream::{ReplyStream, SendItem, StreamError, StreamSender, Unsent};

@@ -34,7 +34,7 @@ impl Actor {
 
     /// The methods that others can call.
     fn public_methods(&self) -> impl Iterator<Item = &Method> {
-        self.methods.iter().filter(|method| method.has_caller())
+        self.methods.iter().filter(|method| method.is_public())
     }
 }
 
@@ -57,6 +57,7 @@ impl Method {
         let (variant, reply) = (&self.variant, local("reply"));
         let names = Vec::from_iter(self.function.arguments().map(|argument| &argument.name));
         match self.answer {
+            Answer::None if self.is_one_way => quote!(#message::#variant { #(#names),* }),
             Answer::None if names.is_empty() => quote!(#message::#variant),
             Answer::None => quote!(#message::#variant(#(#names),*)),
             _ => quote!(#message::#variant { #(#names,)* reply: #reply }),

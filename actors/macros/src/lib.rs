@@ -25,7 +25,7 @@ use syn::ItemImpl;
 /// | option | effect |
 /// |---|---|
 /// | `kind = "shop.counter"` | lets the actor and its messages leave their node; without it, nothing needs serde |
-/// | `protocol = "shop.counter/2"` | names its messages (default: the kind and `/1`) |
+/// | `protocol = "shop.counter/2"` | names its messages (default: the kind and `/1`); without a kind, only those can leave the node |
 /// | `state = field` | saves this field in checkpoints (default: the whole actor, if it has serde's two traits) |
 /// | `no_checkpoints` | saves nothing |
 ///
@@ -41,6 +41,7 @@ use syn::ItemImpl;
 /// |---|---|
 /// | `#[stored]` | answers once a checkpoint with the change is stored |
 /// | `#[when(condition)]` | puts the message off until the condition on `self` holds |
+/// | `#[one_way]` | makes a message without an answer, which can only be cast or sent, and is smaller |
 /// | `#[internal]` | makes a message that only this node can send, such as that of a timer or a pipe |
 /// | `#[subscriber]` | makes a message that a topic delivers, and that moves with the mailbox |
 /// | `#[on_start]`, `#[on_stop]` | calls the method when each run begins, and when it ends in an orderly way |

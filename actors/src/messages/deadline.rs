@@ -41,21 +41,23 @@ impl Deadline {
     /// Begins the wait and returns its end. [`Deadline::has_passed`] must follow in the same poll.
     #[inline]
     pub(crate) fn begin(&mut self) -> Moment {
-        let end = Moment::now() + self.timeout + LAG_MAX;
-        // Shorter waits end by their timer.
-        if self.timeout >= ALARM_MIN {
-            (self.at, self.is_fresh) = (Some(end), true);
-        }
-        end
+        self.begin_with_stop_after(self.timeout)
     }
 
     /// Like [`begin`](Self::begin), but a long wait first passes at its middle, and has to be
     /// [resumed](Self::resume) there.
     #[inline]
     pub(crate) fn begin_in_halves(&mut self) -> Moment {
+        self.is_halved = self.timeout >= ALARM_MIN;
+        self.begin_with_stop_after(self.timeout / 2)
+    }
+
+    #[inline(always)]
+    fn begin_with_stop_after(&mut self, first_stop: Duration) -> Moment {
         let start = Moment::now() + LAG_MAX;
+        // Shorter waits end by their timer.
         if self.timeout >= ALARM_MIN {
-            (self.at, self.is_fresh, self.is_halved) = (Some(start + self.timeout / 2), true, true);
+            (self.at, self.is_fresh) = (Some(start + first_stop), true);
         }
         start + self.timeout
     }

@@ -1,4 +1,4 @@
-//! A call of a method that can still become a cast.
+//! A message to a method, before its sender has chosen how to send it.
 
 use std::fmt;
 use std::future::IntoFuture;
@@ -25,6 +25,14 @@ pub struct MethodCall<'a, M, T> {
     target: &'a ActorRef<M>,
     message: M,
     set_reply: fn(&mut M, Reply<T>),
+}
+
+/// Like a [`MethodCall`], for a method with `#[one_way]`. It has no answer to wait for, so write
+/// `counter.add(2).cast()` or `counter.add(2).send().await`.
+#[must_use = "nothing is sent without `.cast()` or `.send()`"]
+pub struct MethodCast<'a, M> {
+    target: &'a ActorRef<M>,
+    message: M,
 }
 
 impl<'a, M: Send + 'static, T: Send + 'static> MethodCall<'a, M, T> {
@@ -57,6 +65,29 @@ impl<'a, M: Send + 'static, T: Send + 'static> MethodCall<'a, M, T> {
     }
 }
 
+impl<'a, M: Send + 'static> MethodCast<'a, M> {
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn new(target: &'a ActorRef<M>, message: M) -> Self {
+        Self { target, message }
+    }
+
+    /// Sends the message without waiting.
+    ///
+    /// # Errors
+    /// Returns the message and the reason; it was not handled.
+    #[inline(always)]
+    pub fn cast(self) -> Result<(), Rejected<M>> {
+        self.target.cast(self.message)
+    }
+
+    /// Like [`cast`](Self::cast), but waits while the mailbox is full.
+    #[inline(always)]
+    pub fn send(self) -> SendMessage<M> {
+        self.target.send(self.message)
+    }
+}
+
 impl<M: Send + 'static, T: Send + 'static> IntoFuture for MethodCall<'_, M, T> {
     type Output = Result<T, CallError>;
     type IntoFuture = Call<M, T>;
@@ -74,5 +105,11 @@ impl<M: Send + 'static, T: Send + 'static> IntoFuture for MethodCall<'_, M, T> {
 impl<M: Send + 'static, T> fmt::Debug for MethodCall<'_, M, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("MethodCall").field("target", self.target).finish_non_exhaustive()
+    }
+}
+
+impl<M: Send + 'static> fmt::Debug for MethodCast<'_, M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MethodCast").field("target", self.target).finish_non_exhaustive()
     }
 }

@@ -95,7 +95,13 @@ impl<T: Send + 'static> Reply<T> {
     }
 
     /// Answers the call. If the caller has given up, the value is dropped.
-    pub fn send(mut self, value: T) {
+    #[inline(always)]
+    pub fn send(self, value: T) {
+        // Every method that is cast comes here, and an unwanted reply owns nothing.
+        if self.is_unwanted() { std::mem::forget(self) } else { self.answer(value) }
+    }
+
+    fn answer(mut self, value: T) {
         match std::mem::replace(&mut self.0, Side::Spent) {
             Side::Local(slot) => drop(slot.complete(Ok(value))),
             Side::Remote(remote) => remote.answer(&value),

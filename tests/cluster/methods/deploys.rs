@@ -144,3 +144,39 @@ async fn an_actor_on_the_cluster_counts_every_call_through_a_deploy_and_a_rollba
     }
     assert_eq!(old_till(&nodes[0]).await.sum().timeout(PATIENCE).await, Ok(18));
 }
+
+/// It cannot move, since serde cannot write its argument.
+mod one_way {
+    use super::*;
+
+    pub struct Till(pub futures::channel::mpsc::UnboundedSender<i64>);
+
+    #[mobula::actor(protocol = "test.macro_till/1")]
+    impl Till {
+        #[one_way]
+        pub fn book(&mut self, plus: i64, minus: i64) -> Result<(), Fault> {
+            Ok(self.0.unbounded_send(plus - minus)?)
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_one_way_method_takes_casts_from_another_node_and_refuses_calls() {
+    use futures::StreamExt;
+    use one_way::TillMethods as _;
+
+    let cluster = Cluster::new();
+    let nodes = cluster.start(3, |_, node| node).await;
+    let (sender, mut booked) = futures::channel::mpsc::unbounded();
+    let till = nodes[0].spawn(one_way::Till(sender).into()).await.unwrap();
+    nodes[0].register("till", &till).await.unwrap();
+
+    let far: one_way::TillRef = nodes[1].lookup("till").await.unwrap();
+    far.book(5, 3).cast().unwrap();
+    far.book(7, 3).send().await.unwrap();
+    assert_eq!((booked.next().await, booked.next().await), (Some(2), Some(4)));
+
+    let of_old_node: old::TillRef = nodes[2].lookup("till").await.unwrap();
+    let refused = of_old_node.book(9, 3).await.unwrap_err();
+    assert!(matches!(refused, CallError::Rejected(_)), "{refused}");
+}

@@ -37,12 +37,16 @@ pub(super) fn handle(actor: &Actor) -> TokenStream {
         },
     };
     quote! {
-        async fn handle(
+        // Only this form lets the future be inlined, so that the message is not copied into it.
+        #[allow(clippy::manual_async_fn)]
+        #[inline(always)]
+        fn handle(
             &mut self,
             #message: Self::Msg,
             #ctx: &mut ::mobula::actors::Context<Self>,
-        ) -> ::core::result::Result<(), ::mobula::actors::Fault> {
-            #body
+        ) -> impl ::core::future::Future<Output = ::core::result::Result<(), ::mobula::actors::Fault>> + ::core::marker::Send {
+            #[inline(always)]
+            async move { #body }
         }
     }
 }

@@ -7,7 +7,7 @@ use syn::spanned::Spanned;
 use crate::parse::{Actor, Method};
 
 pub(super) fn expand(actor: &Actor) -> TokenStream {
-    let (message, is_sent) = (actor.message(), actor.options.kind.is_some());
+    let (message, is_sent) = (actor.message(), actor.options.protocol.is_some());
     let doc = format!("The messages of `{}`, one for each of its methods.", actor.name);
     let variants = actor.methods.iter().map(|method| variant(method, is_sent));
     let names = actor.methods.iter().map(|method| {
@@ -47,7 +47,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
 fn variant(method: &Method, is_sent: bool) -> TokenStream {
     let Method { function, variant, docs, serde, .. } = method;
     let cfgs = &function.cfgs;
-    let Some(reply) = method.reply_type() else {
+    if !method.is_public() {
         // As a tuple, the variant is the function that timers, pipes, monitors and topics take.
         let types = Vec::from_iter(function.arguments().map(|argument| {
             let (serde, ty) = (&argument.serde, &argument.owned);
@@ -56,11 +56,11 @@ fn variant(method: &Method, is_sent: bool) -> TokenStream {
         let fields = (!types.is_empty()).then(|| quote!((#(#types),*)));
         let skip = (is_sent && method.is_internal).then(|| quote!(#[serde(skip)]));
         return quote!(#(#cfgs)* #(#docs)* #(#serde)* #skip #variant #fields);
-    };
+    }
     let fields = function.arguments().map(|argument| {
         let (serde, name, ty) = (&argument.serde, &argument.name, &argument.owned);
         quote!(#(#serde)* #name: #ty)
     });
-    let reply = quote_spanned!(reply.span()=> reply: #reply);
+    let reply = method.reply_type().map(|ty| quote_spanned!(ty.span()=> reply: #ty));
     quote!(#(#cfgs)* #(#docs)* #(#serde)* #variant { #(#fields,)* #reply })
 }

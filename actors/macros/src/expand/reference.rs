@@ -50,7 +50,7 @@ fn signature(actor: &Actor, method: &Method) -> TokenStream {
         Answer::Value(ty) | Answer::Future(ty) | Answer::Reply(ty) => {
             quote!(::mobula::actors::MethodCall<'_, #message, #ty>)
         }
-        Answer::None => quote!(()),
+        Answer::None => quote!(::mobula::actors::MethodCast<'_, #message>),
     };
     quote!(#(#cfgs)* fn #name(&self, #(#parameters),*) -> #output)
 }
@@ -63,6 +63,9 @@ fn body(actor: &Actor, method: &Method) -> TokenStream {
         quote!(let #name = ::std::borrow::ToOwned::to_owned(#name);)
     });
     let request = method.with_fields(&message);
+    if method.is_one_way {
+        return quote!(#(#copies)* ::mobula::actors::MethodCast::new(self, #request));
+    }
     if matches!(method.answer, Answer::Stream(_) | Answer::Sender(_)) {
         return quote!(#(#copies)* self.stream(|#reply| #request));
     }

@@ -7,7 +7,8 @@ use super::local;
 use crate::parse::{Actor, Method};
 
 pub(super) fn expand(actor: &Actor) -> TokenStream {
-    let methods = actor.public_methods().filter(|_| actor.options.kind.is_some());
+    let methods =
+        actor.methods.iter().filter(|it| it.has_caller() && actor.options.protocol.is_some());
     methods.map(|method| route(actor, method)).collect()
 }
 

@@ -8,6 +8,7 @@ pub(super) struct Marks {
     pub(super) on_stop: Option<Attribute>,
     pub(super) internal: Option<Attribute>,
     pub(super) subscriber: Option<Attribute>,
+    pub(super) one_way: Option<Attribute>,
     pub(super) stored: Option<Attribute>,
     pub(super) when: Option<Expr>,
     pub(super) serde: Vec<Attribute>,
@@ -23,8 +24,8 @@ pub(super) struct ParameterMarks {
 impl Marks {
     pub(super) fn take_from(function: &mut ImplItemFn, errors: &mut Vec<Error>) -> Self {
         let attributes = &mut function.attrs;
-        let [on_start, on_stop, internal, subscriber, stored] =
-            ["on_start", "on_stop", "internal", "subscriber", "stored"]
+        let [on_start, on_stop, internal, subscriber, one_way, stored] =
+            ["on_start", "on_stop", "internal", "subscriber", "one_way", "stored"]
                 .map(|name| take_flag(attributes, name, errors));
         let when = take_one(attributes, "when", errors).map(|when| when.parse_args());
         let when = when.and_then(|parsed| parsed.map_err(|error| errors.push(error)).ok());
@@ -39,6 +40,7 @@ impl Marks {
             on_stop,
             internal,
             subscriber,
+            one_way,
             stored,
             when,
             serde: take(attributes, "serde"),
@@ -59,6 +61,7 @@ impl Marks {
         self.internal
             .iter()
             .chain(&self.subscriber)
+            .chain(&self.one_way)
             .chain(&self.stored)
             .chain(self.of_the_wire())
             .try_for_each(|mark| Err(Error::new_spanned(mark, why)))

@@ -52,6 +52,8 @@ pub(crate) struct Method {
     pub(crate) answer: Answer,
     /// It is never serialised.
     pub(crate) is_internal: bool,
+    /// References have a method for it, although it has no answer.
+    pub(crate) is_one_way: bool,
     /// Where `#[stored]` stands.
     pub(crate) stored: Option<Span>,
     pub(crate) when: Option<Expr>,
@@ -61,7 +63,7 @@ pub(crate) struct Method {
 
 /// How a method answers, and with which type.
 pub(crate) enum Answer {
-    /// The method is `#[internal]` or a `#[subscriber]`, and has no caller.
+    /// The method is `#[internal]`, a `#[subscriber]` or `#[one_way]`, so nobody waits for it.
     None,
     Value(Type),
     Future(Type),
@@ -129,7 +131,7 @@ impl Method {
         options: &Options,
     ) -> Result<Self> {
         let mut function = Function::parse(item, &marks, actor)?;
-        let answer = if marks.has_no_caller() {
+        let answer = if marks.has_no_caller() || marks.one_way.is_some() {
             Answer::None
         } else {
             function.take_reply().map_or_else(|| returned(&function.output), Ok)?
@@ -140,8 +142,9 @@ impl Method {
         let (variant, docs) = (variant_of(&function.name)?, named(&item.attrs, "doc"));
         let (stored, when, serde) =
             (marks.stored.as_ref().map(Spanned::span), marks.when.clone(), marks.serde.clone());
-        let is_internal = marks.internal.is_some();
-        let method = Self { function, variant, answer, is_internal, stored, when, docs, serde };
+        let (is_internal, is_one_way) = (marks.internal.is_some(), marks.one_way.is_some());
+        let method =
+            Self { function, variant, answer, is_internal, is_one_way, stored, when, docs, serde };
         method.check_signature()?;
         method.check_marks(&marks, options)?;
         Ok(method)
@@ -149,6 +152,11 @@ impl Method {
 
     pub(crate) fn has_caller(&self) -> bool {
         !matches!(self.answer, Answer::None)
+    }
+
+    /// Whether references have a method for it.
+    pub(crate) fn is_public(&self) -> bool {
+        self.has_caller() || self.is_one_way
     }
 
     fn check_signature(&self) -> Result<()> {
@@ -159,7 +167,7 @@ impl Method {
                 "the actor outlives this call, so take `&self` or `&mut self`",
             ));
         }
-        if !self.has_caller() {
+        if !self.is_public() {
             return Ok(());
         }
         if TAKEN.iter().any(|taken| name == taken) {
@@ -185,6 +193,9 @@ impl Method {
                 "the messages of a subscriber move with their actor, so they cannot be internal",
             );
         }
+        if let Some(one_way) = marks.one_way.as_ref().filter(|_| marks.has_no_caller()) {
+            return refuse(one_way, "this message has no answer anyway");
+        }
         if let Some(stored) = &marks.stored {
             if matches!(options.state, State::Nothing) {
                 return refuse(stored, "nothing can be stored with the option `no_checkpoints`");
@@ -200,7 +211,7 @@ impl Method {
             Some(mark) if self.is_internal => {
                 return refuse(mark, "an internal message is never serialised");
             }
-            Some(mark) if options.kind.is_none() => {
+            Some(mark) if options.protocol.is_none() => {
                 return refuse(
                     mark,
                     "without a `kind = \"..\"` on the actor, its messages are never serialised",
@@ -215,7 +226,7 @@ impl Method {
             {
                 refuse(
                     body,
-                    "only the one and only argument of a `pub` method can be the whole body of a request",
+                    "only the one and only argument of a `pub` method with an answer can be the whole body of a request",
                 )
             }
             _ => Ok(()),

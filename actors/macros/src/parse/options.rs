@@ -8,7 +8,7 @@ use syn::{Error, LitStr, Member, Result};
 #[derive(Default)]
 pub(crate) struct Options {
     pub(crate) kind: Option<LitStr>,
-    /// Present exactly if `kind` is.
+    /// Present if the messages can leave their node, as those of every actor with a kind can.
     pub(crate) protocol: Option<LitStr>,
     pub(crate) state: State,
 }
@@ -27,17 +27,9 @@ impl Options {
     pub(super) fn parse(tokens: TokenStream, errors: &mut Vec<Error>) -> Self {
         let mut options = Self::default();
         errors.extend(syn::meta::parser(|option| options.set(&option)).parse2(tokens).err());
-        options.protocol = match (&options.kind, options.protocol.take()) {
-            (Some(kind), None) => Some(LitStr::new(&format!("{}/1", kind.value()), kind.span())),
-            (None, Some(protocol)) => {
-                errors.push(Error::new_spanned(
-                    protocol,
-                    "a protocol needs a `kind = \"..\"` beside it",
-                ));
-                None
-            }
-            (_, protocol) => protocol,
-        };
+        if let (Some(kind), None) = (&options.kind, &options.protocol) {
+            options.protocol = Some(LitStr::new(&format!("{}/1", kind.value()), kind.span()));
+        }
         options
     }
 

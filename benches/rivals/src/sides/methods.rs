@@ -1,4 +1,5 @@
-//! Ours again, written with `#[mobula::actor]`, to show what the attribute costs beside the trait.
+//! Ours again, written with `#[mobula::actor]`, to show what the attribute costs beside the trait. The
+//! messages that have no reply there are `#[one_way]` here.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -20,6 +21,7 @@ struct Counter(u64);
 
 #[mobula::actor]
 impl Counter {
+    #[one_way]
     pub(crate) fn add(&mut self, n: u64) {
         self.0 += n;
     }
@@ -56,6 +58,7 @@ struct Hop {
 
 #[mobula::actor]
 impl Hop {
+    #[one_way]
     pub(crate) async fn hop(&self, hops: u64) -> Result<(), Failed> {
         match hops {
             0 => self.done.notify_one(),

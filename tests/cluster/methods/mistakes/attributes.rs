@@ -15,11 +15,6 @@ struct Misspelt;
 #[mobula::actor(name = "shop.misspelt")] // error: the options are `kind
 impl Misspelt {}
 
-struct Nameless;
-
-#[mobula::actor(protocol = "shop.nameless/1")] // error: a protocol needs a `kind
-impl Nameless {}
-
 struct Shop(String);
 
 #[mobula::actor(no_checkpoints)]
@@ -41,6 +36,10 @@ impl Shop {
 
     #[stored] // error: make the method `pub`
     fn private(&mut self) {}
+
+    #[one_way] // error: has no answer anyway
+    #[internal]
+    fn tick(&mut self) {}
 
     #[when] // error: expected attribute arguments
     pub fn sell(&mut self) {}
