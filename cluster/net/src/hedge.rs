@@ -6,6 +6,7 @@
 
 use std::{
     io,
+    net::SocketAddr,
     pin::{Pin, pin},
     task::{Context, Poll},
 };
@@ -17,16 +18,16 @@ use libp2p::{
     tcp,
 };
 
-use super::limits::SECOND_REQUEST_AFTER;
+use super::{gateway, limits::SECOND_REQUEST_AFTER};
 
 type Tcp = tcp::tokio::Transport;
 
-/// TCP without Nagle's algorithm, with hedged dials.
-pub(super) struct HedgedTcp(Tcp);
+/// TCP without Nagle's algorithm, with hedged dials, or with dials through a gateway.
+pub(super) struct HedgedTcp(Tcp, Option<SocketAddr>);
 
 impl HedgedTcp {
-    pub(super) fn new() -> Self {
-        Self(plain_tcp())
+    pub(super) fn new(gateway: Option<SocketAddr>) -> Self {
+        Self(plain_tcp(), gateway)
     }
 }
 
@@ -41,6 +42,9 @@ impl Transport for HedgedTcp {
         address: Multiaddr,
         opts: DialOpts,
     ) -> Result<Self::Dial, TransportError<io::Error>> {
+        if let Some((gateway, target)) = self.1.zip(gateway::target_of(&address)) {
+            return Ok(gateway::dial(gateway, target).boxed());
+        }
         let first = self.0.dial(address.clone(), opts)?;
         // With a separate transport, the second socket is created only when it is needed.
         let second = move || plain_tcp().dial(address, opts).ok();

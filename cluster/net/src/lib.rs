@@ -43,6 +43,7 @@ mod frame;
 #[cfg(feature = "fuzz")]
 #[doc(hidden)]
 pub mod fuzz;
+mod gateway;
 mod handler;
 mod hedge;
 mod hello;
@@ -134,6 +135,8 @@ pub struct NetConfig {
     pub relayed: bool,
     /// Announces the node and finds others on the local network.
     pub mdns: bool,
+    /// Dials every member through this port, which a node forwards.
+    pub gateway: Option<std::net::SocketAddr>,
     /// Limits and timeouts.
     pub limits: Limits,
     /// The protocol features of the layers above, in the lower 32 bits. [`Link::terms`] reports which of
@@ -161,6 +164,7 @@ impl NetConfig {
             relay: false,
             relayed: false,
             mdns: false,
+            gateway: None,
             limits: Limits::default(),
             features: 0,
             observer: false,

@@ -224,9 +224,12 @@ fn uses_relays(config: &NetConfig) -> bool {
 
 /// TCP without Nagle, sealed, yamux. All errors are I/O errors, timeouts of kind `TimedOut`.
 fn transport(muxer: Yamux, config: &NetConfig) -> Secured {
-    let tcp = TransportTimeout::with_outgoing_timeout(HedgedTcp::new(), config.limits.dial_timeout)
-        .map_err(|error| SocketError(timed_out(error)))
-        .map(|socket, _| Paced::new(socket));
+    let tcp = TransportTimeout::with_outgoing_timeout(
+        HedgedTcp::new(config.gateway),
+        config.limits.dial_timeout,
+    )
+    .map_err(|error| SocketError(timed_out(error)))
+    .map(|socket, _| Paced::new(socket));
     secure(tcp, muxer, config)
 }
 

@@ -44,6 +44,7 @@ pub struct NodeBuilder {
     relay: bool,
     relayed: bool,
     mdns: bool,
+    gateway: Option<std::net::SocketAddr>,
     seeds: Vec<String>,
     identity: Option<Identity>,
     identity_file: Option<PathBuf>,
@@ -289,6 +290,14 @@ impl NodeBuilder {
         Ok(node)
     }
 
+    /// Announces that the cluster can get nodes with this capacity and these labels.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    pub fn may_grow_by(self, capacity: &Capacity, labels: &[String]) -> Self {
+        self.label(crate::placing::growth::label(capacity, labels))
+    }
+
     pub(crate) fn take_seeds(&mut self) -> Result<Seeds, NodeError> {
         Ok(Seeds::parse(&std::mem::take(&mut self.seeds))?)
     }
@@ -297,6 +306,7 @@ impl NodeBuilder {
     pub(crate) fn take_config(&mut self, boot: u64) -> Result<NetConfig, NodeError> {
         let mut config = NetConfig::new(self.take_identity()?, boot, self.take_members()?);
         config.limits = self.limits.clone();
+        config.gateway = self.gateway;
         Ok(config)
     }
 

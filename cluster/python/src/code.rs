@@ -1,16 +1,17 @@
 //! Python code of a driver that runs as process actors: stages of pipelines, and replicas of services.
 
 use std::any::Any;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mobula_actors::{Fault, Protocol};
+use mobula_node::extension::engine;
 use mobula_node::{Node, NodeBuilder};
 use mobula_platform::files::{PrivateFolder, private_folder};
 use mobula_resources::process::roster::Work;
 use mobula_resources::process::{Prepared, Program};
-use mobula_resources::store::ObjectRef;
+use mobula_resources::store::{ObjectId, ObjectRef};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +40,10 @@ pub struct CodeFiles {
     _installed: Installed,
     _folder: PrivateFolder,
 }
+
+/// The objects that [`PythonCode::copy_to`] has made on one node.
+#[derive(Default)]
+struct Copies(Mutex<HashSet<ObjectId>>);
 
 /// A request of a Python driver to a feature of its node.
 #[derive(Debug)]
@@ -119,11 +124,22 @@ impl PythonCode {
     /// # Errors
     /// Fails if the objects cannot be read, or the store is full.
     pub async fn copy_to(mut self, node: &Node) -> Result<Self, Fault> {
+        let copies = engine(node).attached::<Copies>();
         let Environment { package_files, folder_files, .. } = &mut self.environment;
         for object in [&mut self.pickle].into_iter().chain(package_files).chain(folder_files) {
             *object = node.put(fetch(object).await?.to_vec()).await?;
+            copies.0.lock().insert(object.id());
         }
+        let mut copies = copies.0.lock();
+        let stored: HashSet<_> = node.store().objects().iter().map(|object| object.id).collect();
+        copies.retain(|id| stored.contains(id));
         Ok(self)
+    }
+
+    /// Whether [`copy_to`](Self::copy_to) has made this object, so that other nodes have the same.
+    #[must_use]
+    pub fn is_copy(node: &Node, object: ObjectId) -> bool {
+        engine(node).attached::<Copies>().0.lock().contains(&object)
     }
 }
 

@@ -24,7 +24,7 @@ async fn a_peer_without_a_certificate_gets_no_reservation() {
     let id = stranger.identity.keypair().public().to_peer_id();
     let (circuits, client) = libp2p_relay::client::new(id);
     let muxer = Yamux { slow_heartbeats: Arc::default(), circuits_max: 0 };
-    let transport = secure(circuits.or_transport(HedgedTcp::new()), muxer, &stranger);
+    let transport = secure(circuits.or_transport(HedgedTcp::new(None)), muxer, &stranger);
     let mut swarm = Swarm::new(transport, client, id, swarm::Config::with_tokio_executor());
     swarm.listen_on(format!("{}/p2p-circuit", relay.address()).parse().unwrap()).unwrap();
     let mut was_connected = false;

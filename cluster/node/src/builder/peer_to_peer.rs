@@ -44,4 +44,13 @@ impl NodeBuilder {
         self.mdns = true;
         self
     }
+
+    /// Joins through the gateway of a pod, and reaches all other members through it too.
+    ///
+    /// Internals: no promise of stability.
+    #[doc(hidden)]
+    pub fn join_via(mut self, gateway: std::net::SocketAddr) -> Self {
+        self.gateway = Some(gateway);
+        self.join([gateway.to_string()])
+    }
 }

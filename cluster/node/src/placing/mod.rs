@@ -22,6 +22,7 @@
 pub(crate) mod actor_group;
 pub(crate) mod claims;
 pub(crate) mod gang;
+pub(crate) mod growth;
 pub(crate) mod mailbox;
 pub(crate) mod ownership;
 pub(crate) mod pending_start;

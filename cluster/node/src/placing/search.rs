@@ -10,6 +10,7 @@ use mobula_actors::{CallError, DEADLINE_MAX, SpawnError, Why};
 use crate::access::code::{is_code_kind, receiver_denied};
 use crate::hosting::protocol::{HostingMsg, Unreserved};
 use crate::placing::claims::Wanted;
+use crate::placing::growth::{self, GROWTH_TIMEOUT};
 use crate::placing::pending_start::PendingStart;
 use crate::placing::queue::Queue;
 use crate::placing::{Choice, Placer, RESERVE_TIMEOUT};
@@ -23,6 +24,8 @@ use mobula_net::Denied;
 enum Next {
     Ask(NodeId, u128),
     Wait(Time, String),
+    /// Only a node that an autoscaler has yet to add can hold it.
+    WaitForGrowth(Time, String),
 }
 
 impl Placer {
@@ -36,10 +39,20 @@ impl Placer {
         let mut queue = Queue::new(self);
         let mut attempt = Attempt::new(self.peers.membership.now(), wanted, self.patience(request));
         let (mut has_waited, mut claim) = (false, None);
+        let mut may_wait_longer = request.settings.placed_within.is_none();
         loop {
             let next = self.next(&mut attempt, has_waited);
             let (node, reservation) = match next.map_err(|why| or_denied(why, denied.as_ref()))? {
                 Next::Ask(node, reservation) => (node, reservation),
+                Next::WaitForGrowth(until, missing) => {
+                    if std::mem::take(&mut may_wait_longer) {
+                        let patience = self.patience(request).max(GROWTH_TIMEOUT);
+                        attempt = Attempt::new(until, attempt.request().clone(), patience);
+                    }
+                    queue.wait(until, [request], &missing).await?;
+                    has_waited = true;
+                    continue;
+                }
                 Next::Wait(until, missing) => {
                     claim = claim.or_else(|| {
                         let members = vec![attempt.request().clone()];
@@ -158,10 +171,15 @@ impl Placer {
                 Step::Fail(why) => {
                     let is_lenient = why.demand.is_marked(Mark::Lenient)
                         && attempt.request().place == Where::Anywhere;
-                    if !is_lenient {
+                    let until = now.after(BACKOFF_MAX).min(attempt.deadline());
+                    if attempt.request().place == Where::Anywhere && growth::can_help(&why, view) {
+                        if now < attempt.deadline() {
+                            let missing = "a node that the autoscaler has to add".to_owned();
+                            return Ok(Next::WaitForGrowth(until, missing));
+                        }
+                    } else if !is_lenient {
                         self.pending.table().failed(now, &why);
                     } else if why.missing.needs_a_node() && now < attempt.deadline() {
-                        let until = now.after(BACKOFF_MAX).min(attempt.deadline());
                         return Ok(Next::Wait(until, why.missing.to_string()));
                     }
                     Err(SpawnError::NoCapacity(match barred.first() {
