@@ -105,7 +105,7 @@ pub(crate) struct GrantArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct InviteArgs {
-    /// The state directory of `mobula run` or `mobula up`.
+    /// The state directory of `mobula run`, `up` or `manifest`.
     #[arg(long, value_name = "DIR", default_value = STATE_DEFAULT)]
     state: PathBuf,
     /// The lifetime of the invitation in days.
@@ -185,7 +185,7 @@ pub(crate) struct RevokeArgs {
     key: Option<PathBuf>,
     /// The revocation list. It is created if it does not exist, and extended otherwise. Always
     /// extend the same list: nodes ignore a list with fewer changes than the one they know. For an
-    /// invitation, by default `revoked` beside the key, which the nodes of `mobula run` read.
+    /// invitation, by default `revoked` beside the key, which `mobula run` and `manifest` use.
     #[arg(long, value_name = "FILE")]
     list: Option<PathBuf>,
     /// Revoke only certificates up to this serial, which `mobula show` prints; later ones stay
@@ -273,7 +273,7 @@ pub(crate) fn revoke(flags: &RevokeArgs) -> Result<String, Box<dyn Error>> {
     let next = match &flags.list {
         Some(_) => "copy the list to a node or two to apply it".into(),
         None => format!(
-            "the nodes of `mobula run` read {}; copy it to a node of any other cluster",
+            "the nodes of `mobula run` read {}, and `mobula manifest` includes it; copy it to a node of any other cluster",
             file.display()
         ),
     };

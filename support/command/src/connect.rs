@@ -10,12 +10,14 @@ use mobula_node::{Node, NodeBuilder, NodeConfig, Observer, ObserverError};
 use tokio::runtime::Runtime;
 
 use crate::launched::{Launched, STATE_DEFAULT};
+use crate::pod;
 use crate::ticket::{INVITATION_VARIABLE, Ticket};
 
 /// The help text of subcommands that take [`ObserveArgs`].
 pub const OBSERVE_HELP: &str = "\
 The command connects as an observer, and changes nothing in the cluster. In the directory of
-`mobula run` or `mobula up`, or with MOBULA_INVITATION, it needs no arguments. Elsewhere it needs its
+`mobula run`, `up` or `manifest`, in a pod, or with MOBULA_INVITATION, it needs no arguments. A manifest's
+cluster is reached through `kubectl port-forward NAME-0 7000`. Elsewhere the command needs its
 own key (`mobula keygen`) and a certificate for it (`mobula admit PEER --may members` is enough).
 Nodes that do not reply in time are listed. ADDRESS is HOST:PORT, or what a node's program gets from
 `node.addresses()`. If several are given, the first node that answers is used.
@@ -26,12 +28,15 @@ Nodes that do not reply in time are listed. ADDRESS is HOST:PORT, or what a node
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Cluster", group = ArgGroup::new("nodes").multiple(true))]
 pub struct ConnectArgs {
-    /// The state directory of `mobula run` or `mobula up`. By default MOBULA_INVITATION is used, or else .mobula.
+    /// The state directory of `mobula run`, `up` or `manifest`. By default MOBULA_INVITATION is used, or else .mobula.
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
     /// The address of a node, such as 10.0.0.1:7000. By default those in the state directory.
     #[arg(long, group = "nodes")]
     address: Vec<String>,
+    /// The local end of `kubectl port-forward POD 7000`. By default MOBULA_VIA, or 7000 beside a manifest.
+    #[arg(long, value_name = "PORT", conflicts_with = "nodes")]
+    via: Option<String>,
     /// A secret key that no running node or command uses. By default one is made and admitted.
     #[arg(long, value_name = "FILE", requires_all = ["nodes", "membership"])]
     key: Option<PathBuf>,
@@ -89,7 +94,8 @@ impl ConnectArgs {
 
     fn admitted(&self, rights: Rights) -> Result<NodeBuilder, String> {
         if self.address.is_empty() {
-            return Ticket::find(self.state.as_deref(), rights).map(Ticket::builder);
+            return Ticket::find_via(self.state.as_deref(), self.via.clone(), rights)
+                .map(Ticket::builder);
         }
         let state = self.state.clone().unwrap_or_else(|| STATE_DEFAULT.into());
         Launched { state, addresses: self.address.clone() }.admit(rights)
@@ -146,5 +152,7 @@ fn load(key: &Path) -> Result<Identity, String> {
 }
 
 fn has_default_cluster() -> bool {
-    Path::new(STATE_DEFAULT).is_dir() || NodeConfig::variable(INVITATION_VARIABLE).is_some()
+    Path::new(STATE_DEFAULT).is_dir()
+        || NodeConfig::variable(INVITATION_VARIABLE).is_some()
+        || pod::invitation_file().is_some()
 }

@@ -1,4 +1,4 @@
-//! Finds a cluster through the state directory of `mobula run` or `mobula up`.
+//! Finds a cluster through the state directory of a launcher.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,8 @@ use mobula_net::ClusterKey;
 pub const STATE_DEFAULT: &str = ".mobula";
 /// The file in the directory of a node by which Python programs know that it runs `mobula node`.
 pub const PYTHON_MARK: &str = "python";
+/// The file in the state directory of `mobula manifest`. It holds the name of the objects.
+pub const MANIFEST_MARK: &str = "kubernetes";
 
 /// A cluster that a launcher has started.
 #[derive(Debug)]
@@ -28,7 +30,10 @@ impl Launched {
         if let Some(cluster) = Self::read(state.into()) {
             return Ok(cluster);
         }
-        let mut found = entries(state).into_iter().filter_map(Self::read);
+        let all = entries(state).into_iter().filter_map(Self::read);
+        // A manifest may never have been applied, so it counts only if there is nothing else.
+        let (printed, started): (Vec<_>, Vec<_>) = all.partition(|it| it.manifest().is_some());
+        let mut found = if started.is_empty() { printed } else { started }.into_iter();
         let at = state.display();
         match (found.next(), found.next()) {
             (Some(only), None) => Ok(only),
@@ -48,12 +53,22 @@ impl Launched {
         ClusterKey::load(&file).map_err(|error| format!("{}: {error}", file.display()))
     }
 
+    /// Returns the name of its objects, if it is a cluster of `mobula manifest`.
+    #[must_use]
+    pub fn manifest(&self) -> Option<String> {
+        fs::read_to_string(self.state.join(MANIFEST_MARK)).ok()
+    }
+
     fn read(state: PathBuf) -> Option<Self> {
         let address = |node: PathBuf| {
             fs::read_to_string(node.join("address")).ok()?.lines().next().map(str::to_owned)
         };
-        let addresses: Vec<_> =
+        let mut addresses: Vec<_> =
             entries(&state.join("nodes")).into_iter().filter_map(address).collect();
+        if addresses.is_empty() {
+            // Other pods find the nodes through their Service.
+            addresses.extend(fs::read_to_string(state.join(MANIFEST_MARK)).map(|it| it + ":7000"));
+        }
         (!addresses.is_empty()).then_some(Self { state, addresses })
     }
 }

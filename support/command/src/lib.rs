@@ -9,12 +9,13 @@ mod launched;
 mod member;
 mod needs;
 mod output;
+mod pod;
 mod ticket;
 mod values;
 
 pub use connect::{ConnectArgs, OBSERVE_HELP, ObserveArgs};
 pub use journal::JournalFlags;
-pub use launched::{Launched, PYTHON_MARK, STATE_DEFAULT};
+pub use launched::{Launched, MANIFEST_MARK, PYTHON_MARK, STATE_DEFAULT};
 pub use member::{MemberArgs, learn_members, local_address_towards, python_beside_program};
 pub use needs::Needs;
 pub use output::{print, printable, silent_text, table};

@@ -1,5 +1,6 @@
 //! Gets a process into a cluster without files of its own: by an invitation, or by the key of the cluster.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use mobula_net::{Certificate, Identity, Invitation, Rights};
 use mobula_node::{Node, NodeBuilder, NodeConfig};
 
 use crate::launched::{Launched, STATE_DEFAULT};
+use crate::pod::{self, VIA_VARIABLE};
 
 /// The environment variable that holds an invitation.
 pub const INVITATION_VARIABLE: &str = "MOBULA_INVITATION";
@@ -20,22 +22,18 @@ pub struct Ticket {
     certificate: Certificate,
     /// The addresses of the nodes.
     pub addresses: Vec<String>,
+    /// The forwarded port through which they are reached, if not directly.
+    via: Option<SocketAddr>,
 }
 
 impl Ticket {
     /// Uses the state directory if one is named, or else the invitation in the environment, or else
-    /// the default directory. A certificate that is made here gets `rights`.
+    /// that of this pod, or else the default directory. A certificate that is made here gets `rights`.
     ///
     /// # Errors
     /// Fails if there is no cluster, or the invitation cannot be used.
     pub fn find(state: Option<&Path>, rights: Rights) -> Result<Self, String> {
-        match NodeConfig::variable(INVITATION_VARIABLE).filter(|_| state.is_none()) {
-            Some(invitation) => Self::invited(&invitation),
-            None => Self::admitted(
-                Launched::find(state.unwrap_or_else(|| Path::new(STATE_DEFAULT)))?,
-                rights,
-            ),
-        }
+        Self::find_via(state, None, rights)
     }
 
     /// Takes a key of an invitation for the rest of this process's life.
@@ -51,12 +49,51 @@ impl Ticket {
                 let remedy = "end one of them, or get one with more from `mobula invite --keys N`";
                 format!("other programs use all {} keys of the invitation: {remedy}", keys.len())
             })?;
-        Ok(Self { identity, certificate, addresses: invitation.addresses().to_vec() })
+        Ok(Self { identity, certificate, addresses: invitation.addresses().to_vec(), via: None })
     }
 
     /// Returns the builder of a node or an observer that joins with this ticket.
     pub fn builder(self) -> NodeBuilder {
-        Node::builder().key(self.identity).members(self.certificate).join(self.addresses)
+        let builder = Node::builder().key(self.identity).members(self.certificate);
+        match self.via {
+            Some(gateway) => builder.join_via(gateway),
+            None => builder.join(self.addresses),
+        }
+    }
+
+    /// Like [`find`](Self::find), with the value of `--via`.
+    pub(crate) fn find_via(
+        state: Option<&Path>,
+        via: Option<String>,
+        rights: Rights,
+    ) -> Result<Self, String> {
+        let mut via = via.or_else(|| NodeConfig::variable(VIA_VARIABLE));
+        let mut first_pod = "POD".to_owned();
+        let mut ticket = match (state, NodeConfig::variable(INVITATION_VARIABLE)) {
+            (None, Some(invitation)) => Self::invited(&invitation)?,
+            (None, None) if let Some(file) = pod::invitation_file() => Self::of_pod(&file)?,
+            _ => {
+                let cluster = Launched::find(state.unwrap_or_else(|| Path::new(STATE_DEFAULT)))?;
+                if let Some(name) = cluster.manifest() {
+                    first_pod = name + "-0";
+                    via.get_or_insert_with(|| "7000".into());
+                }
+                Self::admitted(cluster, rights)?
+            }
+        };
+        ticket.via = via.map(|via| pod::forwarded(&via, &first_pod)).transpose()?;
+        Ok(ticket)
+    }
+
+    fn of_pod(file: &Path) -> Result<Self, String> {
+        let text = std::fs::read_to_string(file)
+            .map_err(|error| format!("{}: {error}", file.display()))?;
+        let ticket = Self::invited(&text).map_err(|error| {
+            let (cause, _) = error.split_once(':').unwrap_or((&error, ""));
+            let remedy = "end the other commands of this pod, or apply a new manifest";
+            format!("{}: {cause}: {remedy}", file.display())
+        })?;
+        Ok(Self { addresses: vec![pod::own_node()?], ..ticket })
     }
 
     fn admitted(cluster: Launched, rights: Rights) -> Result<Self, String> {
@@ -64,7 +101,7 @@ impl Ticket {
         let certificate =
             cluster.key()?.admit_with(identity.peer_key(), CERTIFICATE_LIFETIME, rights);
         let certificate = certificate.map_err(|error| error.to_string())?;
-        Ok(Self { identity, certificate, addresses: cluster.addresses })
+        Ok(Self { identity, certificate, addresses: cluster.addresses, via: None })
     }
 }
 
