@@ -127,6 +127,8 @@ nav:
           - guides/operating/workers.md
           - guides/operating/observing.md
           - guides/operating/traces.md
+          - guides/operating/declaring.md
+          - guides/operating/kubernetes.md
           - guides/operating/autoscaling.md
           - guides/operating/upgrades.md
           - guides/operating/troubleshooting.md

@@ -3,6 +3,9 @@
 set -u
 cd "$(dirname "$0")" || exit
 
+# The seconds that the services of the node need. `mobula up` sets them.
+more_to_start=0 more_to_stop=0
+
 running() { ! flock -n -s lock true; }
 
 signal() { [ -s pid ] && kill "-$1" "$(cat pid)" 2>/dev/null; }
@@ -31,7 +34,7 @@ supervise() {
 # Prints the address of the node once it has joined and has kept running for a second.
 await() {
     tenths=0
-    while running && [ ! -e ready ] && [ $((tenths += 1)) -lt 1200 ]; do sleep 0.1; done
+    while running && [ ! -e ready ] && [ $((tenths += 1)) -lt $((1200 + 10 * more_to_start)) ]; do sleep 0.1; done
     pid=$(cat pid 2>/dev/null)
     if [ -e ready ] && sleep 1 && kill -0 "$pid" 2>/dev/null; then
         cat address
@@ -51,15 +54,21 @@ ends_within() {
     done
 }
 
-stop() {
+# Asks the node to stop, but only once, since a second signal would end its drain.
+ask() {
+    [ -e stopping ] && return
     touch stopping
     running || return 0
     signal TERM || { sleep 1 && signal TERM; }
-    ends_within 900 || { signal KILL; ends_within 100; }
+}
+
+stop() {
+    ask
+    ends_within $((900 + 10 * more_to_stop)) || { signal KILL; ends_within 100; }
 }
 
 case ${1:-} in
-start | supervise | await | stop) "$1" ;;
+start | supervise | await | ask | stop) "$1" ;;
 status) if running; then echo running; else echo stopped; fi ;;
 *) echo "usage: node.sh start|stop|status" >&2 && exit 2 ;;
 esac

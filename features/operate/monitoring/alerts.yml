@@ -52,3 +52,45 @@ groups:
           severity: warning
         annotations:
           summary: "Replicas of service {{ $labels.service }} have failed in the last 10 minutes"
+      - alert: MobulaNodeDied
+        expr: sum by (job) (increase(mobula_members_died_total[10m])) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A node has died without stopping in the last 10 minutes; `mobula logs` has its last lines"
+      - alert: MobulaJournalDown
+        expr: mobula_durable_journal_up == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the journal, so its workflows, entities and streams wait"
+      # These two counters appear with their first event, which `increase` alone would miss.
+      - alert: MobulaSupervisorGaveUp
+        expr: >-
+          sum by (job) (
+            increase(mobula_actors_ended_total{exit="max_intensity"}[10m]) > 0
+            or mobula_actors_ended_total{exit="max_intensity"}
+            unless mobula_actors_ended_total{exit="max_intensity"} offset 10m
+          )
+        labels:
+          severity: critical
+        annotations:
+          summary: "A supervisor has given up in the last 10 minutes; `mobula top` lists the failures"
+      - alert: MobulaDeadLetters
+        expr: >-
+          sum by (job, reason) (
+            increase(mobula_dead_letters_total[10m]) > 0
+            or mobula_dead_letters_total unless mobula_dead_letters_total offset 10m
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: "Accepted messages were never handled in the last 10 minutes ({{ $labels.reason }})"
+      - alert: MobulaStreamStuck
+        expr: max by (job, stream) (mobula_stream_stuck) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The stream {{ $labels.stream }} is stuck; `mobula streams` says why"

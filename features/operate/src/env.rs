@@ -18,7 +18,7 @@ use tracing_subscriber::{Layer, Registry};
 use crate::error::{Context, OperateError, Result};
 use crate::launch::state::{StateDir, write_atomically};
 use crate::lifecycle::{Probes, obey_launcher};
-use crate::{Dashboard, Recorder};
+use crate::{Dashboard, Recorder, pod};
 
 /// How long a start waits for the other nodes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,7 +36,7 @@ pub(crate) fn start(builder: NodeBuilder, config: NodeConfig) -> BoxFuture<'stat
     Box::pin(async move {
         let nodes =
             NodeConfig::count("MOBULA_NODES").map_err(OperateError::new)?.unwrap_or(1) as usize;
-        let mut builder = observed(builder.config(config), LOG_DEFAULT)?;
+        let mut builder = observed(pod::configure(builder, config)?, LOG_DEFAULT)?;
         if let Some(address) = var("MOBULA_PROBES") {
             // A program may still install a recorder of its own.
             builder = builder.with(Probes::new(address, nodes, Metrics::installed()));
@@ -49,6 +49,7 @@ pub(crate) fn start(builder: NodeBuilder, config: NodeConfig) -> BoxFuture<'stat
         let node = builder.start().await.map_err(OperateError::new)?;
         if has_launcher {
             obey_launcher(&node, var("MOBULA_STATE").map(StateDir::at));
+            pod::admit_commands(&node).await?;
         }
         join(&node, nodes).await?;
         Ok(node)
@@ -104,7 +105,7 @@ fn export_traces(builder: NodeBuilder) -> Result<(NodeBuilder, Option<TraceLayer
         || var("OTEL_TRACES_EXPORTER").is_some_and(|exporters| !exporters.contains("otlp"))
         || var("OTEL_EXPORTER_OTLP_PROTOCOL").is_some_and(|protocol| protocol == "grpc");
     let standard =
-        var("OTEL_EXPORTER_OTLP_ENDPOINT").filter(|url| !is_off && url.starts_with("http://"));
+        var("OTEL_EXPORTER_OTLP_ENDPOINT").filter(|url| !is_off && url.starts_with("http"));
     let Some(endpoint) = var("MOBULA_OTLP").or(standard) else { return Ok((builder, None)) };
     let ratio = var("MOBULA_OTLP_SAMPLE").map_or(Ok(1.0), |ratio| ratio.parse());
     let Ok(ratio @ 0.0..=1.0) = ratio else {

@@ -23,12 +23,14 @@ mod dashboard;
 mod env;
 mod error;
 mod extensions;
+mod https;
 mod jobs;
 mod launch;
 mod lifecycle;
 #[cfg(feature = "otlp")]
 mod otlp;
 mod pages;
+mod pod;
 #[cfg(feature = "profiling")]
 mod profiler;
 mod recorder;
@@ -44,4 +46,4 @@ pub use extensions::{OperateBuilder, OperateNode};
 #[cfg(feature = "otlp")]
 pub use otlp::{OtlpExporter, OtlpLayer, traceparent, tracestate};
 pub use recorder::{LogLayer, Recorder};
-pub use scaling::{Autoscaler, Instance, Provider, providers};
+pub use scaling::{Autoscaler, Instance, NodeGroup, Provider, providers};

@@ -1,7 +1,9 @@
 //! The probes of a node, and its shutdown when a launcher has started it.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use axum::Router;
 use mobula_actors::id::NodeId;
@@ -16,12 +18,17 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use crate::launch::state::StateDir;
+use crate::pod;
+
+/// How often a node that is alone asks whether it is the only pod. DNS may be this much behind.
+const ALONE_INTERVAL: Duration = Duration::from_secs(35);
 
 /// Serves `/healthz`, `/readyz` and `/metrics` for as long as the node exists.
 pub(crate) struct Probes {
     address: String,
     /// The number of living members that the node must have seen once before it is ready.
     members_min: usize,
+    has_joined: Arc<AtomicBool>,
     metrics: Option<Metrics>,
     server: Mutex<Option<Server>>,
 }
@@ -32,7 +39,15 @@ protocol!(ProbesMsg = "mobula.lifecycle/1", cold);
 
 impl Probes {
     pub(crate) fn new(address: String, nodes: usize, metrics: Option<Metrics>) -> Self {
-        Self { address, members_min: nodes.min(2), metrics, server: Mutex::default() }
+        let (has_joined, server) = Default::default();
+        Self { address, members_min: nodes.min(2), has_joined, metrics, server }
+    }
+
+    /// Whether the node has found its cluster. The loss of other nodes must not take this one out of
+    /// service too, so it stays true.
+    pub(crate) fn has_joined(&self, node: &Node) -> bool {
+        let is_joined = residents(&node.members()) >= self.members_min;
+        self.has_joined.fetch_or(is_joined, Ordering::Relaxed) || is_joined
     }
 }
 
@@ -49,15 +64,14 @@ impl Extension for Probes {
     async fn status(&self) {}
 
     async fn start(&self, node: &WeakNode) -> Result<(), Fault> {
-        let (asked, members_min, has_joined) =
-            (node.clone(), self.members_min, AtomicBool::new(false));
-        let is_ready = move |node: Node| {
-            // The loss of other nodes must not take this one out of service, too.
-            let is_joined = residents(&node.members()) >= members_min;
-            (has_joined.fetch_or(is_joined, Ordering::Relaxed) || is_joined) && node.is_ready()
+        let asked = node.clone();
+        let is_ready = |node: Node| {
+            node.extension::<Self>().is_some_and(|probes| probes.has_joined(&node))
+                && node.is_ready()
         };
+        Handle::current().spawn_boxed(join_nobody(node.clone(), self.has_joined.clone()));
         let listener =
-            Listener::new(&self.address).ready_when(move || asked.upgrade().is_some_and(&is_ready));
+            Listener::new(&self.address).ready_when(move || asked.upgrade().is_some_and(is_ready));
         let node = node.clone();
         let mut listener =
             listener.alive_when(move || !node.upgrade().is_some_and(|node| node.is_fenced()));
@@ -90,6 +104,14 @@ pub(crate) fn obey_launcher(node: &Node, launcher: Option<StateDir>) {
         }
         std::process::exit(0);
     });
+}
+
+/// A set that was scaled to one pod has nobody for it to find.
+async fn join_nobody(node: WeakNode, has_joined: Arc<AtomicBool>) {
+    while !has_joined.load(Ordering::Relaxed) && node.upgrade().is_some() {
+        tokio::time::sleep(ALONE_INTERVAL).await;
+        has_joined.fetch_or(pod::is_only_pod().await, Ordering::Relaxed);
+    }
 }
 
 async fn launcher_ended(launcher: Option<StateDir>) {

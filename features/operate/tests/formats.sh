@@ -9,7 +9,8 @@ trap 'rm -r "$scratch"' EXIT
 if command -v kubernetes-validate >/dev/null; then
     "$1" manifest no shop:1.0 --max-replicas 5 --gpus 1 --http-port 8000 --env A=b \
         --state "$scratch/state" -- --note 'a: "b" #c' >"$scratch/all.yaml"
-    kubernetes-validate --strict "$scratch/all.yaml"
+    "$1" manifest -f "$(dirname "$0")/../../../tests/kubernetes/cluster.toml" --state "$scratch/state" >"$scratch/file.yaml"
+    kubernetes-validate --strict "$scratch/all.yaml" "$scratch/file.yaml"
 else
     echo "SKIPPED: formats.sh::kubernetes needs kubernetes-validate (pip install kubernetes-validate)"
 fi
@@ -19,6 +20,7 @@ if command -v promtool >/dev/null; then
     grep -no '"expr": "[^"]*"' "$monitoring/grafana.json" |
         sed -E 's/^([0-9]+):(.*)/  - {record: line\1, \2}/' >>"$scratch/queries.yml"
     promtool check rules "$monitoring/alerts.yml" "$scratch/queries.yml"
+    promtool test rules "$(dirname "$0")/alerts.yml"
 else
     echo "SKIPPED: formats.sh::prometheus needs promtool (apt install prometheus)"
 fi

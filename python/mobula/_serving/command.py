@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import signal
 import sys
 import threading
@@ -12,6 +13,7 @@ from .._errors import MobulaError
 from .._runtime.driver import init
 from .._runtime.env import Env
 from .._runtime.notes import note
+from . import declared
 from .deployment import Deployment
 from .files import ClassFile
 from .versions import Version
@@ -26,6 +28,8 @@ def main(request: dict[str, Any]) -> None:
     init("local" if request["is_local"] else ())
     env = Env(variables=dict(request["variables"])) if request["variables"] else None
     deployment = Deployment(request["name"], env)
+    if action := os.environ.get("MOBULA_DECLARED"):
+        return declared.apply(action, deployment, request)
 
     def update_in_background(*_: object) -> None:
         threading.Thread(target=_update, args=[deployment, request["target"]], daemon=True).start()

@@ -17,6 +17,7 @@ Launchers set the key and the addresses, and MOBULA_INVITATION replaces them on 
   mobula run -n 3 -- mobula node      a cluster and its dashboard
   python app.py                       in the same directory, it uses that cluster
   mobula run -n 3 -- mobula node --journal postgres://db/shop --app shop.py
+  mobula run -n 3 -- mobula node --serve 'chat.py:Chat --replicas 3'
   mobula submit --lock uv.lock --folder . -- python train.py";
 
 /// The flags of `mobula node`.
@@ -47,7 +48,18 @@ pub(crate) struct PythonNodeArgs {
 pub(crate) fn node(args: &NodeArgs) -> Result<String, Box<dyn Error>> {
     use mobula::cluster::OnFenced;
 
+    for words in args.operate.service_commands() {
+        let words = ["mobula".to_owned()].into_iter().chain(words);
+        if let Err(error) = <super::Cli as clap::Parser>::try_parse_from(words) {
+            let text = error.to_string();
+            let cause = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
+            return Err(format!("a declared service is invalid: {cause}").into());
+        }
+    }
     args.python.run(async |node| {
+        if let Some(python) = &node.interpreter {
+            args.operate.try_services(python, &node.config.labels).await?;
+        }
         let start = async |node: PythonNode| {
             let stays_out = args.no_rejoin || node.is_driver;
             let on_fenced = if stays_out { OnFenced::StayOut } else { OnFenced::Rejoin };

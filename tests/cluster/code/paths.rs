@@ -65,7 +65,7 @@ const OF_THE_NODE: &str = "bundle/1 groups/1 hosting/1 keys/1 loans/1 members/1 
 
 /// These carry only data: JSON, MessagePack, Arrow or Rust's types. At most, they choose among the
 /// public methods of code that is already there.
-const DATA_ONLY: &str = "autoscaler/1 dashboard/1 data.claims/1 data.embedder/1 durable/1 entity.foreign/1 \
+const DATA_ONLY: &str = "autoscaler/1 dashboard/1 data.claims/1 data.embedder/1 declared/1 durable/1 entity.foreign/1 \
     job-step/1 jobs/1 lifecycle/1 map/1 otlp/1 pipelines/1 profiler/1 python/1 queue/1 recorder/1 scaling/1 \
     schedule/1 serve.class/2 serve.proxy/1 serve.reports/2 serve/1 sink/1 streams.site/2 streams/1 \
     topics/1 workflow/1";

@@ -15,6 +15,7 @@ use mobula_node::check::{Finding, Rehearsal};
 use mobula_node::{NodeConfig, Observer};
 use tokio::process::Command;
 
+use super::cluster_file::ClusterFile;
 use super::connect::CONNECT_TIMEOUT;
 use super::render;
 use crate::error::{Context, OperateError, Result};
@@ -40,9 +41,12 @@ pub struct CheckArgs {
     /// The time that the program may take to start its node and replay the open workflows, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     timeout: u64,
+    /// The file that declares the new services, models, workflows and streams.
+    #[arg(short, long, value_name = "FILE", conflicts_with = "workflows")]
+    file: Option<std::path::PathBuf>,
     /// The new program and its arguments. It runs up to where it would start an actor.
     #[arg(
-        required_unless_present = "app",
+        required_unless_present_any = ["app", "file"],
         conflicts_with = "workflows",
         trailing_var_arg = true,
         value_name = "PROGRAM"
@@ -102,18 +106,7 @@ impl Accepted {
 }
 
 pub(super) async fn check(args: CheckArgs) -> Result<ExitCode> {
-    let findings = match args.command.split_first() {
-        Some((program, arguments)) => {
-            let mut command = rehearsing(program);
-            command.args(arguments);
-            findings(&args.cluster, async |question| {
-                rehearse(command, args.timeout, question).await
-            })
-            .await
-        }
-        None => args.app.findings(args.timeout).await,
-    };
-    let findings = match findings {
+    let findings = match args.findings().await {
         Ok(findings) => findings,
         Err(error) => {
             render::note(&error.to_string());
@@ -141,6 +134,24 @@ pub(super) async fn findings(
         rehearse(postcard::to_allocvec(&running).context("cannot encode the types")?).await?;
     let rehearsal = postcard::from_bytes(&answer).context("the program's answer cannot be read")?;
     observer.judge(rehearsal, ANSWER_TIMEOUT).await.context("cannot ask the cluster")
+}
+
+impl CheckArgs {
+    async fn findings(&self) -> Result<Vec<Finding>> {
+        let (words, variables) = match self.file.as_deref().map(ClusterFile::load).transpose()? {
+            Some(file) => (file.local_command(&self.command)?, file.env),
+            None => (self.command.clone(), Default::default()),
+        };
+        let Some((program, arguments)) = words.split_first() else {
+            return self.app.findings(self.timeout).await;
+        };
+        let mut command = rehearsing(program);
+        command
+            .args(arguments)
+            .envs(variables.iter().filter(|it| !NodeConfig::VARIABLES.contains(&it.0.as_str())));
+        findings(&self.cluster, async |question| rehearse(command, self.timeout, question).await)
+            .await
+    }
 }
 
 impl AppArgs {

@@ -1,16 +1,24 @@
-//! The file that `mobula up` and `mobula down` read.
+//! The file that declares a cluster, for `mobula run`, `up`, `down`, `manifest` and `check`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use mobula_node::NodeConfig;
 use mobula_node::check::Rehearsal;
 use serde::Deserialize;
 
+use super::declared::{Declaration, drain_seconds};
+use super::manifest::Pods;
+use super::service_table;
+use super::words::{parsed, values_of};
 use crate::error::{Context, Result};
 use crate::launch::ssh::{RemoteNode, quote};
 
-#[derive(Debug, Deserialize)]
+pub(super) const JOURNAL_VARIABLE: &str = "MOBULA_JOURNAL";
+const NO_HOST: &str = "add at least one [[host]] that is not a spare";
+
+#[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClusterFile {
     pub(super) name: String,
@@ -19,12 +27,31 @@ pub(super) struct ClusterFile {
     /// The path of `mobula` on the hosts.
     mobula: Option<String>,
     #[serde(default)]
-    args: Vec<String>,
+    pub(super) args: Vec<String>,
+    /// After parsing, it has the journal too.
     #[serde(default)]
-    env: BTreeMap<String, String>,
+    pub(super) env: BTreeMap<String, String>,
+    /// The files with workflows and streams.
+    #[serde(default)]
+    apps: Vec<String>,
+    journal: Option<String>,
+    #[serde(default)]
+    service: Vec<toml::Table>,
+    #[serde(default)]
+    model: Vec<toml::Table>,
+    /// What those two tables declare.
+    #[serde(skip)]
+    pub(super) services: Vec<Declaration>,
+    pub(super) image: Option<String>,
+    #[serde(default)]
+    pub(super) pods: Vec<Pods>,
+    #[serde(default)]
+    pub(super) secrets: BTreeMap<String, String>,
+    pub(super) http_port: Option<u16>,
+    pub(super) grace_period: Option<u32>,
     ssh_command: Option<Vec<String>>,
     directory: Option<String>,
-    #[serde(rename = "host")]
+    #[serde(default, rename = "host")]
     pub(super) hosts: Vec<Host>,
 }
 
@@ -47,6 +74,50 @@ impl ClusterFile {
         let mut file = Self::parse(&text).context(path.display())?;
         file.program = file.program.map(|program| path.with_file_name(program));
         Ok(file)
+    }
+
+    /// Like [`load`](Self::load), for the commands that need hosts.
+    pub(super) fn load_with_hosts(path: &Path) -> Result<Self> {
+        let file = Self::load(path)?;
+        if file.hosts.is_empty() {
+            return Err(NO_HOST).context(path.display());
+        }
+        Ok(file)
+    }
+
+    pub(super) fn app_args(&self) -> Vec<String> {
+        self.apps.iter().map(|app| format!("--app={app}")).collect()
+    }
+
+    /// Returns the arguments of the program, with all that the file declares.
+    pub(super) fn all_args(&self) -> Vec<String> {
+        let services = self.services.iter().map(Declaration::to_argument);
+        self.args.iter().cloned().chain(self.app_args()).chain(services).collect()
+    }
+
+    /// Returns the command line of a node on this machine. `given` replaces the file's program.
+    pub(super) fn local_command(&self, given: &[OsString]) -> Result<Vec<OsString>> {
+        let mut command = match (given, &self.program) {
+            ([], Some(program)) => {
+                vec![std::path::absolute(program).context(program.display())?.into()]
+            }
+            ([], None) => vec![
+                std::env::current_exe().context("cannot find this program")?.into(),
+                "node".into(),
+            ],
+            _ => given.to_vec(),
+        };
+        command.extend(self.all_args().into_iter().map(OsString::from));
+        Ok(command)
+    }
+
+    /// Returns the seconds that a node on a host may need beyond the usual ones, to start and to stop.
+    pub(super) fn extra_seconds(&self) -> (u64, u64) {
+        let args = self.host_args();
+        let services = Declaration::all_in(&args).unwrap_or_default();
+        let closing = services.iter().map(|it| it.closing_time().as_secs()).max().unwrap_or(0);
+        let start = services.iter().map(|it| it.start_timeout().as_secs()).sum();
+        (start, closing + parsed::<u32>("--drain-timeout", &args).map_or(0, u64::from))
     }
 
     pub(super) fn remote(&self, host: &Host) -> RemoteNode {
@@ -72,7 +143,7 @@ impl ClusterFile {
         let own = self.variables(host).map(|(name, value)| (name.to_owned(), value));
         let variables = own.into_iter().chain(self.env.clone());
         lines.extend(variables.map(|(name, value)| format!("export {name}={}", quote(&value))));
-        let args: Vec<_> = self.args.iter().map(|arg| quote(arg)).collect();
+        let args: Vec<_> = self.host_args().iter().map(|arg| quote(arg)).collect();
         let installed = || match self.mobula.as_deref().unwrap_or("mobula") {
             path if path.starts_with("~/") => format!("\"$HOME\"{} node", quote(&path[1..])),
             path => format!("{} node", quote(path)),
@@ -93,6 +164,16 @@ impl ClusterFile {
             Rehearsal::VARIABLE,
             args.join(" ")
         )
+    }
+
+    /// A node that an update drains waits until its replicas have loaded elsewhere.
+    fn host_args(&self) -> Vec<String> {
+        let mut args = self.all_args();
+        if self.program.is_none() && values_of("--drain-timeout", &args).next().is_none() {
+            let drain = drain_seconds(&Declaration::all_in(&args).unwrap_or_default());
+            args.extend(drain.map(|seconds| format!("--drain-timeout={seconds}")));
+        }
+        args
     }
 
     fn variables(&self, host: &Host) -> [(&'static str, String); 10] {
@@ -116,7 +197,11 @@ impl ClusterFile {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let file: Self = toml::from_str(text).map_err(|error| error.to_string())?;
+        let mut file: Self = toml::from_str(text).map_err(|error| error.to_string())?;
+        let services = std::mem::take(&mut file.service).into_iter().map(service_table::service);
+        let models = std::mem::take(&mut file.model).into_iter().map(service_table::model);
+        file.services = services.chain(models).collect::<Result<_, _>>()?;
+        file.env.extend(file.journal.take().map(|journal| (JOURNAL_VARIABLE.to_owned(), journal)));
         file.check()?;
         Ok(file)
     }
@@ -132,8 +217,15 @@ impl ClusterFile {
         if self.program.is_some() && self.mobula.is_some() {
             return Err("`mobula` is only used without `program`: remove one of them".into());
         }
-        if self.hosts.iter().all(|host| host.spare) {
-            return Err("add at least one [[host]] that is not a spare".into());
+        if self.program.is_some() && !(self.services.is_empty() && self.apps.is_empty()) {
+            return Err(
+                "only `mobula node` runs services, models and `apps`: remove them, or `program`"
+                    .into(),
+            );
+        }
+        Declaration::check_distinct(&self.services)?;
+        if !self.hosts.is_empty() && self.hosts.iter().all(|host| host.spare) {
+            return Err(NO_HOST.into());
         }
         let mut seen = BTreeSet::new();
         let mut keys = self.hosts.iter().flat_map(|host| [host.name().into(), host.endpoint()]);
@@ -179,6 +271,17 @@ mod tests {
     }
 
     #[test]
+    fn the_keys_of_a_service_become_its_flags() {
+        let file = "name = 'a'\n[[service]]\ntarget = 'a.py:A'\nstart_timeout = 90\ncompress = true\n\
+                    args = { text = 'b c' }\n[[model]]\ncommand = 'serve {port}'\nlisten = 9000";
+        let file = ClusterFile::parse(file).unwrap();
+        let words: Vec<_> = file.services.iter().map(|it| it.to_words().join("|")).collect();
+        assert_eq!(words[0], "serve|a.py:A|--arg=text=b c|--compress|--start-timeout=90|--name=A");
+        assert_eq!(words[1], "llm|--listen=9000|--name=llm|--|serve|{port}");
+        assert_eq!(file.host_args().last().unwrap(), "--drain-timeout=600");
+    }
+
+    #[test]
     fn mistakes_are_named() {
         for (addition, expected) in [
             ("prot = 1", "unknown field `prot`"),
@@ -186,6 +289,9 @@ mod tests {
             ("spare = true", "at least one"),
             ("[[host]]\nssh = 'you@one'", "one occurs twice"),
             ("[env]\n'A B' = ''", "environment variable"),
+            ("[[service]]\ntarget = 'a.py:A'", "only `mobula node` runs"),
+            ("[[service]]\nreplicas = 2", "needs a `target`"),
+            ("[[pods]]\nmemory = 'much'", "expected a size"),
         ] {
             let error = ClusterFile::parse(&format!("{FILE}{addition}")).unwrap_err();
             assert!(error.contains(expected), "{error}");

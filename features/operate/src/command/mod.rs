@@ -3,16 +3,19 @@
 mod check;
 mod cluster_file;
 mod connect;
+mod declared;
 mod job_client;
 mod manifest;
 mod node;
 mod profile;
 mod render;
 mod run;
+mod service_table;
 mod submit;
 mod tail;
 mod up;
 mod watch;
+mod words;
 
 use std::process::ExitCode;
 

@@ -8,6 +8,7 @@ use mobula_command::PYTHON_MARK;
 use mobula_http::Metrics;
 use mobula_node::{Node, NodeBuilder, NodeConfig};
 
+use super::declared::{Declaration, keeper, trial};
 use crate::error::{OperateError, Result};
 use crate::launch::state::write_atomically;
 use crate::providers::{JsonCommand, Kubernetes, LocalProcesses, SshHosts};
@@ -16,10 +17,20 @@ use crate::{Autoscaler, OperateBuilder, env, scaling};
 /// What the node of a script prints into its terminal: warnings, and the output of its own processes.
 const DRIVER_LOG: &str = "warn,mobula::process=info";
 
-/// The flags of `mobula node` for jobs and for autoscaling.
+/// The flags of `mobula node` for services, jobs and autoscaling.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Jobs and autoscaling")]
 pub struct OperateArgs {
+    /// A service that the cluster always runs, as the arguments of `mobula serve` in one quoted text. May be
+    /// given more than once.
+    #[arg(long, value_name = "'FILE.py:NAME FLAGS'", help_heading = "Services", value_parser = Declaration::of_service)]
+    serve: Vec<Declaration>,
+    /// The same for a model server, as the arguments of `mobula llm`.
+    #[arg(long, value_name = "'FLAGS -- COMMAND'", help_heading = "Services", allow_hyphen_values = true, value_parser = Declaration::of_model)]
+    llm: Vec<Declaration>,
+    /// Join without first loading each service on trial. A bad version then does not stop its rollout.
+    #[arg(long, help_heading = "Services")]
+    no_trial: bool,
     /// Refuse the programs of `mobula submit`.
     #[arg(long)]
     no_jobs: bool,
@@ -51,16 +62,43 @@ enum Provider {
 }
 
 impl OperateArgs {
-    /// Adds jobs and the autoscaler, and lets the Python programs beside the launcher find the node.
+    /// Returns the arguments of `mobula` that the declared services stand for.
+    #[must_use]
+    pub fn service_commands(&self) -> Vec<Vec<String>> {
+        self.services().iter().map(Declaration::to_words).collect()
+    }
+
+    /// Loads each service once that a node with this Python and these labels could run. The nodes of
+    /// `mobula run` skip that, since they all have the same files.
+    ///
+    /// # Errors
+    /// Fails if a service cannot be loaded.
+    pub async fn try_services(&self, python: &Path, labels: &[String]) -> Result<()> {
+        let services = self.services();
+        Declaration::check_distinct(&services).map_err(OperateError::new)?;
+        let is_local =
+            ["MOBULA_STATE", "MOBULA_DIR"].iter().all(|it| NodeConfig::variable(it).is_some());
+        if services.is_empty() || self.no_trial || is_local {
+            return Ok(());
+        }
+        Box::pin(trial::run(&services, python, labels)).await
+    }
+
+    /// Adds the services, jobs and the autoscaler, and lets the Python programs beside the launcher find the node.
     ///
     /// # Errors
     /// Fails if the provider does not fit the launcher.
     pub fn apply(&self, builder: NodeBuilder) -> Result<NodeBuilder> {
         let builder = self.autoscaler()?.into_iter().fold(builder, NodeBuilder::autoscale);
+        let builder = keeper::add(builder, &self.services());
         if let Some(dir) = NodeConfig::variable("MOBULA_DIR") {
             write_atomically(&Path::new(&dir).join(PYTHON_MARK), "")?;
         }
         Ok(if self.no_jobs { builder } else { builder.accept_jobs() })
+    }
+
+    fn services(&self) -> Vec<Declaration> {
+        [self.serve.clone(), self.llm.clone()].concat()
     }
 
     fn autoscaler(&self) -> Result<Option<Autoscaler>> {

@@ -1,5 +1,6 @@
 //! `mobula run`: several nodes of one program on this machine.
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::Write;
@@ -19,6 +20,7 @@ use mobula_http::shutdown_signal;
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
+use super::cluster_file::{ClusterFile, JOURNAL_VARIABLE};
 use super::connect::observe;
 use super::render::{self, note};
 use super::tail::Tail;
@@ -54,9 +56,15 @@ pub struct RunArgs {
     /// they can reach it.
     #[arg(long, value_name = "IP", default_value = "127.0.0.1", value_parser = host_address)]
     listen: IpAddr,
+    /// The file that declares the services, models, workflows and streams.
+    #[arg(short, long, value_name = "FILE")]
+    file: Option<PathBuf>,
     /// The program and its arguments: `mobula node`, or one that calls `Node::from_env()`.
-    #[arg(required = true, trailing_var_arg = true, value_name = "PROGRAM")]
+    #[arg(required_unless_present = "file", trailing_var_arg = true, value_name = "PROGRAM")]
     command: Vec<OsString>,
+    /// The variables of the file.
+    #[arg(skip)]
+    env: BTreeMap<String, String>,
 }
 
 struct Launcher {
@@ -69,10 +77,13 @@ struct Launcher {
     is_over: bool,
 }
 
-pub(super) async fn run(args: RunArgs) -> Result<ExitCode> {
+pub(super) async fn run(mut args: RunArgs) -> Result<ExitCode> {
+    if let Some(file) = args.file.as_deref().map(ClusterFile::load).transpose()? {
+        (args.command, args.env) = (file.local_command(&args.command)?, file.env);
+    }
     let (state, _lock) = StateDir::claim(&args.state)?;
     clear(&state)?;
-    let _journal = JournalNote::write(&state, &args.command).context(state.path.display())?;
+    let _journal = JournalNote::write(&state, &args).context(state.path.display())?;
     let mut launcher = Launcher {
         state,
         tail: Tail::default(),
@@ -121,7 +132,7 @@ impl Launcher {
         let this =
             std::env::current_exe().ok().filter(|this| this.file_name() == Some(&args.command[0]));
         let mut command = Command::new(this.as_deref().unwrap_or_else(|| args.command[0].as_ref()));
-        command.args(&args.command[1..]).env("MOBULA_FIRST", FIRST);
+        command.args(&args.command[1..]).envs(&args.env).env("MOBULA_FIRST", FIRST);
         command.env("MOBULA_LISTEN", SocketAddr::new(args.listen, 0).to_string());
         command.env("MOBULA_NUMBER_ON_HOST", number.to_string());
         command.envs(
@@ -173,12 +184,19 @@ impl Launcher {
     }
 
     /// Stops one node at a time. The first goes first, so that its trees end in order instead of
-    /// moving their children from node to node.
+    /// moving their children from node to node. Those of `mobula node` stop together, so that they do not
+    /// move their services to each other.
     async fn stop(&mut self, signal: Signal) {
+        let together =
+            if is_leaderless(&self.state) { local::running(&self.state) } else { Vec::new() };
+        together.iter().for_each(|name| local::signal(&self.state, name, signal));
         while let Some(name) =
             local::running(&self.state).into_iter().min_by_key(|name| name != FIRST)
         {
-            local::signal(&self.state, &name, signal);
+            // A second signal would end its drain.
+            if !together.contains(&name) {
+                local::signal(&self.state, &name, signal);
+            }
             let began = Instant::now();
             while local::is_running(&self.state, &name) {
                 if began.elapsed() > STOP_TIMEOUT {
@@ -199,8 +217,14 @@ struct JournalNote {
 
 impl JournalNote {
     /// Writes the working directory, the location and the key file, with a NUL between them.
-    fn write(state: &StateDir, command: &[OsString]) -> std::io::Result<Option<Self>> {
-        let variable = std::env::var_os("MOBULA_JOURNAL");
+    fn write(
+        state: &StateDir,
+        RunArgs { command, env, .. }: &RunArgs,
+    ) -> std::io::Result<Option<Self>> {
+        let variable = env
+            .get(JOURNAL_VARIABLE)
+            .map(OsString::from)
+            .or_else(|| std::env::var_os(JOURNAL_VARIABLE));
         let Some(location) = value_of("--journal", command).or(variable.as_deref()) else {
             return Ok(None);
         };

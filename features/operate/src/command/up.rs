@@ -29,7 +29,7 @@ const NODE_SCRIPT: &str = include_str!("../../assets/node.sh");
 /// The arguments of `mobula up` and `mobula down`.
 #[derive(Debug, Args)]
 pub struct UpArgs {
-    /// The file that names the program and the hosts.
+    /// The file that names the hosts, and the program or the services.
     #[arg(default_value = "cluster.toml")]
     file: PathBuf,
     /// The directory with the key of the cluster. By default .mobula/NAME beside the file.
@@ -77,7 +77,7 @@ enum Step {
 }
 
 pub(super) async fn up(args: UpArgs) -> Result<()> {
-    let file = ClusterFile::load(&args.file)?;
+    let file = ClusterFile::load_with_hosts(&args.file)?;
     let program = file.program.as_deref().map(Program::read).transpose()?;
     let path = args.state_of(&file);
     let (state, _lock) = StateDir::claim(&path)?;
@@ -102,10 +102,19 @@ pub(super) async fn down(args: UpArgs) -> Result<()> {
     if args.no_check || !args.accepted.is_empty() {
         return Err(OperateError::new("`--no-check` and `--accept` belong to `mobula up`"));
     }
-    let mut file = ClusterFile::load(&args.file)?;
+    let mut file = ClusterFile::load_with_hosts(&args.file)?;
     // Spares stop last, or an autoscaler could start them again.
     file.hosts.sort_by_key(|host| host.spare);
     let state = StateDir::at(args.state_of(&file));
+    if file.program.is_none() {
+        // Nodes that stop together do not move their services to each other. Errors return below.
+        let ask = async |host: &Host| {
+            let node = file.remote(host);
+            upload(&node, "node.sh", &node_script(&file)).await?;
+            node.control("ask").await
+        };
+        stream::iter(&file.hosts).map(ask).buffered(HOSTS_AT_A_TIME).count().await;
+    }
     // A host that cannot be reached must not keep the others running.
     let mut results = Vec::new();
     for node in file.hosts.iter().map(|host| file.remote(host)) {
@@ -228,7 +237,7 @@ impl Deployment {
             note(&format!("{}: copied the program", node.name));
         }
         let program = self.program.as_ref().map(|program| program.name.as_str());
-        upload(&node, "node.sh", NODE_SCRIPT).await?;
+        upload(&node, "node.sh", &node_script(&self.file)).await?;
         upload(&node, "launch.next", &self.file.launch_script(host, program)).await?;
         let status = node
             .run("sh ./node.sh status; cmp -s launch.next launch.sh || echo changed", &[])
@@ -305,6 +314,15 @@ impl Deployment {
         }
         write_atomically(&dir.join("address"), address)
     }
+}
+
+/// Services take their time to load, and to move.
+fn node_script(file: &ClusterFile) -> String {
+    let (start, stop) = file.extra_seconds();
+    NODE_SCRIPT.replace(
+        "more_to_start=0 more_to_stop=0",
+        &format!("more_to_start={start} more_to_stop={stop}"),
+    )
 }
 
 async fn launch(node: &RemoteNode) -> Result<()> {

@@ -5,6 +5,8 @@
 //! launcher.lock    locked while a launcher uses the directory
 //! journal.location the journal of the nodes, while `mobula run` runs
 //! revoked          the revocation list of `mobula revoke --invitation`
+//! kubernetes       the name of the objects of `mobula manifest`
+//! POD.key          the key of a pod, and beside it POD.commands, the invitation for its commands
 //! nodes/NAME/      address; python, if it runs `mobula node`; for a local node also node.key,
 //!                  node.cert, log, pid and lock
 //! ```

@@ -3,14 +3,17 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use hyper::{Request, Uri, header};
 use mobula_actors::ExponentialBackoff;
+use mobula_node::NodeConfig;
 use serde_json::Value;
-use ureq::Agent;
-use ureq::http::Uri;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
 
 use super::queue::Queue;
 use super::span::{self, Fields};
 use crate::error::{Context, Result};
+use crate::https::HttpClient;
 
 const PATH: &str = "/v1/traces";
 const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -18,11 +21,10 @@ const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// The longest pause that a collector can ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Client {
-    agent: Agent,
+    http: HttpClient,
     url: Uri,
     resource: Fields,
 }
@@ -37,15 +39,10 @@ enum Failure {
 impl Client {
     pub(super) fn new(endpoint: &str, resource: Fields) -> Result<Self> {
         let url = format!("{}{PATH}", endpoint.trim_end_matches('/').trim_end_matches(PATH));
-        let url = url.parse::<Uri>().ok().filter(|url| url.scheme_str() == Some("http"));
-        let url = url
-            .ok_or("expected http://HOST:PORT; for TLS, export through a local collector")
-            .context(format!("the OTLP endpoint {endpoint:?} is invalid"))?;
-        let config = Agent::config_builder()
-            .timeout_global(Some(REQUEST_TIMEOUT))
-            .proxy(None)
-            .http_status_as_error(false);
-        Ok(Self { agent: config.build().into(), url, resource })
+        let invalid = format!("the OTLP endpoint {endpoint:?} cannot be used");
+        // What is no URL is refused with the form that is expected.
+        let url: Uri = url.parse().unwrap_or_default();
+        Ok(Self { http: HttpClient::new(&url, roots).context(invalid)?, url, resource })
     }
 
     /// Exports periodically, and a last time when the sender of `stop` is dropped.
@@ -85,12 +82,26 @@ impl Client {
     }
 
     fn post(&self, body: &str) -> Result<(), Failure> {
-        let sent = self.agent.post(&self.url).content_type("application/json").send(body);
-        let (head, mut body) = sent
-            .map_err(|error| Failure::Transient(error.to_string(), Duration::ZERO))?
-            .into_parts();
+        let failed = |error: &dyn ToString| Failure::Transient(error.to_string(), Duration::ZERO);
+        let head = Request::post(self.url.path()).header(header::CONTENT_TYPE, "application/json");
+        // The last export must not depend on the runtime of a node that is stopping.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| failed(&error))?;
+        let answer = runtime.block_on(self.http.send(head, body.to_owned()));
+        runtime.shutdown_background();
+        let (head, body) = answer.map_err(|error| failed(&error))?.into_parts();
         let retry_after = head.headers.get("retry-after").and_then(|value| value.to_str().ok());
-        judge(head.status.as_u16(), retry_after, &body.read_to_vec().unwrap_or_default())
+        judge(head.status.as_u16(), retry_after, &body)
+    }
+}
+
+/// The authorities of the file that OpenTelemetry's variable names, or else those of the system.
+fn roots() -> Result<Vec<CertificateDer<'static>>> {
+    match NodeConfig::variable("OTEL_EXPORTER_OTLP_CERTIFICATE") {
+        Some(file) => {
+            CertificateDer::pem_file_iter(&file).and_then(Iterator::collect).context(file)
+        }
+        None => Ok(rustls_native_certs::load_native_certs().certs),
     }
 }
 

@@ -58,8 +58,10 @@ pub struct OtlpMsg;
 protocol!(OtlpMsg = "mobula.otlp/1", cold);
 
 impl OtlpExporter {
-    /// Exports to the collector at `http://HOST:PORT`, once a second and when the node stops. With
-    /// an invalid endpoint the node does not start; a collector that is down causes only a warning.
+    /// Exports to the collector at `http://HOST:PORT` or `https://HOST:PORT`, once a second and when
+    /// the node stops. It trusts the authorities in the file `OTEL_EXPORTER_OTLP_CERTIFICATE`, or else
+    /// those of the system. With an
+    /// invalid endpoint the node does not start; a collector that is down causes only a warning.
     pub fn new(endpoint: impl Into<String>) -> Self {
         let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
         Self {

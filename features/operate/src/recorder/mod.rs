@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::id::NodeId;
-use mobula_actors::observe::{Gauge, Probe};
+use mobula_actors::observe::{Counter, Gauge, Probe};
 use mobula_actors::{Fault, Reply, protocol};
 use mobula_net::Verb;
 use mobula_node::{Extension, Node, Standing, WeakNode, extension};
@@ -61,6 +61,8 @@ const TREES_INTERVAL_S: u64 = 30;
 pub struct Recorder {
     records: Arc<Records>,
     tasks: Mutex<JoinSet<()>>,
+    /// The nodes that have died since the last report of the metrics.
+    died: Mutex<Vec<NodeId>>,
 }
 
 /// The messages between recorders.
@@ -156,10 +158,15 @@ impl Extension for Recorder {
         let count = |wanted| members.iter().filter(|node| node.standing == wanted).count() as f64;
         set("mobula_members_alive", count(Standing::Alive));
         set("mobula_members_unreachable", count(Standing::Suspect) + count(Standing::Unreachable));
+        let mut died = std::mem::take(&mut *self.died.lock());
+        // A script that is killed is no loss to the cluster.
+        died.retain(|node| !members.iter().any(|it| it.node == *node && it.is_visitor()));
+        Counter::of("mobula_members_died_total", &[]).increment(died.len() as u64);
     }
 
     fn node_died(&self, node: NodeId) {
         if let Some(name) = self.records.copies.lock().departed(node, now_us()) {
+            self.died.lock().push(node);
             self.records.log().write(Level::Warning, None, format!("the node {name} has died"));
         }
     }

@@ -1,11 +1,12 @@
 //! The actor that runs the planner. Every node has one, and the one that holds the name is active.
 //!
 //! In each round, the active driver takes a snapshot of the cluster, asks the planner, and carries out its
-//! decision. It never offers its own node for removal. A call to the provider that hangs or panics counts
-//! as a failure, and does not end the driver.
+//! decision. A call to the provider that hangs or panics counts as a failure, and does not end the driver.
 //!
 //! - **AD-1** Only the driver that holds the name acts. When its node dies, the oldest remaining node
 //!   takes the name and continues with a new planner.
+//! - **AD-2** The active node drains itself only while another one can take the name, and is then
+//!   removed by that one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +19,9 @@ use mobula_decisions::placement::Capacity;
 use mobula_node::{Member, Node, Registration, Singleton, Standing};
 use serde::{Deserialize, Serialize};
 
+use super::packing::Group;
 use super::planner::{Action, Decision, Planner, Policy};
-use super::provider::{DynProvider, Instance};
+use super::provider::{DynProvider, Instance, NodeGroup};
 use super::service::{LABEL, Scaling, ScalingMsg, own_status};
 use super::snapshot::{NodeLoad, Offer, Snapshot};
 use crate::error::{Context as _, OperateError, Result};
@@ -39,6 +41,8 @@ pub(super) struct Config {
     pub(super) policy: Policy,
     pub(super) singleton: Singleton,
     pub(super) offer: Option<(Capacity, Vec<String>)>,
+    /// The least and the largest number of nodes, if the program has set them.
+    pub(super) stated: (Option<usize>, Option<usize>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -55,8 +59,12 @@ struct Driver {
 /// The state of the driver while it holds the name.
 struct Term {
     registration: Registration,
-    provider: Arc<dyn DynProvider>,
+    config: Config,
     planner: Planner,
+    /// This node, when it was empty.
+    own: Offer,
+    /// What the nodes of each group were seen to offer.
+    seen: BTreeMap<String, Offer>,
     began: Instant,
     /// The provider's last answer, and when it was requested.
     listed: Option<(Instant, Result<Vec<Instance>, String>)>,
@@ -115,16 +123,28 @@ impl Driver {
     }
 }
 
+impl Config {
+    fn stated_offer(&self, own: &Offer) -> Option<Offer> {
+        let (capacity, labels) = self.offer.clone()?;
+        Some(Offer { capacity, labels, kinds: own.kinds.clone() })
+    }
+}
+
 impl Term {
     async fn begin(node: &Node, config: &Config, driver: ActorRef<Round>) -> Option<Self> {
         let mut own = own_status(node)?;
         // Unless the offer is stated, a new node is taken to be like this one, but for its name.
         own.labels.retain(|label| !label.starts_with(NAME_LABEL));
-        let (capacity, labels) = config.offer.clone().unwrap_or((own.total, own.labels));
+        let own = Offer { capacity: own.total, kinds: own.kinds, labels: own.labels };
         Some(Self {
             registration: config.singleton.try_claim(node, &driver).await.ok()?,
-            provider: config.provider.clone(),
-            planner: Planner::new(config.policy, Offer { capacity, kinds: own.kinds, labels }),
+            config: config.clone(),
+            planner: Planner::new(
+                config.policy,
+                config.stated_offer(&own).unwrap_or_else(|| own.clone()),
+            ),
+            own,
+            seen: BTreeMap::new(),
             began: Instant::now(),
             listed: None,
             last_decision: None,
@@ -134,16 +154,62 @@ impl Term {
     async fn round(&mut self, node: &Node) {
         let Some(scaling) = node.extension::<Scaling>() else { return };
         let snapshot = self.snapshot(node).await;
+        self.update_groups(&snapshot);
         let decision = self.planner.decide(self.began.elapsed(), &snapshot);
         let is_new = std::mem::replace(&mut self.last_decision, decision.clone()) != decision;
         let Some(Decision { action, reason }) = decision else { return };
         // A reason to wait is the same in every round, and is recorded only when it changes.
         if is_new || action != Action::Wait {
-            scaling.record(describe(&action), reason);
+            scaling.record(self.describe(&action), reason);
         }
         if let Err(error) = self.apply(node, &action).await {
             self.planner.failed(self.began.elapsed());
-            scaling.record(format!("failed to {}", describe(&action)), error.to_string());
+            scaling.record(format!("failed to {}", self.describe(&action)), error.to_string());
+        }
+    }
+
+    /// Gives the planner the groups of the provider, if that has any.
+    fn update_groups(&mut self, snapshot: &Snapshot) {
+        for instance in snapshot.instances.iter().flatten().filter(|it| !it.group.is_empty()) {
+            let Some(load) = snapshot.load(&instance.name) else { continue };
+            let mut offer = Offer { capacity: load.total.clone(), ..load.free.clone() };
+            offer.labels.retain(|label| !label.starts_with(NAME_LABEL));
+            self.seen.insert(instance.group.clone(), offer);
+        }
+        let mut groups: Vec<_> =
+            self.config.provider.groups().into_iter().map(|it| self.group(it)).collect();
+        let Some(first) = groups.first_mut() else { return };
+        first.nodes_min = self.config.stated.0.unwrap_or(first.nodes_min);
+        first.nodes_max = self.config.stated.1.unwrap_or(first.nodes_max);
+        if let Some(offer) = self.config.stated_offer(&self.own) {
+            first.new_node = offer;
+        }
+        self.planner.groups = groups;
+    }
+
+    fn group(&self, NodeGroup { name, nodes, capacity, mut labels }: NodeGroup) -> Group {
+        // All nodes run the same program, and so have its kinds and Mobula's own labels.
+        labels.extend(self.own.labels.iter().filter(|it| it.starts_with("mobula.")).cloned());
+        let capacity = Capacity { actors: self.own.capacity.actors, ..capacity };
+        let expected = Offer { capacity, labels, kinds: self.own.kinds.clone() };
+        let new_node = self.seen.get(&name).cloned().unwrap_or(expected);
+        Group { name, nodes_min: *nodes.start(), nodes_max: *nodes.end(), new_node }
+    }
+
+    fn describe(&self, action: &Action) -> String {
+        match action {
+            Action::Add(group, nodes) => {
+                let (name, nodes) =
+                    (&self.planner.groups[*group].name, plural(*nodes as u64, "node"));
+                if name.is_empty() {
+                    format!("add {nodes}")
+                } else {
+                    format!("add {nodes} to {name}")
+                }
+            }
+            Action::Drain(name) => format!("drain {name}"),
+            Action::Remove(name) => format!("remove {name}"),
+            Action::Wait => "wait".into(),
         }
     }
 
@@ -152,7 +218,7 @@ impl Term {
             Some(listed) => listed,
             None => {
                 let requested_at = Instant::now();
-                let list = call_provider(self.provider.list()).await;
+                let list = call_provider(self.config.provider.list()).await;
                 (requested_at, list.map_err(|error| error.to_string()))
             }
         };
@@ -163,8 +229,13 @@ impl Term {
         let is_one_of_them =
             instances.iter().flatten().any(|instance| Some(&instance.name) == me.as_ref());
         let is_isolated = is_one_of_them && node.members().len() == 1;
+        // AD-2.
+        let has_successor = members
+            .iter()
+            .any(|it| Some(it.node) != node.id() && it.standing == Standing::Alive && !it.draining);
         for instance in instances.iter_mut().flatten() {
-            instance.removable &= !is_isolated && Some(&instance.name) != me.as_ref();
+            instance.removable &=
+                !is_isolated && (has_successor || Some(&instance.name) != me.as_ref());
         }
         // Visitors offer no capacity, but the demand that waits on them counts.
         let mut visitors = node.members();
@@ -176,17 +247,19 @@ impl Term {
 
     async fn apply(&mut self, node: &Node, action: &Action) -> Result<()> {
         match action {
-            Action::Add(nodes) => {
+            Action::Add(group, nodes) => {
                 // The list is dropped first, since even a call that fails may have changed it.
                 self.listed = None;
                 for _ in 0..*nodes {
-                    let name = call_provider(self.provider.add()).await?;
-                    self.planner.added(self.began.elapsed(), name);
+                    let name =
+                        call_provider(self.config.provider.add(&self.planner.groups[*group].name))
+                            .await?;
+                    self.planner.added(self.began.elapsed(), *group, name);
                 }
             }
             Action::Remove(name) => {
                 self.listed = None;
-                call_provider(self.provider.remove(name)).await?;
+                call_provider(self.config.provider.remove(name)).await?;
                 self.planner.removed(self.began.elapsed(), name.clone());
             }
             Action::Drain(name) => drain(node, name).await?,
@@ -234,13 +307,4 @@ async fn call_provider<T>(call: BoxFuture<'_, Result<T>>) -> Result<T> {
     answer
         .context("the provider did not answer")?
         .map_err(|_| OperateError::new("the provider panicked"))?
-}
-
-fn describe(action: &Action) -> String {
-    match action {
-        Action::Add(nodes) => format!("add {}", plural(*nodes as u64, "node")),
-        Action::Drain(name) => format!("drain {name}"),
-        Action::Remove(name) => format!("remove {name}"),
-        Action::Wait => "wait".into(),
-    }
 }

@@ -1,6 +1,8 @@
 //! The autoscaler: `planner` decides, `driver` feeds it, and `service` reports the load of each node.
 
 mod driver;
+pub(crate) mod kubernetes;
+mod packing;
 mod planner;
 mod provider;
 pub mod providers;
@@ -21,7 +23,7 @@ use mobula_node::{NodeBuilder, NodeConfig, Singleton};
 use crate::launch::subprocess::strings;
 use driver::Config;
 use planner::Policy;
-pub use provider::{Instance, Provider};
+pub use provider::{Instance, NodeGroup, Provider};
 
 /// Adds nodes while actors wait for capacity, and removes the added nodes when they are idle.
 ///
@@ -44,20 +46,27 @@ impl Autoscaler {
         policy.nodes_min = bound("MOBULA_NODES_MIN").unwrap_or(policy.nodes_min);
         policy.nodes_max = bound("MOBULA_NODES_MAX").unwrap_or(policy.nodes_max);
         let singleton = Singleton::new(driver::NAME).on_oldest(service::LABEL);
-        Self(Config { provider: Arc::new(provider), policy, singleton, offer: None })
+        Self(Config {
+            provider: Arc::new(provider),
+            policy,
+            singleton,
+            offer: None,
+            stated: (None, None),
+        })
     }
 
     /// Keeps at least this many nodes of the provider. The default is 0, or under
-    /// `mobula manifest --max-nodes` its `-n`.
+    /// `mobula manifest --max-nodes` its `-n`. With [groups](Provider::groups), this and
+    /// [`max_nodes`](Self::max_nodes) and [`new_node`](Self::new_node) apply to the first.
     pub fn min_nodes(mut self, nodes: usize) -> Self {
-        self.0.policy.nodes_min = nodes;
+        (self.0.policy.nodes_min, self.0.stated.0) = (nodes, Some(nodes));
         self
     }
 
     /// Never has more than this many nodes of the provider. The default is 8, or under
     /// `mobula manifest` its `--max-nodes`.
     pub fn max_nodes(mut self, nodes: usize) -> Self {
-        self.0.policy.nodes_max = nodes;
+        (self.0.policy.nodes_max, self.0.stated.1) = (nodes, Some(nodes));
         self
     }
 
@@ -89,6 +98,10 @@ impl Autoscaler {
     }
 
     pub(crate) fn add_to(self, builder: NodeBuilder) -> NodeBuilder {
+        let groups = self.0.provider.groups();
+        let builder = groups
+            .iter()
+            .fold(builder, |builder, it| builder.may_grow_by(&it.capacity, &it.labels));
         let start = move |node| driver::spawn(node, self.0.clone());
         builder.label(service::LABEL).with(service::Scaling::new(Box::new(start)))
     }

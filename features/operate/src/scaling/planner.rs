@@ -5,7 +5,8 @@
 //! - **AP-3** A node is drained only after `idle_timeout` without work, and only if no pending demand
 //!   would fit on it.
 //! - **AP-4** A member is removed only when it reports that it is drained and has no work.
-//! - **AP-5** Any other instance is removed only if it is a failed start.
+//! - **AP-5** Any other instance is removed only if it is a failed start, or if it has been held back for
+//!   `idle_timeout` and is no longer needed.
 //!
 //! Everything but its timers follows from the snapshot, so a new planner can take over at any time.
 
@@ -15,6 +16,7 @@ use std::time::Duration;
 use mobula_actors::ExponentialBackoff;
 use mobula_decisions::placement::PendingDemand;
 
+use super::packing::{self, Group};
 use super::provider::Instance;
 use super::roster::Roster;
 use super::snapshot::{Offer, Phase, Snapshot};
@@ -46,7 +48,8 @@ impl Default for Policy {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    Add(usize),
+    /// The position of a group, and a number of nodes.
+    Add(usize, usize),
     Drain(String),
     Remove(String),
     /// Something cannot be done; the reason is worth showing.
@@ -63,26 +66,30 @@ pub(super) struct Decision {
 #[derive(Default)]
 pub(super) struct Planner {
     policy: Policy,
-    /// What a node that is added will offer.
-    new_node: Offer,
+    /// There is at least one.
+    pub(super) groups: Vec<Group>,
     roster: Roster,
-    /// Instances that were added but are not listed yet.
-    requested: BTreeMap<String, Duration>,
+    /// Instances that were added but are not listed yet, with their groups.
+    requested: BTreeMap<String, (usize, Duration)>,
     /// Instances that were removed but are still listed.
     removed: BTreeMap<String, Duration>,
     /// Since when each instance has not been a member.
     absent: BTreeMap<String, Duration>,
     /// Since when each member has had no work.
     idle: BTreeMap<String, Duration>,
-    /// The number of nodes that were lacking in the previous round.
-    lacked: usize,
+    /// The number of nodes that each group lacked in the previous round.
+    lacked: Vec<usize>,
+    /// Whether a maximum stood in the way then.
+    was_at_maximum: bool,
     backoff: Duration,
     retry_at: Duration,
 }
 
 impl Planner {
     pub(super) fn new(policy: Policy, new_node: Offer) -> Self {
-        Self { policy, new_node, ..Self::default() }
+        let Policy { nodes_min, nodes_max, .. } = policy;
+        let group = Group { name: String::new(), nodes_min, nodes_max, new_node };
+        Self { policy, groups: vec![group], ..Self::default() }
     }
 
     pub(super) fn decide(&mut self, now: Duration, snapshot: &Snapshot) -> Option<Decision> {
@@ -101,7 +108,7 @@ impl Planner {
             return None;
         }
         let growth = self.grow(now, snapshot, instances);
-        if matches!(growth, Some(Decision { action: Action::Add(_), .. })) {
+        if matches!(growth, Some(Decision { action: Action::Add(..), .. })) {
             return growth;
         }
         // A reason to wait must not hold up a removal, which may be what makes room for growth.
@@ -113,11 +120,11 @@ impl Planner {
         self.roster.expect(predecessor);
     }
 
-    pub(super) fn added(&mut self, now: Duration, name: String) {
+    pub(super) fn added(&mut self, now: Duration, group: usize, name: String) {
         self.backoff = Duration::ZERO;
         self.removed.remove(&name);
         self.roster.added(name.clone());
-        self.requested.insert(name, now);
+        self.requested.insert(name, (group, now));
     }
 
     pub(super) fn removed(&mut self, now: Duration, name: String) {
@@ -146,7 +153,8 @@ impl Planner {
         if self.absent.keys().any(|name| has_vanished(name) && !self.removed.contains_key(name)) {
             self.retry_at = self.retry_at.max(now + BACKOFF_MIN);
         }
-        self.requested.retain(|name, at| !is_listed(name) && now - *at < self.policy.start_timeout);
+        self.requested
+            .retain(|name, (_, at)| !is_listed(name) && now - *at < self.policy.start_timeout);
         self.removed.retain(|name, at| is_listed(name) && now - *at < REMOVAL_TIMEOUT);
         let is_absent = |name: &&String| {
             !snapshot.members.contains_key(*name) && !self.removed.contains_key(*name)
@@ -161,57 +169,59 @@ impl Planner {
         snapshot: &Snapshot,
         instances: &[Instance],
     ) -> Option<Decision> {
-        let Policy { nodes_min, nodes_max, .. } = self.policy;
-        let owned = instances.len() + self.requested.len();
-        if owned < nodes_min {
-            let reason = format!("the minimum is {}", plural(nodes_min as u64, "node"));
-            return Action::Add(nodes_min - owned).because(reason);
+        let mut allowed = Vec::new();
+        for (index, group) in self.groups.iter().enumerate() {
+            let owned = self.owned(instances).filter(|(_, of)| *of == index).count();
+            if owned < group.nodes_min {
+                let reason = format!("the minimum is {}", plural(group.nodes_min as u64, "node"));
+                return Action::Add(index, group.nodes_min - owned).because(reason);
+            }
+            allowed.push(group.nodes_max.saturating_sub(owned));
         }
-        let (lacking, cause) = self.lacking_nodes(now, snapshot);
+        let packing =
+            packing::pack(snapshot, &self.groups, self.room(now, snapshot, instances), &allowed);
         // The reports of one round are not simultaneous, so a lack must show in two rounds.
-        let confirmed = lacking.min(std::mem::replace(&mut self.lacked, lacking));
-        let Some(group) = cause else {
-            // No node is lacking, but there may be demand that no new node could meet.
-            let group = snapshot.pending().find(|group| !self.new_node.fits(group))?;
-            return Action::Wait
-                .because(format!("{} would not fit on a new node", describe(group)));
-        };
-        let reason = format!("no node has room for {}", describe(group));
-        match (confirmed, nodes_max.saturating_sub(owned)) {
-            (0, _) => None,
-            (_, 0) => Action::Wait.because(format!("{reason}, but the maximum is reached")),
-            (_, allowed) => Action::Add(confirmed.min(allowed)).because(reason),
-        }
-    }
-
-    /// Packs the pending demand, largest first, and returns how many more nodes it takes, with the
-    /// first demand that needs one.
-    fn lacking_nodes<'a>(
-        &self,
-        now: Duration,
-        snapshot: &'a Snapshot,
-    ) -> (usize, Option<&'a PendingDemand>) {
-        let mut bins: Vec<_> = snapshot.active().map(|load| load.free.clone()).collect();
-        // Nodes that are starting count as capacity (AP-2).
-        let coming = self.absent.keys().filter(|name| !self.is_overdue(now, name));
-        bins.extend(coming.map(|_| self.new_node.clone()));
-        let available = bins.len();
-        let mut cause = None;
-        let mut groups: Vec<_> =
-            snapshot.pending().filter(|group| self.new_node.fits(group)).collect();
-        groups.sort_by(|a, b| b.demand.cmp(&a.demand));
-        for group in groups {
-            let mut unplaced =
-                bins.iter_mut().fold(snapshot.wanted(group), |left, bin| bin.fill(group, left));
-            // Demand has no bound, so the packing stops once it needs more nodes than are allowed.
-            while unplaced > 0 && bins.len() - available <= self.policy.nodes_max {
-                let mut bin = self.new_node.clone();
-                unplaced = bin.fill(group, unplaced);
-                bins.push(bin);
-                cause.get_or_insert(group);
+        let lacked =
+            std::mem::replace(&mut self.lacked, packing.lacking.iter().map(|it| it.0).collect());
+        let was_at_maximum =
+            std::mem::replace(&mut self.was_at_maximum, packing.beyond_maximum.is_some());
+        let no_room = |demand| format!("no node has room for {}", describe(demand));
+        for (index, ((nodes, cause), before)) in packing.lacking.into_iter().zip(lacked).enumerate()
+        {
+            if let Some(cause) = cause.filter(|_| before > 0) {
+                return Action::Add(index, nodes.min(before)).because(no_room(cause));
             }
         }
-        (bins.len() - available, cause)
+        if let Some(demand) = packing.beyond_maximum.filter(|_| was_at_maximum) {
+            return Action::Wait
+                .because(format!("{}, but the maximum is reached", no_room(demand)));
+        }
+        let demand = packing.unfit?;
+        let fits = self.groups.iter().any(|group| group.new_node.fits(demand));
+        let why = if fits {
+            "needs no GPU, which all new nodes have"
+        } else {
+            "would not fit on a new node"
+        };
+        Action::Wait.because(format!("{} {why}", describe(demand)))
+    }
+
+    /// Returns what is free on the active nodes, and on those that are starting (AP-2).
+    fn room(&self, now: Duration, snapshot: &Snapshot, instances: &[Instance]) -> Vec<Offer> {
+        let is_coming = |name| self.absent.contains_key(name) && !self.is_overdue(now, name);
+        let coming = self.owned(instances).filter(|(name, _)| is_coming(*name));
+        let coming = coming.map(|(_, group)| &self.groups[group].new_node);
+        snapshot.active().map(|load| &load.free).chain(coming).cloned().collect()
+    }
+
+    /// Returns the names of the listed and the requested instances, with the positions of their groups.
+    fn owned<'a>(&'a self, instances: &'a [Instance]) -> impl Iterator<Item = (&'a str, usize)> {
+        let requested = self.requested.iter().map(|(name, (group, _))| (name.as_str(), *group));
+        instances.iter().map(|it| (it.name.as_str(), self.group_of(it))).chain(requested)
+    }
+
+    fn group_of(&self, instance: &Instance) -> usize {
+        self.groups.iter().position(|group| group.name == instance.group).unwrap_or(0)
     }
 
     fn shrink(
@@ -220,19 +230,43 @@ impl Planner {
         snapshot: &Snapshot,
         instances: &[Instance],
     ) -> Option<Decision> {
-        let is_active = |name| snapshot.load(name).is_some_and(|load| load.phase == Phase::Active);
-        let active = instances.iter().filter(|instance| is_active(&instance.name)).count();
+        let is_active =
+            |name: &str| snapshot.load(name).is_some_and(|load| load.phase == Phase::Active);
         // A silent node may be about to lose its actors, which then need the room.
-        let may_drain =
-            active > self.policy.nodes_min && snapshot.members.values().all(Option::is_some);
-        let removable = instances.iter().rev().filter(|instance| instance.removable);
-        let mut names = removable
-            .map(|instance| &instance.name)
-            .filter(|name| !self.removed.contains_key(*name));
-        names.find_map(|name| {
-            let drain = || self.drain(now, snapshot, name).filter(|_| may_drain);
-            self.remove(now, snapshot, name).or_else(drain)
+        let all_answer = snapshot.members.values().all(Option::is_some);
+        let mut removable = instances
+            .iter()
+            .rev()
+            .filter(|it| it.removable && !self.removed.contains_key(&it.name));
+        removable.find_map(|instance| {
+            let (name, group) = (&instance.name, self.group_of(instance));
+            let fellows = || self.owned(instances).filter(|(_, of)| *of == group);
+            let nodes_min = self.groups[group].nodes_min;
+            let may_drain =
+                all_answer && fellows().filter(|(name, _)| is_active(name)).count() > nodes_min;
+            let may_withdraw = instance.is_held_back && fellows().count() > nodes_min;
+            self.remove(now, snapshot, name)
+                .or_else(|| self.withdraw(now, snapshot, name, group).filter(|_| may_withdraw))
+                .or_else(|| self.drain(now, snapshot, name).filter(|_| may_drain))
         })
+    }
+
+    /// Removes an instance that is held back, so that the idle ones before it can go too (AP-5).
+    fn withdraw(
+        &self,
+        now: Duration,
+        snapshot: &Snapshot,
+        name: &str,
+        group: usize,
+    ) -> Option<Decision> {
+        let is_for_it = |demand| packing::suitable(snapshot, &self.groups, demand).contains(&group);
+        if now - *self.absent.get(name)? < self.policy.idle_timeout
+            || snapshot.pending().any(is_for_it)
+        {
+            return None;
+        }
+        Action::Remove(name.into())
+            .because("it has got no machine, and no work waits for it".into())
     }
 
     /// Removes a failed start (AP-5), or a member that is drained (AP-4).

@@ -1,6 +1,10 @@
 //! The interface between the autoscaler and whatever runs its nodes.
 
+use std::ops::RangeInclusive;
+
 use futures::future::BoxFuture;
+use mobula_decisions::placement::Capacity;
+use serde::{Deserialize, Serialize};
 
 use crate::error::{OperateError, Result};
 
@@ -26,6 +30,65 @@ pub trait Provider: Send + Sync + 'static {
     /// # Errors
     /// After an error the autoscaler backs off and tries again.
     fn remove(&self, name: &str) -> impl Future<Output = Result<(), OperateError>> + Send;
+
+    /// Returns its sizes of nodes, if it has several. By default there are none, and all nodes are alike.
+    ///
+    /// It is asked before the node starts and after each [`list`](Self::list). The bounds may change
+    /// in between, but the groups and their order must not.
+    fn groups(&self) -> Vec<NodeGroup> {
+        Vec::new()
+    }
+
+    /// Like [`add`](Self::add), for one of its [`groups`](Self::groups).
+    ///
+    /// # Errors
+    /// As for `add`. The default fails, so a provider with groups must replace it.
+    fn add_to(&self, group: &str) -> impl Future<Output = Result<String, OperateError>> + Send {
+        let error = format!("the provider has the group {group}, so it must implement `add_to`");
+        std::future::ready(Err(OperateError::new(error)))
+    }
+}
+
+/// Nodes of one size, such as those with a GPU. Work that only they could hold waits for one.
+///
+/// # Examples
+/// ```
+/// use mobula_decisions::placement::{Capacity, Device};
+/// use mobula_operate::NodeGroup;
+///
+/// let devices = vec![Device::whole(24 << 30)];
+/// let capacity = Capacity { cpu_milli: 8_000, memory_bytes: 32 << 30, devices, ..Capacity::default() };
+/// let group = NodeGroup::new("gpu", 0..=4, capacity, &["group=gpu"]);
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeGroup {
+    /// The name by which its [instances](Instance::in_group) refer to it.
+    pub name: String,
+    /// The least and the largest number of its nodes.
+    #[serde(skip, default = "no_nodes")]
+    pub nodes: RangeInclusive<usize>,
+    /// What a node is expected to offer. Once one has joined, its own figures count.
+    pub capacity: Capacity,
+    /// The labels of a node, apart from its name and Mobula's own.
+    pub labels: Vec<String>,
+}
+
+impl NodeGroup {
+    /// Describes a group.
+    pub fn new(
+        name: impl Into<String>,
+        nodes: RangeInclusive<usize>,
+        capacity: Capacity,
+        labels: &[&str],
+    ) -> Self {
+        let labels = labels.iter().map(|label| (*label).to_owned()).collect();
+        Self { name: name.into(), nodes, capacity, labels }
+    }
+}
+
+fn no_nodes() -> RangeInclusive<usize> {
+    0..=0
 }
 
 /// A node as its [`Provider`] knows it.
@@ -36,19 +99,31 @@ pub struct Instance {
     pub name: String,
     /// Whether the provider can remove it now. A StatefulSet can only remove its last pod.
     pub removable: bool,
+    /// The name of its [group](Provider::groups), if the provider has any.
+    pub group: String,
+    /// Whether it is known to have no machine yet, as under a quota, so that it cannot have work.
+    pub is_held_back: bool,
 }
 
 impl Instance {
     /// Creates a removable instance.
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), removable: true }
+        Self { name: name.into(), removable: true, group: String::new(), is_held_back: false }
+    }
+
+    /// Makes it a node of this group.
+    #[must_use]
+    pub fn in_group(self, group: impl Into<String>) -> Self {
+        Self { group: group.into(), ..self }
     }
 }
 
 /// A provider with its type erased.
 pub(super) trait DynProvider: Send + Sync {
     fn list(&self) -> BoxFuture<'_, Result<Vec<Instance>>>;
-    fn add(&self) -> BoxFuture<'_, Result<String>>;
+    fn groups(&self) -> Vec<NodeGroup>;
+    /// The group has no name if the provider has none.
+    fn add<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<String>>;
     fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>>;
 }
 
@@ -57,8 +132,12 @@ impl<P: Provider> DynProvider for P {
         Box::pin(Provider::list(self))
     }
 
-    fn add(&self) -> BoxFuture<'_, Result<String>> {
-        Box::pin(Provider::add(self))
+    fn groups(&self) -> Vec<NodeGroup> {
+        Provider::groups(self)
+    }
+
+    fn add<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<String>> {
+        if group.is_empty() { Box::pin(Provider::add(self)) } else { Box::pin(self.add_to(group)) }
     }
 
     fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {

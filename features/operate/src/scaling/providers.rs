@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
+pub use super::kubernetes::Kubernetes;
 use super::provider::{Instance, Provider};
 use crate::error::{Context, OperateError, Result};
 use crate::launch::local;
@@ -24,13 +25,6 @@ pub struct LocalProcesses;
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct SshHosts;
-
-/// The pods of a StatefulSet from `mobula manifest --max-nodes`, scaled with `kubectl`.
-#[derive(Debug)]
-pub struct Kubernetes {
-    name: String,
-    kubectl: Vec<String>,
-}
 
 /// Any program that reads one JSON request from its standard input and prints one JSON answer. An
 /// exit status other than 0 is a failure, and its standard error the reason.
@@ -131,58 +125,6 @@ impl Provider for SshHosts {
         let running = Self::with_status("running").await?;
         let Some(host) = running.iter().find(|host| host.name == name) else { return Ok(()) };
         host.control("stop").await.map(drop)
-    }
-}
-
-impl Kubernetes {
-    /// Scales the StatefulSet with this name in the namespace of the pod.
-    pub fn stateful_set(name: impl Into<String>) -> Self {
-        Self { name: name.into(), kubectl: strings(["kubectl"]) }
-    }
-
-    /// Replaces the command `kubectl`, for example to give it a path or flags.
-    #[must_use]
-    pub fn kubectl(self, command: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        Self { kubectl: strings(command), ..self }
-    }
-
-    fn pod(&self, ordinal: u16) -> String {
-        format!("{}-{ordinal}", self.name)
-    }
-
-    async fn replicas(&self) -> Result<u16> {
-        let args = ["get", "statefulset", &self.name, "--output=jsonpath={.spec.replicas}"];
-        output(&self.kubectl, &args, &[]).await?.trim().parse().context("kubectl printed no number")
-    }
-
-    /// Fails if somebody else has changed the number in the meantime.
-    async fn scale(&self, from: u16, to: u16) -> Result<()> {
-        let (from, to) = (format!("--current-replicas={from}"), format!("--replicas={to}"));
-        output(&self.kubectl, &["scale", "statefulset", &self.name, &from, &to], &[])
-            .await
-            .map(drop)
-    }
-}
-
-impl Provider for Kubernetes {
-    async fn list(&self) -> Result<Vec<Instance>> {
-        let replicas = self.replicas().await?;
-        let pod =
-            |ordinal| Instance { name: self.pod(ordinal), removable: ordinal + 1 == replicas };
-        Ok((0..replicas).map(pod).collect())
-    }
-
-    async fn add(&self) -> Result<String> {
-        let replicas = self.replicas().await?;
-        self.scale(replicas, replicas.saturating_add(1)).await?;
-        Ok(self.pod(replicas))
-    }
-
-    async fn remove(&self, name: &str) -> Result<()> {
-        match self.replicas().await?.checked_sub(1) {
-            Some(last) if self.pod(last) == name => self.scale(last + 1, last).await,
-            _ => Err(OperateError::new(format!("{name} is not the last pod of {}", self.name))),
-        }
     }
 }
 

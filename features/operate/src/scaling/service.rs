@@ -8,6 +8,7 @@ use std::time::SystemTime;
 use futures::future::BoxFuture;
 use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, Reply, SpawnBoxed, protocol};
+use mobula_environments::PythonCode;
 use mobula_net::Verb;
 use mobula_node::limits::DRAIN_TIMEOUT_DEFAULT;
 use mobula_node::{Extension, Member, Node, NodeStatus, StatusTable, StatusValue, WeakNode};
@@ -66,7 +67,9 @@ impl Scaling {
         let has_work = free != total
             || node.extension::<Jobs>().is_some_and(|jobs| jobs.has_work())
             || pending.iter().any(|group| group.waiting > 0)
-            || node.store().objects().iter().any(|object| Some(object.id.owner) == node.id())
+            || node.store().objects().iter().any(|object| {
+                Some(object.id.owner) == node.id() && !PythonCode::is_copy(node, object.id)
+            })
             || node.tree_lines().await.iter().any(|line| line.depth > 0 || line.actor.is_none());
         let phase = match (drained, draining) {
             (true, _) => Phase::Drained,

@@ -59,6 +59,13 @@ impl Offer {
     }
 }
 
+impl NodeLoad {
+    /// Whether the node would have room for one such actor if it were empty.
+    pub(super) fn could_hold(&self, group: &PendingDemand) -> bool {
+        self.free.accepts(group) && self.total.fits(&group.demand)
+    }
+}
+
 impl Snapshot {
     pub(super) fn load(&self, name: &str) -> Option<&NodeLoad> {
         self.members.get(name)?.as_ref()
@@ -81,8 +88,7 @@ impl Snapshot {
     /// Returns the number of actors of a group that need room. Refusals are reported for a minute
     /// and include retries, so they count as one actor, and only until a suitable node exists.
     pub(super) fn wanted(&self, group: &PendingDemand) -> usize {
-        let suits = |load: &NodeLoad| load.free.accepts(group) && load.total.fits(&group.demand);
-        let is_refused = group.impossible > 0 && !self.active().any(suits);
+        let is_refused = group.impossible > 0 && !self.active().any(|load| load.could_hold(group));
         group.waiting.clamp(usize::from(is_refused), PENDING_MAX)
     }
 }

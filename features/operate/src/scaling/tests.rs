@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use mobula_actors::demand::Demand;
 use mobula_decisions::machine::Rng;
-use mobula_decisions::placement::{Capacity, PendingDemand};
+use mobula_decisions::placement::{Capacity, Device, PendingDemand};
 
+use super::packing::Group;
 use super::planner::{Action, Planner, Policy};
 use super::provider::Instance;
 use super::snapshot::{NodeLoad, Offer, Phase, Snapshot};
@@ -53,11 +54,11 @@ fn action(planner: &mut Planner, snapshot: &Snapshot) -> Option<Action> {
 #[test]
 fn demand_is_packed_and_nodes_that_are_coming_count() {
     let mut planner = new_planner();
-    assert_eq!(action(&mut planner, &waiting(5)), Some(Action::Add(2)));
-    planner.added(Duration::ZERO, "a".into());
-    planner.added(Duration::ZERO, "b".into());
+    assert_eq!(action(&mut planner, &waiting(5)), Some(Action::Add(0, 2)));
+    planner.added(Duration::ZERO, 0, "a".into());
+    planner.added(Duration::ZERO, 0, "b".into());
     assert_eq!(action(&mut planner, &waiting(8)), None);
-    assert_eq!(action(&mut planner, &waiting(usize::MAX)), Some(Action::Add(6)));
+    assert_eq!(action(&mut planner, &waiting(usize::MAX)), Some(Action::Add(0, 6)));
 }
 
 /// AP-1.
@@ -82,7 +83,7 @@ fn no_node_is_added_for_demand_that_it_could_not_hold() {
 fn the_minimum_is_reached_and_kept() {
     let policy = Policy { nodes_min: 1, idle_timeout: Duration::ZERO, ..Policy::default() };
     let (mut planner, mut snapshot) = (Planner::new(policy, offer(CORES)), waiting(0));
-    assert_eq!(action(&mut planner, &snapshot), Some(Action::Add(1)));
+    assert_eq!(action(&mut planner, &snapshot), Some(Action::Add(0, 1)));
     snapshot.members.insert("a".into(), Some(NodeLoad::default()));
     snapshot.instances = Ok(vec![Instance::new("a")]);
     assert_eq!(action(&mut planner, &snapshot), None);
@@ -98,7 +99,7 @@ fn an_instance_that_is_not_a_member_is_removed_only_if_it_is_a_failed_start() {
         planner.decide(Duration::ZERO, &apart);
         planner.decide(Duration::from_hours(24), &apart).unwrap().action
     };
-    let add = |planner: &mut Planner| planner.added(Duration::ZERO, "a".into());
+    let add = |planner: &mut Planner| planner.added(Duration::ZERO, 0, "a".into());
     assert_eq!(after_a_day(&add), Action::Remove("a".into()));
     assert_eq!(after_a_day(&|_| {}), Action::Wait, "another autoscaler has added it");
     for lost in ["a", "another member"] {
@@ -109,6 +110,70 @@ fn an_instance_that_is_not_a_member_is_removed_only_if_it_is_a_failed_start() {
             planner.decide(Duration::ZERO, &united);
         });
         assert_eq!(action, Action::Wait, "{lost} may be beyond a partition");
+    }
+}
+
+/// A group with a GPU and any number of nodes, and a smaller one with at most one.
+fn with_groups() -> Planner {
+    let mut large = offer(CORES);
+    large.capacity.devices.push(Device::whole(1 << 30));
+    let group = |name: &str, nodes_max, new_node| Group {
+        name: name.into(),
+        nodes_min: 0,
+        nodes_max,
+        new_node,
+    };
+    let mut planner = new_planner();
+    planner.groups = vec![group("gpu", 8, large), group("small", 1, offer(1))];
+    planner
+}
+
+/// PK-1, PK-2.
+#[test]
+fn the_group_that_fits_the_demand_grows_and_gpus_are_not_started_for_cores() {
+    let needing = |demand| {
+        let mut snapshot = waiting(3);
+        snapshot
+            .members
+            .values_mut()
+            .flatten()
+            .for_each(|it| it.pending[0].demand = Demand::clone(demand));
+        snapshot
+    };
+    let [core, cores, gpu] = [Demand::cpu(1.0), Demand::cpu(2.0), Demand::gpu_share(1.0)];
+    assert_eq!(action(&mut with_groups(), &needing(&gpu)), Some(Action::Add(0, 3)));
+    assert_eq!(action(&mut with_groups(), &needing(&cores)), Some(Action::Add(0, 2)));
+    let mut planner = with_groups();
+    assert_eq!(action(&mut planner, &needing(&core)), Some(Action::Add(1, 1)));
+    planner.added(Duration::ZERO, 1, "small-0".into());
+    assert_eq!(action(&mut planner, &needing(&core)), Some(Action::Wait));
+}
+
+#[test]
+fn each_group_shrinks_to_its_own_minimum() {
+    let (mut planner, mut snapshot) = (with_groups(), waiting(0));
+    planner.groups[1].nodes_min = 1;
+    let instances =
+        ["gpu", "small"].map(|group| Instance::new(format!("{group}-0")).in_group(group));
+    snapshot
+        .members
+        .extend(instances.iter().map(|it| (it.name.clone(), Some(NodeLoad::default()))));
+    snapshot.instances = Ok(instances.into());
+    assert_eq!(action(&mut planner, &snapshot), None);
+    let decision = planner.decide(Duration::from_hours(1), &snapshot).unwrap();
+    assert_eq!(decision.action, Action::Drain("gpu-0".into()));
+}
+
+/// AP-5.
+#[test]
+fn an_instance_that_is_held_back_is_withdrawn_once_nothing_waits_for_it() {
+    let instances = Ok(vec![Instance { is_held_back: true, ..Instance::new("a") }]);
+    for (actors, expected) in [(1, None), (0, Some(Action::Remove("a".into())))] {
+        let (mut planner, snapshot) =
+            (new_planner(), Snapshot { instances: instances.clone(), ..waiting(actors) });
+        assert_eq!(action(&mut planner, &snapshot), None);
+        let decision = planner.decide(Policy::default().idle_timeout, &snapshot);
+        assert_eq!(decision.map(|it| it.action), expected);
     }
 }
 
@@ -185,8 +250,8 @@ impl World {
         let (now, snapshot) = (Duration::from_secs(self.now_s), self.snapshot(rng));
         let Some(decision) = planner.decide(now, &snapshot) else { return };
         let outcome = match decision.action {
-            Action::Add(nodes) => {
-                (0..nodes).try_for_each(|_| self.add(rng).map(|name| planner.added(now, name)))
+            Action::Add(_, nodes) => {
+                (0..nodes).try_for_each(|_| self.add(rng).map(|name| planner.added(now, 0, name)))
             }
             Action::Remove(name) => self.remove(&name, rng).map(|()| planner.removed(now, name)),
             Action::Drain(name) => return self.drain(&name, rng),

@@ -29,6 +29,16 @@ fn another_node_takes_over_when_the_active_one_dies() {
     cluster.launcher.expect("auto-2 | ready");
 }
 
+/// AD-2.
+#[test]
+fn an_idle_active_node_hands_over_and_is_removed() {
+    let cluster = Cluster::run("1", &["keep-two-then-one"]);
+    cluster.launcher.expect("auto-1 | ready");
+    cluster.launcher.expect("auto-2 | ready");
+    cluster.kill("node-1");
+    cluster.launcher.expect("autoscaler: remove auto-1");
+}
+
 #[tokio::test]
 async fn a_command_is_asked_in_json() {
     let script = r#"read -r request; case $request in

@@ -106,7 +106,7 @@ async fn a_request_begins_or_continues_a_trace_and_its_span_lasts_as_long_as_its
 
 #[tokio::test]
 async fn an_endpoint_that_cannot_work_is_refused() {
-    for endpoint in ["", "127.0.0.1:1", "https://127.0.0.1:1"] {
+    for endpoint in ["", "127.0.0.1:1", "ftp://127.0.0.1:1"] {
         let error = Node::builder().with(OtlpExporter::new(endpoint)).start().await.unwrap_err();
         assert!(error.to_string().contains("expected http://HOST:PORT"), "{error}");
     }

@@ -1,0 +1,263 @@
+//! Keeps the declared services running on the cluster.
+//!
+//! Of the nodes that declare a service, the oldest one runs the commands that start and change it. The others
+//! copy from it which version it has applied, so that any of them can continue.
+//!
+//! - **DK-1** A running service is changed only when all nodes that declare it agree, which is at the end of a
+//!   rollout that has succeeded.
+//! - **DK-2** A node is not ready until each of its services has started and listens on it. It then stays ready,
+//!   since one service that fails must not take the others out of a load balancer.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use futures::future::{BoxFuture, join_all};
+use mobula_actors::id::NodeId;
+use mobula_actors::{ExponentialBackoff, Fault, Reply, SpawnBoxed, protocol};
+use mobula_environments::Python;
+use mobula_net::Verb;
+use mobula_node::{Entrance, Extension, Node, NodeBuilder, Standing, WeakNode, extension};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
+use tokio::runtime::Handle;
+
+use super::{Declaration, Fingerprint, mobula};
+use crate::error::{Context, OperateError, Result};
+use crate::lifecycle::Probes;
+
+/// Tells `python/mobula/_serving/declared.py` what to do with a service that runs already.
+const ACTION_VARIABLE: &str = "MOBULA_DECLARED";
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the port of a service may be closed before it is started again.
+const CLOSED_TIMEOUT: Duration = Duration::from_secs(5);
+const BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_secs(2), Duration::from_secs(120));
+
+struct Keeper(Vec<Arc<Kept>>);
+
+struct Kept {
+    declaration: Declaration,
+    wanted: Fingerprint,
+    applied: Mutex<Option<Fingerprint>>,
+    is_served: AtomicBool,
+}
+
+/// Asks what a node declares for a service, and what it knows to have been applied.
+#[derive(Serialize, Deserialize)]
+struct Ask(String, Reply<Option<(Fingerprint, Option<Fingerprint>)>>);
+protocol!(Ask = "mobula.declared/1", cold);
+
+/// Makes a node keep these services.
+pub(in crate::command) fn add(builder: NodeBuilder, services: &[Declaration]) -> NodeBuilder {
+    if services.is_empty() {
+        return builder;
+    }
+    let kept = |declaration: &Declaration| {
+        let (applied, is_served) = Default::default();
+        Arc::new(Kept {
+            wanted: declaration.fingerprint(),
+            declaration: declaration.clone(),
+            applied,
+            is_served,
+        })
+    };
+    let builder = services.iter().map(Declaration::label).fold(builder, NodeBuilder::label);
+    builder.with(Keeper(services.iter().map(kept).collect()))
+}
+
+impl Extension for Keeper {
+    type Msg = Ask;
+    type Status = ();
+
+    fn right(_: &Ask) -> Option<Verb> {
+        Some(Verb::Members)
+    }
+
+    async fn start(&self, weak: &WeakNode) -> Result<(), Fault> {
+        let Some(node) = weak.upgrade() else { return Ok(()) };
+        let python = node.extension::<Python>().ok_or_else(|| {
+            Fault::new("a node with `--cpus 0` runs no Python, so it cannot declare a service")
+        })?;
+        for kept in &self.0 {
+            node.add_entrance(kept.clone());
+            Handle::current().spawn_boxed(kept.clone().keep(weak.clone(), python.clone()));
+        }
+        Ok(())
+    }
+
+    async fn handle(&self, _: NodeId, Ask(name, reply): Ask) {
+        let kept = self.0.iter().find(|kept| kept.declaration.name == name);
+        reply.send(kept.map(|kept| (kept.wanted.clone(), kept.applied.lock().clone())));
+    }
+
+    async fn status(&self) {}
+}
+
+/// DK-2. The listener of the service is the entrance from then on.
+impl Entrance for Kept {
+    fn is_ready(&self) -> bool {
+        self.is_served.load(Ordering::Relaxed)
+    }
+
+    fn is_closed(&self) -> bool {
+        self.is_ready()
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+}
+
+impl Kept {
+    async fn keep(self: Arc<Self>, node: WeakNode, python: Arc<Python>) {
+        let socket = python.socket.wait().await;
+        let (mut was_open_at, mut pause) = (Instant::now(), Duration::ZERO);
+        while let Some(node) = node.upgrade() {
+            let is_applied = self.applied.lock().is_some();
+            if is_applied && self.is_open().await {
+                was_open_at = Instant::now();
+                self.is_served.store(true, Ordering::Relaxed);
+            }
+            let is_gone = was_open_at.elapsed() > CLOSED_TIMEOUT;
+            let change = self.next_change(&node, is_gone).await;
+            drop(node);
+            let changed = match change {
+                Some(change) => {
+                    self.make(change, socket).await.map(|()| was_open_at = Instant::now())
+                }
+                None => Ok(()),
+            };
+            pause = changed.map_or_else(
+                |error| {
+                    let (service, pause) = (&self.declaration.name, BACKOFF.pause_after(pause));
+                    tracing::error!(target: "mobula::serve", service, %error, ?pause, "cannot apply the declaration of a service, and will try again");
+                    pause
+                },
+                |()| Duration::ZERO,
+            );
+            tokio::time::sleep(ROUND_INTERVAL.max(pause)).await;
+        }
+    }
+
+    /// Returns what this node has to do, if it is the oldest. Otherwise it copies from that one.
+    async fn next_change(&self, node: &Node, is_gone: bool) -> Option<Change> {
+        // A node that has not found its cluster would start a second service.
+        node.extension::<Probes>().is_none_or(|probes| probes.has_joined(node)).then_some(())?;
+        let holders = self.holders(node);
+        let oldest = *holders.first()?;
+        if Some(oldest) != node.id() {
+            let (_, applied) = self.ask(node, oldest).await?;
+            *self.applied.lock() = applied;
+            return None;
+        }
+        let Some(applied) = self.applied.lock().clone() else { return Some(Change::Update) };
+        if is_gone {
+            return Some(Change::Revive);
+        }
+        let change = Change::between(&applied, &self.wanted)?;
+        let answers = join_all(holders.iter().map(|holder| self.ask(node, *holder))).await;
+        // DK-1.
+        let all_agree = answers.iter().all(|it| it.as_ref().is_some_and(|it| it.0 == self.wanted));
+        all_agree.then_some(change)
+    }
+
+    /// Returns the nodes that declare the service and may run code, the oldest first.
+    fn holders(&self, node: &Node) -> Vec<NodeId> {
+        let (label, mut members) = (self.declaration.label(), node.members());
+        members.retain(|it| {
+            let stays = matches!(it.standing, Standing::Alive | Standing::Suspect) && !it.draining;
+            stays
+                && it.labels.contains(&label)
+                && extension::code_right(node, it.node) != Some(false)
+        });
+        members.sort_by_key(|it| (it.node.boot, it.node.key));
+        members.into_iter().map(|it| it.node).collect()
+    }
+
+    async fn ask(&self, node: &Node, other: NodeId) -> Option<(Fingerprint, Option<Fingerprint>)> {
+        let keeper = node.extension_on::<Keeper>(other)?;
+        keeper
+            .call(|reply| Ask(self.declaration.name.clone(), reply))
+            .timeout(ANSWER_TIMEOUT)
+            .await
+            .ok()?
+    }
+
+    async fn is_open(&self) -> bool {
+        let host = match self.declaration.host() {
+            None | Some("0.0.0.0") => "127.0.0.1",
+            Some("[::]") => "[::1]",
+            Some(host) => host,
+        };
+        let connected = TcpStream::connect(format!("{host}:{}", self.declaration.port));
+        tokio::time::timeout(ANSWER_TIMEOUT, connected).await.is_ok_and(|socket| socket.is_ok())
+    }
+
+    async fn make(&self, change: Change, socket: &str) -> Result<()> {
+        let Declaration { name: service, flags, .. } = &self.declaration;
+        tracing::info!(target: "mobula::serve", service, ?change, "applying the declaration of a service");
+        let more = vec!["--detach".into(), format!("--label={}", self.declaration.label())];
+        let serve = self.declaration.words([flags.clone(), more].concat());
+        let scale = ["services", "scale", service, &self.wanted.replicas].map(str::to_owned);
+        let mut command = mobula(if change == Change::Scale { &scale } else { &serve })?;
+        command.env("MOBULA_SOCKET", socket).env(ACTION_VARIABLE, format!("{change:?}"));
+        let output = command.output().await.context("cannot run this program")?;
+        if !output.status.success() {
+            let said = String::from_utf8_lossy(&output.stderr);
+            return Err(OperateError::new(said.trim().trim_start_matches("mobula: ")));
+        }
+        let (mut applied, wanted) = (self.applied.lock(), self.wanted.clone());
+        let has_started = String::from_utf8_lossy(&output.stdout).contains("listening on");
+        *applied = Some(match applied.take().filter(|_| !has_started) {
+            Some(before) if change == Change::Update => Fingerprint { code: wanted.code, ..before },
+            Some(before) if change == Change::Scale => {
+                Fingerprint { replicas: wanted.replicas, ..before }
+            }
+            Some(before) => before,
+            None => wanted,
+        });
+        Ok(())
+    }
+}
+
+/// Each of them but `Scale` starts the service if it does not run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Change {
+    /// Leaves a running service as it is.
+    Revive,
+    Scale,
+    /// Replaces the replicas one by one.
+    Update,
+    /// Stops a running service first.
+    Restart,
+}
+
+impl Change {
+    fn between(applied: &Fingerprint, wanted: &Fingerprint) -> Option<Self> {
+        let differences = [
+            (applied.settings != wanted.settings, Self::Restart),
+            (applied.replicas != wanted.replicas, Self::Scale),
+            (applied.code != wanted.code, Self::Update),
+        ];
+        differences.into_iter().find_map(|(differs, change)| differs.then_some(change))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_change_of_its_settings_interrupts_a_service() {
+        let of = |flags| Declaration::of_service(&format!("a.py:A {flags}")).unwrap().fingerprint();
+        let changes = ["", "--replicas 2", "--arg a=1", "--timeout 5"]
+            .map(|it| Change::between(&of(""), &of(it)));
+        assert_eq!(
+            changes,
+            [None, Some(Change::Scale), Some(Change::Update), Some(Change::Restart)]
+        );
+    }
+}

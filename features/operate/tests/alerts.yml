@@ -1,0 +1,68 @@
+# For `promtool test rules`. Each fault begins after 15 minutes, and its alert has ended after 35.
+rule_files: [../monitoring/alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'mobula_members_died_total{job="shop", instance="a"}'
+        values: 0x14 1x25
+    alert_rule_test:
+      - {alertname: MobulaNodeDied, eval_time: 14m}
+      - alertname: MobulaNodeDied
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: critical}
+            exp_annotations:
+              summary: "A node has died without stopping in the last 10 minutes; `mobula logs` has its last lines"
+      - {alertname: MobulaNodeDied, eval_time: 35m}
+  - interval: 1m
+    input_series:
+      - series: 'mobula_durable_journal_up{job="shop", instance="a"}'
+        values: 1x14 0x4 1x20
+    alert_rule_test:
+      - {alertname: MobulaJournalDown, eval_time: 14m}
+      - alertname: MobulaJournalDown
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: critical, instance: a}
+            exp_annotations:
+              summary: "a cannot use the journal, so its workflows, entities and streams wait"
+      - {alertname: MobulaJournalDown, eval_time: 35m}
+  - interval: 1m
+    input_series:
+      - series: 'mobula_actors_ended_total{job="shop", kind="Supervisor", exit="max_intensity"}'
+        values: _x15 1x25
+    alert_rule_test:
+      - {alertname: MobulaSupervisorGaveUp, eval_time: 14m}
+      - alertname: MobulaSupervisorGaveUp
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: critical}
+            exp_annotations:
+              summary: "A supervisor has given up in the last 10 minutes; `mobula top` lists the failures"
+      - {alertname: MobulaSupervisorGaveUp, eval_time: 35m}
+  - interval: 1m
+    input_series:
+      - series: 'mobula_dead_letters_total{job="shop", reason="ended"}'
+        values: _x15 3x25
+    alert_rule_test:
+      - {alertname: MobulaDeadLetters, eval_time: 14m}
+      - alertname: MobulaDeadLetters
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: warning, reason: ended}
+            exp_annotations:
+              summary: "Accepted messages were never handled in the last 10 minutes (ended)"
+      - {alertname: MobulaDeadLetters, eval_time: 35m}
+  - interval: 1m
+    input_series:
+      - series: 'mobula_stream_stuck{job="shop", stream="cards"}'
+        values: 0x14 1x4 0x20
+    alert_rule_test:
+      - {alertname: MobulaStreamStuck, eval_time: 14m}
+      - alertname: MobulaStreamStuck
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: critical, stream: cards}
+            exp_annotations:
+              summary: "The stream cards is stuck; `mobula streams` says why"
+      - {alertname: MobulaStreamStuck, eval_time: 35m}

@@ -1,0 +1,92 @@
+"""Nodes run the services that they are told to, each from its own files."""
+
+import os
+import socket
+import subprocess
+import sys
+from contextlib import suppress
+from urllib.request import urlopen
+
+from mobula._runtime.driver import find_binary
+
+from support import PATIENCE_S, TestCase, eventually, post
+
+MODEL = """
+class Model:
+    def __init__(self):
+        assert {version}, "the weights are broken"
+
+    def version_{version}(self):
+        return {version}
+"""
+
+
+def free_port():
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        return free.getsockname()[1]
+
+
+def succeeds(request):
+    with suppress(OSError):
+        return request()
+
+
+class Declared(TestCase):
+    def setUp(self):
+        super().setUp()
+        self.port, self.seeds = free_port(), []
+        path = os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])
+        self.variables = {**os.environ, "PATH": path}
+        self.mobula("keygen", "--cluster", "cluster.key")
+
+    def mobula(self, *words):
+        return subprocess.check_output([find_binary(), *words], cwd=self.folder, text=True).strip()
+
+    def start(self, *words, cwd, **variables):
+        with open(cwd / "log", "w") as log:
+            options = {"cwd": cwd, "env": {**self.variables, **variables}, "stdout": log, "stderr": log}
+            process = subprocess.Popen([find_binary(), *words], **options)
+        self.addCleanup(process.wait, PATIENCE_S)
+        self.addCleanup(process.terminate)
+        return process
+
+    def start_node(self, version):
+        """Returns a node with this version of the model, and the URL that tells whether it is ready."""
+        name, address, probes = f"node-{version}", f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
+        (home := self.folder / name).mkdir()
+        (home / "model.py").write_text(MODEL.format(version=version))
+        peer = self.mobula("keygen", f"{name}/key")
+        self.mobula("admit", peer, "--key=cluster.key", "--days=1", f"--out={name}/cert")
+        flags = ["--key=key", "--certificate=cert", f"--listen={address}", f"--python={sys.executable}"]
+        flags += ["--serve", f"model.py:Model --listen {self.port}", *(f"--join={it}" for it in self.seeds)]
+        self.seeds.append(address)
+        variables = {"MOBULA_NAME": name, "MOBULA_PROBES": probes, "MOBULA_NODES": str(len(self.seeds))}
+        return self.start("node", *flags, cwd=home, **variables), f"http://{probes}/readyz"
+
+    def version(self, number):
+        return post(f"http://127.0.0.1:{self.port}/version_{number}")
+
+    # TY-1, DK-1, DK-2
+    def test_a_service_follows_the_files_of_its_nodes_and_a_broken_node_stays_out(self):
+        first, probe = self.start_node(1)
+        eventually(lambda: succeeds(lambda: urlopen(probe).read() or True))
+        self.assertEqual(self.version(1), 1)
+
+        (broken, _), (_, probe) = self.start_node(0), self.start_node(2)
+        self.assertEqual(broken.wait(PATIENCE_S), 1)
+        self.assertRegex((self.folder / "node-0/log").read_text(), "(?s)weights are broken.*does not join")
+        eventually(lambda: succeeds(lambda: urlopen(probe).read() or True))
+        self.assertEqual(self.version(1), 1)
+        self.assertNotIn("applying the declaration", (self.folder / "node-2/log").read_text())
+
+        first.terminate()
+        eventually(lambda: succeeds(lambda: self.version(2)) == 2)
+
+    def test_mobula_run_starts_what_a_file_declares(self):
+        (self.folder / "model.py").write_text(MODEL.format(version=1))
+        (self.folder / "cluster.toml").write_text(
+            f"name = 'shop'\nargs = ['--python', '{sys.executable}']\n"
+            f"[[service]]\ntarget = 'model:Model'\nlisten = {self.port}\n"
+        )
+        self.start("run", "-n1", "--dashboard=0", "-f", "cluster.toml", cwd=self.folder)
+        eventually(lambda: succeeds(lambda: self.version(1)) == 1)
