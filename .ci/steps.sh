@@ -252,6 +252,11 @@ language_model() {
         "$target/venv/bin/python" tests/python/run_module.py python/tests/installed/test_llama.py
 }
 
+# Rollouts, a full stop and the autoscaler on a Kubernetes of one machine; SKIPPED where that cannot run.
+kubernetes() {
+    python3 tests/kubernetes/check.py "$target/debug/mobula" "$target/kubernetes"
+}
+
 pip_install() {
     "$target/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@"
 }

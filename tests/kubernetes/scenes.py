@@ -1,0 +1,161 @@
+"""What an operator does to a declared cluster, one scene after the other. `check.py` starts it.
+
+Usage: scenes.py PROGRAM [SCENE...]
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from operator_tools import (
+    Load,
+    apply,
+    await_rollout,
+    container,
+    eventually,
+    kubectl,
+    pods,
+    python_in,
+    ready_pods,
+    replicas,
+    run,
+)
+
+PROGRAM = sys.argv[1]
+VISITS = "import orders; found = orders.visits.read(orders.Visitor, 1); print(found and found.state.visits)"
+
+
+def start() -> None:
+    gpus = json.dumps({"status": {"capacity": {"nvidia.com/gpu": "2"}}})
+    kubectl("patch node machine --subresource=status --type=merge -p", gpus)
+    kubectl("label node machine pool=gpu")
+    kubectl("label namespace default pod-security.kubernetes.io/enforce=restricted")
+    kubectl("create secret generic db --from-literal=password=sesame")
+    apply(PROGRAM)
+    eventually("three pods are ready", lambda: len(ready_pods()) == 3)
+    assert replicas(), "the pods are ready, but the service does not answer"
+    python_in("shop-0", "import orders; orders.order.start('first')")
+    eventually("the stream has counted", lambda: python_in("shop-1", VISITS) == "1")
+    log = kubectl("logs shop-0")
+    assert "boot number" not in log and not re.search(r"need no token.*:7001", log), log
+
+
+def commands() -> None:
+    expected = {"status": "shop-2", "top": "shop-2", "tree": "replica", "logs": "shop-", "streams": "visits"}
+    expected |= {"why Model": "ready", "submit -- echo hello": "hello"}
+    for command, text in {**expected, "flows": "first", "services": "Model"}.items():
+        assert text in (said := kubectl(f"exec shop-1 -- mobula {command}")), said
+    forward = subprocess.Popen("kubectl port-forward shop-0 7000".split(), stdout=subprocess.PIPE)
+    try:
+        assert forward.stdout and forward.stdout.readline()
+        # A laptop has no route to the pods. Only the kubelet, which runs here too, needs one.
+        rule = "ip daddr 10.88.0.0/24 tcp dport 7000 drop"
+        run("nft", f"table ip laptop {{ chain out {{ type filter hook output priority 0; {rule}; }}; }}")
+        for command, text in expected.items():
+            said = run(PROGRAM, *command.split())
+            assert text in said and not re.search("no (reply|answer) from", said, re.IGNORECASE), said
+    finally:
+        forward.terminate()
+        forward.wait()
+
+
+def resize() -> None:
+    before = ready_pods()
+    apply(PROGRAM, "--nodes=4")
+    eventually("four pods are ready", lambda: len(ready_pods()) == 4)
+    apply(PROGRAM)
+    eventually("the fourth pod has gone", lambda: len(pods()) == 3)
+    assert ready_pods() == before
+
+
+def restart() -> None:
+    before = ready_pods()
+    with Load():
+        kubectl("rollout restart statefulset/shop")
+        await_rollout()
+        eventually("each pod has a replica", lambda: len({pod for _, pod, _ in replicas()}) == 3)
+    assert not set(before.values()) & set(ready_pods().values())
+
+
+def gpu_work() -> None:
+    task = (
+        "import mobula, socket; print(mobula.get(mobula.task(lambda: socket.gethostname(), gpus=1).remote()))"
+    )
+    eventually("the group is at zero", lambda: not pods("shop-gpu"))
+    assert python_in("shop-0", task) == "shop-gpu-0"
+    # It keeps the pod through the next rollouts.
+    hold = "mobula.actor(list, gpus=1, name='hold', detached=True).remote()"
+    python_in("shop-0", f"import mobula; mobula.get({hold}.copy.remote())")
+
+
+def broken_image() -> None:
+    before = ready_pods()
+    with Load():
+        apply(PROGRAM, "shop", "shop:broken")
+        eventually(
+            "a pod fails twice",
+            lambda: container(pods().get("shop-2", {"status": {}})).get("restartCount", 0) > 1,
+        )
+        assert "the weights are broken" in json.dumps(container(pods()["shop-2"]))
+        del before["shop-2"]
+        assert ready_pods() == before
+        assert {weights for weights, _, _ in replicas()} == {"1"}
+
+
+def new_image() -> None:
+    with Load():
+        apply(PROGRAM, "shop", "shop:2")
+        if "shop-2" not in ready_pods():
+            # Kubernetes does not replace a pod that has never been ready.
+            kubectl("delete pod shop-2 --ignore-not-found")
+        await_rollout()
+        eventually("all replicas have the new weights", lambda: {it[0] for it in replicas()} == {"2"})
+
+
+def gpu_idle() -> None:
+    """After a rollout, the pod with the GPU is the oldest, and so has to scale itself away (AD-2)."""
+    python_in("shop-0", "import mobula; mobula.kill(mobula.lookup('hold'))")
+    eventually("the group is back at zero", lambda: not pods("shop-gpu"))
+
+
+def full_stop() -> None:
+    before = set(ready_pods().values())
+    kubectl("delete pod --all")
+    eventually("three new pods are ready", lambda: len(set(ready_pods().values()) - before) == 3)
+    assert replicas(), "the pods are ready, but the service does not answer"
+    finish = (
+        "import orders; run = orders.order.start('first'); run.signal('paid', 'yes'); print(run.result())"
+    )
+    assert "first" in kubectl("exec shop-2 -- mobula flows")
+    assert python_in("shop-2", finish) == "yes"
+    for pod in pods():
+        python_in(pod, """print('{"visitor": 1}', file=open("visits.jsonl", "a"))""")
+    eventually("the stream continues", lambda: python_in("shop-1", VISITS) == "2")
+
+
+def main(*chosen: str) -> None:
+    # The state of the cluster, which is removed with it.
+    os.chdir(Path(os.environ["KUBECONFIG"]).parent)
+    scenes = {
+        it.__name__: it
+        for it in (start, commands, resize, restart, gpu_work, broken_image, new_image, gpu_idle, full_stop)
+    }
+    for name in chosen or scenes:
+        began = time.monotonic()
+        try:
+            scenes[name]()
+        except Exception:
+            subprocess.run("kubectl get pods".split())
+            subprocess.run("kubectl logs -l app.kubernetes.io/part-of=shop --prefix --tail=25".split())
+            raise
+        print(f"{name}: passed in {time.monotonic() - began:.0f} s", flush=True)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[2:])
