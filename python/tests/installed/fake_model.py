@@ -12,14 +12,19 @@ state = {"is_healthy": True, "closed": 0}
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
+    had_upgrade = False
 
     def do_GET(self):
         if self.path == "/health":
             self.answer(200 if state["is_healthy"] else 503, {})
+        elif self.path == "/v1/echo":
+            self.echo()
         else:
             self.answer(200, {"pid": os.getpid(), "gpus": os.environ.get("CUDA_VISIBLE_DEVICES"), **state})
 
     def do_POST(self):
+        if self.path == "/v1/echo":
+            return self.echo()
         request = json.loads(self.rfile.read(int(self.headers["content-length"])))
         text = request["messages"][-1]["content"]
         if self.headers["authorization"] != f"Bearer {os.environ['LLAMA_API_KEY']}":
@@ -37,6 +42,12 @@ class Handler(BaseHTTPRequestHandler):
         choice = {"message": {"role": "assistant", "content": f"{WORD}: {text}"}, "finish_reason": "stop"}
         usage = {"prompt_tokens": len(text.split()), "completion_tokens": 2}
         self.answer(200, {"choices": [choice], "usage": usage, "pid": os.getpid(), "request": request})
+
+    def echo(self):
+        """Answers with the headers, and with whether an earlier request on the connection had an upgrade."""
+        self.rfile.read(int(self.headers.get("content-length", 0)))
+        follows_upgrade, self.had_upgrade = self.had_upgrade, self.had_upgrade or "upgrade" in self.headers
+        self.answer(200, {"headers": dict(self.headers), "follows_upgrade": follows_upgrade})
 
     def stream(self):
         """Sends one event, and waits until the client leaves."""

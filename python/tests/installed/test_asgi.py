@@ -87,7 +87,10 @@ def socket_of(served, **options):
 class Requests(TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.served = serve(cls.addClassCleanup, "--concurrency=1")
+        cls.served = serve(cls.addClassCleanup, "--concurrency=1", "--env=FORWARDED_ALLOW_IPS=192.0.2.7")
+
+    def test_a_client_cannot_choose_its_address(self):
+        self.assertEqual(self.served.ask("/digest", b"", x_forwarded_for="192.0.2.1").json[1], "127.0.0.1")
 
     def test_a_request_and_its_response_pass_whole(self):
         ask = self.served.ask

@@ -10,11 +10,18 @@ import mobula
 import openai
 from mobula._runtime.driver import find_binary
 from mobula.serving import ServiceError
-from served import FAKE_MODEL, Served, send
+from served import FAKE_MODEL, Served, ask, send
 
 from support import PATIENCE_S, TestCase, WithNode, eventually, get, has_ended
 
 CHAT = "/v1/chat/completions"
+CLAIMS = {
+    "x-forwarded-for": "192.0.2.1",
+    "x-forwarded-proto": "https",
+    "x-forwarded-host": "api.example",
+    "forwarded": "for=192.0.2.1",
+    "x-real-ip": "192.0.2.1",
+}
 
 
 def said(*texts, **fields):
@@ -39,8 +46,8 @@ class Command(TestCase):
     def setUp(self):
         eventually(lambda: len({self.ask("/v1/models").json["pid"] for _ in range(20)}) == 2)
 
-    def ask(self, path, body=None):
-        return self.served.ask(path, body, authorization="Bearer mine")
+    def ask(self, path, body=None, **headers):
+        return self.served.ask(path, body, authorization="Bearer mine", **headers)
 
     def stream(self):
         connection = send(self.served.url, CHAT, said("hi", stream=True), authorization="Bearer mine")
@@ -53,6 +60,23 @@ class Command(TestCase):
         self.assertEqual(self.ask(CHAT, request).json["request"], request)
         self.assertEqual(self.served.ask(CHAT, request).status, 401)
         self.assertEqual([self.ask(it).status for it in ("/slots", "/v1/%2e%2e/slots")], [404, 400])
+
+    def test_an_upgrade_needs_a_get_without_a_body_and_ends_the_use_of_its_connection(self):
+        """UC-1."""
+        upgrade = {"upgrade": "websocket", "connection": "upgrade, X-Hop", "x_hop": "1", "x_end": "1"}
+        posted = self.ask("/v1/echo", b"body", **upgrade).json["headers"]
+        self.assertEqual({"upgrade", "connection", "x-hop", "x-end"} & posted.keys(), {"x-end"})
+        for _ in range(10):
+            echo = self.ask("/v1/echo", **upgrade).json
+            self.assertEqual((echo["headers"]["upgrade"], echo["follows_upgrade"]), ("websocket", False))
+
+    def test_a_client_cannot_choose_its_address(self):
+        """FH-1."""
+        headers = self.ask("/v1/echo", **CLAIMS).json["headers"]
+        expected = {"x-forwarded-for": "192.0.2.1, 127.0.0.1", "x-forwarded-proto": "http"}
+        self.assertEqual({name: headers[name] for name in CLAIMS if name in headers}, expected)
+        headers = self.ask("/v1/echo", connection="x-forwarded-for", **CLAIMS).json["headers"]
+        self.assertEqual(headers["x-forwarded-for"], "127.0.0.1")
 
     def test_a_conversation_stays_with_one_replica(self):
         def replicas_of(topic):
@@ -109,6 +133,13 @@ class Scripts(WithNode):
 
         with mobula.llm.start("gpus", FAKE_MODEL, replicas=2, gpus=1) as llm:
             self.assertEqual(get(gpus_of.remote(llm)), {"0", "1"})
+
+    def test_a_trusted_proxy_names_the_client(self):
+        start = mobula.llm.start
+        self.assertRaisesRegex(ServiceError, "not the address", start, "no", FAKE_MODEL, trust_proxy="nginx")
+        with start("proxied", FAKE_MODEL, trust_proxy=["192.0.2.7", "127.0.0.0/8"]) as llm:
+            headers = ask(llm.url, "/v1/echo", authorization=f"Bearer {llm.key}", **CLAIMS).json["headers"]
+        self.assertEqual({name: headers[name] for name in CLAIMS}, CLAIMS)
 
     def test_a_command_is_tried_promoted_and_rolled_back(self):
         with mobula.llm.start("versions", [*FAKE_MODEL, "one"]) as llm, client_of(llm) as client:

@@ -47,6 +47,9 @@ pub enum ListenError {
     /// The node behind the listener cannot continue, for this reason.
     #[error("{0}")]
     Node(String),
+    /// The address of a trusted proxy is malformed.
+    #[error("`{0}` is not the address of a proxy: write it like `10.0.0.7` or `10.0.0.0/8`")]
+    Proxy(String),
 }
 
 impl ListenError {

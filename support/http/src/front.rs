@@ -15,6 +15,7 @@ use tracing::{Instrument, Level};
 use crate::budget::{Account, Bounded, Budget};
 use crate::descriptors::Capacity;
 use crate::error::HttpError;
+use crate::forwarded::{Hop, Proxies};
 use crate::limits::Limits;
 use crate::metrics::Metrics;
 use crate::routes::Routes;
@@ -37,6 +38,8 @@ pub(crate) struct Front {
     pub(crate) tokens: Option<Arc<Tokens>>,
     /// `None` with tokens, which foreign pages do not have.
     pub(crate) sites: Option<Sites>,
+    pub(crate) proxies: Proxies,
+    pub(crate) has_tls: bool,
     pub(crate) metrics: Option<Metrics>,
     pub(crate) ready_checks: Vec<ReadyCheck>,
     pub(crate) alive_checks: Vec<ReadyCheck>,
@@ -145,6 +148,10 @@ impl Front {
         // These limits replace the one of axum's extractors.
         DefaultBodyLimit::disable().apply(&mut request);
         request.extensions_mut().insert(ConnectInfo(peer));
+        let hop = Hop { is_trusted: self.proxies.contains(peer.ip()), has_tls: self.has_tls };
+        if hop != Hop::default() {
+            request.extensions_mut().insert(hop);
+        }
         request.map(|body| Bounded::new(body, &self.limits, account))
     }
 }

@@ -13,6 +13,7 @@ use crate::budget::Budget;
 use crate::descriptors::Capacity;
 use crate::error::ListenError;
 use crate::files::reloaded;
+use crate::forwarded::Proxies;
 use crate::front::{Front, ReadyCheck};
 use crate::limits::Limits;
 use crate::metrics::Metrics;
@@ -38,6 +39,7 @@ pub struct Listener {
     public_paths: Vec<String>,
     origins: Vec<String>,
     hosts: Vec<String>,
+    proxies: Vec<String>,
     shares_port: bool,
     compresses: bool,
     begins_traces: bool,
@@ -58,6 +60,7 @@ impl Listener {
             public_paths: Vec::new(),
             origins: Vec::new(),
             hosts: Vec::new(),
+            proxies: Vec::new(),
             shares_port: false,
             compresses: false,
             begins_traces: false,
@@ -132,6 +135,14 @@ impl Listener {
         self
     }
 
+    /// Believes what a proxy says about its clients in [`X-Forwarded-For` and its
+    /// relatives](crate::set_forwarded_headers). `address` is an IP address, or a network such as
+    /// `10.0.0.0/8`. By default no proxy is trusted.
+    pub fn trust_proxy(mut self, address: impl Into<String>) -> Self {
+        self.proxies.push(address.into());
+        self
+    }
+
     /// Compresses responses for clients that accept gzip, except images and event streams.
     pub fn compression(self) -> Self {
         Self { compresses: true, ..self }
@@ -174,7 +185,7 @@ impl Listener {
     /// Binds the address, and serves `router` in the background on the current tokio runtime.
     ///
     /// # Errors
-    /// Returns [`ListenError`] if the address, a file, the token or an origin cannot be used.
+    /// Returns [`ListenError`] if the address, a file, the token, an origin or a proxy cannot be used.
     pub async fn start(self, router: Router) -> Result<Server, ListenError> {
         let tokens = self.load_tokens()?;
         let cors = (!self.origins.is_empty()).then(|| routes::cors(&self.origins)).transpose()?;
@@ -184,6 +195,7 @@ impl Listener {
             address,
             tls_files,
             hosts,
+            proxies,
             origins,
             limits,
             metrics,
@@ -194,7 +206,7 @@ impl Listener {
             ..
         } = self;
         let tls = tls_files.map(|(chain, key)| reloaded(move || tls::acceptor(&chain, &key)));
-        let tls = tls.transpose()?;
+        let (tls, proxies) = (tls.transpose()?, Proxies::parse(proxies)?);
         let bound = bind(&address, shares_port)
             .await
             .map_err(|error| ListenError::Address { address, error })?;
@@ -211,6 +223,8 @@ impl Listener {
             budget: Arc::new(Budget::new(&limits)),
             tokens,
             sites,
+            proxies,
+            has_tls: tls.is_some(),
             metrics,
             ready_checks,
             alive_checks,

@@ -71,6 +71,7 @@ impl Deployment {
     /// Opens the port, and starts the replicas or joins those of a detached service. Requests wait
     /// until there are [routes](Self::set_routes).
     pub(crate) async fn start(node: &Node, plan: &Plan, version: Version) -> Result<Self, Fault> {
+        plan.settings.check(plan.interface)?;
         let (first_routes, started) =
             (Arc::new(SetOnce::new()), Arc::new(OnceLock::<Replicas>::new()));
         let is_ready = {
@@ -134,7 +135,7 @@ impl Deployment {
                 (class.routes(service), class.listing())
             }
             Replicas::Server(service) if self.plan.interface == Interface::Asgi => {
-                (Http::new().proxy("/", service), String::new())
+                (Http::new().asgi(service), String::new())
             }
             Replicas::Server(service) => (
                 Http::new().openai_proxy(service),

@@ -92,6 +92,11 @@ pub(crate) struct Settings {
     /// Without tokens, also answer under this host name, or * for all. May be given more than once.
     #[arg(long, value_name = "NAME")]
     allow_host: Vec<String>,
+    /// Pass on what this proxy says in X-Forwarded-For and its relatives to a model server. It is an IP
+    /// address or a network, and may be given more than once.
+    #[arg(long, value_name = "ADDRESS")]
+    #[serde(default)]
+    trust_proxy: Vec<String>,
     /// How long to keep the port open after SIGTERM, so that a load balancer sees /readyz fail.
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     drain_delay: u16,
@@ -111,6 +116,17 @@ impl Settings {
             let cause = text.split("\n\n").next().unwrap_or_default();
             Fault::new(cause.trim_start_matches("error: ").replace("--", ""))
         })
+    }
+
+    /// Refuses the settings that would have no effect on this kind of replica.
+    pub(crate) fn check(&self, interface: Interface) -> Result<(), Fault> {
+        if interface != Interface::Model && !self.trust_proxy.is_empty() {
+            return Err(Fault::new(
+                "--trust-proxy is for model servers; give an ASGI application the variable \
+                 FORWARDED_ALLOW_IPS instead",
+            ));
+        }
+        Ok(())
     }
 
     pub(crate) fn timeout(&self, interface: Interface) -> Duration {
@@ -173,6 +189,7 @@ impl Settings {
         let listener = Listener::new(&self.listen).limits(limits);
         let listener = self.token.iter().fold(listener, Listener::token);
         let listener = self.allow_host.iter().fold(listener, Listener::allow_host);
+        let listener = self.trust_proxy.iter().fold(listener, Listener::trust_proxy);
         let mut listener = self.cors.iter().fold(listener, Listener::cors);
         if let (Some(certificates), Some(key)) = (&self.tls_cert, &self.tls_key) {
             listener = listener.tls(certificates, key);

@@ -79,11 +79,12 @@ impl Headers {
         let is_websocket =
             upgrade.is_some_and(|protocol| protocol.eq_ignore_ascii_case(b"websocket"));
         for (name, value) in headers {
-            if !HOP_BY_HOP.contains(&name.as_str()) && (is_websocket || name != header::UPGRADE) {
+            if name != header::UPGRADE && !HOP_BY_HOP.contains(&name.as_str()) {
                 lines.push(name.as_str(), value.as_bytes());
             }
         }
         if is_websocket {
+            lines.push("upgrade", b"websocket");
             lines.push("connection", b"upgrade");
         }
         lines
@@ -101,6 +102,16 @@ impl Headers {
         for part in [name.as_bytes(), b":", value, b"\n"] {
             self.0.extend_from_slice(part);
         }
+    }
+}
+
+/// Removes the headers that the sender has declared to be for its own connection only.
+pub(crate) fn remove_connection_options(headers: &mut HeaderMap) {
+    let lists = headers.get_all(header::CONNECTION).into_iter();
+    let options = lists.flat_map(|list| list.as_bytes().split(|&byte| byte == b','));
+    let names = options.filter_map(|option| HeaderName::from_bytes(option.trim_ascii()).ok());
+    for name in Vec::from_iter(names.filter(|name| name != header::UPGRADE)) {
+        headers.remove(name);
     }
 }
 

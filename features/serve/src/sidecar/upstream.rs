@@ -1,4 +1,7 @@
-//! The connections to one server.
+//! The connections to one server, which all clients share.
+//!
+//! Invariant **UC-1**: only a `GET` without a body asks the server for an upgrade, and no other request
+//! follows it on its connection. A server that declines an upgrade may misread the bytes after it.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -7,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::BoxError;
-use axum::http::{HeaderValue, Request, Response, StatusCode, header};
+use axum::http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
@@ -20,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, WriteHalf};
 use tokio::net::{TcpStream, UnixStream};
 
-use super::message::{Content, Following, Forwarded, Headers, Piece};
+use super::message::{Content, Following, Forwarded, Headers, Piece, remove_connection_options};
 use crate::error::Failure;
 
 /// Servers close idle connections after 5 s. A request that crossed such a close would fail.
@@ -76,9 +79,12 @@ impl Upstream {
             Ok(request) => request,
             Err(failure) => return sender.fail(failure.into_fault()),
         };
+        let is_reusable = !request.headers().contains_key(header::UPGRADE);
         let relayed = match unless_abandoned(&sender, self.send(request)).await {
             None => return,
-            Some(Ok((response, connection))) => self.relay(response, connection, &mut sender).await,
+            Some(Ok((response, connection))) => {
+                self.relay(response, is_reusable.then_some(connection), &mut sender).await
+            }
             Some(Err(Unanswered::NotSent(_))) => {
                 return discarding(|| Why::Unreachable, || drop(sender));
             }
@@ -131,16 +137,17 @@ impl Upstream {
     async fn relay(
         &self,
         mut response: Response<Incoming>,
-        connection: Connection,
+        connection: Option<Connection>,
         sender: &mut StreamSender<Piece>,
     ) -> Result<(), BoxError> {
+        remove_connection_options(response.headers_mut());
         let (status, headers) = (response.status().as_u16(), Headers::of(response.headers()));
         let head = move |body| Piece::Head { status, headers, body };
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             return self.tunnel(hyper::upgrade::on(&mut response).await?, head, sender).await;
         }
         // Many servers close the connection just after an error, without saying so.
-        let connection = (!response.status().is_server_error()).then_some(connection);
+        let connection = connection.filter(|_| !response.status().is_server_error());
         let keep = || self.idle.lock().extend(connection.map(|it| (it, Instant::now())));
         let mut body = response.into_body();
         if body.size_hint().exact().is_some_and(|bytes| bytes <= WHOLE_BYTES_MAX) {
@@ -225,9 +232,14 @@ async fn request_of(forwarded: Forwarded) -> Result<Request<Full<Bytes>>, Failur
             Failure::new(503, format!("the body has not reached the replica: {error}"))
         })?,
     };
+    let mut headers = headers.to_map();
+    if method != Method::GET.as_str() || !body.is_empty() {
+        headers.remove(header::UPGRADE);
+        headers.remove(header::CONNECTION);
+    }
     let request = Request::builder().method(&*method).uri(target).body(Full::new(body));
     let mut request = request.map_err(|error| Failure::new(400, error.to_string()))?;
-    *request.headers_mut() = headers.to_map();
+    *request.headers_mut() = headers;
     Ok(request)
 }
 

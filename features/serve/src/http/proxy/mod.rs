@@ -15,7 +15,7 @@ use axum::routing::MethodRouter;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 use mobula_actors::{Lost, Payload};
-use mobula_http::{HttpError, refuse_foreign_link};
+use mobula_http::{HttpError, refuse_foreign_link, set_forwarded_headers};
 use mobula_node::WeakNode;
 
 use crate::balance::health::HealthCheck;
@@ -28,7 +28,9 @@ use crate::http::{Http, json};
 use crate::limits::{CONNECTION_DRAIN_TIMEOUT, MODEL_AFFINITY_WAIT};
 use crate::service::Service;
 use crate::sidecar::ProxyMsg;
-use crate::sidecar::message::{Content, Following, Forwarded, Headers, Message, Piece};
+use crate::sidecar::message::{
+    Content, Following, Forwarded, Headers, Message, Piece, remove_connection_options,
+};
 
 /// Tells a server the address of the client.
 const CLIENT: &str = "x-mobula-client";
@@ -54,6 +56,9 @@ struct Destination {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Server {
     Application,
+    /// Our own wrapper shows it the real peer, so its own settings decide which proxies it believes.
+    #[cfg_attr(not(feature = "cli"), expect(dead_code))]
+    Asgi,
     Model,
 }
 
@@ -63,7 +68,8 @@ impl Http {
     ///
     /// WebSockets and streams of events have no timeout, and do not count towards the concurrency. They
     /// are closed 30 s after their replica is to stop. The header `X-Mobula-Client` has the address of
-    /// the client.
+    /// the connection. That is also appended to `X-Forwarded-For`, and `X-Forwarded-Proto` gets the scheme,
+    /// unless the request comes from a [trusted proxy](crate::Listener::trust_proxy).
     pub fn proxy(mut self, prefix: &str, service: &Service<ProxyMsg>) -> Self {
         match prefix.trim_end_matches('/') {
             "" => self.application = Some(forwarder("/", service, Server::Application)),
@@ -92,6 +98,13 @@ impl Http {
         }
         self.depend_on(&service)
     }
+
+    /// Passes all requests on to replicas that run `python/mobula/_serving/asgi.py`.
+    #[cfg(feature = "cli")]
+    pub(crate) fn asgi(mut self, service: &Service<ProxyMsg>) -> Self {
+        self.application = Some(forwarder("/", service, Server::Asgi));
+        self.depend_on(service)
+    }
 }
 
 fn forwarder(path: &str, service: &Service<ProxyMsg>, server: Server) -> MethodRouter {
@@ -116,7 +129,7 @@ async fn forward(
     if server == Server::Model {
         refuse_foreign_link(request.extensions())?;
     }
-    let (mut forwarded, body) = read(request).await?;
+    let (mut forwarded, body) = read(request, server).await?;
     if server == Server::Model {
         if !has_own_key {
             options.affinity = conversation::key(&body);
@@ -153,7 +166,12 @@ async fn forward(
     })
 }
 
-async fn read(mut request: Request) -> Result<(Forwarded, Bytes), HttpError> {
+async fn read(mut request: Request, server: Server) -> Result<(Forwarded, Bytes), HttpError> {
+    // This comes first, so that a client cannot have the headers of the listener removed.
+    remove_connection_options(request.headers_mut());
+    if server != Server::Asgi {
+        set_forwarded_headers(&mut request);
+    }
     let client = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|it| it.0.to_string());
     let headers = request.headers_mut();
     headers.remove(header::CONTENT_LENGTH);
@@ -199,14 +217,14 @@ fn stream(route: &Route<ProxyMsg, Destination>, head: Response, mut pieces: Piec
     let mut relay = route.relay();
     match route.state.server {
         Server::Model => relay = relay.limit_generation(route.balancer.policy().timeout),
-        Server::Application if has_events => {
+        Server::Application | Server::Asgi if has_events => {
             pieces = pieces.held();
             let message = "the replica of this stream has been replaced; connect again";
             relay = relay.until(
                 retirement(&pieces).map(move |()| HttpError::new(StatusCode::GONE, message)),
             );
         }
-        Server::Application => {}
+        Server::Application | Server::Asgi => {}
     }
     relay.respond(
         head,
