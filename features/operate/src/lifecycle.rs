@@ -56,8 +56,9 @@ impl Extension for Probes {
             let is_joined = residents(&node.members()) >= members_min;
             (has_joined.fetch_or(is_joined, Ordering::Relaxed) || is_joined) && node.is_ready()
         };
-        let listener =
-            Listener::new(&self.address).ready_when(move || asked.upgrade().is_some_and(&is_ready));
+        let listener = Listener::new(&self.address)
+            .open_to_all()
+            .ready_when(move || asked.upgrade().is_some_and(&is_ready));
         let node = node.clone();
         let mut listener =
             listener.alive_when(move || !node.upgrade().is_some_and(|node| node.is_fenced()));

@@ -28,6 +28,10 @@ pub const AFFINITY_WAIT: Duration = Duration::from_millis(100);
 pub const PARTS_MAX: usize = 32;
 /// How long requests are still accepted while a service on the cluster has no controller.
 pub const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long replicas must be spread unevenly before one of them moves.
+pub const SPREAD_DELAY: Duration = Duration::from_secs(2);
+/// The nodes over which replicas spread by themselves, unless they have had more before.
+pub const SPREAD_NODES: usize = 3;
 /// The size of the encoded arguments of a service on the cluster.
 pub const STORED_ARGS_BYTES_MAX: usize = 256 << 10;
 /// The pause between two health checks of a replica.

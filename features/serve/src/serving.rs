@@ -8,7 +8,7 @@ use std::time::Duration;
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{Fault, Reply, RunState, protocol};
 use mobula_net::Verb;
-use mobula_node::{Node, Standing, StatusTable, WeakNode};
+use mobula_node::{Member, Node, Standing, StatusTable, WeakNode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -66,7 +66,7 @@ impl Serving {
     /// Whether any member stays. If the whole cluster stops, nothing will be replaced.
     fn has_successor(&self) -> bool {
         let members = self.node.get().and_then(WeakNode::upgrade).map(|node| node.members());
-        members.iter().flatten().any(|member| member.standing != Standing::Gone && !member.draining)
+        members.iter().flatten().any(stays)
     }
 
     /// Forgets the actors that have ended, and returns how many remain.
@@ -83,6 +83,11 @@ impl Serving {
         });
         movable.len()
     }
+}
+
+/// Whether a member will still be there when the drains that have begun are over. A script does not count.
+pub(crate) fn stays(member: &Member) -> bool {
+    member.standing != Standing::Gone && !member.draining && !member.is_visitor()
 }
 
 impl mobula_node::Extension for Serving {

@@ -20,9 +20,9 @@ use crate::warnings;
 
 /// The pause after a failed `accept`, which usually means that no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long a connection may be idle while the listener is full. For those beyond the limit, this
-/// is thus the time for the handshake and the headers.
-const IDLE_GRACE: Duration = Duration::from_secs(1);
+/// How long a connection may be idle while the listener is full or closing. For those beyond the limit,
+/// this is thus the time for the handshake and the headers.
+pub(crate) const IDLE_GRACE: Duration = Duration::from_secs(1);
 /// How often a full listener looks for idle connections.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -58,7 +58,7 @@ pub(crate) async fn accept(
             },
         }
     }
-    drop(socket);
+    open.add_waiting(socket, &closing);
     open.drain().await;
 }
 
@@ -78,6 +78,22 @@ impl Open {
         let tls = self.tls.as_ref().map(|tls| tls.read().clone());
         let task = self.tasks.spawn(connection.run(stream, tls));
         self.by_task.insert(task.id(), (activity, task));
+    }
+
+    /// Closes the port. The operating system would reset the connections that it has completed by now.
+    fn add_waiting(&mut self, socket: TcpListener, closing: &watch::Receiver<()>) {
+        let (Ok(socket), Capacity { regular, extra }) = (socket.into_std(), self.front.capacity)
+        else {
+            return;
+        };
+        let room = (regular + extra).saturating_sub(self.tasks.len());
+        for (stream, peer) in std::iter::from_fn(|| socket.accept().ok()).take(room) {
+            if let Ok(stream) =
+                stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream))
+            {
+                self.add(stream, peer, closing.clone());
+            }
+        }
     }
 
     fn close_idle(&self) {

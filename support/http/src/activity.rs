@@ -1,4 +1,4 @@
-//! Whether a connection is idle, so that a full listener can close it without losing a request.
+//! Whether a connection is idle, so that a full or closing listener can close it without losing a request.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -48,6 +48,12 @@ impl Activity {
         state < CONDEMNED
             && now.duration_since(self.opened) >= Duration::from_millis(state) + grace
             && self.state.compare_exchange(state, CONDEMNED, Relaxed, Relaxed).is_ok()
+    }
+
+    /// Whether the connection has been idle for `grace`.
+    pub(crate) fn has_rested(&self, grace: Duration) -> bool {
+        let state = self.state.load(Relaxed);
+        state < CONDEMNED && self.opened.elapsed() >= Duration::from_millis(state) + grace
     }
 
     fn flushed(&self) {

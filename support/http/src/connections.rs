@@ -2,11 +2,12 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::extract::Request;
-use axum::http::StatusCode;
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use hyper::body::{Bytes, Incoming};
 use hyper::server::conn::http1;
@@ -19,7 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-use crate::accept::SWEEP_INTERVAL;
+use crate::accept::{IDLE_GRACE, SWEEP_INTERVAL};
 use crate::activity::{Activity, WatchedBody, WatchedStream};
 use crate::budget::Account;
 use crate::endless::until_closing;
@@ -73,7 +74,7 @@ impl Connection {
         let Some(tls) = tls else { return self.serve(stream).await };
         let handshake = tokio::select! {
             handshake = timeout(self.front.limits.header_timeout, tls.accept(stream)) => handshake,
-            () = self.until_closing() => return,
+            () = self.until_dismissed() => return,
         };
         match handshake.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(stream) => Box::pin(self.serve(stream)).await,
@@ -117,7 +118,7 @@ impl Connection {
         tokio::select! {
             biased;
             result = &mut connection => result?,
-            () = self.until_closing() => {
+            () = self.until_dismissed() => {
                 std::pin::Pin::new(&mut connection).graceful_shutdown();
                 (&mut connection).await?;
             }
@@ -131,7 +132,7 @@ impl Connection {
     ) -> Result<Response<WatchedBody>, Infallible> {
         self.activity.begin().await;
         let upgraded = upgrade::offer(&mut request, &self.closing).await;
-        let response = if self.place.get().is_some() || Box::pin(self.find_place()).await {
+        let mut response = if self.place.get().is_some() || Box::pin(self.find_place()).await {
             self.front.answer(request, self.peer, &self.account).await
         } else {
             Box::pin(self.front.answer_beyond_limit(request)).await
@@ -139,6 +140,11 @@ impl Connection {
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let tunnel = Tunnel::take(&response).map(|tunnel| (tunnel, Duration::ZERO));
             *self.tunnel.lock() = tunnel.or_else(|| Some((upgraded?, CLOSING_GRACE)));
+        } else if self.front.is_draining.load(Ordering::Relaxed)
+            || self.closing.has_changed().is_err()
+        {
+            // The client takes its next request elsewhere before this listener is gone.
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         let response = until_closing(response, &self.closing);
         Ok(response.map(|body| WatchedBody {
@@ -169,6 +175,15 @@ impl Connection {
                 tracing::debug!(target: "mobula::http", peer = %self.peer, %error, "tunnel failed");
             },
             () = closed => {}
+        }
+    }
+
+    /// Returns when the listener is closing and the connection has been idle for a while. A busy client may
+    /// be sending its next request at any moment, and learns from the answer that it has to leave.
+    async fn until_dismissed(&self) {
+        self.until_closing().await;
+        while !self.activity.has_rested(IDLE_GRACE) {
+            sleep(SWEEP_INTERVAL).await;
         }
     }
 

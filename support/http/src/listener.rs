@@ -41,6 +41,7 @@ pub struct Listener {
     hosts: Vec<String>,
     proxies: Vec<String>,
     shares_port: bool,
+    is_open_to_all: bool,
     compresses: bool,
     begins_traces: bool,
     limits: Limits,
@@ -62,6 +63,7 @@ impl Listener {
             hosts: Vec::new(),
             proxies: Vec::new(),
             shares_port: false,
+            is_open_to_all: false,
             compresses: false,
             begins_traces: false,
             limits: Limits::default(),
@@ -110,6 +112,11 @@ impl Listener {
     #[cfg(unix)]
     pub fn share_port(self) -> Self {
         Self { shares_port: true, ..self }
+    }
+
+    /// States that other hosts are meant to need no token, as for probes. By default the log warns of that.
+    pub fn open_to_all(self) -> Self {
+        Self { is_open_to_all: true, ..self }
     }
 
     /// Serves exactly this path without a token.
@@ -203,6 +210,7 @@ impl Listener {
             alive_checks,
             begins_traces,
             shares_port,
+            is_open_to_all,
             ..
         } = self;
         let tls = tls_files.map(|(chain, key)| reloaded(move || tls::acceptor(&chain, &key)));
@@ -210,7 +218,7 @@ impl Listener {
         let bound = bind(&address, shares_port)
             .await
             .map_err(|error| ListenError::Address { address, error })?;
-        if tokens.is_none() && !bound.1.ip().is_loopback() {
+        if tokens.is_none() && !is_open_to_all && !bound.1.ip().is_loopback() {
             let address = bound.1;
             tracing::warn!(target: "mobula::http", %address, "other hosts need no token");
         }

@@ -47,7 +47,8 @@ impl Server {
     }
 
     /// Fails `/readyz`, closes the port after [`drain_delay`](crate::Limits::drain_delay), and
-    /// waits up to [`drain_timeout`](crate::Limits::drain_timeout) for open requests.
+    /// waits up to [`drain_timeout`](crate::Limits::drain_timeout) for open requests. From the start,
+    /// responses have `Connection: close`. Other connections are closed once they have been idle for 1 s.
     ///
     /// # Cancel safety
     /// Dropping the future is like dropping the server.

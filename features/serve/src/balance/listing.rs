@@ -15,7 +15,7 @@ pub(crate) struct Listing {
 
 #[derive(Clone, Copy)]
 pub(crate) struct ListedVersion {
-    /// Counts the deployments of one controller, from 1.
+    /// Counts the deployments of the service, from 1.
     pub(crate) number: u64,
     pub(crate) deployed: SystemTime,
     /// The pool whose current version it is; `None` if it is being replaced.

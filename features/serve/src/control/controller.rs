@@ -1,10 +1,12 @@
 //! The task that scales and updates a service, on one node at a time.
 
-use std::sync::Arc;
+mod succession;
 
-use mobula_actors::id::NodeId;
+use std::sync::Arc;
+use std::time::Instant;
+
 use mobula_actors::{OnPartition, Protocol};
-use mobula_node::{Node, STOP_TIMEOUT};
+use mobula_node::Node;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior};
 
@@ -12,10 +14,12 @@ use crate::balance::listing::Listing;
 use crate::balance::{Balancer, CANARY, STABLE};
 use crate::control::deployment::Deployment;
 use crate::control::history::History;
-use crate::control::home::{Home, is_leaving};
+use crate::control::home::Home;
 use crate::control::orders::{Change, Confirmation, Control, Orders};
+use crate::control::record::{LABELS, Record};
 use crate::control::reports::{Followers, Report, ReportMsg, Roster};
 use crate::control::scaler::Scaling;
+use crate::control::tree::ReplicaTree;
 use crate::control::version::{StoredSpec, Version};
 use crate::error::ServiceError;
 use crate::limits::SCALING_INTERVAL;
@@ -27,14 +31,16 @@ pub(crate) async fn start<M: Protocol>(
     scaling: Scaling,
     version: Version,
 ) -> Result<Control, ServiceError> {
-    let controller = Controller::new(node, balancer, scaling, OnPartition::Restart, None).await?;
+    let tree = ReplicaTree::local(node, &balancer.name);
+    let controller =
+        Controller::new(node, balancer.clone(), scaling, OnPartition::Restart, None, tree).await?;
     let (control, mut orders) = Control::new();
     tokio::spawn(async move { controller.run(&mut orders).await });
     control.launch(version).await
 }
 
 pub(crate) struct Controller<M> {
-    home: Arc<Home<M>>,
+    pub(crate) home: Arc<Home<M>>,
     balancer: Arc<Balancer<M>>,
     deployments: [Deployment<M>; 2],
     history: History,
@@ -43,7 +49,15 @@ pub(crate) struct Controller<M> {
     interval: Interval,
     /// The spec that standbys continue with; `None` unless the service is on the cluster.
     spec: Option<StoredSpec>,
-    should_hand_over: bool,
+    canary_spec: Option<StoredSpec>,
+    /// The numbers of these two versions.
+    current: [u64; 2],
+    /// The latest record, and its revision.
+    record: Option<(u64, Record)>,
+    /// Since when a node with replicas has been draining.
+    draining_since: Option<Instant>,
+    is_changing: bool,
+    is_leaving: bool,
 }
 
 /// Why a controller ends.
@@ -55,60 +69,55 @@ enum End {
 }
 
 impl<M: Protocol> Controller<M> {
-    /// Claims the name of the service. There are no replicas yet.
+    /// Claims the name of the service, and then starts its `tree`.
     pub(crate) async fn new(
         node: &Node,
         balancer: Arc<Balancer<M>>,
         scaling: Scaling,
         on_partition: OnPartition,
         spec: Option<StoredSpec>,
+        tree: impl Future<Output = Result<ReplicaTree, ServiceError>>,
     ) -> Result<Self, ServiceError> {
         let (sender, reports) = mpsc::channel(1);
-        let home = Arc::new(Home::claim(node, &balancer.name, on_partition, sender).await?);
+        let home = Arc::new(Home::claim(node, &balancer.name, on_partition, sender, tree).await?);
         let [stable, canary] = balancer.pools.clone();
         let deployments = [
-            Deployment::new("replica", scaling, home.clone(), stable),
-            Deployment::new("canary", Scaling { min: 1, ..scaling }, home.clone(), canary),
+            Deployment::new(LABELS[STABLE], scaling, home.clone(), stable),
+            Deployment::new(LABELS[CANARY], Scaling { min: 1, ..scaling }, home.clone(), canary),
         ];
         let mut interval = tokio::time::interval(SCALING_INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (followers, should_hand_over) = (Followers::default(), false);
         Ok(Self {
             home,
             balancer,
             deployments,
             history: History::default(),
-            followers,
+            followers: Followers::default(),
             reports,
             interval,
             spec,
-            should_hand_over,
+            canary_spec: None,
+            current: [0; 2],
+            record: None,
+            draining_since: None,
+            is_changing: false,
+            is_leaving: false,
         })
-    }
-
-    /// Continues for an earlier controller. The `others` may use its replicas until they report,
-    /// or until their node is gone.
-    pub(crate) fn take_over(&mut self, others: &[(u64, Option<NodeId>)]) {
-        let Some(spec) = self.spec.clone() else { return };
-        tracing::info!(target: "mobula::serve", service = self.balancer.name, "taking over");
-        self.set_share(None);
-        let version = Version::Stored(Arc::new(spec));
-        self.history.add(&version);
-        self.deployments[STABLE].adopt(version);
-        for &(follower, node) in others {
-            let in_use = self.balancer.in_use().into_keys().map(|id| (id, 0)).collect();
-            self.followers.insert(Report { follower, node, in_use, ..Report::default() });
-        }
     }
 
     /// Returns the current spec if another node continues the service, and `None` if it has ended.
     pub(crate) async fn run(mut self, orders: &mut Orders) -> Option<StoredSpec> {
         let (home, is_on_cluster) = (self.home.clone(), self.spec.is_some());
-        let end = tokio::select! {
+        let mut end = tokio::select! {
             end = self.work(orders) => end,
-            _ = home.tree.wait() => End::Stopped(None),
+            _ = home.tree.supervisor.wait() => End::Stopped(None),
             _ = home.name.ended(), if is_on_cluster => End::NameLost,
         };
+        if home.node.upgrade().is_none() {
+            // The supervisor ends with the node, and must leave the replicas to the successor.
+            home.tree.supervisor.wait().await;
+            end = End::Stopped(None);
+        }
         *self.balancer.listing.lock() = Listing::default();
         match end {
             End::HandedOver => {
@@ -119,7 +128,7 @@ impl<M: Protocol> Controller<M> {
             End::Stopped(confirmation) => {
                 self.balancer.close();
                 drop(self);
-                home.tree.stop(STOP_TIMEOUT).await;
+                home.close().await;
                 confirmation?.send(Ok(()));
                 return None;
             }
@@ -128,16 +137,19 @@ impl<M: Protocol> Controller<M> {
     }
 
     async fn work(&mut self, orders: &mut Orders) -> End {
-        while !self.should_hand_over {
+        while !self.must_hand_over() {
             let (change, confirmation) = tokio::select! {
                 Some(order) = orders.recv() => order,
                 () = self.handle_next() => continue,
             };
             let is_last = matches!(change, Change::Stop);
+            self.is_changing = true;
             let result = self.make(change).await;
             if is_last {
                 return End::Stopped(Some(confirmation));
             }
+            self.replicate().await;
+            self.is_changing = false;
             self.publish();
             confirmation.send(result);
         }
@@ -152,8 +164,9 @@ impl<M: Protocol> Controller<M> {
         match change {
             Change::Update(version) => self.update(version).await,
             Change::Canary(version, share) => {
-                self.store(&version)?;
-                self.deploy(CANARY, Some(version)).await?;
+                let spec = self.store(&version)?;
+                self.deploy(CANARY, Some(version.clone())).await?;
+                (self.canary_spec, self.current[CANARY]) = (spec, self.history.number(&version));
                 self.balancer.pools[CANARY].restart_counts();
                 self.set_share(Some(share));
                 Ok(())
@@ -168,15 +181,10 @@ impl<M: Protocol> Controller<M> {
         }
     }
 
-    /// Returns once the standbys have the new spec, so that a take-over cannot undo the update.
     async fn update(&mut self, version: Version) -> Result<(), ServiceError> {
         let spec = self.store(&version)?;
-        self.deploy(STABLE, Some(version)).await?;
-        let Some(spec) = spec else { return Ok(()) };
-        let id = self.spec.insert(spec).id;
-        while self.followers.standbys().any(|stored| stored != id) {
-            self.handle_next().await;
-        }
+        self.deploy(STABLE, Some(version.clone())).await?;
+        (self.spec, self.current[STABLE]) = (spec, self.history.number(&version));
         Ok(())
     }
 
@@ -204,6 +212,7 @@ impl<M: Protocol> Controller<M> {
 
     async fn discard(&mut self) -> Result<(), ServiceError> {
         self.set_share(None);
+        (self.canary_spec, self.current[CANARY]) = (None, 0);
         self.deploy(CANARY, None).await
     }
 
@@ -242,11 +251,10 @@ impl<M: Protocol> Controller<M> {
         let concurrency = self.balancer.policy().concurrency;
         for (index, deployment) in self.deployments.iter_mut().enumerate() {
             deployment.measure(self.followers.demand(index), concurrency);
-            deployment.leave_draining_nodes();
         }
+        self.move_replicas();
         self.publish();
-        self.home.set_delays_drain(self.has_standby());
-        self.should_hand_over = self.has_standby() && is_leaving(&self.home.node);
+        self.prepare_succession();
     }
 
     fn publish(&mut self) {
@@ -259,14 +267,24 @@ impl<M: Protocol> Controller<M> {
 
     fn answer(&mut self, message: ReportMsg) {
         match message {
-            ReportMsg::Report(report, reply) => {
-                let mut roster = self.roster(&report);
-                self.followers.exchange(report, &mut roster);
-                self.home.set_delays_drain(self.has_standby());
-                reply.send(roster);
-            }
+            ReportMsg::Report(report, reply) => reply.send(self.exchange(report)),
             ReportMsg::Leave { follower } => self.followers.remove(follower),
+            ReportMsg::StandBy(report, known, reply) => {
+                let roster = self.exchange(Report { revision: Some(known), ..report });
+                let newer = self.record.as_ref().filter(|(revision, _)| *revision != known);
+                reply.send((roster, newer.cloned()));
+            }
         }
+    }
+
+    fn exchange(&mut self, report: Report) -> Roster {
+        let mut roster = self.roster(&report);
+        let is_standby = report.stored.is_some();
+        self.followers.exchange(report, &mut roster);
+        if is_standby {
+            self.prepare_succession();
+        }
+        roster
     }
 
     fn roster(&self, report: &Report) -> Roster {

@@ -1,23 +1,27 @@
 //! Starts, drains and stops the replicas behind one pool.
 
-use std::cell::LazyCell;
+mod moves;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use mobula_actors::id::ActorId;
+use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{ActorRef, Exit, Protocol, SpawnBoxed};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
+use self::moves::Move;
 use crate::balance::health::Ailment;
 use crate::balance::listing::ListedReplica;
 use crate::balance::pool::Pool;
 use crate::control::home::Home;
-use crate::control::replica::{Replica, node_of, start_replica};
+use crate::control::record::child_id;
+use crate::control::replica::Replica;
 use crate::control::reports::Followers;
-use crate::control::rollout::{Action, Rollout};
+use crate::control::rollout::{Action, Phase, Rollout};
 use crate::control::scaler::{Scaler, Scaling};
+use crate::control::spread::Spreader;
 use crate::control::version::Version;
 use crate::limits::DRAIN_TIMEOUT;
 
@@ -35,7 +39,10 @@ pub(crate) struct Deployment<M> {
     pub(crate) last_failure: Option<(SystemTime, String)>,
     sender: mpsc::UnboundedSender<Event<M>>,
     label: &'static str,
-    scaler: Scaler,
+    pub(crate) scaler: Scaler,
+    spreader: Spreader<NodeId>,
+    /// The replica that is on its way to an emptier node.
+    moving: Option<Move>,
     home: Arc<Home<M>>,
     pool: Arc<Pool<M>>,
     ready: BTreeMap<u64, Replica<M>>,
@@ -64,6 +71,8 @@ impl<M: Protocol> Deployment<M> {
             sender,
             label,
             scaler,
+            spreader: Spreader::new(),
+            moving: None,
             home,
             pool,
             ready,
@@ -72,38 +81,24 @@ impl<M: Protocol> Deployment<M> {
         }
     }
 
-    /// Takes over the replicas in the pool, which an earlier controller has started.
-    pub(crate) fn adopt(&mut self, version: Version) {
-        for actor in self.pool.actors() {
-            let number = self.rollout.adopt(version.clone());
-            let node = node_of(&self.home.node, &actor);
-            self.add(number, Replica { actor, node, movable_from: None });
-        }
-        self.scaler.keep(self.began.elapsed(), self.ready.len());
-        self.rollout.resume(version);
-    }
-
     /// Ends a scaling interval, given the demand of other nodes.
     pub(crate) fn measure(&mut self, elsewhere: f64, concurrency: usize) {
         let demand = self.pool.measure() + elsewhere;
         self.scaler.observe(self.began.elapsed(), demand / concurrency as f64);
     }
 
-    pub(crate) fn leave_draining_nodes(&mut self) {
-        let draining = LazyCell::new(|| self.home.draining_nodes());
-        for (&number, replica) in &self.ready {
-            if replica.movable_from.is_some_and(|node| draining.contains(&node)) {
-                self.rollout.replace(number);
-            }
-        }
-    }
-
     pub(crate) fn handle(&mut self, event: Event<M>) {
         let (service, now) = (self.home.group.name(), self.began.elapsed());
         match event {
             Event::Started(number, replica) => {
+                self.moving.take_if(|it| it.replacement == number);
                 self.add(number, replica);
                 self.rollout.started(number);
+            }
+            Event::StartFailed(number, error)
+                if self.moving.as_ref().is_some_and(|it| it.replacement == number) =>
+            {
+                self.call_off_move(&error);
             }
             Event::StartFailed(number, error) => {
                 // If the first replicas do not start, their caller gets the error.
@@ -130,7 +125,7 @@ impl<M: Protocol> Deployment<M> {
         let now = self.began.elapsed();
         for action in self.rollout.step(self.scaler.wanted(), now) {
             match action {
-                Action::Start(number, version) => self.start(number, version),
+                Action::Start(number, version) => self.start(number, version, None),
                 Action::Retire(number) => {
                     let Some(replica) = self.ready.remove(&number) else { continue };
                     self.draining.insert(number, (replica, now + DRAIN_TIMEOUT));
@@ -165,14 +160,13 @@ impl<M: Protocol> Deployment<M> {
     ) -> Vec<ListedReplica> {
         let here = BTreeMap::from_iter(self.pool.in_use());
         let open = |id| here.get(&id).copied().unwrap_or(0).saturating_add(followers.open(id));
-        let describe = |(number, version, state)| {
-            let draining = || self.draining.get(&number).map(|(replica, _)| replica);
-            let replica = self.ready.get(&number).or_else(draining);
+        let describe = |(number, version, phase): (_, _, Phase)| {
+            let replica = self.replica(number);
             let actor = replica.map(|replica| replica.actor.id());
             ListedReplica {
                 name: self.child_id(number),
                 version: number_of(version),
-                state,
+                state: phase.describe(),
                 actor,
                 node: replica.and_then(|replica| replica.node),
                 open: actor.map_or(0, open),
@@ -208,10 +202,10 @@ impl<M: Protocol> Deployment<M> {
         self.rollout.ended(number, now);
     }
 
-    fn start(&self, number: u64, version: Version) {
+    fn start(&self, number: u64, version: Version, target: Option<NodeId>) {
         let (home, id, sender) = (self.home.clone(), self.child_id(number), self.sender.clone());
         Handle::current().spawn_boxed(async move {
-            let event = match start_replica(&home, id, &version).await {
+            let event = match Replica::start(&home, id, &version, target).await {
                 Ok(replica) => Event::Started(number, replica),
                 Err(error) => Event::StartFailed(number, error),
             };
@@ -255,8 +249,8 @@ impl<M: Protocol> Deployment<M> {
             let (tree, id) = (self.home.tree.clone(), self.child_id(number));
             let sender = self.sender.clone();
             Handle::current().spawn_boxed(async move {
-                if tree.terminate(&id).await.is_err() {
-                    // An adopted replica is not a child of this supervisor.
+                if !tree.dismiss(&id).await {
+                    // It belongs to an earlier controller that could not leave it to this one.
                     actor.stop();
                 }
                 // The monitor stays silent if the supervisor had to give up on a blocked handler.
@@ -266,6 +260,6 @@ impl<M: Protocol> Deployment<M> {
     }
 
     fn child_id(&self, number: u64) -> String {
-        format!("{}-{number}", self.label)
+        child_id(self.label, number)
     }
 }

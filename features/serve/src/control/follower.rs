@@ -6,12 +6,13 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{ActorRef, DEADLINE_DEFAULT, Group, Protocol, SpawnBoxed};
+use mobula_actors::{ActorRef, CallError, DEADLINE_DEFAULT, Group, Protocol, SpawnBoxed, Why};
 use mobula_node::{Node, WeakNode};
 use tokio::runtime::Handle;
 
 use crate::balance::{Balancer, Policy};
 use crate::control::home::is_leaving;
+use crate::control::record::Record;
 use crate::control::replica::node_of;
 use crate::control::reports::{Report, ReportMsg, Roster, qualified};
 use crate::control::version::StoredSpec;
@@ -20,6 +21,8 @@ use crate::limits::{SCALING_INTERVAL, TAKE_OVER_TIMEOUT};
 
 /// The wait for an answer to a report, after which the controller is looked up again.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Stands for the revision of a controller that has no records.
+const NO_REVISIONS: u64 = u64::MAX;
 
 /// Returns a balancer that follows the service until it is dropped.
 pub(crate) async fn follow<M: Protocol>(
@@ -47,6 +50,12 @@ pub(crate) struct Follower<M> {
     pub(crate) spec: Option<StoredSpec>,
     /// The ids of the other balancers, if this is a standby. Only the node of the controller's is known.
     pub(crate) others: Vec<(u64, Option<NodeId>)>,
+    /// The latest record of a controller, if this is a standby.
+    pub(crate) record: Option<Record>,
+    /// Whether the latest controller is of 0.3.0 or earlier. The record is then that of another one.
+    pub(crate) has_released_controller: bool,
+    /// The revision of the record; 0 until the present controller has sent one.
+    revision: u64,
     id: u64,
     node: WeakNode,
     group: Group<M>,
@@ -64,6 +73,9 @@ impl<M: Protocol> Follower<M> {
         Ok(Self {
             spec,
             others: Vec::new(),
+            record: None,
+            has_released_controller: false,
+            revision: 0,
             id: balancer.id,
             node: node.downgrade(),
             group: node.group(&qualified(&balancer.name))?,
@@ -92,7 +104,7 @@ impl<M: Protocol> Follower<M> {
 
     /// Prepares to follow again, after this node has run the controller.
     pub(crate) fn resume(&mut self, spec: StoredSpec) {
-        (self.spec, self.missing_since) = (Some(spec), None);
+        (self.spec, self.record, self.missing_since) = (Some(spec), None, None);
     }
 
     /// Continues after the service has stopped, since it may be started again on any node.
@@ -113,18 +125,67 @@ impl<M: Protocol> Follower<M> {
         timeout: Duration,
     ) -> Result<(), ServiceError> {
         let demand = balancer.pools.each_ref().map(|pool| pool.measure());
-        let controller = match self.controller.take() {
-            Some(controller) => controller,
-            None => self.look_up().await?,
-        };
+        if let Some(controller) = self.controller.take()
+            && self.report_to(controller, balancer, demand, timeout).await.is_ok()
+        {
+            return Ok(());
+        }
+        let controller = self.look_up().await?;
+        self.revision = 0;
+        let reported = self.report_to(controller, balancer, demand, timeout).await;
+        reported.map_err(|_| ServiceError::Stopped)
+    }
+
+    async fn report_to(
+        &mut self,
+        controller: ActorRef<ReportMsg>,
+        balancer: &Balancer<M>,
+        demand: [f64; 2],
+        timeout: Duration,
+    ) -> Result<(), CallError> {
         let stored = self.spec.as_ref().filter(|_| !is_leaving(&self.node)).map(|spec| spec.id);
+        let follower = self.id;
         let report =
-            Report { follower: self.id, node: None, demand, in_use: balancer.in_use(), stored };
-        let call = controller.call(|reply| ReportMsg::Report(report, reply)).timeout(timeout);
-        let roster = call.await.map_err(|_| ServiceError::Stopped)?;
+            || Report { follower, demand, in_use: balancer.in_use(), stored, ..Report::default() };
+        let mut roster = None;
+        if stored.is_some() && self.revision != NO_REVISIONS {
+            roster = self.stand_by(&controller, report(), timeout).await?;
+        }
+        let roster = match roster {
+            Some(roster) => roster,
+            None => {
+                controller.call(|reply| ReportMsg::Report(report(), reply)).timeout(timeout).await?
+            }
+        };
         (self.controller, self.missing_since) = (Some(controller), None);
         self.apply(roster, balancer);
         Ok(())
+    }
+
+    /// Reports, and stores the record. Returns `None` if the controller is too old for that.
+    async fn stand_by(
+        &mut self,
+        controller: &ActorRef<ReportMsg>,
+        report: Report,
+        timeout: Duration,
+    ) -> Result<Option<Roster>, CallError> {
+        let known = self.revision;
+        let call = controller.call(|reply| ReportMsg::StandBy(report, known, reply));
+        let (roster, newer) = match call.timeout(timeout).await {
+            Err(CallError::Rejected(Why::Incompatible(_))) => {
+                (self.has_released_controller, self.revision) = (true, NO_REVISIONS);
+                return Ok(None);
+            }
+            answer => answer?,
+        };
+        self.has_released_controller = false;
+        if let Some((revision, mut record)) = newer {
+            let kind = self.spec.as_ref().map(|spec| &spec.kind);
+            // As for the spec in `apply`.
+            record.canary.take_if(|canary| Some(&canary.kind) != kind);
+            (self.revision, self.record) = (revision, Some(record));
+        }
+        Ok(Some(roster))
     }
 
     async fn look_up(&self) -> Result<ActorRef<ReportMsg>, ServiceError> {

@@ -1,11 +1,13 @@
 //! Numbers the versions of a service, and describes its deployments for the dashboard.
 
-use std::time::SystemTime;
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use mobula_actors::Protocol;
 
 use crate::balance::listing::{ListedVersion, Listing};
 use crate::control::deployment::Deployment;
+use crate::control::record::RecordedHistory;
 use crate::control::reports::Followers;
 use crate::control::version::Version;
 
@@ -17,9 +19,28 @@ pub(crate) struct History {
 }
 
 impl History {
+    /// Continues the numbers of an earlier controller, whose versions these are.
+    pub(crate) fn resume(recorded: &RecordedHistory, versions: &BTreeMap<u64, Version>) -> Self {
+        let listed = |(&number, version): (&u64, &Version)| {
+            let deployed =
+                recorded.deployed.get(&number).and_then(|it| UNIX_EPOCH.checked_add(*it));
+            let deployed = deployed.unwrap_or_else(SystemTime::now);
+            (version.clone(), ListedVersion { number, deployed, pool: None })
+        };
+        Self { versions: versions.iter().map(listed).collect(), deployed: recorded.last_number }
+    }
+
+    pub(crate) fn record(&self) -> RecordedHistory {
+        let entry = |(_, listed): &(_, ListedVersion)| {
+            (listed.number, listed.deployed.duration_since(UNIX_EPOCH).unwrap_or_default())
+        };
+        let deployed = self.versions.iter().map(entry).collect();
+        RecordedHistory { last_number: self.deployed, deployed }
+    }
+
     /// Gives a version the next number, unless it has one from its time as the canary.
     pub(crate) fn add(&mut self, version: &Version) {
-        if self.number(version).is_none() {
+        if self.number(version) == 0 {
             self.deployed += 1;
             let (number, deployed) = (self.deployed, SystemTime::now());
             self.versions.push((version.clone(), ListedVersion { number, deployed, pool: None }));
@@ -35,7 +56,7 @@ impl History {
             listed.pool = deployments.iter().position(|it| it.rollout.version() == Some(version));
             deployments.iter().any(|deployment| deployment.rollout.uses(version))
         });
-        let number = |version: &Version| self.number(version).unwrap_or(0);
+        let number = |version: &Version| self.number(version);
         Listing {
             versions: self.versions.iter().rev().map(|(_, listed)| *listed).collect(),
             replicas: deployments.iter().flat_map(|it| it.listed(number, followers)).collect(),
@@ -43,7 +64,8 @@ impl History {
         }
     }
 
-    fn number(&self, version: &Version) -> Option<u64> {
-        self.versions.iter().find(|(known, _)| known == version).map(|(_, listed)| listed.number)
+    /// Returns 0 for an unknown version.
+    pub(crate) fn number(&self, version: &Version) -> u64 {
+        self.versions.iter().find(|(known, _)| known == version).map_or(0, |(_, it)| it.number)
     }
 }

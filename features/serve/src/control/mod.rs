@@ -3,7 +3,8 @@
 //! [`scaler`] decides how many are needed and [`rollout`] which to start and stop; both are state
 //! machines without a clock. A [`deployment`] carries that out for the regular replicas or for the
 //! canary, driven by the [`controller`]. Other nodes exchange [`reports`] with it as a [`follower`],
-//! and a [`standby`] replaces it when its node is gone.
+//! and a [`standby`] replaces it when its node is gone. That has its [`record`], and adopts the replicas in
+//! their [`tree`]. [`spread`] decides which replicas move to emptier nodes.
 
 pub(crate) mod controller;
 pub(crate) mod deployment;
@@ -11,9 +12,12 @@ pub(crate) mod follower;
 mod history;
 pub(crate) mod home;
 pub(crate) mod orders;
+pub(crate) mod record;
 mod replica;
 pub(crate) mod reports;
 pub(crate) mod rollout;
 pub(crate) mod scaler;
+mod spread;
 pub(crate) mod standby;
+pub(crate) mod tree;
 pub(crate) mod version;

@@ -6,46 +6,52 @@ use mobula_actors::{ActorRef, Protocol};
 use mobula_node::{WeakNode, extension};
 
 use crate::control::home::Home;
-use crate::control::version::Version;
+use crate::control::version::{ReplicaSpec, Version};
 use crate::serving::{Movable, Serving};
 
 pub(crate) struct Replica<M> {
     pub(super) actor: ActorRef<M>,
     pub(super) node: Option<NodeId>,
-    /// The other node that it runs on, if it could run elsewhere too.
-    pub(super) movable_from: Option<NodeId>,
+    /// Whether it is a child of the tree that could run elsewhere too.
+    pub(super) is_movable: bool,
 }
 
-pub(super) async fn start_replica<M: Protocol>(
-    home: &Home<M>,
-    id: String,
-    version: &Version,
-) -> Result<Replica<M>, String> {
-    let spec = version.spec(&home.node.upgrade().ok_or("the node has stopped")?)?;
-    let actor = home.tree.spawn(id, spec).await.map_err(|error| error.to_string())?;
-    let (node, here) =
-        (node_of(&home.node, &actor), home.node.upgrade().and_then(|node| node.id()));
-    let movable_from = match node.filter(|_| node != here) {
-        Some(host) if version.settings().place == Place::Anywhere => {
-            announce(home, host, &actor).await
+impl<M: Protocol> Replica<M> {
+    /// Starts a replica where its spec allows, or on `target`.
+    pub(super) async fn start(
+        home: &Home<M>,
+        id: String,
+        version: &Version,
+        target: Option<NodeId>,
+    ) -> Result<Self, String> {
+        let spec = version.spec(&home.node.upgrade().ok_or("the node has stopped")?)?;
+        let spec = target.into_iter().fold(spec, ReplicaSpec::only_on);
+        let actor =
+            home.tree.supervisor.spawn(id, spec).await.map_err(|error| error.to_string())?;
+        let replica = Self::of_child(home, actor, version);
+        replica.announce(home).await;
+        Ok(replica)
+    }
+
+    pub(super) fn of_child(home: &Home<M>, actor: ActorRef<M>, version: &Version) -> Self {
+        let node = node_of(&home.node, &actor);
+        let is_movable = node.is_some() && version.settings().place == Place::Anywhere;
+        Self { actor, node, is_movable }
+    }
+
+    /// Makes a drain of another node wait for this replica.
+    pub(super) fn announce(&self, home: &Home<M>) -> impl Future<Output = ()> + Send + use<M> {
+        let host = self.node.filter(|&node| self.is_movable && Some(node) != home.here);
+        let serving = host.and_then(|host| home.node.upgrade()?.extension_on::<Serving>(host));
+        let replica = self.actor.id();
+        async move {
+            let Some(serving) = serving else { return };
+            // A node without this part refuses, and its drain does not wait.
+            let _ = serving.call(|reply| Movable(replica, reply)).await;
         }
-        _ => None,
-    };
-    Ok(Replica { actor, node, movable_from })
+    }
 }
 
 pub(super) fn node_of<M: Protocol>(here: &WeakNode, actor: &ActorRef<M>) -> Option<NodeId> {
     Some(actor.address(&extension::carrier(&here.upgrade()?)?)?.node)
-}
-
-/// Makes a drain of another node wait for a replica there, and returns that node.
-async fn announce<M: Protocol>(
-    home: &Home<M>,
-    host: NodeId,
-    actor: &ActorRef<M>,
-) -> Option<NodeId> {
-    let serving = home.node.upgrade()?.extension_on::<Serving>(host)?;
-    // A node without this part refuses, and its drain does not wait.
-    let _ = serving.call(|reply| Movable(actor.id(), reply)).await;
-    Some(host)
 }

@@ -5,11 +5,13 @@ use std::time::{Duration, Instant};
 
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{Actor, Context, Fault, Reply, protocol};
-use mobula_node::{Standing, WeakNode};
+use mobula_node::WeakNode;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use crate::balance::Policy;
+use crate::control::home::is_gone;
+use crate::control::record::Record;
 use crate::control::version::StoredSpec;
 
 /// The silence after which a follower no longer counts.
@@ -26,7 +28,12 @@ pub(crate) fn qualified(service: &str) -> String {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum ReportMsg {
     Report(Report, Reply<Roster>),
-    Leave { follower: u64 },
+    Leave {
+        follower: u64,
+    },
+    /// The report of a standby that can adopt replicas, with the revision of its record. The answer has any
+    /// other revision. Controllers of 0.3.0 and earlier refuse this.
+    StandBy(Report, u64, Reply<(Roster, Option<(u64, Record)>)>),
 }
 protocol!(ReportMsg = "mobula.serve.reports/2", cold);
 
@@ -42,6 +49,9 @@ pub(crate) struct Report {
     pub(crate) in_use: BTreeMap<ActorId, usize>,
     /// The id of the spec that it has, if it is a standby that can take over.
     pub(crate) stored: Option<u64>,
+    /// The revision of its record, if it can adopt replicas.
+    #[serde(skip)]
+    pub(crate) revision: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -105,17 +115,18 @@ impl Followers {
         self.reports().filter_map(|report| report.stored)
     }
 
+    /// Returns the reports of the standbys that would adopt the replicas.
+    pub(crate) fn heirs(&self) -> impl Iterator<Item = &Report> {
+        self.reports().filter(|report| report.stored.is_some() && report.revision.is_some())
+    }
+
     pub(crate) fn remove(&mut self, follower: u64) {
         self.0.remove(&follower);
     }
 
     /// Forgets the followers that are gone, for which a stop or an update would otherwise wait.
     pub(crate) fn expire(&mut self, node: &WeakNode) {
-        let is_member = |id| {
-            node.upgrade().is_some_and(|node| {
-                node.members().iter().any(|it| it.node == id && it.standing != Standing::Gone)
-            })
-        };
+        let is_member = |id| node.upgrade().is_some_and(|node| !is_gone(&node, id));
         self.0.retain(|_, (heard, report)| {
             let silence = heard.elapsed();
             silence < FOLLOWER_SILENCE

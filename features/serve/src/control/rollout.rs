@@ -28,12 +28,23 @@ pub(crate) enum Action<V> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
+pub(crate) enum Phase {
     Starting,
     Ready,
     /// It takes requests until a replacement is ready.
     Moving,
     Retiring,
+}
+
+impl Phase {
+    pub(crate) fn describe(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Ready => "ready",
+            Self::Moving => "waiting for its replacement",
+            Self::Retiring => "finishing its requests",
+        }
+    }
 }
 
 pub(crate) struct Rollout<V> {
@@ -81,17 +92,22 @@ impl<V: Clone + PartialEq> Rollout<V> {
         self.version.iter().chain(previous).chain(running).any(|used| used == version)
     }
 
-    /// Returns each replica with its number, its version and its state in a few words.
-    pub(crate) fn replicas(&self) -> impl Iterator<Item = (u64, &V, &'static str)> {
-        self.replicas.iter().map(|(&number, (version, phase))| {
-            let state = match phase {
-                Phase::Starting => "starting",
-                Phase::Ready => "ready",
-                Phase::Moving => "waiting for its replacement",
-                Phase::Retiring => "finishing its requests",
-            };
-            (number, version, state)
-        })
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = (u64, &V, Phase)> {
+        self.replicas.iter().map(|(&number, (version, phase))| (number, version, *phase))
+    }
+
+    pub(crate) fn last_number(&self) -> u64 {
+        self.last_number
+    }
+
+    /// Whether all replicas are ready, and none is about to be replaced.
+    pub(crate) fn is_steady(&self) -> bool {
+        !self.is_updating() && self.count(Phase::Ready) == self.replicas.len()
+    }
+
+    /// Whether a replica is starting, and the last start has not failed.
+    pub(crate) fn is_growing(&self) -> bool {
+        self.count(Phase::Starting) > 0 && self.failures_in_a_row == 0
     }
 
     pub(crate) fn is_updating(&self) -> bool {
@@ -108,16 +124,30 @@ impl<V: Clone + PartialEq> Rollout<V> {
         self.paused_until = Duration::ZERO;
     }
 
-    /// Continues with a version that has run before, so that failed starts do not give it up.
-    pub(crate) fn resume(&mut self, version: V) {
-        self.version = Some(version);
+    /// Continues for an earlier controller, with a version that has run before. Failed starts thus do not
+    /// give it up.
+    pub(crate) fn resume(&mut self, version: Option<V>, last_number: u64) {
+        (self.version, self.last_number) = (version, last_number);
     }
 
-    /// Adds a replica of an earlier controller, which is to be replaced. Returns its number.
-    pub(crate) fn adopt(&mut self, version: V) -> u64 {
-        self.last_number += 1;
-        self.replicas.insert(self.last_number, (version, Phase::Moving));
-        self.last_number
+    /// Adds a running replica of an earlier controller.
+    pub(crate) fn adopt(&mut self, number: u64, version: V, phase: Phase) {
+        self.last_number = self.last_number.max(number);
+        self.replicas.insert(number, (version, phase));
+    }
+
+    /// Like [`replace`](Self::replace), but the caller starts the replacement.
+    pub(crate) fn relocate(&mut self, number: u64) -> Option<Action<V>> {
+        self.replace(number);
+        self.start_one()
+    }
+
+    /// Keeps a replica whose replacement from [`relocate`](Self::relocate) has not started.
+    pub(crate) fn call_off(&mut self, number: u64, replacement: u64) {
+        self.replicas.remove(&replacement);
+        if let Some((_, phase @ Phase::Moving)) = self.replicas.get_mut(&number) {
+            *phase = Phase::Ready;
+        }
     }
 
     /// Starts a replacement for a replica, and retires it once that is ready.

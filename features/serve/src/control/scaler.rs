@@ -24,6 +24,10 @@ impl Scaler {
         Self { scaling, peaks: VecDeque::new(), shortage: None }
     }
 
+    pub(crate) fn range(&self) -> (usize, usize) {
+        (self.scaling.min, self.scaling.max)
+    }
+
     /// Records the need at `now`, in replicas.
     pub(crate) fn observe(&mut self, now: Duration, need: f64) {
         let need = self.lasting(now, (need.ceil() as usize).min(self.scaling.max));

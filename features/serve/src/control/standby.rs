@@ -1,28 +1,36 @@
 //! Lets a service outlive the node of its controller.
 //!
 //! Of the nodes that start the service, the one that gets its name runs the controller. The others
-//! follow it and store its spec. When the name becomes free, one of them claims it, adopts the
-//! replicas that still run, and replaces them with its own.
+//! follow it, and store its spec and its record. When the name becomes free, one of them claims it, and its
+//! tree adopts the replicas that still run.
+//!
+//! Nodes of 0.3.0 and earlier neither adopt replicas nor leave theirs for adoption. Their replicas are used
+//! until they have been replaced.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use mobula_actors::id::NodeId;
 use mobula_actors::{NameError, OnPartition, Protocol, SpawnBoxed};
 use mobula_node::{Node, WeakNode};
 use tokio::runtime::Handle;
 
-use crate::balance::Balancer;
+use crate::balance::{Balancer, STABLE};
 use crate::control::controller::Controller;
 use crate::control::follower::{Contact, Follower};
-use crate::control::home::is_leaving;
+use crate::control::home::{is_gone, is_leaving};
 use crate::control::orders::{Control, Orders};
+use crate::control::record::Record;
 use crate::control::scaler::Scaling;
+use crate::control::tree::ReplicaTree;
 use crate::control::version::Version;
 use crate::error::ServiceError;
 use crate::limits::SCALING_INTERVAL;
 
 /// The pause after an attempt to take over has failed, unless another node was faster.
 const CLAIM_PAUSE: Duration = Duration::from_secs(2);
+/// How long the node of the last controller may take to leave after it has given up the name.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Starts the service, or joins it as a standby if another node has started it.
 pub(crate) async fn start_or_join<M: Protocol>(
@@ -33,9 +41,10 @@ pub(crate) async fn start_or_join<M: Protocol>(
     version: Version,
 ) -> Result<Control, ServiceError> {
     let follower = Follower::new(node, &balancer, Some(version.store(node)?))?;
-    let mut standby = Standby { node: node.downgrade(), balancer, scaling, on_partition, follower };
+    let mut standby =
+        Standby { node: node.downgrade(), balancer, scaling, on_partition, follower, tree: None };
     let (control, orders) = Control::new();
-    match standby.claim().await {
+    match standby.claim(node, None).await {
         Ok(controller) => {
             Handle::current().spawn_boxed(standby.run(Some(controller), orders));
             control.launch(version).await
@@ -59,6 +68,8 @@ struct Standby<M> {
     scaling: Scaling,
     on_partition: OnPartition,
     follower: Follower<M>,
+    /// The last tree of the service on this node, which may still be stopping.
+    tree: Option<Arc<ReplicaTree>>,
 }
 
 impl<M: Protocol> Standby<M> {
@@ -66,6 +77,7 @@ impl<M: Protocol> Standby<M> {
     async fn run(mut self, mut controller: Option<Controller<M>>, mut orders: Orders) {
         loop {
             if let Some(controller) = controller {
+                self.tree = Some(controller.home.tree.clone());
                 let Some(spec) = controller.run(&mut orders).await else { return };
                 self.follower.resume(spec);
             }
@@ -93,15 +105,19 @@ impl<M: Protocol> Standby<M> {
                         return Some(controller);
                     }
                 }
+                Contact::Registered if self.follower.has_released_controller => self.guard().await,
                 _ => {}
             }
         }
     }
 
     async fn try_take_over(&self) -> Option<Controller<M>> {
-        match self.claim().await {
+        let node = self.node.upgrade()?;
+        let record =
+            self.follower.record.as_ref().filter(|_| !self.follower.has_released_controller);
+        match self.claim(&node, record).await {
             Ok(mut controller) => {
-                controller.take_over(&self.follower.others);
+                controller.take_over(&node, record, &self.follower.others);
                 Some(controller)
             }
             Err(ServiceError::Name(NameError::Taken(_))) => None,
@@ -114,11 +130,52 @@ impl<M: Protocol> Standby<M> {
         }
     }
 
-    async fn claim(&self) -> Result<Controller<M>, ServiceError> {
-        let node = self.node.upgrade().ok_or(ServiceError::Stopped)?;
+    async fn claim(
+        &self,
+        node: &Node,
+        record: Option<&Record>,
+    ) -> Result<Controller<M>, ServiceError> {
         let spec = self.follower.spec.clone().ok_or(ServiceError::NotOwner)?;
-        Controller::new(&node, self.balancer.clone(), self.scaling, self.on_partition, Some(spec))
+        let (min, max) = record.map_or((self.scaling.min, self.scaling.max), |record| record.range);
+        let (scaling, version) = (Scaling { min, max, ..self.scaling }, spec.version());
+        let tree = async {
+            if let Some(tree) = &self.tree {
+                tree.stop().await;
+            }
+            if let Some(record) = record {
+                // If it stays, its replicas are used and replaced like those of an earlier release.
+                let _ = tokio::time::timeout(LEAVE_TIMEOUT, departure(node, record.root)).await;
+            }
+            let replicas = record.map(|record| record.children(|_, _| true)).unwrap_or_default();
+            ReplicaTree::on_cluster(node, &self.balancer.name, &version, replicas).await
+        };
+        Controller::new(node, self.balancer.clone(), scaling, self.on_partition, Some(spec), tree)
             .await
+    }
+
+    /// Keeps the replicas of the last controller running until its successor, which cannot adopt them, has
+    /// replaced them. They would otherwise end as orphans, perhaps before the new ones have loaded.
+    async fn guard(&mut self) {
+        let (Some(node), Some(spec)) = (self.node.upgrade(), &self.follower.spec) else { return };
+        let record = self.follower.record.take_if(|record| is_gone(&node, record.root));
+        let Some(record) = record.filter(|record| record.guardian == node.id()) else { return };
+        let replicas = record.children(|pool, replica| pool == STABLE && !replica.is_retiring);
+        let (service, ids) = (&self.balancer.name, Vec::from_iter(replicas.keys().cloned()));
+        match ReplicaTree::on_cluster(&node, service, &spec.version(), replicas).await {
+            Ok(tree) => {
+                let adopted = ids.iter().filter_map(|id| tree.supervisor.child::<M>(id)).collect();
+                self.tree.insert(Arc::new(tree)).clone().stop_after(adopted, || {});
+            }
+            Err(error) => {
+                tracing::warn!(target: "mobula::serve", service, %error, "cannot keep the old replicas");
+            }
+        }
+    }
+}
+
+async fn departure(node: &Node, other: NodeId) {
+    while !is_gone(node, other) {
+        tokio::time::sleep(SCALING_INTERVAL / 10).await;
     }
 }
 

@@ -4,12 +4,12 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::demand::{Mark, Place};
+use mobula_actors::demand::{Mark, Place, PlaceStrategy};
 use mobula_actors::id::NodeId;
 use mobula_actors::spawner::{IntoSeed, Seed};
 use mobula_actors::{Actor, Restart, Settings, Spec};
 use mobula_node::limits::PREEMPTION_TIMEOUT;
-use mobula_node::{Node, extension};
+use mobula_node::{Member, Node, extension};
 use serde::{Deserialize, Serialize};
 
 use crate::error::ServiceError;
@@ -17,6 +17,8 @@ use crate::limits::STORED_ARGS_BYTES_MAX;
 
 /// How long a replica with a priority waits for room, so that busy actors can make it.
 const WAIT_FOR_VICTIMS: Duration = PREEMPTION_TIMEOUT.saturating_add(Duration::from_secs(5));
+/// How long a replica that need not move waits for room on an emptier node.
+const WAIT_FOR_ROOM: Duration = Duration::from_millis(200);
 
 /// The spec of a replica, with the type of its actor erased. Only clones are equal.
 #[derive(Clone)]
@@ -50,6 +52,28 @@ impl Version {
             Self::Given(spec) => &spec.1,
             Self::Stored(spec) => &spec.settings,
         }
+    }
+
+    /// Whether nothing in the spec prefers one node to another.
+    pub(crate) fn may_spread(&self) -> bool {
+        let Settings { place, strategy, near, away, demand, .. } = self.settings();
+        (*place, *strategy, near, away) == (Place::Anywhere, PlaceStrategy::Spread, &None, &None)
+            && [&demand.preferred_labels, &demand.beside].iter().all(|names| names.is_empty())
+            && demand.reservation().is_none()
+    }
+
+    /// Whether a member seems able to start a further replica. Only it knows its devices and resources.
+    pub(crate) fn fits(&self, member: &Member) -> bool {
+        let kind = match self {
+            Self::Given(spec) => spec.0.kind(),
+            Self::Stored(spec) => &spec.kind,
+        };
+        let (demand, has_label) = (&self.settings().demand, |label| member.labels.contains(label));
+        member.kinds.iter().any(|hosted| hosted == kind)
+            && demand.required_labels.iter().all(has_label)
+            && !demand.forbidden_labels.iter().any(has_label)
+            && member.cpu_milli.1 >= demand.cpu_milli.into()
+            && member.memory_bytes.1 >= demand.memory_bytes
     }
 
     pub(crate) fn spec<M>(&self, node: &Node) -> Result<ReplicaSpec<M>, String> {
@@ -99,12 +123,30 @@ impl Version {
     }
 }
 
+impl<M> ReplicaSpec<M> {
+    /// Starts the replica on this node, if that has room now.
+    pub(crate) fn only_on(mut self, node: NodeId) -> Self {
+        (self.1.place, self.1.placed_within) = (Place::On(node), Some(WAIT_FOR_ROOM));
+        self
+    }
+}
+
 impl StoredSpec {
+    pub(crate) fn version(&self) -> Version {
+        Version::Stored(Arc::new(self.clone()))
+    }
+
     fn seed(&self, node: &Node) -> Result<Arc<dyn Seed>, String> {
         match extension::hosted(node, &self.kind).zip(extension::carrier(node)) {
             Some((hosted, carrier)) => hosted.seed(&carrier, self.encoded_by, &self.args),
             None => Err(format!("each node that starts it must `host` the kind {:?}", self.kind)),
         }
+    }
+}
+
+impl PartialEq for StoredSpec {
+    fn eq(&self, other: &Self) -> bool {
+        self.id == other.id
     }
 }
 

@@ -112,8 +112,8 @@ impl<M: Protocol> ServiceBuilder<M> {
 
     /// Lets the service outlive this node. Start it in the same way on several nodes: the first
     /// controls it, and the others are standbys, whose `start` does not wait for replicas. All
-    /// handles take requests. If the controlling node dies or is drained, a standby takes over
-    /// with the version that runs, without the canary.
+    /// handles take requests. If the controlling node dies or leaves, a standby takes over
+    /// with the last completed update and the canary, and adopts the replicas on the other nodes.
     ///
     /// The spec must allow other nodes, as with `anywhere`, and this node must host its kind, which
     /// updates cannot change. On a node without a cluster, this setting has no effect.

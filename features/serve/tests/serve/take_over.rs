@@ -1,9 +1,13 @@
 //! Services that outlive the node that started them.
 
+use std::collections::BTreeSet;
+
 use mobula_actors::demand::Demand;
+use mobula_actors::id::ActorId;
 use mobula_actors::{OnPartition, RunState, Spec};
-use mobula_node::Node;
-use mobula_serve::{Service, ServiceError};
+use mobula_node::testing::Cluster;
+use mobula_node::{Node, NodeBuilder};
+use mobula_serve::{Service, ServiceError, Serving};
 
 use crate::client::{PATIENCE, eventually, soon};
 use crate::cluster::{nodes, pair};
@@ -19,8 +23,23 @@ async fn start(spec: Spec<Worker>, node: &Node) -> Service<Msg> {
     service
 }
 
+/// Asks until it has met `count` replicas, and returns them.
+async fn replicas(service: &Service<Msg>, count: usize) -> BTreeSet<ActorId> {
+    let mut met = BTreeSet::new();
+    while met.len() < count {
+        met.extend(soon(service.call(Msg::Identify)).await.map(|replica| replica.id()));
+    }
+    met
+}
+
+fn hosted(node: &Node, replicas: &BTreeSet<ActorId>) -> BTreeSet<ActorId> {
+    let runs = |id: &ActorId| node.inspect(*id).is_some_and(|it| it.state == RunState::Running);
+    replicas.iter().copied().filter(runs).collect()
+}
+
+/// KP-1, SU-1.
 #[tokio::test]
-async fn after_a_crash_a_standby_continues_with_the_updated_version_and_the_open_requests() {
+async fn after_a_crash_a_standby_adopts_the_replicas_with_their_open_requests_and_the_canary() {
     let [host, first, second] = nodes(|node| node).await;
     let mut scene = Scene::on(host, |service| service).await;
     let controller = start(near(&scene, 1), &first).await;
@@ -28,38 +47,54 @@ async fn after_a_crash_a_standby_continues_with_the_updated_version_and_the_open
     assert_eq!(standby.update(near(&scene, 2)).await, Err(ServiceError::NotOwner));
     soon(controller.update(near(&scene, 2))).await.unwrap();
     let found = Service::<Msg>::find(&scene.node, "shared").await.unwrap();
-    let (answer, ()) = tokio::join!(found.call(|reply| Msg::Hold(0, reply)), async {
+    let (answer, before) = tokio::join!(found.call(|reply| Msg::Hold(0, reply)), async {
         let held = scene.held().await;
-        let (sender, end) = tokio::sync::oneshot::channel();
-        held.replica.on_down(Box::new(move |down| drop(sender.send(down))));
+        soon(controller.canary(near(&scene, 3), 1.0)).await.unwrap();
+        let before = [held.replica.id(), controller.call(Msg::Identify).await.unwrap().id()];
         drop(first);
-        // The old replica is busy, so this is answered by its replacement.
-        assert_eq!(found.call(Msg::Version).await, Ok(2));
+        eventually(async || standby.set_canary_share(0.5).await.is_ok()).await;
         held.reply.send(7);
-        soon(end).await.unwrap();
+        BTreeSet::from(before)
     });
-    assert_eq!(answer, Ok(7));
-    soon(standby.update(near(&scene, 3))).await.unwrap();
-    assert_eq!(found.call(Msg::Version).await, Ok(3));
+    assert_eq!((answer, replicas(&standby, 2).await), (Ok(7), before.clone()));
+    let lines = second.tree("service/shared").await.unwrap().children().await;
+    assert_eq!(BTreeSet::from_iter(lines.iter().map(|child| child.actor)), before);
+    soon(standby.promote()).await.unwrap();
+    assert_eq!(standby.call(Msg::Version).await, Ok(3));
+    eventually(async || hosted(&scene.node, &before).is_empty()).await;
+}
+
+/// SU-2.
+#[tokio::test]
+async fn a_leaving_controller_moves_only_its_own_replica_which_returns_to_a_new_node() {
+    let cluster = Cluster::new();
+    let add = |node: NodeBuilder| node.host::<Worker>().with(Serving::default());
+    let [second, first] = cluster.start(2, |_, node| add(node)).await.try_into().unwrap();
+    let scene = Scene::on(second, |service| service).await;
+    let spec = || scene.version(1).needs(Demand::default().spread("shared")).anywhere();
+    let start =
+        async |node| Service::new("shared", spec()).replicas(2..=2).on_cluster().start(node).await;
+    let (controller, standby) = (start(&first).await.unwrap(), start(&scene.node).await.unwrap());
+    let staying = hosted(&scene.node, &replicas(&controller, 2).await);
+    assert_eq!(staying.len(), 1);
+    soon(first.shut_down(PATIENCE * 2)).await;
+    let after = replicas(&standby, 2).await;
+    assert!(after.is_superset(&staying) && hosted(&scene.node, &after) == after, "{after:?}");
+
+    let third = add(cluster.member()).join(scene.node.addresses()).start().await.unwrap();
+    eventually(async || hosted(&third, &replicas(&standby, 1).await).len() == 1).await;
+    eventually(async || hosted(&scene.node, &after) == staying).await;
 }
 
 #[tokio::test]
-async fn a_drained_node_hands_the_service_over_and_waits_for_its_replicas() {
+async fn nodes_that_stop_together_do_not_wait_for_each_other() {
     let (second, first) = pair().await;
-    let mut scene = Scene::on(second, |service| service).await;
+    let scene = Scene::on(second, |service| service).await;
     let controller = start(near(&scene, 1), &first).await;
-    let standby = start(near(&scene, 2), &scene.node).await;
-    let (answer, ()) = tokio::join!(controller.call(|reply| Msg::Hold(0, reply)), async {
-        let held = scene.held().await;
-        tokio::join!(soon(first.drain(PATIENCE * 2)), async {
-            assert_eq!(controller.call(Msg::Version).await, Ok(1));
-            assert_eq!(held.replica.call(Msg::Version).within(PATIENCE).await, Ok(1));
-            held.reply.send(7);
-        });
-        assert!(held.replica.call(Msg::Version).await.is_err());
-    });
-    first.stop().await;
-    assert_eq!((answer, standby.call(Msg::Version).await), (Ok(7), Ok(1)));
+    let _standby = start(near(&scene, 1), &scene.node).await;
+    let before = replicas(&controller, 1).await;
+    soon(futures::future::join(first.drain(PATIENCE * 2), scene.node.drain(PATIENCE * 2))).await;
+    assert_eq!(hosted(&scene.node, &before), before);
 }
 
 #[tokio::test]

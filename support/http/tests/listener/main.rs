@@ -220,6 +220,19 @@ async fn a_client_that_stops_reading_frees_its_connection_for_others() {
 }
 
 #[tokio::test]
+async fn a_busy_client_gets_one_more_answer_on_its_connection_after_the_port_has_closed() {
+    let server = start(Listener::new("0")).await;
+    let request = "POST /size HTTP/1.1\r\ncontent-length: 1\r\n\r\nx";
+    let mut kept = send(server.address(), request).await;
+    read_until(&mut kept, "\r\n\r\n1").await;
+    let (at, drain) = (server.address(), tokio::spawn(server.drain()));
+    eventually(async || TcpStream::connect(at).await.is_err()).await;
+    let last = exchange(kept, request).await;
+    assert!(last.starts_with("HTTP/1.1 200") && last.contains("connection: close"), "{last}");
+    drain.await.unwrap();
+}
+
+#[tokio::test]
 async fn draining_closes_idle_connections_and_finishes_open_requests() {
     let barrier = Arc::new(Barrier::new(2));
     let in_handler = barrier.clone();

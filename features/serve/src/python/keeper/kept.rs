@@ -128,6 +128,13 @@ impl Kept {
         refusal
     }
 
+    /// Waits until the change that is under way has reached the other nodes.
+    pub(super) async fn finish_change(&self) {
+        if self.plan.is_detached && self.is_in_control() {
+            drop(self.turn.lock().await);
+        }
+    }
+
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Relaxed)
             || self.deployment.get().is_some_and(Deployment::has_ended)

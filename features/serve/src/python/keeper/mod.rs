@@ -26,6 +26,7 @@ pub(super) use self::kept::Kept;
 use self::message::{KeeperMsg, Order, Outcome, Versions};
 use super::code::Code;
 use super::deployment::{Plan, name_taken};
+use crate::serving::stays;
 
 /// How often a keeper looks for new nodes, and for services that have ended.
 const TENDING_INTERVAL: Duration = Duration::from_millis(250);
@@ -159,6 +160,16 @@ impl Extension for Keeper {
                 }
             }
         });
+    }
+
+    /// The node applies the timeout.
+    async fn drain(&self, _: Duration) {
+        let services = Vec::from_iter(self.services.lock().values().cloned());
+        for kept in
+            services.iter().filter(|_| self.node().is_ok_and(|it| it.members().iter().any(stays)))
+        {
+            kept.finish_change().await;
+        }
     }
 
     async fn status(&self) {}
