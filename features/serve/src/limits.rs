@@ -50,6 +50,10 @@ pub const MODEL_AFFINITY_WAIT: Duration = Duration::from_secs(2);
 pub const SERVER_START_TIMEOUT: Duration = Duration::from_secs(600);
 /// The default time for which a server may fail its health checks.
 pub const SERVER_HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same for a model server. SGLang and vLLM allow this long for one step of their engine.
+pub const MODEL_HEALTH_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a model server may generate nothing before a request that is given up makes it suspect.
+pub const MODEL_SILENCE: Duration = Duration::from_secs(10);
 /// How long a server has between SIGTERM and SIGKILL.
 pub const SERVER_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the WebSockets and event streams of a server stay open once it is to stop.

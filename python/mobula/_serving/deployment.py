@@ -20,9 +20,9 @@ from .versions import Target, Version
 Self = TypeVar("Self", bound="Running")
 
 SETTINGS = (
-    "affinity_wait allow_host compress concurrency cors drain_delay drain_timeout health_timeout max_body "
-    "max_body_memory max_connections queue scale_down_after scale_up_after start_timeout timeout tls_cert "
-    "tls_key tokens trust_proxy"
+    "affinity_wait allow_host compress concurrency cors drain_delay drain_timeout health_path health_timeout "
+    "max_body max_body_memory max_connections queue scale_down_after scale_up_after start_timeout timeout "
+    "tls_cert tls_key tokens trust_proxy"
 )
 FILE_SETTINGS = ("tls_cert", "tls_key", "tokens")
 KINDS = {"Class": "a class", "Asgi": "an ASGI application", "Model": "a model server"}

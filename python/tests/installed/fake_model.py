@@ -3,10 +3,11 @@
 import json
 import os
 import sys
+import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 WORD = sys.argv[2] if len(sys.argv) > 2 else "re"
-state = {"is_healthy": True, "closed": 0}
+state = {"is_healthy": True, "closed": 0, "hangs": False, "trials": 0}
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -15,7 +16,7 @@ class Handler(BaseHTTPRequestHandler):
     had_upgrade = False
 
     def do_GET(self):
-        if self.path == "/health":
+        if self.path.startswith("/health"):
             self.answer(200 if state["is_healthy"] else 503, {})
         elif self.path == "/v1/echo":
             self.echo()
@@ -26,6 +27,14 @@ class Handler(BaseHTTPRequestHandler):
         if self.path == "/v1/echo":
             return self.echo()
         request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        state["hangs"] |= "hang" in request
+        state["trials"] += "prompt" in request
+        if state["hangs"] or "dawdle" in request:
+            threading.Event().wait()
+        if "prompt" in request:
+            return self.answer(200, {})
+        if request.get("model", WORD) != WORD and os.environ.get("VLLM_SKIP_MODEL_NAME_VALIDATION") != "1":
+            return self.answer(404, {"error": {"message": "no such model"}})
         text = request["messages"][-1]["content"]
         if self.headers["authorization"] != f"Bearer {os.environ['LLAMA_API_KEY']}":
             return self.answer(401, {"error": {"message": "a wrong key"}})

@@ -41,6 +41,7 @@ class Command(TestCase):
     @classmethod
     def setUpClass(cls):
         flags = ["--replicas=2", "--env=RUNS=runs", "--health-timeout=3", "--tokens=tokens"]
+        flags += ["--health-path=/health_generate"]
         cls.served = Served(cls.addClassCleanup, "llm", *flags, "--", *FAKE_MODEL, files={"tokens": "mine"})
 
     def setUp(self):
@@ -107,7 +108,7 @@ class Command(TestCase):
 
     def test_a_server_that_stays_unhealthy_is_replaced(self):
         self.ask(CHAT, said("sicken"))
-        self.served.await_log("unhealthy for 3s: /health answers 503")
+        self.served.await_log("unhealthy for 3s: /health_generate answers 503")
         self.assertEqual({self.ask("/v1/models").json["is_healthy"] for _ in range(20)}, {True})
 
     def test_a_wrong_command_says_what_is_wrong(self):
@@ -133,6 +134,19 @@ class Scripts(WithNode):
 
         with mobula.llm.start("gpus", FAKE_MODEL, replicas=2, gpus=1) as llm:
             self.assertEqual(get(gpus_of.remote(llm)), {"0", "1"})
+
+    def test_a_server_that_hangs_is_replaced_and_one_that_is_slow_stays(self):
+        """HG-1."""
+        with mobula.llm.start("hung", FAKE_MODEL, timeout=0.5, health_timeout=0.8) as llm:
+
+            def request(path, body=None):
+                return ask(llm.url, path, body, authorization=f"Bearer {llm.key}")
+
+            pid = request(CHAT, said("hi")).json["pid"]
+            self.assertEqual(request(CHAT, said("hi", dawdle=True)).status, 504)
+            eventually(lambda: request("/v1/models").json.items() >= {"pid": pid, "trials": 1}.items())
+            self.assertEqual(request(CHAT, said("hi", hang=True)).status, 504)
+            eventually(lambda: has_ended(pid) and request(CHAT, said("hi")).status == 200)
 
     def test_a_trusted_proxy_names_the_client(self):
         start = mobula.llm.start

@@ -24,13 +24,13 @@ of `mobula node` that a Python script would find, if there is one.
 
 /// The help text of `mobula llm`.
 pub const LLM_HELP: &str = "\
-In the command, {port} stands for the port of a replica, and {key} for its API key. Requests to /v1 are
-passed on whole, and a conversation stays with the replica that has its cache. SIGHUP replaces the
-replicas without losing a request; SIGTERM drains. They run on the cluster of `mobula node` that a Python
-script would find, if there is one.
+In the command, {port} stands for the port of a replica, or {socket} for its Unix socket, and {key} for
+its API key. Requests to /v1 are passed on whole, and a conversation stays with the replica that has its
+cache. SIGHUP replaces the replicas without losing a request; SIGTERM drains. They run on the cluster of
+`mobula node` that a Python script would find, if there is one.
 
   mobula llm --replicas 2 -- llama-server -m model.gguf --port {port}
-  mobula llm --replicas 1..4 --gpus 1 -- vllm serve MODEL --host 127.0.0.1 --port {port}";
+  mobula llm --replicas 1..4 --gpus 1 -- vllm serve MODEL --uds {socket}";
 
 const CHECK_PACKAGE: &str = "mobula._serving.files:check_package";
 const FIND_CLUSTER: &str = "mobula._runtime.finding:print_whether_cluster";

@@ -23,6 +23,7 @@ pub(crate) fn asgi(settings: &Settings) -> ServerCommand {
 pub(crate) fn model(words: &[String], settings: &Settings) -> Result<ServerCommand, String> {
     let command =
         ServerCommand::model(words).health_timeout(settings.health_timeout(Interface::Model));
+    let command = settings.health_path.iter().fold(command, ServerCommand::health_path);
     command.check().map(|()| command)
 }
 

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use axum::http::uri::PathAndQuery;
 use clap::{Parser, value_parser};
 use mobula_actors::{DEADLINE_MAX, Fault, Protocol};
 use mobula_command::size;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::control::version::Version;
 use crate::limits::{
-    HEALTH_GRACE, QUEUE_DEFAULT, REPLICAS_MAX, SERVER_HEALTH_TIMEOUT, TIMEOUT_DEFAULT,
+    HEALTH_GRACE, MODEL_HEALTH_TIMEOUT, QUEUE_DEFAULT, REPLICAS_MAX, TIMEOUT_DEFAULT,
 };
 use crate::service::ServiceBuilder;
 
@@ -52,10 +53,14 @@ pub(crate) struct Settings {
     /// The longest time for the start of a process.
     #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = seconds)]
     pub(crate) start_timeout: Duration,
-    /// How long a process may fail to answer its health checks [default: 5 more than --timeout, or 30 for a
+    /// How long a process may fail to answer its health checks [default: 5 more than --timeout, or 300 for a
     /// model server].
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     health_timeout: Option<Duration>,
+    /// The path that a healthy model server answers [default: /health].
+    #[arg(long, value_name = "PATH", value_parser = path)]
+    #[serde(default)]
+    pub(crate) health_path: Option<String>,
     /// How long a request waits for the process of its affinity key [default: 0.1, or 2 for a model server].
     #[arg(long, value_name = "SECONDS", value_parser = delay)]
     pub(crate) affinity_wait: Option<Duration>,
@@ -120,6 +125,11 @@ impl Settings {
 
     /// Refuses the settings that would have no effect on this kind of replica.
     pub(crate) fn check(&self, interface: Interface) -> Result<(), Fault> {
+        if interface != Interface::Model && self.health_path.is_some() {
+            return Err(Fault::new(
+                "--health-path is for model servers; give a class a method `check_health` instead",
+            ));
+        }
         if interface != Interface::Model && !self.trust_proxy.is_empty() {
             return Err(Fault::new(
                 "--trust-proxy is for model servers; give an ASGI application the variable \
@@ -139,7 +149,7 @@ impl Settings {
 
     pub(crate) fn health_timeout(&self, interface: Interface) -> Duration {
         self.health_timeout.unwrap_or_else(|| match interface {
-            Interface::Model => SERVER_HEALTH_TIMEOUT,
+            Interface::Model => MODEL_HEALTH_TIMEOUT,
             // Python answers no check while it computes an answer.
             Interface::Class | Interface::Asgi => self.timeout(interface) + HEALTH_GRACE,
         })
@@ -207,6 +217,11 @@ fn replicas(text: &str) -> Result<RangeInclusive<usize>, String> {
         (Ok(min), Ok(max @ 1..=REPLICAS_MAX)) if min <= max => Ok(min..=max),
         _ => Err(format!("expected a number from 1 to {REPLICAS_MAX}, or a range such as 0..16")),
     }
+}
+
+fn path(text: &str) -> Result<String, &'static str> {
+    let is_path = text.starts_with('/') && text.parse::<PathAndQuery>().is_ok();
+    is_path.then(|| text.to_owned()).ok_or("expected a path such as /health_generate")
 }
 
 fn body_size(text: &str) -> Result<usize, &'static str> {

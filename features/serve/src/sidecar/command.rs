@@ -5,7 +5,9 @@ use std::time::Duration;
 use mobula_actors::{Actor, Spec};
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{SERVER_HEALTH_TIMEOUT, SERVER_START_TIMEOUT, SERVER_STOP_TIMEOUT};
+use crate::limits::{
+    MODEL_HEALTH_TIMEOUT, SERVER_HEALTH_TIMEOUT, SERVER_START_TIMEOUT, SERVER_STOP_TIMEOUT,
+};
 
 pub(super) const PORT: &str = "{port}";
 pub(super) const SOCKET: &str = "{socket}";
@@ -42,11 +44,18 @@ impl ServerCommand {
 
     /// Describes a model server such as llama.cpp, vLLM or SGLang, which is checked at `/health`.
     ///
-    /// It gets a random API key in `LLAMA_API_KEY`, `VLLM_API_KEY` and `{key}`, which replaces the
-    /// token of each request. Other users of its host can thus not get around the listener.
+    /// It gets a random API key in `LLAMA_API_KEY`, `VLLM_API_KEY` and `{key}`, which replaces the token of
+    /// each request. Other users of its host can read a key in the command, and reach the routes that need
+    /// none. Only `{socket}` keeps them out.
+    ///
+    /// vLLM is told to accept any model name, so that clients need no change after an update. A server that
+    /// leaves requests unanswered must show that it can generate one token, or it counts as unhealthy.
     pub fn model(words: impl IntoIterator<Item: Into<String>>) -> Self {
         let command = Self::new(words).env("LLAMA_API_KEY", KEY).env("VLLM_API_KEY", KEY);
-        Self { has_key: true, ..command }.health_path("/health")
+        let command = command.env("VLLM_SKIP_MODEL_NAME_VALIDATION", "1");
+        Self { has_key: true, ..command }
+            .health_path("/health")
+            .health_timeout(MODEL_HEALTH_TIMEOUT)
     }
 
     /// Sets an environment variable.
@@ -66,7 +75,8 @@ impl ServerCommand {
         Self { health_path: Some(path.into()), ..self }
     }
 
-    /// Sets how long the server may be unhealthy before it is killed (default 30 s).
+    /// Sets how long the server may be unhealthy before it is killed (default 30 s, or 300 s for a
+    /// [model server](Self::model)).
     pub fn health_timeout(self, timeout: Duration) -> Self {
         Self { health_timeout: timeout, ..self }
     }
@@ -89,6 +99,11 @@ impl ServerCommand {
             ));
         }
         Ok(())
+    }
+
+    /// Only model servers have a key. Earlier releases could not read a further field.
+    pub(super) fn is_model(&self) -> bool {
+        self.has_key
     }
 
     pub(super) fn mentions(&self, placeholder: &str) -> bool {

@@ -4,11 +4,12 @@
 //! client ── listener ── queue ── ProxyMsg ── Sidecar ══ loopback ══ llama-server, vLLM, uvicorn
 //! ```
 //!
-//! [`command`] says what to start, [`process`] watches it, and [`upstream`] speaks HTTP to it.
+//! [`command`] says what to start, [`process`] watches it and its [`progress`], and [`upstream`] speaks HTTP to it.
 
 mod command;
 pub(crate) mod message;
 mod process;
+mod progress;
 mod upstream;
 
 use std::fmt;

@@ -6,6 +6,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::TryFutureExt;
 use mobula_actors::{Actor, Context, Exit, Fault};
 use mobula_platform::files::{PrivateFolder, private_folder};
 use mobula_resources::process::{ChildProcess, Program};
@@ -14,6 +15,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::command::{KEY, PORT, SOCKET, ServerCommand};
+use super::progress::Progress;
 use super::upstream::{Address, Upstream};
 use crate::limits::{HEALTH_INTERVAL, SERVER_STOP_TIMEOUT};
 
@@ -61,7 +63,8 @@ impl ServerProcess {
                 command.words.first().map_or("", |it| it)
             ))
         })?;
-        let upstream = Arc::new(Upstream::new(address, command.has_key.then_some(&key)));
+        let progress = command.is_model().then(|| Progress::new(command.health_timeout));
+        let upstream = Arc::new(Upstream::new(address, command.has_key.then_some(&key), progress));
         let memory_bytes = ctx.share().memory_bytes;
         Ok(Self { upstream, child, command: command.clone(), memory_bytes, _folder: folder })
     }
@@ -140,9 +143,13 @@ async fn stay_healthy(
     let (path, limit) = (command.health_path.as_deref(), command.health_timeout);
     loop {
         sleep(HEALTH_INTERVAL).await;
-        let mut why = "it does not answer".to_owned();
+        let is_suspect = upstream.progress.as_ref().is_some_and(Progress::is_suspect);
+        let mut why =
+            if is_suspect { "it generates nothing" } else { "it does not answer" }.to_owned();
         let recover = async {
-            while let Err(failure) = upstream.check(path).await {
+            while let Err(failure) =
+                upstream.check(path).and_then(|()| upstream.check_engine()).await
+            {
                 why = failure;
                 health.send_replace(false);
                 sleep(HEALTH_INTERVAL).await;
@@ -152,6 +159,9 @@ async fn stay_healthy(
             sleep(HEALTH_INTERVAL.min(limit)).await;
             health.send_replace(false);
             sleep(limit.saturating_sub(HEALTH_INTERVAL)).await;
+            if let Some(progress) = &upstream.progress {
+                progress.has_no_excuse().await;
+            }
         };
         tokio::select! {
             () = recover => health.send_replace(true),

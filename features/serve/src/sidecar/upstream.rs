@@ -24,6 +24,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, WriteHalf};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::message::{Content, Following, Forwarded, Headers, Piece, remove_connection_options};
+use super::progress::{Generation, Progress};
 use crate::error::Failure;
 
 /// Servers close idle connections after 5 s. A request that crossed such a close would fail.
@@ -31,6 +32,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A body with a known length of up to this travels with its head.
 const WHOLE_BYTES_MAX: u64 = 256 << 10;
 const TUNNEL_READ_BYTES: usize = 16 << 10;
+/// The smallest request that needs the engine of a model server.
+const TRIAL: (&str, &str) = ("/v1/completions", r#"{"model":"any","prompt":"Hi","max_tokens":1}"#);
 
 type Connection = SendRequest<Full<Bytes>>;
 type TunnelInput = Arc<tokio::sync::Mutex<WriteHalf<TokioIo<Upgraded>>>>;
@@ -41,6 +44,8 @@ pub(super) enum Address {
 }
 
 pub(super) struct Upstream {
+    /// `None` unless it is a model server.
+    pub(super) progress: Option<Progress>,
     address: Address,
     authorization: Option<HeaderValue>,
     /// The oldest comes first.
@@ -55,9 +60,9 @@ enum Unanswered {
 }
 
 impl Upstream {
-    pub(super) fn new(address: Address, key: Option<&String>) -> Self {
+    pub(super) fn new(address: Address, key: Option<&String>, progress: Option<Progress>) -> Self {
         let authorization = key.and_then(|key| format!("Bearer {key}").try_into().ok());
-        Self { address, authorization, idle: Mutex::default(), tunnels: Mutex::default() }
+        Self { progress, address, authorization, idle: Mutex::default(), tunnels: Mutex::default() }
     }
 
     /// Requests `path`, or only connects if there is none.
@@ -73,6 +78,23 @@ impl Upstream {
         }
     }
 
+    /// Has a suspected model server generate one token. Any answer, or output for another request, clears it.
+    pub(super) async fn check_engine(&self) -> Result<(), String> {
+        let Some(progress) = self.progress.as_ref().filter(|it| it.is_suspect()) else {
+            return Ok(());
+        };
+        let request = Request::post(TRIAL.0).header(header::CONTENT_TYPE, "application/json");
+        let request = request.body(Full::from(TRIAL.1)).map_err(|it| it.to_string())?;
+        tokio::select! {
+            answer = self.send(request) => match answer {
+                Ok(_) => progress.note_output(),
+                Err(Unanswered::NotSent(error) | Unanswered::Lost(error)) => return Err(error.to_string()),
+            },
+            () = progress.cleared() => {}
+        }
+        Ok(())
+    }
+
     /// If the client leaves, this closes the connection, which tells the server to stop.
     pub(super) async fn forward(&self, forwarded: Forwarded, mut sender: StreamSender<Piece>) {
         let request = match request_of(forwarded).await {
@@ -80,10 +102,15 @@ impl Upstream {
             Err(failure) => return sender.fail(failure.into_fault()),
         };
         let is_reusable = !request.headers().contains_key(header::UPGRADE);
+        let progress = self.progress.as_ref().filter(|_| request.method() == Method::POST);
+        let generation = progress.map(Progress::begin);
         let relayed = match unless_abandoned(&sender, self.send(request)).await {
-            None => return,
+            None => return generation.into_iter().for_each(Generation::abandon),
             Some(Ok((response, connection))) => {
-                self.relay(response, is_reusable.then_some(connection), &mut sender).await
+                // A server can refuse a request without its engine.
+                let generation = generation.filter(|_| response.status().is_success());
+                let connection = is_reusable.then_some(connection);
+                self.relay(response, connection, generation, &mut sender).await
             }
             Some(Err(Unanswered::NotSent(_))) => {
                 return discarding(|| Why::Unreachable, || drop(sender));
@@ -138,6 +165,7 @@ impl Upstream {
         &self,
         mut response: Response<Incoming>,
         connection: Option<Connection>,
+        generation: Option<Generation<'_>>,
         sender: &mut StreamSender<Piece>,
     ) -> Result<(), BoxError> {
         remove_connection_options(response.headers_mut());
@@ -154,18 +182,22 @@ impl Upstream {
             let Some(whole) = unless_abandoned(sender, body.collect()).await else { return Ok(()) };
             let whole = Payload(whole?.to_bytes());
             keep();
+            generation.iter().for_each(Generation::note_output);
             return pass_on(sender, head(Following::Whole(whole))).await;
         }
         pass_on(sender, head(Following::Chunks)).await?;
         while let Some(frame) = unless_abandoned(sender, body.frame()).await {
             let Some(frame) = frame else {
                 keep();
-                break;
+                return Ok(());
             };
             if let Ok(chunk) = frame?.into_data() {
+                generation.iter().for_each(Generation::note_output);
                 pass_on(sender, Piece::Chunk(Payload(chunk))).await?;
             }
         }
+        // The head of a stream comes before the engine has seen the request.
+        generation.into_iter().for_each(Generation::abandon);
         Ok(())
     }
 
