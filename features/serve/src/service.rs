@@ -3,6 +3,7 @@
 mod builder;
 
 use std::fmt;
+use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use mobula_actors::{Actor, ActorRef, Protocol, Reply, SpawnBoxed, Spec, StreamSender};
@@ -10,6 +11,7 @@ use mobula_node::{Node, WeakNode};
 use tokio::runtime::Handle;
 
 pub use self::builder::ServiceBuilder;
+pub(crate) use self::builder::check_range;
 use crate::balance::options::RequestOptions;
 use crate::balance::status::ServiceStatus;
 use crate::balance::stream::ServiceStream;
@@ -193,6 +195,24 @@ impl<M: Protocol> Service<M> {
     /// Returns [`ServiceError::NotOwner`] or [`ServiceError::Stopped`], as any change can.
     pub async fn discard(&self) -> Result<(), ServiceError> {
         self.change(Change::Discard).await
+    }
+
+    /// Changes the [range of the number of replicas](ServiceBuilder::replicas), and waits until a higher
+    /// minimum has been reached. Replicas beyond the maximum finish their requests, and then stop.
+    ///
+    /// # Errors
+    /// Returns [`ServiceError::Setting`] or [`ServiceError::Start`]. The range then stays as it was.
+    ///
+    /// # Examples
+    /// ```
+    /// # use mobula_serve::{Service, ServiceError};
+    /// # async fn grow(words: Service<impl mobula_actors::Protocol>) -> Result<(), ServiceError> {
+    /// words.scale(4..=16).await
+    /// # }
+    /// ```
+    pub async fn scale(&self, replicas: impl RangeBounds<usize>) -> Result<(), ServiceError> {
+        let (min, max) = builder::ends_of(&replicas);
+        self.change(Change::Scale(min, max)).await
     }
 
     /// Rejects waiting and new requests, lets open ones finish, and stops the replicas.

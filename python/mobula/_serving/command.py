@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import shlex
 import signal
 import sys
 import threading
+from ipaddress import ip_address
 from typing import Any
+from urllib.parse import urlsplit
 
 from .._errors import MobulaError
 from .._runtime.driver import init
@@ -32,13 +35,20 @@ def main(request: dict[str, Any]) -> None:
 
     routes = deployment._start(_version(request["target"]), request["start"])
     if request["start"]["is_detached"]:
-        stop = f"import mobula; mobula.serving.find({deployment.name!r}).stop()"
-        print(f'listening on {deployment.url}, on each node\n{routes}stop it with: python -c "{stop}"')
+        stop = f"mobula services stop {shlex.quote(deployment.name)}"
+        print(f"listening on {deployment.url}, on each node\n{routes}stop it with: {stop}")
+        _warn_if_open(deployment.url, request["start"]["settings"]["Parsed"])
         return
     with deployment:
         signal.signal(signal.SIGHUP, update_in_background)
         print(f"listening on {deployment.url}\n{routes}", end="", flush=True)
         deployment.wait()
+
+
+def _warn_if_open(url: str, settings: dict[str, Any]) -> None:
+    """The listeners say so too, but in the logs of their nodes."""
+    if settings["tokens"] is None and not ip_address(urlsplit(url).hostname or "").is_loopback:
+        note("other hosts need no token; require one with --tokens")
 
 
 def _update(deployment: Deployment, target: Any) -> None:

@@ -75,6 +75,16 @@ class Running:
         """Returns to the version before the last update, promotion or rollback."""
         self._ask("Rollback")
 
+    def scale(self, replicas: int | tuple[int, int]) -> None:
+        """Changes the number of replicas, or the least and the most, and waits for a higher minimum.
+
+        Raises `ServiceError` if the further replicas cannot start. The numbers then stay as they were.
+        """
+        bounds = (replicas, replicas) if isinstance(replicas, int) else tuple(replicas)
+        if len(bounds) != 2 or not all(type(it) is int and it >= 0 for it in bounds):
+            raise ValueError(f"`replicas` must be a number, or a pair such as (1, 8), not {replicas!r}")
+        self._ask({"Scale": bounds})
+
     def wait(self) -> None:
         """Blocks until Ctrl-C, or until the service is stopped.
 

@@ -1,5 +1,6 @@
 """Services on three nodes call each other, and outlive their script and their node."""
 
+import json
 import os
 import re
 import signal
@@ -19,7 +20,7 @@ SERVICES = """
 
     class Words:
         def __init__(self, version=1):
-            self.version = version
+            self.version = int(version)
 
         def count(self, text: str):
             if not text:
@@ -34,6 +35,9 @@ SERVICES = """
 
         def fill(self, size: int):
             return "x" * size
+
+        def pid(self):
+            return [os.getppid(), os.getpid()]
 
         def where(self):
             return [self.version, os.getppid(), os.environ.get("CUDA_VISIBLE_DEVICES")]
@@ -85,15 +89,23 @@ class OnCluster(TestCase):
         other = min({"node-1", "node-2"} - {founder})
         successors = [self.add_node(), self.add_node()]
         for node, ending in [(founder, signal.SIGKILL), (other, signal.SIGTERM)]:
+            staying = {pid for parent, pid in processes(words, 3) if parent != self.cluster.pid(node)}
             with load(lambda: ask(words, "/where", {}), 2) as answers:
                 self.end(node, ending)
+            self.assertLessEqual(staying, {pid for _, pid in processes(words, 3)})
             self.assertEqual({it.json[0] for it in answers if it.status == 200}, {2})
         eventually(lambda: (it := ask(words, "/where", {})).status == 200 and it.json[1] in successors)
 
         eventually(lambda: ask(front, "/report", "or not").status == 200)
-        self.python("mobula.serving.find('words').rollback()")
+        self.assertRegex(self.services("rollback", "words"), r"words +class +3 +3 +3 +- +http")
         self.assertEqual(ask(words, "/where", {}).json[0], 1)
-        self.python("mobula.serving.find('Front').stop(); mobula.serving.find('words').stop()")
+        self.assertRegex(self.services("scale", "words", "1"), r"words +class +1 +1 ")
+        self.assertIn("25%", self.services("update", "words", "services.py:Words", "--arg=version=4", "--canary=.25"))
+        self.services("promote", "words")
+        self.assertEqual(ask(words, "/where", {}).json[0], 4)
+        self.assertEqual([it["name"] for it in json.loads(self.services("list", "--json"))], ["Front", "words"])
+        self.python("mobula.serving.find('Front').stop()")
+        self.assertEqual(self.services("stop", "words"), "stopped words\n")
         eventually(lambda: is_closed(words))
 
     def test_an_application_and_a_model_are_detached_from_the_command_line(self):
@@ -115,6 +127,9 @@ class OnCluster(TestCase):
         """)
         self.assertEqual(answers, "re: say hi\n")
 
+    def services(self, *arguments):
+        return self.cluster.run("mobula", "services", *arguments)[0]
+
     def add_node(self):
         invitation = self.cluster.run("mobula", "invite")[0].strip()
         command = ["mobula", "node", "--cpus=2", "--gpus=1"]
@@ -131,6 +146,19 @@ class OnCluster(TestCase):
         os.kill(pid, ending)
         eventually(lambda: has_ended(pid))
         self.python(AWAIT_RECOVERY)
+
+
+def processes(url, count):
+    """Asks until it has met so many replicas, and returns the process of each after that of its node."""
+    met = set()
+
+    def has_met_all():
+        if (answer := ask(url, "/pid", {})).status == 200:
+            met.add(tuple(answer.json))
+        return len(met) == count
+
+    eventually(has_met_all)
+    return met
 
 
 def is_closed(url):

@@ -81,6 +81,10 @@ enum Command {
     #[cfg(feature = "serve")]
     #[command(after_help = mobula::serve::command::LLM_HELP)]
     Llm(Box<mobula::serve::command::LlmArgs>),
+    /// Lists the services of a running cluster, and updates, rolls back, scales or stops them.
+    #[cfg(feature = "serve")]
+    #[command(after_help = mobula::serve::command::SERVICES_HELP)]
+    Services(Box<mobula::serve::command::ServicesArgs>),
     /// Lists the workflows of a journal, stuck ones first, and signals, cancels or repairs them.
     #[cfg(feature = "durable")]
     Flows(mobula::durable::command::FlowsArgs),
@@ -133,6 +137,10 @@ fn main() -> ExitCode {
         Command::Serve(flags) => mobula::serve::command::serve(&flags).map(|()| String::new()),
         #[cfg(feature = "serve")]
         Command::Llm(flags) => mobula::serve::command::llm(&flags).map(|()| String::new()),
+        #[cfg(feature = "serve")]
+        Command::Services(flags) => {
+            mobula::serve::command::services(&flags).map(|()| String::new())
+        }
         #[cfg(feature = "durable")]
         Command::Flows(flags) => mobula::durable::command::flows(&flags),
         #[cfg(feature = "durable")]

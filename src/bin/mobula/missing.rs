@@ -19,7 +19,7 @@ const ADDITIONS: [(&str, &[&str]); 8] = [
         ],
     ),
     (if cfg!(feature = "tasks") { "operate" } else { "tasks" }, &["node"]),
-    ("serve", &["serve", "llm"]),
+    ("serve", &["serve", "llm", "services"]),
     ("streams", &["streams"]),
     ("tasks", &["tasks", "python"]),
 ];

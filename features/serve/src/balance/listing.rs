@@ -9,6 +9,8 @@ use mobula_actors::id::{ActorId, NodeId};
 pub(crate) struct Listing {
     pub(crate) versions: Vec<ListedVersion>,
     pub(crate) replicas: Vec<ListedReplica>,
+    /// The least and the most replicas.
+    pub(crate) range: (usize, usize),
     /// When and why a replica has last crashed or failed to start.
     pub(crate) last_failure: Option<(SystemTime, String)>,
 }

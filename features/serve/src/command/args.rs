@@ -173,7 +173,7 @@ impl HostArgs {
     }
 }
 
-fn source_and_name(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn source_and_name(text: &str) -> Result<(String, String), &'static str> {
     let parts = text.rsplit_once(':').filter(|(file, name)| !file.is_empty() && !name.is_empty());
     let (source, name) =
         parts.ok_or("name the file and the class or application, such as chat.py:Chat")?;

@@ -1,16 +1,19 @@
 //! The subcommands `mobula serve` and `mobula llm`, and the same for a Python script on its cluster.
 //!
 //! Both end in a `deployment`: replicas and a listener. Without a cluster, `local` starts it. On a cluster,
-//! the command becomes a script, whose requests `driver` hands to the `keeper` of a node.
+//! the command becomes a script, whose requests `driver` hands to the `keeper` of a node. So does
+//! `mobula services`, which changes those that run.
 
 mod args;
 mod local;
 mod on_cluster;
+mod services;
 
 use std::error::Error;
 
 use self::args::{HostArgs, Target};
 pub use self::args::{LLM_HELP, LlmArgs, SERVE_HELP, ServeArgs};
+pub use self::services::{SERVICES_HELP, ServicesArgs, services};
 /// Internals: no promise of stability.
 #[doc(hidden)]
 pub use crate::python::driver::{add_keeper, answer_driver, host_replicas};

@@ -23,6 +23,7 @@ use crate::control::tree::ReplicaTree;
 use crate::control::version::{StoredSpec, Version};
 use crate::error::ServiceError;
 use crate::limits::SCALING_INTERVAL;
+use crate::service::check_range;
 
 /// Starts a service that ends with this node.
 pub(crate) async fn start<M: Protocol>(
@@ -177,6 +178,7 @@ impl<M: Protocol> Controller<M> {
                 self.discard().await
             }
             Change::Discard => self.discard().await,
+            Change::Scale(min, max) => self.scale((min, max)).await,
             Change::Stop => self.stop().await,
         }
     }
@@ -186,6 +188,30 @@ impl<M: Protocol> Controller<M> {
         self.deploy(STABLE, Some(version.clone())).await?;
         (self.spec, self.current[STABLE]) = (spec, self.history.number(&version));
         Ok(())
+    }
+
+    /// Returns once the least number of replicas are ready. If they do not start, the range stays as it was.
+    async fn scale(&mut self, range: (usize, usize)) -> Result<(), ServiceError> {
+        check_range(range.0, range.1).map_err(ServiceError::Setting)?;
+        let previous = self.set_range(range);
+        if range.0 <= previous.0 {
+            return Ok(());
+        }
+        let version = self.deployments[STABLE].rollout.version().cloned();
+        let scaled = self.deploy(STABLE, version).await;
+        if scaled.is_err() {
+            self.set_range(previous);
+        }
+        scaled
+    }
+
+    /// Returns the previous range.
+    fn set_range(&mut self, (min, max): (usize, usize)) -> (usize, usize) {
+        self.balancer.change_policy(|policy| policy.may_sleep = min == 0);
+        let [stable, canary] = &mut self.deployments;
+        canary.scaler.set_range((1, max));
+        stable.rollout.set_min(min);
+        stable.scaler.set_range((min, max))
     }
 
     /// Encodes a new version if the service is on the cluster.

@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use mobula_actors::Protocol;
 
+use crate::balance::STABLE;
 use crate::balance::listing::{ListedVersion, Listing};
 use crate::control::deployment::Deployment;
 use crate::control::record::RecordedHistory;
@@ -60,6 +61,7 @@ impl History {
         Listing {
             versions: self.versions.iter().rev().map(|(_, listed)| *listed).collect(),
             replicas: deployments.iter().flat_map(|it| it.listed(number, followers)).collect(),
+            range: deployments[STABLE].scaler.range(),
             last_failure: deployments.iter().filter_map(|it| it.last_failure.clone()).max(),
         }
     }

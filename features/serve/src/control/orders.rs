@@ -11,6 +11,8 @@ pub(crate) enum Change {
     CanaryShare(f64),
     Promote,
     Discard,
+    /// The least and the most replicas.
+    Scale(usize, usize),
     Stop,
 }
 

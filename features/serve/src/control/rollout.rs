@@ -114,6 +114,11 @@ impl<V: Clone + PartialEq> Rollout<V> {
         self.update.is_some()
     }
 
+    /// Sets the number of ready replicas that later updates must reach.
+    pub(crate) fn set_min(&mut self, min: usize) {
+        self.min = min.max(1);
+    }
+
     /// Begins to replace all replicas, or to remove them.
     pub(crate) fn deploy(&mut self, version: Option<V>) {
         let previous = std::mem::replace(&mut self.version, version);

@@ -28,6 +28,13 @@ impl Scaler {
         (self.scaling.min, self.scaling.max)
     }
 
+    /// Returns the previous range.
+    pub(crate) fn set_range(&mut self, (min, max): (usize, usize)) -> (usize, usize) {
+        let previous = self.range();
+        (self.scaling.min, self.scaling.max) = (min, max);
+        previous
+    }
+
     /// Records the need at `now`, in replicas.
     pub(crate) fn observe(&mut self, now: Duration, need: f64) {
         let need = self.lasting(now, (need.ceil() as usize).min(self.scaling.max));
@@ -43,7 +50,7 @@ impl Scaler {
     }
 
     pub(crate) fn wanted(&self) -> usize {
-        self.peaks.front().map_or(0, |&(_, peak)| peak).max(self.scaling.min)
+        self.peaks.front().map_or(0, |&(_, peak)| peak.min(self.scaling.max)).max(self.scaling.min)
     }
 
     /// Leaves out what has been needed only briefly. The first replica never waits.

@@ -19,6 +19,7 @@ use tower_service::Service as _;
 use super::class::{Class, ClassMsg, Handles};
 use super::settings::{Interface, Settings};
 use crate::balance::STABLE;
+use crate::balance::listing::Listing;
 use crate::balance::status::ServiceStatus;
 use crate::control::orders::Change;
 use crate::control::version::Version;
@@ -172,6 +173,13 @@ impl Deployment {
         with_service!(&self.replicas, service => service.status())
     }
 
+    /// Returns what the controller has published, and the share of the canary.
+    pub(crate) fn listing(&self) -> (Listing, Option<f64>) {
+        with_service!(&self.replicas, service => {
+            (service.balancer.listing.lock().clone(), service.balancer.policy().canary_share)
+        })
+    }
+
     pub(crate) fn has_ended(&self) -> bool {
         with_service!(&self.replicas, service => !service.balancer.pools[STABLE].is_open())
     }
@@ -220,7 +228,7 @@ fn early_routes(routes: Arc<SetOnce<Router>>, timeout: Duration) -> Router {
 
 pub(crate) fn name_taken(name: &str) -> Fault {
     let remedy =
-        "choose another with `name` or --name, or update or stop it through `mobula.serving.find`";
+        "choose another with `name` or --name, or update or stop it with `mobula services`";
     Fault::new(format!("a service with the name {name} runs already: {remedy}"))
 }
 

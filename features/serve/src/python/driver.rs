@@ -40,7 +40,10 @@ enum Action {
     Promote,
     Discard,
     Rollback,
+    Scale(usize, usize),
     Status,
+    /// Returns the names of all services.
+    List,
     Stop,
     Call(Call),
 }
@@ -105,6 +108,8 @@ pub fn answer_driver(request: DriverRequest) -> BoxFuture<'static, Result<String
             Action::Promote => Order::Promote,
             Action::Discard => Order::Discard,
             Action::Rollback => Order::Rollback,
+            Action::Scale(min, max) => Order::Scale(min, max),
+            Action::List => return Ok(json!(nodes::services(&request.node).await?).to_string()),
             Action::Status => Order::Status,
             Action::Stop => Order::Stop,
         };

@@ -211,7 +211,7 @@ impl Settings {
     }
 }
 
-fn replicas(text: &str) -> Result<RangeInclusive<usize>, String> {
+pub(crate) fn replicas(text: &str) -> Result<RangeInclusive<usize>, String> {
     let (min, max) = text.split_once("..").unwrap_or((text, text));
     match (min.parse(), max.trim_start_matches('=').parse()) {
         (Ok(min), Ok(max @ 1..=REPLICAS_MAX)) if min <= max => Ok(min..=max),

@@ -32,16 +32,7 @@ impl<M: Protocol> ServiceBuilder<M> {
     /// Sets the range of the number of replicas (default `1..=1`, at most 1,024). With a minimum of
     /// 0, an idle service sleeps, and the next request waits for a replica to start.
     pub fn replicas(mut self, range: impl RangeBounds<usize>) -> Self {
-        self.scaling.min = match range.start_bound() {
-            Bound::Included(&min) => min,
-            Bound::Excluded(&below) => below.saturating_add(1),
-            Bound::Unbounded => 0,
-        };
-        self.scaling.max = match range.end_bound() {
-            Bound::Included(&max) => max,
-            Bound::Excluded(&above) => above.saturating_sub(1),
-            Bound::Unbounded => REPLICAS_MAX,
-        };
+        (self.scaling.min, self.scaling.max) = ends_of(&range);
         self.policy.may_sleep = self.scaling.min == 0;
         self
     }
@@ -170,13 +161,7 @@ impl<M: Protocol> ServiceBuilder<M> {
     }
 
     fn check(&self) -> Result<(), String> {
-        let Scaling { min, max, .. } = self.scaling;
-        if min > max || !(1..=REPLICAS_MAX).contains(&max) {
-            return Err(format!(
-                "cannot run {min} to {max} replicas: the maximum must be from 1 to {REPLICAS_MAX}, \
-                 and not below the minimum"
-            ));
-        }
+        check_range(self.scaling.min, self.scaling.max)?;
         if !(1..=CONCURRENCY_MAX).contains(&self.policy.concurrency) {
             return Err(format!("the concurrency must be from 1 to {CONCURRENCY_MAX}"));
         }
@@ -191,6 +176,31 @@ impl<M: Protocol> ServiceBuilder<M> {
         }
         Ok(())
     }
+}
+
+/// Returns the least and the most replicas of a range.
+pub(super) fn ends_of(range: &impl RangeBounds<usize>) -> (usize, usize) {
+    let min = match range.start_bound() {
+        Bound::Included(&min) => min,
+        Bound::Excluded(&below) => below.saturating_add(1),
+        Bound::Unbounded => 0,
+    };
+    let max = match range.end_bound() {
+        Bound::Included(&max) => max,
+        Bound::Excluded(&above) => above.saturating_sub(1),
+        Bound::Unbounded => REPLICAS_MAX,
+    };
+    (min, max)
+}
+
+pub(crate) fn check_range(min: usize, max: usize) -> Result<(), String> {
+    if min > max || !(1..=REPLICAS_MAX).contains(&max) {
+        return Err(format!(
+            "cannot run {min} to {max} replicas: the maximum must be from 1 to {REPLICAS_MAX}, \
+             and not below the minimum"
+        ));
+    }
+    Ok(())
 }
 
 impl<M> fmt::Debug for ServiceBuilder<M> {

@@ -87,6 +87,26 @@ async fn a_leaving_controller_moves_only_its_own_replica_which_returns_to_a_new_
 }
 
 #[tokio::test]
+async fn a_new_number_of_replicas_outlasts_the_controller() {
+    let [host, first, second] = nodes(|node| node).await;
+    let scene = Scene::on(host, |service| service).await;
+    let controller = start(near(&scene, 1), &first).await;
+    let standby = start(near(&scene, 1), &second).await;
+    assert!(matches!(controller.scale(0..=0).await, Err(ServiceError::Setting(_))));
+    soon(controller.scale(3..=3)).await.unwrap();
+    assert_eq!(controller.status().stable.replicas, 3);
+    let before = replicas(&controller, 3).await;
+    drop(first);
+    eventually(async || standby.discard().await.is_ok()).await;
+    assert_eq!(
+        (standby.status().stable.replicas, replicas(&standby, 3).await),
+        (3, before.clone())
+    );
+    soon(standby.scale(1..=1)).await.unwrap();
+    eventually(async || hosted(&scene.node, &before).len() == 1).await;
+}
+
+#[tokio::test]
 async fn nodes_that_stop_together_do_not_wait_for_each_other() {
     let (second, first) = pair().await;
     let scene = Scene::on(second, |service| service).await;

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use super::Keeper;
 use super::message::{KeeperMsg, Order, Versions};
 use super::nodes;
+use crate::balance::STABLE;
 use crate::balance::status::VersionStatus;
 use crate::control::orders::Change;
 use crate::error::ServiceError;
@@ -201,6 +202,7 @@ impl Kept {
             }
             Order::Discard => self.discard().await?,
             Order::Stop => self.stop().await?,
+            Order::Scale(min, max) => deployment.change(Change::Scale(min, max)).await?,
             Order::Status => {}
         }
         Ok(())
@@ -255,12 +257,16 @@ impl Kept {
                 })
             };
         let deployment = self.deployment()?;
-        let status = deployment.status();
+        let (status, (listing, share)) = (deployment.status(), deployment.listing());
+        let version = listing.versions.iter().find(|version| version.pool == Some(STABLE));
         Ok(json!({
             "url": deployment.server.url(),
             "interface": self.plan.interface,
             "stable": describe(status.stable),
             "canary": status.canary.map(describe),
+            "canary_share": share,
+            "range": listing.range,
+            "version": version.map(|version| version.number),
         }))
     }
 

@@ -17,6 +17,8 @@ pub(in crate::python) enum KeeperMsg {
     Order(String, Order, Reply<Option<Outcome>>),
     /// Stores the versions of a detached service, and makes this node a standby once it has started.
     Copy(String, Box<Versions<Code>>, Reply<Result<(), String>>),
+    /// Asks for the names of the services that this node keeps.
+    List(Reply<Vec<String>>),
 }
 // Because of this prefix, a sender needs the right to send code.
 protocol!(KeeperMsg = "mobula.code.services/1", cold);
@@ -31,6 +33,7 @@ pub(in crate::python) enum Order {
     Rollback,
     Status,
     Stop,
+    Scale(usize, usize),
 }
 
 /// The code that a service runs, or may have to run.

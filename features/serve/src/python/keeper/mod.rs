@@ -68,6 +68,14 @@ impl Keeper {
         self.get_code(name).filter(|kept| !kept.is_only_code())
     }
 
+    fn names(&self) -> Vec<String> {
+        let names = Vec::from_iter(self.services.lock().keys().cloned());
+        names
+            .into_iter()
+            .filter(|name| self.get(name).is_some_and(|it| !it.is_launching()))
+            .collect()
+    }
+
     /// Like [`get`](Self::get), also for a service of which this node has only the code.
     fn get_code(&self, name: &str) -> Option<Arc<Kept>> {
         self.services.lock().get(name).filter(|kept| !kept.has_ended()).cloned()
@@ -155,6 +163,7 @@ impl Extension for Keeper {
                     reply.send(keeper.start_detached(&plan, code).await.map_err(text))
                 }
                 KeeperMsg::Order(name, order, reply) => reply.send(keeper.obey(&name, order).await),
+                KeeperMsg::List(reply) => reply.send(keeper.names()),
                 KeeperMsg::Copy(plan, versions, reply) => {
                     reply.send(keeper.copy(&plan, *versions).await.map_err(text))
                 }

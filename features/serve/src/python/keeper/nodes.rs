@@ -1,8 +1,14 @@
 //! Finds the nodes that keep a service.
 
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use mobula_actors::Fault;
 use mobula_actors::id::NodeId;
 use mobula_node::{Member, Node, Standing, extension};
 
+use super::Keeper;
+use super::message::KeeperMsg;
 use crate::control::reports::{ReportMsg, qualified};
 use crate::python::code::REPLICA;
 
@@ -16,6 +22,24 @@ pub(in crate::python) fn lasting(node: &Node) -> Vec<NodeId> {
 pub(in crate::python) async fn controller_of(node: &Node, service: &str) -> Option<NodeId> {
     let controller = node.lookup::<ReportMsg>(&qualified(service)).await.ok()?;
     Some(controller.address(&extension::carrier(node)?)?.node)
+}
+
+/// Returns the names of the services that run on the cluster.
+pub(in crate::python) async fn services(node: &Node) -> Result<BTreeSet<String>, Fault> {
+    let (members, lasting) = (node.members(), lasting(node));
+    let asked = members.iter().filter(|it| it.standing == Standing::Alive).map(async |member| {
+        let names = node.extension_on::<Keeper>(member.node)?.call(KeeperMsg::List).await;
+        Some((member.node, names.ok()?))
+    });
+    let answers = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+    // Each of these has all detached services.
+    if !lasting.is_empty() && !answers.iter().any(|(other, _)| lasting.contains(other)) {
+        return Err(Fault::new(
+            "no node lists its services, which takes a release after 0.3.0 and the right `code`; \
+             `mobula top` shows them too",
+        ));
+    }
+    Ok(answers.into_iter().flat_map(|(_, names)| names).collect())
 }
 
 pub(in crate::python) fn no_such_service(name: &str) -> String {
