@@ -70,8 +70,9 @@ impl Extension for Probes {
                 && node.is_ready()
         };
         Handle::current().spawn_boxed(join_nobody(node.clone(), self.has_joined.clone()));
-        let listener =
-            Listener::new(&self.address).ready_when(move || asked.upgrade().is_some_and(is_ready));
+        let listener = Listener::new(&self.address)
+            .open_to_all()
+            .ready_when(move || asked.upgrade().is_some_and(is_ready));
         let node = node.clone();
         let mut listener =
             listener.alive_when(move || !node.upgrade().is_some_and(|node| node.is_fenced()));

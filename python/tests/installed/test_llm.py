@@ -10,11 +10,18 @@ import mobula
 import openai
 from mobula._runtime.driver import find_binary
 from mobula.serving import ServiceError
-from served import FAKE_MODEL, Served, send
+from served import FAKE_MODEL, Served, ask, send
 
 from support import PATIENCE_S, TestCase, WithNode, eventually, get, has_ended
 
 CHAT = "/v1/chat/completions"
+CLAIMS = {
+    "x-forwarded-for": "192.0.2.1",
+    "x-forwarded-proto": "https",
+    "x-forwarded-host": "api.example",
+    "forwarded": "for=192.0.2.1",
+    "x-real-ip": "192.0.2.1",
+}
 
 
 def said(*texts, **fields):
@@ -34,13 +41,14 @@ class Command(TestCase):
     @classmethod
     def setUpClass(cls):
         flags = ["--replicas=2", "--env=RUNS=runs", "--health-timeout=3", "--tokens=tokens"]
+        flags += ["--health-path=/health_generate"]
         cls.served = Served(cls.addClassCleanup, "llm", *flags, "--", *FAKE_MODEL, files={"tokens": "mine"})
 
     def setUp(self):
         eventually(lambda: len({self.ask("/v1/models").json["pid"] for _ in range(20)}) == 2)
 
-    def ask(self, path, body=None):
-        return self.served.ask(path, body, authorization="Bearer mine")
+    def ask(self, path, body=None, **headers):
+        return self.served.ask(path, body, authorization="Bearer mine", **headers)
 
     def stream(self):
         connection = send(self.served.url, CHAT, said("hi", stream=True), authorization="Bearer mine")
@@ -53,6 +61,23 @@ class Command(TestCase):
         self.assertEqual(self.ask(CHAT, request).json["request"], request)
         self.assertEqual(self.served.ask(CHAT, request).status, 401)
         self.assertEqual([self.ask(it).status for it in ("/slots", "/v1/%2e%2e/slots")], [404, 400])
+
+    def test_an_upgrade_needs_a_get_without_a_body_and_ends_the_use_of_its_connection(self):
+        """UC-1."""
+        upgrade = {"upgrade": "websocket", "connection": "upgrade, X-Hop", "x_hop": "1", "x_end": "1"}
+        posted = self.ask("/v1/echo", b"body", **upgrade).json["headers"]
+        self.assertEqual({"upgrade", "connection", "x-hop", "x-end"} & posted.keys(), {"x-end"})
+        for _ in range(10):
+            echo = self.ask("/v1/echo", **upgrade).json
+            self.assertEqual((echo["headers"]["upgrade"], echo["follows_upgrade"]), ("websocket", False))
+
+    def test_a_client_cannot_choose_its_address(self):
+        """FH-1."""
+        headers = self.ask("/v1/echo", **CLAIMS).json["headers"]
+        expected = {"x-forwarded-for": "192.0.2.1, 127.0.0.1", "x-forwarded-proto": "http"}
+        self.assertEqual({name: headers[name] for name in CLAIMS if name in headers}, expected)
+        headers = self.ask("/v1/echo", connection="x-forwarded-for", **CLAIMS).json["headers"]
+        self.assertEqual(headers["x-forwarded-for"], "127.0.0.1")
 
     def test_a_conversation_stays_with_one_replica(self):
         def replicas_of(topic):
@@ -83,7 +108,7 @@ class Command(TestCase):
 
     def test_a_server_that_stays_unhealthy_is_replaced(self):
         self.ask(CHAT, said("sicken"))
-        self.served.await_log("unhealthy for 3s: /health answers 503")
+        self.served.await_log("unhealthy for 3s: /health_generate answers 503")
         self.assertEqual({self.ask("/v1/models").json["is_healthy"] for _ in range(20)}, {True})
 
     def test_a_wrong_command_says_what_is_wrong(self):
@@ -109,6 +134,26 @@ class Scripts(WithNode):
 
         with mobula.llm.start("gpus", FAKE_MODEL, replicas=2, gpus=1) as llm:
             self.assertEqual(get(gpus_of.remote(llm)), {"0", "1"})
+
+    def test_a_server_that_hangs_is_replaced_and_one_that_is_slow_stays(self):
+        """HG-1."""
+        with mobula.llm.start("hung", FAKE_MODEL, timeout=0.5, health_timeout=0.8) as llm:
+
+            def request(path, body=None):
+                return ask(llm.url, path, body, authorization=f"Bearer {llm.key}")
+
+            pid = request(CHAT, said("hi")).json["pid"]
+            self.assertEqual(request(CHAT, said("hi", dawdle=True)).status, 504)
+            eventually(lambda: request("/v1/models").json.items() >= {"pid": pid, "trials": 1}.items())
+            self.assertEqual(request(CHAT, said("hi", hang=True)).status, 504)
+            eventually(lambda: has_ended(pid) and request(CHAT, said("hi")).status == 200)
+
+    def test_a_trusted_proxy_names_the_client(self):
+        start = mobula.llm.start
+        self.assertRaisesRegex(ServiceError, "not the address", start, "no", FAKE_MODEL, trust_proxy="nginx")
+        with start("proxied", FAKE_MODEL, trust_proxy=["192.0.2.7", "127.0.0.0/8"]) as llm:
+            headers = ask(llm.url, "/v1/echo", authorization=f"Bearer {llm.key}", **CLAIMS).json["headers"]
+        self.assertEqual({name: headers[name] for name in CLAIMS}, CLAIMS)
 
     def test_a_command_is_tried_promoted_and_rolled_back(self):
         with mobula.llm.start("versions", [*FAKE_MODEL, "one"]) as llm, client_of(llm) as client:

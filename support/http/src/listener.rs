@@ -13,6 +13,7 @@ use crate::budget::Budget;
 use crate::descriptors::Capacity;
 use crate::error::ListenError;
 use crate::files::reloaded;
+use crate::forwarded::Proxies;
 use crate::front::{Front, ReadyCheck};
 use crate::limits::Limits;
 use crate::metrics::Metrics;
@@ -38,7 +39,9 @@ pub struct Listener {
     public_paths: Vec<String>,
     origins: Vec<String>,
     hosts: Vec<String>,
+    proxies: Vec<String>,
     shares_port: bool,
+    is_open_to_all: bool,
     compresses: bool,
     begins_traces: bool,
     limits: Limits,
@@ -58,7 +61,9 @@ impl Listener {
             public_paths: Vec::new(),
             origins: Vec::new(),
             hosts: Vec::new(),
+            proxies: Vec::new(),
             shares_port: false,
+            is_open_to_all: false,
             compresses: false,
             begins_traces: false,
             limits: Limits::default(),
@@ -109,6 +114,11 @@ impl Listener {
         Self { shares_port: true, ..self }
     }
 
+    /// States that other hosts are meant to need no token, as for probes. By default the log warns of that.
+    pub fn open_to_all(self) -> Self {
+        Self { is_open_to_all: true, ..self }
+    }
+
     /// Serves exactly this path without a token.
     pub fn public(mut self, path: impl Into<String>) -> Self {
         self.public_paths.push(path.into());
@@ -129,6 +139,14 @@ impl Listener {
     /// a 403 if the listener has no tokens, and is on loopback or has been given a name.
     pub fn allow_host(mut self, name: impl Into<String>) -> Self {
         self.hosts.push(name.into());
+        self
+    }
+
+    /// Believes what a proxy says about its clients in [`X-Forwarded-For` and its
+    /// relatives](crate::set_forwarded_headers). `address` is an IP address, or a network such as
+    /// `10.0.0.0/8`. By default no proxy is trusted.
+    pub fn trust_proxy(mut self, address: impl Into<String>) -> Self {
+        self.proxies.push(address.into());
         self
     }
 
@@ -174,7 +192,7 @@ impl Listener {
     /// Binds the address, and serves `router` in the background on the current tokio runtime.
     ///
     /// # Errors
-    /// Returns [`ListenError`] if the address, a file, the token or an origin cannot be used.
+    /// Returns [`ListenError`] if the address, a file, the token, an origin or a proxy cannot be used.
     pub async fn start(self, router: Router) -> Result<Server, ListenError> {
         let tokens = self.load_tokens()?;
         let cors = (!self.origins.is_empty()).then(|| routes::cors(&self.origins)).transpose()?;
@@ -184,6 +202,7 @@ impl Listener {
             address,
             tls_files,
             hosts,
+            proxies,
             origins,
             limits,
             metrics,
@@ -191,14 +210,15 @@ impl Listener {
             alive_checks,
             begins_traces,
             shares_port,
+            is_open_to_all,
             ..
         } = self;
         let tls = tls_files.map(|(chain, key)| reloaded(move || tls::acceptor(&chain, &key)));
-        let tls = tls.transpose()?;
+        let (tls, proxies) = (tls.transpose()?, Proxies::parse(proxies)?);
         let bound = bind(&address, shares_port)
             .await
             .map_err(|error| ListenError::Address { address, error })?;
-        if tokens.is_none() && !bound.1.ip().is_loopback() {
+        if tokens.is_none() && !is_open_to_all && !bound.1.ip().is_loopback() {
             let address = bound.1;
             tracing::warn!(target: "mobula::http", %address, "other hosts need no token");
         }
@@ -211,6 +231,8 @@ impl Listener {
             budget: Arc::new(Budget::new(&limits)),
             tokens,
             sites,
+            proxies,
+            has_tls: tls.is_some(),
             metrics,
             ready_checks,
             alive_checks,

@@ -19,6 +19,7 @@ use tower_service::Service as _;
 use super::class::{Class, ClassMsg, Handles};
 use super::settings::{Interface, Settings};
 use crate::balance::STABLE;
+use crate::balance::listing::Listing;
 use crate::balance::status::ServiceStatus;
 use crate::control::orders::Change;
 use crate::control::version::Version;
@@ -71,6 +72,7 @@ impl Deployment {
     /// Opens the port, and starts the replicas or joins those of a detached service. Requests wait
     /// until there are [routes](Self::set_routes).
     pub(crate) async fn start(node: &Node, plan: &Plan, version: Version) -> Result<Self, Fault> {
+        plan.settings.check(plan.interface)?;
         let (first_routes, started) =
             (Arc::new(SetOnce::new()), Arc::new(OnceLock::<Replicas>::new()));
         let is_ready = {
@@ -134,7 +136,7 @@ impl Deployment {
                 (class.routes(service), class.listing())
             }
             Replicas::Server(service) if self.plan.interface == Interface::Asgi => {
-                (Http::new().proxy("/", service), String::new())
+                (Http::new().asgi(service), String::new())
             }
             Replicas::Server(service) => (
                 Http::new().openai_proxy(service),
@@ -169,6 +171,13 @@ impl Deployment {
 
     pub(crate) fn status(&self) -> ServiceStatus {
         with_service!(&self.replicas, service => service.status())
+    }
+
+    /// Returns what the controller has published, and the share of the canary.
+    pub(crate) fn listing(&self) -> (Listing, Option<f64>) {
+        with_service!(&self.replicas, service => {
+            (service.balancer.listing.lock().clone(), service.balancer.policy().canary_share)
+        })
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -219,7 +228,7 @@ fn early_routes(routes: Arc<SetOnce<Router>>, timeout: Duration) -> Router {
 
 pub(crate) fn name_taken(name: &str) -> Fault {
     let remedy =
-        "choose another with `name` or --name, or update or stop it through `mobula.serving.find`";
+        "choose another with `name` or --name, or update or stop it with `mobula services`";
     Fault::new(format!("a service with the name {name} runs already: {remedy}"))
 }
 

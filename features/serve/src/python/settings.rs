@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use axum::http::uri::PathAndQuery;
 use clap::{Parser, value_parser};
 use mobula_actors::{DEADLINE_MAX, Fault, Protocol};
 use mobula_command::size;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::control::version::Version;
 use crate::limits::{
-    HEALTH_GRACE, QUEUE_DEFAULT, REPLICAS_MAX, SERVER_HEALTH_TIMEOUT, TIMEOUT_DEFAULT,
+    HEALTH_GRACE, MODEL_HEALTH_TIMEOUT, QUEUE_DEFAULT, REPLICAS_MAX, TIMEOUT_DEFAULT,
 };
 use crate::service::ServiceBuilder;
 
@@ -52,10 +53,14 @@ pub(crate) struct Settings {
     /// The longest time for the start of a process.
     #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = seconds)]
     pub(crate) start_timeout: Duration,
-    /// How long a process may fail to answer its health checks [default: 5 more than --timeout, or 30 for a
+    /// How long a process may fail to answer its health checks [default: 5 more than --timeout, or 300 for a
     /// model server].
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     health_timeout: Option<Duration>,
+    /// The path that a healthy model server answers [default: /health].
+    #[arg(long, value_name = "PATH", value_parser = path)]
+    #[serde(default)]
+    pub(crate) health_path: Option<String>,
     /// How long a request waits for the process of its affinity key [default: 0.1, or 2 for a model server].
     #[arg(long, value_name = "SECONDS", value_parser = delay)]
     pub(crate) affinity_wait: Option<Duration>,
@@ -92,6 +97,11 @@ pub(crate) struct Settings {
     /// Without tokens, also answer under this host name, or * for all. May be given more than once.
     #[arg(long, value_name = "NAME")]
     allow_host: Vec<String>,
+    /// Pass on what this proxy says in X-Forwarded-For and its relatives to a model server. It is an IP
+    /// address or a network, and may be given more than once.
+    #[arg(long, value_name = "ADDRESS")]
+    #[serde(default)]
+    trust_proxy: Vec<String>,
     /// How long to keep the port open after SIGTERM, so that a load balancer sees /readyz fail.
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     drain_delay: u16,
@@ -113,6 +123,22 @@ impl Settings {
         })
     }
 
+    /// Refuses the settings that would have no effect on this kind of replica.
+    pub(crate) fn check(&self, interface: Interface) -> Result<(), Fault> {
+        if interface != Interface::Model && self.health_path.is_some() {
+            return Err(Fault::new(
+                "--health-path is for model servers; give a class a method `check_health` instead",
+            ));
+        }
+        if interface != Interface::Model && !self.trust_proxy.is_empty() {
+            return Err(Fault::new(
+                "--trust-proxy is for model servers; give an ASGI application the variable \
+                 FORWARDED_ALLOW_IPS instead",
+            ));
+        }
+        Ok(())
+    }
+
     pub(crate) fn timeout(&self, interface: Interface) -> Duration {
         self.timeout.unwrap_or(if interface == Interface::Model {
             MODEL_TIMEOUT
@@ -123,7 +149,7 @@ impl Settings {
 
     pub(crate) fn health_timeout(&self, interface: Interface) -> Duration {
         self.health_timeout.unwrap_or_else(|| match interface {
-            Interface::Model => SERVER_HEALTH_TIMEOUT,
+            Interface::Model => MODEL_HEALTH_TIMEOUT,
             // Python answers no check while it computes an answer.
             Interface::Class | Interface::Asgi => self.timeout(interface) + HEALTH_GRACE,
         })
@@ -173,6 +199,7 @@ impl Settings {
         let listener = Listener::new(&self.listen).limits(limits);
         let listener = self.token.iter().fold(listener, Listener::token);
         let listener = self.allow_host.iter().fold(listener, Listener::allow_host);
+        let listener = self.trust_proxy.iter().fold(listener, Listener::trust_proxy);
         let mut listener = self.cors.iter().fold(listener, Listener::cors);
         if let (Some(certificates), Some(key)) = (&self.tls_cert, &self.tls_key) {
             listener = listener.tls(certificates, key);
@@ -184,12 +211,17 @@ impl Settings {
     }
 }
 
-fn replicas(text: &str) -> Result<RangeInclusive<usize>, String> {
+pub(crate) fn replicas(text: &str) -> Result<RangeInclusive<usize>, String> {
     let (min, max) = text.split_once("..").unwrap_or((text, text));
     match (min.parse(), max.trim_start_matches('=').parse()) {
         (Ok(min), Ok(max @ 1..=REPLICAS_MAX)) if min <= max => Ok(min..=max),
         _ => Err(format!("expected a number from 1 to {REPLICAS_MAX}, or a range such as 0..16")),
     }
+}
+
+fn path(text: &str) -> Result<String, &'static str> {
+    let is_path = text.starts_with('/') && text.parse::<PathAndQuery>().is_ok();
+    is_path.then(|| text.to_owned()).ok_or("expected a path such as /health_generate")
 }
 
 fn body_size(text: &str) -> Result<usize, &'static str> {

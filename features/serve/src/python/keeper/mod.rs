@@ -26,6 +26,7 @@ pub(super) use self::kept::Kept;
 use self::message::{KeeperMsg, Order, Outcome, Versions};
 use super::code::Code;
 use super::deployment::{Plan, name_taken};
+use crate::serving::stays;
 
 /// How often a keeper looks for new nodes, and for services that have ended.
 const TENDING_INTERVAL: Duration = Duration::from_millis(250);
@@ -65,6 +66,14 @@ impl Keeper {
 
     pub(super) fn get(&self, name: &str) -> Option<Arc<Kept>> {
         self.get_code(name).filter(|kept| !kept.is_only_code())
+    }
+
+    fn names(&self) -> Vec<String> {
+        let names = Vec::from_iter(self.services.lock().keys().cloned());
+        names
+            .into_iter()
+            .filter(|name| self.get(name).is_some_and(|it| !it.is_launching()))
+            .collect()
     }
 
     /// Like [`get`](Self::get), also for a service of which this node has only the code.
@@ -154,11 +163,22 @@ impl Extension for Keeper {
                     reply.send(keeper.start_detached(&plan, code).await.map_err(text))
                 }
                 KeeperMsg::Order(name, order, reply) => reply.send(keeper.obey(&name, order).await),
+                KeeperMsg::List(reply) => reply.send(keeper.names()),
                 KeeperMsg::Copy(plan, versions, reply) => {
                     reply.send(keeper.copy(&plan, *versions).await.map_err(text))
                 }
             }
         });
+    }
+
+    /// The node applies the timeout.
+    async fn drain(&self, _: Duration) {
+        let services = Vec::from_iter(self.services.lock().values().cloned());
+        for kept in
+            services.iter().filter(|_| self.node().is_ok_and(|it| it.members().iter().any(stays)))
+        {
+            kept.finish_change().await;
+        }
     }
 
     async fn status(&self) {}
