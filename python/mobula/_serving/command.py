@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import json
+import os
+import shlex
 import signal
 import sys
 import threading
+from ipaddress import ip_address
 from typing import Any
+from urllib.parse import urlsplit
 
 from .._errors import MobulaError
 from .._runtime.driver import init
 from .._runtime.env import Env
 from .._runtime.notes import note
+from . import declared
 from .deployment import Deployment
 from .files import ClassFile
 from .versions import Version
@@ -26,19 +31,28 @@ def main(request: dict[str, Any]) -> None:
     init("local" if request["is_local"] else ())
     env = Env(variables=dict(request["variables"])) if request["variables"] else None
     deployment = Deployment(request["name"], env)
+    if action := os.environ.get("MOBULA_DECLARED"):
+        return declared.apply(action, deployment, request)
 
     def update_in_background(*_: object) -> None:
         threading.Thread(target=_update, args=[deployment, request["target"]], daemon=True).start()
 
     routes = deployment._start(_version(request["target"]), request["start"])
     if request["start"]["is_detached"]:
-        stop = f"import mobula; mobula.serving.find({deployment.name!r}).stop()"
-        print(f'listening on {deployment.url}, on each node\n{routes}stop it with: python -c "{stop}"')
+        stop = f"mobula services stop {shlex.quote(deployment.name)}"
+        print(f"listening on {deployment.url}, on each node\n{routes}stop it with: {stop}")
+        _warn_if_open(deployment.url, request["start"]["settings"]["Parsed"])
         return
     with deployment:
         signal.signal(signal.SIGHUP, update_in_background)
         print(f"listening on {deployment.url}\n{routes}", end="", flush=True)
         deployment.wait()
+
+
+def _warn_if_open(url: str, settings: dict[str, Any]) -> None:
+    """The listeners say so too, but in the logs of their nodes."""
+    if settings["tokens"] is None and not ip_address(urlsplit(url).hostname or "").is_loopback:
+        note("other hosts need no token; require one with --tokens")
 
 
 def _update(deployment: Deployment, target: Any) -> None:

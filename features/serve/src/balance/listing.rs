@@ -9,13 +9,15 @@ use mobula_actors::id::{ActorId, NodeId};
 pub(crate) struct Listing {
     pub(crate) versions: Vec<ListedVersion>,
     pub(crate) replicas: Vec<ListedReplica>,
+    /// The least and the most replicas.
+    pub(crate) range: (usize, usize),
     /// When and why a replica has last crashed or failed to start.
     pub(crate) last_failure: Option<(SystemTime, String)>,
 }
 
 #[derive(Clone, Copy)]
 pub(crate) struct ListedVersion {
-    /// Counts the deployments of one controller, from 1.
+    /// Counts the deployments of the service, from 1.
     pub(crate) number: u64,
     pub(crate) deployed: SystemTime,
     /// The pool whose current version it is; `None` if it is being replaced.

@@ -1,4 +1,7 @@
-//! The connections to one server.
+//! The connections to one server, which all clients share.
+//!
+//! Invariant **UC-1**: only a `GET` without a body asks the server for an upgrade, and no other request
+//! follows it on its connection. A server that declines an upgrade may misread the bytes after it.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -7,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::BoxError;
-use axum::http::{HeaderValue, Request, Response, StatusCode, header};
+use axum::http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
@@ -20,7 +23,8 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, WriteHalf};
 use tokio::net::{TcpStream, UnixStream};
 
-use super::message::{Content, Following, Forwarded, Headers, Piece};
+use super::message::{Content, Following, Forwarded, Headers, Piece, remove_connection_options};
+use super::progress::{Generation, Progress};
 use crate::error::Failure;
 
 /// Servers close idle connections after 5 s. A request that crossed such a close would fail.
@@ -28,6 +32,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A body with a known length of up to this travels with its head.
 const WHOLE_BYTES_MAX: u64 = 256 << 10;
 const TUNNEL_READ_BYTES: usize = 16 << 10;
+/// The smallest request that needs the engine of a model server.
+const TRIAL: (&str, &str) = ("/v1/completions", r#"{"model":"any","prompt":"Hi","max_tokens":1}"#);
 
 type Connection = SendRequest<Full<Bytes>>;
 type TunnelInput = Arc<tokio::sync::Mutex<WriteHalf<TokioIo<Upgraded>>>>;
@@ -38,6 +44,8 @@ pub(super) enum Address {
 }
 
 pub(super) struct Upstream {
+    /// `None` unless it is a model server.
+    pub(super) progress: Option<Progress>,
     address: Address,
     authorization: Option<HeaderValue>,
     /// The oldest comes first.
@@ -52,9 +60,9 @@ enum Unanswered {
 }
 
 impl Upstream {
-    pub(super) fn new(address: Address, key: Option<&String>) -> Self {
+    pub(super) fn new(address: Address, key: Option<&String>, progress: Option<Progress>) -> Self {
         let authorization = key.and_then(|key| format!("Bearer {key}").try_into().ok());
-        Self { address, authorization, idle: Mutex::default(), tunnels: Mutex::default() }
+        Self { progress, address, authorization, idle: Mutex::default(), tunnels: Mutex::default() }
     }
 
     /// Requests `path`, or only connects if there is none.
@@ -70,15 +78,40 @@ impl Upstream {
         }
     }
 
+    /// Has a suspected model server generate one token. Any answer, or output for another request, clears it.
+    pub(super) async fn check_engine(&self) -> Result<(), String> {
+        let Some(progress) = self.progress.as_ref().filter(|it| it.is_suspect()) else {
+            return Ok(());
+        };
+        let request = Request::post(TRIAL.0).header(header::CONTENT_TYPE, "application/json");
+        let request = request.body(Full::from(TRIAL.1)).map_err(|it| it.to_string())?;
+        tokio::select! {
+            answer = self.send(request) => match answer {
+                Ok(_) => progress.note_output(),
+                Err(Unanswered::NotSent(error) | Unanswered::Lost(error)) => return Err(error.to_string()),
+            },
+            () = progress.cleared() => {}
+        }
+        Ok(())
+    }
+
     /// If the client leaves, this closes the connection, which tells the server to stop.
     pub(super) async fn forward(&self, forwarded: Forwarded, mut sender: StreamSender<Piece>) {
         let request = match request_of(forwarded).await {
             Ok(request) => request,
             Err(failure) => return sender.fail(failure.into_fault()),
         };
+        let is_reusable = !request.headers().contains_key(header::UPGRADE);
+        let progress = self.progress.as_ref().filter(|_| request.method() == Method::POST);
+        let generation = progress.map(Progress::begin);
         let relayed = match unless_abandoned(&sender, self.send(request)).await {
-            None => return,
-            Some(Ok((response, connection))) => self.relay(response, connection, &mut sender).await,
+            None => return generation.into_iter().for_each(Generation::abandon),
+            Some(Ok((response, connection))) => {
+                // A server can refuse a request without its engine.
+                let generation = generation.filter(|_| response.status().is_success());
+                let connection = is_reusable.then_some(connection);
+                self.relay(response, connection, generation, &mut sender).await
+            }
             Some(Err(Unanswered::NotSent(_))) => {
                 return discarding(|| Why::Unreachable, || drop(sender));
             }
@@ -131,34 +164,40 @@ impl Upstream {
     async fn relay(
         &self,
         mut response: Response<Incoming>,
-        connection: Connection,
+        connection: Option<Connection>,
+        generation: Option<Generation<'_>>,
         sender: &mut StreamSender<Piece>,
     ) -> Result<(), BoxError> {
+        remove_connection_options(response.headers_mut());
         let (status, headers) = (response.status().as_u16(), Headers::of(response.headers()));
         let head = move |body| Piece::Head { status, headers, body };
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             return self.tunnel(hyper::upgrade::on(&mut response).await?, head, sender).await;
         }
         // Many servers close the connection just after an error, without saying so.
-        let connection = (!response.status().is_server_error()).then_some(connection);
+        let connection = connection.filter(|_| !response.status().is_server_error());
         let keep = || self.idle.lock().extend(connection.map(|it| (it, Instant::now())));
         let mut body = response.into_body();
         if body.size_hint().exact().is_some_and(|bytes| bytes <= WHOLE_BYTES_MAX) {
             let Some(whole) = unless_abandoned(sender, body.collect()).await else { return Ok(()) };
             let whole = Payload(whole?.to_bytes());
             keep();
+            generation.iter().for_each(Generation::note_output);
             return pass_on(sender, head(Following::Whole(whole))).await;
         }
         pass_on(sender, head(Following::Chunks)).await?;
         while let Some(frame) = unless_abandoned(sender, body.frame()).await {
             let Some(frame) = frame else {
                 keep();
-                break;
+                return Ok(());
             };
             if let Ok(chunk) = frame?.into_data() {
+                generation.iter().for_each(Generation::note_output);
                 pass_on(sender, Piece::Chunk(Payload(chunk))).await?;
             }
         }
+        // The head of a stream comes before the engine has seen the request.
+        generation.into_iter().for_each(Generation::abandon);
         Ok(())
     }
 
@@ -225,9 +264,14 @@ async fn request_of(forwarded: Forwarded) -> Result<Request<Full<Bytes>>, Failur
             Failure::new(503, format!("the body has not reached the replica: {error}"))
         })?,
     };
+    let mut headers = headers.to_map();
+    if method != Method::GET.as_str() || !body.is_empty() {
+        headers.remove(header::UPGRADE);
+        headers.remove(header::CONNECTION);
+    }
     let request = Request::builder().method(&*method).uri(target).body(Full::new(body));
     let mut request = request.map_err(|error| Failure::new(400, error.to_string()))?;
-    *request.headers_mut() = headers.to_map();
+    *request.headers_mut() = headers;
     Ok(request)
 }
 

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use super::Keeper;
 use super::message::{KeeperMsg, Order, Versions};
 use super::nodes;
+use crate::balance::STABLE;
 use crate::balance::status::VersionStatus;
 use crate::control::orders::Change;
 use crate::error::ServiceError;
@@ -128,6 +129,13 @@ impl Kept {
         refusal
     }
 
+    /// Waits until the change that is under way has reached the other nodes.
+    pub(super) async fn finish_change(&self) {
+        if self.plan.is_detached && self.is_in_control() {
+            drop(self.turn.lock().await);
+        }
+    }
+
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Relaxed)
             || self.deployment.get().is_some_and(Deployment::has_ended)
@@ -194,6 +202,7 @@ impl Kept {
             }
             Order::Discard => self.discard().await?,
             Order::Stop => self.stop().await?,
+            Order::Scale(min, max) => deployment.change(Change::Scale(min, max)).await?,
             Order::Status => {}
         }
         Ok(())
@@ -248,12 +257,16 @@ impl Kept {
                 })
             };
         let deployment = self.deployment()?;
-        let status = deployment.status();
+        let (status, (listing, share)) = (deployment.status(), deployment.listing());
+        let version = listing.versions.iter().find(|version| version.pool == Some(STABLE));
         Ok(json!({
             "url": deployment.server.url(),
             "interface": self.plan.interface,
             "stable": describe(status.stable),
             "canary": status.canary.map(describe),
+            "canary_share": share,
+            "range": listing.range,
+            "version": version.map(|version| version.number),
         }))
     }
 
