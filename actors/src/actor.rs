@@ -70,6 +70,12 @@ pub trait Actor: Sized + Send + 'static {
     #[doc(hidden)]
     const IS_BOXED: bool = false;
 
+    /// Returns the type under which pages and metrics list the actor, if that is not its Rust type. It is for a
+    /// type that stands for others, as one does for all Python classes. A node keeps 1,024 such names.
+    fn shown_as(_: &Self::Args) -> Option<&str> {
+        None
+    }
+
     /// Creates the actor. Messages wait in the mailbox until this returns.
     ///
     /// # Errors

@@ -356,8 +356,8 @@ impl Engine {
         &self.0.core
     }
 
-    pub(crate) fn kind_info<A: 'static>(&self) -> Arc<KindInfo> {
-        self.0.kind_table.of(TypeId::of::<A>(), type_name::<A>(), self)
+    pub(crate) fn kind_info<A: 'static>(&self, shown_as: Option<&str>) -> Arc<KindInfo> {
+        self.0.kind_table.of(TypeId::of::<A>(), type_name::<A>(), shown_as, self)
     }
 
     pub(crate) fn groups(&self) -> &Mutex<Groups> {

@@ -47,7 +47,7 @@ impl Engine {
         mailbox_messages: usize,
         receiver: R,
     ) -> Result<(), SpawnError> {
-        let (kind, receiver) = (self.kind_info::<R>(), Box::new(receiver));
+        let (kind, receiver) = (self.kind_info::<R>(None), Box::new(receiver));
         let cell = self.launch_receiver(kind, mailbox_messages, receiver)?;
         self.list_as(id, ExportedReceiver::erased(cell, Schema::of::<R::Msg>(), boxed::<R::Msg>));
         Ok(())

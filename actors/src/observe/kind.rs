@@ -1,12 +1,15 @@
 //! Data shared by all cells of one kind on one engine.
 
 use std::any::TypeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crate::engine::Engine;
 use crate::observe::meter::Meter;
 use crate::observe::probe::KindProbe;
+
+/// Beyond so many names from `Actor::shown_as`, an actor is shown as its Rust type. Each has metrics of its own.
+const SHOWN_NAMES_MAX: usize = 1_024;
 
 pub(crate) struct KindInfo {
     pub(crate) kind: &'static str,
@@ -24,13 +27,24 @@ impl KindInfo {
     }
 }
 
-/// The kinds of an engine that have cells, by actor type. Their number is bounded by the actor
-/// types of the program.
+/// The kinds of an engine that have cells. Their number is bounded by the actor types of the program, and by
+/// [`SHOWN_NAMES_MAX`].
 #[derive(Default)]
-pub(crate) struct KindTable(Mutex<BTreeMap<TypeId, Weak<KindInfo>>>);
+pub(crate) struct KindTable(Mutex<BTreeMap<KindId, Weak<KindInfo>>>);
+
+/// An actor type, and the name as which it is shown in place of its own.
+type KindId = (TypeId, Option<&'static str>);
 
 impl KindTable {
-    pub(crate) fn of(&self, id: TypeId, kind: &'static str, engine: &Engine) -> Arc<KindInfo> {
+    pub(crate) fn of(
+        &self,
+        type_id: TypeId,
+        type_name: &'static str,
+        shown_as: Option<&str>,
+        engine: &Engine,
+    ) -> Arc<KindInfo> {
+        let shown_as = shown_as.and_then(interned);
+        let (id, kind) = ((type_id, shown_as), shown_as.unwrap_or(type_name));
         let known = self.kind_table().get(&id).and_then(Weak::upgrade);
         known.unwrap_or_else(|| {
             // The code of the recorder runs outside the lock.
@@ -42,7 +56,7 @@ impl KindTable {
     }
 
     /// Inserts `kind_info`, unless a concurrent start was faster.
-    fn first(&self, id: TypeId, kind_info: Arc<KindInfo>) -> Arc<KindInfo> {
+    fn first(&self, id: KindId, kind_info: Arc<KindInfo>) -> Arc<KindInfo> {
         let mut kind_table = self.kind_table();
         if let Some(known) = kind_table.get(&id).and_then(Weak::upgrade) {
             return known;
@@ -51,8 +65,18 @@ impl KindTable {
         kind_info
     }
 
-    fn kind_table(&self) -> MutexGuard<'_, BTreeMap<TypeId, Weak<KindInfo>>> {
+    fn kind_table(&self) -> MutexGuard<'_, BTreeMap<KindId, Weak<KindInfo>>> {
         // No user code runs under this lock, so the data is consistent even if it is poisoned.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns a copy that lasts as long as the process, unless there are too many.
+fn interned(name: &str) -> Option<&'static str> {
+    static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+    let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+    if names.len() < SHOWN_NAMES_MAX && !names.contains(name) {
+        names.insert(name.to_owned().leak());
+    }
+    names.get(name).copied()
 }

@@ -24,7 +24,8 @@ pub(crate) fn launch<A: Actor>(
     order: Order,
     run: Run,
 ) -> Result<Arc<Cell<A::Msg>>, SpawnError> {
-    launch_as::<A>(engine.kind_info::<A>(), engine, args, order, run)
+    let kind = engine.kind_info::<A>(A::shown_as(&args));
+    launch_as::<A>(kind, engine, args, order, run)
 }
 
 /// Like [`launch`], for an actor that is shown as another kind.

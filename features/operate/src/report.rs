@@ -13,6 +13,8 @@ pub(crate) const ROWS_MAX: usize = 200;
 /// How long figures are kept, and for how long a failure counts as recent.
 pub(crate) const HISTORY: Duration = Duration::from_secs(600);
 pub(crate) const PROFILE_DURATION: Duration = Duration::from_secs(5);
+/// The search that finds all actors, also Mobula's own.
+pub(crate) const EVERY_ACTOR: &str = "*";
 /// The state of a child whose tree no longer exists.
 pub(crate) const TREE_ENDED: &str = "ended";
 
@@ -21,9 +23,9 @@ pub(crate) const TREE_ENDED: &str = "ended";
 pub(crate) enum Query {
     /// `Summary`, with one sample for every `step_s` seconds and lists of at most `limit` rows.
     Summary { step_s: u64, limit: usize },
-    /// `Vec<ActorRow>`: the most active actors, or those that match a search.
+    /// `Vec<ActorRow>`: the user's most active actors, or all that match a search.
     Actors { order: Order, search: String, limit: usize },
-    /// `Vec<KindRow>`.
+    /// `Vec<KindRow>`, for the user's types.
     Kinds,
     /// `Vec<Child>`.
     Children(ChildFilter),
@@ -48,6 +50,8 @@ pub(crate) enum Query {
     Details(String),
     /// `Vec<TimelineBar>`.
     Timeline(NameFilter),
+    /// `Vec<KindRow>`, also for Mobula's own types.
+    AllKinds,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -212,8 +216,7 @@ impl Order {
 
 /// Whether actors of this type do the work of Mobula, and not that of its user.
 pub(crate) fn is_built_in(kind: &str) -> bool {
-    let stands_for_user =
-        ["mobula_resources::process::", "mobula_tasks::host::lease::", "mobula_actors::guest::"];
+    let stands_for_user = ["mobula_actors::guest::", "mobula_data::models::"];
     let crates = [
         "actors",
         "data",
@@ -223,6 +226,7 @@ pub(crate) fn is_built_in(kind: &str) -> bool {
         "operate",
         "resources",
         "serve",
+        "streams",
         "supervision",
         "tasks",
     ];

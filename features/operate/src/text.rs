@@ -76,6 +76,24 @@ pub(crate) fn type_name(name: &str) -> String {
     parts.filter_map(|part| part.rsplit("::").next()).collect()
 }
 
+/// Returns a kind that nodes host. Mobula's own, such as `mobula.code.replica`, lose their prefix.
+pub(crate) fn kind(kind: &str) -> &str {
+    match kind.strip_prefix("mobula.code.") {
+        Some("actor") => "Python actor",
+        Some("keyed") => "Python classes",
+        Some(rest) => rest,
+        None => kind,
+    }
+}
+
+/// Returns the path of a child without a root that the user has not named.
+pub(crate) fn path(path: &str) -> &str {
+    let is_made_up = |(root, child): &(&str, &str)| {
+        *root == "tree" || root.strip_prefix("python:") == Some(child)
+    };
+    path.split_once('/').filter(is_made_up).map_or(path, |(_, child)| child)
+}
+
 /// Reads a printed actor id: the upper half of its origin, and its number.
 pub(crate) fn parse_actor_id(printed: &str) -> Option<(u64, u64)> {
     let (origin, number) = printed.split_once('.').filter(|(origin, _)| origin.len() == 8)?;

@@ -82,6 +82,44 @@ class Dashboard(TestCase):
         ((_, failed),) = self.bars("tasks?search=divide")
         self.assertRegex(self.cluster.run("mobula", "why", failed.split(":")[0])[0], r"process \d+ +x{60}")
 
+    def test_the_pages_have_the_names_of_the_user_and_none_of_mobula(self):
+        class Scorer:
+            def of(self, n: int):
+                return n
+
+        class Mailer:
+            def send(self):
+                print("the mail server refuses us", flush=True)
+
+            def crash(self):
+                os._exit(3)
+
+        self.join(nodes=2)
+        for name in ("api", "rank"):
+            mobula.serving.start(Scorer, name=name, listen=0, detached=True)
+        mailer = mobula.actor(Mailer).options(name="mailer", detached=True, restarts=3).remote()
+        self.assertRaises(mobula.ActorDiedError, get, mailer.crash.remote())
+        get([mailer.send.remote(), mobula.actor(Mailer).keyed("eu").send.remote()])
+        self.assertEqual(len(self.sections("overview")[2]["nodes"]), 2)
+        mobula.shutdown()
+
+        def column(page, title, name):
+            (table,) = (it for it in self.sections(page) if it.get("title") == title)
+            place = [it["text"] for it in table["columns"]].index(name)
+            return sorted(row[place]["text"] for row in table["rows"])
+
+        eventually(lambda: column("services", "Services", "Service") == ["api", "rank"])
+        self.assertEqual(column("failures", "Actors that failed", "Type"), ["Mailer"])
+        self.assertEqual(column("failures", "Nodes that left", "Node"), [])
+        self.assertEqual(set(column("actors", "By type", "Type")) - {"worker"}, {"Mailer", "replica"})
+        self.assertIn("Supervisor", column("actors?search=*", "By type", "Type"))
+        pages = "overview actors failures waiting trees tasks services logs node?node=node-1".split()
+        for page in [*pages, "actor?actor=mailer", "entry?name=api"]:
+            shown = " ".join(re.findall(r'"text":"([^"]*)"', self.cluster.page(page)))
+            self.assertNotRegex(shown, r"mobula[._]|Python[A-Z]|\w<\w|Supervisor|Lease", page)
+        self.assertIn("refuses us", self.cluster.run("mobula", "logs", "mailer")[0])
+        self.assertRegex(self.cluster.run("mobula", "tree")[0], r"(?s)node-[12]\n.*service/api ")
+
     def test_a_service_has_its_errors_versions_and_replicas_on_one_page(self):
         class Inverse:
             def of(self, n: int):

@@ -1,12 +1,15 @@
 //! The commands `status`, `tree`, `objects` and `pending`, which show the state of a running
 //! cluster.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write;
+use std::time::Duration;
 
 use mobula::actors::id::NodeId;
 use mobula::node::{
-    NodeStatus, Observer, Pending, Standing, Status, StoreStatus, Stores, TreeLine, Trees,
+    NodeStatus, Observer, ObserverError, Pending, Standing, Status, StoreStatus, Stores, TreeLine,
+    Trees,
 };
 use mobula::placement::{Capacity, PendingDemand};
 use mobula::store::ObjectInfo;
@@ -19,18 +22,47 @@ pub(crate) fn status(flags: &ObserveArgs) -> Result<String, Box<dyn Error>> {
 }
 
 pub(crate) fn tree(flags: &ObserveArgs) -> Result<String, Box<dyn Error>> {
-    let trees = flags.query(Observer::trees)?;
-    Ok(if flags.json { format!("{}\n", trees_json(&trees)) } else { trees_text(&trees) })
+    let (trees, names) = with_names(flags, Observer::trees)?;
+    Ok(if flags.json { format!("{}\n", trees_json(&trees)) } else { trees_text(&trees, &names) })
 }
 
 pub(crate) fn objects(flags: &ObserveArgs) -> Result<String, Box<dyn Error>> {
-    let stores = flags.query(Observer::objects)?;
-    Ok(if flags.json { format!("{}\n", stores_json(&stores)) } else { stores_text(&stores) })
+    let (stores, names) = with_names(flags, Observer::objects)?;
+    Ok(if flags.json {
+        format!("{}\n", stores_json(&stores))
+    } else {
+        stores_text(&stores, &names)
+    })
 }
 
 pub(crate) fn pending(flags: &ObserveArgs) -> Result<String, Box<dyn Error>> {
-    let pending = flags.query(Observer::pending)?;
-    Ok(if flags.json { format!("{}\n", pending_json(&pending)) } else { pending_text(&pending) })
+    let (pending, names) = with_names(flags, Observer::pending)?;
+    Ok(if flags.json {
+        format!("{}\n", pending_json(&pending))
+    } else {
+        pending_text(&pending, &names)
+    })
+}
+
+/// The names of the nodes. One that has none, or has left, is shown by its id.
+struct Names(BTreeMap<NodeId, String>);
+
+fn with_names<T>(
+    flags: &ObserveArgs,
+    query: impl AsyncFnOnce(&Observer, Duration) -> Result<T, ObserverError>,
+) -> Result<(T, Names), Box<dyn Error>> {
+    flags.query(async |observer, timeout| {
+        let answer = query(observer, timeout).await?;
+        let nodes = observer.view(None, timeout).await.unwrap_or_default().into_iter();
+        let named = nodes.filter(|node| node.name() != node.node.key.to_string());
+        Ok((answer, Names(named.map(|node| (node.node, node.name())).collect())))
+    })
+}
+
+impl Names {
+    fn get(&self, node: &NodeId) -> String {
+        self.0.get(node).cloned().unwrap_or_else(|| node.to_string())
+    }
 }
 
 fn status_text(status: &Status) -> String {
@@ -56,7 +88,11 @@ fn status_text(status: &Status) -> String {
             let _ = writeln!(text, "{}: {}", node.node.key, more.join("; "));
         }
     }
-    let _ = writeln!(text, "{} nodes, as {} sees them", status.nodes.len(), status.asked.key);
+    let visitors = status.nodes.iter().filter(|node| node.is_visitor()).count();
+    let _ =
+        write!(text, "{} nodes, as {} sees them", status.nodes.len() - visitors, status.asked.key);
+    text +=
+        &if visitors > 0 { format!(", and {visitors} scripts or commands\n") } else { "\n".into() };
     text + &silent_text(&status.silent)
 }
 
@@ -91,16 +127,21 @@ fn standing(standing: Standing) -> &'static str {
     }
 }
 
-fn trees_text(trees: &Trees) -> String {
+fn trees_text(trees: &Trees, names: &Names) -> String {
     let mut text = String::new();
     for (node, lines) in &trees.nodes {
-        let _ = writeln!(text, "{node}{}", if lines.is_empty() { ": no tree" } else { "" });
-        text += &table(&lines.iter().map(|line| tree_row(node, line)).collect::<Vec<_>>());
+        let _ = writeln!(
+            text,
+            "{}{}",
+            names.get(node),
+            if lines.is_empty() { ": no tree" } else { "" }
+        );
+        text += &table(&lines.iter().map(|line| tree_row(node, line, names)).collect::<Vec<_>>());
     }
     text + &silent_text(&trees.silent)
 }
 
-fn tree_row(here: &NodeId, line: &TreeLine) -> [String; 5] {
+fn tree_row(here: &NodeId, line: &TreeLine, names: &Names) -> [String; 5] {
     let indent = 2 * line.depth + 2;
     if line.left_out > 0 {
         let name = format!("{:indent$}and {} more", "", line.left_out);
@@ -108,7 +149,7 @@ fn tree_row(here: &NodeId, line: &TreeLine) -> [String; 5] {
     }
     let mut more = Vec::new();
     if line.node != *here {
-        more.push(format!("on {}", line.node));
+        more.push(format!("on {}", names.get(&line.node)));
     }
     if line.restarts > 0 {
         more.push(format!("restarted {}x", line.restarts));
@@ -123,20 +164,23 @@ fn tree_row(here: &NodeId, line: &TreeLine) -> [String; 5] {
     [format!("{:indent$}{}", "", line.name), line.state.clone(), what, run, more.join(", ")]
 }
 
-fn stores_text(stores: &Stores) -> String {
+fn stores_text(stores: &Stores, names: &Names) -> String {
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
     let mut text = String::new();
     for (node, StoreStatus { usage, largest }) in &stores.nodes {
         let _ = writeln!(
             text,
-            "{node}: {} objects, {} of {} MiB in memory, {} of {} MiB on disk",
+            "{}: {} objects, {} of {} MiB in memory, {} of {} MiB on disk",
+            names.get(node),
             usage.objects,
             mib(usage.memory_bytes),
             mib(usage.memory_bytes_max),
             mib(usage.disk_bytes),
             mib(usage.disk_bytes_max),
         );
-        text += &table(&largest.iter().map(|object| object_row(node, object)).collect::<Vec<_>>());
+        text += &table(
+            &largest.iter().map(|object| object_row(node, object, names)).collect::<Vec<_>>(),
+        );
         let others = usage.objects.saturating_sub(largest.len());
         if others > 0 {
             let _ = writeln!(text, "  and {others} smaller ones");
@@ -145,17 +189,17 @@ fn stores_text(stores: &Stores) -> String {
     text + &silent_text(&stores.silent)
 }
 
-fn object_row(here: &NodeId, object: &ObjectInfo) -> [String; 5] {
+fn object_row(here: &NodeId, object: &ObjectInfo, names: &Names) -> [String; 5] {
     let name = format!("  object {}", object.id.number);
     let owner = object.id.owner;
-    let whose = if owner == *here { String::new() } else { format!("of {owner}") };
+    let whose = if owner == *here { String::new() } else { format!("of {}", names.get(&owner)) };
     let place = match (object.in_memory, object.on_disk) {
         (true, true) => "in memory and on disk",
         (true, false) => "in memory",
         (false, true) => "on disk",
         (false, false) => "elsewhere",
     };
-    let holders: Vec<String> = object.leases.iter().map(ToString::to_string).collect();
+    let holders: Vec<String> = object.leases.iter().map(|node| names.get(node)).collect();
     let held = match (object.references, holders.is_empty()) {
         (0, false) => format!("held by {}", holders.join(", ")),
         (references, true) => format!("{references} references"),
@@ -164,12 +208,12 @@ fn object_row(here: &NodeId, object: &ObjectInfo) -> [String; 5] {
     [name, format!("{} bytes", object.bytes), place.into(), whose, held]
 }
 
-fn pending_text(pending: &Pending) -> String {
+fn pending_text(pending: &Pending, names: &Names) -> String {
     let heads = ["placed from", "kind", "needs", "wait", "impossible", "oldest", "missing"];
     let mut rows = vec![heads.map(String::from)];
     let mut left_out = 0;
     for (node, unplaced) in &pending.nodes {
-        rows.extend(unplaced.groups.iter().map(|group| pending_row(node, group)));
+        rows.extend(unplaced.groups.iter().map(|group| pending_row(names.get(node), group)));
         left_out += unplaced.left_out;
     }
     let mut text = match rows.len() {
@@ -183,9 +227,9 @@ fn pending_text(pending: &Pending) -> String {
     text + &silent_text(&pending.silent)
 }
 
-fn pending_row(node: &NodeId, group: &PendingDemand) -> [String; 7] {
+fn pending_row(node: String, group: &PendingDemand) -> [String; 7] {
     [
-        node.key.to_string(),
+        node,
         group.kind.clone(),
         group.needs(),
         group.waiting.to_string(),

@@ -84,7 +84,7 @@ pub(super) fn member(
     }
 }
 
-pub(super) fn has_visitor_label(labels: &[String]) -> bool {
+pub(crate) fn has_visitor_label(labels: &[String]) -> bool {
     labels.iter().any(|label| label == VISITOR_LABEL)
 }
 

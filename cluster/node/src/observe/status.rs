@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mobula_actors::id::NodeId;
-use mobula_actors::{Reply, protocol};
+use mobula_actors::{Engine, Reply, protocol};
 use mobula_decisions::machine::SharedSort;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
@@ -76,6 +76,12 @@ impl NodeStatus {
     #[must_use]
     pub fn name(&self) -> String {
         crate::members::member::name_in(self.node, &self.labels)
+    }
+
+    /// Whether it is a script or a command, which joins while it runs and offers the cluster nothing.
+    #[must_use]
+    pub fn is_visitor(&self) -> bool {
+        crate::members::member::has_visitor_label(&self.labels)
     }
 }
 
@@ -175,11 +181,26 @@ async fn tree_lines(cluster: &Cluster) -> Vec<TreeLine> {
     for tree in trees {
         let room = TREE_LINES_MAX.saturating_sub(lines.len()).max(1);
         match timeout_at(deadline, tree.outline(room)).await {
-            Ok(outline) => lines.extend(outline.iter().map(|branch| line(here, branch))),
+            Ok(outline) => {
+                let first = lines.len();
+                lines.extend(outline.iter().map(|branch| line(here, branch)));
+                lines
+                    .get_mut(first)
+                    .into_iter()
+                    .for_each(|root| name_root(root, &cluster.peers.system));
+            }
             Err(_) => lines.push(silent(here)),
         }
     }
     lines
+}
+
+/// An outline calls every root "tree", but its supervisor is registered under the tree's name.
+fn name_root(root: &mut TreeLine, engine: &Engine) {
+    let supervisor = root.actor.and_then(|actor| engine.inspect(actor));
+    if let Some(name) = supervisor.and_then(|supervisor| supervisor.names.into_iter().next()) {
+        root.name = name;
+    }
 }
 
 /// Returns whether an observer may send this message to `me`: it must be a status query whose replies go to

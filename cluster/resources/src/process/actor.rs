@@ -91,6 +91,12 @@ impl<M: Protocol, A: Wire> Actor for Process<M, A> {
     type Msg = M;
     const IS_BOXED: bool = true;
 
+    /// Of Mobula's own kinds, such as `mobula.code.replica`, only the last word tells the user something.
+    fn shown_as(args: &ProcessArgs<A>) -> Option<&str> {
+        let kind = args.kind.strip_prefix("mobula.code.").unwrap_or(args.kind);
+        Some(if kind.is_empty() { Self::NAME } else { kind })
+    }
+
     /// Returns when the child is ready.
     async fn start(args: ProcessArgs<A>, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let ProcessArgs { kind, program, args } = args;

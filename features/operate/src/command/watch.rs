@@ -18,7 +18,7 @@ use super::render;
 use crate::error::{OperateError, Result};
 use crate::pages::why::Evidence;
 use crate::pages::{self, PageName, Params};
-use crate::report::{Level, LogEntry, LogFilter, Order, ROWS_MAX};
+use crate::report::{EVERY_ACTOR, Level, LogEntry, LogFilter, Order, ROWS_MAX};
 use crate::source::Source;
 use crate::{Dashboard, text};
 
@@ -55,6 +55,9 @@ pub struct TopArgs {
     /// List the top 50 actors in this order instead of the overview.
     #[arg(long, value_name = "ORDER")]
     by: Option<Order>,
+    /// With --by, list Mobula's own actors too.
+    #[arg(long, requires = "by")]
+    all: bool,
     /// Show tasks, jobs, services, workflows and the decisions of the autoscaler.
     #[arg(long, conflicts_with = "by")]
     services: bool,
@@ -119,7 +122,8 @@ pub(super) async fn top(args: TopArgs) -> Result<()> {
         None if args.services => PageName::Tables,
         None => PageName::Overview,
     };
-    let params = Params { order: args.by.unwrap_or_default(), ..Params::default() };
+    let search = if args.all { EVERY_ACTOR.into() } else { String::new() };
+    let params = Params { order: args.by.unwrap_or_default(), search, ..Params::default() };
     if args.once || !stdout().is_terminal() {
         return print_measured(&source, name, &params).await;
     }

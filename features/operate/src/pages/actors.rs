@@ -8,7 +8,7 @@ use mobula_actors::id::NodeId;
 use super::model::{Cell, Page, PageTable, Style, Tone};
 use super::names::Names;
 use super::{PAGE_ROWS, Params};
-use crate::report::{ActorRow, KindRow, Order, Query, ROWS_MAX};
+use crate::report::{ActorRow, EVERY_ACTOR, KindRow, Order, Query, ROWS_MAX};
 use crate::source::Survey;
 use crate::text;
 
@@ -31,7 +31,18 @@ pub(super) async fn page(survey: &Survey<'_>, params: &Params) -> Page {
         *column = column.clone().link("", "order", name);
         column.style = (by == order).then_some(Style::Sorted);
     }
-    let kinds = kinds(survey.rows(Query::Kinds).await);
+    let (kinds, other_view) = if params.search == EVERY_ACTOR {
+        (
+            kinds(survey.rows_if_known(Query::AllKinds).await),
+            Cell::new("Only yours").link("", "search", ""),
+        )
+    } else {
+        (
+            kinds(survey.rows(Query::Kinds).await),
+            Cell::new("With Mobula's own").link("", "search", EVERY_ACTOR),
+        )
+    };
+    let table = table.link(other_view);
     Page::new("Actors", [table.or("No actor matches."), kinds.or("No actor has started yet.")])
 }
 

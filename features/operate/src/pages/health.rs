@@ -8,7 +8,7 @@ use mobula_actors::id::NodeId;
 use super::model::{Cell, Section, Tone};
 use crate::report::{Departure, HISTORY, Problem, Query, Summary, Topic, now_us};
 use crate::source::Survey;
-use crate::text::{plural, total, type_name};
+use crate::text::{kind, path, plural, total, type_name};
 
 /// The number of problems that are listed.
 const LISTED_MAX: usize = 6;
@@ -82,10 +82,10 @@ fn actor_problems(summaries: &[(NodeId, Summary)]) -> Vec<Cell> {
     }
     for child in nodes().flat_map(|node| &node.not_running) {
         let id = child.line.actor.map_or_else(|| child.path.clone(), |actor| actor.to_string());
-        problems.push(Cell::actor(format!("{} is not running", child.path), id));
+        problems.push(Cell::actor(format!("{} is not running", path(&child.path)), id));
     }
     for group in nodes().flat_map(|node| &node.pending) {
-        let text = format!("No node has room for an actor of kind {}", group.kind);
+        let text = format!("No node has room for an actor of kind {}", kind(&group.kind));
         problems.push(Cell::new(text).link_page("waiting"));
     }
     for actor in nodes().flat_map(|node| &node.congested) {

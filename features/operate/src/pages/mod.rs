@@ -12,6 +12,7 @@ pub(crate) mod profile;
 mod resources;
 mod services;
 mod timeline;
+mod totals;
 mod trees;
 pub(crate) mod why;
 

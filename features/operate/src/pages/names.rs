@@ -7,6 +7,7 @@ use mobula_actors::id::NodeId;
 use super::model::Cell;
 use crate::report::{ActorRow, Child, ChildFilter, LogEntry, Query, Registered};
 use crate::source::Survey;
+use crate::text;
 
 #[derive(Default)]
 pub(super) struct Names(BTreeMap<String, String>);
@@ -32,7 +33,8 @@ impl Names {
             survey.children(ChildFilter::Named(ids))
         );
         let registered = registered.into_iter().map(|(_, one)| (one.actor.to_string(), one.name));
-        let named = |child: Child| Some((child.line.actor?.to_string(), child.path));
+        let named =
+            |child: Child| Some((child.line.actor?.to_string(), text::path(&child.path).into()));
         Self(registered.chain(children.into_iter().filter_map(named)).collect())
     }
 

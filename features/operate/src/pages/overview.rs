@@ -6,7 +6,7 @@ use mobula_actors::id::NodeId;
 use mobula_decisions::placement::Dimension;
 use mobula_node::{NodeStatus, Standing};
 
-use super::model::{Cell, Chart, Meter, NodeCard, Page, Section, Tone};
+use super::model::{Cell, Chart, Meter, NodeCard, Page, PageTable, Section, Tone};
 use super::names::Names;
 use super::{Params, actors, health, logs};
 use crate::report::{ActorRow, Order, Query, Sample, Summary, now_us};
@@ -23,7 +23,9 @@ pub(super) async fn cluster(survey: &Survey<'_>) -> Page {
     failures.truncate(LISTED);
     let hot = hottest(&summaries);
     let names = Names::of(survey, &hot, &failures).await;
-    let nodes = survey.nodes.iter().map(|node| card(survey, node, &summaries)).collect();
+    let (visitors, nodes): (Vec<_>, Vec<_>) =
+        survey.nodes.iter().partition(|node| node.is_visitor());
+    let nodes = nodes.into_iter().map(|node| card(survey, node, &summaries)).collect();
     let hot = actors::table("Busiest actors", survey, &names, &hot);
     let failures = logs::failures_table("Latest failures", &names, &failures);
     let sections = [
@@ -33,7 +35,7 @@ pub(super) async fn cluster(survey: &Survey<'_>) -> Page {
         hot.link(Cell::new("All actors").link_page("actors")).or("No actor is running."),
         failures.link(Cell::new("All failures").link_page("failures")).or("No actor has failed."),
     ];
-    Page::new("Overview", sections)
+    Page::new("Overview", Vec::from_iter(sections.into_iter().chain(scripts(survey, &visitors))))
 }
 
 pub(super) async fn node(survey: &Survey<'_>, params: &Params) -> Page {
@@ -67,6 +69,14 @@ async fn summaries(survey: &Survey<'_>) -> Vec<(NodeId, Summary)> {
     let is_young = (now_us() / 1_000).saturating_sub(first_boot_ms) < 120_000;
     let step_s = (survey.nodes.len() as u64 / 3).clamp(if is_young { 2 } else { 5 }, 60);
     survey.ask(Query::Summary { step_s, limit: LISTED }).await
+}
+
+/// Scripts and commands join the cluster while they run, but offer it nothing.
+fn scripts(survey: &Survey<'_>, visitors: &[&NodeStatus]) -> Option<Section> {
+    let rows = visitors.iter().map(|visitor| {
+        [Cell::node(survey.name(visitor.node)), Cell::time(visitor.node.boot.saturating_mul(1_000))]
+    });
+    (!visitors.is_empty()).then(|| PageTable::new("Scripts", ["Script", "Started"], rows).or(""))
 }
 
 fn hottest(summaries: &[(NodeId, Summary)]) -> Vec<(NodeId, ActorRow)> {
@@ -135,10 +145,15 @@ fn meters(node: &NodeStatus, now: Option<Sample>) -> Vec<Meter> {
 }
 
 fn facts(node: &NodeStatus) -> Section {
+    // `mobula status` lists Mobula's own too.
+    let of_user = |names: &[String]| {
+        let names = names.iter().map(String::as_str).filter(|name| !name.contains("mobula."));
+        Cell::new(Vec::from_iter(names).join(", "))
+    };
     let facts = vec![
         ("Started", Cell::time(node.node.boot.saturating_mul(1_000))),
-        ("Hosted kinds", Cell::new(node.kinds.join(", "))),
-        ("Labels", Cell::new(node.labels.join(", "))),
+        ("Hosted kinds", of_user(&node.kinds)),
+        ("Labels", of_user(&node.labels)),
         ("Address", Cell::message(&node.address)),
     ];
     Section::Facts { facts }

@@ -6,18 +6,18 @@ use mobula_actors::id::NodeId;
 use mobula_node::{StatusTable, StatusValue};
 
 use super::model::{Cell, Page, PageTable, Tone};
-use super::{PAGE_ROWS, Params, timeline};
+use super::{PAGE_ROWS, Params, timeline, totals};
 use crate::report::{NameFilter, Query, Topic, row_name, unix_us};
 use crate::source::Survey;
 use crate::text;
 
 /// A row, and the nodes that have reported it.
-type Reported = (Vec<StatusValue>, Vec<NodeId>);
+pub(super) type Reported = (Vec<StatusValue>, Vec<NodeId>);
 
 /// Shows the tables of one topic, or all of them.
 pub(super) async fn page(survey: &Survey<'_>, params: &Params, topic: Option<Topic>) -> Page {
     let query = Query::Tables { topic, search: params.search.clone(), limit: params.limit() };
-    let sections = tables(survey, survey.rows(query).await, params.limit())
+    let sections = merged(survey, survey.rows(query).await, params.limit(), totals::of_services)
         .map(|table| table.page(params.page, PAGE_ROWS).or("There is nothing to show."));
     let (mut sections, (title, hint)) = (Vec::from_iter(sections), title_and_hint(topic));
     if topic == Some(Topic::Tasks) {
@@ -37,6 +37,16 @@ pub(super) fn tables(
     reported: Vec<(NodeId, StatusTable)>,
     limit: usize,
 ) -> impl Iterator<Item = PageTable> {
+    merged(survey, reported, limit, |_, _, rows| rows)
+}
+
+/// `sum_up` gets the title, the columns and the rows of each table, and may join further rows.
+fn merged(
+    survey: &Survey<'_>,
+    reported: Vec<(NodeId, StatusTable)>,
+    limit: usize,
+    sum_up: fn(&str, &[String], Vec<Reported>) -> Vec<Reported>,
+) -> impl Iterator<Item = PageTable> {
     // The columns of a table without rows may include details.
     let with_rows: BTreeSet<_> = reported
         .iter()
@@ -50,8 +60,10 @@ pub(super) fn tables(
             tables.entry((table.title, table.columns)).or_default().extend(rows);
         }
     }
-    let merged = move |((title, columns), rows)| table(survey, title, columns, merge(rows, limit));
-    tables.into_iter().rev().map(merged)
+    tables.into_iter().rev().map(move |((title, columns), rows)| {
+        let rows = sum_up(&title, &columns, merge(rows, limit));
+        table(survey, title, columns, rows)
+    })
 }
 
 fn title_and_hint(topic: Option<Topic>) -> (&'static str, &'static str) {
@@ -91,11 +103,12 @@ fn table(
         let name = row.iter().position(|value| Some(value) == name.as_ref());
         row.push(match nodes[..] {
             [node] => StatusValue::Node(node),
+            _ if title == totals::SERVICES => format!("{} nodes together", nodes.len()).into(),
             _ => format!("each of {} nodes", nodes.len()).into(),
         });
         let mut cells: Vec<_> = row.into_iter().map(|value| cell(survey, value)).collect();
         if let Some(name) = name {
-            cells[name] = Cell::entry(cells[name].text.clone(), &cells[name].text);
+            cells[name] = Cell::entry(text::kind(&cells[name].text), &cells[name].text);
         }
         cells
     });

@@ -40,14 +40,14 @@ pub(super) fn table(title: &str, survey: &Survey<'_>, children: &[Child]) -> Pag
     PageTable::new(
         title,
         COLUMNS,
-        children.iter().map(|child| row(survey, &child.path, &child.line)),
+        children.iter().map(|child| row(survey, text::path(&child.path), &child.line)),
     )
 }
 
 fn pending_table(survey: &Survey<'_>, groups: &[(NodeId, PendingDemand)]) -> PageTable {
     let rows = groups.iter().map(|(node, group)| {
         [
-            Cell::actor(&group.kind, &group.kind),
+            Cell::actor(text::kind(&group.kind), &group.kind),
             Cell::new(text::demand(&group.demand)),
             Cell::node(survey.name(*node)),
             Cell::count(group.waiting as u64),
@@ -79,7 +79,7 @@ fn row(survey: &Survey<'_>, name: &str, line: &TreeLine) -> [Cell; 6] {
     let details = line.waits.clone().or_else(|| line.below.clone()).or(last_exit);
     [
         line.actor.map_or_else(|| Cell::new(name), |actor| Cell::actor(name, actor)),
-        Cell::new(text::type_name(&line.kind)),
+        Cell::new(text::type_name(text::kind(&line.kind))),
         state(&line.state),
         Cell::node(survey.name(line.node)),
         Cell::count(line.restarts),

@@ -51,7 +51,7 @@ pub(super) async fn page(survey: &Survey<'_>, params: &Params) -> Page {
     if ids.len() > 1 {
         return Page::new(&params.actor, [evidence.choices(survey).await]);
     }
-    let name = evidence.name().unwrap_or(&params.actor);
+    let name = evidence.name().map_or(params.actor.as_str(), |name| text::path(name));
     let (tone, judgement, reasons) = evidence.finding();
     let details = reasons.into_iter().map(Cell::new).collect();
     let headline = format!("{name} {judgement}");
@@ -149,7 +149,7 @@ impl Evidence {
             ]);
         } else if let Some(Child { line, .. }) = self.children.first() {
             facts.extend([
-                ("Kind", Cell::new(&line.kind)),
+                ("Kind", Cell::new(text::kind(&line.kind))),
                 ("State", trees::state(&line.state)),
                 ("Restarts", Cell::count(line.restarts)),
             ]);

@@ -48,14 +48,20 @@ struct KindCounters {
 struct Stripe(AtomicU64);
 
 impl Activity {
-    pub(super) fn kinds(&self) -> Vec<KindRow> {
+    /// `is_wanted` gets the full name of each type.
+    pub(super) fn kinds(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<KindRow> {
         let row = |counters: &Arc<KindCounters>| KindRow {
             kind: counters.kind.clone(),
             actors: counters.actors.load(Relaxed),
             handled: counters.handled.iter().map(|stripe| stripe.0.load(Relaxed)).sum(),
             failures: counters.failures.load(Relaxed),
         };
-        self.kinds.lock().values().map(row).collect()
+        let kinds = self.kinds.lock();
+        kinds
+            .iter()
+            .filter(|(kind, _)| is_wanted(kind))
+            .map(|(_, counters)| row(counters))
+            .collect()
     }
 
     /// Returns the full id of an actor of this node that prints as `printed`.

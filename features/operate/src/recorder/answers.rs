@@ -12,8 +12,8 @@ use super::hot::is_internal;
 use super::log::NAME_BYTES_MAX;
 use super::tables;
 use crate::report::{
-    ActorRow, ChildFilter, LogEntry, LogFilter, Order, Query, ROWS_MAX, Recording, Summary,
-    is_built_in,
+    ActorRow, ChildFilter, EVERY_ACTOR, LogEntry, LogFilter, Order, Query, ROWS_MAX, Recording,
+    Summary, is_built_in,
 };
 use crate::text;
 
@@ -29,7 +29,8 @@ impl Records {
             Query::Actors { order, search, limit } => {
                 encode(&self.actors(node, order, &search, limit))
             }
-            Query::Kinds => encode(&self.activity.kinds()),
+            Query::Kinds => encode(&self.activity.kinds(|kind| !is_built_in(kind))),
+            Query::AllKinds => encode(&self.activity.kinds(|_| true)),
             Query::Children(filter) => encode(&self.trees.select(node, &filter).await),
             Query::Names(keys) => encode(&self.activity.names.lock().find(&keys)),
             Query::Log(filter) => encode(&self.entries(node, &filter)),
@@ -53,7 +54,7 @@ impl Records {
         let (hot, failures) =
             (self.actors(node, Order::Busy, "", limit), self.entries(node, &filter));
         let (pending, departures) = (pending(node), self.copies.lock().departures());
-        let mut congested = self.actors(node, Order::Mailbox, "", limit);
+        let mut congested = self.actors(node, Order::Mailbox, EVERY_ACTOR, limit);
         congested.retain(ActorRow::is_congested);
         let mut samples = self.history.lock();
         let (now, recent_failures) = (samples.latest(), samples.recent_failures());
@@ -82,7 +83,12 @@ impl Records {
             let is_named = || actor.names.iter().any(|name| name.contains(search));
             let outer_type = actor.kind.split('<').next().unwrap_or_default();
             let kind = outer_type.rsplit(':').next().unwrap_or_default();
-            !is_internal(actor.kind) && (kind.contains(search) || is_named())
+            match search {
+                _ if is_internal(actor.kind) => false,
+                "" => !is_built_in(actor.kind),
+                EVERY_ACTOR => true,
+                _ => kind.contains(search) || is_named(),
+            }
         };
         let others = |built_in: bool| {
             let all = node.actors().take(SEARCHED_MAX).filter(|actor| !active.contains(&actor.id));

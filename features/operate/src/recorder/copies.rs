@@ -37,16 +37,19 @@ struct LogCopy {
     name: String,
     lines: Lines,
     stopping: bool,
+    /// The lines are those of a script or a command, whose end is no event of the cluster.
+    is_visitor: bool,
     received_us: u64,
     departed_us: Option<u64>,
 }
 
 impl Copies {
-    pub(super) fn keep(&mut self, from: NodeId, mut batch: Batch) {
+    pub(super) fn keep(&mut self, from: NodeId, mut batch: Batch, is_visitor: bool) {
         text::truncate(&mut batch.name, NAME_BYTES_MAX);
         let copy = self.0.entry(from).or_default();
         (copy.name, copy.received_us) = (batch.name, now_us());
         copy.stopping |= batch.stopping;
+        copy.is_visitor |= is_visitor;
         for line in batch.lines {
             if line.number > copy.lines.last_number() {
                 copy.lines.push(line, COPY_BYTES_MAX);
@@ -63,7 +66,7 @@ impl Copies {
     pub(super) fn departed(&mut self, node: NodeId, unix_us: u64) -> Option<String> {
         let copy = self.0.get_mut(&node)?;
         copy.departed_us = Some(unix_us);
-        (!copy.stopping).then(|| copy.name.clone())
+        (!copy.stopping && !copy.is_visitor).then(|| copy.name.clone())
     }
 
     /// Returns the matching lines of the nodes that can no longer answer for themselves.
@@ -83,7 +86,7 @@ impl Copies {
                 last_line: copy.lines.last()?.clone(),
             })
         };
-        self.0.iter().filter_map(departure).collect()
+        self.0.iter().filter(|(_, copy)| !copy.is_visitor).filter_map(departure).collect()
     }
 }
 

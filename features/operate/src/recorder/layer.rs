@@ -30,6 +30,12 @@ impl LogLayer {
 
 impl<S: Subscriber> Layer<S> for LogLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        // All that libp2p says at this level is the key of the node, in a form that no page has.
+        if event.metadata().target() == "libp2p_swarm"
+            && *event.metadata().level() == tracing::Level::INFO
+        {
+            return;
+        }
         let actor = current_actor().map(|actor| actor.to_string());
         let is_of_mobula = ["mobula::output", "mobula::process", "mobula::python"]
             .contains(&event.metadata().target());

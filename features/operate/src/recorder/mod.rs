@@ -126,7 +126,9 @@ impl Extension for Recorder {
         match message.0 {
             Request::Query(query, reply) => reply.send(self.records.answer(&query).await),
             Request::Keep(batch, reply) => {
-                self.records.copies.lock().keep(from, batch);
+                let members = self.records.node().map(|node| node.members()).unwrap_or_default();
+                let is_visitor = members.iter().any(|it| it.node == from && it.is_visitor());
+                self.records.copies.lock().keep(from, batch, is_visitor);
                 reply.send(());
             }
         }
@@ -197,7 +199,7 @@ impl Records {
             seconds.tick().await;
             let children = self.census().await;
             let Some(node) = self.node() else { return };
-            let kinds = self.activity.kinds();
+            let kinds = self.activity.kinds(|_| true);
             self.history.lock().sample(&kinds, children.as_ref());
             self.activity.hot.end_window(&node);
             let now = kinds.iter().find(|row| row.kind == "Supervisor").map(|row| row.actors);

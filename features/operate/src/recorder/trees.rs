@@ -51,12 +51,7 @@ impl Trees {
 
 async fn children(node: &Node) -> Vec<Child> {
     let mut ancestors = Vec::new();
-    let children = node.tree_lines().await.into_iter().map(|mut line| {
-        // An outline calls every root "tree", but its supervisor is registered under its name.
-        let root = line.actor.filter(|_| line.depth == 0).and_then(|root| node.inspect(root));
-        if let Some(name) = root.and_then(|root| root.names.into_iter().next()) {
-            line.name = name;
-        }
+    let children = node.tree_lines().await.into_iter().map(|line| {
         ancestors.truncate(line.depth);
         ancestors.push(line.name.clone());
         Child { path: ancestors.join("/"), line }

@@ -123,6 +123,10 @@ impl Actor for PythonServer {
     type Msg = ProxyMsg;
     const IS_BOXED: bool = true;
 
+    fn shown_as(_: &Self::Args) -> Option<&str> {
+        Some("replica")
+    }
+
     async fn start(
         (source, interface, command): Self::Args,
         ctx: &mut Context<Self>,

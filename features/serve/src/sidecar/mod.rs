@@ -65,6 +65,10 @@ impl Actor for Sidecar {
     type Msg = ProxyMsg;
     const IS_BOXED: bool = true;
 
+    fn shown_as(_: &Self::Args) -> Option<&str> {
+        Some("replica")
+    }
+
     async fn start(command: ServerCommand, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         Self::launch(None, (), &command, ctx).await
     }

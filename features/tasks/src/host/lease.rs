@@ -6,6 +6,7 @@ use std::time::Duration;
 use mobula_actors::id::NodeId;
 use mobula_actors::spawner::Hosted;
 use mobula_actors::{Actor, Context, Exit, Fault, Kind};
+use mobula_net::Rights;
 use mobula_node::Node;
 use mobula_resources::store::Secret;
 use serde::{Deserialize, Serialize};
@@ -55,6 +56,10 @@ impl Kind for Lease {
 impl Actor for Lease {
     type Args = LeaseArgs;
     type Msg = LeaseMsg;
+
+    fn shown_as(args: &LeaseArgs) -> Option<&str> {
+        Some(if args.kind == Rights::CODE { "worker" } else { args.kind })
+    }
 
     async fn start(args: LeaseArgs, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let not_hosted = || Fault::new(format!("this node does not host the task {}", args.kind));

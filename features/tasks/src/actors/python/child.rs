@@ -49,6 +49,10 @@ impl Actor for PythonActor {
     type Msg = LeaseMsg;
     const IS_BOXED: bool = true;
 
+    fn shown_as(args: &ActorArgs) -> Option<&str> {
+        Some(&args.name)
+    }
+
     /// The constructor runs later, because children start one after another, and constructors may
     /// wait for each other.
     async fn start(args: ActorArgs, ctx: &mut Context<Self>) -> Result<Self, Fault> {

@@ -132,6 +132,11 @@ impl Actor for PythonKey {
     type Msg = KeyMsg;
     const IS_BOXED: bool = true;
 
+    /// A key begins with the name of its class.
+    fn shown_as(key: &String) -> Option<&str> {
+        key.split('/').next()
+    }
+
     async fn start(_: String, ctx: &mut Context<Self>) -> Result<Self, Fault> {
         Ok(Self(ctx.take_restored().unwrap_or_default()))
     }
