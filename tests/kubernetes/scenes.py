@@ -83,6 +83,24 @@ def restart() -> None:
     assert not set(before.values()) & set(ready_pods().values())
 
 
+def crash() -> None:
+    before = eventually("each pod has a replica", lambda: len(found := replicas()) == 3 and found)
+    controller = controlling_pod()
+    task = container(pods()[controller])["containerID"].removeprefix("containerd://")
+    run("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=KILL", task)
+    eventually(
+        "the pod is back", lambda: container(pods()[controller])["restartCount"] and len(ready_pods()) == 3
+    )
+    after = eventually("there are three replicas again", lambda: len(found := replicas()) == 3 and found)
+    assert before and after and {it for it in before if it[1] != controller} <= after, (before, after)
+
+
+def controlling_pod() -> str:
+    """The last column of `mobula why` names the node that reports the replicas."""
+    said = kubectl("exec shop-0 -- mobula why Model")
+    return str(re.findall(r"replica-\d+ +\d+ +ready .* (shop-\d)", said)[0])
+
+
 def gpu_work() -> None:
     task = (
         "import mobula, socket; print(mobula.get(mobula.task(lambda: socket.gethostname(), gpus=1).remote()))"
@@ -144,7 +162,18 @@ def main(*chosen: str) -> None:
     os.chdir(Path(os.environ["KUBECONFIG"]).parent)
     scenes = {
         it.__name__: it
-        for it in (start, commands, resize, restart, gpu_work, broken_image, new_image, gpu_idle, full_stop)
+        for it in (
+            start,
+            commands,
+            resize,
+            restart,
+            crash,
+            gpu_work,
+            broken_image,
+            new_image,
+            gpu_idle,
+            full_stop,
+        )
     }
     for name in chosen or scenes:
         began = time.monotonic()

@@ -105,7 +105,7 @@ fn export_traces(builder: NodeBuilder) -> Result<(NodeBuilder, Option<TraceLayer
         || var("OTEL_TRACES_EXPORTER").is_some_and(|exporters| !exporters.contains("otlp"))
         || var("OTEL_EXPORTER_OTLP_PROTOCOL").is_some_and(|protocol| protocol == "grpc");
     let standard =
-        var("OTEL_EXPORTER_OTLP_ENDPOINT").filter(|url| !is_off && url.starts_with("http"));
+        var("OTEL_EXPORTER_OTLP_ENDPOINT").filter(|url| !is_off && url.starts_with("http://"));
     let Some(endpoint) = var("MOBULA_OTLP").or(standard) else { return Ok((builder, None)) };
     let ratio = var("MOBULA_OTLP_SAMPLE").map_or(Ok(1.0), |ratio| ratio.parse());
     let Ok(ratio @ 0.0..=1.0) = ratio else {

@@ -18,13 +18,14 @@ from .versions import Version
 
 
 def apply(action: str, deployment: Deployment, request: dict[str, Any]) -> None:
-    """Starts the service. If it runs already, `action` is what to do: `Revive`, `Update` or `Restart`."""
+    """Starts the service. If it runs already, it is updated, restarted, or for `Revive` an error."""
     version = _version(request["target"])
     if _is_running(deployment):
+        if action == "Revive":
+            remedy = "if it was started by hand with other settings, end it with `mobula services stop`"
+            raise ServiceError(f"it runs at {deployment.url}, but not at the declared port here: {remedy}")
         if action == "Update":
-            deployment._change("Update", version)
-        if action != "Restart":
-            return
+            return deployment._change("Update", version)
         deployment.stop()
     deployment._start(version, request["start"])
     print(f"listening on {deployment.url}")

@@ -27,7 +27,7 @@ use crate::support::{Cluster, eventually};
 type Spans = Arc<Mutex<Vec<(String, Value)>>>;
 
 /// Starts a collector that refuses its first request.
-async fn collector(spans: Spans) -> Server {
+async fn collector(listener: Listener, spans: Spans) -> Server {
     let is_ready = Arc::new(AtomicBool::new(false));
     let collect = move |Json(request): Json<Value>| async move {
         if !is_ready.swap(true, Ordering::SeqCst) {
@@ -38,17 +38,24 @@ async fn collector(spans: Spans) -> Server {
         spans.lock().extend(list.iter().map(|span| (sent["resource"].to_string(), span.clone())));
         StatusCode::OK
     };
-    Listener::new("127.0.0.1:0")
-        .start(Router::new().route("/v1/traces", post(collect)))
-        .await
-        .unwrap()
+    listener.start(Router::new().route("/v1/traces", post(collect))).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_through_five_actors_on_three_nodes_is_one_trace() {
+async fn a_request_through_five_actors_on_three_nodes_is_one_trace_over_tls() {
     let spans = Spans::default();
-    let server = collector(spans.clone()).await;
-    let cluster = Cluster::run_with("3", &["relay"], &[("MOBULA_OTLP", &server.url())]);
+    let (folder, own) = (
+        tempfile::tempdir().unwrap(),
+        rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap(),
+    );
+    let [certificate, key] = ["certificate", "key"].map(|name| folder.path().join(name));
+    std::fs::write(&certificate, own.cert.pem()).unwrap();
+    std::fs::write(&key, own.key_pair.serialize_pem()).unwrap();
+    std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+    let server =
+        collector(Listener::new("127.0.0.1:0").tls(&certificate, key), spans.clone()).await;
+    let trusted = ("OTEL_EXPORTER_OTLP_CERTIFICATE", certificate.to_str().unwrap());
+    let cluster = Cluster::run_with("3", &["relay"], &[("MOBULA_OTLP", &server.url()), trusted]);
     eventually("request receive Relay receive Relay Relay receive Relay receive Relay.", || {
         let spans = spans.lock();
         let child_of = |id: &Value| spans.iter().find(|(_, span)| span["parentSpanId"] == *id);
@@ -67,7 +74,7 @@ async fn a_request_through_five_actors_on_three_nodes_is_one_trace() {
 #[tokio::test]
 async fn a_request_begins_or_continues_a_trace_and_its_span_lasts_as_long_as_its_stream() {
     let spans = Spans::default();
-    let collector = collector(spans.clone()).await;
+    let collector = collector(Listener::new("127.0.0.1:0"), spans.clone()).await;
     let exporter = OtlpExporter::new(collector.url());
     let subscriber = tracing_subscriber::registry().with(exporter.layer(1.0));
     let _subscribed = tracing::subscriber::set_default(subscriber);

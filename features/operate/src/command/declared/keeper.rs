@@ -43,6 +43,8 @@ struct Kept {
     wanted: Fingerprint,
     applied: Mutex<Option<Fingerprint>>,
     is_served: AtomicBool,
+    /// A node that shuts down closes its ports before it tells the others.
+    is_closing: AtomicBool,
 }
 
 /// Asks what a node declares for a service, and what it knows to have been applied.
@@ -56,12 +58,13 @@ pub(in crate::command) fn add(builder: NodeBuilder, services: &[Declaration]) ->
         return builder;
     }
     let kept = |declaration: &Declaration| {
-        let (applied, is_served) = Default::default();
+        let (applied, is_served, is_closing) = Default::default();
         Arc::new(Kept {
             wanted: declaration.fingerprint(),
             declaration: declaration.clone(),
             applied,
             is_served,
+            is_closing,
         })
     };
     let builder = services.iter().map(Declaration::label).fold(builder, NodeBuilder::label);
@@ -96,17 +99,18 @@ impl Extension for Keeper {
     async fn status(&self) {}
 }
 
-/// DK-2. The listener of the service is the entrance from then on.
+/// DK-2.
 impl Entrance for Kept {
     fn is_ready(&self) -> bool {
         self.is_served.load(Ordering::Relaxed)
     }
 
     fn is_closed(&self) -> bool {
-        self.is_ready()
+        self.is_closing.load(Ordering::Relaxed)
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
+        self.is_closing.store(true, Ordering::Relaxed);
         Box::pin(async {})
     }
 }
@@ -115,9 +119,8 @@ impl Kept {
     async fn keep(self: Arc<Self>, node: WeakNode, python: Arc<Python>) {
         let socket = python.socket.wait().await;
         let (mut was_open_at, mut pause) = (Instant::now(), Duration::ZERO);
-        while let Some(node) = node.upgrade() {
-            let is_applied = self.applied.lock().is_some();
-            if is_applied && self.is_open().await {
+        while let Some(node) = node.upgrade().filter(|_| !self.is_closed()) {
+            if self.is_open().await {
                 was_open_at = Instant::now();
                 self.is_served.store(true, Ordering::Relaxed);
             }
@@ -186,13 +189,10 @@ impl Kept {
             .ok()?
     }
 
+    /// During a rollout, the service still has the port of the previous declaration.
     async fn is_open(&self) -> bool {
-        let host = match self.declaration.host() {
-            None | Some("0.0.0.0") => "127.0.0.1",
-            Some("[::]") => "[::1]",
-            Some(host) => host,
-        };
-        let connected = TcpStream::connect(format!("{host}:{}", self.declaration.port));
+        let Some(applied) = self.applied.lock().clone() else { return false };
+        let connected = TcpStream::connect(applied.address);
         tokio::time::timeout(ANSWER_TIMEOUT, connected).await.is_ok_and(|socket| socket.is_ok())
     }
 
@@ -216,8 +216,7 @@ impl Kept {
             Some(before) if change == Change::Scale => {
                 Fingerprint { replicas: wanted.replicas, ..before }
             }
-            Some(before) => before,
-            None => wanted,
+            _ => wanted,
         });
         Ok(())
     }
@@ -226,7 +225,7 @@ impl Kept {
 /// Each of them but `Scale` starts the service if it does not run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Change {
-    /// Leaves a running service as it is.
+    /// Fails if the service runs.
     Revive,
     Scale,
     /// Replaces the replicas one by one.

@@ -48,6 +48,8 @@ pub(super) struct Declaration {
 pub(crate) struct Fingerprint {
     /// What a running service cannot change.
     settings: [u8; 32],
+    /// Where a node reaches its own listener. It is one of the settings.
+    address: String,
     replicas: String,
     code: [u8; 32],
 }
@@ -213,12 +215,18 @@ impl Declaration {
         let text = blake3::hash(&std::fs::read(file).unwrap_or_default()).to_string();
         let given: Vec<_> =
             ["--arg", "--env"].iter().flat_map(|flag| values_of(flag, &self.flags)).collect();
+        let host = match self.host() {
+            None | Some("0.0.0.0") => "127.0.0.1",
+            Some("[::]") => "[::1]",
+            Some(host) => host,
+        };
         let release = NodeConfig::variable(RELEASE_VARIABLE);
         Fingerprint {
             settings: hash(serde_json::json!([
                 without(&["--arg", "--env", "--replicas"], &self.flags),
                 self.target.is_some()
             ])),
+            address: format!("{host}:{}", self.port),
             replicas: values_of("--replicas", &self.flags).next().unwrap_or("1").to_owned(),
             code: hash(serde_json::json!([self.target, self.command, given, text, release])),
         }
