@@ -48,7 +48,7 @@ def start() -> None:
 
 def commands() -> None:
     expected = {"status": "shop-2", "top": "shop-2", "tree": "replica", "logs": "shop-", "streams": "visits"}
-    expected |= {"why Model": "ready", "submit -- echo hello": "hello"}
+    expected |= {"why Model": "Model", "submit -- echo hello": "hello"}
     for command, text in {**expected, "flows": "first", "services": "Model"}.items():
         assert text in (said := kubectl(f"exec shop-1 -- mobula {command}")), said
     forward = subprocess.Popen("kubectl port-forward shop-0 7000".split(), stdout=subprocess.PIPE)
@@ -96,9 +96,11 @@ def crash() -> None:
 
 
 def controlling_pod() -> str:
-    """The last column of `mobula why` names the node that reports the replicas."""
-    said = kubectl("exec shop-0 -- mobula why Model")
-    return str(re.findall(r"replica-\d+ +\d+ +ready .* (shop-\d)", said)[0])
+    """Returns the pod whose node has the tree of the replicas."""
+    trees, status = (json.loads(kubectl(f"exec shop-0 -- mobula {it} --json")) for it in ("tree", "status"))
+    [key] = [node["key"] for node in trees["nodes"] if "replica-" in json.dumps(node["lines"])]
+    labels = [label for node in status["nodes"] if node["key"] == key for label in node["labels"]]
+    return str(next(label for label in labels if label.startswith("node=")).removeprefix("node="))
 
 
 def gpu_work() -> None:
@@ -108,7 +110,7 @@ def gpu_work() -> None:
     eventually("the group is at zero", lambda: not pods("shop-gpu"))
     assert python_in("shop-0", task) == "shop-gpu-0"
     # It keeps the pod through the next rollouts.
-    hold = "mobula.actor(list, gpus=1, name='hold', detached=True).remote()"
+    hold = "mobula.actor(list, gpus=1, restarts=1, name='hold', detached=True).remote()"
     python_in("shop-0", f"import mobula; mobula.get({hold}.copy.remote())")
 
 
@@ -120,7 +122,7 @@ def broken_image() -> None:
             "a pod fails twice",
             lambda: container(pods().get("shop-2", {"status": {}})).get("restartCount", 0) > 1,
         )
-        assert "the weights are broken" in json.dumps(container(pods()["shop-2"]))
+        eventually("it says why", lambda: "the weights are broken" in kubectl("describe pod shop-2"))
         del before["shop-2"]
         assert ready_pods() == before
         assert {weights for weights, _, _ in replicas()} == {"1"}
@@ -157,6 +159,15 @@ def full_stop() -> None:
     eventually("the stream continues", lambda: python_in("shop-1", VISITS) == "2")
 
 
+def gpu_service() -> None:
+    """The pods that have yet to be replaced know nothing of the service, but must add its pod."""
+    declared = "model.py:Model --name=large --listen=9000 --gpus=1"
+    apply(PROGRAM, "shop", "shop:2", "--", "node", "--serve", declared)
+    eventually(
+        "it is served", lambda: re.search(r"large +class +1", kubectl("exec shop-0 -- mobula services"))
+    )
+
+
 def main(*chosen: str) -> None:
     # The state of the cluster, which is removed with it.
     os.chdir(Path(os.environ["KUBECONFIG"]).parent)
@@ -173,6 +184,7 @@ def main(*chosen: str) -> None:
             new_image,
             gpu_idle,
             full_stop,
+            gpu_service,
         )
     }
     for name in chosen or scenes:

@@ -64,7 +64,7 @@ struct Term {
     /// This node, when it was empty.
     own: Offer,
     /// What the nodes of each group were seen to offer.
-    seen: BTreeMap<String, Offer>,
+    seen: BTreeMap<String, Capacity>,
     began: Instant,
     /// The provider's last answer, and when it was requested.
     listed: Option<(Instant, Result<Vec<Instance>, String>)>,
@@ -170,11 +170,9 @@ impl Term {
 
     /// Gives the planner the groups of the provider, if that has any.
     fn update_groups(&mut self, snapshot: &Snapshot) {
-        for instance in snapshot.instances.iter().flatten().filter(|it| !it.group.is_empty()) {
-            let Some(load) = snapshot.load(&instance.name) else { continue };
-            let mut offer = Offer { capacity: load.total.clone(), ..load.free.clone() };
-            offer.labels.retain(|label| !label.starts_with(NAME_LABEL));
-            self.seen.insert(instance.group.clone(), offer);
+        for instance in snapshot.instances.iter().flatten() {
+            let seen = snapshot.load(&instance.name).map(|load| load.total.clone());
+            self.seen.extend(seen.map(|capacity| (instance.group.clone(), capacity)));
         }
         let mut groups: Vec<_> =
             self.config.provider.groups().into_iter().map(|it| self.group(it)).collect();
@@ -190,9 +188,14 @@ impl Term {
     fn group(&self, NodeGroup { name, nodes, capacity, mut labels }: NodeGroup) -> Group {
         // All nodes run the same program, and so have its kinds and Mobula's own labels.
         labels.extend(self.own.labels.iter().filter(|it| it.starts_with("mobula.")).cloned());
-        let capacity = Capacity { actors: self.own.capacity.actors, ..capacity };
-        let expected = Offer { capacity, labels, kinds: self.own.kinds.clone() };
-        let new_node = self.seen.get(&name).cloned().unwrap_or(expected);
+        let mut capacity = Capacity { actors: self.own.capacity.actors, ..capacity };
+        // Only a node knows the memory of its GPUs. The rest may have changed since it was seen.
+        if let Some(seen) =
+            self.seen.get(&name).filter(|it| it.devices.len() == capacity.devices.len())
+        {
+            capacity.devices.clone_from(&seen.devices);
+        }
+        let new_node = Offer { capacity, labels, kinds: self.own.kinds.clone() };
         Group { name, nodes_min: *nodes.start(), nodes_max: *nodes.end(), new_node }
     }
 

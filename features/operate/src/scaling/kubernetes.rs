@@ -17,6 +17,8 @@ use crate::launch::subprocess::{output, strings};
 
 /// The variable that describes the sets that scale, as a list of [`NodeGroup`] in JSON.
 pub(crate) const GROUPS_VARIABLE: &str = "MOBULA_GROUPS";
+/// The annotation of the first set with the same. The active autoscaler may be the last old pod of a rollout.
+pub(crate) const GROUPS_ANNOTATION: &str = "mobula-groups";
 /// The annotation of a set with its bounds, as `MIN..MAX`. Changing it restarts no pod.
 pub(crate) const BOUNDS_ANNOTATION: &str = "mobula-nodes";
 /// Where Kubernetes mounts the credentials of a pod.
@@ -80,6 +82,10 @@ impl Kubernetes {
     }
 
     async fn list_with(&self, client: &Client<'_>) -> Result<Vec<Instance>> {
+        let has_groups = !self.groups.lock().is_empty();
+        if has_groups && let Some(groups) = client.groups(&self.name).await? {
+            *self.groups.lock() = groups;
+        }
         let mut instances = Vec::new();
         for set in self.sets() {
             let (replicas, bounds) = client.size(&set).await?;
@@ -155,6 +161,16 @@ impl Client<'_> {
             Some(min.parse().ok()?..=max.parse().ok()?).filter(|bounds| !bounds.is_empty())
         });
         Ok((replicas.context(format!("the size of {set} is no number"))?, bounds))
+    }
+
+    /// Returns the groups of the manifest that was applied last, without their bounds.
+    async fn groups(&self, first: &str) -> Result<Option<Vec<NodeGroup>>> {
+        let Self::Api(api) = self else { return Ok(None) };
+        let set = api.call(Method::GET, &api.set(first), String::new()).await?;
+        let missing = || OperateError::new(format!("{first} has no groups that scale"));
+        let json =
+            set["metadata"]["annotations"][GROUPS_ANNOTATION].as_str().ok_or_else(missing)?;
+        serde_json::from_str(json).map(Some).context(format!("the annotation {GROUPS_ANNOTATION}"))
     }
 
     /// Fails if somebody else has changed the number in the meantime.
@@ -253,11 +269,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_api_tells_the_bounds_the_pod_that_was_never_created_and_its_refusals() {
+    async fn the_api_tells_the_groups_the_pod_that_was_never_created_and_its_refusals() {
         let set = json!({"metadata": {"annotations": {BOUNDS_ANNOTATION: "0..4"}}, "spec": {"replicas": 2}});
         let refuse = async || (StatusCode::FORBIDDEN, Json(json!({"message": "it may not patch"})));
         let path = "/apis/apps/v1/namespaces/shops/statefulsets/shop-gpu";
+        let group = |name| NodeGroup::new(name, 0..=0, Capacity::default(), &[]);
+        let groups = json!([group("shop-gpu")]).to_string();
+        let first = json!({"metadata": {"annotations": {GROUPS_ANNOTATION: groups}}});
         let routes = Router::new()
+            .route(path.trim_end_matches("-gpu"), get(async move || Json(first)))
             .route(path, get(async move || Json(set)))
             .route(&format!("{path}/scale"), patch(refuse));
         let server =
@@ -266,9 +286,11 @@ mod tests {
         std::fs::write(account.path().join("namespace"), "shops").unwrap();
         std::fs::write(account.path().join("token"), "secret-of-the-pod\n").unwrap();
         let client = Client::Api(Api::new(&server.url(), account.path()).unwrap());
-        let group = NodeGroup::new("shop-gpu", 0..=0, Capacity::default(), &[]);
-        let provider =
-            Kubernetes { name: "shop".into(), kubectl: None, groups: Mutex::new(vec![group]) };
+        let provider = Kubernetes {
+            name: "shop".into(),
+            kubectl: None,
+            groups: Mutex::new(vec![group("shop-earlier")]),
+        };
 
         let pods = provider.list_with(&client).await.unwrap();
         let pods: Vec<_> =

@@ -70,7 +70,7 @@ pub(super) struct Planner {
     pub(super) groups: Vec<Group>,
     roster: Roster,
     /// Instances that were added but are not listed yet, with their groups.
-    requested: BTreeMap<String, (usize, Duration)>,
+    requested: BTreeMap<String, (String, Duration)>,
     /// Instances that were removed but are still listed.
     removed: BTreeMap<String, Duration>,
     /// Since when each instance has not been a member.
@@ -124,7 +124,7 @@ impl Planner {
         self.backoff = Duration::ZERO;
         self.removed.remove(&name);
         self.roster.added(name.clone());
-        self.requested.insert(name, (group, now));
+        self.requested.insert(name, (self.groups[group].name.clone(), now));
     }
 
     pub(super) fn removed(&mut self, now: Duration, name: String) {
@@ -216,12 +216,13 @@ impl Planner {
 
     /// Returns the names of the listed and the requested instances, with the positions of their groups.
     fn owned<'a>(&'a self, instances: &'a [Instance]) -> impl Iterator<Item = (&'a str, usize)> {
-        let requested = self.requested.iter().map(|(name, (group, _))| (name.as_str(), *group));
-        instances.iter().map(|it| (it.name.as_str(), self.group_of(it))).chain(requested)
+        let requested =
+            self.requested.iter().map(|(name, (group, _))| (name.as_str(), self.position(group)));
+        instances.iter().map(|it| (it.name.as_str(), self.position(&it.group))).chain(requested)
     }
 
-    fn group_of(&self, instance: &Instance) -> usize {
-        self.groups.iter().position(|group| group.name == instance.group).unwrap_or(0)
+    fn position(&self, name: &str) -> usize {
+        self.groups.iter().position(|group| group.name == name).unwrap_or(0)
     }
 
     fn shrink(
@@ -239,7 +240,7 @@ impl Planner {
             .rev()
             .filter(|it| it.removable && !self.removed.contains_key(&it.name));
         removable.find_map(|instance| {
-            let (name, group) = (&instance.name, self.group_of(instance));
+            let (name, group) = (&instance.name, self.position(&instance.group));
             let fellows = || self.owned(instances).filter(|(_, of)| *of == group);
             let nodes_min = self.groups[group].nodes_min;
             let may_drain =

@@ -33,8 +33,8 @@ pub trait Provider: Send + Sync + 'static {
 
     /// Returns its sizes of nodes, if it has several. By default there are none, and all nodes are alike.
     ///
-    /// It is asked before the node starts and after each [`list`](Self::list). The bounds may change
-    /// in between, but the groups and their order must not.
+    /// It is asked before the node starts and after each [`list`](Self::list). Work waits only for the groups
+    /// that some living node has got as its first answer.
     fn groups(&self) -> Vec<NodeGroup> {
         Vec::new()
     }
@@ -68,7 +68,7 @@ pub struct NodeGroup {
     /// The least and the largest number of its nodes.
     #[serde(skip, default = "no_nodes")]
     pub nodes: RangeInclusive<usize>,
-    /// What a node is expected to offer. Once one has joined, its own figures count.
+    /// What a node offers. The memory of its devices is corrected once one has joined.
     pub capacity: Capacity,
     /// The labels of a node, apart from its name and Mobula's own.
     pub labels: Vec<String>,

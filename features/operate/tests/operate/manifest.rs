@@ -83,7 +83,7 @@ fn a_set_that_scales_itself_has_no_fixed_size_and_knows_its_bounds() {
     assert!(manifest(&[]).contains("\n  replicas: 3\n"));
     let scaling = manifest(&["--max-replicas=5", "--", "node"]);
     assert!(!scaling.contains("\n  replicas:"), "{scaling}");
-    assert_has(&scaling, &[r#"{"mobula-nodes":"3..5"}"#, r#"["node","--autoscale=kubernetes"]"#]);
+    assert_has(&scaling, &[r#""mobula-nodes":"3..5""#, r#"["node","--autoscale=kubernetes"]"#]);
 }
 
 /// MF-1.

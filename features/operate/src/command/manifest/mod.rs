@@ -76,6 +76,7 @@ pub(super) fn manifest(args: &ManifestArgs) -> Result<()> {
     let variables = variables(args, &file, &sets)?;
     let common = Common {
         name,
+        groups: groups(&sets),
         variables,
         http_ports,
         grace_period: args.grace_period.or(file.grace_period),
@@ -93,10 +94,12 @@ pub(super) fn manifest(args: &ManifestArgs) -> Result<()> {
         let pods = scaling
             .iter()
             .flat_map(|set| (0..set.pods.max()).map(|it| format!("{}-{it}", set.name)));
+        let readable = json!(sets.iter().map(|set| &set.name).collect::<Vec<_>>());
         let sets = json!(scaling.iter().map(|set| &set.name).collect::<Vec<_>>());
         yaml += &format!(
             include_str!("../../../assets/kubernetes-scaling.yaml.in"),
             name = name,
+            readable = readable,
             sets = sets,
             pods = pods.collect::<Value>()
         );
@@ -217,14 +220,19 @@ fn http_ports(stated: Option<u16>, services: &[Declaration]) -> Result<Vec<(Stri
     Ok(ports.into_iter().enumerate().map(named).collect())
 }
 
+/// Describes the groups that scale to the autoscaler, if there are any.
+fn groups(sets: &[Set]) -> Option<String> {
+    let groups: Vec<_> =
+        sets.iter().filter(|set| set.pods.max_nodes.is_some()).map(Set::group).collect();
+    (!groups.is_empty()).then(|| json!(groups).to_string())
+}
+
 /// Returns the entries of `env` that all groups have.
 fn variables(args: &ManifestArgs, file: &ClusterFile, sets: &[Set]) -> Result<Vec<Value>> {
     let mut plain = BTreeMap::new();
-    let groups: Vec<_> =
-        sets.iter().filter(|set| set.pods.max_nodes.is_some()).map(Set::group).collect();
-    if !groups.is_empty() {
+    if let Some(groups) = groups(sets) {
         plain.insert("MOBULA_STATEFUL_SET".to_owned(), sets[0].name.clone());
-        plain.insert(GROUPS_VARIABLE.into(), json!(groups).to_string());
+        plain.insert(GROUPS_VARIABLE.into(), groups);
     }
     if !sets[0].services.is_empty() {
         let images: Vec<_> = sets

@@ -1,5 +1,7 @@
 //! One StatefulSet, with the objects that belong to it.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use super::pods::Pods;
@@ -7,7 +9,7 @@ use crate::command::declared::{Declaration, drain_seconds};
 use crate::command::words::{parsed, values_of};
 use crate::error::{Context, Result};
 use crate::scaling::NodeGroup;
-use crate::scaling::kubernetes::BOUNDS_ANNOTATION;
+use crate::scaling::kubernetes::{BOUNDS_ANNOTATION, GROUPS_ANNOTATION};
 
 /// The drain of `mobula node` without services.
 const DRAIN_S: u64 = 20;
@@ -31,6 +33,8 @@ pub(super) struct Set {
 /// What all sets of a manifest have in common.
 pub(super) struct Common<'a> {
     pub(super) name: &'a str,
+    /// The groups that scale, in JSON.
+    pub(super) groups: Option<String>,
     /// Entries of `env`.
     pub(super) variables: Vec<Value>,
     pub(super) http_ports: &'a [(String, u16)],
@@ -63,6 +67,9 @@ impl Set {
         // A node of another group is of no use until it has found one of the first.
         let nodes = if is_first { pods.min() } else { 2 };
         let bounds = format!("{}..{}", pods.min(), pods.max());
+        let bounds = pods.max_nodes.map(|_| (BOUNDS_ANNOTATION, bounds));
+        let groups = common.groups.clone().filter(|_| is_first).map(|it| (GROUPS_ANNOTATION, it));
+        let annotations: BTreeMap<_, _> = bounds.into_iter().chain(groups).collect();
         let start_s: u64 = self.services.iter().map(|it| it.start_timeout().as_secs()).sum();
         Ok(format!(
             include_str!("../../../assets/kubernetes-pods.yaml.in"),
@@ -70,8 +77,7 @@ impl Set {
             set = self.name,
             secrets = secrets,
             numbers = json!({ "nodes": nodes.to_string(), "min": pods.min().to_string(), "max": pods.max().to_string() }),
-            annotations =
-                pods.max_nodes.map_or_else(|| json!({}), |_| json!({ BOUNDS_ANNOTATION: bounds })),
+            annotations = json!(annotations),
             // The pods set it themselves, and applying the manifest again must not reset it.
             replicas_field = line(pods.max_nodes.is_none(), format!("  replicas: {}", pods.min())),
             grace_period = common.grace_period.map_or_else(|| self.grace_period(&args), u64::from),
