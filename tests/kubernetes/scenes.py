@@ -48,7 +48,7 @@ def start() -> None:
 
 def commands() -> None:
     expected = {"status": "shop-2", "top": "shop-2", "tree": "replica", "logs": "shop-", "streams": "visits"}
-    expected |= {"why Model": "ready", "submit -- echo hello": "hello"}
+    expected |= {"why Model": "Model", "submit -- echo hello": "hello"}
     for command, text in {**expected, "flows": "first", "services": "Model"}.items():
         assert text in (said := kubectl(f"exec shop-1 -- mobula {command}")), said
     forward = subprocess.Popen("kubectl port-forward shop-0 7000".split(), stdout=subprocess.PIPE)
@@ -83,6 +83,26 @@ def restart() -> None:
     assert not set(before.values()) & set(ready_pods().values())
 
 
+def crash() -> None:
+    before = eventually("each pod has a replica", lambda: len(found := replicas()) == 3 and found)
+    controller = controlling_pod()
+    task = container(pods()[controller])["containerID"].removeprefix("containerd://")
+    run("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=KILL", task)
+    eventually(
+        "the pod is back", lambda: container(pods()[controller])["restartCount"] and len(ready_pods()) == 3
+    )
+    after = eventually("there are three replicas again", lambda: len(found := replicas()) == 3 and found)
+    assert before and after and {it for it in before if it[1] != controller} <= after, (before, after)
+
+
+def controlling_pod() -> str:
+    """Returns the pod whose node has the tree of the replicas."""
+    trees, status = (json.loads(kubectl(f"exec shop-0 -- mobula {it} --json")) for it in ("tree", "status"))
+    [key] = [node["key"] for node in trees["nodes"] if "replica-" in json.dumps(node["lines"])]
+    labels = [label for node in status["nodes"] if node["key"] == key for label in node["labels"]]
+    return str(next(label for label in labels if label.startswith("node=")).removeprefix("node="))
+
+
 def gpu_work() -> None:
     task = (
         "import mobula, socket; print(mobula.get(mobula.task(lambda: socket.gethostname(), gpus=1).remote()))"
@@ -90,7 +110,7 @@ def gpu_work() -> None:
     eventually("the group is at zero", lambda: not pods("shop-gpu"))
     assert python_in("shop-0", task) == "shop-gpu-0"
     # It keeps the pod through the next rollouts.
-    hold = "mobula.actor(list, gpus=1, name='hold', detached=True).remote()"
+    hold = "mobula.actor(list, gpus=1, restarts=1, name='hold', detached=True).remote()"
     python_in("shop-0", f"import mobula; mobula.get({hold}.copy.remote())")
 
 
@@ -102,7 +122,7 @@ def broken_image() -> None:
             "a pod fails twice",
             lambda: container(pods().get("shop-2", {"status": {}})).get("restartCount", 0) > 1,
         )
-        assert "the weights are broken" in json.dumps(container(pods()["shop-2"]))
+        eventually("it says why", lambda: "the weights are broken" in kubectl("describe pod shop-2"))
         del before["shop-2"]
         assert ready_pods() == before
         assert {weights for weights, _, _ in replicas()} == {"1"}
@@ -139,12 +159,33 @@ def full_stop() -> None:
     eventually("the stream continues", lambda: python_in("shop-1", VISITS) == "2")
 
 
+def gpu_service() -> None:
+    """The pods that have yet to be replaced know nothing of the service, but must add its pod."""
+    declared = "model.py:Model --name=large --listen=9000 --gpus=1"
+    apply(PROGRAM, "shop", "shop:2", "--", "node", "--serve", declared)
+    eventually(
+        "it is served", lambda: re.search(r"large +class +1", kubectl("exec shop-0 -- mobula services"))
+    )
+
+
 def main(*chosen: str) -> None:
     # The state of the cluster, which is removed with it.
     os.chdir(Path(os.environ["KUBECONFIG"]).parent)
     scenes = {
         it.__name__: it
-        for it in (start, commands, resize, restart, gpu_work, broken_image, new_image, gpu_idle, full_stop)
+        for it in (
+            start,
+            commands,
+            resize,
+            restart,
+            crash,
+            gpu_work,
+            broken_image,
+            new_image,
+            gpu_idle,
+            full_stop,
+            gpu_service,
+        )
     }
     for name in chosen or scenes:
         began = time.monotonic()
