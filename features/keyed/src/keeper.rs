@@ -128,8 +128,12 @@ impl Watch for Keeper {
             }
             Notice::Checkpoint { state, stored, .. } => self.write(Some(state), stored),
             Notice::Ended { exit, .. } => {
-                if let Some(subscribers) = self.subscribers().filter(|_| exit == Exit::Normal) {
-                    subscribers.unsubscribe_all(&self.key);
+                match self.subscribers() {
+                    Some(subscribers) if exit == Exit::Normal => {
+                        subscribers.unsubscribe_all(&self.key)
+                    }
+                    Some(subscribers) if exit.is_abnormal() => subscribers.note_crash(&self.key),
+                    _ => {}
                 }
                 if exit == Exit::Normal && (self.checkpoint().is_some() || !self.is_owner()) {
                     self.write(None, Box::new(|| ()));

@@ -30,6 +30,9 @@ const LISTS_PER_TOPIC: u64 = 16;
 pub(crate) trait Subscribers: KeyHost {
     /// Ends all subscriptions of a key whose state is deleted.
     fn unsubscribe_all(&self, key: &str);
+
+    /// Has the next run of a key told that it has returned to its last checkpoint.
+    fn note_crash(&self, key: &str);
 }
 
 impl<A: Kind> KeyHost for Shards<A> {
@@ -59,17 +62,16 @@ impl<A: Kind> KeyHost for Shards<A> {
 
 impl<A: Kind> Subscribers for Shards<A> {
     fn unsubscribe_all(&self, key: &str) {
-        let topics = {
-            let (replica, prefix) = (self.replicas.get(shard_of(key)), list_name(key, ""));
-            let lists = replica.lists(&prefix).filter(|(_, list)| keys(list).any(|it| it == key));
-            Vec::from_iter(lists.map(|(topic, _)| topic.to_owned()))
-        };
-        for topic in topics {
+        for (topic, relay) in self.topics_of(key) {
             self.forget(key, &topic);
-            if let Some(relay) = self.directory.node().and_then(|node| Relay::find(&node, &topic)) {
-                relay.unsubscribe(self.id(key));
-            }
+            relay.inspect(|relay| relay.unsubscribe(self.id(key)));
         }
+    }
+
+    fn note_crash(&self, key: &str) {
+        self.topics_of(key)
+            .filter_map(|(_, relay)| relay)
+            .for_each(|relay| relay.note_crash(self.id(key)));
     }
 }
 
@@ -88,6 +90,19 @@ impl<A: Kind> Shards<A> {
                 keys(&list).filter(|key| !is_here(key)).for_each(|key| this.activations.rouse(key));
             }
         });
+    }
+
+    /// Returns the topics to which a key has subscribed, each with its relay if this node has one.
+    fn topics_of(&self, key: &str) -> impl Iterator<Item = (String, Option<Arc<Relay>>)> {
+        let topics = {
+            let (replica, prefix) = (self.replicas.get(shard_of(key)), list_name(key, ""));
+            let lists = replica.lists(&prefix).filter(|(_, list)| keys(list).any(|it| it == key));
+            Vec::from_iter(lists.map(|(topic, _)| topic.to_owned()))
+        };
+        topics.into_iter().map(|topic| {
+            let relay = self.directory.node().and_then(|node| Relay::find(&node, &topic));
+            (topic, relay)
+        })
     }
 
     /// Returns whether the key was in its list. Only the owner of the shard can change that.

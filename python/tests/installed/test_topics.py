@@ -110,13 +110,13 @@ class OneNode(WithNode):
         get(reader.follow.remote(other))
         for line in [1, "crash", 2, 3]:
             topic.publish(line)
-        self.assertEqual(read_until(reader, 3), ([1, 2, 3], []))
+        self.assertEqual(read_until(reader, 3), ([1, 2, 3], [None]))
         other.publish(4)
         read_until(reader, 4)
         get(reader.unfollow.remote())
         other.publish(5)
         topic.publish(6)
-        self.assertEqual(read_until(reader, 6), ([1, 2, 3, 4, 6], []))
+        self.assertEqual(read_until(reader, 6), ([1, 2, 3, 4, 6], [None]))
 
     def test_presence_reports_joins_values_and_leaves(self):
         presence = mobula.topic("lobby").presence()

@@ -122,19 +122,19 @@ async fn a_subscriber_that_may_skip_delays_nobody_and_is_told_the_number() {
 }
 
 #[tokio::test]
-async fn a_subscription_survives_a_restart_and_ends_when_asked() {
+async fn a_subscription_survives_a_crash_with_one_notice_and_ends_when_asked() {
     let node = Node::local();
     let (topic, reader) = (news(&node), supervised(&node).await);
     publish(&topic, 0, 0..100).await;
     reader.send(ReaderMsg::Panic).timeout(PATIENCE).await.unwrap();
     publish(&topic, 0, 100..200).await;
-    assert_eq!(reaches(&reader, [200, 0]).await.1, flawless([200, 0]));
-    eventually(async || node.inspect(&reader).unwrap().restarts == 1).await;
+    eventually(async || reaches(&reader, [200, 0]).await.1 == interrupted([200, 0])).await;
+    follow(&reader, true).await;
     follow(&reader, false).await;
     publish(&topic, 1, 0..1).await;
     follow(&reader, true).await;
     publish(&topic, 0, 200..201).await;
-    assert_eq!(reaches(&reader, [201, 0]).await.1, flawless([201, 0]));
+    assert_eq!(reaches(&reader, [201, 0]).await.1, interrupted([201, 0]));
 }
 
 #[tokio::test]

@@ -123,3 +123,8 @@ async fn reaches(reader: &ActorRef<ReaderMsg>, next: [u32; 2]) -> (Option<NodeId
 fn flawless(next: [u32; 2]) -> Heard {
     Heard { next, ..Heard::default() }
 }
+
+/// The same after it was told once that it may lack some.
+fn interrupted(next: [u32; 2]) -> Heard {
+    Heard { missed: vec![Missed::Interrupted], ..flawless(next) }
+}

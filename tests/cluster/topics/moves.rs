@@ -108,6 +108,17 @@ async fn a_message_wakes_keyed_subscribers_also_after_they_have_moved_in_their_s
     assert_eq!(second.keyed_status::<Reader>().unwrap().copies, 0);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_keyed_subscriber_that_has_crashed_is_told_so() {
+    let cluster = Cluster::new();
+    let node = cluster.add(&program(PATIENCE)).await;
+    let reader = keyed(&node, 1).remove(0);
+    follow(&reader, true).await;
+    reader.send(ReaderMsg::Panic).await.unwrap();
+    publish(&news(&node), 0, 0..3).await;
+    eventually(async || reaches(&reader, [3, 0]).await.1 == interrupted([3, 0])).await;
+}
+
 /// KS-1, TP-1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sleeping_subscribers_of_a_dead_node_subscribe_again_and_are_told_of_the_gap() {

@@ -76,9 +76,9 @@ pub enum Missed {
     /// One message does not have the type of the subscriber, or its conversion has panicked.
     #[error("a message could not be read: {0}")]
     Unreadable(Box<str>),
-    /// The actor runs again on another node, and its previous one has died or did not answer. What was
-    /// published in between is lost.
-    #[error("messages may have been lost while the subscriber changed its node")]
+    /// The actor has crashed and returned to its last checkpoint, or it runs again on another node and its
+    /// previous one has died or did not answer. Its state may lack any number of messages.
+    #[error("messages may have been lost, because the subscriber has crashed or lost its node")]
     Interrupted,
 }
 

@@ -114,8 +114,11 @@ impl Feed {
     ) -> BoxFuture<'static, Result<Self, TopicError>> {
         let (engine, queue) = (relay.engine(), Arc::<Mutex<Queue>>::default());
         let id = actor.unwrap_or_else(|| engine.next_id());
-        let has_run_before = engine.inspect(id).is_some_and(|actor| actor.epoch.0 > 1);
-        let past = if has_run_before { Past::Likely } else { Past::None };
+        // A Python actor subscribes in its constructor, when its run no longer counts as starting.
+        let past = match Past::of(engine, id) {
+            Past::Possible => Past::Likely,
+            past => past,
+        };
         let sink = Box::new(QueueSink { queue: queue.clone(), is_of_actor: actor.is_some() });
         let subscribed = relay.clone().subscribe(id, sink, slow, past);
         let feed = Self { relay, queue };

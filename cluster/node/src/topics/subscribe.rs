@@ -43,6 +43,9 @@ pub(super) enum Past {
     Possible,
     /// If no node has it, messages are taken to be lost.
     Likely,
+    /// Like `Likely`, and an earlier run has crashed, which undoes what it has handled since its last checkpoint.
+    /// With the lowest byte of this run's epoch.
+    Crashed(u8),
 }
 
 impl<T, M: Send + 'static> Subscribe<T, M> {
@@ -98,10 +101,19 @@ impl Past {
     /// What a later run asks for at its start, the previous one has probably had too.
     pub(super) fn of(engine: &Engine, actor: ActorId) -> Self {
         match engine.inspect(actor).filter(|actor| actor.epoch.0 > 1) {
+            Some(actor) if actor.last_exit.is_some() => Self::Crashed(actor.epoch.0 as u8),
             Some(actor) if actor.state == RunState::Starting => Self::Likely,
             Some(_) => Self::Possible,
             None => Self::None,
         }
+    }
+
+    pub(super) fn is_likely(self) -> bool {
+        matches!(self, Self::Likely | Self::Crashed(_))
+    }
+
+    fn run(self) -> Option<u8> {
+        if let Self::Crashed(run) = self { Some(run) } else { None }
     }
 }
 
@@ -120,14 +132,20 @@ impl Relay {
                 self.join().await?;
                 *is_member = true;
             }
-            let is_held = past != Past::None && self.group.is_some();
-            let must_fetch = self.insert(id, sink, slow, is_held)?;
+            let must_fetch = self.insert(id, sink, slow, past)?;
             drop(is_member);
             if must_fetch {
                 self.fetch(id, past).await;
             }
             Ok(())
         })
+    }
+
+    /// Has the next run of a keyed subscriber told that it may lack messages.
+    pub fn note_crash(&self, subscriber: ActorId) {
+        if let Some(subscription) = self.table.lock().subscriptions.get_mut(&subscriber) {
+            subscription.has_crashed = true;
+        }
     }
 
     /// Waits until this node knows the members, the first time that it is called.
@@ -169,7 +187,7 @@ impl Relay {
         id: ActorId,
         sink: Box<dyn Sink>,
         slow: Slow,
-        is_held: bool,
+        past: Past,
     ) -> Result<bool, TopicError> {
         let mut table = self.table.lock();
         self.topics.check_open()?;
@@ -177,6 +195,12 @@ impl Relay {
             let mut previous = std::mem::replace(&mut present.sink, sink);
             present.prepend(previous.take_back());
             present.slow = slow;
+            let is_new_run =
+                past.run().is_some_and(|run| std::mem::replace(&mut present.run, run) != run);
+            if std::mem::take(&mut present.has_crashed) || is_new_run {
+                self.report_missed(id, &Missed::Interrupted);
+                present.prepend(vec![Err(Missed::Interrupted)]);
+            }
             if present.first.is_some() {
                 table.behind.push(id);
                 self.work.notify_one();
@@ -184,7 +208,16 @@ impl Relay {
             return Ok(false);
         }
         table.append(std::mem::take(&mut self.intake.lock().messages));
-        let subscription = Subscription { sink, slow, is_held, cursor: table.end(), first: None };
+        let (is_held, run) = (past != Past::None && self.group.is_some(), past.run().unwrap_or(1));
+        let subscription = Subscription {
+            sink,
+            slow,
+            is_held,
+            run,
+            has_crashed: false,
+            cursor: table.end(),
+            first: None,
+        };
         table.subscriptions.insert(id, subscription);
         self.counts
             .subscribers

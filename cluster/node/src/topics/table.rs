@@ -50,6 +50,10 @@ pub(super) struct Subscription {
     pub(super) slow: Slow,
     /// It gets nothing, because what it lacks is being fetched from its previous node.
     pub(super) is_held: bool,
+    /// The lowest byte of the epoch of the run that has subscribed last.
+    pub(super) run: u8,
+    /// Its keyed actor has crashed, and the next run has yet to be told.
+    pub(super) has_crashed: bool,
     pub(super) cursor: u32,
     /// What it gets before the message at its cursor.
     #[expect(clippy::box_collection, reason = "few subscriptions have one")]
