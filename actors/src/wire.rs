@@ -49,7 +49,8 @@ pub(crate) use crate::wire::analysis::{note_answer, sample};
 #[doc(hidden)]
 pub use crate::wire::decoding::Reading;
 pub(crate) use crate::wire::decoding::{
-    DecodeContext, Place, decode_into, decode_message, is_decoding_message_pack, with_decoding,
+    DecodeContext, Place, decode_into, decode_message, is_decoding_message_pack,
+    refuse_after_decoding, with_decoding,
 };
 pub use crate::wire::decoding::{decode, decode_cold, sender};
 pub use crate::wire::discard::discarding;

@@ -13,11 +13,13 @@ use super::erased::{Decode, Error};
 use super::offline::Offline;
 use super::trace::{described, trace};
 use super::translation::{Reader, Translation};
-use super::{CARRIER, OUTSIDE, Payloads, Protocol, Shape, discarding, named, positional};
+use super::{CARRIER, CallId, OUTSIDE, Payloads, Protocol, Shape, discarding, named, positional};
 use crate::carrier::{Carrier, InboundMessage};
-use crate::error::Why;
+use crate::error::{CallError, Why};
 use crate::id::{ActorId, NodeId};
 use crate::interchange;
+
+const UNREAD: &str = "the rest of the message could not be decoded";
 
 /// How the bytes of a value are read. Internal: no promise of stability.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +58,8 @@ struct DecodeState {
     is_stored: bool,
     /// The reason of a failure, since postcard does not keep the text of errors.
     refusal: Option<&'static str>,
+    /// The calls whose replies were read before the decoding failed; `None` unless they can wait for its reason.
+    refused_calls: Option<Vec<CallId>>,
 }
 
 /// The place for a value, with its type erased. All else about decoding is the same for all types.
@@ -146,17 +150,40 @@ pub(crate) fn decode_into(
     head: &[u8],
     payloads: Payloads,
 ) -> Result<(), String> {
-    let context = RefCell::new(DecodeState::new(from, to, payloads));
-    let refused = || Why::Incompatible("the rest of the message could not be decoded".into());
+    let state = DecodeState::new(from, to, payloads);
+    let context = RefCell::new(DecodeState { refused_calls: Some(Vec::new()), ..state });
+    let refused = || Why::Incompatible(UNREAD.into());
     let reading = Reading::take();
     let read = || place.read(carrier, &reading, head);
     let read = || CARRIER.set(carrier, || DECODING.set(&context, read));
     // Code of the type may panic on unexpected bytes, which must not end the node (W-2).
-    match discarding(refused, || catch_unwind(AssertUnwindSafe(read))) {
+    let outcome = match discarding(refused, || catch_unwind(AssertUnwindSafe(read))) {
         Ok(Ok(())) => Ok(()),
         Ok(Err(text)) if context.borrow().is_named => Err(text),
         Ok(Err(text)) => Err(context.borrow().refusal.map_or(text, Into::into)),
         Err(_) => Err("its type panicked during decoding".into()),
+    };
+    if let Some(calls) = context.into_inner().refused_calls.filter(|calls| !calls.is_empty()) {
+        refuse(carrier, calls, outcome.as_ref().err().map_or(UNREAD, String::as_str));
+    }
+    outcome
+}
+
+/// Has a call of the message that is being decoded refused later, when the reason is known. Returns `false` if there
+/// is no such message.
+pub(crate) fn refuse_after_decoding(carrier: &Arc<dyn Carrier>, call: CallId) -> bool {
+    let note = |state: &RefCell<DecodeState>| {
+        state.try_borrow_mut().ok()?.refused_calls.as_mut().map(|calls| calls.push(call))
+    };
+    DECODING.is_set()
+        && CARRIER.with(|own| Arc::ptr_eq(own, carrier))
+        && DECODING.with(note).is_some()
+}
+
+#[cold]
+fn refuse(carrier: &Arc<dyn Carrier>, calls: Vec<CallId>, reason: &str) {
+    for call in calls {
+        carrier.reply(call, Err(CallError::Rejected(Why::Incompatible(reason.into()))));
     }
 }
 
@@ -193,7 +220,15 @@ pub(super) fn try_reading(
 impl DecodeState {
     #[inline]
     fn new(from: NodeId, to: Option<ActorId>, payloads: Payloads) -> Self {
-        Self { from, to, payloads, is_named: false, is_stored: false, refusal: None }
+        Self {
+            from,
+            to,
+            payloads,
+            is_named: false,
+            is_stored: false,
+            refusal: None,
+            refused_calls: None,
+        }
     }
 }
 

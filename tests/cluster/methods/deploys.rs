@@ -180,3 +180,29 @@ async fn a_one_way_method_takes_casts_from_another_node_and_refuses_calls() {
     let refused = of_old_node.book(9, 3).await.unwrap_err();
     assert!(matches!(refused, CallError::Rejected(_)), "{refused}");
 }
+
+/// Its argument has another name.
+mod renamed {
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    pub struct Till;
+
+    #[mobula::actor(kind = "test.macro_till")]
+    impl Till {
+        pub fn book(&mut self, credit: i64, minus: i64) -> i64 {
+            credit - minus
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_that_lacks_an_argument_is_refused_with_its_name() {
+    let cluster = Cluster::new();
+    let nodes = cluster.start(2, |_, node| node).await;
+    let till = nodes[0].spawn(renamed::Till.into()).await.unwrap();
+    nodes[0].register("till", &till).await.unwrap();
+    let of_old_node: old::TillRef = nodes[1].lookup("till").await.unwrap();
+    let refused = of_old_node.book(9, 3).await.unwrap_err().to_string();
+    assert!(refused.starts_with("rejected") && refused.contains("credit"), "{refused}");
+}

@@ -13,7 +13,7 @@ use crate::id::{ActorId, NodeId};
 use crate::mailbox::sync::{AtomicU64, Ordering, fence};
 use crate::wire::{
     CallId, DecodeContext, EncodeContext, Mode, Outgoing, Payloads, Place, REPLIES_PER_MESSAGE_MAX,
-    Rollback, Wire, decode_into, encode_answer_as, unanswered,
+    Rollback, Wire, decode_into, encode_answer_as, refuse_after_decoding, unanswered,
 };
 
 /// No call has this number, so it stands for an unwanted reply. Earlier releases answer it, to no effect.
@@ -139,7 +139,12 @@ impl RemoteReply {
     pub(super) fn dropped(&self) {
         if self.sent.load(Ordering::Acquire) == 0 {
             let is_first = |by: Option<_>| self.direct && (by.is_none() || by == self.target);
-            self.carrier.reply(self.call, Err(unanswered(is_first)));
+            let error = unanswered(is_first);
+            if !(matches!(error, CallError::Rejected(_))
+                && refuse_after_decoding(&self.carrier, self.call))
+            {
+                self.carrier.reply(self.call, Err(error));
+            }
         }
     }
 
