@@ -96,6 +96,10 @@ impl Extension for Prices {
 async fn be_the_new_program(version: &str) {
     let (node, tree) = match version {
         "harmless" => harmless::program(Node::builder().with(Prices("EUR")), &["orders"]),
+        "renamed" => {
+            let (node, tree) = harmless::program(Node::builder(), &["orders"]);
+            (node, tree.named("store"))
+        }
         "larger" => harmless::program(Node::builder(), &["orders", "refunds"]),
         _ => harmful::program(Node::builder().with(Prices("CHF")), &["refunds"]),
     };
@@ -144,6 +148,12 @@ async fn it_names_what_a_deploy_would_refuse_lose_or_change_and_is_silent_otherw
     assert_eq!(
         (code, json.parse().ok()),
         (0, Some(serde_json::json!({ "is_safe": true, "findings": [added] })))
+    );
+
+    let (code, text) = check("renamed", &[]).await;
+    assert!(
+        code == 1 && text.contains("lost: tree shop: the new program does not declare it"),
+        "{text}"
     );
 
     let (code, text) = check("harmful", &[]).await;

@@ -157,7 +157,7 @@ impl Samples {
     fn missing(&self, has_subject: bool, is_related: bool) -> Option<Finding> {
         let (effect, text) = match self.part {
             Part::Checkpoints | Part::Stored if has_subject => {
-                (Effect::Lost, "the new program has no `saved_state` for it")
+                (Effect::Lost, "the new program saves no state for it")
             }
             Part::Stored if is_related => (Effect::Lost, "the new program does not keep it"),
             Part::Messages if is_related => {

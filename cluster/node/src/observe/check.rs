@@ -10,7 +10,8 @@ pub(super) async fn outline(cluster: Arc<Cluster>) -> Option<Outline> {
     described(cluster, |own| own.outline()).await
 }
 
-/// Returns what this node makes of the types of a new program, and the names of its trees whose roots are here.
+/// Returns what this node makes of the types of a new program, and the names of the trees whose roots are
+/// here. Those are the program's, and others with the same kinds as one of them.
 pub(super) async fn judge(
     cluster: Arc<Cluster>,
     new: Rehearsal,
@@ -20,6 +21,7 @@ pub(super) async fn judge(
         described(cluster.clone(), move |own| own.read(&outline, Direction::NewToOld)).await?;
     let mut roots = Vec::new();
     for (name, spec) in trees {
+        roots.extend(cluster.trees.alike(&spec));
         if let Some(changes) = cluster.trees.findings(&name, &spec) {
             findings.extend(changes);
             roots.push(name);

@@ -32,17 +32,26 @@ impl Observer {
         let (nodes, silent) = self
             .all(timeout, |findings| StatusQuery::Judge { new: Box::new(new.clone()), findings })
             .await?;
-        let mut trees = BTreeSet::from_iter(new.trees.iter().map(|(name, _)| name));
+        let declared = BTreeSet::from_iter(new.trees.iter().map(|(name, _)| name.clone()));
+        let mut running = BTreeSet::new();
         for (found, roots) in nodes.into_values() {
             findings.extend(found);
-            trees.retain(|name| !roots.contains(name));
+            running.extend(roots);
         }
         for node in &silent {
             let text = "it has not answered, or is of a release that cannot be checked";
             findings.insert(Finding::new(Effect::Unchecked, format!("node {node}"), text));
         }
-        let started = |name| Finding::new(Effect::Changed, format!("tree {name}"), "it is started");
-        findings.extend(trees.into_iter().filter(|_| silent.is_empty()).map(started));
+        for name in declared.difference(&running).filter(|_| silent.is_empty()) {
+            findings.insert(Finding::new(Effect::Changed, format!("tree {name}"), "it is started"));
+            // This is what a new name for a tree looks like.
+            for other in running.difference(&declared) {
+                let text = format!(
+                    "the new program does not declare it, and starts {name:?} without its state"
+                );
+                findings.insert(Finding::new(Effect::Lost, format!("tree {other}"), text));
+            }
+        }
         Ok(findings.into_iter().collect())
     }
 }

@@ -100,6 +100,17 @@ impl Trees {
         })
     }
 
+    /// Returns the names of the trees whose roots are on this node, and that have the kinds of `spec`.
+    pub(crate) fn alike(&self, spec: &[u8]) -> Vec<String> {
+        let Ok(kinds) = StoredSpec::decode(spec).map(|spec| spec.kinds()) else {
+            return Vec::new();
+        };
+        let is_alike = |id: &CouncilId| {
+            self.councils.tree_root(id).is_some_and(|root| root.spec.lock().kinds() == kinds)
+        };
+        self.councils.ruled().into_iter().filter(is_alike).map(|id| id.name).collect()
+    }
+
     /// Returns whether the tree has the spec that all nodes declare.
     async fn follow(self: &Arc<Self>, id: &CouncilId, root: &TreeRoot) -> bool {
         let (tree, Some(running)) = (&id.name, root.tree()) else { return false };
