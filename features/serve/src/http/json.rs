@@ -30,6 +30,12 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, HttpError> {
         let empty = |_| HttpError::new(StatusCode::BAD_REQUEST, "the body is empty; send JSON");
         return serde_json::from_str("null").map_err(empty);
     }
+    // Clients send an empty object to a route without arguments.
+    let is_nothing =
+        size_of::<T>() == 0 && body.iter().filter(|byte| !byte.is_ascii_whitespace()).eq(b"{}");
+    if is_nothing && let Ok(nothing) = serde_json::from_str("null") {
+        return Ok(nothing);
+    }
     serde_json::from_slice(body).map_err(|error| {
         // Tracking the path takes time, so it is only done to explain a failure.
         let mut reader = serde_json::Deserializer::from_slice(body);
