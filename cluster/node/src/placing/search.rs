@@ -69,6 +69,8 @@ impl Placer {
                     if let Some(claim) = claim {
                         claim.granted();
                     }
+                    // It no longer waits, however long its start takes.
+                    drop(queue);
                     return self.move_in(node, reservation, request, pending_start).await;
                 }
                 Ok(Ok(Verdict::Rejected { reason: Refusal::Claimed, .. })) => {
