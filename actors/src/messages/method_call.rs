@@ -28,7 +28,7 @@ pub struct MethodCall<'a, M, T> {
 }
 
 /// Like a [`MethodCall`], for a method with `#[one_way]`. It has no answer to wait for, so write
-/// `counter.add(2).cast()` or `counter.add(2).send().await`.
+/// `counter.add(2).cast()` or `counter.add(2).send().await`, and not `.await` alone.
 #[must_use = "nothing is sent without `.cast()` or `.send()`"]
 pub struct MethodCast<'a, M> {
     target: &'a ActorRef<M>,

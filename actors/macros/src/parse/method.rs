@@ -207,6 +207,12 @@ impl Method {
                 );
             }
         }
+        if let Some(mark) = marks.serde.iter().find(|mark| has_alias_of_a_method(mark)) {
+            return refuse(
+                mark,
+                "a method travels under the name of its variant: write `AddItem` for `add_item`",
+            );
+        }
         match marks.of_the_wire().next() {
             Some(mark) if self.is_internal => {
                 return refuse(mark, "an internal message is never serialised");
@@ -260,8 +266,8 @@ fn capture_nothing(output: &mut ReturnType) {
         && let Type::ImplTrait(ty) = &mut **ty
         && !ty.bounds.iter().any(|bound| matches!(bound, TypeParamBound::PreciseCapture(_)))
     {
-        let span = ty.span();
-        let with_capture: syn::TypeImplTrait = parse_quote_spanned!(span=> impl Sized + use<>);
+        // With the user's span, the compiler would suggest edits in the middle of `impl`.
+        let with_capture: syn::TypeImplTrait = syn::parse_quote!(impl Sized + use<>);
         ty.bounds.extend(with_capture.bounds.into_iter().skip(1));
     }
 }
@@ -277,6 +283,12 @@ fn variant_of(method: &Ident) -> Result<Ident> {
         .map_err(|_| Error::new_spanned(method, "no name of a message can be made of this"))?;
     variant.set_span(method.span());
     Ok(variant)
+}
+
+fn has_alias_of_a_method(serde: &Attribute) -> bool {
+    let options = serde.meta.require_list().map(|list| list.tokens.to_string().replace(' ', ""));
+    let is_lowercase = |name: &str| name.starts_with(char::is_lowercase);
+    options.is_ok_and(|options| options.split("alias=\"").skip(1).any(is_lowercase))
 }
 
 fn named(attributes: &[Attribute], name: &str) -> Vec<Attribute> {

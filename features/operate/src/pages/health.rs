@@ -50,7 +50,12 @@ fn node_problems(survey: &Survey<'_>, summaries: &[(NodeId, Summary)]) -> Vec<Ce
     let departures = departures(summaries);
     let deaths = departures.iter().filter(|node| !node.graceful && node.unix_us > since_us);
     let silent = survey.silent().into_iter().map(|name| problem(&name, "does not answer"));
-    silent.chain(deaths.map(|node| problem(&node.name, "has died"))).collect()
+    let is_back = |name: &str| survey.nodes.iter().any(|node| survey.name(node.node) == name);
+    let death = |Departure { name, .. }: &Departure| match is_back(name) {
+        true => problem(name, "has died, and runs again").tone(Tone::Warning),
+        false => problem(name, "has died"),
+    };
+    silent.chain(deaths.map(|node| death(node))).collect()
 }
 
 /// Returns one problem for each name that a table of an extension has with a warning: first those that

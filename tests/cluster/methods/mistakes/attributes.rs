@@ -41,6 +41,9 @@ impl Shop {
     #[internal]
     fn tick(&mut self) {}
 
+    #[serde(alias = "add_item")] // error: write `AddItem` for `add_item`
+    pub fn add(&mut self) {}
+
     #[when] // error: expected attribute arguments
     pub fn sell(&mut self) {}
 
