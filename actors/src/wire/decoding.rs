@@ -370,8 +370,9 @@ fn in_context(body: &mut dyn FnMut(&mut DecodeContext<'_>) -> Option<&'static st
     }
     DECODING.with(|read| {
         let state = &mut *read.borrow_mut();
-        let DecodeState { from, to, is_named, is_stored, ref mut payloads, ref mut refusal } =
-            *state;
+        let DecodeState {
+            from, to, is_named, is_stored, ref mut payloads, ref mut refusal, ..
+        } = *state;
         let refused = CARRIER.with(|carrier| {
             body(&mut DecodeContext { carrier, from, to, is_named, is_stored, payloads })
         });
