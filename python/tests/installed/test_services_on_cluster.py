@@ -100,10 +100,14 @@ class OnCluster(TestCase):
         self.assertRegex(self.services("rollback", "words"), r"words +class +3 +3 +3 +- +http")
         self.assertEqual(ask(words, "/where", {}).json[0], 1)
         self.assertRegex(self.services("scale", "words", "1"), r"words +class +1 +1 ")
-        self.assertIn("25%", self.services("update", "words", "services.py:Words", "--arg=version=4", "--canary=.25"))
+        self.assertIn(
+            "25%", self.services("update", "words", "services.py:Words", "--arg=version=4", "--canary=.25")
+        )
         self.services("promote", "words")
         self.assertEqual(ask(words, "/where", {}).json[0], 4)
-        self.assertEqual([it["name"] for it in json.loads(self.services("list", "--json"))], ["Front", "words"])
+        self.assertEqual(
+            [it["name"] for it in json.loads(self.services("list", "--json"))], ["Front", "words"]
+        )
         self.python("mobula.serving.find('Front').stop()")
         self.assertEqual(self.services("stop", "words"), "stopped words\n")
         eventually(lambda: is_closed(words))

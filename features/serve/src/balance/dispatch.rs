@@ -139,7 +139,7 @@ impl<'a, M: Send + 'static> Attempts<'a, M> {
         // A request does not wait for a canary that has no replica yet.
         if self.wants_canary && pools[CANARY].status().replicas > 0 {
             match pools[CANARY].acquire(self.ticket).await {
-                // The canary was promoted or discarded in the meantime.
+                // The canary was promoted or discarded in the meantime, or has lost its replicas.
                 Err(RequestError::Rejected(_)) => {}
                 acquired => return acquired,
             }

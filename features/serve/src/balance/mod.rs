@@ -70,7 +70,8 @@ pub(crate) struct Balancer<M> {
 
 impl<M: Send + 'static> Balancer<M> {
     pub(crate) fn new(name: &str, policy: Policy) -> Arc<Self> {
-        let pools = ["stable", "canary"].map(|version| Arc::new(Pool::new(name, version)));
+        let pools =
+            [Pool::new(name, "stable"), Pool::new(name, "canary").with_fallback()].map(Arc::new);
         let balancer = Self {
             id: fastrand::u64(..),
             name: name.to_owned(),

@@ -33,6 +33,8 @@ use crate::error::RequestError;
 pub(crate) struct Pool<M> {
     pub(crate) health_check: OnceLock<HealthCheck<M>>,
     pub(crate) meters: Meters,
+    /// Whether its requests can go to another pool, and so do not wait while it has no replica.
+    has_fallback: bool,
     queue: Mutex<Queue<M>>,
     traffic: Mutex<Traffic>,
 }
@@ -42,9 +44,14 @@ impl<M: Send + 'static> Pool<M> {
         Self {
             health_check: OnceLock::new(),
             meters: Meters::new(service, version),
+            has_fallback: false,
             queue: Mutex::new(Queue::new()),
             traffic: Mutex::default(),
         }
+    }
+
+    pub(crate) fn with_fallback(self) -> Self {
+        Self { has_fallback: true, ..self }
     }
 
     /// Waits for room in a replica. Dropping the future withdraws the request.
@@ -80,6 +87,9 @@ impl<M: Send + 'static> Pool<M> {
     /// Sets the replicas, each with its open requests from other nodes.
     pub(crate) fn set_replicas(&self, replicas: Vec<(ActorRef<M>, usize)>) {
         let mut queue = self.queue.lock();
+        if self.has_fallback && replicas.is_empty() {
+            queue.reject_waiting();
+        }
         queue.replicas.set(replicas);
         queue.dispatch(Instant::now());
     }

@@ -233,11 +233,10 @@ impl<M: Protocol> Deployment<M> {
             });
         }
         replica.actor.on_down(Box::new(move |down| {
-            drop(running);
             // This fails only after the controller has ended.
             let _ = sender.send(Event::Ended(number, down.exit));
         }));
-        self.ready.insert(number, replica);
+        self.ready.insert(number, Replica { _checks: Some(running), ..replica });
     }
 
     fn stop_drained(&mut self, followers: &Followers, now: Duration) {
@@ -245,7 +244,7 @@ impl<M: Protocol> Deployment<M> {
         let drained = self.draining.extract_if(.., |_, (Replica { actor, .. }, until)| {
             now >= *until || !(here.contains_key(&actor.id()) || followers.may_use(actor.id()))
         });
-        for (number, (Replica { actor, .. }, _)) in drained.collect::<Vec<_>>() {
+        for (number, actor) in Vec::from_iter(drained.map(|(number, (it, _))| (number, it.actor))) {
             let (tree, id) = (self.home.tree.clone(), self.child_id(number));
             let sender = self.sender.clone();
             Handle::current().spawn_boxed(async move {

@@ -4,6 +4,7 @@ use mobula_actors::demand::Place;
 use mobula_actors::id::NodeId;
 use mobula_actors::{ActorRef, Protocol};
 use mobula_node::{WeakNode, extension};
+use tokio::sync::oneshot;
 
 use crate::control::home::Home;
 use crate::control::version::{ReplicaSpec, Version};
@@ -14,6 +15,8 @@ pub(crate) struct Replica<M> {
     pub(super) node: Option<NodeId>,
     /// Whether it is a child of the tree that could run elsewhere too.
     pub(super) is_movable: bool,
+    /// Dropping this ends the health checks, which a stopping replica would leave as dead letters.
+    pub(super) _checks: Option<oneshot::Sender<()>>,
 }
 
 impl<M: Protocol> Replica<M> {
@@ -36,7 +39,7 @@ impl<M: Protocol> Replica<M> {
     pub(super) fn of_child(home: &Home<M>, actor: ActorRef<M>, version: &Version) -> Self {
         let node = node_of(&home.node, &actor);
         let is_movable = node.is_some() && version.settings().place == Place::Anywhere;
-        Self { actor, node, is_movable }
+        Self { actor, node, is_movable, _checks: None }
     }
 
     /// Makes a drain of another node wait for this replica.

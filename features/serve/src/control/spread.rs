@@ -1,7 +1,7 @@
 //! Which replica to move, so that the replicas are spread over the nodes again.
 //!
-//! - **SQ-1** Each move makes the numbers of replicas on two nodes more equal, so the moves come to an end.
-//! - **SQ-2** Replicas take no more nodes than they have had before, or than `SPREAD_NODES` alike ones. They
+//! - **SN-1** Each move makes the numbers of replicas on two nodes more equal, so the moves come to an end.
+//! - **SN-2** Replicas take no more nodes than they have had before, or than `SPREAD_NODES` alike ones. They
 //!   would otherwise keep all nodes busy that an autoscaler has added for other work.
 
 use std::collections::BTreeMap;
@@ -98,7 +98,7 @@ mod tests {
         hosts.iter().map(|host| replicas.iter().filter(|it| it.1 == host.node).count()).collect()
     }
 
-    /// SQ-1.
+    /// SN-1.
     #[test]
     fn replicas_even_out_past_a_node_that_refuses() {
         let hosts = [9, 1, 2, 3].map(|node| (node, true));
@@ -106,7 +106,7 @@ mod tests {
         assert_eq!(settle(&mut Spreader::new(), &[1, 2, 2, 3], &hosts), [0, 1, 2, 1]);
     }
 
-    /// SQ-2.
+    /// SN-2.
     #[test]
     fn replicas_take_more_than_three_nodes_or_other_sizes_only_if_they_have_had_as_many() {
         let (mut spreader, hosts) =

@@ -206,8 +206,9 @@ impl Child for Ward {
     }
 }
 
+/// With a slash, commands would take the name of the service for the end of a path to its supervisor.
 fn name_of(service: &str) -> String {
-    format!("service/{service}")
+    format!("service:{service}")
 }
 
 fn refusal(error: SuperviseError) -> ServiceError {

@@ -75,6 +75,20 @@ async fn a_dead_node_costs_only_the_request_that_it_had() {
 }
 
 #[tokio::test]
+async fn requests_do_not_wait_for_a_canary_that_has_lost_its_node() {
+    let (near, far) = pair().await;
+    let mut scene = Scene::on(near, |service| service).await;
+    let spec = scene.version(2).needs(Demand::default().label("far")).anywhere();
+    scene.service.canary(spec, 1.0).await.unwrap();
+    let _open = send(scene.at, "POST /block", "1").await;
+    let _held = scene.held().await;
+    let waiting = send(scene.at, "GET /version", "").await;
+    eventually(async || scene.service.status().canary.unwrap().waiting == 1).await;
+    drop(far);
+    assert_eq!(read(waiting).await.body, "1");
+}
+
+#[tokio::test]
 async fn a_drain_waits_until_a_replica_has_been_replaced_and_has_answered() {
     let (near, far) = pair().await;
     let mut scene = Scene::on(near, |service| service).await;

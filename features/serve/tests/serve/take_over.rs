@@ -57,7 +57,7 @@ async fn after_a_crash_a_standby_adopts_the_replicas_with_their_open_requests_an
         BTreeSet::from(before)
     });
     assert_eq!((answer, replicas(&standby, 2).await), (Ok(7), before.clone()));
-    let lines = second.tree("service/shared").await.unwrap().children().await;
+    let lines = second.tree("service:shared").await.unwrap().children().await;
     assert_eq!(BTreeSet::from_iter(lines.iter().map(|child| child.actor)), before);
     soon(standby.promote()).await.unwrap();
     assert_eq!(standby.call(Msg::Version).await, Ok(3));
@@ -119,17 +119,15 @@ async fn nodes_that_stop_together_do_not_wait_for_each_other() {
 
 #[tokio::test]
 async fn a_drain_does_not_wait_for_the_ended_replica_of_a_dead_controller() {
-    let [host, first, second] = nodes(|node| node).await;
-    let mut scene = Scene::on(host, |service| service).await;
+    let [host, first, _staying] = nodes(|node| node).await;
+    let scene = Scene::on(host, |service| service).await;
     let _controller = start(near(&scene, 1), &first).await;
-    let standby = start(near(&scene, 1), &second).await;
-    let (_, replica) = tokio::join!(standby.call(|reply| Msg::Hold(0, reply)), async {
-        let held = scene.held().await;
-        held.reply.send(7);
-        held.replica
-    });
+    let found = Service::<Msg>::find(&scene.node, "shared").await.unwrap();
+    let replica = soon(found.call(Msg::Identify)).await.unwrap();
+    // The replica is left to a standby, which dies too.
+    let _standby = start(near(&scene, 1), &first).await;
     drop(first);
-    eventually(async || standby.stop().await.is_ok()).await;
+    replica.stop();
     let state = || scene.node.inspect(&replica).map(|replica| replica.state);
     eventually(async || state() != Some(RunState::Running)).await;
     let ended = state();

@@ -118,6 +118,10 @@ impl<M: Send + 'static> Queue<M> {
 
     pub(super) fn close(&mut self) {
         self.is_open = false;
+        self.reject_waiting();
+    }
+
+    pub(super) fn reject_waiting(&mut self) {
         // Dropping the senders tells the waiting requests that the pool has stopped.
         self.waiting.clear();
         self.waiting_places = 0;

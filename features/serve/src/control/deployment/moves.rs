@@ -68,7 +68,7 @@ impl<M: Protocol> Deployment<M> {
             let (number, node) = (self.rollout.last_number() + 1, node_of(&self.home.node, &actor));
             if node.is_some_and(&is_alive) {
                 self.rollout.adopt(number, version.clone(), Phase::Moving);
-                self.add(number, Replica { actor, node, is_movable: false });
+                self.add(number, Replica { actor, node, is_movable: false, _checks: None });
             }
         }
         self.scaler.keep(self.began.elapsed(), self.ready.len());
