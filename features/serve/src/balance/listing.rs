@@ -10,6 +10,7 @@ pub(crate) struct Listing {
     pub(crate) versions: Vec<ListedVersion>,
     pub(crate) replicas: Vec<ListedReplica>,
     /// The least and the most replicas.
+    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only a command shows it"))]
     pub(crate) range: (usize, usize),
     /// When and why a replica has last crashed or failed to start.
     pub(crate) last_failure: Option<(SystemTime, String)>,

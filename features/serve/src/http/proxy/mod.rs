@@ -57,7 +57,6 @@ struct Destination {
 enum Server {
     Application,
     /// Our own wrapper shows it the real peer, so its own settings decide which proxies it believes.
-    #[cfg_attr(not(feature = "cli"), expect(dead_code))]
     Asgi,
     Model,
 }
