@@ -101,7 +101,7 @@ impl<M: Protocol> Standby<M> {
                     return None;
                 }
                 Contact::NoController if !is_leaving(&self.node) => {
-                    if let Some(controller) = self.try_take_over().await {
+                    if let Some(controller) = Box::pin(self.try_take_over()).await {
                         return Some(controller);
                     }
                 }

@@ -112,7 +112,8 @@ impl<M: Protocol> Controller<M> {
         if record.current[STABLE] != 0 {
             versions.insert(record.current[STABLE], stable.clone());
         }
-        let canary = record.canary.as_ref().and(versions.get(&record.current[CANARY])).cloned();
+        let canary =
+            versions.get(&record.current[CANARY]).filter(|_| record.canary.is_some()).cloned();
         (self.history, self.current) =
             (History::resume(&record.history, &versions), record.current);
         self.deployments[STABLE].adopt(Some(stable.clone()), &record.pools[STABLE], &versions);
