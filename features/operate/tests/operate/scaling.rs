@@ -32,7 +32,7 @@ fn another_node_takes_over_when_the_active_one_dies() {
 /// AD-2.
 #[test]
 fn an_idle_active_node_hands_over_and_is_removed() {
-    let cluster = Cluster::run("1", &["keep-two-then-one"]);
+    let cluster = Cluster::run("2", &["keep-two-then-one"]);
     cluster.launcher.expect("auto-1 | ready");
     cluster.launcher.expect("auto-2 | ready");
     cluster.kill("node-1");
