@@ -42,9 +42,9 @@ class Declared(TestCase):
     def mobula(self, *words):
         return subprocess.check_output([find_binary(), *words], cwd=self.folder, text=True).strip()
 
-    def start(self, *words, cwd, **variables):
-        with open(cwd / "log", "w") as log:
-            options = {"cwd": cwd, "env": {**self.variables, **variables}, "stdout": log, "stderr": log}
+    def start(self, *words, cwd, log="log", **variables):
+        with open(cwd / log, "w") as file:
+            options = {"cwd": cwd, "env": {**self.variables, **variables}, "stdout": file, "stderr": file}
             process = subprocess.Popen([find_binary(), *words], **options)
         self.addCleanup(process.wait, PATIENCE_S)
         self.addCleanup(process.terminate)
@@ -82,7 +82,7 @@ class Declared(TestCase):
         first.terminate()
         eventually(lambda: succeeds(lambda: self.version(2)) == 2)
 
-    def test_mobula_run_starts_what_a_file_declares(self):
+    def test_mobula_run_starts_what_a_file_declares_and_mobula_check_tries_it(self):
         (self.folder / "model.py").write_text(MODEL.format(version=1))
         (self.folder / "cluster.toml").write_text(
             f"name = 'shop'\nargs = ['--python', '{sys.executable}']\n"
@@ -90,3 +90,8 @@ class Declared(TestCase):
         )
         self.start("run", "-n1", "--dashboard=0", "-f", "cluster.toml", cwd=self.folder)
         eventually(lambda: succeeds(lambda: self.version(1)) == 1)
+
+        (self.folder / "model.py").write_text(MODEL.format(version=0))
+        check = self.start("check", "-f", "cluster.toml", cwd=self.folder, log="check")
+        self.assertEqual(check.wait(PATIENCE_S), 2)
+        self.assertIn("the weights are broken", (self.folder / "check").read_text())

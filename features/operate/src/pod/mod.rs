@@ -61,7 +61,7 @@ pub(crate) async fn is_only_pod() -> bool {
 
 /// Only a manifest sets it. The node's children inherit it, but not its name.
 fn gateway_address() -> Option<String> {
-    NodeConfig::variable("MOBULA_NAME").and(NodeConfig::variable("MOBULA_GATEWAY"))
+    NodeConfig::variable("MOBULA_NAME").and_then(|_| NodeConfig::variable("MOBULA_GATEWAY"))
 }
 
 /// The address is no secret. The keys of the commands are in a file.

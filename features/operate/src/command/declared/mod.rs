@@ -14,6 +14,7 @@ use clap::Parser;
 use mobula_actors::demand::Demand;
 use mobula_command::Needs;
 use mobula_node::NodeConfig;
+use mobula_node::check::Rehearsal;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
@@ -242,6 +243,8 @@ pub(super) fn drain_seconds(services: &[Declaration]) -> Option<u64> {
 fn mobula(words: &[String]) -> Result<Command> {
     let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
     NodeConfig::VARIABLES.iter().fold(&mut command, Command::env_remove);
+    // Under `mobula check`, its own node would otherwise answer in place of this one.
+    command.env_remove(Rehearsal::VARIABLE);
     command.args(words).stdin(std::process::Stdio::null()).kill_on_drop(true);
     Ok(command)
 }

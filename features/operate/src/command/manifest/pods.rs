@@ -105,7 +105,7 @@ impl Pods {
     }
 
     pub(super) fn min(&self) -> u16 {
-        self.nodes.unwrap_or(if self.group.is_none() { 3 } else { 0 })
+        self.nodes.unwrap_or_else(|| if self.group.is_none() { 3 } else { 0 })
     }
 
     pub(super) fn max(&self) -> u16 {
