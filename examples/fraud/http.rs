@@ -5,66 +5,42 @@ use std::io::Write;
 use mobula::prelude::*;
 use mobula::serve::{Failure, Http, Server, Service};
 
-use crate::features::{Features, giver_features, receiver_features};
-use crate::messages::{PartitionMsg, ScorerMsg, owner};
+use crate::actors::{Actors, PartitionMethods, PartitionRef, ScorerMethods, ScorerRef};
+use crate::domain::features::{Features, giver_features, receiver_features};
+use crate::domain::halves::owner;
 
-#[derive(Serialize, Deserialize)]
-pub struct Trade {
-    source: u64,
-    target: u64,
-    /// In seconds since the Unix epoch.
-    time: f64,
+pub async fn serve(actors: &Actors, node: &Node, address: &str) -> Result<Server, Fault> {
+    let lookup = Lookup { partitions: actors.partitions.clone(), scorer: actors.scorer.clone() };
+    let service = Service::new("score", Lookup::spec(lookup)).replicas(1..=64).start(node).await?;
+    let http = Http::new().try_post("/score", &service, LookupMsg::score);
+    let server = http.listen(address).start().await?;
+    // Standard error may be closed.
+    let _ = writeln!(std::io::stderr(), "listening on {}", server.url());
+    Ok(server)
 }
-
-#[derive(Serialize, Deserialize)]
-pub struct Score(Trade, Reply<Result<f64, Failure>>);
-protocol!(Score = "fraud.score/1");
 
 /// Reads histories and the model, and changes neither.
-#[derive(Clone)]
-pub struct Lookup {
-    pub partitions: Vec<ActorRef<PartitionMsg>>,
-    pub scorer: ActorRef<ScorerMsg>,
+#[derive(Clone, Serialize, Deserialize)]
+struct Lookup {
+    partitions: Vec<PartitionRef>,
+    scorer: ScorerRef,
 }
 
+#[mobula::actor(kind = "fraud.score", no_checkpoints)]
 impl Lookup {
-    pub async fn serve(self, node: &Node, address: &str) -> Result<Server, Fault> {
-        let service = Service::new("score", Self::spec(self)).replicas(1..=64).start(node).await?;
-        let server =
-            Http::new().try_post("/score", &service, Score).listen(address).start().await?;
-        // Standard error may be closed.
-        let _ = writeln!(std::io::stderr(), "listening on {}", server.url());
-        Ok(server)
-    }
-
-    async fn score(&self, trade: &Trade) -> Result<f64, CallError> {
-        let history = |trader| {
-            let partition = usize::from(owner(trader, self.partitions.len() as u16));
-            self.partitions[partition].call(|reply| PartitionMsg::History(trader, reply))
-        };
-        let (source, target) = tokio::try_join!(history(trade.source), history(trade.target))?;
-        let giver = giver_features(&source, trade.time);
-        let features = Features { giver, receiver: receiver_features(&target, trade.time) };
-        self.scorer.call(|reply| ScorerMsg::Predict(Box::new(features), reply)).await
-    }
-}
-
-impl Actor for Lookup {
-    type Args = Self;
-    type Msg = Score;
-
-    async fn start(lookup: Self, _: &mut Context<Self>) -> Result<Self, Fault> {
-        Ok(lookup)
-    }
-
-    async fn handle(
-        &mut self,
-        Score(trade, reply): Score,
-        _: &mut Context<Self>,
-    ) -> Result<(), Fault> {
+    /// The time is in seconds since the Unix epoch.
+    pub async fn score(&self, source: u64, target: u64, time: f64) -> Result<f64, Failure> {
         let unavailable =
             |error| Failure::new(503, format!("the pipeline did not answer: {error}"));
-        reply.send(self.score(&trade).await.map_err(unavailable));
-        Ok(())
+        self.predict(source, target, time).await.map_err(unavailable)
+    }
+
+    async fn predict(&self, source: u64, target: u64, time: f64) -> Result<f64, Fault> {
+        let history = |trader| {
+            self.partitions[owner(trader, self.partitions.len())].history(trader).into_future()
+        };
+        let (source, target) = tokio::try_join!(history(source), history(target))?;
+        let (giver, receiver) = (giver_features(&source, time), receiver_features(&target, time));
+        self.scorer.predict(Box::new(Features { giver, receiver })).await?
     }
 }

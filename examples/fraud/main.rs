@@ -4,55 +4,46 @@
 //! one for fraudsters; then it learns from it, in one pass. Three processes form a cluster; partitions keep the histories, a
 //! scorer has the model. Two nodes are killed on the way (or many, with `--chaos`), and the result is
 //! compared, bit for bit, with the same computation in one thread.
+//!
+//! | where | what |
+//! |---|---|
+//! | `actors/` | the source, the partitions, the scorer and the sink; start reading at its `mod.rs` |
+//! | `domain/` | histories, features and the model |
+//! | `input/` | generated ratings, and those of a file |
+//! | `harness/` | flags, processes, kills, the oracle and the report |
+//! | `durable/`, `http.rs` | the same job on a journal, and a route that asks the model |
 
 // An example exports nothing: `pub` marks what a module offers to the others.
 #![allow(unreachable_pub)]
 
-mod auc;
-mod chaos;
+mod actors;
 #[path = "../common/child.rs"]
 mod child;
-mod crew;
-mod csv_file;
-mod digest;
+mod domain;
 #[cfg(feature = "durable")]
 mod durable;
-mod event;
-mod features;
-mod flags;
-mod generator;
-mod history;
+mod harness;
 #[cfg(feature = "durable")]
 #[path = "../common/hosts.rs"]
 mod hosts;
 #[cfg(feature = "serve")]
 mod http;
 mod input;
-mod messages;
-mod model;
-mod oracle;
 #[path = "../common/output.rs"]
 mod output;
-mod partition;
-mod pipeline;
-mod progress;
-mod report;
-mod scorer;
-mod sink;
-mod source;
-mod verdict;
 
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use crew::{Crew, CrewError};
-use csv_file::Ratings;
-use flags::{Flags, Role};
+use harness::crew::{self, Crew, CrewError};
+use harness::flags::{Flags, Role};
+use harness::oracle;
+use harness::pipeline::{self, Outcome};
+use harness::report::Report;
+use input::csv_file::{self, Ratings};
 use input::{Input, InputError};
-use pipeline::{Outcome, PipelineError};
-use report::{Latency, Report};
 
 /// Exit code for input that cannot be used, the same that flags have.
 const BAD_INPUT: u8 = 2;
@@ -91,7 +82,7 @@ async fn run(flags: &Flags, input: Arc<Input>) -> ExitCode {
     };
     let outcome = pipeline::run(flags, input.clone(), &mut crew).await;
     crew.dismiss().await;
-    match outcome.and_then(|outcome| judge(flags, input, outcome)) {
+    match outcome.map(|outcome| judge(flags, &input, outcome)) {
         Ok(report) => print(flags, &report),
         Err(failure) => refuse(NOT_EXACT, failure),
     }
@@ -146,14 +137,14 @@ fn input_of(flags: &Flags) -> Result<Input, InputError> {
 }
 
 /// Compares with the oracle, which shares the feature and model functions and nothing else.
-fn judge(flags: &Flags, input: Arc<Input>, outcome: Outcome) -> Result<Report, PipelineError> {
-    let oracle = oracle::run(&input);
-    let Outcome { counted, took, applied, killed, chaos, placement } = outcome;
+fn judge(flags: &Flags, input: &Input, outcome: Outcome) -> Report {
+    let oracle = oracle::run(input);
+    let Outcome { counted, latency, took, applied, killed, chaos, placement } = outcome;
     let halves = 2 * input.len();
-    Ok(Report {
+    Report {
         events: counted.events,
         events_per_s: Some(counted.events as f64 / took.as_secs_f64()),
-        latency_us: Latency::of(&counted.latency),
+        latency_us: latency,
         auc: counted.auc,
         digest: Some(counted.digest),
         oracle_auc: oracle.auc,
@@ -166,5 +157,5 @@ fn judge(flags: &Flags, input: Arc<Input>, outcome: Outcome) -> Result<Report, P
         duplicated: applied.saturating_sub(halves),
         input: input.name(),
         placement,
-    })
+    }
 }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use mobula::durable::Effect;
 use mobula::prelude::*;
 
-use crate::verdict::Verdict;
+use crate::domain::verdict::Verdict;
 
 #[derive(Serialize, Deserialize)]
 struct Alert {

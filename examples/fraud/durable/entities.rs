@@ -6,13 +6,12 @@ use mobula::device::{Cpu, Queue};
 use mobula::durable::{Entity, Tx};
 use mobula::prelude::*;
 
-use crate::event::Event;
-use crate::features::Features;
-use crate::history::History;
-use crate::messages::{Side, Vector, trader};
-use crate::model::{Model, VRAM_BYTES, WINDOW};
-use crate::partition::apply_half;
-use crate::verdict::Verdict;
+use crate::domain::event::Event;
+use crate::domain::features::Features;
+use crate::domain::halves::{Side, Vector, apply_half, trader};
+use crate::domain::history::History;
+use crate::domain::model::{Model, VRAM_BYTES, WINDOW};
+use crate::domain::verdict::Verdict;
 
 /// The number of events that pass the pipeline together.
 pub const CHUNK: u64 = 32 * WINDOW as u64;
@@ -51,12 +50,7 @@ impl Entity for Partition {
         for (half, event) in msg.halves {
             let stored = |trader: &u64| self.0.get(trader).cloned().unwrap_or_default();
             let history = changed.entry(trader(&event, half)).or_insert_with_key(stored);
-            vectors.push(Vector {
-                half,
-                side: apply_half(history, half, &event),
-                label: event.is_fraud(),
-                sent_us: 0,
-            });
+            vectors.push(apply_half(history, half, &event));
             tx.persist((half, event));
         }
         Ok(tx.send::<Scorer>(&msg.scorer, ScorerMsg::Vectors { events: msg.events, vectors })?)

@@ -15,13 +15,12 @@ use mobula::prelude::*;
 use self::alerts::AlertFile;
 use self::node::Progress;
 pub use self::node::serve;
-use crate::auc::Auc;
-use crate::digest::Digest;
-use crate::flags::Flags;
+use crate::domain::verdict::{Counted, Counter, Verdict};
+use crate::harness::flags::Flags;
+use crate::harness::oracle;
+use crate::harness::report::{Killed, Report};
+use crate::hosts;
 use crate::input::Input;
-use crate::report::{Killed, Report};
-use crate::verdict::Verdict;
-use crate::{hosts, oracle};
 
 #[derive(Default)]
 struct Job {
@@ -105,20 +104,18 @@ impl Job {
     }
 
     fn judge(self, input: &Input, seconds: f64) -> Report {
-        let (mut auc, mut digest, mut distinct) =
-            (Auc::default(), Digest::default(), BTreeSet::new());
+        let (mut counter, mut distinct) = (Counter::default(), BTreeSet::new());
         for verdict in &self.verdicts {
-            auc.record(verdict);
-            digest.record(verdict);
+            counter.record(verdict);
             distinct.insert(verdict.index);
         }
-        let (oracle, events) = (oracle::run(input), self.verdicts.len() as u64);
+        let (oracle, Counted { events, auc, digest }) = (oracle::run(input), counter.finish());
         Report {
             events,
             events_per_s: Some(events as f64 / seconds),
             latency_us: None,
-            auc: auc.area(),
-            digest: Some(digest.hex()),
+            auc,
+            digest: Some(digest),
             oracle_auc: oracle.auc,
             oracle_events_per_s: oracle.events as f64 / oracle.took.as_secs_f64(),
             oracle_digest: Some(oracle.digest),

@@ -10,10 +10,10 @@ use mobula::prelude::*;
 
 use super::alerts::AlertFile;
 use super::entities::{ALERTS, CHUNK, Halves, Partition, Scorer, ScorerMsg};
+use crate::domain::halves::trader;
+use crate::domain::verdict::Verdict;
 use crate::hosts::{self, Invitation};
 use crate::input::Input;
-use crate::messages::trader;
-use crate::verdict::Verdict;
 
 /// What the first node tells the process that started it.
 #[derive(Serialize, Deserialize)]

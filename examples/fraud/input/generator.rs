@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use mobula::machine::Rng;
 
-use crate::event::{Event, FRAUD_RATING};
+use crate::domain::event::{Event, FRAUD_RATING};
 
 /// The time of the first event: 2010-11-08, as in the data it resembles.
 const START_S: f64 = 1_289_241_911.0;

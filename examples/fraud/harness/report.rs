@@ -6,9 +6,9 @@
 use std::fmt::{self, Display, Formatter};
 
 use hdrhistogram::Histogram;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::chaos::Tally;
+use super::chaos::Tally;
 
 /// The result of a run; the fields are the keys of the JSON object, in its order.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -51,7 +51,7 @@ pub struct Report {
 }
 
 /// Latencies in microseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Latency {
     /// The median.
     pub p50: u64,
@@ -81,7 +81,7 @@ pub struct Killed {
     pub actors: Vec<String>,
     /// From the kill until the last of these actors had processed an event again.
     pub recovery_ms: f64,
-    /// Events that the source sent again.
+    /// Events that were sent again, to the partitions or to the scorer.
     pub replayed: u64,
 }
 

@@ -4,7 +4,7 @@
 //!   little endian), the bits of the prediction (8 bytes, little endian) and the label (1 byte). A
 //!   verdict lost, repeated, swapped or changed in one bit changes it.
 
-use crate::verdict::Verdict;
+use super::verdict::Verdict;
 
 /// Collects verdicts; see the module.
 #[derive(Clone, Debug, Default)]

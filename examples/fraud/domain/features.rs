@@ -10,7 +10,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
+use super::{
     event::FRAUD_RATING,
     history::{History, Side},
 };
@@ -126,7 +126,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{
+    use crate::domain::{
         event::Event,
         history::{apply_given, apply_received},
     };

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use mobula::machine::Rng;
 use serde::Serialize;
 
-use crate::crew::{Crew, CrewError};
-use crate::progress::Progress;
+use super::crew::{Crew, CrewError};
+use super::progress::Progress;
 
 /// Between two steps, in milliseconds.
 const REST_MS: (u64, u64) = (300, 2_000);

@@ -6,7 +6,6 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use mobula::actors::id::PeerKey;
 use mobula::net::{Allowlist, Identity};
 use mobula::node::{Member, Node, NodeError, Standing};
 use mobula::placement::Device;
@@ -15,10 +14,9 @@ use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::Child;
 
+use crate::actors::{Partition, Scorer};
 use crate::child;
-use crate::model::VRAM_BYTES;
-use crate::partition::Partition;
-use crate::scorer::Scorer;
+use crate::domain::model::VRAM_BYTES;
 
 /// The label of the first node: the scorer keeps away from it.
 pub const FRONT: &str = "front";
@@ -68,7 +66,7 @@ impl Crew {
     /// Starts all nodes, and returns when each is seen alive and ready to host.
     pub async fn start(nodes: u16, port: u16) -> Result<Self, CrewError> {
         let identities: Vec<Identity> = (0..nodes).map(|_| Identity::generate()).collect();
-        let members: Vec<String> = identities.iter().map(|id| digits(id.peer_key())).collect();
+        let members: Vec<String> = identities.iter().map(Identity::public).collect();
         let mut identities = identities.into_iter();
         // The range above is not empty: the flags allow no run without nodes.
         let own = identities.next().unwrap_or_else(Identity::generate);
@@ -227,10 +225,6 @@ fn builder(identity: Identity, members: &[String], nodes: u16) -> mobula::node::
 
 fn hosts(member: &&Member) -> bool {
     member.standing == Standing::Alive && !member.kinds.is_empty()
-}
-
-fn digits(key: PeerKey) -> String {
-    key.0.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The life of a child: a node until its standard input closes.

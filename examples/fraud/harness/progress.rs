@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use mobula::supervision::Event;
 
-use crate::report::Placed;
-use crate::source::News;
+use super::load::Figures;
+use super::report::Placed;
 
 /// The view of a run. Cheap to clone.
 #[derive(Clone)]
@@ -42,9 +42,9 @@ impl Progress {
         }
     }
 
-    pub fn news(&self, news: &News) {
-        if let News::Reached { index, p99_us } = news {
-            self.bar.set_position(*index);
+    pub fn figures(&self, figures: &Figures) {
+        if let Some(p99_us) = figures.latency.map(|latency| latency.p99) {
+            self.bar.set_position(figures.counted);
             let (alive, nodes) = (self.alive.load(Ordering::Relaxed), self.nodes);
             self.bar.set_message(format!("p99 {p99_us} us, {alive} of {nodes} nodes alive"));
         }

@@ -5,12 +5,16 @@
 //! - I-3: replays share no trader.
 //! - I-4: a stream has at least one event and at most `EVENTS_MAX`.
 
+pub mod csv_file;
+mod generator;
+
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use mobula_tables::TableError;
+use serde::{Deserialize, Serialize};
 
-use crate::{event::Event, generator};
+use crate::domain::event::Event;
 
 /// The most events in a stream, all replays together (the exact AUC keeps 16 bytes for each).
 pub const EVENTS_MAX: u64 = 100_000_000;
@@ -54,7 +58,7 @@ pub enum InputError {
 }
 
 /// A stream of events; see the module.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Input {
     base: Vec<Event>,
     repeat: u64,

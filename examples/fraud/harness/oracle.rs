@@ -8,16 +8,16 @@ use std::{
 
 use mobula::device::{Cpu, Queue};
 
-use crate::{
+use crate::domain::{
     auc::Auc,
     digest::Digest,
     event::Event,
     features::{Features, giver_features, receiver_features},
     history::{History, apply_given, apply_received},
-    input::Input,
     model::{Model, VRAM_BYTES, WINDOW},
     verdict::Verdict,
 };
+use crate::input::Input;
 
 /// What the oracle found.
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::event::Event;
+use super::event::Event;
 
 /// How much of a recency-weighted mean the newest rating is.
 const RECENT: f64 = 0.3;

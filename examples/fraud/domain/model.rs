@@ -16,7 +16,7 @@
 use mobula::device::{DeviceError, Queue};
 use serde::{Deserialize, Serialize};
 
-use crate::features::{Features, GIVER_FEATURES, HARSHNESS, RECEIVER_FEATURES, SUSPICION};
+use super::features::{Features, GIVER_FEATURES, HARSHNESS, RECEIVER_FEATURES, SUSPICION};
 
 /// What a device must have for a window and the weights: far less than this.
 pub const VRAM_BYTES: u64 = 64 << 20;

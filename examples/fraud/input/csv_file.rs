@@ -10,7 +10,7 @@ use std::path::Path;
 
 use mobula_tables::{Column, Row, Table, TableError};
 
-use crate::event::Event;
+use crate::domain::event::Event;
 use crate::input::{EVENTS_MAX, InputError};
 
 const RATINGS: RangeInclusive<i8> = -10..=10;

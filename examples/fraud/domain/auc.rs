@@ -8,7 +8,7 @@
 //! - verdicts with an index below `WARMUP` do not count.
 //! - 16 bytes are kept for each verdict that counts.
 
-use crate::verdict::Verdict;
+use super::verdict::Verdict;
 
 /// Events at the start of the stream that are learned from but not judged.
 pub const WARMUP: u64 = 2_000;

@@ -1,0 +1,89 @@
+//! Keeps the histories of some traders, and turns their halves of each event into features.
+
+use std::collections::{HashMap, VecDeque};
+
+use mobula::prelude::*;
+
+use super::{BATCH_MAX, SourceMethods, SourceRef, UNTIL_ANSWERED, packed};
+use crate::domain::event::Event;
+use crate::domain::halves::{Vector, apply_half, trader};
+use crate::domain::history::History;
+
+/// This bounds what a new run has to apply again.
+const HALVES_PER_CHECKPOINT: u64 = 2_000;
+
+pub struct Partition {
+    number: usize,
+    source: SourceRef,
+    state: State,
+    has_worked: bool,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct State {
+    /// The partition has applied all its halves before this one.
+    next: u64,
+    applied: u64,
+    #[serde(with = "packed")]
+    histories: HashMap<u64, History>,
+    /// The vectors that the scorer may still ask for. The histories no longer yield them.
+    #[serde(with = "packed")]
+    log: VecDeque<Vector>,
+}
+
+#[mobula::actor(kind = "fraud.partition", state = state)]
+impl Partition {
+    fn new(number: usize, source: SourceRef) -> Self {
+        Self { number, source, state: State::default(), has_worked: false }
+    }
+
+    #[on_start]
+    fn ask(&mut self, ctx: &mut Context<Self>) {
+        let (source, number, from) = (self.source.clone(), self.number, self.state.next);
+        let halves = UNTIL_ANSWERED.run(move || source.halves(number, from).into_future());
+        ctx.pipe(halves, PartitionMsg::Apply);
+    }
+
+    #[internal]
+    fn apply(
+        &mut self,
+        halves: Result<Vec<(u64, Event)>, CallError>,
+        ctx: &mut Context<Self>,
+    ) -> Result<(), Fault> {
+        for (half, event) in halves? {
+            let history = self.state.histories.entry(trader(&event, half)).or_default();
+            self.state.log.push_back(apply_half(history, half, &event));
+            self.state.next = half + 1;
+            self.state.applied += 1;
+            if self.state.applied.is_multiple_of(HALVES_PER_CHECKPOINT) {
+                // It is taken when this method has returned.
+                ctx.checkpoint_now();
+            }
+        }
+        self.has_worked = true;
+        self.ask(ctx);
+        Ok(())
+    }
+
+    /// Returns the next vectors. The scorer's checkpoint has all events before `covered`.
+    #[when(self.state.next > *from)]
+    pub fn vectors(&mut self, from: u64, covered: u64) -> Vec<Vector> {
+        let log = &mut self.state.log;
+        log.drain(..log.partition_point(|vector| vector.half / 2 < covered));
+        let start = log.partition_point(|vector| vector.half < from);
+        log.range(start..).take(BATCH_MAX).copied().collect()
+    }
+
+    pub fn history(&self, trader: u64) -> History {
+        self.state.histories.get(&trader).cloned().unwrap_or_default()
+    }
+
+    /// Returns how many halves all runs together have applied.
+    pub fn applied(&self) -> u64 {
+        self.state.applied
+    }
+
+    /// Answers once this run has applied some.
+    #[when(self.has_worked)]
+    pub fn working(&self) {}
+}
