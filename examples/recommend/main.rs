@@ -6,8 +6,6 @@
 
 #[path = "../similar/crew.rs"]
 mod crew;
-#[path = "../similar/failure.rs"]
-mod failure;
 #[path = "../similar/npy.rs"]
 mod npy;
 mod recommender;
@@ -18,7 +16,6 @@ mod shard;
 #[path = "../similar/table.rs"]
 mod table;
 
-use std::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -27,7 +24,6 @@ use mobula::prelude::*;
 use mobula::serve::{Http, Service};
 
 use crew::Crew;
-use failure::Failure;
 use recommender::{BATCH_MAX, Recommend, Recommender};
 use table::Table;
 
@@ -55,9 +51,9 @@ async fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-async fn serve(flags: Flags) -> Result<(), Box<dyn Error>> {
+async fn serve(flags: Flags) -> Result<(), Fault> {
     let table = match flags.input {
-        Some(file) => Table::open(&file).map_err(|error| Failure::Input(file, error))?,
+        Some(file) => Table::open(&file)?,
         None => Table::seeded(flags.rows, 128, 7),
     };
     let (crew, service) = start(table).await?;
@@ -69,7 +65,7 @@ async fn serve(flags: Flags) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn start(table: Table) -> Result<(Crew, Service<Recommend>), Box<dyn Error>> {
+async fn start(table: Table) -> Result<(Crew, Service<Recommend>), Fault> {
     let crew = Crew::start(&table, SHARDS).await?;
     let spec = Recommender::spec(Recommender { table, shards: crew.shards.clone() });
     let service = Service::new("recommend", spec).replicas(1..=4).concurrency(BATCH_MAX);

@@ -4,8 +4,8 @@ use mobula::device::Scored;
 use mobula::prelude::*;
 use mobula::serve::Failure;
 
-use crate::search::Search;
-use crate::shard::ShardMsg;
+use crate::search::search;
+use crate::shard::ShardRef;
 use crate::table::Table;
 
 pub const BATCH_MAX: usize = 32;
@@ -27,7 +27,7 @@ protocol!(Recommend = "example.recommend/1");
 #[derive(Clone)]
 pub struct Recommender {
     pub table: Table,
-    pub shards: Vec<ActorRef<ShardMsg>>,
+    pub shards: Vec<ShardRef>,
 }
 
 impl Actor for Recommender {
@@ -52,7 +52,7 @@ impl Actor for Recommender {
         // The chosen items are likely to be among the best, and are left out afterwards.
         let needed = requests.iter().map(|(chosen, k, _)| chosen.len() + k).max();
         let Some(needed) = needed else { return Ok(()) };
-        let found = Search::new(self.shards.clone(), needed.try_into()?).best(&tastes).await?;
+        let found = search(&self.shards, &tastes, needed.try_into()?).await?;
         for ((chosen, k, reply), best) in requests.into_iter().zip(found) {
             let others = best.into_iter().filter(|scored| !chosen.contains(&scored.row));
             reply.send(Ok(others.take(k).collect()));

@@ -3,6 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Parser, value_parser};
+use mobula::placement::host::detect;
+
+use crate::table::Table;
 
 /// Finds the rows of a table that are most like a query, on devices of a cluster of which one node is
 /// killed, and compares every answer with a plain loop.
@@ -45,4 +48,20 @@ pub struct Flags {
     /// Print the result as one JSON object on the last line
     #[arg(long)]
     pub json: bool,
+}
+
+impl Flags {
+    /// Returns the table that the flags describe, unless it is too large for this machine.
+    pub fn table(&self) -> Result<Table, String> {
+        let table = match &self.input {
+            Some(file) => Table::open(file)?,
+            None => Table::seeded(self.rows, self.dim, self.seed),
+        };
+        let (needed, installed) = (table.bytes_of(table.rows) >> 20, detect().memory_bytes >> 20);
+        if installed > 0 && needed > installed {
+            let sizes = format!("the table has {needed} MiB and this machine {installed}");
+            return Err(format!("{sizes}: take fewer rows"));
+        }
+        Ok(table)
+    }
 }

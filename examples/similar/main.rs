@@ -3,12 +3,13 @@
 //! The table is cut into shards, one for each node of a small cluster in this process. Each shard owns
 //! its rows on a device, and searches for many callers at a time. A node is killed on the way: its
 //! shard continues elsewhere. Every answer is compared with a plain loop over all rows.
+//!
+//! `shard.rs` has the actor, `crew.rs` starts it, and `search.rs` asks it.
 
 // An example exports nothing: `pub` marks what a module offers to the others.
 #![allow(unreachable_pub)]
 
 mod crew;
-mod failure;
 mod flags;
 mod npy;
 mod oracle;
@@ -16,26 +17,24 @@ mod oracle;
 mod outcome;
 #[path = "../common/output.rs"]
 mod output;
+mod report;
 mod search;
 mod shard;
 mod table;
 #[cfg(feature = "data")]
 mod texts;
 
-use std::fmt;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use mobula::placement::host::detect;
-use serde::Serialize;
+use mobula::prelude::*;
 
 use crew::Crew;
-use failure::Failure;
 use flags::Flags;
 use oracle::Oracle;
-use search::Search;
-use table::Table;
+use report::{Batch, Report};
+use search::search;
 
 /// Searches while a node dies and its shard comes back, and some more.
 const SEARCHES_WITH_KILL: usize = 30;
@@ -51,103 +50,42 @@ async fn main() -> ExitCode {
     outcome::end(run(&flags).await, flags.json, |report| report.exact, differs)
 }
 
-async fn run(flags: &Flags) -> Result<Report, Failure> {
-    let table = match &flags.input {
-        Some(file) => Table::open(file).map_err(|error| Failure::Input(file.clone(), error))?,
-        None => Table::seeded(flags.rows, flags.dim, flags.seed),
-    };
-    let [needed, installed] = [table.bytes(), detect().memory_bytes].map(|bytes| bytes >> 20);
-    if installed > 0 && needed > installed {
-        return Err(Failure::TooLarge { needed, installed });
-    }
+async fn run(flags: &Flags) -> Result<Report, Fault> {
+    let table = flags.table()?;
     let k = flags.k.min(u16::try_from(table.rows).unwrap_or(u16::MAX));
-    let oracle = Oracle::new(&table, k, flags.seed)?;
+    let oracle = Oracle::new(&table, k, flags.seed)
+        .map_err(|error| format!("the table cannot be read: {error}"))?;
     let mut crew = Crew::start(&table, flags.nodes.into()).await?;
-    let search = Search::new(crew.shards.clone(), k);
-    let device = search.device().await?;
-    let mut exact = true;
-    let mut batches = Vec::new();
+    let device = crew.devices().await?;
+
+    let (mut exact, mut batches) = (true, Vec::new());
     for size in [1, 8, 64] {
-        let (batch, agrees) = measure(&search, &oracle, size, flags.seconds).await?;
-        exact &= agrees;
-        batches.push(batch);
+        let (mut times, end) = (Vec::new(), Instant::now() + Duration::from_secs(flags.seconds));
+        while times.is_empty() || Instant::now() < end {
+            let (batch, began) = (oracle.batch(times.len(), size), Instant::now());
+            let found = search(&crew.shards, &batch.queries, k).await?;
+            times.push(began.elapsed());
+            exact &= oracle.agrees(&batch, &found);
+        }
+        batches.push(Batch::new(size, times));
     }
-    let mut killed = 0;
     for number in 0..SEARCHES_WITH_KILL {
         if !flags.no_kill && number == SEARCHES_WITH_KILL / 3 {
             crew.kill().await?;
-            killed += 1;
         }
         let batch = oracle.batch(number, 8);
-        exact &= oracle.agrees(&batch, &search.best(&batch.queries).await?);
+        exact &= oracle.agrees(&batch, &search(&crew.shards, &batch.queries, k).await?);
     }
     crew.stop().await;
-    let (rows, dim) = (table.rows, table.columns);
+    let (rows, dim, killed) = (table.rows, table.columns, u32::from(!flags.no_kill));
     Ok(Report { device, rows, dim, k, exact, killed, batches })
-}
-
-/// Asks for `size` queries at a time, one time after the other, and says whether all answers agree.
-async fn measure(
-    search: &Search,
-    oracle: &Oracle,
-    size: usize,
-    seconds: u64,
-) -> Result<(Batch, bool), Failure> {
-    let (mut times, mut agrees) = (Vec::new(), true);
-    let began = Instant::now();
-    while times.is_empty() || began.elapsed() < Duration::from_secs(seconds) {
-        let batch = oracle.batch(times.len(), size);
-        let clock = Instant::now();
-        let found = search.best(&batch.queries).await?;
-        times.push(clock.elapsed());
-        agrees &= oracle.agrees(&batch, &found);
-    }
-    let asked = times.iter().sum::<Duration>();
-    let queries_per_s = (times.len() * size) as f64 / asked.as_secs_f64();
-    times.sort_unstable();
-    let p99 = times[(times.len() * 99).div_ceil(100) - 1];
-    Ok((Batch { size, queries_per_s, p99_ms: p99.as_secs_f64() * 1e3 }, agrees))
-}
-
-#[derive(Debug, Serialize)]
-struct Report {
-    device: String,
-    rows: usize,
-    dim: usize,
-    k: u16,
-    /// Whether every answer was that of the plain loop.
-    exact: bool,
-    /// Nodes that were killed on the way.
-    killed: u32,
-    batches: Vec<Batch>,
-}
-
-#[derive(Debug, Serialize)]
-struct Batch {
-    /// Queries that are asked at a time.
-    size: usize,
-    queries_per_s: f64,
-    p99_ms: f64,
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { device, rows, dim, k, exact, killed, batches } = self;
-        writeln!(f, "the best {k} of {rows} rows of {dim}, on {device}")?;
-        writeln!(f, "  batch    queries/s     p99 ms")?;
-        for Batch { size, queries_per_s, p99_ms } in batches {
-            writeln!(f, "  {size:>5}  {queries_per_s:>11.1}  {p99_ms:>9.1}")?;
-        }
-        let answers = if *exact { "all answers exact" } else { "some answers WRONG" };
-        writeln!(f, "  {answers}, {killed} of the nodes killed")
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    async fn run_with(arguments: &[&str]) -> Result<Report, Failure> {
+    async fn run_with(arguments: &[&str]) -> Result<Report, Fault> {
         let all = ["similar", "--seconds", "1"].iter().chain(arguments);
         run(&Flags::try_parse_from(all).unwrap()).await
     }

@@ -1,14 +1,13 @@
-//! Asks all shards, and merges what they found.
+//! Asks all shards, and merges what they have found.
 
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use mobula::actors::Retry;
-use mobula::device::{Best, Scored};
+use mobula::device::Best;
 use mobula::prelude::*;
 
-use crate::failure::Failure;
-use crate::shard::{Asked, ShardMsg};
+use crate::shard::{Found, ShardMethods, ShardRef};
 
 /// How long a shard may take for one answer, and for all attempts if its node has died.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
@@ -18,46 +17,20 @@ const RETRY: Retry = Retry::retries(u32::MAX)
     .idempotent()
     .backoff(Duration::from_millis(5), Duration::from_millis(100));
 
-#[derive(Clone)]
-pub struct Search {
-    shards: Vec<ActorRef<ShardMsg>>,
-    k: u16,
+/// Returns the best `k` rows of the whole table for each of the queries.
+pub async fn search(shards: &[ShardRef], queries: &[f32], k: u16) -> Result<Found, Fault> {
+    let found = try_join_all(shards.iter().map(|shard| ask(shard, queries, k))).await?;
+    let count = found.iter().map(Vec::len).min().unwrap_or_default();
+    let merge = |query: usize| {
+        let mut best = Best::new(k.into());
+        found.iter().flat_map(|of| &of[query]).for_each(|scored| best.offer(*scored));
+        best.into_rows()
+    };
+    Ok((0..count).map(merge).collect())
 }
 
-impl Search {
-    pub fn new(shards: Vec<ActorRef<ShardMsg>>, k: u16) -> Self {
-        Self { shards, k }
-    }
-
-    /// The names of the devices, each once.
-    pub async fn device(&self) -> Result<String, Failure> {
-        let asked = self.shards.iter().map(|shard| shard.call(ShardMsg::Device).into_future());
-        let mut names = try_join_all(asked).await?;
-        names.sort_unstable();
-        names.dedup();
-        Ok(names.join(", "))
-    }
-
-    /// The best rows of the table for each of the queries.
-    pub async fn best(&self, queries: &[f32]) -> Result<Vec<Vec<Scored>>, Failure> {
-        let found = try_join_all(self.shards.iter().map(|shard| self.ask(shard, queries))).await?;
-        let count = found.iter().map(Vec::len).min().unwrap_or_default();
-        let merge = |query: usize| {
-            let mut best = Best::new(self.k.into());
-            found.iter().flat_map(|of| &of[query]).for_each(|scored| best.offer(*scored));
-            best.into_rows()
-        };
-        Ok((0..count).map(merge).collect())
-    }
-
-    async fn ask(
-        &self,
-        shard: &ActorRef<ShardMsg>,
-        queries: &[f32],
-    ) -> Result<Vec<Vec<Scored>>, Failure> {
-        let search = |best| ShardMsg::Search(Asked { queries: queries.to_vec(), k: self.k, best });
-        let found = RETRY.run(|| shard.call(search).timeout(ANSWER_WITHIN));
-        let found = tokio::time::timeout(BACK_WITHIN, found).await;
-        found.unwrap_or(Err(CallError::Unknown(Lost::Deadline)))?.map_err(Failure::Refused)
-    }
+async fn ask(shard: &ShardRef, queries: &[f32], k: u16) -> Result<Found, Fault> {
+    let found = RETRY.run(|| shard.search(queries.to_vec(), k).timeout(ANSWER_WITHIN));
+    let found = tokio::time::timeout(BACK_WITHIN, found).await;
+    Ok(found.map_err(|_| format!("a shard did not answer within {BACK_WITHIN:?}"))???)
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use mobula::machine::Rng;
 use serde::{Deserialize, Serialize};
 
-use crate::npy::{Npy, NpyError};
+use crate::npy::Npy;
 
 /// Rows that make up what somebody chose.
 pub const CHOSEN: usize = 3;
@@ -46,13 +46,14 @@ impl Table {
         Self { rows: rows as usize, columns: columns.into(), source }
     }
 
-    /// What its elements take in memory.
-    pub fn bytes(&self) -> u64 {
-        (self.rows as u64).saturating_mul((self.columns * size_of::<f32>()) as u64)
+    /// Returns what so many rows take in memory.
+    pub fn bytes_of(&self, rows: usize) -> u64 {
+        (rows as u64).saturating_mul((self.columns * size_of::<f32>()) as u64)
     }
 
-    pub fn open(path: &Path) -> Result<Self, NpyError> {
-        let Npy { rows, columns, width, offset } = Npy::open(path)?;
+    pub fn open(path: &Path) -> Result<Self, String> {
+        let npy = Npy::open(path).map_err(|error| format!("{}: {error}", path.display()));
+        let Npy { rows, columns, width, offset } = npy?;
         Ok(Self { rows, columns, source: Source::File { path: path.to_owned(), width, offset } })
     }
 

@@ -11,7 +11,7 @@ use mobula::prelude::*;
 
 use crate::crew::Crew;
 use crate::flags::Flags;
-use crate::search::Search;
+use crate::search::search;
 use crate::table::Table;
 
 #[derive(Serialize)]
@@ -39,7 +39,7 @@ pub async fn run(flags: &Flags, query: &str) -> Result<Matches, Fault> {
         Match { cosine: best.score, path, text }
     };
     Ok(Matches {
-        matches: search(flags, &table, query.values()).await?.into_iter().map(found).collect(),
+        matches: best(flags, &table, query.values()).await?.into_iter().map(found).collect(),
     })
 }
 
@@ -53,13 +53,13 @@ async fn embed(model: &str, text: &str) -> Result<Batch, Fault> {
 }
 
 /// The shards read their rows from a file.
-async fn search(flags: &Flags, table: &Float32Array, query: &[f32]) -> Result<Vec<Scored>, Fault> {
+async fn best(flags: &Flags, table: &Float32Array, query: &[f32]) -> Result<Vec<Scored>, Fault> {
     let (mut file, rows) = (tempfile::NamedTempFile::new()?, table.len() / query.len());
     file.write_all(table.values().inner())?;
     let crew =
         Crew::start(&Table::raw(file.path(), rows, query.len()), rows.min(flags.nodes.into()))
             .await?;
-    let best = Search::new(crew.shards.clone(), rows.min(flags.k.into()) as u16).best(query).await;
+    let best = search(&crew.shards, query, rows.min(flags.k.into()) as u16).await;
     crew.stop().await;
     Ok(best?.concat())
 }
