@@ -1,6 +1,4 @@
 //! The device stage: many texts at a time through both layers.
-//!
-//! It implements `Actor` by hand, because it takes its messages in batches with `ctx.fill`.
 
 use mobula::device::{Buffer, DeviceError, Queue};
 use mobula::prelude::*;
@@ -18,18 +16,9 @@ pub struct Embedder {
     second: Buffer,
 }
 
-pub enum EmbedderMsg {
-    Embed(Grams, Reply<Vec<f32>>),
-    /// What the device calls itself.
-    Device(Reply<String>),
-}
-
-impl Actor for Embedder {
-    type Args = ();
-    type Msg = EmbedderMsg;
-    const RUN: Run = Run::Thread;
-
-    async fn start((): (), ctx: &mut Context<Self>) -> Result<Self, Fault> {
+#[mobula::actor]
+impl Embedder {
+    fn new(ctx: &mut Context<Self>) -> Result<Self, Fault> {
         let mut queue = Queue::of(ctx)?;
         let mut weights = queue.zeros::<f32>([HIDDEN, BUCKETS])?;
         for hidden in 0..HIDDEN {
@@ -42,25 +31,33 @@ impl Actor for Embedder {
         Ok(Self { second: queue.upload([OUTPUTS, HIDDEN], &last)?, first: weights, queue })
     }
 
-    async fn handle(&mut self, msg: EmbedderMsg, ctx: &mut Context<Self>) -> Result<(), Fault> {
+    pub fn device(&self) -> String {
+        self.queue.name()
+    }
+
+    /// Returns the vector of a text. Those that are waiting by then go through the layers with it.
+    pub async fn embed(
+        &mut self,
+        grams: Grams,
+        reply: Reply<Vec<f32>>,
+        ctx: &mut Context<Self>,
+    ) -> Result<(), Fault> {
         let (mut texts, mut replies) = (Vec::new(), Vec::new());
-        for msg in ctx.fill(msg, BATCH).await {
-            match msg {
-                EmbedderMsg::Device(reply) => reply.send(self.queue.name()),
-                EmbedderMsg::Embed(grams, reply) => {
+        for message in ctx.fill(EmbedderMsg::Embed { grams, reply }, BATCH).await {
+            match message {
+                EmbedderMsg::Device { reply } => reply.send(self.device()),
+                EmbedderMsg::Embed { grams, reply } => {
                     texts.push(grams);
                     replies.push(reply);
                 }
             }
         }
-        let vectors = self.embed(&texts)?;
+        let vectors = self.through_layers(&texts)?;
         replies.into_iter().zip(vectors).for_each(|(reply, vector)| reply.send(vector));
         Ok(())
     }
-}
 
-impl Embedder {
-    fn embed(&mut self, texts: &[Grams]) -> Result<Vec<Vec<f32>>, DeviceError> {
+    fn through_layers(&mut self, texts: &[Grams]) -> Result<Vec<Vec<f32>>, DeviceError> {
         let mut counts = vec![0.0_f32; texts.len() * BUCKETS];
         for (row, grams) in counts.chunks_exact_mut(BUCKETS).zip(texts) {
             grams.iter().for_each(|&(bucket, count)| row[bucket as usize] = count);

@@ -4,11 +4,14 @@
 //! layers on a device. At most so many files are under way as the window has room for. What is done stands
 //! in the results, and is not done again by the next run. The layers come from a seed: this is no learned
 //! model, and shows only how one is served. With `--model`, a pipeline makes real embeddings instead.
+//!
+//! `reader.rs` and `embedder.rs` have the actors.
 
 // An example exports nothing: `pub` marks what a module offers to the others.
 #![allow(unreachable_pub)]
 
 mod embedder;
+mod flags;
 mod layers;
 #[cfg(feature = "data")]
 mod model;
@@ -20,23 +23,24 @@ mod output;
 #[path = "../common/pipelines.rs"]
 mod pipelines;
 mod reader;
+mod report;
 mod results;
 
-use std::fmt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use clap::builder::ArgPredicate;
 use futures::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressStyle};
 use mobula::actors::Retry;
 use mobula::prelude::*;
 
-use embedder::{Embedder, EmbedderMsg, VRAM_BYTES};
+use embedder::{Embedder, EmbedderMethods, EmbedderRef, VRAM_BYTES};
+use flags::Flags;
 use layers::embedding;
-use reader::{Reader, ReaderMethods, ReaderRef, Skipped};
+use reader::{Reader, ReaderMethods, ReaderRef};
+use report::{Report, Skipped};
 use results::Results;
 
 /// Files that are under way: what bounds the memory of a run.
@@ -46,27 +50,6 @@ const CHECKED_OF: usize = 16;
 /// How long a file may wait for its turn, a restart of the embedder included.
 const DONE_WITHIN: Duration = Duration::from_secs(120);
 const RESTARTS_MAX: u32 = 5;
-
-/// Makes a vector of 256 numbers of every text file of a folder. The layers come from a seed: the
-/// vectors mean nothing, unless --model names a real model.
-#[derive(Clone, Debug, Parser)]
-#[command(name = "embed")]
-struct Flags {
-    /// The folder; those within it are looked through as well
-    #[arg(required_unless_present = "model")]
-    folder: Option<PathBuf>,
-    /// Embed each line of the .txt, .md and .log files with this model, such as all-MiniLM-L6-v2, and
-    /// write Parquet to the folder --out, by default `embeddings`. Needs the feature `data`
-    #[arg(long, value_name = "NAME")]
-    model: Option<String>,
-    /// Where the vectors go, a JSON object a line; those that are there are not made again
-    #[arg(long, value_name = "FILE", default_value = "embeddings.jsonl")]
-    #[arg(default_value_if("model", ArgPredicate::IsPresent, "embeddings"))]
-    out: PathBuf,
-    /// Print the result as one JSON object on the last line
-    #[arg(long)]
-    json: bool,
-}
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -84,10 +67,11 @@ async fn main() -> ExitCode {
 
 async fn run(flags: &Flags) -> Result<Report, Fault> {
     let folder = flags.folder.clone().unwrap_or_default();
-    let (mut left, skipped) = reader::files(&folder, &flags.out)
+    let (mut left, skipped) = reader::files(&folder)
         .map_err(|error| format!("{} cannot be looked through: {error}", folder.display()))?;
     let unusable = |error| format!("the results cannot be read or written: {error}");
     let mut results = Results::open(&flags.out).map_err(unusable)?;
+    left.retain(|file| *file != flags.out);
     let files = left.len();
     left.retain(|file| !results.has(file));
 
@@ -95,9 +79,9 @@ async fn run(flags: &Flags) -> Result<Report, Fault> {
     let threads = std::thread::available_parallelism().map_or(1, |threads| threads.get() as u32);
     let readers = node.supervised(Reader::spec(Reader).blocking()).replicas(threads).await?;
     let needs = Demand::device(1.0).vram(VRAM_BYTES).prefer(DeviceKind::Cuda);
-    let embedder = node.supervised(Embedder::spec(()).needs(needs));
+    let embedder = node.supervised(Embedder::spec(()).needs(needs).on_thread());
     let embedder = embedder.intensity(RESTARTS_MAX, DONE_WITHIN).await?;
-    let device = embedder.call(EmbedderMsg::Device).timeout(DONE_WITHIN).await?;
+    let device = embedder.device().timeout(DONE_WITHIN).await?;
 
     let done_before = files - left.len();
     let mut report =
@@ -132,7 +116,7 @@ enum Outcome {
 /// Takes a file through both stages.
 async fn embed(
     readers: ReaderRef,
-    embedder: ActorRef<EmbedderMsg>,
+    embedder: EmbedderRef,
     number: usize,
     file: PathBuf,
 ) -> Result<Outcome, CallError> {
@@ -141,35 +125,10 @@ async fn embed(
         Err(why) => return Ok(Outcome::Skipped(Skipped::new(&file, why))),
     };
     // An embedder that crashes loses its batch, so its next run is asked again.
-    let ask =
-        || embedder.call(|reply| EmbedderMsg::Embed(grams.clone(), reply)).timeout(DONE_WITHIN);
+    let ask = || embedder.embed(grams.clone()).timeout(DONE_WITHIN);
     let vector = Retry::retries(RESTARTS_MAX).idempotent().run(ask).await?;
     let is_exact = !number.is_multiple_of(CHECKED_OF) || vector == embedding(&grams);
     Ok(Outcome::Embedded { file, vector, is_exact })
-}
-
-#[derive(Default, Serialize)]
-struct Report {
-    device: String,
-    files: usize,
-    done_before: usize,
-    embedded: usize,
-    skipped: Vec<Skipped>,
-    files_per_s: f64,
-    /// Whether each vector that was compared is that of the plain loop.
-    exact: bool,
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { device, files, done_before, embedded, skipped, files_per_s, exact } = self;
-        writeln!(f, "{embedded} of {files} files embedded on {device}, {files_per_s:.0} a second")?;
-        writeln!(f, "  {done_before} were done before, {} are skipped", skipped.len())?;
-        for Skipped { file, why } in skipped {
-            writeln!(f, "  skipped {file}: {why}")?;
-        }
-        writeln!(f, "  {}", if *exact { "exact" } else { "some vectors are WRONG" })
-    }
 }
 
 #[cfg(test)]

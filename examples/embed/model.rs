@@ -6,7 +6,7 @@ use mobula::data::{Embedder, EmbedderMsg, Pipeline};
 use mobula::machine::Rng;
 use mobula::prelude::*;
 
-use crate::Flags;
+use crate::flags::Flags;
 use crate::pipelines::{Done, sample_folder};
 
 pub async fn run(flags: &Flags, model: &str) -> Result<Done, Fault> {

@@ -6,9 +6,10 @@ use std::{fs, io};
 
 use encoding_rs::{Encoding, UTF_8};
 use mobula::machine::Rng;
-use serde::Serialize;
+use walkdir::WalkDir;
 
 use crate::layers::{BUCKETS, Grams};
+use crate::report::Skipped;
 
 /// Counts of larger files would not be exact in `f32`, and their memory is not bounded by the window.
 const BYTES_MAX: u64 = 8 << 20;
@@ -29,18 +30,6 @@ impl Reader {
             .ok_or("it is no text in UTF-8, nor in UTF-16 with a byte order mark")?;
         let grams = grams(&text);
         if grams.is_empty() { Err("it has less than three characters".into()) } else { Ok(grams) }
-    }
-}
-
-#[derive(Serialize)]
-pub struct Skipped {
-    pub file: String,
-    pub why: String,
-}
-
-impl Skipped {
-    pub fn new(file: &Path, why: String) -> Self {
-        Self { file: file.to_string_lossy().into_owned(), why }
     }
 }
 
@@ -67,38 +56,23 @@ fn grams(text: &str) -> Grams {
     counts.into_iter().collect()
 }
 
-/// All files of a folder and of those within it, in order, but for the results; and what within it cannot
-/// be looked through. Links are not followed.
-pub fn files(folder: &Path, results: &Path) -> io::Result<(Vec<PathBuf>, Vec<Skipped>)> {
-    let (mut found, mut closed) = (Vec::new(), Vec::new());
-    let mut open = look_through(folder, results, &mut found)?;
-    while let Some(folder) = open.pop() {
-        match look_through(&folder, results, &mut found) {
-            Ok(within) => open.extend(within),
-            Err(why) => closed.push(Skipped::new(&folder, unreadable(why))),
+/// Returns the files in and below a folder in order, and what cannot be looked through. Links are
+/// not followed.
+pub fn files(folder: &Path) -> io::Result<(Vec<PathBuf>, Vec<Skipped>)> {
+    // Only the folders below this one may be skipped.
+    fs::read_dir(folder)?;
+    let (mut files, mut skipped) = (Vec::new(), Vec::new());
+    for entry in WalkDir::new(folder).sort_by_file_name() {
+        match entry {
+            Ok(entry) if entry.file_type().is_file() => files.push(entry.into_path()),
+            Ok(_) => {}
+            Err(error) => {
+                let path = error.path().unwrap_or(folder).to_owned();
+                skipped.push(Skipped::new(&path, unreadable(error.into())));
+            }
         }
     }
-    found.sort_unstable();
-    Ok((found, closed))
-}
-
-/// Adds the files of one folder to `found`, and returns the folders in it.
-fn look_through(
-    folder: &Path,
-    results: &Path,
-    found: &mut Vec<PathBuf>,
-) -> io::Result<Vec<PathBuf>> {
-    let mut within = Vec::new();
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        let (kind, path) = (entry.file_type()?, entry.path());
-        if kind.is_dir() {
-            within.push(path);
-        } else if kind.is_file() && path != results {
-            found.push(path);
-        }
-    }
-    Ok(within)
+    Ok((files, skipped))
 }
 
 #[cfg(test)]
