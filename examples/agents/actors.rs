@@ -1,6 +1,5 @@
 //! The four kinds of actors: a planner, its steps, a tool that writes, and a person.
 
-use std::io::BufRead;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,18 +7,16 @@ use futures::{Stream, StreamExt, stream};
 use mobula::prelude::*;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::graph::{Graph, PLANS, State, Task, Work, said};
+use crate::graph::{Answer, Graph, State};
 use crate::model::Model;
-use crate::report::Screen;
+use crate::plan::{PLANS, Work, words};
+use crate::terminal::Screen;
 
 /// The message of the panic that the example provokes.
 pub const PLANNED: &str = "a step panics as planned";
 /// The timeout of calls that may wait for the whole workflow, whose own deadline comes first.
 pub const WHOLE_RUN: Duration = Duration::from_hours(48);
 const WORD_WITHIN: Duration = Duration::from_secs(20);
-
-/// What a step has said, or why it has failed.
-pub type Answer = Result<String, String>;
 
 /// Lets each step begin when its turn has come, and keeps the budget. A crash loses nothing,
 /// because every change is stored.
@@ -39,7 +36,7 @@ impl Planner {
         let step = &mut self.graph.steps[at];
         step.state = State::Running;
         step.attempts += 1;
-        self.screen.say(&step.name, format_args!("attempt {}", step.attempts));
+        self.screen.show(step);
         (step.attempts, self.graph.heard(at))
     }
 
@@ -53,16 +50,8 @@ impl Planner {
 
     #[stored]
     pub fn finish(&mut self, at: usize, answer: Answer) {
-        match answer {
-            Ok(text) => {
-                self.screen.say(PLANS[at].name, format_args!("says: {text}"));
-                self.graph.done(at, text);
-            }
-            Err(why) => {
-                self.screen.say(PLANS[at].name, format_args!("failed: {why}"));
-                self.graph.failed(at, why);
-            }
-        }
+        self.graph.finish(at, answer);
+        self.screen.show(&self.graph.steps[at]);
     }
 
     /// Waits until all steps are done, or one has failed.
@@ -107,14 +96,12 @@ impl Step {
         ctx.stop();
         Ok(())
     }
-}
 
-impl Step {
     async fn attempt(self) -> Result<Answer, CallError> {
         let (attempt, heard) = self.planner.begin(self.at).timeout(WHOLE_RUN).await?;
         let work = async {
             match PLANS[self.at].work {
-                Work::Write(task) => self.write(task, heard, attempt).await,
+                Work::Write(script) => self.write(script(&heard), attempt).await,
                 Work::Ask(question) => self.person.ask(question).timeout(WHOLE_RUN).await,
             }
         };
@@ -122,13 +109,8 @@ impl Step {
         timeout_at(self.deadline, work).await.unwrap_or_else(|_| Ok(Err(late.into())))
     }
 
-    async fn write(
-        &self,
-        task: Task,
-        heard: Vec<String>,
-        attempt: u32,
-    ) -> Result<Answer, CallError> {
-        let mut stream = self.tool.write(task, heard).item_timeout(WORD_WITHIN);
+    async fn write(&self, draft: String, attempt: u32) -> Result<Answer, CallError> {
+        let mut stream = self.tool.write(draft).item_timeout(WORD_WITHIN);
         let (mut words, tokens_max) = (Vec::new(), PLANS[self.at].tokens_max);
         while let Some(word) = stream.next().await {
             match word.map_err(Fault::from).flatten() {
@@ -161,19 +143,15 @@ pub struct Tool {
 #[mobula::actor]
 impl Tool {
     /// The stream ends when its step does, so a crash or a cancellation costs no more words.
-    pub fn write(
-        &self,
-        task: Task,
-        heard: Vec<String>,
-    ) -> impl Stream<Item = Result<String, Fault>> {
-        let (words, pace) = (said(task, &heard), self.pace);
+    pub fn write(&self, draft: String) -> impl Stream<Item = Result<String, Fault>> {
+        let pace = self.pace;
         let slowly = move |word| async move {
             sleep(pace).await;
             Ok(word)
         };
         match self.model.clone() {
-            Some(model) => model.rewrite(words.join(" ")).boxed(),
-            None => stream::iter(words).then(slowly).boxed(),
+            Some(model) => model.rewrite(draft).boxed(),
+            None => stream::iter(words(&draft)).then(slowly).boxed(),
         }
     }
 }
@@ -195,22 +173,4 @@ impl Person {
         let voice = self.voice.clone();
         std::thread::Builder::new().spawn(move || reply.send(voice())).map(drop)
     }
-}
-
-/// Returns the first line that is not empty.
-pub fn read_answer(input: impl BufRead, screen: Screen) -> Answer {
-    for line in input.lines() {
-        match line.as_deref().map(str::trim) {
-            Ok("") => screen.say("person", "says nothing, and is asked again"),
-            Ok(answer) => return Ok(answer.into()),
-            Err(error) => {
-                return Err(format!(
-                    "the standard input cannot be read: {error}; pass --answer TEXT"
-                ));
-            }
-        }
-    }
-    Err("the standard input ended before an answer came; run it in a terminal, write a line into \
-         the pipe, or pass --answer TEXT"
-        .into())
 }

@@ -11,8 +11,10 @@ use mobula::prelude::*;
 
 use crate::actors::{PLANNED, Person, PersonMethods, PersonRef};
 use crate::flags::Flags;
-use crate::graph::{ATTEMPTS_MAX, Graph, PLANS, State, Work, said};
-use crate::report::{Report, Screen};
+use crate::graph::{Graph, State};
+use crate::plan::{ATTEMPTS_MAX, PLANS, Work, words};
+use crate::report::Report;
+use crate::terminal::Screen;
 
 const ID: &str = "incident";
 const TOKENS: &str = "tokens";
@@ -42,15 +44,15 @@ impl Workflow for Investigation {
             let ready: Vec<usize> = (0..PLANS.len()).filter(|at| graph.can_run(*at)).collect();
             for at in ready {
                 match PLANS[at].work {
-                    Work::Write(task) => drafts.push((at, said(task, &graph.heard(at)))),
+                    Work::Write(script) => drafts.push((at, words(&script(&graph.heard(at))))),
                     Work::Ask(_) => {
                         let answer = flow.signal(PLANS[at].name, ANSWER_WITHIN).await?;
-                        graph.done(at, answer.ok_or_else(|| Fault::new("nobody has answered"))?);
+                        graph.finish(at, Ok(answer.ok_or("nobody has answered")?));
                     }
                 }
             }
             for ((at, _), text) in drafts.iter().zip(tool.write_all(flow, &drafts).await) {
-                graph.done(*at, text?);
+                graph.finish(*at, Ok(text?));
             }
         }
         Ok(())
@@ -136,11 +138,7 @@ async fn follow(journal: &Journal, screen: &Screen) -> Result<WorkflowReport, Fa
         let history = journal.report(Investigation::KIND, ID).await?;
         let before = std::mem::replace(&mut shown, graph(&history));
         for step in shown.steps.iter().filter(|step| !before.steps.contains(step)) {
-            match (&step.state, &step.text) {
-                (State::Done, Some(text)) => screen.say(&step.name, format_args!("says: {text}")),
-                (_, Some(error)) => screen.say(&step.name, error),
-                (_, None) => screen.say(&step.name, format_args!("attempt {}", step.attempts)),
-            }
+            screen.show(step);
         }
         if !matches!(history.summary.status, Status::Running | Status::Waiting | Status::Failing) {
             return Ok(history);

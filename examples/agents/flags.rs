@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use crate::graph::{PLANS, Work};
 use crate::model::Model;
+use crate::plan::{PLANS, Work};
 
 /// A day.
 const TIME_MS_MAX: u64 = 86_400_000;
@@ -118,8 +118,9 @@ mod tests {
     fn every_seed_draws_a_step_that_the_tool_works_for() {
         for seed in [0, 2, 3, 4, u64::MAX] {
             let (step, tokens) = parsed(&format!("--crash-seed {seed}")).unwrap().crash().unwrap();
-            let Work::Write(task) = PLANS[step].work else { panic!("nobody writes in {step}") };
-            assert!((1..crate::graph::said(task, &[]).len()).contains(&(tokens as usize)));
+            let Work::Write(script) = PLANS[step].work else { panic!("nobody writes in {step}") };
+            let shortest = crate::plan::words(&script(&["".into(), "".into()]));
+            assert!((1..shortest.len()).contains(&(tokens as usize)));
         }
         assert_eq!(parsed("--no-crash").unwrap().crash(), None);
     }

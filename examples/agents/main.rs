@@ -2,7 +2,8 @@
 //!
 //! Each step is an actor that waits until the planner lets it begin. It has a slow tool write, word
 //! by word, or asks a person, within a budget and a deadline. A step that crashes is tried again.
-//! Start with `actors.rs`; `workflow.rs` puts the actors under a supervisor.
+//! Start with `actors.rs`; `workflow.rs` puts the actors under a supervisor, and `plan.rs` has
+//! the steps.
 
 // An example exports nothing: `pub` marks what a module offers to the others.
 #![allow(unreachable_pub)]
@@ -19,7 +20,9 @@ mod outcome;
 mod output;
 #[path = "../common/panics.rs"]
 mod panics;
+mod plan;
 mod report;
+mod terminal;
 mod workflow;
 
 use std::process::ExitCode;
@@ -29,9 +32,10 @@ use std::time::Duration;
 use clap::Parser;
 use mobula::prelude::*;
 
-use actors::{Person, Voice, read_answer};
+use actors::{Person, Voice};
 use flags::Flags;
-use report::{Report, Screen};
+use report::Report;
+use terminal::{Screen, read_answer};
 
 #[tokio::main(worker_threads = 2)]
 async fn main() -> ExitCode {

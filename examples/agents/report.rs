@@ -1,34 +1,10 @@
-//! What is shown while the workflow runs, and its result.
+//! The result of a run.
 
 use std::fmt::{self, Display, Formatter};
-use std::io::Write;
-use std::time::Instant;
 
 use serde::Serialize;
 
 use crate::graph::{Graph, State, Step};
-
-/// Prints the progress, with the time since the start.
-#[derive(Clone, Copy)]
-pub struct Screen {
-    pub print: fn(&str),
-    pub began: Instant,
-}
-
-impl Screen {
-    /// With `json`, the standard output is reserved for the result.
-    pub fn new(json: bool) -> Self {
-        // The work goes on even if nobody reads these lines.
-        let stderr: fn(&str) = |text| drop(std::io::stderr().write_all(text.as_bytes()));
-        let stdout: fn(&str) = |text| drop(std::io::stdout().write_all(text.as_bytes()));
-        Self { print: if json { stderr } else { stdout }, began: Instant::now() }
-    }
-
-    pub fn say(&self, who: &str, what: impl Display) {
-        let seconds = self.began.elapsed().as_secs_f64();
-        (self.print)(&format!("{seconds:7.2} s  {who:<10} {what}\n"));
-    }
-}
 
 /// The end of one run of an actor.
 #[derive(Clone, Debug, Serialize)]

@@ -10,8 +10,10 @@ use tokio::time::Instant;
 
 use crate::actors::{Person, Planner, PlannerMethods, PlannerRef, Step, Tool, WHOLE_RUN};
 use crate::flags::Flags;
-use crate::graph::{ATTEMPTS_MAX, Graph, PLANS};
-use crate::report::{End, Report, Screen};
+use crate::graph::Graph;
+use crate::plan::{ATTEMPTS_MAX, PLANS};
+use crate::report::{End, Report};
+use crate::terminal::Screen;
 
 const STOP_WITHIN: Duration = Duration::from_secs(10);
 
@@ -77,8 +79,9 @@ mod tests {
     use mobula::testing::eventually;
 
     use super::*;
-    use crate::actors::{Voice, read_answer};
+    use crate::actors::Voice;
     use crate::graph::State;
+    use crate::terminal::read_answer;
 
     fn quiet() -> Screen {
         Screen { print: |_| (), ..Screen::new(false) }
