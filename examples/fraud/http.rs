@@ -41,6 +41,6 @@ impl Lookup {
         };
         let (source, target) = tokio::try_join!(history(source), history(target))?;
         let (giver, receiver) = (giver_features(&source, time), receiver_features(&target, time));
-        self.scorer.predict(Box::new(Features { giver, receiver })).await?
+        self.scorer.predict(Features { giver, receiver }).await?
     }
 }

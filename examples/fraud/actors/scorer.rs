@@ -119,8 +119,8 @@ impl Scorer {
     }
 
     /// Predicts with a copy of the model, so that nothing is learned.
-    pub fn predict(&mut self, features: Box<Features>) -> Result<f64, Fault> {
-        Ok(self.state.model.clone().score_window(&[(*features, false)], &mut self.device)?[0])
+    pub fn predict(&mut self, features: Features) -> Result<f64, Fault> {
+        Ok(self.state.model.clone().score_window(&[(features, false)], &mut self.device)?[0])
     }
 
     /// Answers once this run has scored an event, with the index at which it began.
