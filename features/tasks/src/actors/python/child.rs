@@ -50,7 +50,7 @@ impl Actor for PythonActor {
     const IS_BOXED: bool = true;
 
     fn shown_as(args: &ActorArgs) -> Option<&str> {
-        Some(&args.name)
+        args.name.rsplit("<locals>.").next()
     }
 
     /// The constructor runs later, because children start one after another, and constructors may

@@ -134,7 +134,7 @@ impl Actor for PythonKey {
 
     /// A key begins with the name of its class.
     fn shown_as(key: &String) -> Option<&str> {
-        key.split('/').next()
+        key.split('/').next()?.rsplit("<locals>.").next()
     }
 
     async fn start(_: String, ctx: &mut Context<Self>) -> Result<Self, Fault> {
