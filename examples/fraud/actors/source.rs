@@ -27,7 +27,7 @@ struct Line {
     due: VecDeque<u64>,
 }
 
-#[mobula::actor(kind = "fraud.source")]
+#[mobula::actor(protocol = "fraud.source/1")]
 impl Source {
     fn new(input: Arc<Input>, rate: Option<u64>, count: usize, ctx: &mut Context<Self>) -> Self {
         if rate.is_some() {

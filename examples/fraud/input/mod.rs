@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use mobula_tables::TableError;
-use serde::{Deserialize, Serialize};
 
 use crate::domain::event::Event;
 
@@ -58,7 +57,7 @@ pub enum InputError {
 }
 
 /// A stream of events; see the module.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone)]
 pub struct Input {
     base: Vec<Event>,
     repeat: u64,
