@@ -118,7 +118,7 @@ class Dashboard(TestCase):
             shown = " ".join(re.findall(r'"text":"([^"]*)"', self.cluster.page(page)))
             self.assertNotRegex(shown, r"mobula[._]|Python[A-Z]|\w<\w|Supervisor|Lease", page)
         self.assertIn("refuses us", self.cluster.run("mobula", "logs", "mailer")[0])
-        self.assertRegex(self.cluster.run("mobula", "tree")[0], r"(?s)node-[12]\n.*service/api ")
+        self.assertRegex(self.cluster.run("mobula", "tree")[0], r"(?s)node-[12]\n.*service:api ")
 
     def test_a_service_has_its_errors_versions_and_replicas_on_one_page(self):
         class Inverse:
