@@ -9,7 +9,7 @@ use mobula::prelude::*;
 use mobula::testing::{Cluster, PATIENCE, Program, eventually, in_time};
 use mobula::topics::{Missed, TopicError, TopicStream};
 
-use super::{Line, NEWS, Reader, ReaderMsg, flawless, follow, news, publish, reaches};
+use super::{Line, NEWS, Reader, ReaderMsg, flawless, follow, interrupted, news, publish, reaches};
 use crate::relay::Relay;
 
 /// Room for no more than the stream and the log of its node.

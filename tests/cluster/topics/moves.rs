@@ -8,7 +8,7 @@ use mobula::prelude::*;
 use mobula::testing::{Cluster, Program, eventually};
 use mobula::topics::Missed;
 
-use super::{Reader, ReaderMsg, flawless, follow, news, publish, reaches};
+use super::{Reader, ReaderMsg, flawless, follow, interrupted, news, publish, reaches};
 use crate::changes::keys_settle;
 
 fn program(idle: Duration) -> Program {
@@ -111,7 +111,7 @@ async fn a_message_wakes_keyed_subscribers_also_after_they_have_moved_in_their_s
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_keyed_subscriber_that_has_crashed_is_told_so() {
     let cluster = Cluster::new();
-    let node = cluster.add(&program(PATIENCE)).await;
+    let node = cluster.add(&program(mobula::testing::PATIENCE)).await;
     let reader = keyed(&node, 1).remove(0);
     follow(&reader, true).await;
     reader.send(ReaderMsg::Panic).await.unwrap();
