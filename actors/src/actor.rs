@@ -205,7 +205,7 @@ pub trait Actor: Sized + Send + 'static {
 /// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has no kind, so it cannot be started on another node",
-    note = "derive `Serialize` and `Deserialize` for its arguments and write `#[mobula::actor(kind = \"name\")]`, or with the trait `kind!({Self} = \"name\");`"
+    note = "derive `Serialize` and `Deserialize` for its arguments and give its attribute a `kind = \"name\"`, or with the trait add `kind!({Self} = \"name\");`"
 )]
 pub trait Kind: Actor<Args: Wire, Msg: Protocol> {
     /// The name by which other nodes refer to this actor type.

@@ -35,7 +35,7 @@ async fn only_a_member_with_the_right_to_code_reaches_a_driver() {
     assert_eq!(lines.next_line().await.unwrap().as_deref(), Some("ready"));
     let driver = nodes.host.members().into_iter().find(|member| member.is_visitor()).unwrap().node;
     // The driver's node has numbered this actor, and its job before it.
-    let known = nodes.host.actors().find(|actor| actor.kind.contains("PythonActor")).unwrap().id;
+    let known = nodes.host.actors().find(|actor| actor.kind == "Cart").unwrap().id;
     let folder = tempfile::tempdir().unwrap();
     let [forbidden, permitted] = ["forbidden", "permitted"].map(|name| folder.path().join(name));
 

@@ -24,7 +24,7 @@ use crate::reference::ActorRef;
 pub struct Inspection {
     /// The id of the actor.
     pub id: ActorId,
-    /// The name of its type.
+    /// The name of its type, or that as which it is [shown](crate::Actor::shown_as).
     pub kind: &'static str,
     /// The names of its current run on this node.
     pub names: Vec<String>,
