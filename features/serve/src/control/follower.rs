@@ -21,6 +21,8 @@ use crate::limits::{SCALING_INTERVAL, TAKE_OVER_TIMEOUT};
 
 /// The wait for an answer to a report, after which the controller is looked up again.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a node that has no record of a service leaves the take-over to those that have one.
+pub(crate) const GIVE_WAY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Stands for the revision of a controller that has no records.
 const NO_REVISIONS: u64 = u64::MAX;
 
@@ -100,6 +102,17 @@ impl<M: Protocol> Follower<M> {
             }
             _ => Contact::Registered,
         }
+    }
+
+    /// Gives the standbys that can adopt the running replicas a short time to take over.
+    pub(crate) async fn give_way(&self) {
+        let taken_over = async {
+            while !self.group.members().is_empty() && self.look_up().await.is_err() {
+                tokio::time::sleep(SCALING_INTERVAL).await;
+            }
+        };
+        // There may be no such standby.
+        let _ = tokio::time::timeout(GIVE_WAY_TIMEOUT, taken_over).await;
     }
 
     /// Prepares to follow again, after this node has run the controller.

@@ -17,8 +17,10 @@ use super::message::{KeeperMsg, Order, Versions};
 use super::nodes;
 use crate::balance::STABLE;
 use crate::balance::status::VersionStatus;
+use crate::control::follower::GIVE_WAY_TIMEOUT;
 use crate::control::orders::Change;
 use crate::error::ServiceError;
+use crate::limits::SCALING_INTERVAL;
 use crate::python::code::Code;
 use crate::python::deployment::{Deployment, Plan};
 use crate::service::checked_share;
@@ -100,9 +102,21 @@ impl Kept {
         let Some(description) = description else { return Ok(()) };
         let deployment = match self.deployment.get() {
             Some(deployment) => deployment,
-            None => self.deploy().await?,
+            None => {
+                // If the controller has just died, this node would start the service afresh.
+                let _ = tokio::time::timeout(GIVE_WAY_TIMEOUT, self.has_controller()).await;
+                self.deploy().await?
+            }
         };
         deployment.set_routes(&description).map(drop)
+    }
+
+    async fn has_controller(&self) {
+        while let Some(node) = self.node.upgrade()
+            && nodes::controller_of(&node, &self.plan.name).await.is_none()
+        {
+            tokio::time::sleep(SCALING_INTERVAL).await;
+        }
     }
 
     /// Copies the versions of a detached service to the nodes that lack them. Returns why one refused.
