@@ -163,9 +163,11 @@ async fn a_canary_keeps_its_version_when_it_is_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_actors_of_the_user_come_before_those_of_mobula() {
+async fn the_actors_of_mobula_are_listed_only_when_asked_for_and_after_those_of_the_user() {
     let (node, url) = start(alone().with(ServiceTable::default())).await;
     let _service = Service::new("checkout", Worker::spec(())).start(&node).await.unwrap();
-    let page = eventually("Supervisor", || get(&url, "/api/actors?order=restarts"));
+    let page = eventually("Worker", || get(&url, "/api/actors?order=restarts"));
+    assert!(!page.contains("Supervisor"), "{page}");
+    let page = eventually("Supervisor", || get(&url, "/api/actors?order=restarts&search=*"));
     assert!(page.find("Worker") < page.find("Supervisor"), "{page}");
 }

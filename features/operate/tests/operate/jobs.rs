@@ -64,7 +64,7 @@ fn a_job_continues_when_the_node_that_placed_it_dies() {
     let id = job.expect("following the job ");
     job.expect("node ");
     cluster.kill("node-1");
-    cluster.shows(&["top", "--by=busy"], "Reservation");
+    cluster.shows(&["top", "--by=busy", "--all"], "Reservation");
     cluster.shows(&["top"], "/ 0.13 /");
     fs::write(cluster.path("go"), "").unwrap();
     assert!(job.finish(0).ends_with(&format!("{id}\nnode {}\nend\n", cluster.pid("node-3"))));
@@ -80,7 +80,7 @@ fn another_replica_retries_a_job_whose_node_dies() {
     cluster.kill("node-1");
     if let Some(node) = ["node-2", "node-3", "node-4"].iter().find(|node| cluster.pid(node) == host)
     {
-        cluster.shows(&["top", "--by=busy"], "Reservation");
+        cluster.shows(&["top", "--by=busy", "--all"], "Reservation");
         cluster.kill(node);
     }
     eventually("\nnode \nnode ", || job.output().matches("\nnode ").collect());
