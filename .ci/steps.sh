@@ -13,7 +13,7 @@ fi
 
 # Some of these packages start servers, so they are installed only with CI=true. Tests that lack one say SKIPPED.
 packages() {
-    local packages=(chromium ffmpeg iproute2 nats-server openssh-server openssl pgbouncer postgresql prometheus python3-sklearn python3-torch python3-venv)
+    local packages=(chromium ffmpeg iproute2 nats-server openssh-server openssl pgbouncer postgresql prometheus python3-venv "$@")
     if [[ ${CI-} != true || $EUID != 0 ]] || ! command -v apt-get >/dev/null; then
         echo "not installing ${packages[*]}"
     elif ! dpkg -s "${packages[@]}" &>/dev/null; then
@@ -214,12 +214,16 @@ operating() {
     "$target/venv/bin/python" tests/chat_room.py "$target"/debug/{mobula,examples/chat_room}
 }
 
-# Examples of tasks and streams, with the wheel that the tests have installed.
+# The main job as a stream, with the wheel that the tests have installed.
+fraud_stream() {
+    PATH=$(realpath "$target/venv/bin"):$PATH python tests/fraud_stream.py "$target"/debug/{mobula,examples/fraud_stream}
+}
+
+# A search for parameters, and boosted trees.
 python_tasks() {
     pip_install xgboost-cpu
     "$target/venv/bin/python" examples/training/search.py
     "$target/venv/bin/python" examples/training/boosted_trees.py
-    PATH=$(realpath "$target/venv/bin"):$PATH python tests/fraud_stream.py "$target"/debug/{mobula,examples/fraud_stream}
 }
 
 # A gang of PyTorch workers, one of which is killed, and the tests of tensors; SKIPPED without Debian's PyTorch.
