@@ -22,7 +22,7 @@ use crate::limits::{SCALING_INTERVAL, TAKE_OVER_TIMEOUT};
 /// The wait for an answer to a report, after which the controller is looked up again.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node that has no record of a service leaves the take-over to those that have one.
-pub(crate) const GIVE_WAY_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const GIVE_WAY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Stands for the revision of a controller that has no records.
 const NO_REVISIONS: u64 = u64::MAX;
 
@@ -107,7 +107,7 @@ impl<M: Protocol> Follower<M> {
     /// Gives the standbys that can adopt the running replicas a short time to take over.
     pub(crate) async fn give_way(&self) {
         let taken_over = async {
-            while !self.group.members().is_empty() && self.look_up().await.is_err() {
+            while self.look_up().await.is_err() {
                 tokio::time::sleep(SCALING_INTERVAL).await;
             }
         };

@@ -112,6 +112,10 @@ impl<M: Protocol> Standby<M> {
     }
 
     async fn try_take_over(&self) -> Option<Controller<M>> {
+        // Without a record, this node would end all replicas.
+        if self.follower.record.is_none() && !self.follower.has_released_controller {
+            self.follower.give_way().await;
+        }
         let node = self.node.upgrade()?;
         let record =
             self.follower.record.as_ref().filter(|_| !self.follower.has_released_controller);
@@ -136,10 +140,6 @@ impl<M: Protocol> Standby<M> {
         record: Option<&Record>,
     ) -> Result<Controller<M>, ServiceError> {
         let spec = self.follower.spec.clone().ok_or(ServiceError::NotOwner)?;
-        // Without a record, this node would end all replicas.
-        if record.is_none() && !self.follower.has_released_controller {
-            self.follower.give_way().await;
-        }
         let (min, max) = record.map_or((self.scaling.min, self.scaling.max), |record| record.range);
         let (scaling, version) = (Scaling { min, max, ..self.scaling }, spec.version());
         let tree = async {

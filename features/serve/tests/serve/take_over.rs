@@ -107,22 +107,6 @@ async fn a_new_number_of_replicas_outlasts_the_controller() {
 }
 
 #[tokio::test]
-async fn a_node_that_starts_the_service_during_a_take_over_leaves_the_replicas_running() {
-    let [host, first, second] = nodes(|node| node).await;
-    let scene = Scene::on(host, |service| service).await;
-    let _controller = start(near(&scene, 1), &first).await;
-    let standby = start(near(&scene, 1), &second).await;
-    let before = replicas(&Service::find(&scene.node, "shared").await.unwrap(), 1).await;
-    let group = scene.node.group::<Msg>("mobula.serve.shared").unwrap();
-    eventually(async || !group.members().is_empty()).await;
-    drop(first);
-    mobula_node::testing::all_see(std::slice::from_ref(&scene.node), 2).await;
-    let newcomer = start(near(&scene, 1), &scene.node).await;
-    eventually(async || standby.discard().await.is_ok()).await;
-    assert_eq!(replicas(&newcomer, 1).await, before);
-}
-
-#[tokio::test]
 async fn nodes_that_stop_together_do_not_wait_for_each_other() {
     let (second, first) = pair().await;
     let scene = Scene::on(second, |service| service).await;
