@@ -35,10 +35,12 @@ mod access;
 mod admission;
 mod buffers;
 mod clock;
+mod config;
 mod cork;
 #[cfg(any(test, feature = "fuzz"))]
 #[doc(hidden)]
 pub mod corpus;
+mod error;
 mod frame;
 #[cfg(feature = "fuzz")]
 #[doc(hidden)]
@@ -71,13 +73,11 @@ mod strikes;
 mod tests;
 
 use std::{
-    ops::RangeInclusive,
     sync::{Arc, atomic::Ordering},
     time::Instant,
 };
 
 use mobula_actors::id::{NodeId, PeerKey};
-use thiserror::Error;
 use tokio::{sync::oneshot, task::JoinHandle, time::timeout};
 
 use hub::{Command, Hub};
@@ -86,6 +86,8 @@ use link::End;
 #[doc(hidden)]
 pub use self::received::{MessageBatch, MessageRef};
 pub use self::{
+    config::NetConfig,
+    error::{DialOutcome, NetError},
     frame::{Violation, may_skip},
     hello::Terms,
     limits::{CHUNK_BYTES_MAX, FRAMED_BYTES_MAX},
@@ -98,7 +100,6 @@ pub use access::certificate::{Certificate, CertificateError};
 pub use access::cluster_key::{ClusterId, ClusterKey};
 /// Internals: no promise of stability.
 #[doc(hidden)]
-#[doc(hidden)]
 pub use access::date::utc_date;
 pub use access::grant::Grant;
 pub use access::identity::{Identity, IdentityError};
@@ -108,70 +109,6 @@ pub use access::revocations::Revocations;
 pub use access::rights::{Caps, Denied, Rights, Verb};
 pub use hub::Counts;
 pub use limits::Limits;
-
-/// The network configuration of a node.
-///
-/// Internals: no promise of stability.
-#[doc(hidden)]
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct NetConfig {
-    /// The node's secret key.
-    pub identity: Identity,
-    /// The boot number, which must be larger than in any earlier run with this key.
-    pub boot: u64,
-    /// Decides which nodes may connect.
-    pub membership: Membership,
-    /// The address to listen on, such as `/ip4/127.0.0.1/tcp/0`. With `None` (the default) the node
-    /// only dials, and receives bulk messages on the call lane.
-    pub listen: Option<String>,
-    /// The address under which other nodes reach this one, such as `/ip4/10.0.0.7/tcp/7000`, if it
-    /// differs from `listen`, for example behind a forwarded port. `None` (the default) means the
-    /// same address.
-    pub announce: Option<String>,
-    /// Forwards the connections of relayed members.
-    pub relay: bool,
-    /// Does not listen, and is reached through relays.
-    pub relayed: bool,
-    /// Announces the node and finds others on the local network.
-    pub mdns: bool,
-    /// Dials every member through this port, which a node forwards.
-    pub gateway: Option<std::net::SocketAddr>,
-    /// Limits and timeouts.
-    pub limits: Limits,
-    /// The protocol features of the layers above, in the lower 32 bits. [`Link::terms`] reports which of
-    /// them the peer supports too. None by default.
-    pub features: u64,
-    /// Connects as an observer, not as a node: its links say so, and it receives only replies. Use
-    /// a boot number below those of the node with the same key, so that the observer never replaces
-    /// it.
-    pub observer: bool,
-    versions: RangeInclusive<u16>,
-}
-
-impl NetConfig {
-    /// A node that does not listen, with the default limits.
-    #[must_use]
-    pub fn new(identity: Identity, boot: u64, membership: impl Into<Membership>) -> Self {
-        let membership = membership.into();
-        let versions = hello::VERSIONS;
-        Self {
-            identity,
-            boot,
-            membership,
-            listen: None,
-            announce: None,
-            relay: false,
-            relayed: false,
-            mdns: false,
-            gateway: None,
-            limits: Limits::default(),
-            features: 0,
-            observer: false,
-            versions,
-        }
-    }
-}
 
 /// Receives messages and connection events. The methods are called from connection tasks and must
 /// not block.
@@ -213,91 +150,6 @@ pub trait Inbound: Send + Sync + 'static {
     fn batch(&self, from: NodeId, link: &Link, batch: &MessageBatch) {
         self.messages(from, link, &mut batch.shared());
     }
-}
-
-/// The reason why a dial failed.
-///
-/// Internals: no promise of stability.
-#[doc(hidden)]
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DialOutcome {
-    /// No process listens at the address.
-    Refused,
-    /// The peer did not answer in time.
-    TimedOut,
-    /// The peer closed the connection before it admitted this node.
-    Denied,
-    /// The node at the address has another key.
-    WrongKey,
-    /// Any other reason, as text.
-    Other(String),
-}
-
-/// Why the network did not start, or a dial was not attempted. Nothing has changed.
-#[derive(Debug, Error)]
-#[non_exhaustive]
-pub enum NetError {
-    /// The node would accept connections without any admission rule.
-    #[error(
-        "refusing to listen on {address} without a certificate or an allowlist: configure one, or listen on a loopback address"
-    )]
-    Open {
-        /// The address to listen on.
-        address: String,
-    },
-    /// The address is not in a supported format.
-    #[error("{address} is not an address of the form /ip4/HOST/tcp/PORT or /ip6/HOST/tcp/PORT")]
-    Address {
-        /// The given text, shortened.
-        address: String,
-    },
-    /// The text is not the address of a node to join.
-    #[error(
-        "{address} is not an address: write HOST:PORT, or /ip4/HOST/tcp/PORT/p2p/KEY as a node reports it"
-    )]
-    Seed {
-        /// The given text, shortened.
-        address: String,
-    },
-    /// The socket could not be bound.
-    #[error("cannot listen on {address}: {why}")]
-    Listen {
-        /// The address to listen on.
-        address: String,
-        /// The error of the operating system.
-        why: String,
-    },
-    /// A configured limit is outside of the range that the protocol supports.
-    #[error("the limit {name} must be between 1 and {max}")]
-    Limit {
-        /// The field of `Limits`.
-        name: &'static str,
-        /// Its largest allowed value.
-        max: usize,
-    },
-    /// An option cannot act in this build, or with the other settings.
-    #[error("cannot use the option `{name}`: {why}")]
-    Setting {
-        /// The name of the option.
-        name: &'static str,
-        /// What is missing.
-        why: String,
-    },
-    /// The certificate of this node is not valid.
-    #[error("cannot start the node: {0}")]
-    Certificate(#[from] CertificateError),
-    /// The peer is not on the allowlist, or has been revoked.
-    #[error("{0} is not on the allowlist or has been revoked: add it, or create a new key for it")]
-    NotMember(PeerKey),
-    /// The peer has violated the protocol too often.
-    #[error("{0} violated the protocol too often and is quarantined: try again in ten minutes")]
-    Quarantined(PeerKey),
-    /// A node cannot connect to itself.
-    #[error("cannot dial this node's own key")]
-    Myself,
-    /// Too many dials are waiting.
-    #[error("too many dials are waiting: try again later")]
-    Busy,
 }
 
 /// Splits the address of a node to join, `/ip4/HOST/tcp/PORT/p2p/KEY`, and returns its key and the

@@ -12,8 +12,9 @@
 //! - **DF-4** A cancellation ends a workflow that is stuck with a step in doubt only if it comes
 //!   from an operator.
 
+mod stored;
+
 use std::future::poll_fn;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -24,16 +25,14 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::answers::{Callers, View};
 use super::execution::Execution;
-use super::format::{Command, Entry, GIVES_UP_DOUBT, Start, StepError};
+use super::format::{Command, Entry, Start, StepError};
 use super::history::History;
 use super::protocol::{FlowMsg, SentCommand, WorkflowError, admit};
-use super::settlement::{self, Proposal};
-use super::versions;
+use super::{settlement, versions};
 use crate::codec::{Name, encode_unbounded};
 use crate::host::Behaviour;
 use crate::journal::Outgoing;
-use crate::limits::{BATCH_MESSAGES_MAX, GROUP_BYTES};
-use crate::queue::LineMsg;
+use crate::limits::BATCH_MESSAGES_MAX;
 use crate::run::{Halt, Run, Stored, unreadable};
 use crate::status::{Condition, Status};
 
@@ -249,140 +248,6 @@ impl WorkflowDriver<'_> {
         }
         self.execution.state().evicted = inbox.is_evicted();
         Ok(())
-    }
-
-    /// Applies all stored messages (DF-2).
-    async fn read_all_stored(&mut self) -> Result<(), Halt> {
-        loop {
-            // Staged statements may delete messages that have just been read, and reading again before the
-            // commit would apply those twice.
-            if self.run.has_staged() {
-                self.save().await?;
-            }
-            self.read_stored().await?;
-            if !self.has_messages {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Applies as many stored messages as fit into one commit.
-    async fn read_stored(&mut self) -> Result<(), Halt> {
-        let messages = self.run.messages().await?;
-        self.has_messages = messages.len() == BATCH_MESSAGES_MAX;
-        let mut bytes = 0;
-        for message in &messages {
-            // The results of many children would not fit into one record.
-            if bytes >= GROUP_BYTES {
-                self.has_messages = true;
-                break;
-            }
-            bytes += message.size();
-            if self.receive_stored(message).await?.is_break() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Breaks if the stored messages have to be read again before the next one is taken.
-    async fn receive_stored(&mut self, message: &Stored) -> Result<ControlFlow<()>, Halt> {
-        let command = match self.run.open(message) {
-            Ok(command) => command,
-            Err(error) => {
-                self.run.set_aside(message, &error.to_string());
-                return Ok(ControlFlow::Continue(()));
-            }
-        };
-        let is_signal = matches!(command, Command::Signal(_));
-        let is_from_outside =
-            is_signal || matches!(command, Command::Start(Start { parent: None, .. }));
-        // The id belongs to another version of the kind. A signal follows it there, and a second
-        // start has no effect.
-        if is_from_outside && let Some(other) = self.other_version().await {
-            if is_signal {
-                self.run.send(Outgoing::now(other, encode_unbounded(&command)?));
-            }
-            self.run.consume(message);
-            return Ok(ControlFlow::Continue(()));
-        }
-        self.report_lost_start(&command).await;
-        match &command {
-            // Code that is stuck does not resume, so this is left to the next activation.
-            Command::Settle { .. } | Command::Cancel if self.execution.state().stuck.is_some() => {
-                self.has_messages = false;
-            }
-            // A crash test knows the output that the step has really had.
-            Command::Settle { step, attempt, output: Some(output) }
-                if self.execution.state().history.in_doubt() == Some((*step, *attempt))
-                    && !self.run.runtime.is_crash_test() =>
-            {
-                self.propose(message, Proposal { step: *step, output: output.clone() });
-            }
-            // The start restores this signal (DF-3).
-            Command::Signal(signal) if self.execution.state().history.start.is_none() => {
-                let error = WorkflowError::NotFound;
-                self.run
-                    .set_aside(message, &format!("the signal {:?} waits: {error}", signal.name));
-                self.run.had_messages = true;
-            }
-            // No step wants this place any more, so the queue gets it back.
-            Command::Admit { queue, ticket }
-                if self.execution.state().history.place_of(ticket).is_none() =>
-            {
-                self.run.send(LineMsg::Leave(ticket.clone()).to(queue));
-                self.run.consume(message);
-            }
-            _ => {
-                if matches!(command, Command::ChildEnded { .. }) {
-                    self.deliver_signals().await;
-                }
-                self.execution.state().gives_up_doubt |= message.timer == GIVES_UP_DOUBT;
-                self.run.consume(message);
-                // The start restores the early signals, which go before the remaining messages.
-                if self.apply(command) {
-                    self.has_messages = true;
-                    return Ok(ControlFlow::Break(()));
-                }
-            }
-        }
-        Ok(ControlFlow::Continue(()))
-    }
-
-    /// Lets the code receive the signals that have been applied, since the result of a child would overtake them.
-    async fn deliver_signals(&mut self) {
-        if self.execution.state().history.signals.is_empty() {
-            return;
-        }
-        (self.has_begun, self.execution.state().is_reading) = (true, true);
-        self.finish_turn(IDLE_CHECK_INTERVAL).await;
-        self.execution.state().is_reading = false;
-        self.execution.changed.notify_waiters();
-    }
-
-    /// Hands an operator's output to the code. One that has to wait stays in the journal.
-    fn propose(&mut self, message: &Stored, proposal: Proposal) {
-        let mut state = self.execution.state();
-        let is_correction = state.history.progress(proposal.step).result.is_some();
-        if self.settlement.is_some() || (is_correction && self.has_begun) {
-            return;
-        }
-        if is_correction {
-            state.history.reopen(proposal.step);
-        }
-        (state.proposal, self.settlement) = (Some(proposal), Some(message.clone()));
-    }
-
-    /// Reports a stored start whose id exists with another input. Its sender awaits no reply, so only an
-    /// incident can make that known.
-    async fn report_lost_start(&mut self, command: &Command) {
-        let Command::Start(new) = command else { return };
-        if self.execution.state().history.first_input().is_some_and(|input| *input != new.input) {
-            let Name { kind, name } = &self.run.name;
-            let detail =
-                format!("{kind} {name:?} exists with another input, so a start had no effect");
-            self.run.runtime.report("id taken", detail).await;
-        }
     }
 
     /// Returns the version of the kind under which this id has been started, if that is another one.
