@@ -195,6 +195,16 @@ impl Journal {
         })
     }
 
+    /// Returns how many actors an overview without a limit would list as stuck.
+    pub(crate) async fn count_stuck(&self) -> Result<u64> {
+        let count = sql!(
+            "SELECT count(*) FROM (SELECT kind, name FROM mobula_actor WHERE status <> 'idle' AND status = 'stuck'
+             UNION SELECT kind, name FROM mobula_message WHERE due_at IS NULL) AS stuck"
+        );
+        let counts: Vec<i64> = self.select(count, |row| row.integer(0)).await?;
+        Ok(counts.first().map_or(0, |count| count.unsigned_abs()))
+    }
+
     pub(crate) async fn history(&self, workflow: &Name) -> Result<(Summary, History)> {
         let (summary, entries) = self.entries(workflow).await?;
         let mut history = History::default();

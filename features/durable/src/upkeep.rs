@@ -1,11 +1,13 @@
 //! The periodic duties of a node. None of them touches the database while nothing happens.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use mobula_keyed::sharding::Directory;
 use tokio::time::{Instant, sleep};
 
+use crate::changes::Changes;
 use crate::entity::answers;
 use crate::host::Host;
 use crate::journal::queries;
@@ -47,6 +49,24 @@ pub(crate) async fn announce(runtime: &Runtime, witness: &Witness) {
         tracing::warn!(target: "mobula::durable", %error, "the witness file is not up to date");
     }
     runtime.committer.execute(Vec::from_iter(runtime.journal.store.announcement())).await;
+}
+
+/// Keeps `stuck` at the number of stuck actors in the journal. Of its `nodes`, only one counts them.
+pub(crate) async fn count_stuck(
+    runtime: Arc<Runtime>,
+    nodes: Arc<Directory>,
+    stuck: Arc<AtomicU64>,
+) {
+    let mut changes = Changes::new(runtime.clone(), std::slice::from_ref(&nodes));
+    let mut retry_at = None;
+    loop {
+        changes.next(retry_at).await;
+        let counted = if nodes.owns(0) { runtime.journal.count_stuck().await } else { Ok(0) };
+        retry_at = counted.is_err().then(|| runtime.clock.now());
+        if let Ok(count) = counted {
+            stuck.store(count, Ordering::Relaxed);
+        }
+    }
 }
 
 /// Reloads all actors when the database has lost commits, so that none answers from lost state.

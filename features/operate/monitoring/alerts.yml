@@ -94,3 +94,10 @@ groups:
           severity: critical
         annotations:
           summary: "The stream {{ $labels.stream }} is stuck; `mobula streams` says why"
+      - alert: MobulaWorkflowStuck
+        expr: max by (job) (mobula_durable_stuck) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} workflows or entities are stuck; `mobula flows` says why"

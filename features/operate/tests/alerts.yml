@@ -66,3 +66,18 @@ tests:
             exp_annotations:
               summary: "The stream cards is stuck; `mobula streams` says why"
       - {alertname: MobulaStreamStuck, eval_time: 35m}
+  - interval: 1m
+    input_series:
+      - series: 'mobula_durable_stuck{job="shop", instance="a"}'
+        values: 0x14 2x4 0x20
+      - series: 'mobula_durable_stuck{job="shop", instance="b"}'
+        values: 0x40
+    alert_rule_test:
+      - {alertname: MobulaWorkflowStuck, eval_time: 14m}
+      - alertname: MobulaWorkflowStuck
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: shop, severity: critical}
+            exp_annotations:
+              summary: "2 workflows or entities are stuck; `mobula flows` says why"
+      - {alertname: MobulaWorkflowStuck, eval_time: 35m}

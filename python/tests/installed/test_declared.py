@@ -5,11 +5,12 @@ import socket
 import subprocess
 import sys
 from contextlib import suppress
+from unittest import mock
 from urllib.request import urlopen
 
 from mobula._runtime.driver import find_binary
 
-from support import PATIENCE_S, TestCase, eventually, post
+from support import PATIENCE_S, Launched, TestCase, eventually, post
 
 MODEL = """
 class Model:
@@ -18,6 +19,13 @@ class Model:
 
     def version_{version}(self):
         return {version}
+"""
+ORDERS = """
+import mobula
+
+@mobula.workflow("order/1")
+async def order(flow: mobula.Flow) -> None:
+    raise KeyError("a mistake in the code")
 """
 
 
@@ -95,3 +103,18 @@ class Declared(TestCase):
         check = self.start("check", "-f", "cluster.toml", cwd=self.folder, log="check")
         self.assertEqual(check.wait(PATIENCE_S), 2)
         self.assertIn("the weights are broken", (self.folder / "check").read_text())
+
+    def test_a_metric_counts_the_stuck_workflows_of_an_app_until_they_are_cancelled(self):
+        (self.folder / "orders.py").write_text(ORDERS)
+        flags = ["--app=orders.py", "--journal=orders.db", f"--python={sys.executable}"]
+        with mock.patch.dict(os.environ, MOBULA_PROBES=f"127.0.0.1:{self.port}"):
+            cluster = Launched(self.folder, self.addCleanup, *flags, nodes=1)
+
+        def is_counted(number):
+            with urlopen(f"http://127.0.0.1:{self.port}/metrics") as answer:
+                return f"mobula_durable_stuck {number}" in answer.read().decode().splitlines()
+
+        cluster.python("import orders; orders.order.start('a'); orders.order.start('b')")
+        eventually(lambda: is_counted(2))
+        cluster.run("mobula", "flows", "cancel", "a")
+        eventually(lambda: is_counted(1))

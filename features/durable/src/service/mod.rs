@@ -341,6 +341,8 @@ impl Extension for Durable {
         Gauge::of("mobula_durable_commit_seconds", &[]).set(status.latency.as_secs_f64());
         Gauge::of("mobula_durable_journal_up", &[])
             .set(f64::from(u8::from(status.problem.is_none())));
+        let stuck = self.started.get().map_or(0, |started| started.stuck.load(Ordering::Relaxed));
+        Gauge::of("mobula_durable_stuck", &[]).set(stuck as f64);
     }
 
     async fn drain(&self, _: Duration) {

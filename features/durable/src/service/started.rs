@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use futures::FutureExt;
 use mobula_actors::{Fault, SpawnBoxed};
@@ -34,6 +35,8 @@ pub(super) struct Started {
     pub(super) directory: Arc<Directory>,
     pub(super) hosts: Arc<HostsByKind>,
     pub(super) trees: Trees,
+    /// The stuck actors of the whole journal, or 0 if another node counts them.
+    pub(super) stuck: Arc<AtomicU64>,
 }
 
 impl Started {
@@ -54,7 +57,7 @@ impl Started {
         let trees = Trees::new(runtime.clone(), directory.clone());
         let by_kind = durable.hosts.iter().map(|host| (host.kind().to_owned(), host.clone()));
         let (witness, hosts) = (Arc::new(witness), Arc::new(by_kind.collect()));
-        let started = Self { runtime, witness, directory, hosts, trees };
+        let started = Self { runtime, witness, directory, hosts, trees, stuck: Arc::default() };
         let hosts = durable.hosts.clone();
         let guard = Guard { _tasks: started.spawn_tasks(&hosts, node), label, hosts, _lock: lock };
         Handle::current().spawn_boxed(guard.hold(started.directory.clone()));
@@ -82,6 +85,11 @@ impl Started {
         tasks.spawn(upkeep::announce_commits(runtime.clone(), self.witness.clone()));
         tasks.spawn(upkeep::expire_answers(runtime.clone()));
         tasks.spawn(upkeep::watch_losses(runtime.clone(), hosts.to_vec()));
+        tasks.spawn(upkeep::count_stuck(
+            runtime.clone(),
+            self.directory.clone(),
+            self.stuck.clone(),
+        ));
         tasks.spawn(upkeep::watch_clock(runtime.clone()));
         tasks
     }
