@@ -1,6 +1,7 @@
 """A cluster of `mobula node` loses nodes, grows, and runs on hosts that are reached by ssh."""
 
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -84,6 +85,7 @@ class Operating(TestCase):
         self.assertEqual(get(tasks), list(range(6)))
         eventually(lambda: service.status()["replicas"] == 3 and len(mobula.status()["nodes"]) == 2)
         self.assertEqual([post(f"{service.url}/echo", n=n) for n in range(6)], list(range(6)))
+        eventually(lambda: re.search(r" gone .* node-\d\n", cluster.run("mobula", "status")[0]))
 
     def test_waiting_tasks_get_a_new_node_which_leaves_when_it_is_idle(self):
         cluster = self.join("--cpus=1", "--autoscale=local", "--max-nodes=1", "--idle-timeout=1", nodes=1)

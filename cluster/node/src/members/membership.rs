@@ -15,7 +15,7 @@ use mobula_actors::id::{NodeId, PeerKey};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use crate::members::member::{Member, Standing, has_visitor_label, member, standing};
+use crate::members::member::{Member, NAME_LABEL, Standing, has_visitor_label, member, standing};
 use crate::members::peers::Peers;
 use crate::members::protocol::MemberMsg;
 use crate::members::samples::Samples;
@@ -47,6 +47,8 @@ pub(super) struct Driven {
     gone: BTreeMap<NodeId, Instant>,
     /// The visitors among the members, living or not, and possibly this node.
     visitors: HashSet<NodeId>,
+    /// The labels that name the members. Gossip drops the record of a member that is gone.
+    names: HashMap<NodeId, String>,
     /// The nodes that this one was told to join.
     pub(super) seeds: Seeds,
     /// The other nodes have declared this incarnation dead.
@@ -73,6 +75,7 @@ impl Membership {
                 samples: Samples::default(),
                 gone: BTreeMap::new(),
                 visitors: has_visitor_label(labels).then_some(me).into_iter().collect(),
+                names: HashMap::new(),
                 seeds,
                 fenced: false,
                 replaced: false,
@@ -195,6 +198,11 @@ impl Membership {
         self.driven().visitors.contains(&node)
     }
 
+    /// Returns the label that names a member, even if that is gone.
+    pub(crate) fn name_label_of(&self, node: NodeId) -> Option<String> {
+        self.driven().names.get(&node).cloned()
+    }
+
     /// Returns the labels of one member, which are empty until its record or its profile has arrived.
     pub(crate) fn labels_of(&self, node: NodeId) -> Vec<String> {
         let driven = self.driven();
@@ -306,6 +314,7 @@ impl Peers {
                         &event
                     {
                         let node = NodeId { key: *key, boot: *boot };
+                        driven.note_name(node, self.membership.now());
                         has_new_visitor |=
                             driven.note_visitor(node, self.id, self.membership.now());
                     }
@@ -425,6 +434,20 @@ impl Driven {
             |visitor: &NodeId| gossip.member(visitor.key).is_some_and(|it| it.boot == visitor.boot);
         self.visitors.retain(|visitor| *visitor == me || is_known(visitor));
         self.visitors.insert(node)
+    }
+
+    fn note_name(&mut self, node: NodeId, now: Time) {
+        if self.names.contains_key(&node) {
+            return;
+        }
+        let labels = self.record_of(node, now).map_or(&[][..], |record| &record.labels);
+        let Some(name) = labels.iter().find(|it| it.starts_with(NAME_LABEL)).cloned() else {
+            return;
+        };
+        let gossip = &self.gossip;
+        self.names
+            .retain(|known, _| gossip.member(known.key).is_some_and(|it| it.boot == known.boot));
+        self.names.insert(node, name);
     }
 
     fn record_of(&self, node: NodeId, now: Time) -> Option<&Record> {
