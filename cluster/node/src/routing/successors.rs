@@ -6,8 +6,8 @@
 //!
 //! Invariants:
 //! - **HE-1** An incarnation has successors only after it is dead.
-//! - **HE-2** A node learns of a successor before that successor asks it to start an actor that the dead
-//!   incarnation created.
+//! - **HE-2** A node learns of a successor before that successor asks it to start or end an actor that
+//!   the dead incarnation created.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};

@@ -76,11 +76,6 @@ pub(crate) fn previous_children(orphans: &[(NodeId, Orphan)]) -> Vec<PreviousChi
     newest.into_values().map(former).collect()
 }
 
-/// Returns the nodes that created these children.
-pub(crate) fn makers(orphans: &[(NodeId, Orphan)]) -> BTreeSet<NodeId> {
-    orphans.iter().map(|(_, orphan)| orphan.made_by).collect()
-}
-
 impl Hosting {
     /// Returns the hosted actors with this home, each with its run.
     fn hosted_from(&self, home: NodeId) -> Vec<(ActorId, Epoch)> {
@@ -175,6 +170,21 @@ impl Trees {
         }
         self.routing.announce_successions_to(self.peers.membership.living());
         children.iter().map(|child| child.actor).collect()
+    }
+
+    /// Like [`inherit`](Self::inherit), for the `running` ones of these orphans. Their hosts would take an
+    /// order to end one for a violation, so this waits until they know of the succession (HE-2).
+    pub(crate) async fn inherit_orphans(
+        &self,
+        orphans: &[(NodeId, Orphan)],
+        running: &[PreviousChild],
+    ) -> Vec<ActorId> {
+        let makers = orphans.iter().map(|(_, orphan)| orphan.made_by).collect();
+        let inherited = self.inherit(makers, running);
+        let mut hosts = BTreeSet::from_iter(orphans.iter().map(|(host, _)| *host));
+        hosts.remove(&self.peers.id);
+        join_all(hosts.into_iter().map(|host| self.routing.announce_successions(host))).await;
+        inherited
     }
 
     async fn ask_for_orphans(&self, node: NodeId, tree: &TreeId) -> Vec<(NodeId, Orphan)> {

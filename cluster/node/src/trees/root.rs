@@ -28,7 +28,7 @@ use crate::members::quorum::Minority;
 use crate::placing::{NodeSpawner, Placer};
 use crate::trees::Trees;
 use crate::trees::councils::CouncilId;
-use crate::trees::orphans::{makers, previous_children};
+use crate::trees::orphans::previous_children;
 use crate::trees::protocol::TreeMsg;
 
 use crate::trees::root_spawner::{RootSpawner, Stage};
@@ -138,7 +138,7 @@ impl Placer {
         let tree = TreeId { founder: Some(trees.peers.id.key), name: name.into() };
         let orphans = trees.find_orphans(&tree).await;
         let former = previous_children(&orphans);
-        let inherited = trees.inherit(makers(&orphans), &former);
+        let inherited = trees.inherit_orphans(&orphans, &former).await;
         let tree = resume(&trees.peers.system, spawner, spec, former).await;
         trees.routing.children.drop_inherited(inherited);
         let tree = tree?;
@@ -234,6 +234,7 @@ impl Placer {
             let why = "its node is in too many councils: start the tree on another node";
             return Err(SuperviseError::Bound(why.into()));
         }
+        let mut founding = Founding { trees, id: &id, has_started: false };
         if is_declared {
             trees.declarations.declare(&name, stored.clone(), Some(id.started));
         }
@@ -243,13 +244,11 @@ impl Placer {
         self.announce(&id, &stored).await;
         let orphans = trees.find_orphans_of(&name, &stored).await;
         let former = previous_children(&orphans);
-        let inherited = trees.inherit(makers(&orphans), &former);
+        let inherited = trees.inherit_orphans(&orphans, &former).await;
         let tree = self.raise(&id, &root, &stored, spec, former).await;
         trees.routing.children.drop_inherited(inherited);
-        if tree.is_err() {
-            trees.declarations.withdraw(&id);
-            trees.step_council(&id, Input::Close);
-        } else {
+        if tree.is_ok() {
+            founding.has_started = true;
             trees.end_others(orphans);
         }
         tree
@@ -362,7 +361,7 @@ impl Placer {
         let recorded = trees.recorded_children(id, term, &stored, inherited);
         let orphans = trees.find_orphans_of(&id.name, &stored).await;
         let running = previous_children(&orphans);
-        inherited.extend(trees.inherit(makers(&orphans), &running));
+        inherited.extend(trees.inherit_orphans(&orphans, &running).await);
         let former = trees.newest(id, term, recorded, running);
         trees.leave_out_lost(id, &root, &mut stored, &former);
         let tree = self.raise(id, &root, &stored, stored.spec(trees)?, former).await;
@@ -370,6 +369,22 @@ impl Placer {
         trees.follow_declarations();
         trees.end_others(orphans);
         Ok(tree)
+    }
+}
+
+/// Frees the name of a tree whose start has failed, or was given up while a child waited for room.
+struct Founding<'a> {
+    trees: &'a Trees,
+    id: &'a CouncilId,
+    has_started: bool,
+}
+
+impl Drop for Founding<'_> {
+    fn drop(&mut self) {
+        if !self.has_started {
+            self.trees.declarations.withdraw(self.id);
+            self.trees.step_council(self.id, Input::Close);
+        }
     }
 }
 

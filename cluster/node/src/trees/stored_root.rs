@@ -11,7 +11,7 @@ use mobula_supervision::{ChildParts, PreviousChild, SuperviseError, SupervisorSp
 use crate::Node;
 use crate::hosting::position::TreeId;
 use crate::placing::{NodeSpawner, Placer};
-use crate::trees::orphans::{makers, previous_children};
+use crate::trees::orphans::previous_children;
 use crate::trees::stored_spec::{StoredChild, seed};
 
 /// Starts the root of one tree on this node. The store decides which node may do so.
@@ -62,6 +62,11 @@ impl StoredRoot {
         seed(&self.placer.trees, kind, by, args)
     }
 
+    /// Whether a dead root has left children running. While another root lives, this takes 2 s.
+    pub async fn has_orphans(&self) -> bool {
+        !self.placer.trees.find_orphans(&self.id()).await.is_empty()
+    }
+
     /// Starts the tree, and adopts the children that a dead root has left running. `dead_makers` are
     /// the other nodes that created `recorded` children.
     ///
@@ -76,15 +81,19 @@ impl StoredRoot {
     ) -> Result<Tree, SuperviseError> {
         let trees = &self.placer.trees;
         let mut inherited = trees.inherit(dead_makers, &recorded);
-        let orphans = trees.find_orphans(&TreeId { founder: None, name: self.name.clone() }).await;
+        let orphans = trees.find_orphans(&self.id()).await;
         let running = previous_children(&orphans);
-        inherited.extend(trees.inherit(makers(&orphans), &running));
+        inherited.extend(trees.inherit_orphans(&orphans, &running).await);
         let tree = resume(&trees.peers.system, spawner, spec, merge(recorded, running)).await;
         trees.routing.children.drop_inherited(inherited);
         let tree = tree?;
         trees.end_others(orphans);
         trees.started.add(tree.clone(), &trees.peers.engine);
         Ok(tree)
+    }
+
+    fn id(&self) -> TreeId {
+        TreeId { founder: None, name: self.name.clone() }
     }
 }
 

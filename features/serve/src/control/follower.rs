@@ -201,7 +201,7 @@ impl<M: Protocol> Follower<M> {
         Ok(Some(roster))
     }
 
-    async fn look_up(&self) -> Result<ActorRef<ReportMsg>, ServiceError> {
+    pub(crate) async fn look_up(&self) -> Result<ActorRef<ReportMsg>, ServiceError> {
         let node = self.node.upgrade().ok_or(ServiceError::Stopped)?;
         Ok(node.lookup(self.group.name()).await?)
     }

@@ -44,6 +44,12 @@ pub(crate) async fn start_or_join<M: Protocol>(
     let mut standby =
         Standby { node: node.downgrade(), balancer, scaling, on_partition, follower, tree: None };
     let (control, orders) = Control::new();
+    // If the controller has just died, this node would end the replicas that a standby can adopt.
+    if standby.follower.look_up().await.is_err()
+        && ReplicaTree::has_orphans(node, &standby.balancer.name).await
+    {
+        standby.follower.give_way().await;
+    }
     match standby.claim(node, None).await {
         Ok(controller) => {
             Handle::current().spawn_boxed(standby.run(Some(controller), orders));

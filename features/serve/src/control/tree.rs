@@ -71,6 +71,14 @@ impl ReplicaTree {
         Ok(Self { supervisor, root: Mutex::new(Some(root)), custody })
     }
 
+    /// Whether replicas of the service continue without a root.
+    pub(crate) async fn has_orphans(node: &Node, service: &str) -> bool {
+        let Some(root) = StoredRoot::new(node, &name_of(service)) else { return false };
+        // Looking needs no claim on the name.
+        root.release();
+        root.has_orphans().await
+    }
+
     /// Sets whether the replicas continue when this node ends (KP-1).
     pub(crate) fn set_has_successor(&self, has_successor: bool) {
         self.custody.has_successor.store(has_successor, Ordering::SeqCst);

@@ -64,6 +64,22 @@ async fn after_a_crash_a_standby_adopts_the_replicas_with_their_open_requests_an
     eventually(async || hosted(&scene.node, &before).is_empty()).await;
 }
 
+/// KP-1. It would be faster than the standby, which looks for its controller only now and then.
+#[tokio::test]
+async fn a_node_that_starts_the_service_as_its_controller_dies_leaves_the_replicas_running() {
+    let [host, first, second, third] = nodes(|node| node).await;
+    let scene = Scene::on(host, |service| service).await;
+    let controller = start(near(&scene, 1), &first).await;
+    let _standby = start(near(&scene, 1), &second).await;
+    soon(controller.scale(2..=2)).await.unwrap();
+    let before = replicas(&controller, 2).await;
+    drop(first);
+    mobula_node::testing::all_see(std::slice::from_ref(&third), 3).await;
+    let newcomer = start(near(&scene, 1), &third).await;
+    assert!(before.is_superset(&replicas(&newcomer, 1).await));
+    assert_eq!(hosted(&scene.node, &before), before);
+}
+
 /// SU-2.
 #[tokio::test]
 async fn a_leaving_controller_moves_only_its_own_replica_which_returns_to_a_new_node() {

@@ -103,7 +103,7 @@ impl Kept {
         let deployment = match self.deployment.get() {
             Some(deployment) => deployment,
             None => {
-                // If the controller has just died, this node would start the service afresh.
+                // If the controller has just died with all replicas, a start would lose the standbys' record.
                 let _ = tokio::time::timeout(GIVE_WAY_TIMEOUT, self.has_controller()).await;
                 self.deploy().await?
             }
