@@ -182,6 +182,7 @@ impl<B: Behaviour> Activate<B::Msg> for Runner<B> {
             let result = served.unwrap_or_else(|panic| {
                 Err(Halt::Stuck(format!("{panic}\ndeploy corrected code")))
             });
+            let result = run.unless_fenced(result).await;
             if let Err(Halt::Stuck(reason)) = &result {
                 self.behaviour.refuse(&mut run, inbox, reason).await;
             }

@@ -52,7 +52,8 @@ impl Log {
             records.push(record);
             Ok(())
         };
-        self.0.records().replay(self.0.first - 1, collect).await?;
+        let replayed = self.0.records().replay(self.0.first - 1, collect).await;
+        self.0.unless_fenced(replayed).await?;
         Ok(records)
     }
 

@@ -93,6 +93,15 @@ impl Run {
         if self.runtime.committer.read(query).await.is_empty() { Err(Halt::Fenced) } else { Ok(()) }
     }
 
+    /// Turns being stuck into being fenced if another run has taken over, since that may have deleted the
+    /// records which this one found missing.
+    pub(crate) async fn unless_fenced<T>(&self, result: Result<T, Halt>) -> Result<T, Halt> {
+        if let Err(Halt::Stuck(_)) = result {
+            self.check().await?;
+        }
+        result
+    }
+
     pub(crate) fn records(&self) -> Records<'_> {
         Records { runtime: &self.runtime, name: &self.name, id: self.id, sequence: self.sequence }
     }

@@ -131,7 +131,8 @@ impl Candidate {
     }
 
     async fn serve(&mut self, mut run: Run) -> Result<(), SuperviseError> {
-        let (result, error) = match self.term(&mut run).await {
+        let ending = self.term(&mut run).await;
+        let (result, error) = match run.unless_fenced(ending).await {
             // The row is kept, because the next root can adopt children only once this node is gone.
             Ok(Ending::Left) => return Ok(()),
             Ok(Ending::Exited(exit)) => (Ok(()), SuperviseError::GaveUp(exit)),

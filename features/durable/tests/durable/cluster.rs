@@ -2,6 +2,7 @@
 
 use futures::future::join_all;
 use mobula_actors::CallError;
+use mobula_durable::log::{Log, LogError};
 use mobula_durable::{Durable, DurableBuilder, DurableNode, Entity, Journal};
 use mobula_node::Node;
 
@@ -101,4 +102,17 @@ async fn in_a_group_of_commits_only_those_of_actors_that_were_taken_are_refused(
     let expected = [&[None; 2][..], &[Some(3); 48], &[Some(1); 10]].concat();
     assert_eq!(deposit_all(&old, &keys).await, expected);
     assert_eq!(database.query("SELECT count(*) FROM mobula_record"), 2 + 3 * 48 + 10);
+}
+
+/// Pods that start before they can find each other are in this position.
+#[tokio::test]
+async fn a_log_whose_records_another_node_has_replaced_is_fenced_and_not_damaged() {
+    let Some(database) = Database::postgres() else { return };
+    let (first, second) = (database.node(|it| it).await, database.node(|it| it).await);
+    let mut earlier = Log::claim(&first.downgrade(), "test.log", "a").await.unwrap();
+    earlier.append(&1_u8).await.unwrap();
+    let mut later = Log::claim(&second.downgrade(), "test.log", "a").await.unwrap();
+    later.replace(&2_u8).await.unwrap();
+    assert!(matches!(earlier.records::<u8>().await, Err(LogError::Fenced)));
+    assert_eq!(later.records::<u8>().await.unwrap(), [2]);
 }
