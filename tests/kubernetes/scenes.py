@@ -48,8 +48,8 @@ def start() -> None:
 
 def commands() -> None:
     expected = {"status": "shop-2", "top": "shop-2", "tree": "replica", "logs": "shop-", "streams": "visits"}
-    expected |= {"why Model": "Model", "submit -- echo hello": "hello"}
-    for command, text in {**expected, "flows": "first", "services": "Model"}.items():
+    expected |= {"why Model": "Model", "submit -- echo hello": "hello", "services": "Model"}
+    for command, text in {**expected, "flows": "first"}.items():
         assert text in (said := kubectl(f"exec shop-1 -- mobula {command}")), said
     forward = subprocess.Popen("kubectl port-forward shop-0 7000".split(), stdout=subprocess.PIPE)
     try:

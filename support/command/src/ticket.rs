@@ -14,6 +14,8 @@ use crate::pod::{self, VIA_VARIABLE};
 pub const INVITATION_VARIABLE: &str = "MOBULA_INVITATION";
 /// A dashboard may run for as long as its cluster. The key exists only in its memory.
 const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(365 * 24);
+/// The local port of `kubectl port-forward POD 7000`.
+const VIA_DEFAULT: &str = "7000";
 
 /// A key that no other process uses, its certificate, and the nodes to join.
 #[derive(Debug)]
@@ -76,7 +78,7 @@ impl Ticket {
                 let cluster = Launched::find(state.unwrap_or_else(|| Path::new(STATE_DEFAULT)))?;
                 if let Some(name) = cluster.manifest() {
                     first_pod = name + "-0";
-                    via.get_or_insert_with(|| "7000".into());
+                    via.get_or_insert_with(|| VIA_DEFAULT.into());
                 }
                 Self::admitted(cluster, rights)?
             }
@@ -112,6 +114,27 @@ impl Launched {
     /// Fails if the key of the cluster cannot be read.
     pub fn admit(self, rights: Rights) -> Result<NodeBuilder, String> {
         Ticket::admitted(self, rights).map(Ticket::builder)
+    }
+
+    /// Returns the variables with which a script joins through `kubectl port-forward`, if it runs beside a
+    /// manifest and has no other cluster.
+    ///
+    /// # Errors
+    /// Fails if the key of the cluster cannot be read, or if the port is not forwarded.
+    pub fn script_variables() -> Result<Vec<(&'static str, String)>, String> {
+        let others = [INVITATION_VARIABLE, "MOBULA_SOCKET", "MOBULA_STATE"];
+        let has_other = others.into_iter().any(|name| NodeConfig::variable(name).is_some());
+        let cluster = Self::find(Path::new(STATE_DEFAULT)).ok().filter(|_| !has_other);
+        let Some((name, cluster)) = cluster.and_then(|it| Some((it.manifest()?, it))) else {
+            return Ok(Vec::new());
+        };
+        let via = NodeConfig::variable(VIA_VARIABLE).unwrap_or_else(|| VIA_DEFAULT.into());
+        pod::forwarded(&via, &format!("{name}-0"))?;
+        let (key, rights) = (cluster.key()?, Rights::all());
+        let invitation =
+            Invitation::issue(&key, cluster.addresses, 1, CERTIFICATE_LIFETIME, &rights);
+        let invitation = invitation.map_err(|error| error.to_string())?;
+        Ok(vec![(INVITATION_VARIABLE, invitation.secret()), (VIA_VARIABLE, via)])
     }
 }
 

@@ -149,8 +149,11 @@ impl CheckArgs {
         command
             .args(arguments)
             .envs(variables.iter().filter(|it| !NodeConfig::VARIABLES.contains(&it.0.as_str())));
-        findings(&self.cluster, async |question| rehearse(command, self.timeout, question).await)
-            .await
+        let is_own_node =
+            self.command.is_empty() && arguments.first().is_some_and(|it| it == "node");
+        let failure = if is_own_node { no_start } else { no_answer };
+        let rehearse = async |question| rehearse(command, self.timeout, question, failure).await;
+        findings(&self.cluster, rehearse).await
     }
 }
 
@@ -183,13 +186,19 @@ fn rehearsing(program: &OsStr) -> Command {
     command
 }
 
-async fn rehearse(mut command: Command, timeout: u64, question: Vec<u8>) -> Result<Vec<u8>> {
+/// `failure` makes the error from what the program has said, if it leaves no answer.
+async fn rehearse(
+    mut command: Command,
+    timeout: u64,
+    question: Vec<u8>,
+    failure: fn(&str) -> OperateError,
+) -> Result<Vec<u8>> {
     let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
     std::fs::write(directory.path().join(Rehearsal::QUESTION), question)
         .context("cannot write a temporary file")?;
     command.env(Rehearsal::VARIABLE, directory.path());
     let (_, said) = output_of(command, timeout).await?;
-    std::fs::read(directory.path().join(Rehearsal::ANSWER)).map_err(|_| no_answer(&said))
+    std::fs::read(directory.path().join(Rehearsal::ANSWER)).map_err(|_| failure(&said))
 }
 
 /// Returns the standard output of a program, and what it has said on standard error.
@@ -209,4 +218,8 @@ async fn output_of(mut command: Command, timeout: u64) -> Result<(Vec<u8>, Strin
 pub(super) fn no_answer(said: &str) -> OperateError {
     let why = "the program has not described its node: it must start one, and be built with this release of Mobula";
     OperateError::new(format!("{why}\n{}", said.trim()).trim_end())
+}
+
+fn no_start(said: &str) -> OperateError {
+    OperateError::new(format!("a node with this declaration does not start here:\n{}", said.trim()))
 }

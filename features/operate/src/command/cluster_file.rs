@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::declared::{Declaration, drain_seconds};
 use super::manifest::Pods;
 use super::service_table;
-use super::words::{parsed, values_of};
+use super::words::{parsed, values_of, without};
 use crate::error::{Context, Result};
 use crate::launch::ssh::{RemoteNode, quote};
 
@@ -107,7 +107,12 @@ impl ClusterFile {
             ],
             _ => given.to_vec(),
         };
-        command.extend(self.all_args().into_iter().map(OsString::from));
+        let mut args = self.all_args();
+        if !self.pods.is_empty() && !args.iter().any(|arg| arg.starts_with("--autoscale")) {
+            // They are meant for the autoscaler that the manifest adds.
+            args = without(&["--idle-timeout", "--min-nodes", "--max-nodes"], &args);
+        }
+        command.extend(args.into_iter().map(OsString::from));
         Ok(command)
     }
 
@@ -279,6 +284,14 @@ mod tests {
         assert_eq!(words[0], "serve|a.py:A|--arg=text=b c|--compress|--start-timeout=90|--name=A");
         assert_eq!(words[1], "llm|--listen=9000|--name=llm|--|serve|{port}");
         assert_eq!(file.host_args().last().unwrap(), "--drain-timeout=600");
+    }
+
+    #[test]
+    fn a_node_on_this_machine_gets_no_flags_for_the_autoscaler_of_the_pods() {
+        let file =
+            "name = 'a'\nargs = ['--idle-timeout', '20', '--no-jobs']\n[[pods]]\nmax_nodes = 4";
+        let command = ClusterFile::parse(file).unwrap().local_command(&["node".into()]);
+        assert_eq!(command.unwrap(), ["node", "--no-jobs"]);
     }
 
     #[test]

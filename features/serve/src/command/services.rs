@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::os::unix::process::CommandExt;
 
 use clap::{Args, Subcommand};
-use mobula_command::{name_and_value, python_beside_program};
+use mobula_command::{Launched, name_and_value, python_beside_program};
 use mobula_environments::script;
 use serde::Serialize;
 use serde_json::json;
@@ -97,6 +97,7 @@ pub fn services(args: &ServicesArgs) -> Result<(), Box<dyn Error>> {
     let interpreter = python_beside_program();
     let mut python = script(&interpreter, "mobula._serving.manage");
     python.arg(json!(action).to_string()).env("MOBULA_BINARY", std::env::current_exe()?);
+    python.envs(Launched::script_variables()?);
     Err(format!("cannot run {}: {}", interpreter.display(), python.exec()).into())
 }
 
