@@ -8,6 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{ActorRef, Exit, Protocol, SpawnBoxed};
+use mobula_supervision::TreeError;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
@@ -88,7 +89,7 @@ impl<M: Protocol> Deployment<M> {
     }
 
     pub(crate) fn handle(&mut self, event: Event<M>) {
-        let (service, now) = (self.home.group.name(), self.began.elapsed());
+        let (service, now) = (&self.home.service, self.began.elapsed());
         match event {
             Event::Started(number, replica) => {
                 self.moving.take_if(|it| it.replacement == number);
@@ -102,7 +103,8 @@ impl<M: Protocol> Deployment<M> {
             }
             Event::StartFailed(number, error) => {
                 // If the first replicas do not start, their caller gets the error.
-                if !(self.rollout.is_updating() && self.ready.is_empty()) {
+                let is_first = self.rollout.is_updating() && self.ready.is_empty();
+                if !is_first && error != TreeError::Stopped.to_string() {
                     tracing::warn!(target: "mobula::serve", service, %error, "a replica did not start");
                 }
                 self.note_failure(error.clone());
@@ -196,7 +198,7 @@ impl<M: Protocol> Deployment<M> {
                 format!("it has answered no health check for {timeout:?}, so a call probably hangs")
             }
         };
-        let service = self.home.group.name();
+        let service = &self.home.service;
         tracing::warn!(target: "mobula::serve", service, reason, "replacing a replica");
         self.note_failure(reason);
         self.rollout.ended(number, now);
@@ -216,7 +218,7 @@ impl<M: Protocol> Deployment<M> {
 
     fn add(&mut self, number: u64, replica: Replica<M>) {
         if let Err(error) = self.home.group.join(&replica.actor) {
-            let service = self.home.group.name();
+            let service = &self.home.service;
             tracing::warn!(target: "mobula::serve", service, %error, "other nodes cannot use a replica");
         }
         let (sender, (running, ended)) = (self.sender.clone(), oneshot::channel::<()>());

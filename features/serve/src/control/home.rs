@@ -13,6 +13,8 @@ use crate::error::ServiceError;
 use crate::serving::Serving;
 
 pub(crate) struct Home<M> {
+    /// The name that the user has given the service.
+    pub(crate) service: String,
     pub(crate) node: WeakNode,
     /// `None` without a cluster.
     pub(crate) here: Option<NodeId>,
@@ -45,7 +47,8 @@ impl<M: Protocol> Home<M> {
             Ok::<_, ServiceError>((name, Arc::new(tree.await?)))
         };
         let (name, tree) = claimed.await.inspect_err(|_| receiver.stop())?;
-        Ok(Self { node: node.downgrade(), here: node.id(), tree, group, name, receiver })
+        let service = service.to_owned();
+        Ok(Self { service, node: node.downgrade(), here: node.id(), tree, group, name, receiver })
     }
 
     /// Sets whether a drain of this node waits for the controller.

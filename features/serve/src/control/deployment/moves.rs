@@ -111,7 +111,7 @@ impl<M: Protocol> Deployment<M> {
 
     pub(super) fn call_off_move(&mut self, error: &str) {
         let Some(Move { replica, replacement, target }) = self.moving.take() else { return };
-        let service = self.home.group.name();
+        let service = &self.home.service;
         tracing::info!(target: "mobula::serve", service, node = %target, error, "a replica cannot move to an emptier node");
         self.rollout.call_off(replica, replacement);
         self.spreader.refused(self.began.elapsed(), target);
