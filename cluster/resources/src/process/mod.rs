@@ -140,7 +140,7 @@ pub use kind::{host, host_with, hosted, process_kind};
 pub use mobula_actors::spawner::Hosted;
 pub use program::{Prepared, Program};
 pub use running::{ChildProcess, ProcessGroup};
-pub use visible::detect_gpus;
+pub use visible::{detect_gpus, detect_gpus_of_any_age};
 
 use kind::PROCESS_SUFFIX;
 

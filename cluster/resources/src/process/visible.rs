@@ -31,6 +31,17 @@ pub fn detect_gpus() -> Vec<u64> {
     found.collect()
 }
 
+/// Like [`detect_gpus`], followed by the GPUs that are too old for Mobula's own kernels.
+#[doc(hidden)]
+#[must_use]
+pub fn detect_gpus_of_any_age() -> Vec<u64> {
+    #[cfg(feature = "cuda")]
+    let found = crate::device::gpus_of_any_age().into_iter().flatten().map(|gpu| gpu.vram_bytes);
+    #[cfg(not(feature = "cuda"))]
+    let found = std::iter::empty();
+    found.collect()
+}
+
 /// The variables for a process that has these devices. Blocks while the driver is asked.
 pub(super) fn variables(devices: &[DeviceShare], naming: Naming) -> Variables {
     let gpus = devices.iter().filter(|device| device.kind == DeviceKind::Cuda);

@@ -3,6 +3,7 @@
 
 use std::sync::OnceLock;
 
+use mobula_decisions::placement::host;
 use nvml_wrapper::error::NvmlError;
 use nvml_wrapper::{Device, Nvml};
 
@@ -35,80 +36,119 @@ pub struct Gpu {
 /// instances. If `CUDA_VISIBLE_DEVICES` is set, only those it names. Pass them to `NodeBuilder::device` to
 /// offer them to actors.
 ///
-/// GPUs that cannot be used, or do not respond, are left out, and a warning says why.
+/// GPUs that cannot be used, or do not respond, are left out, and a warning says why. A GPU without memory
+/// of its own, such as that of a DGX Spark, counts that of the host.
 ///
 /// # Errors
 /// [`DeviceError::Missing`]: there is no driver, or it does not respond.
 pub fn gpus() -> Result<Vec<Gpu>, DeviceError> {
-    let all = all().map_err(|error| DeviceError::Missing(error.to_string()))?;
-    let gpus = visible(all, std::env::var("CUDA_VISIBLE_DEVICES").ok().as_deref(), seen_by_driver)?;
-    FIRST.get_or_init(|| gpus.iter().map(|gpu| gpu.uuid.clone()).collect());
-    Ok(gpus)
+    let usable = |Found { gpu, too_old }| match too_old {
+        Some(why) => {
+            skip(&gpu.uuid, &why);
+            None
+        }
+        None => Some(gpu),
+    };
+    Ok(listed()?.into_iter().filter_map(usable).collect())
 }
 
-/// The UUIDs of the GPUs when they were first listed. Devices are offered in this order, and keep their
-/// numbers if one of them fails later.
-static FIRST: OnceLock<Vec<String>> = OnceLock::new();
+/// Like [`gpus`], followed by those that are too old for our kernels. Python brings its own.
+#[cfg(feature = "process")]
+pub(crate) fn gpus_of_any_age() -> Result<Vec<Gpu>, DeviceError> {
+    Ok(listed()?.into_iter().map(|found| found.gpu).collect())
+}
 
-/// The UUID of the GPU with this number in [`gpus`], if there is one.
+#[derive(Clone)]
+struct Found {
+    gpu: Gpu,
+    /// Why our kernels cannot run on it.
+    too_old: Option<String>,
+}
+
+/// The GPUs when they were first listed. Devices are offered in this order, and keep their numbers if one
+/// of them fails later.
+static FIRST: OnceLock<Vec<Found>> = OnceLock::new();
+
+/// The visible GPUs. The old ones come last, so that the others have the same numbers with and without them.
+fn listed() -> Result<Vec<Found>, DeviceError> {
+    let mut found = all().map_err(|error| DeviceError::Missing(error.to_string()))?;
+    let all = found.iter().map(|found| found.gpu.clone()).collect();
+    let seen = visible(all, std::env::var("CUDA_VISIBLE_DEVICES").ok().as_deref(), seen_by_driver)?;
+    found.retain(|found| seen.contains(&found.gpu));
+    found.sort_by_key(|found| found.too_old.is_some());
+    FIRST.get_or_init(|| found.clone());
+    Ok(found)
+}
+
+/// The UUID of the GPU with this number in [`gpus_of_any_age`], if there is one.
 ///
 /// # Errors
 /// As [`gpus`].
+#[cfg(feature = "process")]
 pub(crate) fn uuid_of(ordinal: u32) -> Result<Option<String>, DeviceError> {
+    Ok(first_listed(ordinal)?.map(|found| found.gpu.uuid.clone()))
+}
+
+fn first_listed(ordinal: u32) -> Result<Option<&'static Found>, DeviceError> {
     if FIRST.get().is_none() {
-        gpus()?;
+        listed()?;
     }
-    Ok(FIRST.get().and_then(|first| first.get(ordinal as usize)).cloned())
+    Ok(FIRST.get().and_then(|first| first.get(ordinal as usize)))
 }
 
 /// The number that CUDA gives each of these GPUs if it orders them by their PCI addresses. `None` if
 /// that is uncertain, because the host has instances or GPUs that are not offered.
 pub(crate) fn pci_numbers(uuids: &[String]) -> Option<Vec<usize>> {
-    static PLAIN: OnceLock<Option<Vec<Gpu>>> = OnceLock::new();
+    static PLAIN: OnceLock<Option<Vec<Found>>> = OnceLock::new();
     let plain = PLAIN.get_or_init(|| {
         let (all, count) = (all().ok()?, Nvml::init().ok()?.device_count().ok()?);
-        let are_whole = all.iter().all(|gpu| gpu.uuid.starts_with("GPU-"));
+        let are_whole = all.iter().all(|found| found.gpu.uuid.starts_with("GPU-"));
         (are_whole && all.len() == count as usize).then_some(all)
     });
-    uuids.iter().map(|uuid| plain.as_ref()?.iter().position(|gpu| gpu.uuid == *uuid)).collect()
+    uuids.iter().map(|uuid| plain.as_ref()?.iter().position(|it| it.gpu.uuid == *uuid)).collect()
 }
 
-fn all() -> Result<Vec<Gpu>, NvmlError> {
+fn all() -> Result<Vec<Found>, NvmlError> {
     let nvml = Nvml::init()?;
     let cuda = nvml.sys_cuda_driver_version()?;
     let mut found = Vec::new();
     for number in 0..nvml.device_count()? {
         let listed = nvml.device_by_index(number).and_then(|device| {
             let slot = device.pci_info()?;
-            Ok(((slot.domain, slot.bus, slot.device), parts(&device, cuda)?))
+            let too_old = why_too_old(&device, cuda)?;
+            let parts =
+                parts(&device)?.into_iter().map(|gpu| Found { gpu, too_old: too_old.clone() });
+            Ok(((slot.domain, slot.bus, slot.device), Vec::from_iter(parts)))
         });
         match listed {
             Ok(listed) => found.push(listed),
-            Err(error) => skip(number, &error.to_string()),
+            Err(error) => skip(&number.to_string(), &error.to_string()),
         }
     }
     found.sort_by_key(|(slot, _)| *slot);
     Ok(found.into_iter().flat_map(|(_, parts)| parts).collect())
 }
 
-fn skip(number: u32, why: &str) {
-    tracing::warn!(target: "mobula::device", gpu = number, why, "a GPU is not offered");
+fn skip(gpu: &str, why: &str) {
+    tracing::warn!(target: "mobula::device", gpu, why, "a GPU is not offered");
 }
 
-/// What of a GPU can be offered: itself, or its instances.
-fn parts(device: &Device<'_>, cuda: i32) -> Result<Vec<Gpu>, NvmlError> {
+fn why_too_old(device: &Device<'_>, cuda: i32) -> Result<Option<String>, NvmlError> {
     let capability = device.cuda_compute_capability()?;
-    if cuda < CUDA_MIN || (capability.major, capability.minor) < CAPABILITY_MIN {
-        let why = format!(
+    let is_too_old = cuda < CUDA_MIN || (capability.major, capability.minor) < CAPABILITY_MIN;
+    Ok(is_too_old.then(|| {
+        format!(
             "it has compute capability {}.{} and a driver for CUDA {}.{}: 7.0 and 12.0 are needed",
             capability.major,
             capability.minor,
             cuda / 1_000,
             cuda % 1_000 / 10
-        );
-        skip(device.index().unwrap_or_default(), &why);
-        return Ok(Vec::new());
-    }
+        )
+    }))
+}
+
+/// What of a GPU can be offered: itself, or its instances.
+fn parts(device: &Device<'_>) -> Result<Vec<Gpu>, NvmlError> {
     // GPUs without instances do not know the question.
     if !device.mig_mode().is_ok_and(|mode| mode.current == 1) {
         return Ok(vec![gpu(device)?]);
@@ -121,10 +161,21 @@ fn parts(device: &Device<'_>, cuda: i32) -> Result<Vec<Gpu>, NvmlError> {
 }
 
 fn gpu(device: &Device<'_>) -> Result<Gpu, NvmlError> {
-    let memory = device.memory_info()?;
-    let usable = memory.total.saturating_sub(memory.reserved);
+    let (usable, free_bytes) = match device.memory_info() {
+        Ok(memory) => (memory.total.saturating_sub(memory.reserved), memory.free),
+        // It shares the memory of the host, or its driver is older than the question.
+        Err(
+            NvmlError::NotSupported
+            | NvmlError::FunctionNotFound
+            | NvmlError::FailedToLoadSymbol(_),
+        ) => {
+            let host_bytes = host::detect().memory_bytes;
+            (host_bytes, host_bytes)
+        }
+        Err(error) => return Err(error),
+    };
     let vram_bytes = usable - usable / OVERHEAD_PART;
-    Ok(Gpu { name: device.name()?, uuid: device.uuid()?, vram_bytes, free_bytes: memory.free })
+    Ok(Gpu { name: device.name()?, uuid: device.uuid()?, vram_bytes, free_bytes })
 }
 
 /// Those that the variable names by the beginnings of their UUIDs. Only the driver knows what its numbers
@@ -163,14 +214,18 @@ pub(super) fn number_of(ordinal: u32) -> Result<usize, DeviceError> {
     let count = devices.len();
     let missing =
         |why: String| DeviceError::Missing(format!("GPU {ordinal} was requested, but {why}"));
-    let Ok(uuid) = uuid_of(ordinal) else {
+    let Ok(found) = first_listed(ordinal) else {
         // Some containers have no NVML.
         devices.sort_by_key(|device| device.slot);
         let device = devices.get(ordinal as usize).map(|device| device.number);
         return device.ok_or_else(|| missing(format!("this program sees only {count}")));
     };
-    let uuid = uuid.ok_or_else(|| missing("this program can use fewer".into()))?;
-    let device = devices.into_iter().find(|device| device.uuid == digits(&uuid));
+    let Found { gpu: Gpu { uuid, .. }, too_old } =
+        found.ok_or_else(|| missing("this program can use fewer".into()))?;
+    if let Some(why) = too_old {
+        return Err(missing(why.clone()));
+    }
+    let device = devices.into_iter().find(|device| device.uuid == digits(uuid));
     device.map(|device| device.number).ok_or_else(|| {
         missing(format!(
             "CUDA shows a process only one instance of a GPU in MIG mode, and here not {uuid}: run the actor in a process of its own"
