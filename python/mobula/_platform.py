@@ -88,12 +88,18 @@ def open_memory(process: int, descriptor: int) -> int:
     return lent[0]
 
 
-def inode_of_memory(process: int, descriptor: int) -> int:
+def inode_of_memory(process: int, descriptor: int) -> tuple[int, int]:
     """Identifies memory that a node has published. Linux need not open it for that."""
     if not IS_PORTABLE:
-        return os.stat(f"/proc/{process}/fd/{descriptor}").st_ino
+        return inode_of(f"/proc/{process}/fd/{descriptor}")
     with open(open_memory(process, descriptor), "rb", buffering=0) as file:
-        return os.fstat(file.fileno()).st_ino
+        return inode_of(file.fileno())
+
+
+def inode_of(file: str | int) -> tuple[int, int]:
+    """Returns the device and the number, since a store has both memory and files."""
+    status = os.stat(file)
+    return status.st_dev, status.st_ino
 
 
 def path_with(content: bytes) -> str:

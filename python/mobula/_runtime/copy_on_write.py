@@ -14,7 +14,7 @@ from contextlib import suppress
 from ctypes import c_int, c_long, c_size_t, c_void_p
 from typing import Any
 
-from .._platform import open_memory
+from .._platform import inode_of, open_memory
 from .memory import Segment, segment_of
 
 # Linux allows a process 65,530 mappings by default, and allocating memory needs them too.
@@ -55,7 +55,7 @@ def view_at(address: int, size: int, owner: object) -> memoryview:
 def _map(segment: Segment, offset: int, size: int) -> int | None:
     with suppress(OSError), open(open_memory(*segment.origin), "rb", buffering=0) as file:
         # Once the node has ended, its id can belong to another process.
-        if os.fstat(file.fileno()).st_ino == segment.inode:
+        if inode_of(file.fileno()) == segment.inode:
             access = mmap.PROT_READ | mmap.PROT_WRITE
             address: int = _mmap(None, size, access, mmap.MAP_PRIVATE, file.fileno(), offset)
             return None if address == MAP_FAILED else address

@@ -5,6 +5,7 @@ from __future__ import annotations
 import mmap
 import weakref
 from collections import deque
+from collections.abc import MutableMapping
 from pickle import PickleBuffer
 from struct import Struct
 from typing import Callable
@@ -23,7 +24,7 @@ class Segment(mmap.mmap):
 
     #: The process id of the node, and its descriptor.
     origin: tuple[int, int]
-    inode: int
+    inode: tuple[int, int]
 
 
 class SharedMemory:
@@ -31,7 +32,7 @@ class SharedMemory:
 
     def __init__(self, release: Callable[[int], None]) -> None:
         self.release = release
-        self.segments: weakref.WeakValueDictionary[int, Segment] = weakref.WeakValueDictionary()
+        self.segments: MutableMapping[tuple[int, int], Segment] = weakref.WeakValueDictionary()
         self.warm: deque[Segment] = deque(maxlen=WARM_SEGMENTS)
 
     def view(self, loan: int, place: bytes) -> memoryview:

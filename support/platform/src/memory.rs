@@ -9,6 +9,7 @@ use std::ffi::CStr;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
@@ -39,7 +40,12 @@ pub fn create(name: &CStr, bytes: u64) -> io::Result<OwnedFd> {
         fcntl_add_seals(&memory, SealFlags::SHRINK | SealFlags::GROW)?;
         return Ok(memory);
     }
-    let file = files::create_unnamed(&std::env::temp_dir())?;
+    create_in(&std::env::temp_dir(), bytes)
+}
+
+/// Creates memory of this size as a file without a name in `folder`. It cannot be sealed.
+pub fn create_in(folder: &Path, bytes: u64) -> io::Result<OwnedFd> {
+    let file = files::create_unnamed(folder)?;
     // Otherwise a full disk would end the process when it writes to its mapping.
     match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
         Err(full @ rustix::io::Errno::NOSPC) => return Err(full.into()),

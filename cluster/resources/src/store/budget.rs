@@ -4,7 +4,7 @@
 //! after freeing, so that together they never exceed the limit.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, TryAcquireError};
 
@@ -22,6 +22,8 @@ pub(super) struct Budget {
     units_max: usize,
     /// The number of waiting requests.
     waiting: AtomicUsize,
+    /// The part that other processes map, which cannot be evicted.
+    pub(super) lent_bytes: AtomicU64,
     /// Notified when objects may have to be evicted, or have become evictable.
     pub(super) pressure: Notify,
 }
@@ -41,6 +43,7 @@ impl Budget {
             units: Arc::new(Semaphore::new(units_max)),
             units_max,
             waiting: AtomicUsize::new(0),
+            lent_bytes: AtomicU64::new(0),
             pressure: Notify::new(),
         }
     }
@@ -101,6 +104,10 @@ impl Budget {
 }
 
 impl MemoryPermit {
+    pub(super) fn bytes(&self) -> u64 {
+        self.units.num_permits() as u64 * UNIT_BYTES
+    }
+
     /// Adds what another object of the same store had reserved.
     pub(super) fn add(&mut self, other: Self) {
         self.units.merge(other.units);

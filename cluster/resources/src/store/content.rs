@@ -63,7 +63,9 @@ impl Content {
         match self {
             // A reader that still has a small one keeps its memory.
             Self::Small(..) => true,
-            Self::Large(block) => Arc::strong_count(block) == 1 && !block.is_locked(),
+            Self::Large(block) => {
+                Arc::strong_count(block) == 1 && !block.is_locked() && !block.pool.is_on_disk()
+            }
             Self::External(_) => false,
         }
     }
@@ -89,6 +91,10 @@ impl Block {
         self.indexed.get_or_init(|| index.insert(number, self.slot.as_ref()?, self.bytes as u64));
     }
 
+    fn end_loan(&self) {
+        self.permit.budget.lent_bytes.fetch_sub(self.permit.bytes(), Ordering::AcqRel);
+    }
+
     /// Whether another process has mapped it through the index.
     fn is_locked(&self) -> bool {
         matches!(self.indexed.get(), Some(Some(_)))
@@ -98,7 +104,9 @@ impl Block {
 
 impl SharedBlock {
     pub(super) fn new(block: Arc<Block>) -> Self {
-        block.shared.fetch_add(1, Ordering::AcqRel);
+        if block.shared.fetch_add(1, Ordering::AcqRel) == 0 {
+            block.permit.budget.lent_bytes.fetch_add(block.permit.bytes(), Ordering::AcqRel);
+        }
         Self(block)
     }
 
@@ -111,7 +119,9 @@ impl SharedBlock {
 
     /// The other process does not see it any more.
     pub fn give_back(self) {
-        self.0.shared.fetch_sub(1, Ordering::AcqRel);
+        if self.0.shared.fetch_sub(1, Ordering::AcqRel) == 1 {
+            self.0.end_loan();
+        }
         drop(View(Some(self.0)));
     }
 }
@@ -127,6 +137,9 @@ impl Drop for Block {
         // The reserved memory is returned after the slot. If another process still maps the slot,
         // it is unmapped only here.
         let is_seen = self.shared.load(Ordering::Acquire) > 0;
+        if is_seen {
+            self.end_loan();
+        }
         match (self.slot.take().filter(|_| !is_seen), self.indexed.take().flatten()) {
             (Some(slot), Some(indexed)) => indexed.free(slot, self.permit.take()),
             (Some(slot), None) => self.pool.give_back(slot),

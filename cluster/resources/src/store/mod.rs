@@ -10,7 +10,8 @@
 //! there (`child_process`).
 //!
 //! `catalog` decides what is kept; `segment`, `pool` and `budget` manage memory, `spill` the disk,
-//! and `eviction` and `exchange` move objects between the two. `put` and `get` are the operations for users.
+//! and `eviction` and `exchange` move objects between the two. `overflow` steps in
+//! where eviction cannot help. `put` and `get` are the operations for users.
 //! `peers` is the interface to other nodes, and `socket` and `index` share memory between processes of
 //! one host.
 //!
@@ -29,6 +30,7 @@ mod get;
 mod index;
 mod limits;
 mod object;
+mod overflow;
 mod peers;
 mod pool;
 mod put;
@@ -145,6 +147,8 @@ struct Shared {
     created_at: Instant,
     budget: Arc<Budget>,
     pool: Arc<Pool>,
+    /// Only a private store has one, since other nodes map nothing but sealed memory.
+    overflow: Option<Arc<Pool>>,
     /// Created when the first other process connects.
     index: OnceLock<Option<Arc<Index>>>,
     state: Mutex<State>,
@@ -252,23 +256,24 @@ impl Store {
     #[doc(hidden)]
     pub fn new(node: NodeId, config: &StoreConfig, runtime: Handle) -> io::Result<Self> {
         let spill = config.spill.as_ref().map(|(dir, bytes_max)| Spill::new(dir, *bytes_max));
-        Ok(Self::with(node, config.memory_bytes_max(), spill.transpose()?, runtime))
+        Ok(Self::with(node, config, spill.transpose()?, runtime))
     }
 
     /// Creates a store without a disk directory.
     #[doc(hidden)]
     pub fn in_memory(node: NodeId, runtime: Handle) -> Self {
-        Self::with(node, MEMORY_BYTES_DEFAULT, None, runtime)
+        Self::with(node, &StoreConfig::default(), None, runtime)
     }
 
-    fn with(node: NodeId, bytes_max: u64, spill: Option<Spill>, runtime: Handle) -> Self {
-        let budget = Arc::new(Budget::new(bytes_max));
+    fn with(node: NodeId, config: &StoreConfig, spill: Option<Spill>, runtime: Handle) -> Self {
+        let budget = Arc::new(Budget::new(config.memory_bytes_max()));
         let shared = Arc::new(Shared {
             node,
             next: AtomicU64::new(1),
             created_at: Instant::now(),
             budget: budget.clone(),
             pool: Arc::default(),
+            overflow: spill.clone().filter(|_| config.is_private).map(Pool::on_disk).map(Arc::new),
             state: Mutex::new(State { catalog: Catalog::new(node), loading: HashMap::new() }),
             spill,
             spill_error: watch::Sender::new(None),

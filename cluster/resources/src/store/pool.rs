@@ -10,13 +10,18 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::param::page_size;
 
 use super::segment::Slot;
+use super::spill::Spill;
 
 /// Smaller slots share a segment of about this size, so that descriptors do not run out.
 const SEGMENT_BYTES: usize = 64 << 20;
 
-/// Idle slots by their size.
 #[derive(Debug, Default)]
-pub(super) struct Pool(Mutex<BTreeMap<usize, Vec<Slot>>>);
+pub(super) struct Pool {
+    /// The idle slots by their size.
+    idle: Mutex<BTreeMap<usize, Vec<Slot>>>,
+    /// Where its segments are, if they are files.
+    disk: Option<Spill>,
+}
 
 /// The size of the slot for so many bytes: at most an eighth larger, so that few sizes serve all, but whole
 /// pages.
@@ -30,13 +35,22 @@ fn rounded(bytes: usize, page_bytes: usize) -> usize {
 }
 
 impl Pool {
+    /// A pool whose segments are files, each of which is freed with its last object.
+    pub(super) fn on_disk(disk: Spill) -> Self {
+        Self { idle: Mutex::default(), disk: Some(disk) }
+    }
+
+    pub(super) fn is_on_disk(&self) -> bool {
+        self.disk.is_some()
+    }
+
     /// A slot of [`slot_bytes`]. `free` is the unused part of the budget.
     pub(super) fn take(&self, bytes: usize, free: u64) -> io::Result<Slot> {
         let bytes = slot_bytes(bytes);
         if let Some(slot) = self.idle().get_mut(&bytes).and_then(Vec::pop) {
             return Ok(slot);
         }
-        let mut slots = Slot::cut(bytes, (SEGMENT_BYTES / bytes).max(1))?;
+        let mut slots = Slot::cut_in(self.disk.as_ref(), bytes, (SEGMENT_BYTES / bytes).max(1))?;
         let slot = slots.pop().ok_or(io::ErrorKind::OutOfMemory)?;
         let mut idle = self.idle();
         idle.entry(bytes).or_default().extend(slots);
@@ -48,11 +62,15 @@ impl Pool {
     }
 
     pub(super) fn give_back(&self, slot: Slot) {
-        self.idle().entry(slot.bytes()).or_default().push(slot);
+        let mut idle = self.idle();
+        idle.entry(slot.bytes()).or_default().push(slot);
+        let unused = self.is_on_disk().then(|| trim(&mut idle, 0));
+        drop(idle);
+        drop(unused);
     }
 
     fn idle(&self) -> MutexGuard<'_, BTreeMap<usize, Vec<Slot>>> {
-        self.0.lock()
+        self.idle.lock()
     }
 }
 

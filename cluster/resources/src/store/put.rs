@@ -120,8 +120,14 @@ impl Store {
             return Err(too_large);
         }
         let full = |_| Err(ObjectError::Full { bytes, bytes_max });
-        let permit = timeout(within, self.reserve(taken)).await.unwrap_or_else(full)?;
-        self.buffer(size, permit)
+        let buffer = async {
+            tokio::select! {
+                biased;
+                permit = self.reserve(taken) => self.buffer(size, permit?),
+                file = async { Box::pin(self.overflow(size, taken)).await } => Ok(file),
+            }
+        };
+        timeout(within, buffer).await.unwrap_or_else(full)
     }
 
     /// Memory for an object of this size, which `permit` is for.

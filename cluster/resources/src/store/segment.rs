@@ -24,12 +24,15 @@ use rustix::fs::fstat;
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 use rustix::param::page_size;
 
+use super::spill::{DiskSpace, Spill};
+
 /// Shared memory and its one writable map.
 #[derive(Debug)]
 struct Segment {
     map: Map,
     fd: Arc<OwnedFd>,
     slots: usize,
+    _on_disk: Option<DiskSpace>,
 }
 
 /// A part of a segment that one owner may write.
@@ -44,12 +47,27 @@ impl Slot {
     /// A new segment, cut into `count` slots of `bytes`. They begin where pages do, which this is a multiple
     /// of.
     pub(super) fn cut(bytes: usize, count: usize) -> io::Result<Vec<Self>> {
+        Self::cut_in(None, bytes, count)
+    }
+
+    /// The same, in a file of `disk` if there is one. That is not sealed.
+    pub(super) fn cut_in(
+        disk: Option<&Spill>,
+        bytes: usize,
+        count: usize,
+    ) -> io::Result<Vec<Self>> {
         debug_assert!(bytes > 0 && bytes.is_multiple_of(page_size()));
         let all = bytes.checked_mul(count).ok_or(io::ErrorKind::OutOfMemory)?;
-        let fd = Arc::new(memory::create(c"mobula-objects", all as u64)?);
+        let (fd, on_disk) = match disk {
+            Some(disk) => disk.create(all as u64).map(|(fd, space)| (fd, Some(space)))?,
+            None => (memory::create(c"mobula-objects", all as u64)?, None),
+        };
+        let fd = Arc::new(fd);
         let map = Map::new(fd.as_fd(), 0, all, ProtFlags::READ | ProtFlags::WRITE)?;
-        memory::publish(&fd)?;
-        let segment = Arc::new(Segment { map, fd, slots: count });
+        if on_disk.is_none() || mobula_platform::is_portable() {
+            memory::publish(&fd)?;
+        }
+        let segment = Arc::new(Segment { map, fd, slots: count, _on_disk: on_disk });
         let slot = |n| Self { segment: segment.clone(), at: n * bytes, bytes };
         Ok((0..count).map(slot).collect())
     }

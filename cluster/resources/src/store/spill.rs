@@ -9,14 +9,14 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use mobula_platform::files;
+use mobula_platform::{files, memory};
 
 use super::ObjectError;
 use super::object::{Digest, ObjectId};
@@ -27,7 +27,7 @@ pub(super) const SPILL_FILE_BYTES: u64 = 128 << 20;
 const PIECE_BYTES: usize = 1 << 20;
 
 /// The directory for evicted objects.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Spill {
     dir: PathBuf,
     bytes_max: u64,
@@ -41,6 +41,13 @@ pub(super) struct OnDisk {
     at: u64,
     bytes: u64,
     digest: Digest,
+    used: Arc<AtomicU64>,
+}
+
+/// Space in the directory that counts as used until this is dropped.
+#[derive(Debug)]
+pub(super) struct DiskSpace {
+    bytes: u64,
     used: Arc<AtomicU64>,
 }
 
@@ -68,11 +75,16 @@ impl Spill {
     /// With the name of the directory; nothing is left there.
     pub(super) fn write(&self, objects: &[Bytes]) -> io::Result<Vec<OnDisk>> {
         let bytes: u64 = objects.iter().map(|object| object.len() as u64).sum();
-        if self.used().saturating_add(bytes) > self.bytes_max {
-            let why = format!("the limit of {} bytes is reached", self.bytes_max);
-            return Err(self.named(&io::Error::new(ErrorKind::QuotaExceeded, why)));
-        }
+        self.check_room(bytes)?;
         self.write_file(objects).map_err(|why| self.named(&why))
+    }
+
+    /// Creates a file of this size that can be mapped.
+    pub(super) fn create(&self, bytes: u64) -> io::Result<(OwnedFd, DiskSpace)> {
+        self.check_room(bytes)?;
+        self.used.fetch_add(bytes, Ordering::Relaxed);
+        let space = DiskSpace { bytes, used: self.used.clone() };
+        Ok((memory::create_in(&self.dir, bytes)?, space))
     }
 
     pub(super) fn used(&self) -> u64 {
@@ -81,6 +93,14 @@ impl Spill {
 
     pub(super) fn bytes_max(&self) -> u64 {
         self.bytes_max
+    }
+
+    fn check_room(&self, bytes: u64) -> io::Result<()> {
+        if self.used().saturating_add(bytes) > self.bytes_max {
+            let why = format!("the limit of {} bytes is reached", self.bytes_max);
+            return Err(self.named(&io::Error::new(ErrorKind::QuotaExceeded, why)));
+        }
+        Ok(())
     }
 
     fn write_file(&self, objects: &[Bytes]) -> io::Result<Vec<OnDisk>> {
@@ -156,6 +176,12 @@ impl OnDisk {
             at = at.saturating_add(piece.len() as u64);
         }
         Ok(digest.finalize() == self.digest)
+    }
+}
+
+impl Drop for DiskSpace {
+    fn drop(&mut self) {
+        self.used.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
