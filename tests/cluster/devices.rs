@@ -43,7 +43,7 @@ async fn a_gpu_is_preferred_while_it_has_room_and_needed_where_nothing_else_will
     assert_eq!(number(prefers()).await, Ok(Some(1)));
     assert_eq!(number(prefers()).await, Ok(Some(0)), "there is room in main memory only");
     let refused = number(Demand::gpu(0.25).vram(30)).await.unwrap_err().to_string();
-    assert!(refused.contains("needs 30 of vram"), "{refused}");
+    assert!(refused.contains("needs 30 bytes of device memory"), "{refused}");
 }
 
 /// It sums on a device, and breaks it when told.

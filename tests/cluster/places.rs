@@ -70,7 +70,7 @@ async fn an_actor_is_told_which_device_its_demand_was_granted_on() {
     assert_eq!(devices, [Some(1), Some(0), Some(0)]);
     let refused = |demand| nodes[0].spawn(Puppet::spec(Make::Plain).needs(demand).anywhere());
     let two = refused(Demand::gpu(0.5).vram(100)).await.unwrap_err().to_string();
-    assert!(two.contains("needs 100 of vram (bytes of a device), has 80"), "{two}");
+    assert!(two.contains("needs 100 bytes of device memory, has 80"), "{two}");
     let bare = refused(Demand::gpu(0.5)).await.unwrap_err().to_string();
     assert!(bare.contains("a demand for a device must include its memory"), "{bare}");
     let licences = refused(Demand::default().counter("licence", 4)).await.unwrap_err().to_string();
@@ -185,7 +185,7 @@ async fn demand_that_finds_no_room_is_pending() {
     };
     eventually("both are pending", || counts() == [(1_000, 1, 0), (2_000, 0, 1)]).await;
     let missing: Vec<String> = nodes[0].pending().into_iter().map(|group| group.missing).collect();
-    assert!(missing[0].contains("needs 1000 of cpu"), "{missing:?}");
+    assert!(missing[0].contains("needs 1 CPU"), "{missing:?}");
     assert!(missing[1].contains("add a larger node"), "{missing:?}");
     first.stop();
     second.await.unwrap().unwrap();

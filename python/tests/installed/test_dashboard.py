@@ -204,4 +204,4 @@ class Dashboard(TestCase):
             finally:
                 server.kill()
         refusal = self.cluster.run("mobula", "serve", "answer.py:Answer", "--local", "--gpus=1", status=1)[1]
-        self.assertRegex(refusal, "needs 1000 of gpu .*, has 0")
+        self.assertRegex(refusal, "needs 1 GPU, has 0")

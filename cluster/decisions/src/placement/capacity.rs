@@ -301,7 +301,7 @@ mod tests {
         assert_eq!(host().missing(&demand), Some(shortage.clone()));
         assert_eq!(host().take(&demand), Err(shortage.clone()));
         assert!(!host().fits(&demand));
-        assert_eq!(shortage.to_string(), "needs 9000 of memory (bytes), has 900");
+        assert_eq!(shortage.to_string(), "needs 9000 bytes of memory, has 900 bytes");
     }
 
     #[test]

@@ -46,6 +46,34 @@ impl Dimension {
         Self::ALL.into_iter().chain(counters).filter(|dimension| dimension.needed(demand) > 0)
     }
 
+    /// An amount of this resource in the units that people use, such as `0.5 CPU`.
+    pub(super) fn in_words(&self, amount: u64) -> String {
+        let amount = self.amount(amount);
+        match self {
+            Self::Cpu => format!("{amount} CPU"),
+            Self::Memory => format!("{amount} of memory"),
+            Self::Gpu => format!("{amount} GPU"),
+            Self::Vram => format!("{amount} of device memory"),
+            Self::Actors => format!("room for {amount} more actor"),
+            Self::Counter(name) => {
+                let name = name.strip_prefix(amounts::PARTS_PREFIX).unwrap_or(name);
+                format!("{amount} of the counter {name:?}")
+            }
+        }
+    }
+
+    /// The same without the name of the resource.
+    fn amount(&self, amount: u64) -> String {
+        match self {
+            Self::Cpu | Self::Gpu => share_of(amount, 1_000).to_string(),
+            Self::Memory | Self::Vram => size(amount),
+            Self::Counter(name) if name.starts_with(amounts::PARTS_PREFIX) => {
+                amounts::to_units(amount.into()).to_string()
+            }
+            Self::Actors | Self::Counter(_) => amount.to_string(),
+        }
+    }
+
     /// The ten-thousandths of a custom resource.
     pub(super) fn parts_of(name: &str) -> Self {
         Self::Counter(format!("{}{name}", amounts::PARTS_PREFIX))
@@ -103,7 +131,18 @@ impl Shortage {
 
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "needs {} of {}, has {}", self.needed, self.dimension, self.available)
+        let Self { dimension, needed, available } = self;
+        write!(f, "needs {}, has {}", dimension.in_words(*needed), dimension.amount(*available))
+    }
+}
+
+fn size(bytes: u64) -> String {
+    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB")];
+    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
+        Some((shift, unit)) => {
+            format!("{} {unit}", (share_of(bytes, 1 << shift) * 100.0).round() / 100.0)
+        }
+        None => format!("{bytes} bytes"),
     }
 }
 

@@ -297,7 +297,15 @@ impl<N: Copy + Ord + Debug> Request<N> {
 
 /// The demand in words: only what it asks for.
 pub(super) fn described(demand: &Demand) -> String {
-    let asked: Vec<String> =
-        Dimension::of(demand).map(|d| format!("{} of {d}", d.needed(demand))).collect();
-    asked.join(", ")
+    let is_asked = |dimension: &Dimension| match dimension {
+        // A share of a GPU comes with one nominal byte of its memory.
+        Dimension::Vram => demand.vram_bytes > 1,
+        dimension => dimension.needed(demand) > 0,
+    };
+    let scalars = [Dimension::Cpu, Dimension::Memory, Dimension::Gpu, Dimension::Vram];
+    let scalars = scalars.into_iter().filter(is_asked).map(|it| it.in_words(it.needed(demand)));
+    let counters =
+        demand.resources().map(|(name, amount)| format!("{amount} of the counter {name:?}"));
+    let asked = Vec::from_iter(scalars.chain(counters));
+    if asked.is_empty() { "no resources".into() } else { asked.join(", ") }
 }

@@ -2,6 +2,7 @@
 
 mod bundles;
 mod claims;
+mod loans;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use self::bundles::{Account, AccountKey};
 use self::claims::Claim;
 pub use self::claims::{BRIEF_FOR, CLAIM_TTL, CLAIMS_MAX, Claimant};
+use self::loans::Loan;
 use super::{
     capacity::Capacity,
     dimension::{Dimension, Shortage},
@@ -106,6 +108,7 @@ pub struct Ledger {
     verdicts: Verdicts,
     accounts: BTreeMap<AccountKey, Account>,
     claims: SharedMap<u128, Claim>,
+    loans: BTreeMap<(ActorId, Epoch), Loan>,
 }
 
 /// What a reservation holds, and after its start the run.
@@ -139,6 +142,7 @@ impl Ledger {
             verdicts: Verdicts::default(),
             accounts: BTreeMap::new(),
             claims: SharedMap::new(),
+            loans: BTreeMap::new(),
         }
     }
 
@@ -267,6 +271,7 @@ impl Ledger {
     pub fn release(&mut self, actor: ActorId, epoch: Epoch) -> bool {
         let Some(run) = self.running.remove(&(actor, epoch)) else { return false };
         self.started.remove(&run.id);
+        self.loans.remove(&(actor, epoch));
         match AccountKey::of(&run) {
             Some(key) => self.end_bundle(key, run),
             None => self.put_back(&run),
@@ -379,6 +384,7 @@ impl Ledger {
             None => self.free.put_back_all(&holding.demand, &holding.devices, &self.total),
         }
         self.tags.leave(&holding.demand);
+        self.collect_loans();
     }
 }
 

@@ -35,6 +35,8 @@
 //!   Only a claim that can succeed is accepted.
 //! - **P-13** A claim pre-empts only runs with a lower priority that can move, and none that it
 //!   does not need.
+//! - **P-14** A run that lends out its cores keeps its other resources. Once it reclaims them, it
+//!   gets them before any new demand does.
 
 mod candidate;
 mod capacity;

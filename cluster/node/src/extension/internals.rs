@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mobula_actors::Engine;
 use mobula_actors::carrier::Carrier;
-use mobula_actors::id::NodeId;
+use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::Hosted;
 
 use crate::builder::{NodeBuilder, Prepare};
@@ -33,10 +33,30 @@ pub fn carrier(node: &Node) -> Option<Arc<dyn Carrier>> {
     Some(node.cluster()?.routing.clone())
 }
 
+/// Returns whether a member has ended without leaving in order.
+#[must_use]
+pub fn has_died(node: &Node, member: NodeId) -> bool {
+    node.cluster().is_some_and(|cluster| cluster.peers.membership.has_died(member))
+}
+
 /// Returns whether a member has the right `code`, or `None` if there is no connection that could tell.
 #[must_use]
 pub fn code_right(node: &Node, member: NodeId) -> Option<bool> {
     node.cluster()?.peers.code_right(member)
+}
+
+/// Frees the cores of a run on this node that waits for other work. It keeps its other resources.
+pub fn lend_cores(node: &Node, actor: ActorId, epoch: Epoch) {
+    if let Some(cluster) = node.cluster() {
+        cluster.hosting.book(|ledger| ledger.lend_cores(actor, epoch));
+    }
+}
+
+/// Gives a run the cores that it has lent out, as soon as they are free.
+pub fn reclaim_cores(node: &Node, actor: ActorId, epoch: Epoch) {
+    if let Some(cluster) = node.cluster() {
+        cluster.hosting.book(|ledger| ledger.reclaim_cores(actor, epoch));
+    }
 }
 
 /// Returns the entry for a kind that the node hosts, which decodes the arguments of that kind.

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mobula_actors::carrier::BoxFuture;
-use mobula_actors::demand::PlaceStrategy;
+use mobula_actors::demand::{Demand, PlaceStrategy};
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::limits::SHUTDOWN_DEFAULT;
 use mobula_actors::{Control, Departure, Exit};
@@ -214,9 +214,10 @@ impl Hosting {
                 // A member leaves when its bundle has left, and needs no room of its own.
                 books.ledger.has_lost_bundle(actor, run.epoch).then_some(())?;
             }
+            let lent_milli = books.ledger.lent_cpu_milli(actor, run.epoch);
             let request = demand.map(|demand| Request {
                 kind: run.kind.to_owned(),
-                demand,
+                demand: Demand { cpu_milli: demand.cpu_milli + lent_milli, ..demand },
                 place: Where::Anywhere,
                 strategy: PlaceStrategy::Spread,
                 near: None,

@@ -18,7 +18,7 @@ pub(super) struct AccountKey {
 #[derive(Clone, Debug)]
 pub(super) struct Account {
     total: Capacity,
-    free: Capacity,
+    pub(super) free: Capacity,
     /// The members that run or are reserved.
     pub(super) members: usize,
     /// What the bundle holds of the node, from the end of its run until its last member has ended

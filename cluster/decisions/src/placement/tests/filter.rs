@@ -38,7 +38,7 @@ fn a_kind_that_nobody_hosts_is_named() {
     assert_eq!((&no_capacity.missing, &no_capacity.best_offer), (&Missing::NotHosted, &None));
     assert_eq!(
         no_capacity.to_string(),
-        "cannot place `worker` (500 of cpu (thousandths of a core), 1 of actors): \
+        "cannot place `worker` (0.5 CPU): \
          no eligible node hosts this kind: call `.host::<..>()` on the builder of a node"
     );
 }

@@ -71,16 +71,35 @@ impl Node {
     }
 }
 
+/// P-14.
+#[test]
+fn lent_cores_serve_others_and_come_back_before_new_demands_get_them() {
+    let mut node = Node::new();
+    let (actor, epoch) = run(1);
+    node.start(1, Demand::gpu_share(4.0).cores(4.0)).unwrap();
+    node.ledger.lend_cores(actor, epoch);
+    assert!(node.start(2, Demand::gpu_share(1.0)).is_err());
+    node.start(3, lease(3.0)).unwrap();
+    node.ledger.reclaim_cores(actor, epoch);
+    assert_eq!(
+        (node.ledger.free().cpu_milli, node.ledger.lent_cpu_milli(actor, epoch)),
+        (0, 3_000)
+    );
+    node.end(3);
+    assert_eq!((node.ledger.free().cpu_milli, node.ledger.lent_cpu_milli(actor, epoch)), (0, 0));
+    node.ledger.lend_cores(actor, epoch);
+    node.start(4, lease(1.0)).unwrap();
+    node.end(1);
+    assert_eq!(node.ledger.free().cpu_milli, 3_000);
+}
+
 #[test]
 fn several_gpus_are_whole_ones_that_nobody_shares() {
     let mut node = Node::new();
     assert_eq!(node.start(1, Demand::gpu_share(0.25)), Ok(vec![0]));
     assert_eq!(node.start(2, Demand::gpu_share(2.0)), Ok(vec![1, 2]));
     let refusal = node.start(3, Demand::gpu_share(2.0)).unwrap_err().to_string();
-    assert!(
-        refusal.ends_with("needs 2000 of gpu (thousandths of a device), has 1000"),
-        "{refusal}"
-    );
+    assert!(refusal.ends_with("needs 2 GPU, has 1"), "{refusal}");
     node.end(1);
     assert_eq!(node.start(4, Demand::gpu_share(2.0)), Ok(vec![0, 3]));
 }
