@@ -44,8 +44,8 @@ def get(graph: Any, keys: Any, num_workers: int | None = None, **options: Unpack
         raise ValueError(f"`num_workers` must be a whole number of at least 1, not {num_workers!r}")
     computation, session = _Computation(options), current()
     limit = num_workers or dask.config.get("num_workers", None) or computation.tasks.limit(session)
-    # A task that computes a graph gives its cores to the tasks of that graph.
-    session.blocked()
+    # Code that computes a graph lends its cores to the tasks of that graph.
+    session.begin_wait()
     try:
         # Dask's own loop chooses the order, and drops each reference after its last use.
         results = get_async(
@@ -58,6 +58,7 @@ def get(graph: Any, keys: Any, num_workers: int | None = None, **options: Unpack
             rerun_exceptions_locally=False,
         )
     finally:
+        session.end_wait()
         for ref in list(computation.unread):
             ref.cancel()
     return _values(keys, results)

@@ -66,7 +66,6 @@ class MobulaBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mis
         return max(cores + 1 + (n_jobs or -1), 2)
 
     def submit(self, func: Callable[[], Any], callback: Any = None) -> None:
-        current().blocked()
         with self.lock:
             self.calls.setdefault(callback.parallel, _Call()).waiting.append((func, callback))
             self._start_waiting(callback.parallel)
@@ -105,6 +104,8 @@ class MobulaBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mis
             # joblib raises the first error, and drops the other results.
             ref._handle.mark_read()
             call.running.add(ref)
+            ref._handle.session.begin_wait()
+            ref._handle.when_settled(ref._handle.session.end_wait)
             ref._handle.when_settled(partial(self._call_back, callback, ref))
 
     def _call_back(self, callback: Any, out: Any) -> None:

@@ -47,5 +47,9 @@ pub const ACTOR_CALLS_MAX: usize = 1_024;
 pub const STATE_INLINE_BYTES_MAX: u64 = 1 << 20;
 /// How many nodes keep the code, the arguments and the large states of a detached Python actor.
 pub const COPIES: usize = 3;
+/// The most series that Python programs can add to the metrics of a node.
+pub const METRIC_SERIES_MAX: usize = 10_000;
+/// The most bytes in the name and the labels of one such series.
+pub const METRIC_BYTES_MAX: usize = 1_024;
 /// A keyed Python actor sleeps after this time without a call. Only its state then stays in memory.
 pub const KEY_IDLE: Duration = Duration::from_secs(2);

@@ -14,10 +14,14 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use crate::error::TaskError;
+use crate::owner::directory::{Fingerprint, Listed};
 use crate::value::{Token, Value, is_loss};
 
 /// The time that a supervisor gets to notice the end of a run, before its actor is asked again.
 pub(crate) const REJOIN_PAUSE: Duration = Duration::from_millis(20);
+
+/// How the cause ends if the process of an actor was ended from outside.
+pub(crate) const WAS_KILLED: &str = "was killed";
 
 /// The messages of a lease, and of a Python actor.
 #[derive(Debug, Serialize, Deserialize)]
@@ -29,6 +33,7 @@ pub(crate) enum LeaseMsg {
     Join(Secret, Reply<Answered<Joined>>),
     /// Ends the present run of an actor.
     End(Secret, Ending),
+    CancelWith(Secret, AttemptId, CancelMode),
 }
 protocol!(LeaseMsg = "mobula.tasks.lease/1");
 
@@ -82,6 +87,12 @@ pub(crate) struct LeaseRef {
 
 /// Each node counts from a random number, because the callers of an actor share its lease.
 pub(crate) type AttemptId = u64;
+
+/// Bits that tell a Python worker how to cancel its task; see `CancelMode` in `frames.py`.
+///
+/// The usual mode is sent in the messages without one, which earlier releases know too.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CancelMode(pub(crate) u8);
 
 /// One attempt to run a task.
 #[derive(Debug, Serialize, Deserialize)]
@@ -157,6 +168,14 @@ pub(crate) enum Request {
     Lookup { name: String, reply: Reply<Result<Option<Value>, String>> },
     /// Like `Lookup`, for a Rust program: returns a named Python actor, or a child of a named supervisor.
     Find { name: String, child: Option<String>, reply: Reply<Result<Option<Token>, String>> },
+    /// Like `Cancel`, with a mode.
+    CancelWith { token: Secret, mode: CancelMode },
+    /// Like `CancelAttempt`, with a mode.
+    CancelAttemptWith { lease: Secret, attempt: AttemptId, mode: CancelMode },
+    /// Returns what the node has in its directory for a Python actor, if the sender may send code.
+    Actor { actor: Fingerprint, reply: Reply<Option<Token>> },
+    /// Returns the Python actors that the node has created or runs, if the sender may send code.
+    Actors { reply: Reply<Vec<Listed>> },
 }
 
 /// The messages to a job: the actor that stands for a Python driver, or for its tasks in another
@@ -179,6 +198,10 @@ protocol!(JobMsg = "mobula.tasks.job/1", cold);
 pub(crate) type Handlers = HashMap<&'static str, Handler>;
 pub(crate) type Handler =
     Arc<dyn Fn(DriverRequest) -> BoxFuture<'static, Result<String, Fault>> + Send + Sync>;
+
+impl CancelMode {
+    pub(crate) const USUAL: Self = Self(0);
+}
 
 impl Finished {
     pub(crate) fn new(result: Result<Value, TaskError>, took: Duration) -> Self {

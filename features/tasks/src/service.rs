@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mobula_actors::id::NodeId;
 use mobula_actors::observe::Gauge;
-use mobula_actors::{Fault, SpawnBoxed, Wire};
+use mobula_actors::{DEADLINE_MAX, Fault, SpawnBoxed, Wire};
 use mobula_environments::{DriverRequest, Python};
 use mobula_keyed::KeyedBuilder;
 use mobula_net::{Rights, Verb};
@@ -16,6 +16,7 @@ use mobula_node::extension::TimelineBar;
 use mobula_node::{Extension, Node, NodeBuilder, StatusTable, StatusValue, WeakNode};
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
+use tokio::time::Instant;
 
 use crate::actors::python::child::PythonActor;
 use crate::actors::python::detached::Founder;
@@ -28,7 +29,7 @@ use crate::host::lease::Lease;
 use crate::host::{Executor, Host, native};
 use crate::limits::KEY_IDLE;
 use crate::owner::Owner;
-use crate::protocol::{Handlers, Request, TaskMsg};
+use crate::protocol::{CancelMode, Handlers, Request, TaskMsg};
 use crate::python::{self, Pool};
 use crate::stats::TaskStatus;
 use crate::value::encode;
@@ -153,6 +154,7 @@ impl Extension for TaskService {
 
     async fn handle(&self, from: NodeId, TaskMsg(request): TaskMsg) {
         let source = |token| self.owner.get()?.tokens.get(&token);
+        let cancel = |token, mode| source(token).iter().for_each(|source| source.cancel(mode));
         match request {
             Request::Resolve { token, stale, reply } => match source(token) {
                 Some(source) => {
@@ -161,8 +163,18 @@ impl Extension for TaskService {
                 }
                 None => reply.send(Err(TaskError::Lost("the reference to it has expired".into()))),
             },
-            Request::Cancel { token } => source(token).iter().for_each(|source| source.cancel()),
-            Request::CancelAttempt { lease, attempt } => self.host.cancel(&lease, attempt),
+            Request::Cancel { token } => cancel(token, CancelMode::USUAL),
+            Request::CancelWith { token, mode } => cancel(token, mode),
+            Request::CancelAttempt { lease, attempt } => {
+                self.host.cancel(&lease, attempt, CancelMode::USUAL);
+            }
+            Request::CancelAttemptWith { lease, attempt, mode } => {
+                self.host.cancel(&lease, attempt, mode);
+            }
+            Request::Actor { actor, reply } => {
+                reply.send(self.owner.wait().await.source_here(actor, from));
+            }
+            Request::Actors { reply } => reply.send(self.owner.wait().await.actors_here(from)),
             Request::AwaitsReport { lease, reply } => {
                 reply.send(self.owner.wait().await.awaits_report(lease))
             }
@@ -208,15 +220,18 @@ impl Extension for TaskService {
         self.host.abort(|owner| owner == node);
     }
 
-    async fn drain(&self, _: Duration) {
+    async fn drain(&self, timeout: Duration) {
+        let here = self.owner.wait().await;
+        here.drain_deadline.send_replace(Some(Instant::now() + timeout.min(DEADLINE_MAX)));
         for (owner, lease) in self.host.drain().await {
-            let Some(owner) = self.owner.wait().await.service_on(owner) else { return };
+            let Some(owner) = here.service_on(owner) else { return };
             // A node that stops discards the reports that it has not sent yet.
             let request = |reply| TaskMsg(Request::AwaitsReport { lease, reply });
             while owner.call(request).await == Ok(true) {
                 tokio::time::sleep(REPORT_PAUSE).await;
             }
         }
+        here.drain_deadline.closed().await;
     }
 
     async fn stop(&self) {

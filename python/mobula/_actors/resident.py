@@ -10,10 +10,12 @@ from types import CoroutineType
 from typing import Any, Callable, NamedTuple, NoReturn
 
 from .._runtime.clock import Clock
-from .._runtime.errors import ActorExit
+from .._runtime.errors import ActorExit, MobulaError
 from .._runtime.frames import Buffer, Request, frame
 from .._runtime.session import Handle, Session
 from . import state
+from .handles import ActorHandle, Description
+from .lending import Lender
 
 # A state is saved after this many calls or this time after a call, as that of an actor in Rust is.
 CHECKPOINT_CALLS = 1000
@@ -32,6 +34,9 @@ class Construction(NamedTuple):
     keeps_state: bool
     can_restart: bool
     variables: Mapping[str, str]
+    # The detached actors of earlier releases lack these.
+    has_cores: bool = False
+    description: Description | None = None
 
 
 class Resident:
@@ -52,6 +57,8 @@ class Resident:
         #: Queues a function under a name, to run like a call: before the waiting ones, if the flag is set.
         self.deliver = deliver
         self.clock = Clock()
+        self.description = construction.description
+        self.lender, session.has_cores = Lender(session, self.clock), construction.has_cores
         self.instance: Any = None
         #: The attributes that its constructor has set.
         self.constructed: list[str] = []
@@ -89,6 +96,16 @@ class Resident:
         finally:
             if type(result) is not CoroutineType:
                 self._ended(number, function)
+
+    def handle(self) -> ActorHandle:
+        """Returns a handle of this actor, which does not keep it alive."""
+        if self.description is None:
+            raise MobulaError("this actor was started by an earlier release, and does not know its handle")
+        if self.description.address is not None:
+            return ActorHandle(None, self.description)
+        request = self.session.ask(Request.OWN_ACTOR)
+        request.answer()
+        return ActorHandle(request, self.description)
 
     def tell(self, name: str, function: Callable[[], Any], target: Callable[..., Any]) -> None:
         """Queues a function of a timer, a monitor or a topic, which calls the user's `target`."""

@@ -73,7 +73,7 @@ class ActorSpec:
         submitter = Submitter(Request.SPAWN, actor.name, self._options, role)
         code, digest = self._code.store(session)
         facts = actor.concurrency, self._code.is_async, self._keeps_state, can_restart, self._variables
-        target = Construction(digest, actor.key, *facts)
+        target = Construction(digest, actor.key, *facts, self._options.cpus > 0, actor)
         return [submitter.plan(session), *submitter.store_constructor(code, target, self._args, self._kwargs)]
 
 

@@ -14,7 +14,8 @@ from .._runtime.objects import put, store
 from .._runtime.options import OF_ACTORS, Options
 from .._runtime.session import Handle, Session
 from .._runtime.waiting import Deadline
-from .handles import ActorHandle, attach
+from .handles import ActorHandle, Description, attach
+from .listing import name_of
 from .specs import ActorSpec
 
 # The default of supervisors, and of actors that keep their state.
@@ -155,6 +156,7 @@ def start(
     """Starts a supervisor. `wrap` makes the result, which `lookup` returns too, of its children's handles."""
     session, handles, children, stored = current(), {}, [], []
     name = options.name or f"{next(iter(specs.values()))._code.name}-{os.urandom(4).hex()}"
+    is_awaited = options.detached and options.waits
     for child, spec in specs.items():
         secret = list(os.urandom(16))
         address = json.dumps({"name": name, "child": child, "secret": secret}).encode()
@@ -162,26 +164,36 @@ def start(
         stored.append(spec._store(session, actor, can_restart=not rules.is_temporary))
         plan, *inputs = session.numbers_of(stored[-1])
         handle = Handle(session)
-        handles[child] = ActorHandle(None if options.detached else handle, actor)
+        handles[child] = ActorHandle(None if is_awaited else handle, actor)
+        numbers = {"number": handle.number, "plan": plan, "inputs": inputs}
         children.append(
-            {"id": child, "secret": secret, "number": handle.number, "plan": plan, "inputs": inputs}
+            {"id": child, "secret": secret, **numbers, "facts": _facts(actor, options, name, child)}
         )
     result, request = wrap(handles), {"rules": rules._asdict(), "children": children}
     if options.detached:
-        _start_detached(session, name, request, result)
-        return result
-    session.writer.send(frame(Request.SPAWN, 0, [_encode(request)]))
-    pickled = None if options.name is None else put(result)
-    for started in handles.values():
+        _start_detached(session, name, {**request, "is_unawaited": not is_awaited}, result)
+    else:
+        session.writer.send(frame(Request.SPAWN, 0, [_encode(request)]))
+    for started in () if is_awaited else handles.values():
         # A failure of the constructor is reported unless somebody calls the actor.
         started._mobula_handle.name = started._mobula_actor.name
         session.writer.send(frame(Request.WATCH, session.expect(started._mobula_handle).number))
-    if pickled is not None:
-        named = [pickled._handle, *(started._mobula_handle for started in handles.values())]
-        if not session.ask(Request.NAME, _encode([name, [*handles]]), named).answer()[0]:
+    if options.name is not None and not options.detached:
+        named = [put(result)._handle, *(started._mobula_handle for started in handles.values())]
+        if not session.ask(Request.NAME, _encode([name, [*handles]]), named, options.weak_name).answer()[0]:
             kill(list(handles.values()))
             raise _taken(name)
     return result
+
+
+def _facts(actor: Description, options: Options, supervisor: str, child: str) -> dict[str, Any]:
+    """Returns what `list_actors` learns from the creator of an actor."""
+    facts: dict[str, Any] = {"key": actor.key.hex(), "class": actor.name}
+    if options.detached:
+        facts["detached"] = [supervisor, child]
+    elif options.name is not None:
+        facts["name"] = name_of(supervisor, child)
+    return facts
 
 
 def _start_detached(session: Session, name: str, request: dict[str, Any], result: object) -> None:

@@ -82,8 +82,6 @@ def init(
     place = place_of(address, may_search=not has_own_node)
     if place.seeds and (key is None or certificate is None):
         raise ValueError("joining an address needs `key_file` and `certificate`, or use `mobula invite`")
-    if not place.is_cluster and cpus == 0:
-        raise ValueError("`cpus` must be at least 1 without a cluster")
     if journal is not None and place.is_cluster:
         raise ValueError("in a cluster, workflows run on its nodes: use `mobula node --journal --app`")
     if journal is None and journal_key is not None:
@@ -92,7 +90,8 @@ def init(
     flags = [f"--{name}={value}" for name, value in named.items() if value is not None]
     flags += [f"--resource={name}={amount}" for name, amount in checked_resources(resources or {}).items()]
     flags += [f"--store-memory={parse_bytes(store_memory)}"] if store_memory else []
-    flags += [f"--cpus={cpus or 0}"] if place.is_cluster or cpus else []
+    flags += [f"--cpus={cpus or 0}"] if place.is_cluster or cpus is not None else []
+    flags += ["--runs-python"] if cpus == 0 and not place.is_cluster else []
     flags += [] if journal is None else declared.node_flags()
     flags += [] if journal_key is None else [f"--journal-key={os.fspath(journal_key)}"]
     setup = Setup.for_this_host()._replace(

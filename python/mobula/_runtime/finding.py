@@ -12,6 +12,8 @@ from .errors import MobulaError
 
 INVITATION_PREFIX = "mobula1:"
 # How long a cluster that has just been launched may take to show whether it runs Python.
+# It is followed by what MOBULA_SOCKET would have. The socket of a private node is `mobula-` and its id.
+SOCKET_PREFIX = "socket:"
 START_TIMEOUT_S = 20
 POLL_INTERVAL_S = 0.02
 
@@ -39,6 +41,8 @@ def place_of(address: str | Sequence[str], *, may_search: bool) -> Place:
     given = [address] if isinstance(address, str) else list(address or ())
     if given and given[0].strip().startswith(INVITATION_PREFIX):
         return Place(invitation=given[0])
+    if given and given[0].startswith(SOCKET_PREFIX):
+        return Place(socket=given[0].removeprefix(SOCKET_PREFIX))
     if given and given != ["local"]:
         return Place(seeds=given)
     if given or not may_search:

@@ -45,13 +45,19 @@ class Request:
     HELLO, PLAN, PUT, SUBMIT, SPAWN, CALL, RELEASE, CANCEL, WATCH = range(9)
     FETCH, NAME, LOOKUP, STATUS, OUTPUT, RESULT, RAISED, RETURNED, WAITING = range(9, 18)
     FAILURE, ENVIRONMENT, FEATURE, ASK, BEGAN, STATE, KEY_STATE, LEFT, EXIT = range(18, 27)
-    ATTACH, KILL_DETACHED, CRASH, KEYS, MONITOR, PART, TOPIC = range(27, 34)
+    ATTACH, KILL_DETACHED, CRASH, KEYS, MONITOR, PART, TOPIC, DRAIN, OWN_ACTOR = range(27, 36)
 
 
 class Notice:
     """The kinds of frames from the node."""
 
     VALUE, READY, ERROR, RAISED, OUTPUT, SETUP, RUN, CANCEL, RECALL, ASK, RESUME, LEAVE = range(12)
+
+
+class CancelMode:
+    """The bits with which a cancellation differs from the usual one."""
+
+    FORCED, SPARES_CHILDREN = 1, 2
 
 
 class Encoded(bytes):

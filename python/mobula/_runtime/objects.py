@@ -12,7 +12,7 @@ from typing import Any, Generic, TypeVar, overload
 from . import pickling, raised
 from .driver import current
 from .errors import GetTimeoutError
-from .frames import Notice, Request, frame
+from .frames import CancelMode, Notice, Request, frame
 from .hints import T
 from .session import Handle, Session
 from .waiting import Deadline, ProgressLine, settled
@@ -52,8 +52,7 @@ class ObjectRef(Generic[T_co]):
 
         A running task gets a `KeyboardInterrupt`, and its process is killed 5 s later.
         """
-        self._handle.mark_read()
-        self._handle.session.writer.send(frame(Request.CANCEL, self._handle.number))
+        self._cancel(force=False, recursive=True)
 
     def __await__(self) -> Generator[Any, None, T_co]:
         return self._get_async().__await__()
@@ -74,6 +73,12 @@ class ObjectRef(Generic[T_co]):
         return self
 
     __copy__ = __deepcopy__
+
+    def _cancel(self, *, force: bool = False, recursive: bool = True) -> None:
+        """With `force`, the process of a running task ends at once."""
+        mode = (CancelMode.FORCED if force else 0) | (0 if recursive else CancelMode.SPARES_CHILDREN)
+        self._handle.mark_read()
+        self._handle.session.writer.send(frame(Request.CANCEL, self._handle.number, (), mode))
 
     def _watched(self) -> Handle:
         """Returns the handle, and makes sure that the node will report on it."""
@@ -112,7 +117,9 @@ class ObjectRef(Generic[T_co]):
         return _value(answer, copy)
 
     async def _get_async(self) -> Any:
-        if not self.done():
+        if self._watched().outcome is None:
+            if self._is_task:
+                self._handle.session.blocked()
             await settled(self._handle)
         return _value(await settled(self._fetch()), copy=False)
 

@@ -12,10 +12,12 @@ from .env import Env
 COUNT_MAX = 2**32 - 1
 CONCURRENCY_MAX = 16_384
 PRIORITY_MAX = 2**31 - 1
+_FOR_RAY = {"lenient", "weak_name", "waits"}
 _PLACEMENT = {"within", "priority", "node", "prefer_node", "spread", "lenient"}
 DEMAND = frozenset({"cpus", "gpus", "memory", "labels", "resources", "name", "env", *_PLACEMENT})
 OF_TASKS = DEMAND | {"retries", "once"}
 OF_ACTORS = DEMAND | {"retries", "restarts", "period", "concurrency", "checkpoint", "detached"}
+OF_ACTORS |= {"weak_name", "waits"}
 
 
 class Within:
@@ -90,11 +92,16 @@ class Options(NamedTuple):
     spread: bool = False
     # As in Ray, `memory` sets no limit, and a demand waits even if no node is large enough.
     lenient: bool = False
+    # As in Ray, the name does not keep the actor alive.
+    weak_name: bool = False
+    # Whether the start of a detached actor waits for its constructor, which it does not in Ray.
+    waits: bool = True
 
     def updated(self, allowed: frozenset[str], changes: Mapping[str, Any]) -> Options:
         for name, value in changes.items():
             if name not in allowed:
-                raise TypeError(f"unknown option `{name}`: the options are {', '.join(sorted(allowed))}")
+                known = ", ".join(sorted(allowed - _FOR_RAY))
+                raise TypeError(f"unknown option `{name}`: the options are {known}")
             _check(name, value)
         options = self._replace(**changes)
         places = [it for it in ("within", "node", "prefer_node", "spread") if getattr(options, it)]
@@ -167,7 +174,7 @@ def _check(name: str, value: Any) -> None:
             raise ValueError(f"`{name}` must be a number from 0 to {most}, not {value!r}")
         if name == "gpus" and ((value > 1 and value != int(value)) or 0 < value < 0.001):
             raise ValueError(f"`gpus` must be a share from 0.001 to 1, or a whole number, not {value!r}")
-    elif name in ("checkpoint", "detached", "spread", "lenient"):
+    elif name in ("checkpoint", "detached", "spread", "lenient", "weak_name", "waits"):
         if not isinstance(value, bool):
             raise TypeError(f"`{name}` must be True or False, not {value!r}")
     elif name == "period":

@@ -7,6 +7,7 @@ import os
 import pickle
 import re
 import traceback
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -15,10 +16,10 @@ import cloudpickle
 from .errors import RemoteTraceback, TaskError
 from .frames import Buffer
 
-# Together they fit into a frame that needs no shared memory.
+# Together they fit into a message between nodes.
 SUMMARY_BYTES_MAX = 4_000
 TRACEBACK_BYTES_MAX = 24_000
-PICKLE_BYTES_MAX = 32_000
+PICKLE_BYTES_MAX = 512 << 10
 # A traceback begins after the frames that only lead to the user's function.
 OWN_FOLDERS = tuple(
     os.path.join(os.path.dirname(os.path.dirname(__file__)), folder)
@@ -62,8 +63,7 @@ def _pickle(error: BaseException, summary: str) -> bytes:
     # These would end the caller's program or loop instead of reporting a failure.
     if not isinstance(error, Exception) or isinstance(error, (StopIteration, StopAsyncIteration)):
         return b""
-    kind = type(error)
-    for form in (error, (kind, error.args, vars(error)), (kind, error.args, {}), (kind, (summary,), {})):
+    for form in _forms(error, summary):
         with suppress(Exception):
             pickled: bytes = cloudpickle.dumps(form, 4)
             # A constructor that formats its arguments would do so a second time.
@@ -71,6 +71,29 @@ def _pickle(error: BaseException, summary: str) -> bytes:
             if is_faithful and len(pickled) <= PICKLE_BYTES_MAX:
                 return pickled
     return b""
+
+
+def _forms(error: Exception, summary: str) -> Iterator[Any]:
+    yield error
+    yield type(error), error.args, vars(error)
+    # Half of the room is left for the arguments.
+    bytes_max = PICKLE_BYTES_MAX // 2 // max(len(vars(error)), 1)
+    attributes = {name: _sendable(name, value, bytes_max) for name, value in vars(error).items()}
+    yield type(error), error.args, attributes
+    yield type(error), (summary,), attributes
+    yield type(error), (summary,), {}
+
+
+def _sendable(name: str, value: Any, bytes_max: int) -> Any:
+    """Returns an attribute, or a text that says why it is missing."""
+    try:
+        pickled = cloudpickle.dumps(value, 4)
+        if len(pickled) > bytes_max:
+            return f"<`{name}` was left out of the exception: {len(pickled)} bytes are too many>"
+        pickle.loads(pickled)
+    except Exception as error:
+        return f"<`{name}` was left out of the exception: {error}>"
+    return value
 
 
 def _rebuild(form: Any) -> Exception:

@@ -92,16 +92,14 @@ def reserve(
         pool = mobula.reserve([{"gpus": 2, "cpus": 4}] * 4, layout="strict_spread")
         learner = Learner.options(within=pool[0], gpus=2).remote()
     """
-    if not isinstance(bundles, Sequence) or not all(isinstance(it, Mapping) for it in bundles):
-        raise TypeError(f"`bundles` must be a list such as [{{'cpus': 1}}], not {bundles!r}")
-    if not 1 <= len(bundles) <= BUNDLES_MAX:
-        raise ValueError(f"a reservation has 1 to {BUNDLES_MAX} bundles, not {len(bundles)}")
-    if layout not in get_args(Layout):
-        raise ValueError(f"`layout` must be one of {', '.join(get_args(Layout))}, not {layout!r}")
-    shared = Options().updated(frozenset({"priority", "name"}), {"priority": priority, "name": name})
-    demands = [shared.updated(OF_BUNDLES, bundle).demand() for bundle in bundles]
-    request = {"bundles": demands, "layout": layout, "name": name, "detached": bool(detached)}
-    return Reservation(_ask({"reserve": request}), bundles, layout, priority, name)
+    return _reserve(bundles, layout, priority, name, {"detached": bool(detached)})
+
+
+def reserve_for_process(
+    bundles: Sequence[Mapping[str, Any]], *, layout: Layout = "pack", priority: int = 0
+) -> Reservation:
+    """Like `reserve`, but the reservation ends with this process, so a retry of its task finds the room."""
+    return _reserve(bundles, layout, priority, None, {"detached": False, "ends_with_process": True})
 
 
 def reservations() -> list[Reservation]:
@@ -116,6 +114,25 @@ def reservations() -> list[Reservation]:
 def gpus() -> list[int]:
     """Returns the numbers of the GPUs that this task, actor or job has. They are empty elsewhere."""
     return [int(number) for number in os.environ.get("MOBULA_GPUS", "").split(",") if number]
+
+
+def _reserve(
+    bundles: Sequence[Mapping[str, Any]],
+    layout: Layout,
+    priority: int,
+    name: str | None,
+    lifetime: dict[str, bool],
+) -> Reservation:
+    if not isinstance(bundles, Sequence) or not all(isinstance(it, Mapping) for it in bundles):
+        raise TypeError(f"`bundles` must be a list such as [{{'cpus': 1}}], not {bundles!r}")
+    if not 1 <= len(bundles) <= BUNDLES_MAX:
+        raise ValueError(f"a reservation has 1 to {BUNDLES_MAX} bundles, not {len(bundles)}")
+    if layout not in get_args(Layout):
+        raise ValueError(f"`layout` must be one of {', '.join(get_args(Layout))}, not {layout!r}")
+    shared = Options().updated(frozenset({"priority", "name"}), {"priority": priority, "name": name})
+    demands = [shared.updated(OF_BUNDLES, bundle).demand() for bundle in bundles]
+    request = {"bundles": demands, "layout": layout, "name": name, **lifetime}
+    return Reservation(_ask({"reserve": request}), bundles, layout, priority, name)
 
 
 def _ask(request: Any) -> Any:

@@ -7,8 +7,8 @@ import os
 import pickle
 import socket
 import threading
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from math import inf
 from time import monotonic
 from typing import Any, Callable
@@ -21,6 +21,8 @@ from .memory import SharedMemory
 from .unread import Unread
 
 SEND_BUFFER_BYTES = 1 << 20
+# After this time, any wait lends out the cores. Most need not, and each freed core starts one more process.
+LONG_WAIT_S = 1.0
 
 # A pickle, and the results and actors that it refers to.
 Value = tuple[Buffer, Sequence["Handle"]]
@@ -84,7 +86,10 @@ class Handle:
             settled = threading.Lock()
             settled.acquire()
             self.when_settled(settled.release)
-            if not settled.acquire(timeout=-1 if seconds is None else max(end - monotonic(), 0)):
+            if not settled.acquire(timeout=min(max(end - monotonic(), 0), LONG_WAIT_S)):
+                if (left := end - monotonic()) > 0:
+                    with session.waiting():
+                        settled.acquire(timeout=-1 if seconds is None else left)
                 self.forget(settled.release)
         return self.outcome is not None
 
@@ -122,6 +127,8 @@ class Session:
     setup: Setup
     #: Whether no other program can share its node.
     is_private = False
+    #: Whether it may have cores to lend out.
+    has_cores = False
 
     def __init__(self, connection: socket.socket) -> None:
         connection.settimeout(None)
@@ -185,8 +192,32 @@ class Session:
     def notify(self, kind: int, number: int, values: list[Value]) -> None:
         """Handles a frame that answers no request."""
 
+    @contextmanager
+    def waiting(self) -> Iterator[None]:
+        """Lends out the cores of this process, because the block waits for work that may need them.
+
+        A task lends them until it ends, and an actor until it has not waited for a second. Both keep their
+        GPUs and other resources, and continue without waiting to get the cores back.
+        """
+        self.begin_wait()
+        try:
+            yield
+        finally:
+            self.end_wait()
+
     def blocked(self) -> None:
-        """Called when this process waits for a task."""
+        """Like `waiting`, for code that polls or is about to wait."""
+        self.begin_wait()
+        self.end_wait()
+
+    def begin_wait(self) -> None:
+        """Like the start of `waiting`. Each call needs one of `end_wait`, from any thread."""
+
+    def end_wait(self) -> None:
+        """Like the end of `waiting`."""
+
+    def retire(self) -> None:
+        """Makes the present task the last one of its worker. This does nothing outside a task."""
 
     def close(self, why: str) -> None:
         self.ended = self.ended or why

@@ -4,21 +4,24 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from math import inf
 from time import monotonic
-from typing import TextIO
+from typing import TYPE_CHECKING, TextIO
 
 from .driver import status_of
 from .errors import GetTimeoutError
 from .notes import note
-from .session import Handle, Session
+from .session import LONG_WAIT_S, Handle, Session
+
+if TYPE_CHECKING:
+    import asyncio
 
 REPORT_INTERVAL_S = 10.0
 # A task that waits longer returns its share of the processors.
 BLOCKED_AFTER_S = 0.002
-# An actor needs no core to answer, and each freed core starts one more process.
-BLOCKED_ON_ACTOR_AFTER_S = 1.0
+# An actor needs no core to answer.
+BLOCKED_ON_ACTOR_AFTER_S = LONG_WAIT_S
 # A value that exists gets this long to arrive, even with `timeout=0`.
 TRANSFER_S = 1.0
 REDRAW_INTERVAL_S = 0.1
@@ -48,15 +51,15 @@ class Deadline:
     def intervals(self, session: Session, name: str) -> Iterator[float]:
         """Yields the times to wait, reports between them, and raises at the deadline."""
         yield min(self.left(), BLOCKED_AFTER_S)
-        session.blocked()
-        while self.left() > REPORT_INTERVAL_S:
-            yield REPORT_INTERVAL_S
-            if session.depth > 0:
-                # The driver reports for all tasks below it.
-                continue
-            waited = f"waiting for {name} for {monotonic() - self.began:.0f} s"
-            note("; ".join([waited, *_unfinished(session)]))
-        yield self.left()
+        with session.waiting():
+            while self.left() > REPORT_INTERVAL_S:
+                yield REPORT_INTERVAL_S
+                if session.depth > 0:
+                    # The driver reports for all tasks below it.
+                    continue
+                waited = f"waiting for {name} for {monotonic() - self.began:.0f} s"
+                note("; ".join([waited, *_unfinished(session)]))
+            yield self.left()
         raise GetTimeoutError(f"{name} did not finish within {self.timeout} s")
 
     def left(self) -> float:
@@ -100,10 +103,22 @@ async def settled(handle: Handle) -> Handle:
 
     handle.when_settled(wake)
     try:
-        await event.wait()
+        await (_lending(handle.session, event) if handle.session.has_cores else event.wait())
     finally:
         handle.forget(wake)
     return handle
+
+
+async def _lending(session: Session, event: asyncio.Event) -> None:
+    """Waits for the event, and lends out the cores if that takes long."""
+    import asyncio
+
+    with ExitStack() as held:
+        timer = asyncio.get_running_loop().call_later(
+            LONG_WAIT_S, lambda: held.enter_context(session.waiting())
+        )
+        held.callback(timer.cancel)
+        await event.wait()
 
 
 def _unfinished(session: Session) -> Iterator[str]:

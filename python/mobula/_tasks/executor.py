@@ -72,7 +72,9 @@ class Executor(futures.Executor):
             # A task that waits for a future does not say so, and would keep its cores from these calls.
             session.blocked()
             if self._thread is None:
-                thread = threading.Thread(target=self._run, name="mobula-executor", daemon=False)
+                thread = threading.Thread(
+                    target=self._run, args=[session], name="mobula-executor", daemon=False
+                )
                 thread.start()
                 self._thread = thread
             self._waiting.append(_Call(future, session, fn, args, kwargs))
@@ -111,15 +113,16 @@ class Executor(futures.Executor):
         if wait and thread is not None and thread is not threading.current_thread():
             thread.join()
 
-    def _run(self) -> None:
-        while True:
-            self._start_waiting()
-            with self._lock:
-                if not self._running and not self._waiting:
-                    self._thread = None
-                    return
-            with suppress(Empty):
-                self._finish(self._events.get(timeout=RECOUNT_INTERVAL_S))
+    def _run(self, session: Session) -> None:
+        with session.waiting():
+            while True:
+                self._start_waiting()
+                with self._lock:
+                    if not self._running and not self._waiting:
+                        self._thread = None
+                        return
+                with suppress(Empty):
+                    self._finish(self._events.get(timeout=RECOUNT_INTERVAL_S))
 
     def _start_waiting(self) -> None:
         while self._waiting and len(self._running) < self._limit():

@@ -20,8 +20,18 @@ from .._actors.resident import Resident
 from .._runtime import pickling, raised, sources
 from .._runtime.debugger import breakpoint_in_worker
 from .._runtime.errors import ActorExit, EndOfStream
-from .._runtime.frames import FIRST_NODE_ID, INLINE_BYTES_MAX, VERSION, Encoded, Notice, Request, frame
+from .._runtime.frames import (
+    FIRST_NODE_ID,
+    INLINE_BYTES_MAX,
+    VERSION,
+    CancelMode,
+    Encoded,
+    Notice,
+    Request,
+    frame,
+)
 from .._runtime.output import Output, name_output, task_name
+from .._runtime.reservations import gpus
 from .._runtime.session import Session, Value
 from .calls import Calls
 from .parts import Parts
@@ -45,6 +55,7 @@ class Worker(Session):
     """Runs calls on the main thread, while the reading thread cancels them or gives them back."""
 
     calls: Calls
+    has_cores = True
 
     def __init__(self, connection: socket.socket) -> None:
         super().__init__(connection)
@@ -57,10 +68,12 @@ class Worker(Session):
         self.announced_name = ""
         self.own_numbers = itertools.count(-1, -1)
         self.is_leaving = False
+        self.has_gpus = bool(gpus())
         # The numbers of attempts.
         self.running: int | None = None
         self.cancelled: int | None = None
         self.reported_waiting: int | None = None
+        self.cancel_mode = 0
 
     def serve(self) -> None:
         sys.stdout, sys.stderr = (output.as_text() for output in self.outputs)
@@ -84,7 +97,7 @@ class Worker(Session):
         elif kind == Notice.RECALL:
             self._give_back(lambda queued: queued != number)
         elif kind == Notice.CANCEL:
-            self._cancel(number)
+            self._cancel(number, values[0][0][0])
         elif kind == Notice.SETUP:
             self.setup = pickle.loads(values[0][0])
             self.calls = Calls(self, self.setup, self.deliver)
@@ -104,11 +117,23 @@ class Worker(Session):
                 self.arrivals.put(None)
                 self.inbox.wake_main()
 
-    def blocked(self) -> None:
-        running = self.running
-        if running is not None and running != self.reported_waiting:
+    def begin_wait(self) -> None:
+        if not self.has_cores:
+            return
+        if Resident.current is not None:
+            Resident.current.lender.begin_wait()
+        elif (running := self.running) is not None and running != self.reported_waiting:
             self.reported_waiting = running
             self.writer.send(frame(Request.WAITING, running))
+
+    def end_wait(self) -> None:
+        if self.has_cores and Resident.current is not None:
+            Resident.current.lender.end_wait()
+
+    def retire(self) -> None:
+        if self.calls.resident is None and self.calls.keys is None and not self.is_leaving:
+            self._stop_taking_calls()
+            self.writer.send(frame(Request.LEFT, 0))
 
     def close(self, why: str) -> None:
         with self.lock:
@@ -151,7 +176,7 @@ class Worker(Session):
             values.clear()
             del call
             self._succeed(number, result, began)
-        if self.cancelled == number:
+        if self.cancelled == number and not self.cancel_mode & CancelMode.SPARES_CHILDREN:
             for child in [n for n in self.pending.copy() if first_child < n < FIRST_NODE_ID]:
                 self.writer.send(frame(Request.CANCEL, child))
 
@@ -235,6 +260,9 @@ class Worker(Session):
         if isinstance(error, ActorExit) and self.calls.resident is not None:
             self._stop_taking_calls()
             return self._answer(frame(Request.EXIT, 0))
+        if self.has_gpus:
+            # After some errors, CUDA fails for the rest of the process.
+            self.retire()
         packed = raised.pack(error, task_name.get())
         is_cancelled = self.cancelled == number or type(error).__name__ == "CancelledError"
         if not is_cancelled and not isinstance(error, EndOfStream):
@@ -266,13 +294,16 @@ class Worker(Session):
                     self.writer.send(frame(Request.RETURNED, number))
         return bool(returned)
 
-    def _cancel(self, number: int) -> None:
+    def _cancel(self, number: int, mode: int) -> None:
         if self._give_back(lambda queued: queued == number):
             return
         if (future := self.futures.get(number)) is not None:
             future.cancel()
         # An interrupt could leave the state of an actor half changed.
         elif self.calls.resident is None:
+            if mode & CancelMode.FORCED and self.running == number:
+                os.kill(os.getpid(), signal.SIGKILL)
+            self.cancel_mode = mode
             self._interrupt_main(number)
 
     def _interrupt_main(self, number: int) -> None:

@@ -9,7 +9,7 @@ use mobula_actors::demand::amounts;
 use mobula_decisions::gossip::DEVICES_MAX;
 use mobula_decisions::placement::{Capacity, Device, host};
 use mobula_node::{NodeBuilder, NodeConfig};
-use mobula_resources::process::detect_gpus;
+use mobula_resources::process::detect_gpus_of_any_age;
 use mobula_resources::store::StoreConfig;
 
 /// Python tasks share a GPU by its compute, so its memory only has to be enough for all of them.
@@ -21,7 +21,10 @@ const NOMINAL_VRAM_BYTES: u64 = 1 << 30;
 pub(super) struct CapacityArgs {
     /// The cores to offer; with 0 the node runs no Python. By default its share of the host's, rounded up.
     #[arg(long, value_name = "N")]
-    pub(super) cpus: Option<u16>,
+    cpus: Option<u16>,
+    /// Run Python even with `--cpus 0`, for tasks and actors that need no core.
+    #[arg(long, hide = true)]
+    runs_python: bool,
     /// The GPUs to offer. By default its share of those that the host has, in whole GPUs.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..=16))]
     gpus: Option<u8>,
@@ -38,6 +41,10 @@ pub(super) struct CapacityArgs {
 }
 
 impl CapacityArgs {
+    pub(super) fn runs_python(&self) -> bool {
+        self.runs_python || self.cpus != Some(0)
+    }
+
     /// Sets the capacity and the store of one of the `nodes` of this host.
     pub(super) fn apply(&self, builder: NodeBuilder, nodes: u32) -> Result<NodeBuilder, Fault> {
         let share = host::detect().share(nodes);
@@ -69,8 +76,8 @@ impl CapacityArgs {
     fn devices(&self, nodes: u32) -> Result<Vec<Device>, Fault> {
         let vram = match self.gpus {
             Some(each) => vec![NOMINAL_VRAM_BYTES; usize::from(each) * nodes as usize],
-            None if self.cpus == Some(0) => Vec::new(),
-            None => detect_gpus(),
+            None if !self.runs_python() => Vec::new(),
+            None => detect_gpus_of_any_age(),
         };
         if vram.is_empty() {
             return Ok(Vec::new());

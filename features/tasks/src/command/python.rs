@@ -153,7 +153,7 @@ impl PythonArgs {
             config.listen = config.listen.or_else(here);
         }
         let nodes = config.nodes_on_host.take().unwrap_or(1).max(1);
-        let runs_python = self.capacity.cpus != Some(0);
+        let runs_python = self.capacity.runs_python();
         let interpreter =
             runs_python.then(|| self.python.clone().unwrap_or_else(python_beside_program));
         let node = PythonNode {

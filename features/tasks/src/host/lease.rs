@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::{Host, Order, Terms};
-use crate::protocol::LeaseMsg;
+use crate::protocol::{CancelMode, LeaseMsg};
 
 /// How long the task of a pre-empted lease may take to finish before it is interrupted.
 const FINISH_WITHIN: Duration = Duration::from_millis(250);
@@ -73,9 +73,17 @@ impl Actor for Lease {
     async fn handle(&mut self, message: LeaseMsg, _: &mut Context<Self>) -> Result<(), Fault> {
         match message {
             LeaseMsg::Locate(reply) => reply.send(self.here),
-            LeaseMsg::Run(secret, _) | LeaseMsg::Cancel(secret, _) if secret != self.secret => {}
+            LeaseMsg::Run(secret, _)
+            | LeaseMsg::Cancel(secret, _)
+            | LeaseMsg::CancelWith(secret, ..)
+                if secret != self.secret => {}
             LeaseMsg::Run(_, assignment) => Order::Run(assignment).pass_to(&self.orders),
-            LeaseMsg::Cancel(_, attempt) => Order::Cancel(attempt).pass_to(&self.orders),
+            LeaseMsg::Cancel(_, attempt) => {
+                Order::Cancel(attempt, CancelMode::USUAL).pass_to(&self.orders)
+            }
+            LeaseMsg::CancelWith(_, attempt, mode) => {
+                Order::Cancel(attempt, mode).pass_to(&self.orders)
+            }
             LeaseMsg::Join(..) | LeaseMsg::End(..) => {}
         }
         Ok(())

@@ -2,7 +2,8 @@
 //!
 //! A lease is an actor that placement starts with the demand of one task, so rights, capacity and
 //! labels apply as for any actor. It passes its tasks to an executor, which may outlive it: a task
-//! that waits for others ends its lease and keeps running.
+//! that waits for others ends its lease and keeps running. One with a device or a counter keeps its
+//! lease, and lends out only its cores.
 
 pub(crate) mod lease;
 pub(crate) mod native;
@@ -14,9 +15,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::demand::DeviceShare;
-use mobula_actors::id::{ActorId, NodeId};
+use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::{Actor, ActorRef, Context, Exit, Fault};
-use mobula_node::{NoNode, Node, WeakNode};
+use mobula_node::{NoNode, Node, WeakNode, extension};
 use mobula_resources::store::{Secret, Store};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -25,7 +26,9 @@ use tokio::sync::mpsc;
 use crate::background::Background;
 use crate::error::TaskError;
 use crate::failures::{Failure, Failures};
-use crate::protocol::{Assignment, AttemptId, Finished, JobMsg, LeaseMsg, Report, exit_of};
+use crate::protocol::{
+    Assignment, AttemptId, CancelMode, Finished, JobMsg, LeaseMsg, Report, exit_of,
+};
 use crate::timeline::Timeline;
 use crate::value::Value;
 
@@ -58,7 +61,7 @@ pub(crate) struct Terms {
     pub(crate) secret: Secret,
     pub(crate) role: Role,
     pub(crate) job: Option<ActorRef<JobMsg>>,
-    /// Whether a waiting task ends the lease. Devices and counters stay in use meanwhile.
+    /// Whether a waiting task ends the lease. Otherwise it lends out its cores.
     pub(crate) yields: bool,
 }
 
@@ -77,7 +80,7 @@ pub(crate) enum Role {
 #[derive(Debug)]
 pub(crate) enum Order {
     Run(Assignment),
-    Cancel(AttemptId),
+    Cancel(AttemptId, CancelMode),
     /// The lease has ended or its node is being drained, so no further tasks are accepted.
     Close,
     /// The actor moves: it finishes the calls that it has begun, and stores its state.
@@ -100,6 +103,9 @@ pub(crate) struct Grant {
     pub(crate) failures: Arc<Failures>,
     pub(crate) timeline: Arc<Timeline>,
     end: Box<dyn Fn(Exit) + Send + Sync>,
+    /// What holds the room in the node's ledger.
+    run: (ActorId, Epoch),
+    is_lending: bool,
 }
 
 impl Host {
@@ -136,6 +142,8 @@ impl Host {
             failures: self.failures.clone(),
             timeline: self.timeline.clone(),
             end,
+            run: (ctx.id(), ctx.epoch()),
+            is_lending: false,
         }));
         let new = Running { owner, role, lease: ctx.me(), orders: orders.clone(), executor };
         let mut running = self.running.lock();
@@ -144,10 +152,10 @@ impl Host {
         Ok(orders)
     }
 
-    pub(crate) fn cancel(&self, lease: &Secret, attempt: AttemptId) {
+    pub(crate) fn cancel(&self, lease: &Secret, attempt: AttemptId, mode: CancelMode) {
         if let Some(running) = self.running.lock().get(lease) {
             // An executor that has ended has nothing to cancel.
-            let _ = running.orders.send(Order::Cancel(attempt));
+            let _ = running.orders.send(Order::Cancel(attempt, mode));
         }
     }
 
@@ -203,10 +211,24 @@ impl Grant {
         (self.end)(Exit::ShutdownWith(why.to_owned()));
     }
 
-    /// Frees the room of a task that waits for others, if the terms permit it.
-    pub(crate) fn yield_room(&self) {
+    /// Frees the cores of code that waits for other work, and all its room if the terms permit it.
+    pub(crate) fn yield_room(&mut self) {
         if self.terms.yields {
             self.end("its task waits for others");
+        } else if self.cpu_milli > 0
+            && !std::mem::replace(&mut self.is_lending, true)
+            && let Some(node) = self.node.upgrade()
+        {
+            extension::lend_cores(&node, self.run.0, self.run.1);
+        }
+    }
+
+    /// Takes back the cores that are lent out, as soon as they are free.
+    pub(crate) fn reclaim_cores(&mut self) {
+        if std::mem::take(&mut self.is_lending)
+            && let Some(node) = self.node.upgrade()
+        {
+            extension::reclaim_cores(&node, self.run.0, self.run.1);
         }
     }
 

@@ -45,6 +45,7 @@ impl Native {
             if let Some(Assignment { id, inputs, reply }) = self.queue.pop_front() {
                 reply.send(self.run(id, inputs).await);
                 self.lane.set_running(None);
+                self.grant.reclaim_cores();
             } else {
                 let order = timeout(ABANDONED_AFTER, self.grant.orders.recv()).await;
                 self.obey(order.ok().flatten().unwrap_or(Order::Close));
@@ -71,7 +72,7 @@ impl Native {
                     Err(not_started) => *not_started,
                 },
                 Some(order) = self.grant.orders.recv() => match order {
-                    Order::Cancel(cancelled) if cancelled == id => {
+                    Order::Cancel(cancelled, _) if cancelled == id => {
                         return Report::failed(TaskError::Cancelled);
                     }
                     Order::Interrupt => {
@@ -94,7 +95,7 @@ impl Native {
         match order {
             Order::Run(_) if self.is_closed => order.decline(),
             Order::Run(assignment) => self.queue.push_back(assignment),
-            Order::Cancel(id) => self.queue.retain(|queued| queued.id != id),
+            Order::Cancel(id, _) => self.queue.retain(|queued| queued.id != id),
             Order::Close | Order::Leave | Order::Interrupt => {
                 self.is_closed = true;
                 self.return_queue();

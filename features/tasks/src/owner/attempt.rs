@@ -5,11 +5,12 @@ use std::sync::Arc;
 use mobula_actors::{CallError, DEADLINE_MAX, Lost};
 
 use super::Owner;
+use super::cell::Source;
 use super::scheduler::ScheduleSlot;
 use crate::error::TaskError;
 use crate::ordered::Ordered;
 use crate::protocol::{
-    Assignment, AttemptId, Finished, LeaseMsg, LeaseRef, Report, Request, is_permanent,
+    Assignment, AttemptId, CancelMode, Finished, LeaseMsg, LeaseRef, Report, Request, is_permanent,
 };
 use crate::schedule::retry::Loss;
 use crate::value::{Data, Value};
@@ -38,6 +39,8 @@ pub(crate) struct Attempt {
     call: Option<Ordered<LeaseMsg, Report>>,
     /// Stays taken until a cancelled task has really ended.
     pub(super) slot: Option<ScheduleSlot>,
+    /// The result of its task, which knows how that was cancelled.
+    pub(super) result: Option<Source>,
 }
 
 impl Attempt {
@@ -47,7 +50,7 @@ impl Attempt {
         let call =
             lease.actor.call(|reply| LeaseMsg::Run(lease.secret, Assignment { id, inputs, reply }));
         let call = Some(Ordered::new(call.timeout(DEADLINE_MAX)));
-        Self { owner: owner.clone(), lease: lease.clone(), id, call, slot: None }
+        Self { owner: owner.clone(), lease: lease.clone(), id, call, slot: None, result: None }
     }
 
     /// Returns once no later attempt can overtake this one. Cancel safe.
@@ -74,14 +77,18 @@ impl Attempt {
                 Report::failed(TaskError::rejected(task, why)).into()
             }
             Err(why) => {
-                self.cancel_on_host();
+                self.cancel_on_host(CancelMode::USUAL);
                 Outcome::Lost(Loss::Node, format!("node {}: {why}", self.lease.node))
             }
         }
     }
 
-    fn cancel_on_host(&self) {
-        let request = Request::CancelAttempt { lease: self.lease.secret, attempt: self.id };
+    fn cancel_on_host(&self, mode: CancelMode) {
+        let (lease, attempt) = (self.lease.secret, self.id);
+        let request = match mode {
+            CancelMode::USUAL => Request::CancelAttempt { lease, attempt },
+            mode => Request::CancelAttemptWith { lease, attempt, mode },
+        };
         self.owner.tell(self.lease.node, request);
     }
 }
@@ -89,9 +96,13 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         let Some(mut call) = self.call.take() else { return };
+        let mode = self.result.as_ref().map(Source::cancel_mode).unwrap_or_default();
         // The service reaches tasks whose lease has ended, but may overtake the assignment.
-        self.cancel_on_host();
-        let cancel = LeaseMsg::Cancel(self.lease.secret, self.id);
+        self.cancel_on_host(mode);
+        let cancel = match mode {
+            CancelMode::USUAL => LeaseMsg::Cancel(self.lease.secret, self.id),
+            mode => LeaseMsg::CancelWith(self.lease.secret, self.id, mode),
+        };
         let (lease, slot) = (self.lease.actor.clone(), self.slot.take());
         self.owner.runtime.spawn(async move {
             drop(tokio::join!(call.answer(), lease.send(cancel)));

@@ -27,7 +27,7 @@ use super::handle::{Handle, Input};
 use super::placing::Plan;
 use crate::error::TaskError;
 use crate::limits::ACTOR_CALLS_MAX;
-use crate::protocol::{LeaseRef, REJOIN_PAUSE, Referent};
+use crate::protocol::{LeaseRef, REJOIN_PAUSE, Referent, WAS_KILLED};
 use crate::schedule::retry::Losses;
 use crate::stats::{Phase, Progress};
 use crate::value::Value;
@@ -92,6 +92,7 @@ impl CallQueue {
 
     /// Returns when a call has come back and no other is in flight (TO-2), or when all work is done.
     async fn send_until_broken(&mut self, lease: &Arc<LeaseRef>) {
+        let actor = self.actor.clone();
         let mut in_flight = FuturesUnordered::new();
         let mut is_broken = false;
         let mut calls_max = ACTOR_CALLS_MAX;
@@ -108,7 +109,7 @@ impl CallQueue {
                     self.unsent.extend(returned.map(|call| (call.number, call)));
                 }
                 _ = OptionFuture::from(sending.as_mut().map(|(_, attempt)| attempt.sent())), if is_sending => {
-                    in_flight.extend(sending.take().map(|(call, attempt)| call.await_outcome(attempt)));
+                    in_flight.extend(sending.take().map(|(call, attempt)| call.await_outcome(attempt, &actor)));
                 }
                 Some((call, values)) = self.next_ready(lease), if may_send => {
                     // Calls that wait for each other must all reach an actor that can run them.
@@ -156,14 +157,18 @@ impl CallQueue {
 
 impl Call {
     /// Returns the call if it has to be sent again.
-    async fn await_outcome(mut self: Box<Self>, mut attempt: Attempt) -> Option<Box<Self>> {
+    async fn await_outcome(
+        mut self: Box<Self>,
+        mut attempt: Attempt,
+        actor: &Handle,
+    ) -> Option<Box<Self>> {
         self.progress.enter(Phase::Running);
         let outcome = tokio::select! {
             biased;
             outcome = attempt.outcome(&self.plan.name) => outcome,
             () = self.result.cancelled() => return None,
         };
-        let Some((result, took)) = self.result_of(outcome) else {
+        let Some((result, took)) = self.result_of(outcome, actor) else {
             self.progress.enter(Phase::Room);
             return Some(self);
         };
@@ -173,7 +178,11 @@ impl Call {
 
     /// Returns the result of the call and its duration, or `None` if it has to be sent again
     /// (TO-3).
-    fn result_of(&mut self, outcome: Outcome) -> Option<(Result<Value, TaskError>, Duration)> {
+    fn result_of(
+        &mut self,
+        outcome: Outcome,
+        actor: &Handle,
+    ) -> Option<(Result<Value, TaskError>, Duration)> {
         match outcome {
             Outcome::Finished(finished) => Some((finished.result, finished.took)),
             Outcome::Returned | Outcome::Undelivered => None,
@@ -182,7 +191,10 @@ impl Call {
                 None
             }
             Outcome::Lost(loss, cause) => {
-                let why = format!("{cause} during {}, which may have run", self.plan.name);
+                let mut why = format!("{cause} during {}, which may have run", self.plan.name);
+                if let Some(crash) = actor.sibling_crash().filter(|_| cause.ends_with(WAS_KILLED)) {
+                    why = format!("{crash}; because of that, {why}");
+                }
                 let is_retried = self.losses.record(loss, cause, self.plan.retries);
                 (!is_retried).then_some((Err(TaskError::ActorDied(why)), Duration::ZERO))
             }

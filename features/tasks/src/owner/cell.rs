@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 
 use crate::background::Background;
 use crate::error::TaskError;
-use crate::protocol::{Referent, Resolved};
+use crate::protocol::{CancelMode, Referent, Resolved};
 use crate::value::Value;
 
 /// A cell and the future that fills it, which is cancelled when this is dropped.
@@ -44,6 +44,9 @@ struct State {
     version: u32,
     /// Why there will be no further version.
     sealed: Option<&'static str>,
+    cancel_mode: CancelMode,
+    /// For an actor, the last crash among the other children of its supervisor.
+    sibling_crash: Option<Arc<String>>,
 }
 
 impl Source {
@@ -82,6 +85,11 @@ impl Source {
         source
     }
 
+    /// Returns a source with the same cell, which does not keep the producer alive.
+    pub(crate) fn weak(&self) -> Arc<Self> {
+        Arc::new(Self { cell: self.cell.clone(), producer: Producer::None })
+    }
+
     /// Waits for a version after `stale`. Naming the current version reports it as lost.
     pub(crate) async fn resolve(&self, stale: u32) -> Resolved {
         if stale > 0 {
@@ -101,11 +109,12 @@ impl Source {
     }
 
     /// Cancels an unfinished task, or ends an actor.
-    pub(crate) fn cancel(&self) {
+    pub(crate) fn cancel(&self, mode: CancelMode) {
         let is_cancelled = self.cell.update(|state| {
             let is_open = matches!(state.current, None | Some(Ok(Referent::Supervised(_))));
             if is_open {
                 state.current = Some(Err(TaskError::Cancelled));
+                state.cancel_mode = mode;
             }
             is_open
         });
@@ -116,6 +125,23 @@ impl Source {
 
     pub(crate) fn is_cancelled(&self) -> bool {
         matches!(self.cell.state.lock().current, Some(Err(TaskError::Cancelled)))
+    }
+
+    pub(crate) fn cancel_mode(&self) -> CancelMode {
+        self.cell.state.lock().cancel_mode
+    }
+
+    /// Whether its task or its actor has ended.
+    pub(crate) fn has_ended(&self) -> bool {
+        matches!(self.cell.state.lock().current, Some(Err(_) | Ok(Referent::Value(_))))
+    }
+
+    pub(crate) fn sibling_crash(&self) -> Option<Arc<String>> {
+        self.cell.state.lock().sibling_crash.clone()
+    }
+
+    pub(crate) fn set_sibling_crash(&self, crash: Option<Arc<String>>) {
+        self.cell.state.lock().sibling_crash = crash;
     }
 
     /// Waits until the cell holds an error.
@@ -130,6 +156,11 @@ impl Publisher {
             state.version += 1;
             state.current.replace(result)
         });
+    }
+
+    /// Like [`Source::weak`].
+    pub(crate) fn reader(&self) -> Source {
+        Source { cell: self.0.clone(), producer: Producer::None }
     }
 
     /// Waits until a reader has reported the current version as lost.

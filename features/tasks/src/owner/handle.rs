@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::Owner;
 use super::cell::Source;
 use crate::error::TaskError;
-use crate::protocol::{LeaseRef, REJOIN_PAUSE, Referent, Request, Resolved, TaskMsg};
+use crate::protocol::{CancelMode, LeaseRef, REJOIN_PAUSE, Referent, Request, Resolved, TaskMsg};
 use crate::value::{Token, Value, is_loss};
 
 /// The pause before an owner that is unreachable, but not dead, is asked again.
@@ -60,11 +60,15 @@ impl Owner {
         self.tokens.get(&token.secret).map_or_else(|| Handle::Remote(token.clone()), Handle::Local)
     }
 
-    pub(crate) fn cancel(&self, handle: &Handle) {
+    pub(crate) fn cancel(&self, handle: &Handle, mode: CancelMode) {
         match handle {
-            Handle::Local(source) => source.cancel(),
+            Handle::Local(source) => source.cancel(mode),
             Handle::Remote(Token { anchor, secret }) => {
-                self.tell(anchor.id().owner, Request::Cancel { token: *secret });
+                let request = match mode {
+                    CancelMode::USUAL => Request::Cancel { token: *secret },
+                    mode => Request::CancelWith { token: *secret, mode },
+                };
+                self.tell(anchor.id().owner, request);
             }
         }
     }
@@ -147,6 +151,14 @@ where
 }
 
 impl Handle {
+    /// Returns the crash for which the supervisor of an actor has ended it, if this node knows of one.
+    pub(crate) fn sibling_crash(&self) -> Option<Arc<String>> {
+        match self {
+            Self::Local(source) if !source.is_cancelled() => source.sibling_crash(),
+            _ => None,
+        }
+    }
+
     /// Whether this node knows that the task was cancelled, or the actor killed.
     pub(crate) fn is_cancelled(&self) -> bool {
         matches!(self, Self::Local(source) if source.is_cancelled())

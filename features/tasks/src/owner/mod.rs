@@ -4,6 +4,7 @@
 pub(crate) mod attempt;
 pub(crate) mod caller;
 pub(crate) mod cell;
+pub(crate) mod directory;
 pub(crate) mod handle;
 #[cfg(test)]
 mod impostors;
@@ -23,7 +24,9 @@ use mobula_node::{Node, WeakNode};
 use mobula_resources::store::{Store, secret};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 
+use self::directory::Directory;
 use self::handle::Tokens;
 use self::names::Names;
 use self::placing::Placer;
@@ -49,6 +52,10 @@ pub(crate) struct Owner {
     pub(crate) handlers: Handlers,
     /// Has a receiver for each Python process of this node, and tells them when to end.
     pub(crate) workers: watch::Sender<bool>,
+    /// Tells the Python processes that have asked when the drain of this node ends at the latest. The drain
+    /// waits for its receivers.
+    pub(crate) drain_deadline: watch::Sender<Option<Instant>>,
+    pub(crate) directory: Directory,
     names: Names,
     pub(crate) placer: Placer,
     scheduler: Arc<Scheduler>,
@@ -76,6 +83,8 @@ impl Owner {
             tokens: Arc::default(),
             handlers,
             workers: watch::Sender::default(),
+            drain_deadline: watch::Sender::default(),
+            directory: Directory::default(),
             names: Names::default(),
             scheduler: Scheduler::new(placer.clone()),
             placer,

@@ -4,15 +4,14 @@
 //! therefore leads only to the owner's node, and both nodes need the right to send code.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{OptionFuture, join_all};
+use futures::future::join_all;
+use mobula_actors::carrier::BoxFuture;
 use mobula_actors::id::NodeId;
-use mobula_actors::{
-    Actor, ActorRef, Context, Fault, NameError, Reply, SpawnBoxed, Wire, protocol,
-};
+use mobula_actors::{Actor, Context, Fault, NameError, Reply, SpawnBoxed, Wire, protocol};
 use mobula_net::Rights;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -23,16 +22,18 @@ use super::cell::Source;
 use super::handle;
 use super::placing::StopOnDrop;
 use crate::error::TaskError;
-use crate::protocol::{JobMsg, Request, TaskMsg, exit_of};
+use crate::protocol::{Request, TaskMsg};
 use crate::value::{Token, Value};
 
 /// The name of an actor that was just killed becomes free a moment later.
 const RELEASE_PAUSE: Duration = Duration::from_millis(20);
 const RELEASE_PAUSES_MAX: usize = 250;
+/// So does a weak name after the last handle was dropped, but meanwhile it still leads to its actor.
+const WEAK_RELEASE_PAUSES: usize = 25;
 
 /// The named actors that this node owns.
 #[derive(Default)]
-pub(super) struct Names(Mutex<HashMap<String, Named>>);
+pub(super) struct Names(Mutex<HashMap<String, Entry>>);
 
 pub(crate) struct Named {
     /// The actor, or the children of a supervisor.
@@ -41,6 +42,16 @@ pub(crate) struct Named {
     pub(crate) children: Vec<String>,
     /// The pickled handle.
     pub(crate) handle: Value,
+    /// Whether the actors end with their last handle. The tokens of `handle` are then theirs, in order.
+    pub(crate) is_weak: bool,
+}
+
+/// A [`Named`] that keeps its actors alive only through the tokens of its handle. A weak one has none.
+struct Entry {
+    actors: Vec<Weak<Source>>,
+    children: Vec<String>,
+    handle: Value,
+    is_weak: bool,
 }
 
 /// The actor that is registered under the name in the cluster.
@@ -51,21 +62,29 @@ struct GetOwner(Reply<NodeId>);
 protocol!(GetOwner = "mobula.tasks.name/2", cold);
 
 impl Owner {
-    /// Keeps the actor and its name until it is killed or its job ends. Returns false if the name
-    /// is taken.
+    /// Keeps the name until its actors have ended, or `until` has. Returns false if the name is taken.
     pub(crate) async fn register(
         self: Arc<Self>,
         name: String,
         named: Named,
-        job: Option<ActorRef<JobMsg>>,
+        until: BoxFuture<'static, ()>,
     ) -> Result<bool, Fault> {
-        let Some(holder) = self.claim(&name).await? else { return Ok(false) };
-        let actors = named.actors.clone();
-        self.names.0.lock().insert(name.clone(), named);
+        let Named { mut actors, children, mut handle, is_weak } = named;
+        let pauses_min = if is_weak { WEAK_RELEASE_PAUSES } else { 0 };
+        let Some(holder) = self.claim(&name, pauses_min).await? else { return Ok(false) };
+        let listed = actors.iter().map(Arc::downgrade).collect();
+        if is_weak {
+            handle.tokens.clear();
+            actors = actors.iter().map(|actor| actor.weak()).collect();
+        }
+        self.names
+            .0
+            .lock()
+            .insert(name.clone(), Entry { actors: listed, children, handle, is_weak });
         Handle::current().spawn_boxed(async move {
             tokio::select! {
                 _ = join_all(actors.iter().map(|actor| actor.failed())) => {}
-                Some(_) = OptionFuture::from(job.as_ref().map(exit_of)) => {}
+                () = until => {}
             }
             self.names.0.lock().remove(&name);
             drop(holder);
@@ -109,8 +128,17 @@ impl Owner {
     pub(crate) fn handle_named(&self, name: &str, from: NodeId) -> Result<Option<Value>, String> {
         self.check_code_right(from, name).map_err(|why| why.to_string())?;
         let names = self.names.0.lock();
-        let alive = names.get(name).filter(|named| named.actors.iter().any(is_alive));
-        Ok(alive.map(|named| named.handle.clone()))
+        let Some(named) = names.get(name) else { return Ok(None) };
+        let actors = Vec::from_iter(named.actors.iter().filter_map(Weak::upgrade));
+        if actors.len() < named.actors.len() || !actors.iter().any(is_alive) {
+            return Ok(None);
+        }
+        let mut handle = named.handle.clone();
+        if named.is_weak {
+            let tokens = actors.into_iter().map(|actor| self.export(&handle::Handle::Local(actor)));
+            handle.tokens = tokens.collect::<Result<_, _>>().map_err(|why| why.to_string())?;
+        }
+        Ok(Some(handle))
     }
 
     /// Answers the `find` of the node `from`.
@@ -127,25 +155,38 @@ impl Owner {
             return Err(format!("{name:?} is an exposed Rust actor: use its own reference"));
         }
         let index = position(name, &named.children, child).map_err(|why| why.to_string())?;
-        let actor = index.and_then(|at| named.actors.get(at));
-        let actor = actor.filter(|actor| is_alive(actor)).cloned().map(handle::Handle::Local);
+        let actor = index.and_then(|at| named.actors.get(at)?.upgrade());
+        let actor = actor.filter(is_alive).map(handle::Handle::Local);
         actor.map(|actor| self.export(&actor)).transpose().map_err(|why| why.to_string())
     }
 
+    pub(super) fn may_send_code(&self, peer: NodeId) -> bool {
+        self.node.upgrade().is_some_and(|node| node.grants_start(peer, Rights::CODE))
+    }
+
     pub(crate) fn check_code_right(&self, peer: NodeId, name: &str) -> Result<(), LookupError> {
-        if self.node.upgrade().is_some_and(|node| node.grants_start(peer, Rights::CODE)) {
+        if self.may_send_code(peer) {
             return Ok(());
         }
         Err(LookupError::NoCodeRight { name: name.to_owned(), peer })
     }
 
-    async fn claim(&self, name: &str) -> Result<Option<StopOnDrop<GetOwner>>, Fault> {
+    /// Waits for at least `pauses_min` before it gives up because the name has a living actor.
+    async fn claim(
+        &self,
+        name: &str,
+        pauses_min: usize,
+    ) -> Result<Option<StopOnDrop<GetOwner>>, Fault> {
         let node = self.node.upgrade().ok_or(TaskError::Stopped)?;
         let holder = StopOnDrop(node.spawn(Holder::spec(self.placer.here)).await?);
-        for _ in 0..RELEASE_PAUSES_MAX {
+        for pauses in 0..RELEASE_PAUSES_MAX {
             match node.register(name, &holder.0).await {
                 Ok(_) => return Ok(Some(holder)),
-                Err(NameError::Taken(_)) if self.lookup(name).await?.is_some() => break,
+                Err(NameError::Taken(_))
+                    if pauses >= pauses_min && self.lookup(name).await?.is_some() =>
+                {
+                    break;
+                }
                 Err(NameError::Taken(_)) => tokio::time::sleep(RELEASE_PAUSE).await,
                 Err(why) => return Err(why.into()),
             }

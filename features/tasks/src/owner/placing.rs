@@ -121,7 +121,7 @@ impl Placer {
         match why {
             // Placement gives up early only if no node could ever hold the demand.
             SpawnError::NoCapacity(why) if began.elapsed() < within / 2 => {
-                Err(Unplaceable(format!("it needs {}; {why}", describe(&plan.class.demand))))
+                Err(Unplaceable(explain_shortage(&plan.class.demand, &why)))
             }
             SpawnError::Refused(why) => Err(Unplaceable(why)),
             _ => {
@@ -167,6 +167,12 @@ pub(crate) fn describe(demand: &Demand) -> String {
     parts.extend(demand.required_labels.iter().map(|label| format!("the label {label}")));
     parts.extend(demand.reservation().map(|_| "room in its reservation".into()));
     if parts.is_empty() { "a node that accepts work".into() } else { parts.join(", ") }
+}
+
+/// Rewords the refusal of placement, which begins with an internal kind and the demand in parentheses.
+pub(crate) fn explain_shortage(demand: &Demand, refusal: &str) -> String {
+    let why = refusal.strip_prefix("cannot place `").and_then(|rest| rest.split_once("): "));
+    format!("it needs {}; {}", describe(demand), why.map_or(refusal, |(_, why)| why))
 }
 
 /// Finds the node of a new lease. This also shows that this node may message and watch it.

@@ -53,7 +53,7 @@ struct Task {
 
 impl Task {
     async fn produce(mut self: Box<Self>, result: Publisher, admission: OwnedSemaphorePermit) {
-        let finished = self.run().await;
+        let finished = self.run(&result).await;
         drop(admission);
         result.publish(finished.result.map(Referent::Value));
         if let Some(digest) = finished.digest {
@@ -75,7 +75,7 @@ impl Task {
                 () = kept => return "its node is gone, and there was no room to keep its arguments",
             }
             self.plan.stats.retried.fetch_add(1, Relaxed);
-            let finished = self.run().await;
+            let finished = self.run(result).await;
             self.compare(&finished, first).await;
             result.publish(finished.result.map(Referent::Value));
         }
@@ -94,10 +94,10 @@ impl Task {
         }
     }
 
-    async fn run(&mut self) -> Finished {
+    async fn run(&mut self, result: &Publisher) -> Finished {
         let mut progress = Progress::new(self.plan.stats.clone(), Phase::Arguments);
         let finished = loop {
-            match self.attempt(&mut progress).await {
+            match self.attempt(&mut progress, result).await {
                 Ok(Some(finished)) => break finished,
                 Ok(None) => progress.enter(Phase::Arguments),
                 Err(why) => {
@@ -111,14 +111,18 @@ impl Task {
     }
 
     /// Returns `None` if the task needs another attempt.
-    async fn attempt(&mut self, progress: &mut Progress) -> Result<Option<Finished>, TaskError> {
+    async fn attempt(
+        &mut self,
+        progress: &mut Progress,
+        result: &Publisher,
+    ) -> Result<Option<Finished>, TaskError> {
         let values = self.owner.values(&mut self.inputs).await?;
         self.cost = Cost::of(&values);
         progress.enter(Phase::Room);
         let holders = if self.plan.class.follows_inputs() { holders(&values) } else { Vec::new() };
         let (slot, lease) = self.owner.scheduler.acquire(&self.plan, self.ticket, holders).await?;
         progress.enter(Phase::Running);
-        match Box::pin(self.send(slot, lease, values)).await? {
+        match Box::pin(self.send(slot, lease, values, result)).await? {
             Outcome::Finished(finished) => return Ok(Some(finished)),
             Outcome::Returned | Outcome::Undelivered => {}
             Outcome::InputLost(index) => {
@@ -134,10 +138,11 @@ impl Task {
         slot: ScheduleSlot,
         lease: Arc<LeaseRef>,
         values: Vec<Value>,
+        result: &Publisher,
     ) -> Result<Outcome, TaskError> {
         let values = self.owner.fit(&lease, values).await?;
         let mut attempt = Attempt::new(&self.owner, &lease, values);
-        attempt.slot = Some(slot);
+        (attempt.slot, attempt.result) = (Some(slot), Some(result.reader()));
         let outcome = attempt.outcome(&self.plan.name).await;
         match (&outcome, &mut attempt.slot) {
             (Outcome::Finished(finished), Some(slot)) => slot.took = Some(finished.took),

@@ -11,6 +11,7 @@ use mobula_actors::{ActorRef, DEADLINE_MAX, Fault};
 use mobula_environments::DriverState;
 use mobula_node::Node;
 use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
 
 use self::topics::OpenTopics;
 use super::frames::{Frame, Kind, Notice};
@@ -24,7 +25,7 @@ use crate::owner::caller::Caller;
 use crate::owner::cell::Source;
 use crate::owner::handle::{Handle, Input, read};
 use crate::owner::placing::Plan;
-use crate::protocol::{JobMsg, Referent};
+use crate::protocol::{CancelMode, JobMsg, Referent};
 use crate::value::{Data, Value};
 
 /// One Python process. Dropping it cancels the tasks that no other process refers to.
@@ -75,7 +76,7 @@ impl Client {
             }
             (Kind::Release, ids) => ids.iter().for_each(|id| self.release(*id)),
             (Kind::Cancel, _) => {
-                self.owner.cancel(&self.get(id)?);
+                self.owner.cancel(&self.get(id)?, CancelMode(frame.argument as u8));
                 self.cancelled.insert(id);
             }
             (Kind::Watch, _) => self.watch(id, self.get(id)?),
@@ -98,6 +99,8 @@ impl Client {
             (Kind::Status, _) => self.outbox.answer(id, Ok(status(&self.node()?, &self.owner))),
             (Kind::Environment, _) => self.define_environment(&frame)?,
             (Kind::Feature, code) => self.ask_feature(&frame, code)?,
+            (Kind::Drain, _) => self.hold_drain(id),
+            (Kind::OwnActor, _) => self.own_actor(id)?,
             (Kind::Topic, _) => self.use_topic(&frame)?,
             (Kind::Ask, _) => {
                 self.reply(id, ask(self.owner.clone(), self.jobs.own(), frame.inline()?.clone()));
@@ -134,6 +137,19 @@ impl Client {
             self.reply(frame.id, async { answer.await.map(Loaded::new).map_err(refused) });
         self.features.insert(frame.id, request);
         Ok(())
+    }
+
+    fn hold_drain(&mut self, id: u64) {
+        let (outbox, mut deadline) = (self.outbox.clone(), self.owner.drain_deadline.subscribe());
+        let hold = self.requests.spawn(async move {
+            if let Ok(Some(end)) = deadline.wait_for(Option::is_some).await.map(|end| *end) {
+                let left = end.saturating_duration_since(Instant::now());
+                outbox.answer(id, Ok(Loaded::new(left.as_secs_f64().to_string())));
+            }
+            // The drain waits for the receiver, which lasts until this is aborted.
+            std::future::pending().await
+        });
+        self.features.insert(id, hold);
     }
 
     fn create(&mut self, frame: &Frame) -> Handle {

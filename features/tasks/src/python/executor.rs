@@ -23,7 +23,7 @@ use crate::error::TaskError;
 use crate::failures::Failure;
 use crate::host::{ABANDONED_AFTER, Executor, Grant, Order, Role};
 use crate::limits::{CANCEL_GRACE, RECALL_AFTER};
-use crate::protocol::{Assignment, AttemptId, Change, Report};
+use crate::protocol::{Assignment, AttemptId, CancelMode, Change, Report, WAS_KILLED};
 use crate::timeline::Lane;
 use crate::value::Value;
 
@@ -52,6 +52,8 @@ pub(crate) struct Python {
     /// Whether the actor is yet to send the state with which it moves.
     is_leaving: bool,
     is_interrupted: bool,
+    /// Whether the process has said that it runs no further task.
+    is_retired: bool,
 }
 
 struct Attempt {
@@ -89,6 +91,13 @@ async fn serve(pool: Arc<Pool>, mut grant: Grant) {
     let mut python = Python::new(grant, worker);
     python.accept(first);
     match python.run().await {
+        // A GPU is free for the next worker only once this one has exited.
+        Ok(()) if !python.grant.devices.is_empty() => {
+            let exited = python.worker.exited();
+            drop(python.worker);
+            exited.await;
+        }
+        Ok(()) if python.is_retired => {}
         Ok(()) => pool.give_back(&python.grant, python.worker),
         Err(death) => drop(python.report_death(death)),
     }
@@ -132,6 +141,7 @@ impl Python {
             checkpoints: None,
             is_leaving: false,
             is_interrupted: false,
+            is_retired: false,
         }
     }
 
@@ -204,9 +214,9 @@ impl Python {
         match order {
             Order::Run(_) if self.is_closed => order.decline(),
             Order::Run(assignment) => self.accept(assignment),
-            Order::Cancel(id) => self.cancel(id),
+            Order::Cancel(id, mode) => self.cancel(id, mode),
             Order::Close if self.runs_tasks() => self.is_closed = true,
-            Order::Close => return Err(Death::Dismissed("was killed")),
+            Order::Close => return Err(Death::Dismissed(WAS_KILLED)),
             Order::Leave => self.leave(),
             Order::Interrupt => self.interrupt(),
         }
@@ -258,7 +268,7 @@ impl Python {
         }
     }
 
-    fn cancel(&mut self, id: AttemptId) {
+    fn cancel(&mut self, id: AttemptId, mode: CancelMode) {
         let Some(attempt) = self.attempts.iter_mut().find(|attempt| attempt.id == id) else {
             return;
         };
@@ -266,7 +276,7 @@ impl Python {
             self.finish(id, Report::Returned);
         } else if attempt.cancelled.is_none() {
             attempt.cancelled = Some(Instant::now());
-            self.worker.outbox.send(Notice::Cancel, id, []);
+            self.worker.outbox.send(Notice::Cancel, id, [Loaded::new(vec![mode.0])]);
         }
     }
 
@@ -279,11 +289,13 @@ impl Python {
                 self.finish(id, report);
             }
             Event::Returned(id) => self.finish(id, Report::Returned),
+            Event::Waiting(_) if !self.runs_tasks() => self.grant.yield_room(),
             Event::Waiting(id) if self.attempts.front().is_some_and(|first| first.id == id) => {
                 self.grant.yield_room();
                 self.recall();
             }
             Event::Waiting(_) => {}
+            Event::Working => self.grant.reclaim_cores(),
             Event::State(id, state) => {
                 let Some(checkpoints) = &mut self.checkpoints else { return Ok(()) };
                 let saved = state.map(|state| State::Saved(checkpoints.save(state)));
@@ -296,6 +308,7 @@ impl Python {
                 }
             }
             Event::KeyState(id, change) => self.note_state(id, change.map(State::OfKey)),
+            Event::Left if self.runs_tasks() => (self.is_closed, self.is_retired) = (true, true),
             Event::Left => self.is_leaving = false,
             Event::Dismissed(why) => return Err(Death::Dismissed(why)),
             Event::Ended(_) if self.is_interrupted => {
@@ -316,6 +329,9 @@ impl Python {
         let index = self.attempts.iter().position(|attempt| attempt.id == id);
         if index == Some(0) {
             self.since = Instant::now();
+            if self.runs_tasks() {
+                self.grant.reclaim_cores();
+            }
         }
         if let Some(attempt) = index.and_then(|index| self.attempts.remove(index)) {
             self.answer(attempt, report);

@@ -32,7 +32,7 @@ pub(crate) enum Kind {
     Call,
     /// Forgets the inputs.
     Release,
-    /// Cancels the task or kills the actor with the id.
+    /// Cancels the task or kills the actor with the id. The argument is the mode.
     Cancel,
     /// Reports when the result with the id exists.
     Watch,
@@ -52,7 +52,7 @@ pub(crate) enum Kind {
     Raised,
     /// An attempt was not started.
     Returned,
-    /// An attempt waits for other tasks.
+    /// An attempt or an actor waits for other work. With the argument 1, the actor no longer does.
     Waiting,
     /// Precedes `Raised`, with the task, the error and the traceback as texts between zero bytes.
     Failure,
@@ -71,7 +71,7 @@ pub(crate) enum Kind {
     State,
     /// The state of a key after the attempt with the id. With the argument 1, its result waits likewise.
     KeyState,
-    /// The actor has sent its last state, after `Leave`.
+    /// The actor has sent its last state, after `Leave`. A worker for tasks ends after its present one.
     Left,
     /// The actor has ended itself.
     Exit,
@@ -90,6 +90,10 @@ pub(crate) enum Kind {
     Part,
     /// An operation on a topic, which `client/topics.rs` describes.
     Topic,
+    /// Answers when the node drains, with the seconds that are left. The drain waits until the id is released.
+    Drain,
+    /// Refers, under the id, to the attached actor in this process, without keeping it alive.
+    OwnActor,
 }
 
 /// What a node sends: kind, id, and the length of the values that follow.
@@ -107,6 +111,7 @@ pub(crate) enum Notice {
     Output,
     Setup,
     Run,
+    /// Its value is one byte, the mode.
     Cancel,
     /// Asks for the return of all attempts that have not started, except the one with the id.
     Recall,
@@ -136,7 +141,7 @@ pub(crate) struct Reader {
 }
 
 impl Kind {
-    const ALL: [Self; 34] = [
+    const ALL: [Self; 36] = [
         Self::Hello,
         Self::Plan,
         Self::Put,
@@ -171,6 +176,8 @@ impl Kind {
         Self::Monitor,
         Self::Part,
         Self::Topic,
+        Self::Drain,
+        Self::OwnActor,
     ];
 }
 

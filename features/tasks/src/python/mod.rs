@@ -9,6 +9,7 @@ pub(crate) mod driver;
 pub(crate) mod executor;
 pub(crate) mod frames;
 pub(crate) mod job;
+mod metrics;
 mod needs;
 mod options;
 pub(crate) mod outbox;

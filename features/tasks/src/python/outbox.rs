@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes};
 use foldhash::fast::RandomState;
-use mobula_actors::id::ActorId;
-use mobula_resources::store::{ObjectError, SMALL_BYTES_MAX, SharedBlock, Store};
+use mobula_actors::id::{ActorId, NodeId};
+use mobula_resources::store::{ObjectError, SMALL_BYTES_MAX, Secret, SharedBlock, Store};
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
@@ -29,6 +29,8 @@ pub(crate) struct Outbox {
     pub(crate) loans: Mutex<HashMap<u64, Loan, RandomState>>,
     /// The actor that lives in the process.
     pub(crate) actor: OnceLock<ActorId>,
+    /// If that is attached, the node that has created it, and its secret.
+    pub(crate) creator: OnceLock<(NodeId, Secret)>,
     next_id: AtomicU64,
     unsent: Mutex<Vec<u8>>,
     filled: Notify,
@@ -54,6 +56,7 @@ impl Outbox {
             handles: Mutex::default(),
             loans: Mutex::default(),
             actor: OnceLock::new(),
+            creator: OnceLock::new(),
             next_id: AtomicU64::new(FIRST_NODE_ID),
             unsent: Mutex::default(),
             filled: Notify::new(),
@@ -172,7 +175,8 @@ fn describe(error: &TaskError) -> String {
         _ => "MobulaError",
     };
     // The store names its remedies for users of Rust.
-    format!("{class} {error}")
-        .replace("`StoreConfig::memory`", "`init(store_memory=...)`")
-        .replace("`StoreConfig::spill`", "a larger `init(store_memory=...)`")
+    format!("{class} {error}").replace("`StoreConfig::memory`", "`init(store_memory=...)`").replace(
+        "`StoreConfig::spill`",
+        "a larger `init(store_memory=...)`, or read with `copy=True`",
+    )
 }

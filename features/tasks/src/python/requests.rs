@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::job::environment_of;
 use super::outbox::Loaded;
-use super::reservations;
+use super::{metrics, reservations};
 use crate::owner::Owner;
 use crate::owner::handle::{Handle, read};
 use crate::protocol::JobMsg;
@@ -33,8 +33,15 @@ impl Feature {
         let end = data.iter().position(|byte| *byte == 0).unwrap_or_default();
         let (name, json) = (String::from_utf8_lossy(&data[..end]), data.slice(end..));
         let json = json.slice(json.len().min(1)..);
-        if name == reservations::FEATURE {
-            return Ok(reservations::answer(node, self.job, &json).await?.to_string());
+        match &*name {
+            reservations::FEATURE => {
+                return Ok(reservations::answer(node, self.job, &self.state, &json)
+                    .await?
+                    .to_string());
+            }
+            metrics::FEATURE => return metrics::record(&json).map(|()| "null".into()),
+            "actors" => return Ok(serde_json::to_string(&owner.list_actors().await)?),
+            _ => {}
         }
         let handler = owner.handlers.get(&*name).ok_or_else(|| {
             Fault::new(format!(

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use mobula_actors::demand::Demand;
 use mobula_actors::{ActorRef, CallError, Exit, Fault, SpawnBoxed, SpawnError, Why};
 use mobula_decisions::placement::Layout;
-use mobula_environments::Python;
+use mobula_environments::{DriverState, Python};
 use mobula_node::{Node, Reservation, ReservationSpec, ReservationStatus};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::needs::Needs;
@@ -38,12 +40,23 @@ struct Wanted {
     layout: Layout,
     name: Option<String>,
     detached: bool,
+    /// Whether it ends with the process that asks, and not only with its program.
+    #[serde(default)]
+    ends_with_process: bool,
 }
 
-pub(super) async fn answer(node: Node, job: ActorRef<JobMsg>, json: &[u8]) -> Result<Value, Fault> {
+pub(super) async fn answer(
+    node: Node,
+    job: ActorRef<JobMsg>,
+    state: &DriverState,
+    json: &[u8],
+) -> Result<Value, Fault> {
     Ok(match serde_json::from_slice(json)? {
         // The task continues if the program stops waiting, so that what it reserves ends with the job.
-        Request::Reserve(wanted) => json!(tokio::spawn(reserve(node, job, wanted)).await??),
+        Request::Reserve(wanted) => {
+            let process = wanted.ends_with_process.then(|| watch_process(state)).flatten();
+            json!(tokio::spawn(reserve(node, job, process, wanted)).await??)
+        }
         Request::Nodes(id) => match ask(&node, &id, |it| async move { it.status().await }).await? {
             Some(status) => status.nodes.iter().map(|it| it.map(|node| node.to_string())).collect(),
             None => Value::Null,
@@ -55,7 +68,19 @@ pub(super) async fn answer(node: Node, job: ActorRef<JobMsg>, json: &[u8]) -> Re
     })
 }
 
-async fn reserve(node: Node, job: ActorRef<JobMsg>, wanted: Wanted) -> Result<String, Fault> {
+/// Returns a receiver whose sender is dropped with the process that has this state.
+fn watch_process(state: &DriverState) -> Option<watch::Receiver<()>> {
+    let mut state = state.lock();
+    let is_alive = state.entry(FEATURE.into()).or_insert_with(|| Box::new(watch::Sender::new(())));
+    is_alive.downcast_ref::<watch::Sender<()>>().map(watch::Sender::subscribe)
+}
+
+async fn reserve(
+    node: Node,
+    job: ActorRef<JobMsg>,
+    process: Option<watch::Receiver<()>>,
+    wanted: Wanted,
+) -> Result<String, Fault> {
     let bundles = wanted.bundles.iter().map(|bundle| bundle.demand().label(Python::LABEL));
     let mut spec = ReservationSpec::new(wanted.layout, bundles.collect());
     spec.name = wanted.name;
@@ -72,17 +97,23 @@ async fn reserve(node: Node, job: ActorRef<JobMsg>, wanted: Wanted) -> Result<St
     })?;
     let id = format!("{:016x}", reservation.id());
     if !wanted.detached {
-        Handle::current().spawn_boxed(end_with(job, reservation));
+        Handle::current().spawn_boxed(end_with(job, process, reservation));
     }
     Ok(id)
 }
 
-async fn end_with(job: ActorRef<JobMsg>, reservation: Reservation) {
+async fn end_with(
+    job: ActorRef<JobMsg>,
+    mut process: Option<watch::Receiver<()>>,
+    reservation: Reservation,
+) {
     tokio::select! {
-        // This fails only if this node is stopping, which ends the reservation as well.
-        _ = exit_of(&job) => drop(reservation.release().await),
-        () = reservation.ended() => {}
+        _ = exit_of(&job) => {}
+        Some(_) = OptionFuture::from(process.as_mut().map(watch::Receiver::changed)) => {}
+        () = reservation.ended() => return,
     }
+    // This fails only if this node is stopping, which ends the reservation as well.
+    let _ = reservation.release().await;
 }
 
 /// Returns `None` if the reservation has ended. Its name outlasts its keeper for a moment, so after a

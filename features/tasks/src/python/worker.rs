@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use mobula_actors::id::ActorId;
 use mobula_actors::{ActorRef, SpawnBoxed};
 use mobula_environments::{Worker as Process, WorkerHandle};
@@ -34,7 +35,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Dropping it closes the socket of the process, which then has [`EXIT_GRACE`] to exit.
 pub(crate) struct Worker {
-    pub(super) process: WorkerHandle,
+    pub(crate) process: WorkerHandle,
     pub(crate) outbox: Arc<Outbox>,
     pub(super) terminal: Terminal,
     /// The name of the task that it has begun last.
@@ -50,6 +51,8 @@ pub(crate) enum Event {
     Finished(AttemptId, Result<Value, TaskError>, Duration),
     Returned(AttemptId),
     Waiting(AttemptId),
+    /// The actor no longer waits.
+    Working,
     /// The state of the actor, and the attempt that waits until it is stored.
     State(Option<AttemptId>, Result<Value, TaskError>),
     KeyState(AttemptId, Result<Change, TaskError>),
@@ -207,10 +210,11 @@ impl Connection {
             Kind::Failure => self.record_failure(&frame),
             Kind::Raised => {
                 self.terminal.task_ended();
-                let error = frame.inline().cloned().map_or_else(|why| why, TaskError::Raised);
+                let error = exception_in(frame).await.map_or_else(|why| why, TaskError::Raised);
                 self.report(Event::Finished(id, Err(error), took));
             }
             Kind::Returned => self.report(Event::Returned(id)),
+            Kind::Waiting if frame.argument == 1 => self.report(Event::Working),
             Kind::Waiting => self.report(Event::Waiting(id)),
             Kind::State => {
                 self.report(Event::State((id != 0).then_some(id), frame.data.map(Value::from)))
@@ -242,4 +246,9 @@ impl Connection {
         // Without a receiver, this process is about to end.
         let _ = self.events.send(event);
     }
+}
+
+/// An exception travels within messages, and must not keep a part of the store in use.
+async fn exception_in(frame: Frame) -> Result<Bytes, TaskError> {
+    Ok(Bytes::copy_from_slice(&Value::from(frame.data?).read().await?))
 }

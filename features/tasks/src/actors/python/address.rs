@@ -13,7 +13,8 @@ use crate::error::TaskError;
 use crate::limits::EXIT_GRACE;
 use crate::owner::Owner;
 use crate::owner::cell::{Publisher, Source};
-use crate::protocol::{Referent, Supervised};
+use crate::owner::handle::Handle;
+use crate::protocol::{CancelMode, Referent, Supervised};
 
 /// How long a detached supervisor may take to stop its children.
 pub(super) const STOP_TIMEOUT: Duration = EXIT_GRACE.saturating_mul(2);
@@ -33,14 +34,28 @@ pub(crate) struct Address {
 impl Address {
     /// Returns a source that follows the actor until it has ended. Dropping it does not end the actor.
     pub(crate) fn attach(self, owner: Arc<Owner>) -> Arc<Source> {
+        self.attach_after(owner, None)
+    }
+
+    /// Like `attach`, but first waits for the `start` of the actor, and fails with its error.
+    pub(super) fn attach_after(self, owner: Arc<Owner>, start: Option<Handle>) -> Arc<Source> {
         Source::spawn(|location| async move {
-            let error = self.follow(&owner, &location).await;
+            let error = match await_start(&owner, start).await {
+                Ok(()) => self.follow(&owner, &location).await,
+                Err(error) => error,
+            };
             location.publish(Err(error));
         })
     }
 
     /// Ends the actor for good, and its supervisor if that has no other child.
-    pub(crate) async fn kill(&self, node: &Node) -> Result<(), TaskError> {
+    pub(crate) async fn kill(&self, owner: &Owner) -> Result<(), TaskError> {
+        for start in owner.sources_of(&self.secret).await {
+            owner.cancel(&start, CancelMode::USUAL);
+            // This waits until the cancellation has arrived. A start that was faster has left a tree.
+            let _ = owner.resolve(&start, 0).await;
+        }
+        let node = &owner.node.upgrade().ok_or(TaskError::Stopped)?;
         // The name may belong to a later actor by now.
         if self.has_ended(node).await {
             return Ok(());
@@ -70,10 +85,18 @@ impl Address {
     }
 
     async fn follow(&self, owner: &Owner, location: &Publisher) -> TaskError {
+        let mut may_be_starting = true;
         loop {
             let Some(node) = owner.node.upgrade() else { return TaskError::Stopped };
             match self.find(&node).await {
                 Ok(Some(actor)) => location.publish(Ok(Referent::Supervised(Arc::new(actor)))),
+                Ok(None) if std::mem::take(&mut may_be_starting) => {
+                    drop(node);
+                    match await_start(owner, owner.sources_of(&self.secret).await.pop()).await {
+                        Ok(()) => continue,
+                        Err(error) => return error,
+                    }
+                }
                 Ok(None) => return TaskError::ActorDied(format!("{} has ended", self.name)),
                 Err(ClusterTreeError::Call(error)) if !is_denied(&error) => {
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -111,6 +134,16 @@ pub(super) fn tree_name(name: &str) -> String {
 
 pub(super) fn tree_named(node: &Node, name: &str) -> ClusterTree {
     node.cluster_tree(tree_name(name))
+}
+
+async fn await_start(owner: &Owner, start: Option<Handle>) -> Result<(), TaskError> {
+    let Some(start) = start else { return Ok(()) };
+    match owner.resolve(&start, 0).await {
+        // If the creator has gone, its start may have succeeded all the same.
+        Ok(_) | Err(TaskError::Lost(_)) => Ok(()),
+        Err(TaskError::Cancelled) => Err(TaskError::killed()),
+        Err(error) => Err(error),
+    }
 }
 
 fn is_denied(error: &CallError) -> bool {

@@ -35,17 +35,23 @@ use crate::stats::{Phase, Progress};
 
 /// Starts a supervisor, and returns a source for each child. It stops when all of them are dropped.
 pub(crate) fn start(owner: Arc<Owner>, rules: Rules, wanted: Vec<Wanted>) -> Vec<Arc<Source>> {
-    let supervisor = AttachedSupervisor::new(owner, rules, wanted);
-    Source::spawn_several(supervisor.wanted.len(), |locations| async move {
-        let killed = join_all(locations.iter().map(Publisher::cancelled));
-        let error = tokio::select! {
-            Err(error) = supervisor.run(&locations) => error,
-            _ = killed => return,
-        };
-        supervisor.owner.record_refusal(&error);
-        locations.iter().for_each(|location| location.publish(Err(error.clone())));
+    Source::spawn_several(wanted.len(), |locations| {
+        let supervisor = AttachedSupervisor::new(owner, rules, wanted, &locations);
+        let locations = Locations(locations);
+        async move {
+            let killed = join_all(locations.0.iter().map(Publisher::cancelled));
+            let error = tokio::select! {
+                Err(error) = supervisor.run(&locations.0) => error,
+                _ = killed => return,
+            };
+            supervisor.owner.record_refusal(&error);
+            locations.fail(&error);
+        }
     })
 }
+
+/// Where the children are published. Weak handles outlast this, and learn from it that they have ended.
+struct Locations(Vec<Publisher>);
 
 /// A supervisor and its children. Dropping it releases their reservation, if they have one.
 struct AttachedSupervisor {
@@ -67,17 +73,20 @@ struct ChildEnds {
     moves: Vec<watch::Sender<Epoch>>,
     /// Whether the children end and move together.
     is_group: bool,
+    /// For each child, what its callers see.
+    locations: Vec<Source>,
 }
 
 /// Stops a tree when it is dropped.
 struct StopTreeOnDrop(Tree);
 
 impl AttachedSupervisor {
-    fn new(owner: Arc<Owner>, rules: Rules, wanted: Vec<Wanted>) -> Self {
+    fn new(owner: Arc<Owner>, rules: Rules, wanted: Vec<Wanted>, locations: &[Publisher]) -> Self {
         let ends = Arc::new(ChildEnds {
             causes: wanted.iter().map(|_| watch::Sender::default()).collect(),
             last_crash: Mutex::default(),
             is_group: rules.is_group,
+            locations: locations.iter().map(Publisher::reader).collect(),
             runs: Mutex::new(vec![None; wanted.len()]),
             moves: wanted.iter().map(|_| watch::Sender::default()).collect(),
         });
@@ -217,6 +226,9 @@ impl AttachedSupervisor {
             };
             let Some(index) = index_of(id) else { return };
             ends.runs.lock()[index] = None;
+            if exit.is_abnormal() {
+                ends.crashed(index, format!("{id} has crashed: {}", cause_of(exit)));
+            }
             let plan = &children[index].1;
             let no_restart =
                 || format!("{}, and {} has no restarts left", cause_of(exit), plan.name);
@@ -249,6 +261,14 @@ impl ChildEnds {
         }
     }
 
+    /// Tells the callers of the other children why the supervisor may now end those.
+    fn crashed(&self, index: usize, crash: String) {
+        let crash = Arc::new(crash);
+        for (other, location) in self.locations.iter().enumerate() {
+            location.set_sibling_crash((other != index).then(|| crash.clone()));
+        }
+    }
+
     /// Asks the other members of a group to move after one has. If that one moved only because it was
     /// asked here, nothing happens, or the members would chase each other forever.
     fn moved(&self, index: usize, epoch: Epoch) {
@@ -269,6 +289,18 @@ impl ChildEnds {
         for child in ended.iter().filter(|child| child.borrow().is_none()) {
             child.send_replace(Some(cause.to_owned()));
         }
+    }
+}
+
+impl Locations {
+    fn fail(&self, error: &TaskError) {
+        self.0.iter().for_each(|location| location.publish(Err(error.clone())));
+    }
+}
+
+impl Drop for Locations {
+    fn drop(&mut self) {
+        self.fail(&TaskError::ActorDied("it has ended with its last handle".into()));
     }
 }
 

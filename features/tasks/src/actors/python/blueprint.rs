@@ -16,7 +16,7 @@ use super::child::{ActorArgs, PythonActor};
 use super::run::Origin;
 use crate::error::TaskError;
 use crate::owner::handle::Handle;
-use crate::owner::placing::{Plan, describe};
+use crate::owner::placing::{Plan, explain_shortage};
 use crate::protocol::LeaseMsg;
 
 /// Stands for a time without a limit. A start then fails only if no node could ever hold its actor.
@@ -101,8 +101,7 @@ impl Blueprint {
         };
         match failed {
             Some((child, SpawnError::NoCapacity(why))) => {
-                let demand = describe(&child.settings.demand);
-                TaskError::rejected(&child.args.name, format!("it needs {demand}; {why}"))
+                TaskError::rejected(&child.args.name, explain_shortage(&child.settings.demand, why))
             }
             Some((child, reason)) => TaskError::rejected(&child.args.name, reason),
             None => TaskError::rejected("of a supervisor", error),

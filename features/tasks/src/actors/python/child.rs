@@ -18,7 +18,7 @@ use super::run::{Origin, Run};
 use super::service::ActorService;
 use crate::error::TaskError;
 use crate::host::{Order, Role, Terms};
-use crate::protocol::{Answered, Ending, Joined, LeaseMsg, LeaseRef, Report};
+use crate::protocol::{Answered, CancelMode, Ending, Joined, LeaseMsg, LeaseRef, Report};
 
 pub(crate) struct PythonActor {
     /// Permits using the actor.
@@ -98,7 +98,7 @@ impl Actor for PythonActor {
             }
             LeaseMsg::Run(_, assignment) => assignment.reply.send(Report::Returned),
             LeaseMsg::Cancel(run, attempt) if run == self.lease.secret => {
-                Order::Cancel(attempt).pass_to(&self.orders);
+                Order::Cancel(attempt, CancelMode::USUAL).pass_to(&self.orders);
             }
             LeaseMsg::Locate(reply) => reply.send(self.lease.node),
             LeaseMsg::Join(secret, reply) if secret == self.secret => self.join(reply),
@@ -112,7 +112,7 @@ impl Actor for PythonActor {
                 self.move_timeout = PREEMPTION_TIMEOUT;
                 ctx.stop_with(Exit::Drained);
             }
-            LeaseMsg::Cancel(..) | LeaseMsg::End(..) => {}
+            LeaseMsg::Cancel(..) | LeaseMsg::CancelWith(..) | LeaseMsg::End(..) => {}
         }
         Ok(())
     }

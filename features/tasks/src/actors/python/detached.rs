@@ -33,7 +33,9 @@ use super::copies::{Copies, Keepers, file_of};
 use super::kind::keeps_actors;
 use super::run::{Files, Origin};
 use super::service::{ActorService, ActorServiceMsg};
+use super::starting::Start;
 use crate::error::TaskError;
+use crate::ordered::Ordered;
 use crate::owner::Owner;
 use crate::owner::handle::{self, read};
 use crate::owner::names::position;
@@ -63,6 +65,8 @@ pub(crate) struct Found(String, Blueprint, Reply<Result<bool, TaskError>>);
 // Because of this prefix, a sender needs the right to send code.
 protocol!(Found = "mobula.code.founder/1", cold);
 
+pub(super) type FoundCall = Ordered<Found, Result<bool, TaskError>>;
+
 impl Detached {
     /// Returns once all children are constructed, or false if the name is taken.
     pub(crate) async fn start(
@@ -71,19 +75,35 @@ impl Detached {
         rules: Rules,
         wanted: Vec<Wanted>,
     ) -> Result<bool, TaskError> {
+        let (_, request) = self.hand_over(&owner, rules, wanted).await?;
+        self.outcome(request).await
+    }
+
+    /// Sends all that the start needs to a lasting node, and returns that node and the open request.
+    pub(super) async fn hand_over(
+        &self,
+        owner: &Arc<Owner>,
+        rules: Rules,
+        wanted: Vec<Wanted>,
+    ) -> Result<(NodeId, FoundCall), TaskError> {
         let node = owner.node.upgrade().ok_or(TaskError::Stopped)?;
-        let founder = self.founder(&node)?;
+        let (chosen, founder) = self.founder(&node)?;
         let mut children = Vec::new();
         for wanted in &wanted {
-            children.push(wanted.child(&rules, self.store_files(&owner, &node, wanted).await?));
+            children.push(wanted.child(&rules, self.store_files(owner, &node, wanted).await?));
         }
         let request = |reply| Found(self.name.clone(), Blueprint { rules, children }, reply);
-        let started = founder.call(request).timeout(DEADLINE_MAX).await;
-        started.map_err(|why| TaskError::rejected(&self.name, why))?
+        let mut request = Ordered::new(founder.call(request).timeout(DEADLINE_MAX));
+        request.sent().await;
+        Ok((chosen, request))
+    }
+
+    pub(super) async fn outcome(&self, mut request: FoundCall) -> Result<bool, TaskError> {
+        request.answer().await.map_err(|why| TaskError::rejected(&self.name, why))?
     }
 
     /// Chooses the lasting node that starts the supervisor.
-    fn founder(&self, node: &Node) -> Result<ActorRef<Found>, TaskError> {
+    fn founder(&self, node: &Node) -> Result<(NodeId, ActorRef<Found>), TaskError> {
         let mut members = node.members();
         members.retain(|member| {
             keeps_actors(member) && member.standing == Standing::Alive && !member.draining
@@ -91,10 +111,12 @@ impl Detached {
         // The names of the actors spread their supervisors over the nodes.
         let number = usize::from(blake3::hash(self.name.as_bytes()).as_bytes()[0]);
         let chosen = members.get(number % members.len().max(1));
-        chosen.and_then(|member| node.extension_on::<Founder>(member.node)).ok_or_else(|| {
-            let why = "no lasting node runs Python actors: start one with `mobula node`";
-            TaskError::rejected(&self.name, why)
-        })
+        chosen.and_then(|it| Some((it.node, node.extension_on::<Founder>(it.node)?))).ok_or_else(
+            || {
+                let why = "no lasting node runs Python actors: start one with `mobula node`";
+                TaskError::rejected(&self.name, why)
+            },
+        )
     }
 
     /// Copies all that a child needs to other nodes (TN-1).
@@ -230,14 +252,16 @@ impl Extension for Founder {
 
 /// Starts the tree and waits for its constructors. Returns false if the name is taken.
 async fn start_tree(node: &Node, name: &str, blueprint: &Blueprint) -> Result<bool, TaskError> {
-    let tree = match blueprint
-        .start(node, |spec| spec.named(tree_name(name)).on_cluster().fixed())
-        .await
-    {
-        Ok(tree) => tree,
-        Err(SuperviseError::Exists { .. }) => return Ok(false),
-        Err(error) => return Err(blueprint.explain(error)),
+    let owner = ActorService::of(node)?.owner().await;
+    let placed = async {
+        match blueprint.start(node, |spec| spec.named(tree_name(name)).on_cluster().fixed()).await {
+            Ok(tree) => Ok(Some(tree)),
+            Err(SuperviseError::Exists { .. }) => Ok(None),
+            Err(error) => Err(blueprint.explain(error)),
+        }
     };
+    let start = Start::new(&owner, blueprint.children.iter().map(|child| &child.args.secret));
+    let Some(tree) = start.run(placed).await? else { return Ok(false) };
     let Err(error) = constructed(&tree, blueprint).await else { return Ok(true) };
     // This also frees the name (TN-3). It fails if the tree has ended already.
     let _ = tree_named(node, name).stop(STOP_TIMEOUT).await;

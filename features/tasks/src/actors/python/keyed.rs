@@ -85,7 +85,10 @@ impl Actor for Router {
                 reply.send(Joined::Run(self.owner.here(), secret).into())
             }
             LeaseMsg::Run(_, assignment) => self.route(&Node::of(ctx)?, assignment).await,
-            LeaseMsg::Locate(_) | LeaseMsg::Cancel(..) | LeaseMsg::End(..) => {}
+            LeaseMsg::Locate(_)
+            | LeaseMsg::Cancel(..)
+            | LeaseMsg::CancelWith(..)
+            | LeaseMsg::End(..) => {}
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! Python actors: ordinary supervised actors, each of which stands for a worker process.
 //!
 //! A [`blueprint`] describes a supervisor with its children, the [`child`] actors. It starts on the node
-//! of its creator ([`attached`]) or as a tree on the cluster ([`detached`]). Each [`run`] of a child
-//! gets a process, calls the constructor and restores the state that [`checkpoints`] has stored. What
+//! of its creator ([`attached`]) or as a tree on the cluster ([`detached`], [`starting`]). Each [`run`] of a
+//! child gets a process, calls the constructor and restores the state that [`checkpoints`] has stored. What
 //! is too large for a checkpoint or must outlive its creator lies in the [`blob_store`] of other nodes
 //! ([`copies`]). Actors for each key are [`keyed`].
 //!
@@ -26,3 +26,4 @@ mod kind;
 pub(crate) mod monitor;
 mod run;
 pub(crate) mod service;
+pub(crate) mod starting;

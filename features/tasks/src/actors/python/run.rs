@@ -9,6 +9,7 @@ use mobula_actors::{Actor, ActorRef, Context, Exit, Fault};
 use mobula_environments::Environment;
 use mobula_resources::store::Secret;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use tokio::sync::watch;
 
 use super::address::Address;
@@ -20,7 +21,7 @@ use crate::error::TaskError;
 use crate::host::{Grant, Order};
 use crate::owner::Owner;
 use crate::owner::attempt::{Attempt, Outcome};
-use crate::owner::cell::Source;
+use crate::owner::cell::{Publisher, Source};
 use crate::owner::handle::{Handle, Input};
 use crate::owner::placing::StopOnDrop;
 use crate::protocol::{JobMsg, LeaseRef};
@@ -90,12 +91,15 @@ impl Run {
                     return decline_all(grant).await;
                 }
             };
-        let exited = worker.exited();
+        let (exited, pid) = (worker.exited(), worker.process.pid());
         let mut serving = pin!(Python::new(grant, worker).serve_actor(checkpoints));
         let exit = tokio::select! {
             biased;
             exit = &mut serving => exit,
-            () = self.construct(inputs) => serving.await,
+            () = self.construct(inputs) => {
+                let _listed = self.list(pid);
+                serving.await
+            }
         };
         self.end(exit);
         drop(job);
@@ -121,6 +125,9 @@ impl Run {
             Checkpoints::resume(self.owner.clone(), keep, copies, self.restored.clone()).await?;
         let worker = self.service.pool.take(grant).await?;
         worker.outbox.actor.get_or_init(|| self.lease.actor.id());
+        if let Origin::Attached { creator, .. } = self.origin {
+            worker.outbox.creator.get_or_init(|| (creator, self.secret));
+        }
         // The job of a detached actor has no terminal, and logs the output itself.
         if matches!(self.origin, Origin::Attached { .. }) {
             worker.log_output_as(self.lease.actor.id());
@@ -187,6 +194,18 @@ impl Run {
         }
     }
 
+    /// Lists this run until the result is dropped.
+    fn list(&self, pid: u32) -> Publisher {
+        let node = self.owner.here().to_string();
+        let mut facts = json!({"class": self.name, "node": node, "pid": pid});
+        if let Origin::Detached(address, _) = &self.origin {
+            facts["detached"] = json!([address.name, address.child]);
+        }
+        let (source, is_running) = Source::new();
+        self.owner.directory.list(&self.secret, &facts, &source);
+        is_running
+    }
+
     /// The creator learns why the first run cannot serve calls, and ends the actor. In a later run,
     /// it is a crash. Each actor that can restart stores a checkpoint after its first constructor.
     fn fail(&self, error: TaskError) {
@@ -214,7 +233,7 @@ impl Drop for Run {
 }
 
 async fn decline_all(mut grant: Grant) {
-    while let Some(order @ (Order::Run(_) | Order::Cancel(_))) = grant.orders.recv().await {
+    while let Some(order @ (Order::Run(_) | Order::Cancel(..))) = grant.orders.recv().await {
         order.decline();
     }
 }

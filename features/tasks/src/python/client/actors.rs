@@ -11,13 +11,14 @@ use crate::actors::python::address::Address;
 use crate::actors::python::blueprint::{Rules, Wanted};
 use crate::actors::python::detached::{self, Detached};
 use crate::actors::python::monitor::monitor;
+use crate::actors::python::starting::Unawaited;
 use crate::actors::python::{attached, keyed};
 use crate::error::TaskError;
 use crate::owner::Owner;
 use crate::owner::cell::Source;
 use crate::owner::handle::{Handle, read};
 use crate::owner::names::Named;
-use crate::protocol::{Ending, LeaseMsg, Referent};
+use crate::protocol::{Ending, LeaseMsg, Referent, exit_of};
 use crate::python::frames::Frame;
 use crate::python::outbox::Loaded;
 
@@ -28,22 +29,28 @@ struct Spawn {
     children: Vec<Child>,
     /// The name, the setup of its workers, and its pickled handle.
     detached: Option<(String, u64, u64)>,
+    /// Whether a detached one is answered without waiting for room and constructors.
+    #[serde(default)]
+    is_unawaited: bool,
 }
 
 #[derive(Deserialize)]
 struct Child {
     id: String,
     secret: Secret,
-    /// The id that an attached actor gets.
+    /// The id that the actor gets, unless its start is awaited.
     number: u64,
     plan: u64,
     inputs: Vec<u64>,
+    /// What the list of all actors says about it.
+    #[serde(default)]
+    facts: serde_json::Value,
 }
 
 impl Client {
     /// Only a detached supervisor is answered: with an empty value if its name is taken.
     pub(super) fn spawn(&mut self, frame: &Frame) -> Result<(), TaskError> {
-        let Spawn { rules, children, detached } = json_in(frame)?;
+        let Spawn { rules, children, detached, is_unawaited } = json_in(frame)?;
         let wanted: Result<Vec<_>, _> = children.iter().map(|child| self.wanted(child)).collect();
         let owner = self.owner.clone();
         let Some((name, setup, handle)) = detached else {
@@ -52,12 +59,23 @@ impl Client {
                 Err(error) => vec![Source::ready(Err(error)); children.len()],
             };
             for (child, source) in children.iter().zip(sources) {
+                self.owner.directory.insert(&child.secret, &source);
+                self.owner.directory.list(&child.secret, &child.facts, &source);
                 self.insert(child.number, source);
             }
             return Ok(());
         };
         let detached =
             Detached { name: name.clone(), setup: self.get(setup)?, handle: self.get(handle)? };
+        if is_unawaited {
+            self.spawn_unawaited(
+                frame.id,
+                &children,
+                Unawaited::new(owner, detached, rules, wanted?),
+                name,
+            );
+            return Ok(());
+        }
         self.reply(frame.id, async move {
             let is_free = owner.lookup(&name).await.map_err(refused)?.is_none();
             let has_started = is_free && detached.start(owner, rules, wanted?).await?;
@@ -66,7 +84,7 @@ impl Client {
         Ok(())
     }
 
-    /// Answers with an empty value if the name is taken.
+    /// Answers with an empty value if the name is taken. With the argument 1, the name is weak.
     pub(super) fn name(
         &mut self,
         frame: &Frame,
@@ -80,14 +98,13 @@ impl Client {
         let (handle, actors) =
             (local(&handle)?, actors.iter().map(local).collect::<Result<_, _>>()?);
         let (name, children): (String, _) = json_in(frame)?;
-        let (owner, job) = (self.owner.clone(), Some(self.jobs.own()));
+        let (owner, job, is_weak) = (self.owner.clone(), self.jobs.own(), frame.argument == 1);
         self.reply(frame.id, async move {
             let (handle, _) = read(|stale| handle.resolve(stale)).await?;
+            let named = Named { actors, children, handle, is_weak };
+            let end_of_job = Box::pin(async move { drop(exit_of(&job).await) });
             let is_registered = !detached::exists(&owner, &name).await
-                && owner
-                    .register(name.clone(), Named { actors, children, handle }, job)
-                    .await
-                    .map_err(refused)?;
+                && owner.register(name.clone(), named, end_of_job).await.map_err(refused)?;
             Ok(Loaded::new(if is_registered { name } else { String::new() }))
         });
         Ok(())
@@ -98,9 +115,22 @@ impl Client {
         Ok(())
     }
 
+    pub(super) fn own_actor(&mut self, id: u64) -> Result<(), TaskError> {
+        let &(creator, secret) = self.outbox.creator.get().ok_or_else(unknown_id)?;
+        let outbox = self.outbox.clone();
+        self.reply(id, async move {
+            let actor = outbox.owner.source_on(creator, &secret).await;
+            let gone =
+                || TaskError::ActorDied("it is ending, or its creator is out of reach".into());
+            outbox.handles.lock().insert(id, actor.ok_or_else(gone)?);
+            Ok(Loaded::new(""))
+        });
+        Ok(())
+    }
+
     pub(super) fn kill_detached(&mut self, frame: &Frame) -> Result<(), TaskError> {
-        let (address, node) = (json_in::<Address>(frame)?, self.node()?);
-        self.reply(frame.id, async move { address.kill(&node).await.map(|()| Loaded::new("")) });
+        let (address, owner) = (json_in::<Address>(frame)?, self.owner.clone());
+        self.reply(frame.id, async move { address.kill(&owner).await.map(|()| Loaded::new("")) });
         Ok(())
     }
 
@@ -141,6 +171,23 @@ impl Client {
             result.publish(Ok(Referent::Value(down.await)));
         });
         self.insert(frame.argument, source);
+    }
+
+    fn spawn_unawaited(
+        &mut self,
+        id: u64,
+        children: &[Child],
+        supervisor: Unawaited,
+        name: String,
+    ) {
+        for (child, source) in children.iter().zip(&supervisor.actors) {
+            self.owner.directory.list(&child.secret, &child.facts, supervisor.start());
+            self.insert(child.number, source.clone());
+        }
+        self.reply(id, async move {
+            let has_begun = supervisor.begin().await.map_err(refused)?;
+            Ok(Loaded::new(if has_begun { name } else { String::new() }))
+        });
     }
 
     fn wanted(&self, child: &Child) -> Result<Wanted, TaskError> {

@@ -95,9 +95,12 @@ fn publish<'a>(
         let token = owner.export(&handle::Handle::Local(source.clone())).map_err(refused)?;
         let data = Data::Inline(pickle::call("rust", "handle", &description));
         let handle = Value { data, tokens: vec![token] };
-        let named = Named { actors: vec![source], children: Vec::new(), handle };
+        let named = Named { actors: vec![source], children: Vec::new(), handle, is_weak: false };
         let is_registered = !detached::exists(&owner, name).await
-            && owner.register(name.into(), named, None).await.map_err(refused)?;
+            && owner
+                .register(name.into(), named, Box::pin(std::future::pending()))
+                .await
+                .map_err(refused)?;
         if is_registered { Ok(()) } else { Err(InteropError::Taken(name.into())) }
     })
 }
@@ -162,7 +165,7 @@ impl Actor for Exposed {
             }
             LeaseMsg::Run(_, assignment) => assignment.reply.send(Report::Returned),
             LeaseMsg::Locate(reply) => reply.send(here),
-            LeaseMsg::Cancel(..) | LeaseMsg::End(..) => {}
+            LeaseMsg::Cancel(..) | LeaseMsg::CancelWith(..) | LeaseMsg::End(..) => {}
         }
         Ok(())
     }
