@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::class::{Class, ClassMsg, Handles, Kind};
 use super::keeper::nodes::no_such_service;
+use crate::balance::STABLE;
 use crate::balance::health::HealthCheck;
 use crate::balance::options::RequestOptions;
 use crate::error::ServiceError;
@@ -126,8 +127,10 @@ async fn call_method(
 
 async fn known(request: &DriverRequest, name: &str, method: &str) -> Result<Arc<Known>, Fault> {
     let key = format!("calls to {name}");
-    let is_current = |Known(_, class, asked): &Known| {
-        asked.elapsed() < KNOWN_TIMEOUT && class.methods.iter().any(|it| it.name == method)
+    let is_current = |Known(service, class, asked): &Known| {
+        asked.elapsed() < KNOWN_TIMEOUT
+            && service.balancer.pools[STABLE].is_open()
+            && class.methods.iter().any(|it| it.name == method)
     };
     if let Some(known) = recall::<Known>(request, &key).filter(|known| is_current(known)) {
         return Ok(known);
