@@ -70,10 +70,13 @@ pub struct SubmitArgs {
     /// Kill an earlier job.
     #[arg(long, value_name = "ID", group = "job")]
     cancel: Option<String>,
+    /// Print the state and the output so far of an earlier job as JSON, without waiting.
+    #[arg(long, value_name = "ID", group = "job", conflicts_with = "detach", hide = true)]
+    show: Option<String>,
     /// The program and its arguments. A relative path such as ./job is copied to the node; any other
     /// program must be installed there.
     #[arg(trailing_var_arg = true, value_name = "PROGRAM", group = "job")]
-    #[arg(required_unless_present_any = ["attach", "cancel"])]
+    #[arg(required_unless_present_any = ["attach", "cancel", "show"])]
     command: Vec<String>,
     #[command(flatten)]
     cluster: ConnectArgs,
@@ -90,6 +93,9 @@ pub(super) async fn submit(args: SubmitArgs) -> Result<ExitCode> {
 
 async fn execute(node: &Node, args: &SubmitArgs) -> Result<u8> {
     let mut client = JobClient::connect(node).await?;
+    if let Some(id) = &args.show {
+        return show(&mut client, id).await.map(|()| 0);
+    }
     let id = match args.attach.as_ref().or(args.cancel.as_ref()) {
         Some(id) => id.clone(),
         None => client.submit(spec(node, args, client.choose_replicas()?).await?).await?,
@@ -196,6 +202,23 @@ async fn follow(client: &mut JobClient<'_>, id: &str) -> Result<u8> {
             None => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
+}
+
+async fn show(client: &mut JobClient<'_>, id: &str) -> Result<()> {
+    let (mut position, mut output) = (Position::default(), Vec::new());
+    let outcome = loop {
+        let progress = client.read(id, position).await?;
+        let Some(last) = progress.chunks.last() else { break progress.outcome };
+        position = last.position;
+        progress.chunks.iter().for_each(|chunk| output.extend_from_slice(&chunk.bytes));
+    };
+    let state = serde_json::json!({
+        "output": String::from_utf8_lossy(&output),
+        "is_finished": outcome.is_some(),
+        "status": outcome.as_ref().and_then(|it| it.as_ref().ok()),
+        "error": outcome.as_ref().and_then(|it| it.as_ref().err()).map(ToString::to_string),
+    });
+    render::write(format!("{state}\n")).map(drop)
 }
 
 fn print(Chunk { stream, bytes, .. }: &Chunk) -> Result<ControlFlow<()>> {
