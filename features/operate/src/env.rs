@@ -78,6 +78,17 @@ pub(crate) fn observed(builder: NodeBuilder, printed: &str) -> Result<NodeBuilde
     })
 }
 
+/// Prints the log without recording it. `printed` is the default filter.
+#[cfg(feature = "cli")]
+pub(crate) fn print_log(printed: &str) -> Result<()> {
+    let stderr = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let subscriber = tracing_subscriber::registry().with(log_filter(printed)?);
+    // A program that has its own subscriber keeps it.
+    let _ =
+        tracing::subscriber::set_global_default(subscriber.with(stderr.log_internal_errors(false)));
+    Ok(())
+}
+
 /// Returns the metrics if they can be served. A node runs without them otherwise, and warns.
 pub(crate) fn served(metrics: Result<Metrics, ListenError>) -> Option<Metrics> {
     metrics.inspect_err(|error| tracing::warn!(%error, "this node does not serve /metrics")).ok()
@@ -132,16 +143,9 @@ fn install_subscriber(
     traces: Option<TraceLayer>,
     printed: &str,
 ) -> Result<()> {
-    let parse = |default: &str| {
-        var("MOBULA_LOG")
-            .as_deref()
-            .unwrap_or(default)
-            .parse::<Targets>()
-            .context("MOBULA_LOG is invalid")
-    };
     // Without `MOBULA_LOG`, the recorder may keep more than is printed.
-    let filter = parse(LOG_DEFAULT)?;
-    let printed = parse(printed)?;
+    let filter = log_filter(LOG_DEFAULT)?;
+    let printed = log_filter(printed)?;
     let is_printed = move |event: &Metadata<'_>| {
         event.target() != SHOWN_ELSEWHERE && printed.would_enable(event.target(), event.level())
     };
@@ -156,6 +160,10 @@ fn install_subscriber(
         );
     }
     Ok(())
+}
+
+fn log_filter(default: &str) -> Result<Targets> {
+    var("MOBULA_LOG").as_deref().unwrap_or(default).parse().context("MOBULA_LOG is invalid")
 }
 
 /// Waits for the other nodes, and reports the progress to the launcher in files.

@@ -202,6 +202,21 @@ class PrivateNodes(TestCase):
         with urlopen(f"{served.url}/look", b"{}") as answer:
             self.assertEqual(json.load(answer), [7, False, "fast"])
 
+    def test_what_a_replica_prints_reaches_the_terminal_of_its_script(self):
+        finished = self.run_program("""
+            import mobula.serving
+
+            class Greeter:
+                def __init__(self):
+                    print("the model is loaded")
+                def greet(self):
+                    return "hello"
+
+            mobula.init("local")
+            mobula.serving.start(Greeter, listen=0)
+        """)
+        self.assertRegex(finished.stderr, 'the model is loaded .*owner="Greeter"')
+
 
 class Folders(TestCase):
     def test_a_service_in_a_file_reads_the_data_that_was_sent_with_it(self):

@@ -123,8 +123,7 @@ async fn start(node: PythonNode) -> Result<Node, Fault> {
     {
         command::start_driver(builder.config(node.config)).await?
     } else {
-        // Nobody could read what it records.
-        builder.config(node.config).start().await?
+        command::start_private(builder.config(node.config)).await?
     })
 }
 

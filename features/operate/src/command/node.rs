@@ -16,6 +16,8 @@ use crate::{Autoscaler, OperateBuilder, env, scaling};
 
 /// What the node of a script prints into its terminal: warnings, and the output of its own processes.
 const DRIVER_LOG: &str = "warn,mobula::process=info";
+/// The same for a private node, to which warnings about a cluster do not apply.
+const PRIVATE_LOG: &str = "mobula::serve=warn,mobula::process=info";
 
 /// The flags of `mobula node` for services, jobs and autoscaling.
 #[derive(Debug, Args)]
@@ -146,5 +148,14 @@ pub async fn start_member(builder: NodeBuilder, config: NodeConfig) -> Result<No
 /// Fails if a variable is invalid or the node cannot start.
 pub async fn start_driver(builder: NodeBuilder) -> Result<Node> {
     let builder = env::observed(scaling::report_demand(builder), DRIVER_LOG)?;
+    builder.start().await.map_err(OperateError::new)
+}
+
+/// Starts the node of a Python program that has neither a cluster nor a dashboard, and so no recorder.
+///
+/// # Errors
+/// Fails if a variable is invalid or the node cannot start.
+pub async fn start_private(builder: NodeBuilder) -> Result<Node> {
+    env::print_log(PRIVATE_LOG)?;
     builder.start().await.map_err(OperateError::new)
 }
