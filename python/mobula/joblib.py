@@ -23,7 +23,7 @@ from joblib.parallel import AutoBatchingMixin, ParallelBackendBase, register_par
 
 from ._platform import host_id
 from ._runtime import pickling
-from ._runtime.driver import current, status
+from ._runtime.driver import status
 from ._runtime.errors import MobulaError, SerializationError
 from ._runtime.objects import ObjectRef, get
 from ._tasks.functions import task

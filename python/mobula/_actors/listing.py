@@ -14,6 +14,8 @@ UNKNOWN = {"key": None, "name": None, "node": None, "pid": None, "detached": Fal
 def list_actors() -> list[dict[str, Any]]:
     """Returns the actors that have not ended, except for keyed ones and those of nodes that do not answer.
 
+    A detached actor that waits for room is listed only while the node of its creator runs.
+
     Each has a `class`, a `state` ("pending" or "alive") and the flag `detached`. Its `name` is None if it
     has none, and so are `node` and `pid` while it is pending. `key` is that of its handles in hexadecimal,
     or None for a detached actor that runs.

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import ctypes
 import mmap
-import os
 import weakref
 from contextlib import suppress
 from ctypes import c_int, c_long, c_size_t, c_void_p

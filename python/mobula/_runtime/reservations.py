@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Literal, get_args
 
@@ -10,7 +11,7 @@ from . import features
 from .driver import current
 from .frames import Request
 from .objects import ObjectRef
-from .options import Options, Within
+from .options import Options, Within, parse_bytes
 from .submit import Code, Mode, Submitter
 
 Layout = Literal["pack", "spread", "strict_pack", "strict_spread"]
@@ -114,6 +115,24 @@ def reservations() -> list[Reservation]:
 def gpus() -> list[int]:
     """Returns the numbers of the GPUs that this task, actor or job has. They are empty elsewhere."""
     return [int(number) for number in os.environ.get("MOBULA_GPUS", "").split(",") if number]
+
+
+def describe_unplaced() -> Iterator[str]:
+    """Says for each reservation that waits what its bundles need."""
+    for reservation in reservations():
+        if not all(reservation.nodes()):
+            counts = Counter(_describe(bundle) for bundle in reservation.bundles)
+            bundles = " and ".join(f"{count} x ({needs})" for needs, count in counts.items())
+            name = reservation.name or reservation.id
+            yield f"the reservation {name} waits for room for {bundles}, as {reservation.layout}"
+
+
+def _describe(bundle: Mapping[str, Any]) -> str:
+    mebibytes = -(-parse_bytes(bundle.get("memory", 0)) >> 20)
+    amounts = [("CPU", bundle.get("cpus")), ("MiB", mebibytes), ("GPU", bundle.get("gpus"))]
+    parts = [f"{it:.10g} {unit}" for unit, it in [*amounts, *bundle.get("resources", {}).items()] if it]
+    parts += [f"the label {label}" for label in bundle.get("labels", ())]
+    return ", ".join([*parts, *([f"the node {bundle['node']}"] if "node" in bundle else [])])
 
 
 def _reserve(

@@ -122,7 +122,8 @@ async def _lending(session: Session, event: asyncio.Event) -> None:
 
 
 def _unfinished(session: Session) -> Iterator[str]:
-    for task in status_of(session)["tasks"]:
+    tasks = status_of(session)["tasks"]
+    for task in tasks:
         states = {
             "running": "running",
             "waiting_for_arguments": "waiting for arguments",
@@ -132,3 +133,8 @@ def _unfinished(session: Session) -> Iterator[str]:
         counts = ", ".join(f"{task[state]} {words}" for state, words in states.items() if task[state])
         if counts:
             yield f"{task['name']}: {counts}" + (f" ({task['missing']})" if task["missing"] else "")
+    if any(task["waiting_for_room"] and "its reservation" in task["missing"] for task in tasks):
+        # That module needs this one.
+        from .reservations import describe_unplaced
+
+        yield from describe_unplaced()

@@ -5,9 +5,9 @@ import shutil
 import subprocess
 from unittest import mock
 
+import mobula
 import numpy
 
-import mobula
 from support import TestCase, eventually, get
 
 # NVML of a host with one GPU, as far as a node asks it.

@@ -1,10 +1,14 @@
 """Code that waits for other work lends out its cores, on a node that has only one."""
 
 import asyncio
+import contextlib
+import io
 import time
+from unittest import mock
 
 import mobula
 from mobula._runtime.driver import current
+
 from support import TestCase, eventually, get
 
 
@@ -101,6 +105,22 @@ class Lending(TestCase):
 
     def test_work_that_can_never_start_says_so_in_plain_units(self):
         expected = r"it needs 0.5 CPU, 3 GPU; even empty, [^(]+ is too small \(needs 3 GPU, has 1\)"
-        for start in delegate.options(cpus=0.5, gpus=3), Manager.options(cpus=0.5, gpus=3):
-            ref = start.remote().delegate.remote(1) if hasattr(start, "spec") else start.remote(1)
+        task, actor = delegate.options(cpus=0.5, gpus=3), Manager.options(cpus=0.5, gpus=3).remote()
+        for ref in task.remote(1), actor.delegate.remote(1):
             self.assertRaisesRegex(mobula.UnschedulableError, expected, get, ref)
+
+    def test_a_wait_for_a_reservation_says_what_its_bundles_need(self):
+        notes = io.StringIO()
+
+        def has_reported():
+            self.assertRaises(mobula.GetTimeoutError, mobula.get, ready, timeout=0.3)
+            return "large waits for room for 2 x (1024 MiB, 8 GPU), as pack" in notes.getvalue()
+
+        with mobula.reserve([{"gpus": 8, "memory": "1GiB"}] * 2, name="large") as pool:
+            ready = pool.ready()
+            with (
+                mock.patch("mobula._runtime.waiting.REPORT_INTERVAL_S", 0.1),
+                contextlib.redirect_stderr(notes),
+            ):
+                eventually(has_reported)
+            ready.cancel()
