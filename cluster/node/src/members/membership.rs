@@ -15,7 +15,9 @@ use mobula_actors::id::{NodeId, PeerKey};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use crate::members::member::{Member, NAME_LABEL, Standing, has_visitor_label, member, standing};
+use crate::members::member::{
+    Member, NAME_LABEL, Standing, has_visitor_label, member, name_in, standing,
+};
 use crate::members::peers::Peers;
 use crate::members::protocol::MemberMsg;
 use crate::members::samples::Samples;
@@ -47,8 +49,9 @@ pub(super) struct Driven {
     gone: BTreeMap<NodeId, Instant>,
     /// The visitors among the members, living or not, and possibly this node.
     visitors: HashSet<NodeId>,
-    /// The labels that name the members. Gossip drops the record of a member that is gone.
-    names: HashMap<NodeId, String>,
+    /// The members whose record has arrived, each with the label that names it. Gossip drops the record of
+    /// a member that is gone.
+    names: HashMap<NodeId, Option<String>>,
     /// The nodes that this one was told to join.
     pub(super) seeds: Seeds,
     /// The other nodes have declared this incarnation dead.
@@ -200,7 +203,13 @@ impl Membership {
 
     /// Returns the label that names a member, even if that is gone.
     pub(crate) fn name_label_of(&self, node: NodeId) -> Option<String> {
-        self.driven().names.get(&node).cloned()
+        self.driven().names.get(&node).cloned().flatten()
+    }
+
+    /// Whether a member had left in order before this node could learn what it was.
+    pub(crate) fn has_left_unknown(&self, node: NodeId) -> bool {
+        let is_known = self.driven().names.contains_key(&node);
+        !is_known && self.is_gone(node) && !self.has_died(node)
     }
 
     /// Returns the labels of one member, which are empty until its record or its profile has arrived.
@@ -408,7 +417,8 @@ impl Peers {
             }
             Event::Unreachable { key, boot } => {
                 let node = NodeId { key, boot };
-                tracing::info!(target: "mobula::node", %node, "a member is unreachable");
+                let name = name_in(node, self.membership.name_label_of(node).as_slice());
+                tracing::info!(target: "mobula::node", %node, name, "a member is unreachable");
             }
             Event::Violation { from } => {
                 tracing::warn!(target: "mobula::node", %from, "closing connection: peer sent a malformed gossip frame");
@@ -440,10 +450,8 @@ impl Driven {
         if self.names.contains_key(&node) {
             return;
         }
-        let labels = self.record_of(node, now).map_or(&[][..], |record| &record.labels);
-        let Some(name) = labels.iter().find(|it| it.starts_with(NAME_LABEL)).cloned() else {
-            return;
-        };
+        let Some(record) = self.record_of(node, now) else { return };
+        let name = record.labels.iter().find(|label| label.starts_with(NAME_LABEL)).cloned();
         let gossip = &self.gossip;
         self.names
             .retain(|known, _| gossip.member(known.key).is_some_and(|it| it.boot == known.boot));

@@ -243,6 +243,7 @@ fn known_nodes(cluster: &Cluster) -> Vec<NodeStatus> {
     // Every script and command that has ever joined would otherwise be listed.
     let membership = &cluster.peers.membership;
     nodes.retain(|status| status.standing != Standing::Gone || !membership.is_visitor(status.node));
+    nodes.retain(|status| !membership.has_left_unknown(status.node));
     for status in nodes.iter_mut().filter(|status| status.labels.is_empty()) {
         status.labels.extend(membership.name_label_of(status.node));
     }

@@ -63,8 +63,14 @@ impl Copies {
     }
 
     /// Returns the name of the node if it has died without stopping.
-    pub(super) fn departed(&mut self, node: NodeId, unix_us: u64) -> Option<String> {
+    pub(super) fn departed(
+        &mut self,
+        node: NodeId,
+        has_left: bool,
+        unix_us: u64,
+    ) -> Option<String> {
         let copy = self.0.get_mut(&node)?;
+        copy.stopping |= has_left;
         copy.departed_us = Some(unix_us);
         (!copy.stopping && !copy.is_visitor).then(|| copy.name.clone())
     }

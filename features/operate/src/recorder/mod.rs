@@ -167,7 +167,9 @@ impl Extension for Recorder {
     }
 
     fn node_died(&self, node: NodeId) {
-        if let Some(name) = self.records.copies.lock().departed(node, now_us()) {
+        // A node says that it is stopping only to those that keep its lines at that time.
+        let has_left = self.records.node().is_some_and(|own| !extension::has_died(&own, node));
+        if let Some(name) = self.records.copies.lock().departed(node, has_left, now_us()) {
             self.died.lock().push(node);
             self.records.log().write(Level::Warning, None, format!("the node {name} has died"));
         }
