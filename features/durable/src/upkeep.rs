@@ -46,7 +46,7 @@ pub(crate) async fn expire_answers(runtime: Arc<Runtime>) {
 
 pub(crate) async fn announce(runtime: &Runtime, witness: &Witness) {
     if let Err(error) = witness.update().await {
-        tracing::warn!(target: "mobula::durable", %error, "the witness file is not up to date");
+        tracing::warn!(target: "mobula::durable", %error, "cannot record how far the journal has got");
     }
     runtime.committer.execute(Vec::from_iter(runtime.journal.store.announcement())).await;
 }

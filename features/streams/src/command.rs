@@ -1,5 +1,6 @@
 //! The subcommand `mobula streams`.
 
+use std::cmp::Reverse;
 use std::error::Error;
 use std::time::Duration;
 
@@ -87,7 +88,9 @@ fn list(args: &ObserveArgs, only: Option<&str>) -> Result<String, Box<dyn Error>
     let mut streams: Vec<_> =
         answers.nodes.into_values().flatten().map(StreamStatus::unpacked).collect();
     streams.retain(|stream| only.is_none_or(|name| name == stream.name));
-    streams.sort_by(|a, b| a.name.cmp(&b.name));
+    // While the journal is down, a node without the stream also says that it waits.
+    streams.sort_by_key(|stream| (stream.name.clone(), Reverse(stream.nodes)));
+    streams.dedup_by(|idle, other| idle.name == other.name && idle.nodes == 0);
     if let Some(name) = only.filter(|_| streams.is_empty()) {
         return Err(unknown(name));
     }
