@@ -72,6 +72,7 @@ def resize() -> None:
     apply(PROGRAM)
     eventually("the fourth pod has gone", lambda: len(pods()) == 3)
     assert ready_pods() == before
+    assert_no_alarm()
 
 
 def restart() -> None:
@@ -81,6 +82,17 @@ def restart() -> None:
         await_rollout()
         eventually("each pod has a replica", lambda: len({pod for _, pod, _ in replicas()}) == 3)
     assert not set(before.values()) & set(ready_pods().values())
+    assert_no_alarm()
+
+
+def assert_no_alarm() -> None:
+    """Checks the counters whose alerts an ordinary rollout must not fire."""
+    for pod in ready_pods():
+        metrics = kubectl(f"get --raw /api/v1/namespaces/default/pods/{pod}:7001/proxy/metrics")
+        assert "mobula_members_died_total" in metrics, metrics
+        assert not (
+            found := re.findall(r"(?m)^mobula_(?:members_died|dead_letters)_total\S* [1-9].*", metrics)
+        ), found
 
 
 def crash() -> None:
@@ -168,6 +180,15 @@ def gpu_service() -> None:
     )
 
 
+def removed_service() -> None:
+    """The last pod that declares it stops it, and then nothing keeps the pod with the GPU."""
+    await_rollout()
+    apply(PROGRAM, "shop", "shop:2")
+    await_rollout()
+    assert "large" not in kubectl("exec shop-0 -- mobula services")
+    eventually("the group is back at zero", lambda: not pods("shop-gpu"))
+
+
 def main(*chosen: str) -> None:
     # The state of the cluster, which is removed with it.
     os.chdir(Path(os.environ["KUBECONFIG"]).parent)
@@ -185,6 +206,7 @@ def main(*chosen: str) -> None:
             gpu_idle,
             full_stop,
             gpu_service,
+            removed_service,
         )
     }
     for name in chosen or scenes:

@@ -58,7 +58,7 @@ class Declared(TestCase):
         self.addCleanup(process.terminate)
         return process
 
-    def start_node(self, version):
+    def start_node(self, version, *, declares=True):
         """Returns a node with this version of the model, and the URL that tells whether it is ready."""
         name, address, probes = f"node-{version}", f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
         (home := self.folder / name).mkdir()
@@ -66,7 +66,9 @@ class Declared(TestCase):
         peer = self.mobula("keygen", f"{name}/key")
         self.mobula("admit", peer, "--key=cluster.key", "--days=1", f"--out={name}/cert")
         flags = ["--key=key", "--certificate=cert", f"--listen={address}", f"--python={sys.executable}"]
-        flags += ["--serve", f"model.py:Model --listen {self.port}", *(f"--join={it}" for it in self.seeds)]
+        flags += [f"--join={it}" for it in self.seeds]
+        if declares:
+            flags += ["--serve", f"model.py:Model --listen {self.port}", "--drain-timeout=600"]
         self.seeds.append(address)
         variables = {"MOBULA_NAME": name, "MOBULA_PROBES": probes, "MOBULA_NODES": str(len(self.seeds))}
         return self.start("node", *flags, cwd=home, **variables), f"http://{probes}/readyz"
@@ -74,13 +76,13 @@ class Declared(TestCase):
     def version(self, number):
         return post(f"http://127.0.0.1:{self.port}/version_{number}")
 
-    # TY-1, DK-1, DK-2
+    # TY-1, DK-1, DK-2, DK-3
     def test_a_service_follows_the_files_of_its_nodes_and_a_broken_node_stays_out(self):
         first, probe = self.start_node(1)
         eventually(lambda: succeeds(lambda: urlopen(probe).read() or True))
         self.assertEqual(self.version(1), 1)
 
-        (broken, _), (_, probe) = self.start_node(0), self.start_node(2)
+        (broken, _), (second, probe) = self.start_node(0), self.start_node(2)
         self.assertEqual(broken.wait(PATIENCE_S), 1)
         self.assertRegex((self.folder / "node-0/log").read_text(), "(?s)weights are broken.*does not join")
         eventually(lambda: succeeds(lambda: urlopen(probe).read() or True))
@@ -89,6 +91,14 @@ class Declared(TestCase):
 
         first.terminate()
         eventually(lambda: succeeds(lambda: self.version(2)) == 2)
+
+        _, probe = self.start_node(3, declares=False)
+        eventually(lambda: succeeds(lambda: urlopen(probe).read() or True))
+        second.terminate()
+        self.assertEqual(second.wait(PATIENCE_S), 0)
+        eventually(
+            lambda: not succeeds(lambda: socket.create_connection(("127.0.0.1", self.port)).close() or True)
+        )
 
     def test_mobula_run_starts_what_a_file_declares_and_mobula_check_tries_it(self):
         (self.folder / "model.py").write_text(MODEL.format(version=1))

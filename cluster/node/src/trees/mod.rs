@@ -23,7 +23,7 @@ pub(crate) mod stored_root;
 pub(crate) mod stored_spec;
 mod updates;
 
-use std::collections::BTreeSet;
+use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 
 use mobula_actors::id::NodeId;
@@ -47,8 +47,8 @@ pub(crate) struct Trees {
     councils: Councils,
     claims: Claims,
     declarations: declarations::Declarations,
-    /// The names of the trees that have a [`stored_root`] here.
-    stored: Mutex<BTreeSet<String>>,
+    /// The names of the trees that have a [`stored_root`] here, each with whether it has a successor.
+    stored: Mutex<HashMap<String, bool>>,
     /// The trees that were started or taken over by this node.
     pub(crate) started: Arc<LocalTrees>,
     /// Starts the trees that this node takes over.

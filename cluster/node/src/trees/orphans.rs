@@ -301,7 +301,7 @@ impl Trees {
     pub(crate) fn position(&self, order: &Order) -> Option<TreePosition> {
         let TreePath { tree, child } = order.path.clone()?;
         let made_by = self.routing.successors.maker(order.id).unwrap_or(self.peers.id);
-        let is_shared = self.councils.has_root_of(&tree) || self.stored.lock().contains(&tree);
+        let is_shared = self.councils.has_root_of(&tree) || self.stored.lock().contains_key(&tree);
         let founder = (!is_shared).then_some(self.peers.id.key);
         Some(TreePosition { tree: TreeId { founder, name: tree }, child, made_by })
     }

@@ -25,13 +25,30 @@ impl StoredRoot {
     #[must_use]
     pub fn new(node: &Node, name: &str) -> Option<Self> {
         let placer = node.0.cluster.as_ref()?.placer.clone();
-        let is_new = placer.trees.stored.lock().insert(name.to_owned());
+        let is_new = {
+            let mut stored = placer.trees.stored.lock();
+            !stored.contains_key(name) && stored.insert(name.to_owned(), false).is_none()
+        };
         is_new.then(|| Self { placer, name: name.to_owned() })
     }
 
     /// Frees the name for another attempt.
     pub fn release(&self) {
         self.placer.trees.stored.lock().remove(&self.name);
+    }
+
+    /// Sets whether another node would continue the tree, so that an autoscaler may remove this one.
+    pub fn set_has_successor(&self, has_successor: bool) {
+        if let Some(known) = self.placer.trees.stored.lock().get_mut(&self.name) {
+            *known = has_successor;
+        }
+    }
+
+    /// Returns what has been [set](Self::set_has_successor) for the tree with this name on a node.
+    #[must_use]
+    pub fn has_successor(node: &Node, name: &str) -> bool {
+        let trees = node.0.cluster.as_ref().map(|cluster| &cluster.placer.trees);
+        trees.is_some_and(|trees| trees.stored.lock().get(name) == Some(&true))
     }
 
     /// Returns the spawner of the node.

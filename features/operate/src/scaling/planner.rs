@@ -323,5 +323,5 @@ fn first_seen<'a>(
 }
 
 fn describe(group: &PendingDemand) -> String {
-    format!("{} ({})", group.kind, text::demand(&group.demand))
+    format!("{} ({})", text::kind(&group.kind), text::demand(&group.demand))
 }

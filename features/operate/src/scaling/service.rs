@@ -10,6 +10,7 @@ use mobula_actors::id::NodeId;
 use mobula_actors::{Fault, Reply, SpawnBoxed, protocol};
 use mobula_environments::PythonCode;
 use mobula_net::Verb;
+use mobula_node::extension::StoredRoot;
 use mobula_node::limits::DRAIN_TIMEOUT_DEFAULT;
 use mobula_node::{Extension, Member, Node, NodeStatus, StatusTable, StatusValue, WeakNode};
 use parking_lot::Mutex;
@@ -70,7 +71,7 @@ impl Scaling {
             || node.store().objects().iter().any(|object| {
                 Some(object.id.owner) == node.id() && !PythonCode::is_copy(node, object.id)
             })
-            || node.tree_lines().await.iter().any(|line| line.depth > 0 || line.actor.is_none());
+            || has_trees(node).await;
         let phase = match (drained, draining) {
             (true, _) => Phase::Drained,
             (false, true) => Phase::Draining,
@@ -137,4 +138,15 @@ pub(super) fn own_status(node: &Node) -> Option<NodeStatus> {
 async fn drain(node: Node, drained: Arc<AtomicBool>) {
     node.drain(DRAIN_TIMEOUT_DEFAULT).await;
     drained.store(true, Ordering::SeqCst);
+}
+
+/// Whether the node has a tree with children, other than that of a service which a standby would continue.
+async fn has_trees(node: &Node) -> bool {
+    let lines = node.tree_lines().await;
+    let mut trees = lines.chunk_by(|_, next| next.depth > 0);
+    trees.any(|tree| match tree {
+        [root] => root.actor.is_none(),
+        [root, ..] => !StoredRoot::has_successor(node, &root.name),
+        [] => false,
+    })
 }

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mobula_actors::{ActorRef, CallError, Lost, Reply, Why};
+use mobula_actors::{ActorRef, CallError, Lost, Reply, SpawnBoxed, Why};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 use crate::limits::HEALTH_INTERVAL;
 
@@ -14,6 +17,12 @@ pub(crate) struct HealthCheck<M> {
     message: Arc<dyn Fn(Reply<Verdict>) -> M + Send + Sync>,
     /// The time for each regular check; `None` if there are none.
     pub(crate) timeout: Option<Duration>,
+}
+
+/// The regular checks of one replica.
+pub(crate) struct Checks {
+    running: oneshot::Sender<()>,
+    task: JoinHandle<()>,
 }
 
 /// Why a replica has to be replaced.
@@ -27,15 +36,22 @@ impl<M: Send + 'static> HealthCheck<M> {
         Self { message: Arc::new(message), timeout: None }
     }
 
-    /// Checks a replica regularly, until it fails.
-    pub(crate) async fn first_ailment(self, replica: ActorRef<M>) -> Ailment {
-        let Some(timeout) = self.timeout else { return std::future::pending().await };
-        loop {
-            tokio::time::sleep(HEALTH_INTERVAL).await;
-            if let Err(ailment) = self.run(&replica, timeout).await {
-                return ailment;
+    /// Checks a replica regularly, until the result is dropped. The first failure goes to `report`.
+    pub(crate) fn watch(
+        self,
+        replica: ActorRef<M>,
+        report: impl FnOnce(Ailment) + Send + 'static,
+    ) -> Option<Checks> {
+        let timeout = self.timeout?;
+        let (running, mut stopped) = oneshot::channel::<()>();
+        let task = Handle::current().spawn_boxed(async move {
+            while tokio::time::timeout(HEALTH_INTERVAL, &mut stopped).await.is_err() {
+                if let Err(ailment) = self.run(&replica, timeout).await {
+                    return report(ailment);
+                }
             }
-        }
+        });
+        Some(Checks { running, task })
     }
 
     /// A replica that has ended or cannot be reached passes, since monitors report those.
@@ -51,6 +67,15 @@ impl<M: Send + 'static> HealthCheck<M> {
             }
             Err(_) => Ok(()),
         }
+    }
+}
+
+impl Checks {
+    /// Waits briefly for a check that is under way, which a replica that stops would report as a dead letter.
+    pub(crate) async fn finish(self) {
+        drop(self.running);
+        // A replica that hangs is stopped all the same.
+        let _ = tokio::time::timeout(HEALTH_INTERVAL, self.task).await;
     }
 }
 

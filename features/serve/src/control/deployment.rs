@@ -8,9 +8,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use mobula_actors::id::{ActorId, NodeId};
 use mobula_actors::{ActorRef, Exit, Protocol, SpawnBoxed};
-use mobula_supervision::TreeError;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 use self::moves::Move;
 use crate::balance::health::Ailment;
@@ -18,7 +17,7 @@ use crate::balance::listing::ListedReplica;
 use crate::balance::pool::Pool;
 use crate::control::home::Home;
 use crate::control::record::child_id;
-use crate::control::replica::Replica;
+use crate::control::replica::{Replica, StartError};
 use crate::control::reports::Followers;
 use crate::control::rollout::{Action, Phase, Rollout};
 use crate::control::scaler::{Scaler, Scaling};
@@ -28,7 +27,7 @@ use crate::limits::DRAIN_TIMEOUT;
 
 pub(crate) enum Event<M> {
     Started(u64, Replica<M>),
-    StartFailed(u64, String),
+    StartFailed(u64, StartError),
     Unhealthy(u64, Ailment),
     Ended(u64, Exit),
 }
@@ -99,16 +98,19 @@ impl<M: Protocol> Deployment<M> {
             Event::StartFailed(number, error)
                 if self.moving.as_ref().is_some_and(|it| it.replacement == number) =>
             {
-                self.call_off_move(&error);
+                self.call_off_move(&error.to_string());
             }
             Event::StartFailed(number, error) => {
                 // If the first replicas do not start, their caller gets the error.
                 let is_first = self.rollout.is_updating() && self.ready.is_empty();
-                if !is_first && error != TreeError::Stopped.to_string() {
+                if !is_first && !matches!(error, StartError::Stopped) {
                     tracing::warn!(target: "mobula::serve", service, %error, "a replica did not start");
                 }
-                self.note_failure(error.clone());
-                self.rollout.start_failed(number, error, now);
+                self.note_failure(error.to_string());
+                self.rollout.start_failed(number, error.to_string(), now);
+                if matches!(error, StartError::NoRoom(_)) {
+                    self.rollout.give_up_moves().into_iter().for_each(|it| self.retire(it, now));
+                }
             }
             Event::Unhealthy(number, ailment) => self.give_up(number, ailment),
             Event::Ended(number, exit) => {
@@ -128,10 +130,7 @@ impl<M: Protocol> Deployment<M> {
         for action in self.rollout.step(self.scaler.wanted(), now) {
             match action {
                 Action::Start(number, version) => self.start(number, version, None),
-                Action::Retire(number) => {
-                    let Some(replica) = self.ready.remove(&number) else { continue };
-                    self.draining.insert(number, (replica, now + DRAIN_TIMEOUT));
-                }
+                Action::Retire(number) => self.retire(number, now),
             }
         }
         let with_backlog =
@@ -175,6 +174,12 @@ impl<M: Protocol> Deployment<M> {
             }
         };
         self.rollout.replicas().map(describe).collect()
+    }
+
+    fn retire(&mut self, number: u64, now: Duration) {
+        if let Some(replica) = self.ready.remove(&number) {
+            self.draining.insert(number, (replica, now + DRAIN_TIMEOUT));
+        }
     }
 
     fn note_failure(&mut self, reason: String) {
@@ -221,24 +226,17 @@ impl<M: Protocol> Deployment<M> {
             let service = &self.home.service;
             tracing::warn!(target: "mobula::serve", service, %error, "other nodes cannot use a replica");
         }
-        let (sender, (running, ended)) = (self.sender.clone(), oneshot::channel::<()>());
-        if let Some(check) = self.pool.health_check.get() {
-            let ailment = check.clone().first_ailment(replica.actor.clone());
-            let sender = sender.clone();
-            Handle::current().spawn_boxed(async move {
-                tokio::select! {
-                    // This fails only after the controller has ended.
-                    ailment = ailment => drop(sender.send(Event::Unhealthy(number, ailment))),
-                    () = sender.closed() => {}
-                    _ = ended => {}
-                }
-            });
-        }
+        let sender = self.sender.clone();
+        // Sending fails only after the controller has ended.
+        let report = move |ailment| drop(sender.send(Event::Unhealthy(number, ailment)));
+        let check = self.pool.health_check.get().cloned();
+        let checks = check.and_then(|check| check.watch(replica.actor.clone(), report));
+        let sender = self.sender.clone();
         replica.actor.on_down(Box::new(move |down| {
             // This fails only after the controller has ended.
             let _ = sender.send(Event::Ended(number, down.exit));
         }));
-        self.ready.insert(number, Replica { _checks: Some(running), ..replica });
+        self.ready.insert(number, Replica { checks, ..replica });
     }
 
     fn stop_drained(&mut self, followers: &Followers, now: Duration) {
@@ -246,10 +244,13 @@ impl<M: Protocol> Deployment<M> {
         let drained = self.draining.extract_if(.., |_, (Replica { actor, .. }, until)| {
             now >= *until || !(here.contains_key(&actor.id()) || followers.may_use(actor.id()))
         });
-        for (number, actor) in Vec::from_iter(drained.map(|(number, (it, _))| (number, it.actor))) {
+        for (number, (Replica { actor, checks, .. }, _)) in Vec::from_iter(drained) {
             let (tree, id) = (self.home.tree.clone(), self.child_id(number));
             let sender = self.sender.clone();
             Handle::current().spawn_boxed(async move {
+                if let Some(checks) = checks {
+                    checks.finish().await;
+                }
                 if !tree.dismiss(&id).await {
                     // It belongs to an earlier controller that could not leave it to this one.
                     actor.stop();

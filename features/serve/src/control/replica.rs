@@ -2,10 +2,12 @@
 
 use mobula_actors::demand::Place;
 use mobula_actors::id::NodeId;
-use mobula_actors::{ActorRef, Protocol};
+use mobula_actors::{ActorRef, Protocol, SpawnError};
 use mobula_node::{WeakNode, extension};
-use tokio::sync::oneshot;
+use mobula_supervision::TreeError;
+use thiserror::Error;
 
+use crate::balance::health::Checks;
 use crate::control::home::Home;
 use crate::control::version::{ReplicaSpec, Version};
 use crate::serving::{Movable, Serving};
@@ -15,8 +17,17 @@ pub(crate) struct Replica<M> {
     pub(super) node: Option<NodeId>,
     /// Whether it is a child of the tree that could run elsewhere too.
     pub(super) is_movable: bool,
-    /// Dropping this ends the health checks, which a stopping replica would leave as dead letters.
-    pub(super) _checks: Option<oneshot::Sender<()>>,
+    pub(super) checks: Option<Checks>,
+}
+
+#[derive(Debug, Error)]
+pub(crate) enum StartError {
+    #[error("{0}")]
+    NoRoom(String),
+    #[error("the service or its node has stopped")]
+    Stopped,
+    #[error("{0}")]
+    Failed(String),
 }
 
 impl<M: Protocol> Replica<M> {
@@ -26,11 +37,15 @@ impl<M: Protocol> Replica<M> {
         id: String,
         version: &Version,
         target: Option<NodeId>,
-    ) -> Result<Self, String> {
-        let spec = version.spec(&home.node.upgrade().ok_or("the node has stopped")?)?;
+    ) -> Result<Self, StartError> {
+        let spec = version.spec(&home.node.upgrade().ok_or(StartError::Stopped)?);
+        let spec = spec.map_err(StartError::Failed)?;
         let spec = target.into_iter().fold(spec, ReplicaSpec::only_on);
-        let actor =
-            home.tree.supervisor.spawn(id, spec).await.map_err(|error| error.to_string())?;
+        let actor = home.tree.supervisor.spawn(id, spec).await.map_err(|error| match error {
+            TreeError::Start(SpawnError::NoCapacity(why)) => StartError::NoRoom(why),
+            TreeError::Stopped => StartError::Stopped,
+            error => StartError::Failed(error.to_string()),
+        })?;
         let replica = Self::of_child(home, actor, version);
         replica.announce(home).await;
         Ok(replica)
@@ -39,7 +54,7 @@ impl<M: Protocol> Replica<M> {
     pub(super) fn of_child(home: &Home<M>, actor: ActorRef<M>, version: &Version) -> Self {
         let node = node_of(&home.node, &actor);
         let is_movable = node.is_some() && version.settings().place == Place::Anywhere;
-        Self { actor, node, is_movable, _checks: None }
+        Self { actor, node, is_movable, checks: None }
     }
 
     /// Makes a drain of another node wait for this replica.

@@ -2,7 +2,8 @@
 //!
 //! Replicas that have to move are all replaced at the same time.
 //!
-//! - **RU-1** A replica is retired only while more than the wanted number take requests.
+//! - **RU-1** A replica is retired only while more than the wanted number take requests, or when it has to
+//!   move, there is no room for its replacement, and another one stays.
 //! - **RU-2** While the wanted number stays the same and no replica has to move, an update runs at
 //!   most one replica more than that number.
 //! - **RU-3** An update ends on one version: the new one, or the previous one after
@@ -160,6 +161,19 @@ impl<V: Clone + PartialEq> Rollout<V> {
         if let Some((_, phase @ Phase::Ready)) = self.replicas.get_mut(&number) {
             *phase = Phase::Moving;
         }
+    }
+
+    /// Retires the replicas that wait for a replacement, unless no other one is ready (RU-1). In a rollout on
+    /// full nodes, the room for it comes only after their node has left.
+    pub(crate) fn give_up_moves(&mut self) -> Vec<u64> {
+        let has_other = self.count(Phase::Ready) > 0;
+        let moving =
+            self.replicas.iter_mut().filter(|(_, (_, phase))| has_other && *phase == Phase::Moving);
+        let retire = |(&number, (_, phase)): (&u64, &mut (V, Phase))| {
+            *phase = Phase::Retiring;
+            number
+        };
+        moving.map(retire).collect()
     }
 
     /// Returns the result of the last [`deploy`](Self::deploy) once it is known.

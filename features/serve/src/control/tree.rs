@@ -82,6 +82,7 @@ impl ReplicaTree {
     /// Sets whether the replicas continue when this node ends (KP-1).
     pub(crate) fn set_has_successor(&self, has_successor: bool) {
         self.custody.has_successor.store(has_successor, Ordering::SeqCst);
+        self.root.lock().iter().for_each(|root| root.set_has_successor(has_successor));
     }
 
     /// Stops a replica. Returns `false` if it is no child of this tree.

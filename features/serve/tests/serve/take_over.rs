@@ -1,6 +1,7 @@
 //! Services that outlive the node that started them.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use mobula_actors::demand::Demand;
 use mobula_actors::id::ActorId;
@@ -100,6 +101,21 @@ async fn a_leaving_controller_moves_only_its_own_replica_which_returns_to_a_new_
     let third = add(cluster.member()).join(scene.node.addresses()).start().await.unwrap();
     eventually(async || hosted(&third, &replicas(&standby, 1).await).len() == 1).await;
     eventually(async || hosted(&scene.node, &after) == staying).await;
+}
+
+/// RU-1. The node that takes its place can start only after it has left.
+#[tokio::test]
+async fn a_drain_does_not_wait_for_a_replacement_that_no_node_has_room_for() {
+    let (staying, leaving) = pair().await;
+    let cores = staying.members()[0].cpu_milli.0 as f32 / 1_000.0;
+    let scene = Scene::on(staying, |service| service).await;
+    let spec = scene.version(1).needs(Demand::cpu(cores)).anywhere();
+    let spec = spec.placement_timeout(Duration::from_millis(500));
+    let service = Service::new("shared", spec).replicas(2..=2).start(&scene.node).await.unwrap();
+    let before = replicas(&service, 2).await;
+    soon(leaving.drain(PATIENCE * 2)).await;
+    assert_eq!((hosted(&leaving, &before).len(), hosted(&scene.node, &before).len()), (0, 1));
+    assert_eq!(service.call(Msg::Version).await, Ok(1));
 }
 
 #[tokio::test]

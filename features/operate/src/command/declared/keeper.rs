@@ -6,10 +6,12 @@
 //! - **DK-1** A running service is changed only when all nodes that declare it agree, which is at the end of a
 //!   rollout that has succeeded.
 //! - **DK-2** A node is not ready until each of its services has started and listens on it. It then stays ready,
-//!   since one service that fails must not take the others out of a load balancer.
+//!   since one service that fails must not take the others out of a load balancer. For the same reason it does
+//!   not wait for the first start of a service that only other nodes can run.
+//! - **DK-3** A service stops when the last node that declares it is drained, since its replicas cannot move.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
@@ -17,13 +19,13 @@ use mobula_actors::id::NodeId;
 use mobula_actors::{ExponentialBackoff, Fault, Reply, SpawnBoxed, protocol};
 use mobula_environments::Python;
 use mobula_net::Verb;
-use mobula_node::{Entrance, Extension, Node, NodeBuilder, Standing, WeakNode, extension};
+use mobula_node::{Entrance, Extension, Member, Node, NodeBuilder, Standing, WeakNode, extension};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
-use super::{Declaration, Fingerprint, mobula};
+use super::{Declaration, Fingerprint, mobula, trial};
 use crate::error::{Context, OperateError, Result};
 use crate::lifecycle::Probes;
 
@@ -36,7 +38,10 @@ const CLOSED_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_secs(2), Duration::from_secs(120));
 
-struct Keeper(Vec<Arc<Kept>>);
+struct Keeper {
+    services: Vec<Arc<Kept>>,
+    node: OnceLock<WeakNode>,
+}
 
 struct Kept {
     declaration: Declaration,
@@ -68,7 +73,7 @@ pub(in crate::command) fn add(builder: NodeBuilder, services: &[Declaration]) ->
         })
     };
     let builder = services.iter().map(Declaration::label).fold(builder, NodeBuilder::label);
-    builder.with(Keeper(services.iter().map(kept).collect()))
+    builder.with(Keeper { services: services.iter().map(kept).collect(), node: OnceLock::new() })
 }
 
 impl Extension for Keeper {
@@ -84,7 +89,8 @@ impl Extension for Keeper {
         let python = node.extension::<Python>().ok_or_else(|| {
             Fault::new("a node with `--cpus 0` runs no Python, so it cannot declare a service")
         })?;
-        for kept in &self.0 {
+        self.node.get_or_init(|| weak.clone());
+        for kept in &self.services {
             node.add_entrance(kept.clone());
             Handle::current().spawn_boxed(kept.clone().keep(weak.clone(), python.clone()));
         }
@@ -92,8 +98,13 @@ impl Extension for Keeper {
     }
 
     async fn handle(&self, _: NodeId, Ask(name, reply): Ask) {
-        let kept = self.0.iter().find(|kept| kept.declaration.name == name);
+        let kept = self.services.iter().find(|kept| kept.declaration.name == name);
         reply.send(kept.map(|kept| (kept.wanted.clone(), kept.applied.lock().clone())));
+    }
+
+    async fn drain(&self, _: Duration) {
+        let Some(node) = self.node.get().and_then(WeakNode::upgrade) else { return };
+        join_all(self.services.iter().map(|kept| kept.stop_if_last(&node))).await;
     }
 
     async fn status(&self) {}
@@ -119,13 +130,15 @@ impl Kept {
     async fn keep(self: Arc<Self>, node: WeakNode, python: Arc<Python>) {
         let socket = python.socket.wait().await;
         let (mut was_open_at, mut pause) = (Instant::now(), Duration::ZERO);
+        let own = node.upgrade().and_then(|node| node.members().into_iter().next());
+        let fits_here = own.is_none_or(|own| trial::fits_here(&self.declaration, &own.labels));
         while let Some(node) = node.upgrade().filter(|_| !self.is_closed()) {
             if self.is_open().await {
                 was_open_at = Instant::now();
                 self.is_served.store(true, Ordering::Relaxed);
             }
             let is_gone = was_open_at.elapsed() > CLOSED_TIMEOUT;
-            let change = self.next_change(&node, is_gone).await;
+            let change = self.next_change(&node, is_gone, fits_here).await;
             drop(node);
             let changed = match change {
                 Some(change) => {
@@ -146,25 +159,51 @@ impl Kept {
     }
 
     /// Returns what this node has to do, if it is the oldest. Otherwise it copies from that one.
-    async fn next_change(&self, node: &Node, is_gone: bool) -> Option<Change> {
+    async fn next_change(&self, node: &Node, is_gone: bool, fits_here: bool) -> Option<Change> {
         // A node that has not found its cluster would start a second service.
         node.extension::<Probes>().is_none_or(|probes| probes.has_joined(node)).then_some(())?;
         let holders = self.holders(node);
         let oldest = *holders.first()?;
-        if Some(oldest) != node.id() {
+        let is_oldest = Some(oldest) == node.id();
+        if !is_oldest {
             let (_, applied) = self.ask(node, oldest).await?;
             *self.applied.lock() = applied;
-            return None;
         }
-        let Some(applied) = self.applied.lock().clone() else { return Some(Change::Update) };
+        let applied = self.applied.lock().clone();
+        // DK-2.
+        self.is_served.fetch_or(applied.is_none() && !fits_here, Ordering::Relaxed);
+        is_oldest.then_some(())?;
+        let Some(applied) = applied else { return Some(Change::Update) };
         if is_gone {
             return Some(Change::Revive);
         }
         let change = Change::between(&applied, &self.wanted)?;
+        // One that is being drained may control the service, and would abandon the change.
+        let is_leaving = |it: &Member| it.draining && it.standing != Standing::Gone;
+        let label = self.declaration.label();
+        if node.members().iter().any(|it| is_leaving(it) && it.labels.contains(&label)) {
+            return None;
+        }
         let answers = join_all(holders.iter().map(|holder| self.ask(node, *holder))).await;
         // DK-1.
         let all_agree = answers.iter().all(|it| it.as_ref().is_some_and(|it| it.0 == self.wanted));
         all_agree.then_some(change)
+    }
+
+    /// DK-3. If all nodes stop together, the service ends with them anyway.
+    async fn stop_if_last(&self, node: &Node) {
+        let is_other = |id: NodeId| Some(id) != node.id();
+        let stays =
+            |it: &Member| it.standing == Standing::Alive && !it.draining && !it.is_visitor();
+        let has_successor = node.members().iter().any(|it| is_other(it.node) && stays(it));
+        let is_last = has_successor && !self.holders(node).into_iter().any(is_other);
+        let Some(python) = node.extension::<Python>().filter(|_| is_last) else { return };
+        let service = &self.declaration.name;
+        tracing::info!(target: "mobula::serve", service, "stopping a service that no other node declares");
+        let stop = ["services", "stop", service].map(str::to_owned);
+        if let Err(error) = run(&stop, python.socket.wait().await, "").await {
+            tracing::warn!(target: "mobula::serve", service, %error, "cannot stop a service");
+        }
     }
 
     /// Returns the nodes that declare the service and may run code, the oldest first.
@@ -202,17 +241,15 @@ impl Kept {
         let more = vec!["--detach".into(), format!("--label={}", self.declaration.label())];
         let serve = self.declaration.words([flags.clone(), more].concat());
         let scale = ["services", "scale", service, &self.wanted.replicas].map(str::to_owned);
-        let mut command = mobula(if change == Change::Scale { &scale } else { &serve })?;
-        command.env("MOBULA_SOCKET", socket).env(ACTION_VARIABLE, format!("{change:?}"));
-        let output = command.output().await.context("cannot run this program")?;
-        if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            return Err(OperateError::new(said.trim().trim_start_matches("mobula: ")));
-        }
+        let words: &[String] = if change == Change::Scale { &scale } else { &serve };
+        let output = run(words, socket, &format!("{change:?}")).await?;
         let (mut applied, wanted) = (self.applied.lock(), self.wanted.clone());
-        let has_started = String::from_utf8_lossy(&output.stdout).contains("listening on");
+        let has_started = output.contains("listening on");
         *applied = Some(match applied.take().filter(|_| !has_started) {
-            Some(before) if change == Change::Update => Fingerprint { code: wanted.code, ..before },
+            // Somebody may have scaled it by hand, so a deploy applies the number again.
+            Some(before) if change == Change::Update => {
+                Fingerprint { code: wanted.code, replicas: String::new(), ..before }
+            }
             Some(before) if change == Change::Scale => {
                 Fingerprint { replicas: wanted.replicas, ..before }
             }
@@ -220,6 +257,18 @@ impl Kept {
         });
         Ok(())
     }
+}
+
+/// Runs a command of this program on the node with this socket, and returns its output.
+async fn run(words: &[String], socket: &str, action: &str) -> Result<String> {
+    let mut command = mobula(words)?;
+    command.env("MOBULA_SOCKET", socket).env(ACTION_VARIABLE, action);
+    let output = command.output().await.context("cannot run this program")?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        return Err(OperateError::new(said.trim().trim_start_matches("mobula: ")));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Each of them but `Scale` starts the service if it does not run.

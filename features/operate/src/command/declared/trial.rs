@@ -22,17 +22,19 @@ pub(in crate::command) async fn run(
     python: &Path,
     labels: &[String],
 ) -> Result<()> {
-    let capacity = capacity();
-    for service in services {
-        let is_labelled = service.demand.required_labels.iter().all(|it| labels.contains(it));
-        if is_labelled && capacity.fits(&service.demand) {
-            tokio::select! {
-                tried = try_one(service, python) => tried?,
-                Ok(()) = shutdown_signal() => return Err(OperateError::new("the node was stopped before it had started")),
-            }
+    for service in services.iter().filter(|service| fits_here(service, labels)) {
+        tokio::select! {
+            tried = try_one(service, python) => tried?,
+            Ok(()) = shutdown_signal() => return Err(OperateError::new("the node was stopped before it had started")),
         }
     }
     Ok(())
+}
+
+/// Whether a node on this machine with these labels could run a replica.
+pub(super) fn fits_here(service: &Declaration, labels: &[String]) -> bool {
+    let is_labelled = service.demand.required_labels.iter().all(|it| labels.contains(it));
+    is_labelled && capacity().fits(&service.demand)
 }
 
 async fn try_one(service: &Declaration, python: &Path) -> Result<()> {

@@ -13,7 +13,6 @@ use crate::control::replica::{Replica, node_of};
 use crate::control::rollout::{Action, Phase};
 use crate::control::spread::Host;
 use crate::control::version::Version;
-use crate::limits::DRAIN_TIMEOUT;
 
 pub(super) struct Move {
     replica: u64,
@@ -54,8 +53,8 @@ impl<M: Protocol> Deployment<M> {
             self.add(number, replica);
             let phase = if is_retiring { Phase::Retiring } else { Phase::Ready };
             self.rollout.adopt(number, version.clone(), phase);
-            if is_retiring && let Some(replica) = self.ready.remove(&number) {
-                self.draining.insert(number, (replica, now + DRAIN_TIMEOUT));
+            if is_retiring {
+                self.retire(number, now);
             }
         }
         self.scaler.keep(now, recorded.replicas.iter().filter(|it| !it.is_retiring).count());
@@ -68,7 +67,7 @@ impl<M: Protocol> Deployment<M> {
             let (number, node) = (self.rollout.last_number() + 1, node_of(&self.home.node, &actor));
             if node.is_some_and(&is_alive) {
                 self.rollout.adopt(number, version.clone(), Phase::Moving);
-                self.add(number, Replica { actor, node, is_movable: false, _checks: None });
+                self.add(number, Replica { actor, node, is_movable: false, checks: None });
             }
         }
         self.scaler.keep(self.began.elapsed(), self.ready.len());
