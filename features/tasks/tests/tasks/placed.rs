@@ -3,7 +3,9 @@
 use std::sync::atomic::Ordering::SeqCst;
 
 use mobula_actors::demand::Demand;
-use mobula_tasks::{Bytes, TaskError, TasksNode};
+use mobula_decisions::placement::Capacity;
+use mobula_node::testing::Cluster;
+use mobula_tasks::{Bytes, TaskError, Tasks, TasksBuilder, TasksNode};
 
 use crate::support::*;
 
@@ -38,6 +40,18 @@ async fn a_preempted_task_runs_again_more_often_than_it_has_retries() {
 async fn nested_tasks_finish_on_a_single_core() {
     let [node] = cluster([1]).await;
     assert_eq!(node.run(FIBONACCI, (7,)).anywhere().within(PATIENCE).await, Ok(13));
+}
+
+#[tokio::test]
+async fn a_waiting_task_with_a_counter_lends_out_its_core() {
+    let counters = [("licence".to_owned(), 1)].into();
+    let capacity = Capacity { cpu_milli: 1_000, actors: 100, counters, ..Capacity::default() };
+    let tasks = || Tasks::new().host(FIBONACCI);
+    let nodes =
+        Cluster::new().start(1, |_, node| node.capacity(capacity.clone()).tasks(tasks())).await;
+    let licensed = nodes[0].run(FIBONACCI, (4,)).needs(Demand::cpu(1.0).counter("licence", 1));
+    assert_eq!(licensed.anywhere().within(PATIENCE).await, Ok(3));
+    eventually(async || is_idle(&nodes[0])).await;
 }
 
 #[tokio::test]
