@@ -92,7 +92,7 @@ class Options(NamedTuple):
     spread: bool = False
     # As in Ray, `memory` sets no limit, and a demand waits even if no node is large enough.
     lenient: bool = False
-    # As in Ray, the name does not keep the actor alive.
+    # As in Ray, neither the name nor a handle found by it keeps the actor alive.
     weak_name: bool = False
     # Whether the start of a detached actor waits for its constructor, which it does not in Ray.
     waits: bool = True

@@ -194,11 +194,11 @@ class Actors(WithNode):
         facts = {"key": learner._mobula_actor.key.hex(), "class": "Rank", "name": "learner", "pid": pid}
         place = {"node": mobula.status()["node"], "state": "alive", "detached": False}
         self.assertEqual(listed("learner"), [{**facts, **place}])
-        del learner
         self.assertEqual(get([found.pid.remote(), weak.pid.remote()]), [pid, pid])
-        del found
+        del learner
         eventually(lambda: has_ended(pid))
         self.assertRaisesRegex(mobula.ActorDiedError, "last handle", get, weak.pid.remote())
+        self.assertRaises(LookupError, mobula.lookup, "learner")
         self.assertNotEqual(get(named.remote().pid.remote()), pid)
 
     def test_the_error_of_a_group_names_the_member_that_has_crashed(self):

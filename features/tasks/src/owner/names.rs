@@ -4,7 +4,7 @@
 //! therefore leads only to the owner's node, and both nodes need the right to send code.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -33,7 +33,7 @@ const WEAK_RELEASE_PAUSES: usize = 25;
 
 /// The named actors that this node owns.
 #[derive(Default)]
-pub(super) struct Names(Mutex<HashMap<String, Entry>>);
+pub(super) struct Names(Mutex<HashMap<String, Named>>);
 
 pub(crate) struct Named {
     /// The actor, or the children of a supervisor.
@@ -42,16 +42,9 @@ pub(crate) struct Named {
     pub(crate) children: Vec<String>,
     /// The pickled handle.
     pub(crate) handle: Value,
-    /// Whether the actors end with their last handle. The tokens of `handle` are then theirs, in order.
+    /// Whether neither the name nor the handles found by it keep the actors alive. The tokens of `handle` are
+    /// then those of `actors`, in order.
     pub(crate) is_weak: bool,
-}
-
-/// A [`Named`] that keeps its actors alive only through the tokens of its handle. A weak one has none.
-struct Entry {
-    actors: Vec<Weak<Source>>,
-    children: Vec<String>,
-    handle: Value,
-    is_weak: bool,
 }
 
 /// The actor that is registered under the name in the cluster.
@@ -66,21 +59,18 @@ impl Owner {
     pub(crate) async fn register(
         self: Arc<Self>,
         name: String,
-        named: Named,
+        mut named: Named,
         until: BoxFuture<'static, ()>,
     ) -> Result<bool, Fault> {
-        let Named { mut actors, children, mut handle, is_weak } = named;
-        let pauses_min = if is_weak { WEAK_RELEASE_PAUSES } else { 0 };
+        let pauses_min = if named.is_weak { WEAK_RELEASE_PAUSES } else { 0 };
         let Some(holder) = self.claim(&name, pauses_min).await? else { return Ok(false) };
-        let listed = actors.iter().map(Arc::downgrade).collect();
-        if is_weak {
-            handle.tokens.clear();
-            actors = actors.iter().map(|actor| actor.weak()).collect();
+        if named.is_weak {
+            named.actors = named.actors.iter().map(|actor| actor.weak()).collect();
+            let export = |actor: &Arc<Source>| self.export(&handle::Handle::Local(actor.clone()));
+            named.handle.tokens = named.actors.iter().map(export).collect::<Result<_, _>>()?;
         }
-        self.names
-            .0
-            .lock()
-            .insert(name.clone(), Entry { actors: listed, children, handle, is_weak });
+        let actors = named.actors.clone();
+        self.names.0.lock().insert(name.clone(), named);
         Handle::current().spawn_boxed(async move {
             tokio::select! {
                 _ = join_all(actors.iter().map(|actor| actor.failed())) => {}
@@ -128,17 +118,8 @@ impl Owner {
     pub(crate) fn handle_named(&self, name: &str, from: NodeId) -> Result<Option<Value>, String> {
         self.check_code_right(from, name).map_err(|why| why.to_string())?;
         let names = self.names.0.lock();
-        let Some(named) = names.get(name) else { return Ok(None) };
-        let actors = Vec::from_iter(named.actors.iter().filter_map(Weak::upgrade));
-        if actors.len() < named.actors.len() || !actors.iter().any(is_alive) {
-            return Ok(None);
-        }
-        let mut handle = named.handle.clone();
-        if named.is_weak {
-            let tokens = actors.into_iter().map(|actor| self.export(&handle::Handle::Local(actor)));
-            handle.tokens = tokens.collect::<Result<_, _>>().map_err(|why| why.to_string())?;
-        }
-        Ok(Some(handle))
+        let alive = names.get(name).filter(|named| named.actors.iter().any(is_alive));
+        Ok(alive.map(|named| named.handle.clone()))
     }
 
     /// Answers the `find` of the node `from`.
@@ -155,8 +136,8 @@ impl Owner {
             return Err(format!("{name:?} is an exposed Rust actor: use its own reference"));
         }
         let index = position(name, &named.children, child).map_err(|why| why.to_string())?;
-        let actor = index.and_then(|at| named.actors.get(at)?.upgrade());
-        let actor = actor.filter(is_alive).map(handle::Handle::Local);
+        let actor = index.and_then(|at| named.actors.get(at));
+        let actor = actor.filter(|actor| is_alive(actor)).cloned().map(handle::Handle::Local);
         actor.map(|actor| self.export(&actor)).transpose().map_err(|why| why.to_string())
     }
 
