@@ -192,6 +192,8 @@ def removed_service() -> None:
 def main(*chosen: str) -> None:
     # The state of the cluster, which is removed with it.
     os.chdir(Path(os.environ["KUBECONFIG"]).parent)
+    # `mobula services` needs the Python package on this side too.
+    os.environ["PYTHONPATH"] = os.path.abspath("../layer/usr/local/lib/python3.11/dist-packages")
     scenes = {
         it.__name__: it
         for it in (

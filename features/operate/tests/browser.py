@@ -31,6 +31,17 @@ def divide(n):
 
 mobula.get(divide.remote(0))
 """
+MAILER = """import mobula
+
+class Mailer:
+    def send(self, text: str):
+        return text
+
+mobula.serving.start(Mailer, name="outbox", listen=0, detached=True)
+mobula.get(mobula.actor(Mailer, name="mailer", detached=True).remote().send.remote("hello"))
+"""
+# The names of Mobula's own actors, modules and generic types.
+INTERNAL_NAME = re.compile(r"mobula[._:]\w|Python[A-Z]|[A-Z]\w+<[A-Z]|Supervisor\b|Lease\b")
 FLAGS = [
     "--disable-background-networking",
     "--disable-component-update",
@@ -195,9 +206,21 @@ def the_tour_shows_its_task_pipeline_and_service(page: Page, directory: str) -> 
             page.locator(".timeline").get_by_role("link", name="square").first.focus()
             page.keyboard.press("Enter")
             expect(page.locator("h1")).to_have_text("square")
+            no_page_names_a_type_of_mobula(page, directory)
             a_phone_needs_no_scrolling_sideways(page)
         finally:
             script.terminate()
+
+
+def no_page_names_a_type_of_mobula(page: Page, directory: str) -> None:
+    subprocess.run([sys.executable, "-c", MAILER], cwd=directory, check=True)
+    navigation, content = page.get_by_role("navigation"), page.locator("#content")
+    expected = {"Actors": "mailer", "Services": "outbox", "Trees": "outbox"}
+    for name in navigation.get_by_role("link").all_text_contents():
+        navigation.get_by_role("link", name=name).click()
+        expect(page.locator("h1")).to_have_text(re.compile(name, re.IGNORECASE))
+        expect(content).to_contain_text(expected.get(name, re.compile(r"\w")))
+        assert not INTERNAL_NAME.findall(shown := content.inner_text()), shown
 
 
 def a_phone_needs_no_scrolling_sideways(page: Page) -> None:
