@@ -15,10 +15,10 @@ from typing import Any
 import cloudpickle
 
 from ..api import is_initialized
-from . import _extras, actor, cluster_utils, exceptions, remote_function, runtime_context, runtime_env, util
+from . import actor, cluster_utils, exceptions, remote_function, runtime_context, runtime_env, util
 from ._generators import DynamicObjectRefGenerator, ObjectRefGenerator
 from ._ids import ActorID, JobID, NodeID, PlacementGroupID, TaskID
-from ._missing import lacks
+from ._missing import LastFinder, getattr_of
 from ._nodes import available_resources, cluster_resources, nodes
 from ._objects import cancel, get, put, wait
 from ._program import init, shutdown
@@ -84,12 +84,12 @@ def remote(target: Any = None, /, **options: Any) -> Any:
 
 def __getattr__(name: str) -> Any:
     if name != "logger":
-        raise AttributeError(lacks(name))
+        return getattr_of(__name__)(name)
     # Importing this would delay the start of every worker.
     import logging
 
     return logging.getLogger("ray")
 
 
-_extras.create()
+sys.meta_path.append(LastFinder)
 sys.modules[f"{__name__}.cloudpickle"] = cloudpickle

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from importlib.abc import Loader
 from importlib.machinery import ModuleSpec
-from importlib.util import module_from_spec
 from types import ModuleType, SimpleNamespace
 from typing import Any
 
@@ -88,15 +87,13 @@ MODULES: dict[str, dict[str, Any]] = {
 }
 
 
-def create() -> None:
-    for path, names in MODULES.items():
-        vars(_module(f"{PACKAGE}.{path}")).update(names)
+def spec_of(name: str) -> ModuleSpec | None:
+    """Describes one of these modules, or a package above one."""
+    is_known = any(f"{PACKAGE}.{path}.".startswith(f"{name}.") for path in MODULES)
+    return ModuleSpec(name, _Loader(), is_package=True) if is_known else None
 
 
-def _module(name: str) -> ModuleType:
-    if name not in sys.modules:
-        parent, _, child = name.rpartition(".")
-        module = sys.modules[name] = module_from_spec(ModuleSpec(name, None, is_package=True))
-        vars(module)["__getattr__"] = getattr_of(name)
-        setattr(_module(parent), child, module)
-    return sys.modules[name]
+class _Loader(Loader):
+    def exec_module(self, module: ModuleType) -> None:
+        names = MODULES.get(module.__name__.removeprefix(f"{PACKAGE}."), {})
+        vars(module).update(names, __getattr__=getattr_of(module.__name__))

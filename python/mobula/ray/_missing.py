@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+import sys
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from importlib.util import find_spec
 from typing import Any, Callable
+
+from ._alias import PACKAGE, is_installed
 
 INSTEAD = {
     "collective": "`torch.distributed` in the actors",
@@ -10,14 +16,13 @@ INSTEAD = {
     "dag": "`.remote()`, with references as arguments",
     "data": "`mobula.read_parquet` and the other pipelines",
     "from_pandas_refs": "`mobula.from_pandas`",
-    "inspect_serializability": "`ray.put`, whose error has the path to what cannot be pickled",
-    "joblib": "`mobula.joblib`",
-    "max_calls": "an actor, whose process ends with its last handle",
-    "multiprocessing": "`mobula.joblib`",
+    "get_dataset_shard": "a pipeline of Mobula, or a `DistributedSampler`",
+    "rllib": "a library that needs only Ray Core, such as verl, or actors of your own",
     "serve": "`mobula.serving`",
     "timeline": "the dashboard",
     "train": "`mobula.train.run`",
     "tune": "`mobula.sweep`",
+    "workflow": "`mobula.durable`",
 }
 
 
@@ -28,9 +33,30 @@ def lacks(path: str) -> str:
 
 
 def getattr_of(module: str) -> Callable[[str], Any]:
-    """Returns the `__getattr__` of a module of this package."""
+    """Returns the `__getattr__` of a module of this package. That of a package imports its modules."""
 
     def missing(name: str) -> Any:
-        raise AttributeError(lacks(f"{module}.{name}".removeprefix("mobula.ray.")))
+        path = f"{module}.{name}"
+        may_be_module = name.isidentifier() and not name.startswith("__")
+        if may_be_module and "__path__" in vars(sys.modules[module]) and find_spec(path):
+            return import_module(path)
+        raise AttributeError(lacks(path.removeprefix(f"{PACKAGE}.")))
 
     return missing
+
+
+class LastFinder:
+    """Is asked for the modules that have no file. It has those of `_extras`, and a hint for the others."""
+
+    @staticmethod
+    def find_spec(name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
+        package = "ray" if name.startswith("ray.") and is_installed() else PACKAGE
+        if not name.startswith(f"{package}."):
+            return None
+        if spec := import_module(f"{PACKAGE}._extras").spec_of(name):
+            return spec  # type: ignore[no-any-return]
+        # A library that only looks for a module, with `importlib.util.find_spec`, expects None.
+        if sys._getframe(2).f_code.co_name != "_find_and_load_unlocked":
+            return None
+        # With the attribute `name`, `from ray import dag` would replace this error by a bare one.
+        raise ModuleNotFoundError(lacks(name.removeprefix(f"{package}.")))

@@ -1,5 +1,7 @@
-"""What `import ray` finds under `python -m mobula.ray`. It replaces itself with `mobula.ray`."""
+"""What `import ray` finds under `python -m mobula.ray`. It stands for `mobula.ray`."""
+
+import sys
 
 from mobula.ray._alias import install
 
-install()
+install(sys.modules[__name__])
