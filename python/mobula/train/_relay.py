@@ -30,6 +30,7 @@ from .._runtime.frames import (
     values_in,
 )
 from .._runtime.session import Handle, Session, Value
+from ._orders import Orders
 
 # The kind of the frames that only the agent and its process exchange.
 PRIVATE = 255
@@ -54,10 +55,10 @@ class Relay:
         self.reader.start()
         self.tell(next(_first_numbers))
 
-    def tell(self, order: Any) -> None:
-        """Sends what `Guest.next_order` returns."""
+    def tell(self, order: Any, *, is_urgent: bool = False) -> None:
+        """Sends what `Guest.next_order` returns, or if it is urgent, the arguments of `Orders.obey`."""
         data = pickle.dumps(order)
-        self._send(PRIVATE, 0, VALUE_HEADER.pack(0, 0, len(data)) + data)
+        self._send(PRIVATE, int(is_urgent), VALUE_HEADER.pack(0, 0, len(data)) + data)
 
     def close(self) -> None:
         """Delivers what the ended process has sent, and releases what it had."""
@@ -102,12 +103,13 @@ class Guest(Session):
 
     def __init__(self, connection: socket.socket) -> None:
         super().__init__(connection)
-        self.orders: SimpleQueue[bytes] = SimpleQueue()
+        self.queued: SimpleQueue[bytes] = SimpleQueue()
+        self.orders = Orders(lambda kind, content: self.send_bytes(pickle.dumps((kind, content))))
         self.reader.start()
         self.numbers = itertools.count(self.next_order())
 
     def next_order(self) -> Any:
-        return pickle.loads(self.orders.get())
+        return pickle.loads(self.queued.get())
 
     def borrow(self, number: int) -> Any:
         """Returns the value behind a handle of the agent."""
@@ -122,7 +124,10 @@ class Guest(Session):
         self.writer.send([REQUEST_HEADER.pack(PRIVATE, 0, 0, 0, 0, len(message)), message])
 
     def notify(self, kind: int, number: int, values: list[Value]) -> None:
-        self.orders.put(bytes(values[0][0]))
+        if number:
+            self.orders.obey(*pickle.loads(values[0][0]))
+        else:
+            self.queued.put(bytes(values[0][0]))
 
 
 def _requests(connection: socket.socket) -> Iterator[tuple[bytes, bytes]]:

@@ -7,13 +7,16 @@ import faulthandler
 import gc
 import inspect
 import io
+import operator
 import os
 import pickle
 import signal
 import socket
 import sys
 import threading
+from collections.abc import Sequence
 from contextlib import suppress
+from importlib import import_module
 from typing import Any, NamedTuple, NoReturn
 
 from .._runtime import pickling, raised, sources
@@ -33,16 +36,20 @@ SLOW_EXIT_S = 10.0
 class Worker:
     """The first argument of a training function."""
 
-    def __init__(self, pipe: Any, checkpoint: Checkpoint | None, device: str) -> None:
+    def __init__(
+        self, pipe: Any, checkpoint: Checkpoint | None, device: str, further_devices: Sequence[str] = ()
+    ) -> None:
         self._pipe = pipe
         #: The number of this worker, from 0.
         self.rank = int(os.environ["RANK"])
         #: The number of workers.
         self.size = int(os.environ["WORLD_SIZE"])
-        #: How often the run has been restarted.
+        #: How often the run has been restarted after a failure.
         self.restarts = int(os.environ["TORCHELASTIC_RESTART_COUNT"])
-        #: `cuda:0` or `cpu`. A worker sees only its own GPUs, so further ones are `cuda:1` and so on.
+        #: `cpu`, or its GPU among those that the gang has on this host, such as `cuda:1`.
         self.device = device
+        #: All its own devices, of which `device` is the first.
+        self.devices = [device, *further_devices]
         #: The newest complete state, or the list of all shards; None at the first start.
         self.restored: Any = checkpoint and checkpoint.load()
         #: The step after that state.
@@ -53,11 +60,39 @@ class Worker:
 
         A `state` from any one rank is enough to restart from. A `shard` counts once every rank has sent
         one for this step. Raises `SerializationError` for references and actor handles.
+
+        If the gang is about to move, a report with a state or a shard ends the function with `SystemExit`.
         """
         pickles = [
             None if part is None else pickling.standalone(part, "the state") for part in (state, shard)
         ]
+        is_due = self._pipe.orders.is_due(step)
         self._pipe.send_bytes(_message("report", (Report(self.rank, step, metrics), *pickles)))
+        if is_due and any(pickles):
+            self._pipe.orders.pause()
+
+    def should_save(self, step: int) -> bool:
+        """Whether to report a state for this step, because a node is being drained or the gang can grow.
+
+        All workers get the same answer for the same step, so they can collect the state together.
+
+            if me.should_save(step) or step % 1000 == 0:
+                me.report(step, shard=model.state_dict())
+        """
+        is_due: bool = self._pipe.orders.is_due(operator.index(step))
+        if is_due:
+            self._pipe.orders.is_warned = True
+        return is_due
+
+    def gather(self, value: Any = None) -> list[Any]:
+        """Waits until every worker has called this, and returns their values by rank.
+
+        It passes through the driver and takes up to 0.1 s, so it suits small values and rare occasions.
+
+            seed = me.gather(random.random())[0]
+        """
+        values = self._pipe.orders.gather(pickling.standalone(value, "the value"))
+        return [pickle.loads(it) for it in values]
 
 
 class Start(NamedTuple):
@@ -67,7 +102,7 @@ class Start(NamedTuple):
     modules: bytes
     setup: Setup
     depth: int
-    device: str
+    devices: list[str]
     #: The numbers of the agent's handles for the function with its arguments, and for the checkpoint.
     work: int
     checkpoint: int
@@ -104,14 +139,15 @@ def _run(connection: socket.socket) -> None:
     _multiprocessing.send_code_by_value()
     atexit.register(session.unread.report_all)
     try:
-        outcome = _message("done", _call(session))
+        value = _call(session)
+        outcome = _message("stopped", None) if session.orders.is_warned else _message("done", value)
     except BaseException as error:
         # The driver is about to stop all workers, and this one is already on its way out.
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
         outcome = _message("raised", raised.pack(error, task_name.get()))
     session.send_bytes(outcome)
     # The others may still need the rendezvous of rank 0, and their errors would hide the cause of a failure.
-    session.next_order()
+    session.orders.is_released.wait()
     reminder = threading.Timer(SLOW_EXIT_S, _name_threads)
     reminder.daemon = True
     reminder.start()
@@ -121,16 +157,27 @@ def _call(session: Guest) -> Any:
     start: Start = session.next_order()
     session.setup, session.depth = start.setup, start.depth
     pickle.loads(start.modules)
+    device, *further_devices = start.devices
+    _choose_gpu(device)
     try:
         function, args = session.borrow(start.work)
     finally:
         start.setup.check_packages()
-    worker = Worker(session, session.borrow(start.checkpoint), start.device)
+    worker = Worker(session, session.borrow(start.checkpoint), device, further_devices)
     try:
         return function(worker, *args) if inspect.signature(function).parameters else function()
     except SystemExit as exit:
         if exit.code:
             raise
+
+
+def _choose_gpu(device: str) -> None:
+    """Makes a plain `cuda` mean this worker's GPU in PyTorch, where it would be that of local rank 0."""
+    if device not in ("cpu", "cuda:0"):
+        with suppress(ImportError):
+            cuda = import_module("torch").cuda
+            if cuda.is_available():
+                cuda.set_device(device)
 
 
 def _message(kind: str, content: Any) -> bytes:

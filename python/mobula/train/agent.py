@@ -15,8 +15,9 @@ from importlib import import_module
 from queue import Empty, Queue
 from typing import Any, Callable
 
-from .._platform import IS_PORTABLE, process_group
+from .._platform import IS_PORTABLE, host_id, process_group
 from .._runtime import sources
+from .._runtime.draining import DrainNotice
 from .._runtime.driver import current
 from .._runtime.frames import INLINE_BYTES_MAX
 from .._runtime.objects import ObjectRef
@@ -31,21 +32,33 @@ STOP_POLL_S = 0.01
 OUTPUT_TIMEOUT_S = 1.0
 # A worker with this many unread reports waits for the driver.
 MESSAGES_MAX = 256
+VISIBLE = "CUDA_VISIBLE_DEVICES"
+ON_CPU = "ACCELERATE_USE_CPU"
 PROGRAM = "import sys; sys.path[:] = sys.argv[2:]; from mobula.train._worker import main; main()"
 
 
 class Agent:
-    """Without a GPU it forks each attempt, so that a restart repeats no imports.
+    """Without a GPU it forks each attempt, so that a restart does not import the large libraries again.
 
-    CUDA fails in a fork of a process that has used it, which an import may do. So with a GPU, each attempt
-    is a new interpreter, and the agent imports nothing of the user's.
+    CUDA fails in a fork of a process that has used it, which an import may do. So an agent that forks hides
+    all GPUs, and with a GPU each attempt is a new interpreter. The agent imports nothing of the user's,
+    because modules may read the variables of torchrun when they are imported, as Lightning does.
     """
 
-    def __init__(self, has_gpus: bool, imports: list[str], *loaded: Any) -> None:
-        """Receiving `loaded` has imported the modules that it needs."""
+    def __init__(self, has_gpus: bool, imports: list[str], *_: Any) -> None:
+        """The drivers of release 0.3.0 and earlier pass further arguments."""
         self.has_gpus = has_gpus
         self.attempt: _Attempt | None = None
-        for name in imports:
+        self.drain: DrainNotice | None = None
+        #: When this node stops, if it is being drained.
+        self.drain_end: float | None = None
+        # The node lists the variables of an `Env` there.
+        self.sees_gpus = has_gpus or VISIBLE in os.environ.get("MOBULA_ENV_VARIABLES", "").split("=")
+        if not self.sees_gpus:
+            os.environ[VISIBLE] = ""
+        # Nor do the libraries of macOS survive a fork.
+        self.forks = not self.sees_gpus and not IS_PORTABLE
+        for name in imports if self.forks else ():
             with suppress(ImportError):
                 import_module(name)
 
@@ -54,30 +67,57 @@ class Agent:
         with socket.create_server(("127.0.0.1", 0)) as probe:
             return socket.gethostname(), probe.getsockname()[1]
 
-    def start(self, environment: dict[str, str], inputs: list[ObjectRef[Any]]) -> None:
+    def join(self) -> tuple[str, int, str, list[str]]:
+        """Returns the fields of its `Member`. From now on, a drain of this node waits for the agent."""
+        self.drain = self.drain or DrainNotice(self._note_drain)
+        host, port = self.address()
+        if not self.has_gpus:
+            return host, port, host, []
+        # Containers with one name may each have GPUs of their own.
+        return host, port, f"{host} {host_id()}", os.environ.get(VISIBLE, "").split(",")
+
+    def start(
+        self, environment: dict[str, str], inputs: list[ObjectRef[Any]], devices: list[str] | None = None
+    ) -> None:
         """`inputs` are the function with its arguments, and the checkpoint."""
         session, self.inputs = current(), inputs
-        # Neither CUDA nor the libraries of macOS survive a fork.
-        self.attempt = _Attempt(_spawn if self.has_gpus or IS_PORTABLE else _fork, environment)
+        if not self.sees_gpus and environment["WORLD_SIZE"] != "1":
+            # Otherwise each worker of Hugging Face's `Trainer` would train a model of its own.
+            environment.setdefault(ON_CPU, os.environ.get(ON_CPU, "true"))
+        self.attempt = _Attempt(_fork if self.forks else _spawn, environment)
         # The path of the process already has the code, which may be large.
         setup, modules = session.setup._replace(code=b""), pickle.dumps(sources.digest(may_unload=False))
-        device, numbers = "cuda:0" if self.has_gpus else "cpu", [ref._handle.number for ref in inputs]
-        self.attempt.relay.tell(Start(modules, setup, session.depth, device, *numbers))
+        devices = devices or ["cuda:0" if self.has_gpus else "cpu"]
+        numbers = [ref._handle.number for ref in inputs]
+        self.attempt.relay.tell(Start(modules, setup, session.depth, devices, *numbers))
 
     def poll(self) -> list[bytes]:
         """Returns the next pickled messages, if some come soon. The last one has the exit status."""
         assert self.attempt is not None
-        return self.attempt.take(POLL_S)
+        messages = self.attempt.take(POLL_S)
+        return self._news_of_drain() + messages
+
+    def tell(self, kind: str, content: Any) -> None:
+        """Passes an order to the process, if there is one."""
+        if self.attempt:
+            self.attempt.relay.tell((kind, content), is_urgent=True)
 
     def finish(self) -> None:
         """Lets the process exit once its function has ended."""
         assert self.attempt is not None
-        self.attempt.relay.tell(None)
+        self.attempt.release()
 
     def stop(self, grace_s: float) -> list[bytes]:
         """Ends the processes of the attempt, first with SIGTERM. Returns their last messages."""
         attempt, self.attempt = self.attempt, None
-        return attempt.stop(grace_s) if attempt else []
+        messages = attempt.stop(grace_s) if attempt else []
+        return self._news_of_drain() + messages
+
+    def _note_drain(self, left_s: float) -> None:
+        self.drain_end = time.monotonic() + left_s
+
+    def _news_of_drain(self) -> list[bytes]:
+        return [] if self.drain_end is None else [pickle.dumps(("drain", self.drain_end - time.monotonic()))]
 
 
 # The id of a process, and a function that waits for its exit status.
@@ -111,10 +151,14 @@ class _Attempt:
             self.messages.task_done()
         return taken
 
+    def release(self) -> None:
+        """The process no longer needs to wait for the other workers."""
+        self.relay.tell(("release", None), is_urgent=True)
+
     def stop(self, grace_s: float) -> list[bytes]:
         deadline, messages = time.monotonic() + grace_s, []
         _signal(self._processes(), signal.SIGTERM)
-        self.relay.tell(None)
+        self.release()
         while (processes := self._processes()) or self.watcher.is_alive():
             if time.monotonic() > deadline:
                 _signal(processes, signal.SIGKILL)

@@ -1,10 +1,11 @@
-"""Forms a gang, runs it, and forms it again after a failure."""
+"""Forms a gang, runs it, and forms it again after a failure or a drain, or with more workers."""
 
 from __future__ import annotations
 
 import inspect
 import os
 import sys
+import time
 from collections.abc import Sequence
 from contextlib import ExitStack, closing, suppress
 from typing import Any, Callable
@@ -17,16 +18,19 @@ from .._runtime.options import Options, Within
 from .._runtime.reservations import OF_BUNDLES
 from ._attempt import Attempt
 from ._progress import Progress
+from ._ranks import Seat, seats
 from ._storage import Path, Saver
 from .agent import Agent
-from .placing import PATIENCE_S, Member, Room, check_room, place, reset
+from .placing import PATIENCE_S, Member, Newcomers, Room, check_room, enlarge, place, reset
 from .result import Report, Result
 
-OF_WORKERS = OF_BUNDLES | {"within", "priority", "env", "name", "retries", "concurrency"}
+OF_WORKERS = OF_BUNDLES | {"within", "priority", "env", "name", "retries", "concurrency", "lenient"}
 # Agents that keep dying at their start, such as for lack of memory, are given up.
 FAILED_ROUNDS_MAX = 4
 # Agents import these before they fork, if the driver has. PyTorch's optimizers load `_dynamo` lazily.
-PRELOADED = ("numpy", "torch", "torch._dynamo", "xgboost")
+PRELOADED = ("numpy", "pandas", "sklearn", "torch", "torch._dynamo", "torchvision", "xgboost")
+# How often a gang that is below its largest size looks for new nodes.
+GROWTH_INTERVAL_S = 1.0
 
 
 def run(
@@ -57,6 +61,9 @@ def run(
     run continues from the newest one that it finds. `on_report` is called in this process with each `Report`
     as it arrives, and `progress` prints the latest metrics.
 
+    When a node is drained, or joins while there are fewer workers than wanted, the workers stop at their next
+    state and continue from it; see `Worker.should_save`. That counts as no restart.
+
     After `restarts` restarts, the next failure is raised. A `CheckpointError` or an exception of `on_report`
     ends the run at once. Each of them has the `Result` so far as its attribute `training_result`.
     """
@@ -69,8 +76,8 @@ def run(
     chosen = Options().updated(OF_WORKERS, {"cpus": cpus, "gpus": gpus, **options})
     check_room(chosen, fewest)
     work = put((function, tuple(args)))
-    preloaded = [[]] if gpus else [[name for name in PRELOADED if name in sys.modules], work]
-    gang, result = Gang(chosen, fewest, most, [gpus > 0, *preloaded]), Result()
+    imports = [name for name in PRELOADED if name in sys.modules]
+    gang, result = Gang(chosen, fewest, most, [gpus > 0, imports], network), Result()
     try:
         with ExitStack() as stack:
             saver = None if checkpoints is None else stack.enter_context(closing(Saver(checkpoints, keep)))
@@ -81,14 +88,12 @@ def run(
             stack.callback(gang.close)
             while True:
                 gang.form()
-                environments = gang.environments(len(result.failures), restarts, network, has_gpus=gpus > 0)
-                failure = Attempt(gang.members, result, saver, listeners).run(work, environments)
-                if failure is None:
+                attempt = Attempt(gang.members, result, saver, listeners)
+                attempt.run(work, gang.seats(len(result.failures), restarts), gang.can_grow)
+                if attempt.is_done():
                     return result
-                if len(result.failures) >= restarts:
-                    raise failure
-                note(f"restarting the workers after {failure!r}")
-                result._roll_back(failure)
+                gang.dismiss(attempt.drained)
+                _prepare_restart(attempt, result, restarts)
     except BaseException as error:
         vars(error)["training_result"] = result
         raise
@@ -97,8 +102,13 @@ def run(
 class Gang:
     """An agent for each worker, each within a bundle of its own."""
 
-    def __init__(self, options: Options, fewest: int, most: int, arguments: list[Any]) -> None:
+    def __init__(
+        self, options: Options, fewest: int, most: int, arguments: list[Any], network: bool = False
+    ) -> None:
         self.options, self.fewest, self.most, self.arguments = options, fewest, most, arguments
+        self.network = network
+        self.newcomers = Newcomers(options)
+        self.looked_at = time.monotonic()
         self.run_id = os.urandom(8).hex()
         self.room: Room | None = None
         #: By bundle.
@@ -107,31 +117,28 @@ class Gang:
         self.members: list[Member] = []
 
     def form(self) -> None:
-        """Replaces the agents that have died, and finds new room if the gang may change its size."""
+        """Replaces the agents that have gone, and finds new room if the gang may change its size."""
         for _ in range(FAILED_ROUNDS_MAX):
-            room = self.room = self.room or place(self.options, self.fewest, self.most)
+            room = self.room = self._find_room()
             bundles = room.bundles()[: self.most]
             self.agents = {it: self.agents.get(it) or self._start_agent(it) for it in bundles}
             answers = dict(zip(bundles, reset(list(self.agents.values()), room)))
             members = [it for it in answers.values() if isinstance(it, Member)]
             deaths = {bundle: it for bundle, it in answers.items() if not isinstance(it, Member)}
             if not deaths:
-                hosts = [member.host for member in members]
-                self.members = sorted(members, key=lambda member: hosts.index(member.host))
+                machines = [member.machine for member in members]
+                self.members = sorted(members, key=lambda member: machines.index(member.machine))
                 return
             for bundle in deaths:
                 kill(self.agents.pop(bundle))
-            # Two gangs that each kept a part of their room could wait for each other.
-            if len(bundles) < self.most or not room.is_placed(PATIENCE_S):
+            if len(bundles) < self.most:
                 self.close()
         raise next(iter(deaths.values()))
 
-    def environments(
-        self, restarts: int, restarts_max: int, network: bool, has_gpus: bool
-    ) -> list[dict[str, str]]:
+    def seats(self, restarts: int, restarts_max: int) -> list[Seat]:
         hosts = [member.host for member in self.members]
         is_local = len(set(hosts)) == 1
-        if not is_local and not network:
+        if not is_local and not self.network:
             raise UnschedulableError("the workers are on several hosts: permit that with `network=True`")
         shared = {
             "MASTER_ADDR": "127.0.0.1" if is_local else hosts[0],
@@ -143,9 +150,19 @@ class Gang:
             "ROLE_NAME": "default",
             **({"GLOO_SOCKET_IFNAME": "lo", "NCCL_SOCKET_IFNAME": "lo"} if is_local else {}),
         }
-        # Scripts take LOCAL_RANK for the number of their GPU, and each worker sees only its own.
-        groups: list[Any] = list(range(len(hosts))) if has_gpus else hosts
-        return [{**shared, **_ranks(rank, groups)} for rank in range(len(hosts))]
+        return seats(self.members, shared)
+
+    def can_grow(self) -> bool:
+        if time.monotonic() - self.looked_at < GROWTH_INTERVAL_S:
+            return False
+        self.looked_at = time.monotonic()
+        return self._new_room() > 0
+
+    def dismiss(self, ranks: set[int]) -> None:
+        """Ends the agents of these ranks, which lets their nodes stop."""
+        leaving = [self.members[rank].agent for rank in ranks]
+        for bundle in [bundle for bundle, agent in self.agents.items() if agent in leaving]:
+            kill(self.agents.pop(bundle))
 
     def close(self) -> None:
         agents, room, self.agents, self.room = self.agents, self.room, {}, None
@@ -156,10 +173,41 @@ class Gang:
             if room:
                 room.release()
 
+    def _find_room(self) -> Room:
+        # Two gangs that each kept a part of their room could wait for each other.
+        if self.room and not self.room.is_placed(PATIENCE_S):
+            self.close()
+        # A node that joins from now on may come too late for this round.
+        newcomers = Newcomers(self.options)
+        if self.room is None:
+            self.room, self.newcomers = place(self.options, self.fewest, self.most), newcomers
+        elif count := self._new_room():
+            enlarge(self.room, self.options, count)
+            self.newcomers = newcomers
+        return self.room
+
+    def _new_room(self) -> int:
+        missing = self.most - len(self.room.bundles()) if self.room and self.room.is_own else 0
+        return missing and self.newcomers.room(missing, self.network)
+
     def _start_agent(self, bundle: Within) -> ActorHandle:
         # The bundle decides on the node and the priority.
         options = {name: getattr(self.options, name) for name in OF_WORKERS - {"node", "priority", "within"}}
         return actor(Agent, within=bundle, **options).remote(*self.arguments)
+
+
+def _prepare_restart(attempt: Attempt, result: Result, restarts: int) -> None:
+    """Counts the end of an attempt, and raises its failure if that is one too many."""
+    if attempt.failure is None or attempt.drained:
+        result.moves += 1
+        where = f"after step {result.checkpoint.step}" if result.checkpoint else "from the start"
+        note(f"the workers move, and continue {where}")
+    elif len(result.failures) >= restarts:
+        raise attempt.failure
+    else:
+        note(f"restarting the workers after {attempt.failure!r}")
+        result.failures.append(attempt.failure)
+    result._roll_back()
 
 
 def _check_arguments(function: Callable[..., Any], args: Sequence[Any]) -> None:
@@ -173,17 +221,3 @@ def _check_arguments(function: Callable[..., Any], args: Sequence[Any]) -> None:
                 signature.bind(None, *args)
         except TypeError as error:
             raise TypeError(f"the training function is called as `function(me, *args)`: {error}") from None
-
-
-def _ranks(rank: int, groups: list[Any]) -> dict[str, str]:
-    numbers = {
-        "RANK": rank,
-        "WORLD_SIZE": len(groups),
-        "ROLE_RANK": rank,
-        "ROLE_WORLD_SIZE": len(groups),
-        "LOCAL_RANK": rank - groups.index(groups[rank]),
-        "LOCAL_WORLD_SIZE": groups.count(groups[rank]),
-        "GROUP_RANK": sorted(set(groups)).index(groups[rank]),
-        "GROUP_WORLD_SIZE": len(set(groups)),
-    }
-    return {name: str(number) for name, number in numbers.items()}

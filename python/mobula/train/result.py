@@ -37,6 +37,8 @@ class Result:
         self.reports: list[Report] = []
         #: The cause of each restart.
         self.failures: list[Exception] = []
+        #: How often the workers have stopped for a drain, or to let further ones join. These are no restarts.
+        self.moves = 0
         self.checkpoint: Checkpoint | None = None
         self._shards: dict[int, dict[int, bytes]] = {}
 
@@ -72,8 +74,7 @@ class Result:
             self.checkpoint = checkpoint
         self._shards = {step: shards for step, shards in self._shards.items() if step > checkpoint.step}
 
-    def _roll_back(self, cause: Exception) -> None:
-        self.failures.append(cause)
+    def _roll_back(self) -> None:
         self._shards.clear()
         self.reports = [r for r in self.reports if self.checkpoint and r.step <= self.checkpoint.step]
 

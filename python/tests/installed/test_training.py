@@ -14,10 +14,11 @@ from urllib.request import Request, urlopen
 
 import mobula
 import skips
-from mobula._platform import IS_PORTABLE
 from mobula.train import CheckpointError, Report, Result, load, run
+from mobula.train._ranks import seats
+from mobula.train.placing import Member
 
-from support import PATIENCE_S, TestCase, WithNode, eventually, get, has_ended
+from support import PATIENCE_S, TestCase, WithNode, crash_once, eventually, get, has_ended
 
 
 def count(me, end):
@@ -205,15 +206,23 @@ class Forked(WithNode):
 
         self.assertEqual(self.train(train).values, [[42]])
 
-    def test_only_workers_without_a_gpu_share_the_imports_of_their_agent(self):
-        (self.folder / "imported.py").write_text(
-            "import os\nPID = os.getpid()\ndef pids(): return PID, os.getpid()"
-        )
+    def test_a_module_that_reads_the_rank_when_it_is_imported_gets_that_of_its_worker(self):
+        (self.folder / "imported.py").write_text("import os\nAT = os.getenv('RANK')\ndef rank(): return AT")
         with mock.patch("sys.path", [str(self.folder), *sys.path]), mock.patch.dict(sys.modules):
-            from imported import pids
+            from imported import rank
 
-            ((importer, worker),) = self.train(pids).values
-        self.assertEqual(importer == worker, self.gpus > 0 or IS_PORTABLE)
+            self.assertEqual(self.train(rank, workers=2).values, ["0", "1"])
+
+    def test_the_workers_of_a_host_see_the_gpus_of_the_gang_and_no_others(self):
+        def train(me, gpus):
+            visible = os.environ["CUDA_VISIBLE_DEVICES"].split(",")
+            own = [int(visible[me.rank])] if gpus else []
+            local = os.environ["LOCAL_RANK"], os.environ["LOCAL_WORLD_SIZE"]
+            return local, sorted(visible), me.device, own == mobula.gpus()
+
+        visible, devices = (["0", "1"], ["cuda:0", "cuda:1"]) if self.gpus else ([""], ["cpu", "cpu"])
+        expected = [((str(rank), "2"), visible, devices[rank], True) for rank in range(2)]
+        self.assertEqual(self.train(train, self.gpus, workers=2).values, expected)
 
 
 class Spawned(Forked):
@@ -231,6 +240,14 @@ class Workers(WithNode):
         names = "ROLE_RANK ROLE_WORLD_SIZE ROLE_NAME TORCHELASTIC_MAX_RESTARTS".split()
         values = run(lambda: [os.environ[name] for name in names], workers=2, restarts=4).values
         self.assertEqual(values, [["0", "2", "default", "4"], ["1", "2", "default", "4"]])
+
+    def test_they_gather_values_and_learn_of_one_that_will_never_come(self):
+        def train(me):
+            return me.gather(me.rank), me.gather(-me.rank)
+
+        self.assertEqual(run(train, workers=2).values, [([0, 1], [0, -1])] * 2)
+        with self.assertRaisesRegex(mobula.MobulaError, "rank 1 waits for rank 0, whose function"):
+            run(lambda me: me.rank and me.gather(), workers=2, restarts=0)
 
     @skips.unless_installed("pyarrow")
     def test_each_reads_its_shard_of_a_pipeline(self):
@@ -283,6 +300,25 @@ class Workers(WithNode):
         self.assertRegex(str(*result.failures), "exit status 3")
 
 
+class Seats(TestCase):
+    def seats(self, *members):
+        found = seats([Member(None, machine, 0, machine, gpus.split()) for machine, gpus in members], {})
+        names = "GROUP_RANK", "LOCAL_RANK", "LOCAL_WORLD_SIZE", "CUDA_VISIBLE_DEVICES"
+        return [" ".join([*(it.variables[name] for name in names), *it.devices]) for it in found]
+
+    def test_the_local_rank_is_the_number_of_a_workers_first_gpu(self):
+        self.assertEqual(
+            self.seats(("z", "4 5"), ("z", "2 3"), ("a", "4 5")),
+            ["0 0 2 4,2,5,3 cuda:0 cuda:2", "0 1 2 4,2,5,3 cuda:1 cuda:3", "1 0 1 4,5 cuda:0 cuda:1"],
+        )
+
+    def test_workers_that_share_a_gpu_or_have_mig_instances_are_hosts_of_their_own(self):
+        self.assertEqual(self.seats(("a", "3"), ("a", "3")), ["0 0 1 3 cuda:0", "1 0 1 3 cuda:0"])
+        self.assertEqual(
+            self.seats(("a", "MIG-1"), ("a", "MIG-2")), ["0 0 1 MIG-1 cuda:0", "1 0 1 MIG-2 cuda:0"]
+        )
+
+
 class Placement(WithNode):
     def tearDown(self):
         eventually(lambda: not mobula.reservations())
@@ -297,6 +333,15 @@ class Placement(WithNode):
         self.addCleanup(mobula.kill, occupant)
         get(occupant.copy.remote())
         self.assertEqual(run(lambda me: me.size, workers=(1, 8), cpus=0.5).values, [2, 2])
+
+    def test_the_gangs_of_a_sweep_get_the_cores_of_their_trials_and_a_killed_trial_frees_its_room(self):
+        def objective(params):
+            gang = run(lambda me: me.report(0) or me.size, workers=2, on_report=lambda _: crash_once(marker))
+            return sum(gang.values)
+
+        marker = self.folder / "crashed"
+        trials = mobula.sweep(objective, {}, trials=2).trials
+        self.assertEqual([(it.values, it.error) for it in trials], [([4], None)] * 2)
 
     def test_a_gang_within_a_reservation_leaves_it_to_its_owner(self):
         with mobula.reserve([{"cpus": 1}] * 2) as pool:
