@@ -58,7 +58,9 @@ class FailureConfig:
 
     def __post_init__(self) -> None:
         if not isinstance(self.max_failures, int) or self.max_failures < -1:
-            raise ValueError(f"`max_failures` is a whole number or -1 for no limit, not {self.max_failures!r}")
+            raise ValueError(
+                f"`max_failures` is a whole number or -1 for no limit, not {self.max_failures!r}"
+            )
 
 
 @dataclass
@@ -68,6 +70,7 @@ class CheckpointConfig:
     num_to_keep: int | None = None
     checkpoint_score_attribute: str | None = None
     checkpoint_score_order: str = "max"
+    #: Only the classes of Tune have these.
     checkpoint_frequency: int = 0
     checkpoint_at_end: bool | None = None
 
@@ -75,9 +78,6 @@ class CheckpointConfig:
         if self.num_to_keep is not None and self.num_to_keep < 1:
             raise ValueError(f"`num_to_keep` must be None or at least 1, not {self.num_to_keep!r}")
         check_mode(self.checkpoint_score_order, "checkpoint_score_order")
-        for name in ("checkpoint_frequency", "checkpoint_at_end"):
-            if getattr(self, name):
-                raise NotImplementedError(f"{lacks(name)}: pass each checkpoint to `report`")
 
     def _kept(self, saved: Sequence[Saved]) -> list[Saved]:
         """Returns those that remain of checkpoints and their metrics, which are in the order of their age."""

@@ -1,0 +1,82 @@
+"""Translates the calls of a training function into those of a worker of `mobula.train`."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from typing import Any, Callable, NamedTuple
+
+from ...train import Worker
+from .._program import Context, enter
+from . import _session
+from ._checkpoint import Checkpoint
+from ._config import CheckpointConfig, Saved, timestamp
+from ._datasets import Shard
+
+
+class Plan(NamedTuple):
+    function: Callable[[], Any]
+    #: The folder of the run.
+    path: str
+    #: The checkpoint to start from, unless the run has one of its own.
+    first: Checkpoint | None
+    keeping: CheckpointConfig
+    datasets: dict[str, Any]
+    caller: Context
+
+
+class Stored(NamedTuple):
+    """The state of the gang. The files themselves go straight from the workers to the folder of the run."""
+
+    kept: list[Saved]
+    #: These are removed only with the next state, because a restart may still return to the previous one.
+    dropped: list[Checkpoint]
+
+
+def work(me: Worker, plan: Plan) -> None:
+    enter(plan.caller)
+    _session.current = WorkerSession(me, plan)
+    plan.function()
+
+
+def remove(checkpoints: list[Checkpoint]) -> None:
+    for checkpoint in checkpoints:
+        # An earlier attempt may have removed it.
+        shutil.rmtree(checkpoint.path, ignore_errors=True)
+
+
+class WorkerSession:
+    def __init__(self, me: Worker, plan: Plan) -> None:
+        self.me, self.plan, self.step = me, plan, me.first_step
+        self.stored: Stored = me.restored or Stored([], [])
+        self.context = _session.TrainContext(plan.path)
+        self.shards = {name: Shard(rows, me) for name, rows in plan.datasets.items()}
+
+    @property
+    def checkpoint(self) -> Checkpoint | None:
+        return self.stored.kept[-1][0] if self.stored.kept else self.plan.first
+
+    def report(self, metrics: dict[str, Any], checkpoint: Checkpoint | None) -> None:
+        by_rank, names = zip(*self.me.gather((metrics, checkpoint and f"checkpoint_{timestamp()}")))
+        name, dropped = next(filter(None, names), None), self.stored.dropped
+        saved = None if name is None else self._store(checkpoint, name, by_rank[0])
+        if self.me.rank == 0:
+            remove(dropped if saved else [])
+            self.me.report(self.step, state=saved and self.stored, by_rank=list(by_rank), checkpoint=saved)
+        self.step += 1
+
+    def _store(self, own: Checkpoint | None, name: str, metrics: dict[str, Any]) -> Checkpoint:
+        """Returns when all workers have copied their files."""
+        saved = Checkpoint(os.path.join(self.plan.path, name))
+        if own:
+            # The driver has made this folder.
+            if not os.path.isdir(self.plan.path):
+                missing = f"{os.uname().nodename} has no folder {self.plan.path}"
+                raise FileNotFoundError(f"{missing}: name a `storage_path` that all hosts share")
+            own.to_directory(saved.path)
+        self.me.gather()
+        candidates = [*self.stored.kept, (saved, metrics)]
+        kept = self.plan.keeping._kept(candidates)
+        remaining = {checkpoint for checkpoint, _ in kept}
+        self.stored = Stored(kept, [it for it, _ in candidates if it not in remaining])
+        return saved
