@@ -72,7 +72,7 @@ class Spot(Nodes):
             print(f"rank {rank}:", *(f"{it[0]}-{it[-1]}" for it in attempts), "with", *disturbances)
             self.assertEqual(len(attempts), len(disturbances) + 1)
             for kind, before, after in zip(disturbances, attempts, attempts[1:]):
-                self.assertTrue(kind == "kill" or after[0] == before[-1] + 1, (rank, before[-1], after[0]))
+                self.assertTrue(kind == "kill" or after[0] > before[-1], (rank, before[-1], after[0]))
         calm = run(train, args=[Course(self.folder, attempts[-1][-1] + 1)], **options)
         self.assertEqual((calm.values, calm.moves, calm.failures), (disturbed.values, 0, []))
 

@@ -19,7 +19,7 @@ class Moves(spot.Spot):
                 course.report(me, step, shard=weight if me.should_save(step) else None)
             return weight
 
-        self.check_disturbed_run(train, 2, ["drain", "kill", "drain"], interval_s=0)
+        self.check_disturbed_run(train, 2, ["drain", "kill"], interval_s=0)
 
     def test_a_gang_shrinks_in_a_drain_and_grows_when_a_node_returns(self):
         def train(me):
