@@ -14,9 +14,9 @@ from urllib.request import Request, urlopen
 
 import mobula
 import skips
-from mobula.train import CheckpointError, Report, Result, load, run
+from mobula._runtime.options import Options
+from mobula.train import CheckpointError, Report, Result, load, placing, run
 from mobula.train._ranks import seats
-from mobula.train.placing import Member
 
 from support import PATIENCE_S, TestCase, WithNode, crash_once, eventually, get, has_ended
 
@@ -302,7 +302,7 @@ class Workers(WithNode):
 
 class Seats(TestCase):
     def seats(self, *members):
-        found = seats([Member(None, machine, 0, machine, gpus.split()) for machine, gpus in members], {})
+        found = seats([placing.Member(None, host, 0, host, gpus.split()) for host, gpus in members], {})
         names = "GROUP_RANK", "LOCAL_RANK", "LOCAL_WORLD_SIZE", "CUDA_VISIBLE_DEVICES"
         return [" ".join([*(it.variables[name] for name in names), *it.devices]) for it in found]
 
@@ -342,6 +342,21 @@ class Placement(WithNode):
         marker = self.folder / "crashed"
         trials = mobula.sweep(objective, {}, trials=2).trials
         self.assertEqual([(it.values, it.error) for it in trials], [([4], None)] * 2)
+
+    def test_only_in_a_task_does_a_gang_wait_without_a_limit_for_room_that_is_in_use(self):
+        def place(pool):
+            # The size of the nodes is looked at once the time is up.
+            def fit(options, most):
+                pool.release()
+                return most
+
+            with mock.patch.multiple(placing, PATIENCE_S=0, PLACE_TIMEOUT_S=0, _fit=fit):
+                placing.place(Options(cpus=1), 2, 2).release()
+
+        with mobula.reserve([{"cpus": 1}]) as pool:
+            eventually(lambda: all(pool.nodes()))
+            self.assertRaisesRegex(mobula.UnschedulableError, "no room for 2 workers", place, pool)
+            get(mobula.task(place).remote(pool))
 
     def test_a_gang_within_a_reservation_leaves_it_to_its_owner(self):
         with mobula.reserve([{"cpus": 1}] * 2) as pool:

@@ -6,6 +6,7 @@ import os
 from collections.abc import Mapping
 from typing import Any, NamedTuple, Protocol
 
+from .._missing import lacks
 from ._checkpoint import Checkpoint
 
 
@@ -32,6 +33,9 @@ class TrainContext(NamedTuple):
 
     def get_node_rank(self) -> int:
         return int(os.environ["GROUP_RANK"])
+
+    def __getattr__(self, name: str) -> Any:
+        raise AttributeError(lacks(f"TrainContext.{name}"))
 
 
 class Session(Protocol):
