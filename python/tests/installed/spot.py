@@ -82,18 +82,20 @@ class Spot(Nodes):
 
 
 class Schedule:
-    """Disturbs each attempt once, on the node of one rank, and replaces that node."""
+    """Disturbs each attempt once it has trained for an interval, and replaces the node of one rank."""
 
     def __init__(self, test, disturbances, interval_s, rank):
         self.test, self.left, self.interval_s, self.rank = test, list(disturbances), interval_s, rank
-        self.attempt, self.nodes, self.due = None, [], time.monotonic() + interval_s
+        self.began, self.disturbed, self.nodes = {}, None, []
 
     def follow(self, report):
-        if report.rank != self.rank or report.metrics["attempt"] == self.attempt:
+        attempt = report.metrics["attempt"]
+        if report.rank != self.rank or attempt == self.disturbed:
             return
+        began = self.began.setdefault(attempt, time.monotonic())
         if not self.left:
             (self.test.folder / "enough").touch()
-        elif time.monotonic() >= self.due:
-            self.attempt, self.due = report.metrics["attempt"], time.monotonic() + self.interval_s
+        elif time.monotonic() - began >= self.interval_s:
+            self.disturbed = attempt
             self.nodes.append(self.test.disturb(report.metrics["node"], self.left.pop(0)))
             self.test.add_node()
