@@ -67,11 +67,13 @@ mod features {
         test_drivers test_entities
         test_environments test_joblib test_launched test_libraries test_llama test_llm test_manual
         test_manual_runner test_mcp test_mistakes test_operating test_placement test_post_training
-        test_ray test_ray_actors test_ray_command test_ray_scheduling test_ray_tasks test_released
+        test_ray test_ray_actors test_ray_command test_ray_scheduling test_ray_tasks test_ray_train
+        test_released
         test_research test_served_classes test_served_types test_services_on_cluster test_serving
         test_shortcuts test_sql test_streams test_streams_kafka test_streams_nodes
         test_streams_records test_streams_states test_streams_values test_surviving
-        test_tensors test_training test_tutorials test_types test_values test_windows test_workers
+        test_tensors test_training test_training_moves test_training_torch
+        test_tutorials test_types test_values test_windows test_workers
         test_workflow_changes test_workflow_crashes test_workflow_differences test_workflow_inbox
         test_workflow_replays test_workflow_values test_workflows
     }
