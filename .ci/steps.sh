@@ -226,7 +226,7 @@ python_tasks() {
     "$target/venv/bin/python" examples/training/boosted_trees.py
 }
 
-# A gang of PyTorch workers, one of which is killed, and the tests of tensors; SKIPPED without Debian's PyTorch.
+# A gang of PyTorch workers, one of which is killed, and the tests that need PyTorch; SKIPPED without Debian's PyTorch.
 python_training() {
     if ! /usr/bin/python3 -c 'import ensurepip, sklearn, torch'; then
         echo "SKIPPED: python_training needs Debian's PyTorch (apt install python3-torch python3-sklearn python3-venv)"
@@ -237,6 +237,7 @@ python_training() {
     "$target/venv-torch/bin/pip" install --quiet --disable-pip-version-check --no-deps cloudpickle "$target"/test-wheel/*.whl
     "$target/venv-torch/bin/python" examples/training/fine_tune.py
     "$target/venv-torch/bin/python" tests/python/run_module.py python/tests/installed/test_tensors.py
+    "$target/venv-torch/bin/python" tests/python/run_module.py python/tests/installed/test_training_torch.py
 }
 
 # A real model server behind `mobula llm`, through three clients; SKIPPED without micromamba.

@@ -18,6 +18,7 @@ EXPECTED_IN_CI = (
     "cgroups",
     # PyPI's builds for Linux bring gigabytes of CUDA. The step "python training" uses Debian's instead.
     "torch",
+    "lightning",
     "transformers",
 )
 

@@ -1,7 +1,8 @@
 """Which tests belong to which tier.
 
 Every test program of the workspace is in `quick`, `features` or `rigs`, and a new one is in `features`
-until it is named here. `sql` runs some of them again, with DataFusion compiled in.
+until it is named here. Of the Python modules, `agents` has the adapters of agent frameworks.
+`sql` runs some of them again, with DataFusion compiled in.
 """
 
 from __future__ import annotations
@@ -85,6 +86,10 @@ def is_quick_python_test(name: str) -> bool:
     return name.startswith(("quick::", "interop::", "rights::"))
 
 
+def is_agents_python_test(name: str) -> bool:
+    return "::test_agents_" in name
+
+
 def features(names: list[str]) -> list[str]:
     for_tests = ["mobula-platform/test-portable", "test-support/shared-features"]
     return ["--features=" + ",".join([*(f"mobula/{name}" for name in names), *for_tests])]
@@ -110,10 +115,17 @@ TIERS = {
         "all other features as the wheel has them, and the examples in the documentation",
         ALL_BUT_SQL,
         is_of_features,
-        lambda name: not is_quick_python_test(name),
+        lambda name: not (is_quick_python_test(name) or is_agents_python_test(name)),
         "requirements.txt",
         has_doc_tests=True,
         examples=EXAMPLES,
+    ),
+    "agents": Tier(
+        "the adapters for LangGraph, Pydantic AI and OpenAI's Agents SDK",
+        ALL_BUT_SQL,
+        lambda target: target == ("mobula", "test", "python"),
+        is_agents_python_test,
+        "requirements.txt",
     ),
     "sql": Tier(
         "pipelines with DataFusion compiled in, as the features `sql` and `full` have it",

@@ -39,10 +39,11 @@ pub(super) fn record(json: &[u8]) -> Result<(), Fault> {
         serde_json::from_slice(json)?;
     let (mut recorded, mut result) = (RECORDED.lock(), Ok(()));
     for (name, labels, operation, value) in changes {
-        result = result.and(recorded.gauge((name, labels)).map(|gauge| match operation {
+        let applied = recorded.gauge((name, labels)).map(|gauge| match operation {
             Operation::Add => gauge.increment(value),
             Operation::Set => gauge.set(value),
-        }));
+        });
+        result = result.and(applied);
     }
     result
 }
