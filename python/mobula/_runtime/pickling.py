@@ -90,6 +90,11 @@ def loads(value: Value, copy: bool = False) -> Any:
         _handles.reset(token)
 
 
+def carries_handles() -> bool:
+    """Whether the value that is being pickled goes to the node, which then keeps what it refers to."""
+    return _handles.get(None) is not None
+
+
 def index_of(handle: Handle) -> int:
     """Adds a handle to the value that is being pickled."""
     handles = _handles.get(None)

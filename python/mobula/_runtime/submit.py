@@ -38,12 +38,15 @@ class Code:
         self.name: str = getattr(target, "__name__", type(target).__name__)
         self.signature = Signature.of(target, self.name)
         self.stored: tuple[Handle, bytes] | None = None
+        #: The bytes of its pickle, once it is stored.
+        self.size = 0
 
     def store(self, session: Session) -> tuple[Handle, bytes]:
         """Returns the stored pickle, and the digest under which workers cache it."""
         if self.stored is None or self.stored[0].session is not session:
             parts, handles = _dumps((self.target, package_versions()), self.target, self.name)
-            if (size := sum(map(len, parts))) > LARGE_CODE_BYTES:
+            self.size = size = sum(map(len, parts))
+            if size > LARGE_CODE_BYTES:
                 warnings.warn(f"{self.name} captures {size >> 20} MiB: pass it as an argument", stacklevel=3)
             digest = blake2b(digest_size=16)
             for part in parts:

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from .._actors.key_host import KeyHost
 
 CACHED_FUNCTIONS_MAX = 256
+# A call with this keyword gets in it a function that returns new copies of its arguments, for a retry.
+RELOAD = "_mobula_reload"
 
 
 class Calls:
@@ -46,8 +48,10 @@ class Calls:
             # An actor would otherwise pay for this with each change of the method.
             show_in_ps(name if self.resident is None else name.rpartition(".")[0] or name)
             self.session.depth = depth + 1
-            for slot, value in zip(slots, values[len(values) - len(slots) :]):
-                (args if isinstance(slot, int) else kwargs)[slot] = pickling.loads(value)
+            if slots:
+                _fill(args, kwargs, slots, values)
+            if RELOAD in kwargs:
+                kwargs[RELOAD] = partial(_arguments, values)
             return partial(self._callee(number, mode, target, values), *args, **kwargs)
         except Exception as error:
             self.setup.check_packages()
@@ -119,6 +123,18 @@ class Calls:
 
     def _close(self, key: bytes) -> None:
         self.streams.pop(key, None)
+
+
+def _arguments(values: list[Value]) -> tuple[Any, dict[str, Any]]:
+    _, args, kwargs, slots = pickling.loads(values[0])
+    _fill(args, kwargs, slots, values)
+    return args, kwargs
+
+
+def _fill(args: Any, kwargs: dict[str, Any], slots: Any, values: list[Value]) -> None:
+    """Puts the values of the references among the arguments into their places."""
+    for slot, value in zip(slots, values[len(values) - len(slots) :]):
+        (args if isinstance(slot, int) else kwargs)[slot] = pickling.loads(value)
 
 
 async def _next_async(stream: Any) -> Any:

@@ -12,12 +12,10 @@ import sys
 from functools import partial
 from typing import Any
 
-import cloudpickle
-
 from ..api import is_initialized
-from . import actor, cluster_utils, exceptions, remote_function, runtime_context, runtime_env, util
+from . import actor, cloudpickle, cluster_utils, exceptions, remote_function, runtime_context, runtime_env, util
 from ._generators import DynamicObjectRefGenerator, ObjectRefGenerator
-from ._ids import ActorID, JobID, NodeID, PlacementGroupID, TaskID
+from ._ids import ActorID, JobID, NodeID, PlacementGroupID, TaskID, UniqueID
 from ._missing import LastFinder, getattr_of
 from ._nodes import available_resources, cluster_resources, nodes
 from ._objects import cancel, get, put, wait
@@ -36,6 +34,7 @@ __all__ = [
     "ObjectRefGenerator",
     "PlacementGroupID",
     "TaskID",
+    "UniqueID",
     "actor",
     "available_resources",
     "cancel",
@@ -66,6 +65,8 @@ __all__ = [
 __version__ = "2.61.0"
 
 ObjectID = ObjectRef
+# The values of `get_runtime_context().worker.mode`.
+SCRIPT_MODE, WORKER_MODE, LOCAL_MODE = range(3)
 
 
 def remote(target: Any = None, /, **options: Any) -> Any:
@@ -74,6 +75,8 @@ def remote(target: Any = None, /, **options: Any) -> Any:
     Raises `ValueError` for an unknown option, and `NotImplementedError` for one that Mobula lacks.
     """
     if target is None:
+        if not options:
+            raise TypeError("`ray.remote()` needs options: without any, write `@ray.remote`")
         return partial(remote, **options)
     if isinstance(target, type):
         return actor.ActorClass(target, options)
@@ -92,4 +95,3 @@ def __getattr__(name: str) -> Any:
 
 
 sys.meta_path.append(LastFinder)
-sys.modules[f"{__name__}.cloudpickle"] = cloudpickle

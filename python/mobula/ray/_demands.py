@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Mapping
 from typing import Any
 
@@ -12,7 +13,7 @@ def demand_of(amounts: Mapping[str, float], selector: Mapping[str, str] | None) 
     """Returns the options of a task, an actor or a bundle."""
     demand: dict[str, Any] = {"cpus": 0}
     for name, amount in amounts.items():
-        if not amount:
+        if not amount or name == "object_store_memory":
             continue
         if name in ("CPU", "GPU"):
             demand[f"{name.lower()}s"] = amount
@@ -30,3 +31,8 @@ def demand_of(amounts: Mapping[str, float], selector: Mapping[str, str] | None) 
         else:
             demand.setdefault("labels", []).append(f"{key}={value}" if value else key)
     return demand
+
+
+def warn_of_store_memory(subject: str) -> None:
+    message = f"Setting 'object_store_memory' for {subject} is deprecated, and reserves nothing: leave it out"
+    warnings.warn(message, DeprecationWarning, stacklevel=3)

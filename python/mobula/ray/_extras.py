@@ -10,32 +10,48 @@ from types import ModuleType, SimpleNamespace
 from typing import Any
 
 from .. import api
-from . import _nodes
+from . import LOCAL_MODE, SCRIPT_MODE, WORKER_MODE, _key_values, _nodes, cloudpickle, runtime_context
+from ._actor_table import actors
 from ._alias import PACKAGE
+from ._generators import DynamicObjectRefGenerator, ObjectRefGenerator
+from ._ids import JobID
 from ._missing import getattr_of, lacks
 from ._program import CLIENT_PREFIX, context, init
+from ._progress import tqdm
 from ._refs import ObjectRef
-from .actor import _known
 from .cluster_utils import Cluster
-from .util import placement_group_table
+from .util import placement_group_table, state
 
-# The end of an actor that has already ended is reported within this time.
-MONITOR_S = 0.1
+ACCELERATORS = {
+    **{f"NVIDIA_TESLA_{it}": it for it in ("A10G", "K80", "P100", "P4", "T4", "V100")},
+    **{f"NVIDIA_{it}": it for it in ("A100", "H100", "H200", "L4", "L40S")},
+}
 
 
-def actor_state(id: str) -> dict[str, Any] | None:
-    """Describes an actor of which this process has a handle, once it has started or died."""
-    if (handle := _known.get(id)) is None:
-        raise NotImplementedError("mobula.ray knows the state of an actor only while it has a handle of it")
-    try:
-        has_ended = not api.get(api.monitor(handle), timeout=MONITOR_S).restarting
-    except api.MobulaError as error:
-        has_ended = not isinstance(error, api.GetTimeoutError)
-    return {
-        "actor_id": id,
-        "class_name": handle._mobula_actor.name,
-        "state": "DEAD" if has_ended else "ALIVE",
-    }
+class Worker:
+    """This process, whether it is a driver or not."""
+
+    @property
+    def connected(self) -> bool:
+        return api.is_initialized()
+
+    @property
+    def mode(self) -> int | None:
+        if not self.connected:
+            return None
+        return SCRIPT_MODE if runtime_context._is_driver() else WORKER_MODE
+
+    @property
+    def current_job_id(self) -> JobID:
+        return runtime_context.get_runtime_context().get_job_id() if self.connected else JobID()
+
+    @property
+    def node(self) -> SimpleNamespace:
+        node = _nodes.own_node()
+        return SimpleNamespace(unique_id=node["id"], node_id=node["id"], node_ip_address=node["host"])
+
+    def __getattr__(self, name: str) -> Any:
+        raise AttributeError(lacks(f"_private.worker.global_worker.{name}"))
 
 
 def is_client() -> bool:
@@ -62,11 +78,29 @@ def from_pandas_refs(*args: Any, **kwargs: Any) -> Any:
     raise NotImplementedError(lacks("data.from_pandas_refs"))
 
 
+def request_resources(num_cpus: int | None = None, bundles: Any = None) -> None:
+    """This hint has no effect, because Mobula's autoscaler follows the work that waits."""
+
+
+def _names_of(module: ModuleType, *prefixes: str) -> dict[str, Any]:
+    return {name: it for name, it in vars(module).items() if name.startswith(prefixes)}
+
+
 CONSTANTS = {"REDIS_DEFAULT_PASSWORD": ""}
+WORKER = {
+    "LOCAL_MODE": LOCAL_MODE,
+    "SCRIPT_MODE": SCRIPT_MODE,
+    "WORKER_MODE": WORKER_MODE,
+    "get_dashboard_url": api.dashboard_url,
+    "global_worker": Worker(),
+    "pickle": cloudpickle,
+}
 MODULES: dict[str, dict[str, Any]] = {
     "_private.ray_constants": CONSTANTS,
+    "_private.resource_spec": {"HEAD_NODE_RESOURCE_NAME": _nodes.HEAD_RESOURCE},
     "_private.services": {"get_node_ip_address": _nodes.get_node_ip_address},
     "_private.state": {
+        "actors": actors,
         "available_resources_per_node": _nodes.available_resources_per_node,
         "total_resources_per_node": _nodes.total_resources_per_node,
         "state": SimpleNamespace(
@@ -74,16 +108,29 @@ MODULES: dict[str, dict[str, Any]] = {
             _available_resources_per_node=_nodes.available_resources_per_node,
         ),
     },
+    "_private.worker": WORKER,
+    "_raylet": {
+        "DynamicObjectRefGenerator": DynamicObjectRefGenerator,
+        "ObjectRef": ObjectRef,
+        "ObjectRefGenerator": ObjectRefGenerator,
+    },
+    "autoscaler.sdk": {"request_resources": request_resources},
     "data": {"from_pandas_refs": from_pandas_refs},
-    "experimental.state.api": {"get_actor": actor_state},
+    "experimental.internal_kv": {
+        **_names_of(_key_values, "_internal_kv_"),
+        "_internal_kv_initialized": api.is_initialized,
+    },
+    "experimental.state.api": _names_of(state, "get_", "list_"),
+    "experimental.tqdm_ray": {"safe_print": print, "tqdm": tqdm},
     "ray_constants": CONSTANTS,
-    "state": {"nodes": _nodes.nodes},
+    "state": {"actors": actors, "nodes": _nodes.nodes},
     # No process is ever a worker of Ray Train.
     "train._internal.session": {"get_session": lambda: None},
     "types": {"ObjectRef": ObjectRef},
+    "util.accelerators": ACCELERATORS,
     "util.client": {"ray": SimpleNamespace(is_connected=is_client)},
     "util.client.ray_client_helpers": {"ray_start_client_server": client_of_new_cluster},
-    "util.state": {"get_actor": actor_state},
+    "worker": WORKER,
 }
 
 

@@ -20,6 +20,7 @@ from .._actors.actors import actor
 from .._runtime.options import CONCURRENCY_MAX, COUNT_MAX
 from .._runtime.session import Handle, Session
 from .._runtime.waiting import settled
+from ._actor_table import OWN_PREFIX
 from ._nodes import own_node
 from ._outlet import BATCH_BYTES, Outlet, size_of, unpacked
 from ._refs import ObjectRef, adopted, has_failed
@@ -28,7 +29,8 @@ from ._refs import ObjectRef, adopted, has_failed
 class ObjectRefGenerator:
     """Yields a reference for each item of a remote generator, also with `async for`.
 
-    If the generator fails, the last reference raises its exception.
+    If the generator fails, the last reference raises its exception. If its node dies, the items that `next`
+    has not returned yet come from its retry.
     """
 
     def __init__(self, start: Callable[[Outlet, Any], Any], ahead: int | None) -> None:
@@ -66,7 +68,12 @@ class ObjectRefGenerator:
         return self
 
     def __next__(self) -> ObjectRef[Any]:
-        if self._has_ended or (ref := self._advance(self._batch or deque(api.get(self._next)))) is None:
+        if self._has_ended:
+            raise StopIteration
+        items = self._batch or deque(api.get(self._next))
+        while _is_stored(items) and not _has_survived(items[0]) and (again := api.get(self._request())):
+            items = deque(again)
+        if (ref := self._advance(items)) is None:
             raise StopIteration
         return ref
 
@@ -74,7 +81,12 @@ class ObjectRefGenerator:
         return self
 
     async def __anext__(self) -> ObjectRef[Any]:
-        if self._has_ended or (ref := self._advance(self._batch or deque(await self._next))) is None:
+        if self._has_ended:
+            raise StopAsyncIteration
+        items = self._batch or deque(await self._next)
+        while _is_stored(items) and not await _has_survived_async(items[0]) and (again := await self._request()):
+            items = deque(again)
+        if (ref := self._advance(items)) is None:
             raise StopAsyncIteration
         return ref
 
@@ -154,21 +166,26 @@ class Mailbox:
         self.generators[key] = _Items(ahead)
 
     async def add(self, key: bytes, first: int, batch: list[Any]) -> None:
-        """Returns when the generator may continue. After a retry, it sends its items again."""
+        """Returns when the generator may continue. The items of a retry replace those that may be lost."""
         if items := self.generators.get(key):
             async with items.changed:
                 for index, item in enumerate(batch, first):
                     if index >= items.read:
-                        items.unread.setdefault(index, item)
+                        items.unread[index] = item
                 items.changed.notify_all()
                 if ahead := items.ahead:
                     await items.changed.wait_for(lambda: items.has_ended or first + 1 - items.read < ahead)
 
     async def take(self, key: bytes, index: int) -> list[Any]:
-        """Returns some items from `index` on, and an empty list after the last one."""
+        """Returns some items from `index` on, and an empty list after the last one.
+
+        A reader that finds an item lost asks for it again, and so waits for the retry or for its end.
+        """
         if (items := self.generators.get(key)) is None:
             raise api.ObjectLostError("the items of this generator were lost with their process")
         async with items.changed:
+            for passed in range(items.read, index):
+                items.unread.pop(passed, None)
             items.read = index
             items.changed.notify_all()
             await items.changed.wait_for(lambda: items.has_ended or index in items.unread)
@@ -187,6 +204,24 @@ class Mailbox:
             async with items.changed:
                 items.has_ended = True
                 items.changed.notify_all()
+
+
+Mailbox.__name__ = f"{OWN_PREFIX}Mailbox"
+
+
+def _is_stored(items: deque[Any]) -> bool:
+    """Whether the first item lies on the node of its generator."""
+    return bool(items) and not isinstance(items[0], bytes)
+
+
+def _has_survived(item: ObjectRef[Any]) -> bool:
+    item._watched().wait()
+    return not has_failed(item)
+
+
+async def _has_survived_async(item: ObjectRef[Any]) -> bool:
+    await settled(item._watched())
+    return not has_failed(item)
 
 
 _starting = threading.Lock()

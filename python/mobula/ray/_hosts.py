@@ -13,6 +13,8 @@ from ._running import BUILT_IN, Host, call_async_method, call_method
 
 # What `ray.method` sets on a function.
 OPTIONS_ATTRIBUTE = "__ray_options__"
+# The options of an actor that its host depends on.
+OF_HOSTS = frozenset({"concurrency_groups", "max_pending_calls"})
 
 
 class Method(NamedTuple):
@@ -21,6 +23,8 @@ class Method(NamedTuple):
     parameters: Parameters | None = None
     is_generator: bool = False
     options: Mapping[str, Any] = {}
+    #: Wraps the function that takes the `args` and `kwargs` of a call, and queues it.
+    decorator: Callable[..., Any] | None = None
 
 
 class Notes(NamedTuple):
@@ -28,16 +32,21 @@ class Notes(NamedTuple):
 
     methods: Mapping[str, Method]
     concurrency_groups: frozenset[str]
+    #: How many unfinished calls a handle may have. With 0, there is no limit.
+    pending_max: int = 0
 
 
-def host_of(target: type, groups: frozenset[str]) -> type:
+def host_of(target: type, class_options: Mapping[str, Any]) -> type:
+    groups = frozenset(class_options.get("concurrency_groups", ()))
     methods = dict.fromkeys(BUILT_IN, Method())
     for name, member in _members(target).items():
         options = getattr(member, OPTIONS_ATTRIBUTE, {})
-        methods[name] = Method(parameters_of_method(target, name), is_generator(member), options)
+        decorator = getattr(member, "__ray_invocation_decorator__", None)
+        methods[name] = Method(parameters_of_method(target, name), is_generator(member), options, decorator)
+    pending_max = max(class_options.get("max_pending_calls", 0), 0)
     kinds = {"is_async": is_async(target), "has_lanes": bool(groups)}
     body: dict[str, Any] = {host_name(name): _forwarder(name, **kinds) for name in methods}
-    body.update(__ray_class__=target, __mobula_notes__=Notes(methods, groups))
+    body.update(__ray_class__=target, __mobula_notes__=Notes(methods, groups, pending_max))
     return type(target.__name__, (Host,), body)
 
 

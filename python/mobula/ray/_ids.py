@@ -1,8 +1,21 @@
 """The types of Ray's identifiers."""
 
+from __future__ import annotations
+
 
 class UniqueID(str):
     """An identifier is its text, so it equals what the getters of the runtime context return."""
+
+    @classmethod
+    def from_hex(cls, text: str) -> UniqueID:
+        return cls(text)
+
+    @classmethod
+    def nil(cls) -> UniqueID:
+        return cls()
+
+    def is_nil(self) -> bool:
+        return not self
 
     def hex(self) -> str:
         return str(self)

@@ -10,32 +10,26 @@ from functools import lru_cache
 from typing import Any
 
 from .. import api
+from .._runtime.driver import current
 from .._runtime.session import Session
 from ._program import context
 
 NODE_PREFIX = "node:"
+HEAD_RESOURCE = "node:__internal_head__"
 NODE_ID_LABEL = "ray.io/node-id"
 
 
 def nodes() -> list[dict[str, Any]]:
-    """Describes the living nodes that run Python."""
-    return [
-        {
-            "NodeID": node["id"],
-            "Alive": True,
-            "alive": True,
-            "NodeManagerAddress": node["host"],
-            "NodeManagerHostname": node["host"],
-            "NodeName": node["host"],
-            "Resources": _resources(node, ""),
-            "Labels": labels_of(node),
-        }
-        for node in _status()["nodes"]
-    ]
+    """Describes the nodes that run Python, and the dead ones that an earlier call in this process has seen."""
+    status, seen = _status(), _seen_nodes(current().identity)
+    for node in seen.values():
+        node.update(Alive=False, alive=False)
+    seen.update({node["id"]: _described(node, status) for node in status["nodes"]})
+    return [dict(node) for node in seen.values()]
 
 
 def cluster_resources() -> dict[str, float]:
-    """Returns the sum of all nodes' `CPU`, `GPU`, `memory` and custom resources."""
+    """Returns the sum of all nodes' `CPU`, `GPU`, `memory`, `object_store_memory` and custom resources."""
     return _sum(total_resources_per_node().values())
 
 
@@ -45,11 +39,11 @@ def available_resources() -> dict[str, float]:
 
 
 def total_resources_per_node() -> dict[str, dict[str, float]]:
-    return {node["id"]: _resources(node, "") for node in _status()["nodes"]}
+    return _resources_per_node("")
 
 
 def available_resources_per_node() -> dict[str, dict[str, float]]:
-    return {node["id"]: _resources(node, "free_") for node in _status()["nodes"]}
+    return _resources_per_node("free_")
 
 
 def get_node_ip_address() -> str:
@@ -74,13 +68,20 @@ def own_node() -> dict[str, Any]:
 
 def node_behind(resource: str) -> str:
     """Returns the id of the node that a resource such as `node:10.0.0.7` stands for."""
+    if resource == HEAD_RESOURCE:
+        return str(head_of(_status())["id"])
     host, own = resource.removeprefix(NODE_PREFIX), own_node()
     others = (node["id"] for node in _status()["nodes"] if node["host"] == host)
-    found = own["id"] if host in (own["host"], "__internal_head__") else next(others, None)
+    found = own["id"] if host == own["host"] else next(others, None)
     # A node that listens on loopback also stands for the other addresses of its host.
     if found is None and not _is_local(host):
         raise ValueError(f"no node has the resource {resource!r}: see `ray.nodes()`")
     return str(found or own["id"])
+
+
+def head_of(status: Mapping[str, Any]) -> Any:
+    """A cluster has no head, so its oldest node stands for one. An id ends with the time of the start."""
+    return min(status["nodes"], key=lambda node: int(node["id"].rpartition("@")[2]))
 
 
 def labels_of(node: Mapping[str, Any]) -> dict[str, str]:
@@ -97,7 +98,10 @@ def _own_node(session: bytes) -> dict[str, Any]:
     status = _status()
     if not status["nodes"]:
         raise RuntimeError("no node of the cluster runs Python")
-    node = min(status["nodes"], key=lambda it: (it["id"] != status["node"], not _is_local(it["host"])))
+    head = head_of(status)
+    node = min(
+        status["nodes"], key=lambda it: (it["id"] != status["node"], not _is_local(it["host"]), it is not head)
+    )
     return {**node, "is_borrowed": node["id"] != status["node"]}
 
 
@@ -111,11 +115,43 @@ def _is_local(host: str) -> bool:
     return False
 
 
-def _resources(node: Mapping[str, Any], prefix: str) -> dict[str, float]:
-    optional = {"GPU": node[f"{prefix}gpus"], **node[f"{prefix}resources"]}
-    amounts = {"CPU": node[f"{prefix}cpus"], "memory": node[f"{prefix}memory"], NODE_PREFIX + node["host"]: 1}
-    amounts.update({name: amount for name, amount in optional.items() if amount})
-    return {name: float(amount) for name, amount in amounts.items()}
+@lru_cache(maxsize=1)
+def _seen_nodes(session: bytes) -> dict[str, dict[str, Any]]:
+    return {}
+
+
+def _described(node: Mapping[str, Any], status: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        "NodeID": node["id"],
+        "Alive": True,
+        "alive": True,
+        "NodeManagerAddress": node["host"],
+        "NodeManagerHostname": node["host"],
+        "NodeName": node["host"],
+        "Resources": _resources(node, status, ""),
+        "Labels": labels_of(node),
+    }
+
+
+def _resources_per_node(prefix: str) -> dict[str, dict[str, float]]:
+    status = _status()
+    return {node["id"]: _resources(node, status, prefix) for node in status["nodes"]}
+
+
+def _resources(node: Mapping[str, Any], status: Mapping[str, Any], prefix: str) -> dict[str, float]:
+    """Leaves out amounts of 0. Nodes do not publish their stores, so each counts as one like the own."""
+    store = status["store"]
+    used = store["memory_bytes"] if prefix and node["id"] == status["node"] else 0
+    amounts = {
+        "CPU": node[f"{prefix}cpus"],
+        "GPU": node[f"{prefix}gpus"],
+        "memory": node[f"{prefix}memory"],
+        "object_store_memory": max(store["memory_bytes_max"] - used, 0),
+        NODE_PREFIX + node["host"]: 1,
+        HEAD_RESOURCE: node["id"] == head_of(status)["id"],
+        **node[f"{prefix}resources"],
+    }
+    return {name: float(amount) for name, amount in amounts.items() if amount}
 
 
 def _sum(parts: Iterable[dict[str, float]]) -> dict[str, float]:

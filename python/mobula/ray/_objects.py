@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import closing, suppress
+from importlib import import_module
 from typing import Any, overload
 
 from .. import api
-from .._runtime import objects
+from .._runtime import objects, pickling
+from .._runtime.frames import INLINE_BYTES_MAX
 from .._runtime.hints import T
 from .._runtime.waiting import Deadline
 from ._generators import ObjectRefGenerator
@@ -27,16 +29,19 @@ class NoReference(ValueError, TypeError):
 
 
 def put(value: T, *, _tensor_transport: str | None = None) -> ObjectRef[T]:
-    """Stores a copy of a value once, for any number of tasks."""
+    """Stores a copy of a value once, for any number of tasks. Its arrays are read-only for all readers."""
     if isinstance(value, api.ObjectRef):
         raise TypeError("`put` takes no `ObjectRef`: to store the reference itself, wrap it in a list")
     if _tensor_transport not in (None, "object_store"):
         raise NotImplementedError(lacks("put(_tensor_transport=)"))
     context()
+    token = pickling.rules.set(_RULES_OF_PUT)
     try:
         return adopted(api.put(value))
     except api.ObjectStoreError as error:
         raise _translated(error, "put") from None
+    finally:
+        pickling.rules.reset(token)
 
 
 @overload
@@ -109,13 +114,37 @@ def wait(
 
 
 def cancel(ref: Any, *, force: bool = False, recursive: bool = True) -> None:
-    """Cancels a task. One that ignores the interrupt is killed after 5 s, with or without `force`."""
+    """Interrupts a task, and kills its worker after 5 s, or with `force` at once.
+
+    With `recursive`, the tasks that it has started are cancelled too.
+    """
     ref = ref.completed() if isinstance(ref, ObjectRefGenerator) else ref
     if not isinstance(ref, api.ObjectRef):
         raise TypeError(f"`cancel` takes a reference or a generator, not {ref!r}: use `kill` for an actor")
-    if not recursive:
-        raise NotImplementedError("the tasks that a task started are always cancelled with it")
-    ref.cancel()
+    if force and not ref._is_task and ref._name != "put":
+        raise ValueError("the call of an actor cannot be cancelled with `force`: use `kill` for the actor")
+    ref._cancel(force=force, recursive=recursive)
+
+
+def _reduce_small(array: Any) -> Any:
+    """Large arrays are read-only and aligned anyway, because they are shared."""
+    if array.nbytes >= INLINE_BYTES_MAX or array.dtype.hasobject or not array.dtype.itemsize:
+        return None
+    order = "F" if array.flags.fnc else "C"
+    return _read_only, (array.tobytes(order), array.dtype, array.shape, order)
+
+
+def _read_only(data: bytes, dtype: Any, shape: tuple[int, ...], order: str) -> Any:
+    numpy = import_module("numpy")
+    room = numpy.empty(len(data) + pickling.ALIGNMENT, "u1")
+    start = -room.__array_interface__["data"][0] % pickling.ALIGNMENT
+    room.data[start : start + len(data)] = data
+    array = numpy.ndarray(shape, dtype, room, start, order=order)
+    array.flags.writeable = False
+    return array
+
+
+_RULES_OF_PUT = pickling.Rules(reduce_array=_reduce_small)
 
 
 def _ends_soon(ref: api.ObjectRef[Any], deadline: Deadline) -> bool:

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Callable
 
 import cloudpickle
 
 from .._runtime.options import CONCURRENCY_MAX, COUNT_MAX, OF_ACTORS, OF_TASKS
+from .._tasks.calls import RELOAD
 from .._tasks.parts import split
-from ._demands import demand_of
+from ._demands import demand_of, warn_of_store_memory
 from ._generators import ObjectRefGenerator
 from ._missing import lacks
 from ._program import Context, check_namespace
@@ -20,28 +22,26 @@ from ._strategies import NodeAffinitySchedulingStrategy, PlacementGroupSchedulin
 from .runtime_env import _checked, _env_of, _merged
 
 OF_ALL = frozenset(
-    "accelerator_type enable_task_events label_selector memory name num_cpus num_gpus placement_group "
-    "placement_group_bundle_index placement_group_capture_child_tasks resources runtime_env "
-    "scheduling_strategy".split()
+    "_labels _metadata accelerator_type enable_task_events label_selector memory name num_cpus num_gpus "
+    "object_store_memory placement_group placement_group_bundle_index placement_group_capture_child_tasks "
+    "resources runtime_env scheduling_strategy".split()
 )
 OF_RESULTS = frozenset({"num_returns", "retry_exceptions", "_generator_backpressure_num_objects"})
-OF_FUNCTIONS = OF_ALL | OF_RESULTS | {"max_retries"} | OF_TASKS
+OF_FUNCTIONS = OF_ALL | OF_RESULTS | {"max_calls", "max_retries"} | OF_TASKS
 OF_METHODS = OF_RESULTS | {"concurrency_group", "enable_task_events", "max_task_retries", "name"}
 OF_CLASSES = (
     OF_ALL
     | OF_ACTORS
     | frozenset(
         "allow_out_of_order_execution concurrency_groups get_if_exists lifetime max_concurrency "
-        "max_restarts max_task_retries namespace".split()
+        "max_pending_calls max_restarts max_task_retries namespace".split()
     )
 )
-MISSING = frozenset(
-    "enable_tensor_transport fallback_strategy max_calls max_pending_calls object_store_memory "
-    "tensor_transport".split()
-)
+MISSING = frozenset({"enable_tensor_transport", "fallback_strategy", "tensor_transport"})
 COUNTS = {"max_retries": "retries", "max_task_retries": "retries", "max_restarts": "restarts"}
 # What `accelerator_type` takes of its resource.
 ACCELERATOR_SHARE = 0.001
+AMOUNT_MIN = 0.0001
 
 
 class InvalidOption(ValueError, TypeError):
@@ -62,6 +62,8 @@ def checked(options: Mapping[str, Any], allowed: frozenset[str]) -> dict[str, An
     given = {name: value for name, value in options.items() if value is not None and name not in MISSING}
     check_namespace(given.get("namespace"))
     _checked(given.get("runtime_env"))
+    if given.get("object_store_memory"):
+        warn_of_store_memory("actors" if "lifetime" in allowed else "tasks")
     return given
 
 
@@ -77,7 +79,9 @@ def translated(options: Mapping[str, Any], caller: Context, cpus: float) -> tupl
     group, captures = None, False
     if isinstance(strategy, PlacementGroupSchedulingStrategy):
         group, captures = strategy.placement_group, bool(strategy.placement_group_capture_child_tasks)
-        native["within"] = group._part(strategy.placement_group_bundle_index, amounts)
+        # Even an actor that holds no core while it runs needs a bundle that has one.
+        needs = amounts if options.keys() & {"num_cpus", "cpus"} else {"CPU": 1, **amounts}
+        native["within"] = group._part(strategy.placement_group_bundle_index, needs)
         # The bundle has decided on the node.
         native.pop("node", None)
     elif isinstance(strategy, NodeAffinitySchedulingStrategy):
@@ -103,7 +107,9 @@ def call_of(options: Mapping[str, Any], retries: int, *, is_generator: bool) -> 
     retry_on = options.get("retry_exceptions") or ()
     retry_on = (Exception,) if retry_on is True else tuple(retry_on)
     returns = None if returns == 1 and not is_generator else returns
-    return Call(returns, retry_on, retries if retry_on else 0, options.get("concurrency_group"))
+    # Only the end of its process frees all the memory that a task has taken on a GPU.
+    calls_max = options.get("max_calls", int(bool(options.get("num_gpus"))))
+    return Call(returns, retry_on, retries if retry_on else 0, options.get("concurrency_group"), calls_max)
 
 
 def pickled(context: Context, call: Call) -> bytes:
@@ -113,6 +119,8 @@ def pickled(context: Context, call: Call) -> bytes:
 
 def results(remote: Callable[..., Any], call: Call, options: Mapping[str, Any]) -> Any:
     """Starts a task or a call with `remote`, and returns what its `num_returns` asks for."""
+    if call.retries:
+        remote = partial(remote, **{RELOAD: None})
     if call.returns == "streaming":
         ahead = options.get("_generator_backpressure_num_objects")
         return ObjectRefGenerator(lambda outlet, opened: remote(_ray_outlet=outlet, _ray_after=opened), ahead)
@@ -150,11 +158,15 @@ def _strategy(options: Mapping[str, Any], caller: Context) -> Any:
 def _expected(name: str, value: Any) -> str | None:
     """Describes the valid values of an option, if this is none of them."""
     is_count = isinstance(value, int) and value >= 0
-    if name in ("num_cpus", "num_gpus") and not (isinstance(value, (int, float)) and value >= 0):
-        return "a number of at least 0"
+    if name in ("num_cpus", "num_gpus") and not _is_amount(value):
+        return f"0, or a number of at least {AMOUNT_MIN}"
+    if name == "max_calls" and not is_count:
+        return "a whole number, or 0 for no limit"
+    if name in ("_labels", "_metadata") and not isinstance(value, Mapping):
+        return "a dictionary"
     if name == "num_gpus" and value > 1 and value != int(value):
         return "a share of one GPU, or a whole number"
-    if name in COUNTS and not is_count and value != -1:
+    if name in (*COUNTS, "max_pending_calls") and not is_count and value != -1:
         return "a whole number, or -1 for no limit"
     if name == "max_concurrency" and not (is_count and value > 0):
         return "a whole number of at least 1"
@@ -162,6 +174,8 @@ def _expected(name: str, value: Any) -> str | None:
         return 'a whole number, "streaming" or "dynamic"'
     if name == "resources" and (not isinstance(value, Mapping) or {"CPU", "GPU", "memory"} & value.keys()):
         return "a dictionary of custom resources, without CPU, GPU and memory"
+    if name == "resources" and not all(map(_is_amount, value.values())):
+        return f"a dictionary whose amounts are 0, or at least {AMOUNT_MIN}"
     if name == "lifetime" and value not in ("detached", "non_detached"):
         return '"detached" or "non_detached"'
     if name == "name" and not isinstance(value, str):
@@ -176,6 +190,10 @@ def _expected(name: str, value: Any) -> str | None:
     ):
         return '"DEFAULT", "SPREAD" or a strategy from `ray.util.scheduling_strategies`'
     return None
+
+
+def _is_amount(value: Any) -> bool:
+    return isinstance(value, (int, float)) and (value == 0 or value >= AMOUNT_MIN)
 
 
 def _are_exceptions(value: Any) -> bool:

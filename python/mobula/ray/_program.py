@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import os
+import sys
 import threading
-from collections.abc import Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterator, Mapping
+from typing import Any, Callable, NamedTuple
 
 from .. import api
+from .._runtime import features
+from .._runtime.driver import current
 from .._runtime.finding import INVITATION_PREFIX, place_of
 from .._runtime.notes import note
 from .._runtime.session import Session
@@ -15,9 +19,12 @@ from . import _alias
 from ._missing import lacks
 from ._modules import gathered
 from .exceptions import RayError
-from .runtime_env import RuntimeEnv, _env_of
+from .job_config import JobConfig
+from .runtime_env import RuntimeEnv, _env_of, _merged
 
 CLIENT_PREFIX = "ray://"
+# The `runtime_env` of a job from `job_submission`, as JSON. Its node has already applied it.
+JOB_VARIABLE = "RAY_JOB_RUNTIME_ENV"
 RENAMED = {
     "num_cpus": "cpus",
     "num_gpus": "gpus",
@@ -26,10 +33,11 @@ RENAMED = {
 }
 # They configure Ray's own processes and logs.
 WITHOUT_EFFECT = frozenset(
-    "_memory _node_ip_address _redis_password _system_config _temp_dir configure_logging dashboard_host "
-    "dashboard_port include_dashboard log_to_driver logging_format logging_level".split()
+    "_enable_object_reconstruction _memory _metrics_export_port _node_ip_address _node_name _plasma_directory "
+    "_redis_password _system_config _temp_dir configure_logging dashboard_host dashboard_port "
+    "enable_object_reconstruction include_dashboard log_to_driver logging_format logging_level".split()
 )
-MISSING = frozenset("enable_resource_isolation job_config labels local_mode logging_config".split())
+MISSING = frozenset("enable_resource_isolation labels logging_config".split())
 
 
 class Context(NamedTuple):
@@ -43,7 +51,7 @@ class Context(NamedTuple):
     #: Whether its tasks and actors run in its placement group by default.
     captures: bool = False
     actor_name: str | None = None
-    #: The same for `mobula.lookup`.
+    #: Unused. The actors that an earlier release has detached have it in their pickles.
     lookup_name: str | None = None
     #: How many calls an actor runs at a time in each of its concurrency groups. None is the default group.
     lanes: Mapping[str | None, int] = {}
@@ -56,10 +64,21 @@ class Here:
 
     context = Context()
     session: Session | None = None
+    #: Whether its actor has called `exit_actor`.
+    is_exiting = False
+    #: The address of the latest `cluster_utils.Cluster` of this process, while that runs.
+    test_cluster: str | None = None
 
 
-class RayContext:
-    """What `init` returns. At the end of a `with` block, it calls `shutdown`."""
+class RayContext(Mapping[str, Any]):
+    """What `init` returns. At the end of a `with` block, it calls `shutdown`.
+
+    With `context["address"]`, other programs of the same user and host can join this program's node.
+    """
+
+    @property
+    def address_info(self) -> Mapping[str, Any]:
+        return self
 
     @property
     def dashboard_url(self) -> str | None:
@@ -67,6 +86,15 @@ class RayContext:
 
     def disconnect(self) -> None:
         api.shutdown()
+
+    def __getitem__(self, key: str) -> Any:
+        return _ADDRESS_INFO[key]()
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(_ADDRESS_INFO)
+
+    def __len__(self) -> int:
+        return len(_ADDRESS_INFO)
 
     def __enter__(self) -> RayContext:
         return self
@@ -116,6 +144,11 @@ def enter(context: Context) -> None:
     Here.context, Here.session = context, Session.current
 
 
+def own_address() -> str:
+    """The node admits other drivers only once this has been asked for."""
+    return f"socket:{features.ask(current(), 'socket')}"
+
+
 def check_namespace(namespace: object) -> None:
     if namespace is not None and not isinstance(namespace, str):
         raise TypeError(f"a namespace must be a string, not {namespace!r}")
@@ -131,9 +164,13 @@ def qualified(name: str, namespace: str | None) -> str:
 
 
 def unqualified(name: str) -> str:
-    if context().namespace is None:
-        return name
-    return name.rpartition(":")[2].replace("%2F", "/").replace("%3A", ":").replace("%25", "%")
+    return name if context().namespace is None else namespace_and_name(name)[1]
+
+
+def namespace_and_name(name: str) -> tuple[str | None, str]:
+    """Undoes `qualified`."""
+    namespace, colon, rest = name.partition(":")
+    return (_unescaped(namespace), _unescaped(rest)) if colon else (None, name)
 
 
 def _escaped(text: str) -> str:
@@ -141,10 +178,33 @@ def _escaped(text: str) -> str:
     return text.replace("%", "%25").replace(":", "%3A").replace("/", "%2F")
 
 
+def _unescaped(text: str) -> str:
+    return text.replace("%2F", "/").replace("%3A", ":").replace("%25", "%")
+
+
+def _of_own_node(key: str) -> Any:
+    from ._nodes import own_node
+
+    return own_node()[key]
+
+
+_ADDRESS_INFO: dict[str, Callable[[], Any]] = {
+    "address": own_address,
+    "gcs_address": own_address,
+    "node_id": lambda: _of_own_node("id"),
+    "node_ip_address": lambda: _of_own_node("host"),
+    "webui_url": api.dashboard_url,
+}
+
+
 def _start(address: str | None, options: dict[str, Any]) -> None:
-    namespace = options.pop("namespace", None)
-    check_namespace(namespace)
-    runtime_env = RuntimeEnv(**options.pop("runtime_env", None) or {})
+    job = options.pop("job_config", None) or JobConfig()
+    check_namespace(namespace := options.pop("namespace", None))
+    check_namespace(namespace := namespace or job.ray_namespace)
+    runtime_env = RuntimeEnv(**options.pop("runtime_env", None) or job.runtime_env or {})
+    sys.path += [it for it in job.code_search_path or () if it not in sys.path]
+    if options.pop("local_mode", False):
+        note("despite `local_mode`, tasks and actors run in processes of their own; `breakpoint()` works there")
     for name in sorted(it for it in MISSING & options.keys() if options[it]):
         raise NotImplementedError(lacks(f"init({name}=)"))
     given = {
@@ -158,8 +218,11 @@ def _start(address: str | None, options: dict[str, Any]) -> None:
         arguments["code"] = gathered(modules, arguments.get("code"))
         if arguments["code"].data and runtime_env.get("excludes"):
             note("`excludes` applies only to `working_dir`, and not to the data files of `py_modules`")
+    if address == "auto" or (address is None and not arguments.keys() & {"cpus", "gpus", "resources"}):
+        address = Here.test_cluster or address
     api.init(_address(address), **arguments)
     anonymous = os.urandom(8).hex() if _alias.is_installed() else None
+    runtime_env = _merged(json.loads(os.environ.get(JOB_VARIABLE, "{}")), runtime_env)
     enter(Context(namespace or anonymous, runtime_env, is_client=_is_for_client(address)))
 
 

@@ -4,17 +4,23 @@ from __future__ import annotations
 
 from functools import lru_cache
 from os import getpid
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Callable
+from weakref import WeakValueDictionary
 
-from .._runtime import objects
+from .._runtime import objects, pickling
 from .._runtime.frames import Notice
 from .._runtime.objects import T_co
 from .._runtime.waiting import Deadline
-from .exceptions import _translated
+from . import _pinned
+from ._code import check_out_of_band
+from .exceptions import RayActorError, _translated
 
 if TYPE_CHECKING:
     import asyncio
     from concurrent.futures import Future, ThreadPoolExecutor
+
+#: The actors of which this process has a handle, by their ids.
+known_actors: WeakValueDictionary[str, Any] = WeakValueDictionary()
 
 
 class _AnyReference(type):
@@ -35,6 +41,9 @@ class ObjectRef(objects.ObjectRef[T_co], metaclass=_AnyReference):
     def hex(self) -> str:
         return self.binary().hex()
 
+    def is_nil(self) -> bool:
+        return False
+
     def future(self) -> Future[T_co]:
         """Returns a future of the value. Cancelling it does not cancel the task."""
         from concurrent.futures import Future
@@ -49,7 +58,15 @@ class ObjectRef(objects.ObjectRef[T_co], metaclass=_AnyReference):
 
         return asyncio.wrap_future(self.future())
 
+    def _on_completed(self, callback: Callable[[Any], object]) -> ObjectRef[T_co]:
+        """Calls `callback` on another thread, with the value or else with the exception."""
+        self.future().add_done_callback(lambda done: callback(done.exception() or done.result()))
+        return self
+
     def __reduce__(self) -> tuple[Any, ...]:
+        if not pickling.carries_handles():
+            check_out_of_band(self)
+            return _pinned.reduced(self)
         restore, arguments = super().__reduce__()
         return _restored, (restore, *arguments)
 
@@ -66,7 +83,10 @@ class ObjectRef(objects.ObjectRef[T_co], metaclass=_AnyReference):
             raise self._translated(error) from None
 
     def _translated(self, error: Exception) -> Exception:
-        return _translated(error, self._name, is_task=self._is_task)
+        error = _translated(error, self._name, is_task=self._is_task)
+        if isinstance(error, RayActorError) and error.actor_id is None:
+            error.actor_id = _actor_behind(self._handle.callee)
+        return error
 
     def _resolve(self, future: Future[T_co]) -> None:
         if future.set_running_or_notify_cancel():
@@ -88,8 +108,11 @@ class Part(ObjectRef[Any]):
         self._task = task
 
     def cancel(self) -> None:
+        self._cancel()
+
+    def _cancel(self, force: bool = False, recursive: bool = True) -> None:
         self._handle.mark_read()
-        self._task.cancel()
+        self._task._cancel(force=force, recursive=recursive)
 
 
 def adopted(ref: Any) -> ObjectRef[Any]:
@@ -101,6 +124,11 @@ def adopted(ref: Any) -> ObjectRef[Any]:
 def has_failed(ref: objects.ObjectRef[Any]) -> bool:
     """Whether the task is known to have failed."""
     return ref._handle.outcome is not None and ref._handle.outcome[0] >= Notice.ERROR
+
+
+def _actor_behind(number: int) -> str | None:
+    handles = ((id, actor._mobula_attached) for id, actor in known_actors.copy().items())
+    return next((id for id, handle in handles if handle and handle.number == number), None)
 
 
 def _restored(restore: Any, *arguments: Any) -> ObjectRef[Any]:

@@ -7,25 +7,29 @@ import inspect
 import os
 import pickle
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from contextvars import ContextVar, copy_context
 from functools import lru_cache
-from itertools import count, islice
 from types import CoroutineType
 from typing import Any, Callable, NamedTuple, NoReturn
 
 from .. import api
-from .._tasks.parts import Parts
-from ._generators import DynamicObjectRefGenerator
+from .._runtime.driver import current
+from .._tasks.calls import RELOAD
 from ._outlet import Outlet
-from ._program import Context, enter
-from ._refs import adopted
+from ._program import Context, Here, enter
+from ._results import shaped
 from .exceptions import _ConstructorFailed
+from .runtime_env import _run_setup_hook
 
 KEEP_DEVICES_VARIABLE = "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES"
+# The keywords of a call that are meant for this module.
+OWN_KEYWORDS = ("_ray_after", "_ray_call", "_ray_outlet", RELOAD)
 
 #: The id of the running task, once somebody has asked for it.
 task_id: ContextVar[str | None] = ContextVar("task_id", default=None)
+#: The function of the running task, or the name of the running method.
+callee: ContextVar[Any] = ContextVar("callee", default=None)
 
 
 class Call(NamedTuple):
@@ -36,6 +40,8 @@ class Call(NamedTuple):
     retry_on: tuple[type[BaseException], ...] = ()
     retries: int = 0
     concurrency_group: str | None = None
+    #: After so many calls of its function, the worker ends. With 0, it never does.
+    calls_max: int = 0
 
 
 PLAIN = Call()
@@ -44,15 +50,24 @@ PLAIN = Call()
 class Task:
     """Stands for a function. The last argument of a call is the pickle of its `Context` and its `Call`."""
 
+    #: How often this worker has run it.
+    calls = 0
+
     def __init__(self, function: Callable[..., Any], name: str) -> None:
         self.function, self.__name__ = function, name
 
-    def __call__(self, /, *args: Any, _ray_outlet: Any = None, _ray_after: None = None, **kwargs: Any) -> Any:
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         context, call = _loaded(args[-1])
         enter(context)
         task_id.set(None)
+        callee.set(self.function)
+        self.calls += 1
+        if 0 < call.calls_max <= self.calls:
+            current().retire()
         try:
-            return _run(self.function, args[:-1], kwargs, call, _ray_outlet)
+            if not kwargs and call.returns is None:
+                return self.function(*args[:-1])
+            return _Attempts(self.function, args, kwargs, call, slice(-1)).run()
         except SystemExit as end:
             _exit(end)
 
@@ -67,8 +82,12 @@ class Host:
         self._ray_lanes = Lanes(context.lanes) if context.lanes else None
         try:
             self._ray_instance = self.__ray_class__(*args[:-1], **kwargs)
+        except SystemExit as end:
+            _exit_actor(end)
         except Exception as error:
             raise _ConstructorFailed(f"{type(error).__name__}: {error}") from error
+        finally:
+            _exit_if_asked()
         if hasattr(self.__ray_class__, "__ray_shutdown__"):
             atexit.register(self._ray_instance.__ray_shutdown__)
 
@@ -96,20 +115,28 @@ class Lanes:
 
 def call_method(instance: Any, name: str, args: Any, kwargs: dict[str, Any]) -> Any:
     task_id.set(None)
+    callee.set(name)
     try:
         if "_ray_call" not in kwargs and name not in BUILT_IN:
             return getattr(instance, name)(*args, **kwargs)
-        return _run(_method(instance, name), args, kwargs, *_instructions(kwargs))
+        return _Attempts(_method(instance, name), args, kwargs, kwargs.get("_ray_call", PLAIN)).run()
     except SystemExit as end:
         _exit_actor(end)
+    finally:
+        _exit_if_asked()
 
 
 async def call_async_method(instance: Any, name: str, args: Any, kwargs: dict[str, Any]) -> Any:
+    _exit_if_asked()
     task_id.set(None)
+    callee.set(name)
     try:
-        return await _run_async(_method(instance, name), args, kwargs, *_instructions(kwargs))
+        attempts = _Attempts(_method(instance, name), args, kwargs, kwargs.get("_ray_call", PLAIN))
+        return await attempts.run_async()
     except SystemExit as end:
         _exit_actor(end)
+    finally:
+        _exit_if_asked()
 
 
 def _call_with(instance: Any, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
@@ -124,14 +151,67 @@ BUILT_IN: dict[str, Callable[..., Any]] = {
 }
 
 
+class _Attempts:
+    """Calls a function until it succeeds or may not be retried. `own` selects its part of `args`."""
+
+    def __init__(
+        self, function: Any, args: Any, kwargs: dict[str, Any], call: Call, own: slice = slice(None)
+    ) -> None:
+        self.function, self.call, self.own = function, call, own
+        self.outlet: Outlet | None = kwargs.get("_ray_outlet")
+        self.reload: Any = kwargs.get(RELOAD)
+        self.args, self.kwargs, self.retries = args, kwargs, call.retries
+
+    def run(self) -> Any:
+        while True:
+            try:
+                result = self._begin()
+                if type(result) is CoroutineType or inspect.isasyncgen(result):
+                    import asyncio
+
+                    return asyncio.run(self._finish_async(result))
+                return self._finish(result)
+            except Exception as error:
+                self._prepare_retry(error)
+
+    async def run_async(self) -> Any:
+        while True:
+            try:
+                return await self._finish_async(self._begin())
+            except Exception as error:
+                self._prepare_retry(error)
+
+    def _begin(self) -> Any:
+        kwargs = {name: it for name, it in self.kwargs.items() if name not in OWN_KEYWORDS}
+        return self.function(*self.args[self.own], **kwargs)
+
+    def _finish(self, result: Any) -> Any:
+        if self.call.returns is None:
+            return result
+        return shaped(result, self.call.returns, self.outlet, self._is_retried)
+
+    async def _finish_async(self, result: Any) -> Any:
+        if type(result) is CoroutineType:
+            result = await result
+        if inspect.isasyncgen(result) and self.outlet is not None:
+            return await self.outlet.send_all_async(result)
+        if inspect.isasyncgen(result):
+            result = (item for item in [item async for item in result])
+        return self._finish(result)
+
+    def _is_retried(self, error: Exception) -> bool:
+        return self.retries > 0 and isinstance(error, self.call.retry_on) and not Here.is_exiting
+
+    def _prepare_retry(self, error: Exception) -> None:
+        """The failed attempt may have changed its arguments."""
+        if not self._is_retried(error):
+            raise error
+        self.retries -= 1
+        self.args, self.kwargs = self.reload()
+
+
 def _method(instance: Any, name: str) -> Any:
     return BUILT_IN[name].__get__(instance) if name in BUILT_IN else getattr(instance, name)
-
-
-def _instructions(kwargs: dict[str, Any]) -> tuple[Call, Any]:
-    """Takes the keywords that are meant for this module out of those of a call."""
-    kwargs.pop("_ray_after", None)
-    return kwargs.pop("_ray_call", PLAIN), kwargs.pop("_ray_outlet", None)
 
 
 @lru_cache(maxsize=256)
@@ -141,58 +221,8 @@ def _loaded(pickled: bytes) -> tuple[Context, Call]:
         os.environ.pop("CUDA_VISIBLE_DEVICES", None)
         if visible := context.runtime_env.get("env_vars", {}).get("CUDA_VISIBLE_DEVICES"):
             os.environ["CUDA_VISIBLE_DEVICES"] = visible
+    _run_setup_hook(context.runtime_env)
     return context, call
-
-
-def _run(function: Any, args: Any, kwargs: dict[str, Any], call: Call, outlet: Outlet | None) -> Any:
-    for attempt in count():
-        try:
-            result = function(*args, **kwargs)
-            if type(result) is CoroutineType or inspect.isasyncgen(result):
-                import asyncio
-
-                return asyncio.run(_shaped_async(result, call, outlet))
-            return result if call.returns is None else _shaped(result, call, outlet)
-        except call.retry_on:
-            if attempt == call.retries:
-                raise
-
-
-async def _run_async(function: Any, args: Any, kwargs: dict[str, Any], call: Call, outlet: Any) -> Any:
-    for attempt in count():
-        try:
-            return await _shaped_async(function(*args, **kwargs), call, outlet)
-        except call.retry_on:
-            if attempt == call.retries:
-                raise
-
-
-async def _shaped_async(result: Any, call: Call, outlet: Outlet | None) -> Any:
-    if type(result) is CoroutineType:
-        result = await result
-    if inspect.isasyncgen(result) and outlet is not None:
-        await outlet.send_all_async(result)
-        return None
-    if inspect.isasyncgen(result):
-        result = [item async for item in result]
-    return result if call.returns is None else _shaped(result, call, outlet)
-
-
-def _shaped(result: Any, call: Call, outlet: Outlet | None) -> Any:
-    if call.returns == 0:
-        return None
-    if not isinstance(result, Iterable):
-        raise ValueError(f"with `num_returns={call.returns!r}`, a task cannot return {type(result).__name__}")
-    if outlet is not None:
-        outlet.send_all(result)
-        return None
-    if not isinstance(call.returns, int):
-        return DynamicObjectRefGenerator([adopted(api.put(item)) for item in result])
-    values = list(islice(result, call.returns + 1))
-    if len(values) != call.returns:
-        found = len(values) if len(values) < call.returns else "more"
-        raise ValueError(f"the task has `num_returns={call.returns}`, but returned {found} values")
-    return values[0] if call.returns == 1 else Parts(values)
 
 
 def _exit(end: SystemExit) -> NoReturn:
@@ -206,3 +236,9 @@ def _exit_actor(end: SystemExit) -> NoReturn:
     if not end.code:
         api.exit_actor()
     _exit(end)
+
+
+def _exit_if_asked() -> None:
+    """The code of the actor may have caught the exception of `exit_actor`."""
+    if Here.is_exiting:
+        api.exit_actor()

@@ -7,18 +7,22 @@ import json
 import os
 import sys
 from collections.abc import Mapping
+from functools import cached_property
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
 from .. import api
 from .._runtime.node import find_binary
 from ._missing import getattr_of
-from ._program import WITHOUT_EFFECT, init
+from ._program import WITHOUT_EFFECT, Here, init
 
 if TYPE_CHECKING:
     import subprocess
 
 __getattr__ = getattr_of(__name__)
+
+#: Ray's tests are skipped where this is true.
+cluster_not_supported = False
 
 TIMEOUT_S = 30
 POLL_INTERVAL_S = 0.02
@@ -40,6 +44,8 @@ class Node(NamedTuple):
 class Cluster:
     """Starts nodes on loopback. A program joins them with `ray.init(address=cluster.address)`.
 
+    Once it has a node, `ray.init()` without a capacity and `ray.init("auto")` in this process join it too.
+
     The cluster has no head, so `head_node` is only the node that was added first.
     """
 
@@ -53,14 +59,19 @@ class Cluster:
         self._nodes: list[Node] = []
         self.head_node: Node | None = None
         atexit.register(self.shutdown)
-        # This node runs no Python. It lets the others join, whichever of them have been removed.
-        self._start("run", "-n", "1", "--dashboard=0", "--", find_binary(), "node", "--cpus=0")
-        #: An invitation.
-        self.address: str = self._until(lambda: self._ask("invite", f"--keys={MEMBERS_MAX}"))
         if initialize_head:
             self.add_node(**head_node_args or {})
         if connect:
             self.connect()
+
+    @cached_property
+    def address(self) -> str:
+        """An invitation."""
+        # This node runs no Python. It lets the others join, whichever of them have been removed.
+        self._start("run", "-n", "1", "--dashboard=0", "--", find_binary(), "node", "--cpus=0")
+        return str(self._until(lambda: self._ask("invite", f"--keys={MEMBERS_MAX}")))
+
+    gcs_address = property(lambda self: self.address)
 
     def connect(self, namespace: str | None = None) -> None:
         init(self.address, namespace=namespace, ignore_reinit_error=True)
@@ -79,8 +90,10 @@ class Cluster:
         """Starts a node, and returns when it has joined."""
         if unknown := options.keys() - WITHOUT_EFFECT - {"namespace"}:
             raise TypeError(f"`add_node` has no option {', '.join(sorted(unknown))}")
+        Here.test_cluster = self.address
         name = f"test-{len(self._processes)}"
         flags = [f"--name={name}", f"--cpus={num_cpus}", f"--gpus={num_gpus}", f"--python={sys.executable}"]
+        flags += [] if num_cpus else ["--runs-python"]
         flags += [f"--resource={key}={amount:g}" for key, amount in (resources or {}).items()]
         flags += [f"--label={key}={value}" for key, value in (labels or {}).items()]
         flags += [f"--store-memory={int(object_store_memory)}"] if object_store_memory else []
@@ -109,6 +122,8 @@ class Cluster:
 
     def shutdown(self) -> None:
         atexit.unregister(self.shutdown)
+        if Here.test_cluster == vars(self).get("address"):
+            Here.test_cluster = None
         for node in self._nodes:
             node.process.kill()
         for process in self._processes:

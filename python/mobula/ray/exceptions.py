@@ -45,7 +45,15 @@ class RayTaskError(RayError):
 
 
 class RayActorError(RayError, errors.ActorDiedError):
-    """An actor did not answer."""
+    """An actor did not answer. `actor_id` is known where the process that asks has a handle of it."""
+
+    actor_id: str | None = None
+    actor_init_failed = False
+    preempted = False
+
+    @property
+    def error_msg(self) -> str:
+        return str(self)
 
 
 class ActorDiedError(RayActorError):
@@ -54,6 +62,14 @@ class ActorDiedError(RayActorError):
 
 class ActorUnavailableError(RayActorError):
     """Never raised, because calls wait for an actor that restarts."""
+
+
+class AsyncioActorExit(RayError):
+    """What `exit_actor` raises in an `async` actor. The actor ends even if this is caught."""
+
+
+class PendingCallsLimitExceeded(RayError):
+    """The handle has `max_pending_calls` unfinished calls."""
 
 
 class ActorAlreadyExistsError(RayError, ValueError):
@@ -96,6 +112,26 @@ class OwnerDiedError(ObjectLostError):
     """Never raised: the death of an owner's node gives `ObjectLostError`."""
 
 
+class ObjectReconstructionFailedError(ObjectLostError):
+    """Never raised: a value that cannot be computed again gives `ObjectLostError`."""
+
+
+class ObjectFetchTimedOutError(ObjectLostError):
+    """Never raised: a value that cannot be fetched gives `ObjectLostError`."""
+
+
+class OutOfDiskError(RayError):
+    """Never raised: a full disk gives `ObjectStoreFullError`."""
+
+
+class LocalRayletDiedError(RayError):
+    """Never raised: the end of the program's own node gives `RaySystemError`."""
+
+
+class OufOfBandObjectRefSerializationException(RayError):
+    """A reference was captured or pickled, although the program has forbidden that. Ray spells it so."""
+
+
 class ObjectStoreFullError(RayError, errors.ObjectStoreError):
     """A value could not be stored or read."""
 
@@ -129,12 +165,25 @@ def _translated(error: Exception, name: str, *, is_task: bool = True) -> Excepti
     remote = error.__cause__
     if isinstance(remote, errors.RemoteTraceback):
         if isinstance(error, _ConstructorFailed):
-            return ActorDiedError(f"the actor died because its constructor failed {remote}")
+            died = ActorDiedError(f"the actor died because its constructor failed {remote}")
+            died.actor_init_failed = True
+            return died
         error.__cause__ = None
         return _task_error(name, str(remote), error.cause if isinstance(error, RayTaskError) else error)
     if type(error) is errors.UnschedulableError:
         return (TaskUnschedulableError if is_task else ActorUnschedulableError)(*error.args)
-    return _EQUIVALENTS[type(error)](*error.args) if type(error) in _EQUIVALENTS else error
+    if type(error) not in _EQUIVALENTS:
+        return error
+    own = _EQUIVALENTS[type(error)](_reworded(str(error)))
+    # For Ray, these are exceptions in the task: it was interrupted, or could not read an argument.
+    if isinstance(own, TaskCancelledError) or (is_task and isinstance(own, ActorDiedError)):
+        return _task_error(name, f"{type(own).__name__} in {name}: {own}", own)
+    return own
+
+
+def _reworded(message: str) -> str:
+    """Programs look for the names of Ray's functions in the cause of an actor's end."""
+    return message.replace("`exit_actor`", "`exit_actor()`").replace("was killed", "was killed by `ray.kill`", message.endswith("was killed"))
 
 
 def _task_error(function_name: str, traceback_str: str, cause: BaseException) -> RayTaskError:

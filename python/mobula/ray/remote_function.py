@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 from collections.abc import Mapping
 from functools import partial, update_wrapper
@@ -12,7 +13,7 @@ from .._actors.actors import is_generator
 from .._runtime.pickling import ATOMS
 from .._runtime.signatures import Signature
 from .._tasks.functions import RETRIES_DEFAULT
-from . import _options
+from . import _code, _options
 from ._missing import getattr_of, lacks
 from ._program import Context, context
 from ._refs import adopted
@@ -37,9 +38,12 @@ class RemoteFunction:
     """What `ray.remote` makes of a function."""
 
     def __init__(self, function: Callable[..., Any], options: Mapping[str, Any], task: Any = None) -> None:
+        if inspect.iscoroutinefunction(function):
+            raise ValueError("an `async` function cannot be a task: call it with `asyncio.run` in a plain one")
         update_wrapper(self, function, updated=())
         name = getattr(function, "__name__", type(function).__name__)
-        self._function, self._options = function, _options.checked(options, _options.OF_FUNCTIONS)
+        self._function, self._function_name = function, f"{getattr(function, '__module__', None)}.{name}"
+        self._options = self._default_options = _options.checked(options, _options.OF_FUNCTIONS)
         self._task: tuple[Any, Signature] = task or (
             api.task(Task(function, name)),
             Signature.of(function, name),
@@ -74,11 +78,16 @@ class RemoteFunction:
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         raise TypeError(f"a remote function is called with `{self._task[1].name}.remote(...)`")
 
+    def _remote(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
+        """The older form of `options(...).remote(...)`."""
+        return self.options(**options).remote(*args or (), **kwargs or {})
+
     def __getstate__(self) -> dict[str, Any]:
         return {**vars(self), "_prepared": None, "_variants": {}}
 
     def _prepare(self, caller: Context) -> _Prepared:
         native, own = _options.translated(self._options, caller, cpus=1)
+        _code.store(self._task[0]._code, "remote function")
         default = int(os.environ.get("RAY_TASK_MAX_RETRIES", RETRIES_DEFAULT))
         retries = native.setdefault("retries", _options.count_of(default))
         call = _options.call_of(self._options, retries, is_generator=is_generator(self._function))
@@ -90,5 +99,5 @@ class RemoteFunction:
             task.remote,
             call,
             _options.pickled(own, call),
-            call.returns is None and not _options.is_quiet(),
+            call.returns is None and not call.retries and not _options.is_quiet(),
         )

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import os
-from typing import Any
+import warnings
+from importlib import import_module
+from typing import Any, Callable
 
 from .. import api
 from .._actors import resident
@@ -13,11 +16,19 @@ from . import _running
 from ._ids import ActorID, JobID, NodeID, PlacementGroupID, TaskID
 from ._missing import getattr_of, lacks
 from ._nodes import labels_of, own_node
-from ._program import context
+from ._program import context, own_address
 from .actor import ActorHandle
 from .runtime_env import RuntimeEnv
 
 __getattr__ = getattr_of(__name__)
+
+
+def _deprecated(getter: Callable[[Any], Any]) -> property:
+    def read(self: RuntimeContext) -> Any:
+        warnings.warn(f"This property is outdated. Use {getter.__name__}() instead", DeprecationWarning, 2)
+        return getter(self)
+
+    return property(read)
 
 
 class RuntimeContext:
@@ -45,6 +56,14 @@ class RuntimeContext:
     def get_task_name(self) -> str | None:
         return None if _is_driver() else task_name.get()
 
+    def get_task_function_name(self) -> str | None:
+        """Returns `module.function`, or `module.Class.method`."""
+        callee, actor = _running.callee.get(), resident.current()
+        if actor is not None and actor.instance is not None:
+            kind = actor.instance.__ray_class__
+            return f"{kind.__module__}.{kind.__name__}.{callee}"
+        return callee and f"{callee.__module__}.{getattr(callee, '__name__', type(callee).__name__)}"
+
     def get_actor_id(self) -> ActorID | None:
         actor = resident.current()
         return None if actor is None else ActorID(actor.key.hex())
@@ -62,11 +81,28 @@ class RuntimeContext:
     def get_accelerator_ids(self) -> dict[str, list[str]]:
         return {"GPU": [str(number) for number in get_gpu_ids()]}
 
-    job_id = property(get_job_id)
-    node_id = property(get_node_id)
-    task_id = property(get_task_id)
-    actor_id = property(get_actor_id)
-    current_placement_group_id = property(get_placement_group_id)
+    def get_runtime_env_string(self) -> str:
+        return json.dumps(context().runtime_env, default=str)
+
+    def get(self) -> dict[str, Any]:
+        """Returns those of the ids and the namespace that exist."""
+        ids = {name: getattr(self, f"get_{name}")() for name in ("job_id", "node_id", "task_id", "actor_id")}
+        return {name: it for name, it in {**ids, "namespace": self.namespace}.items() if it is not None}
+
+    get_resource_ids = get_accelerator_ids
+    job_id = _deprecated(get_job_id)
+    node_id = _deprecated(get_node_id)
+    task_id = _deprecated(get_task_id)
+    actor_id = _deprecated(get_actor_id)
+    current_placement_group_id = _deprecated(get_placement_group_id)
+
+    @property
+    def gcs_address(self) -> str:
+        return own_address()
+
+    @property
+    def worker(self) -> Any:
+        return import_module("._private.worker", __package__).global_worker
 
     @property
     def namespace(self) -> str | None:
@@ -86,12 +122,7 @@ class RuntimeContext:
 
     @property
     def current_actor(self) -> ActorHandle:
-        _actor()
-        if (name := context().lookup_name) is None:
-            raise NotImplementedError(
-                "only a named actor has `current_actor`: name it, or pass it its handle"
-            )
-        return ActorHandle(api.lookup(name))
+        return ActorHandle(_actor().handle())
 
     def __getattr__(self, name: str) -> Any:
         raise AttributeError(lacks(f"RuntimeContext.{name}"))

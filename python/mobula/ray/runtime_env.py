@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Mapping
+from importlib import import_module
 from typing import Any
 
 from .. import api
@@ -13,6 +14,12 @@ from ._missing import getattr_of, lacks
 __getattr__ = getattr_of(__name__)
 
 _FIELDS = frozenset({"env_vars", "excludes", "pip", "py_modules", "uv", "working_dir"})
+_HOOK = "worker_process_setup_hook"
+# They say when and how patiently Ray installs an environment, and not what is in it.
+_WITHOUT_EFFECT = frozenset({"config", "pip_check", "pip_version", "uv_check", "uv_version"})
+
+#: The setup hooks that this worker has run.
+_hooks_run: set[str] = set()
 
 
 class RuntimeEnv(dict[str, Any]):
@@ -31,6 +38,10 @@ class RuntimeEnv(dict[str, Any]):
         return str(self.get("working_dir", ""))
 
 
+class RuntimeEnvConfig(dict[str, Any]):
+    """The field `config`, which has no effect: an environment is installed when work first needs it."""
+
+
 def _merged(parent: Mapping[str, Any], child: Mapping[str, Any] | None) -> RuntimeEnv:
     """The fields of a child replace those of its parent, except that variables are merged."""
     merged = RuntimeEnv(**{**parent, **RuntimeEnv(**child or {})})
@@ -40,13 +51,23 @@ def _merged(parent: Mapping[str, Any], child: Mapping[str, Any] | None) -> Runti
 
 
 def _checked(runtime_env: Mapping[str, Any] | None) -> dict[str, Any]:
-    """Returns the fields that are set."""
+    """Returns the fields that are set and that an `Env` has."""
     fields = {name: value for name, value in (runtime_env or {}).items() if value}
-    for name in sorted(fields.keys() - _FIELDS):
+    for name in sorted(fields.keys() - _FIELDS - {_HOOK, "config"}):
         raise NotImplementedError(lacks(f"runtime_env.{name}"))
     if "pip" in fields and "uv" in fields:
         raise ValueError("a `runtime_env` has either `pip` or `uv`")
-    return fields
+    return {name: fields[name] for name in fields.keys() & _FIELDS}
+
+
+def _run_setup_hook(runtime_env: Mapping[str, Any]) -> None:
+    """The hook is a function, or its name such as `"package.module.function"`."""
+    hook = runtime_env.get(_HOOK)
+    name = hook if isinstance(hook, str) else getattr(hook, "__qualname__", type(hook).__name__)
+    if hook and name not in _hooks_run:
+        module, _, function = name.rpartition(".")
+        (getattr(import_module(module), function) if isinstance(hook, str) else hook)()
+        _hooks_run.add(name)
 
 
 def _env_of(runtime_env: Mapping[str, Any] | None, parent: Mapping[str, Any]) -> api.Env | None:
@@ -78,7 +99,7 @@ def _env_of(runtime_env: Mapping[str, Any] | None, parent: Mapping[str, Any]) ->
 def _packages_and_lock(field: Any) -> tuple[Any, Any]:
     """The field `pip` or `uv` is a list of requirements or their file, or has either as `packages`."""
     if isinstance(field, Mapping):
-        for name in sorted(it for it in field if it != "packages" and field[it]):
+        for name in sorted(it for it in field if it not in {"packages", *_WITHOUT_EFFECT} and field[it]):
             raise NotImplementedError(lacks(f"runtime_env.pip.{name}"))
         field = field["packages"]
     return ((), field) if isinstance(field, (str, os.PathLike)) else (field, None)

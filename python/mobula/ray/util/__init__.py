@@ -4,10 +4,12 @@ from typing import Any, Callable
 
 import cloudpickle
 
+from .._actor_table import list_named_actors
 from .._missing import getattr_of
 from .._nodes import get_node_ip_address
 from . import annotations, queue, scheduling_strategies
 from .actor_pool import ActorPool
+from .check_serialize import inspect_serializability
 from .placement_group import (
     get_current_placement_group,
     get_placement_group,
@@ -23,6 +25,9 @@ __all__ = [
     "get_current_placement_group",
     "get_node_ip_address",
     "get_placement_group",
+    "inspect_serializability",
+    "list_named_actors",
+    "log_once",
     "placement_group",
     "placement_group_table",
     "queue",
@@ -32,6 +37,15 @@ __all__ = [
 ]
 
 __getattr__ = getattr_of(__name__)
+
+_logged: set[str] = set()
+
+
+def log_once(key: str) -> bool:
+    """Returns whether this process asks about the key for the first time."""
+    is_first = key not in _logged
+    _logged.add(key)
+    return is_first
 
 
 def register_serializer(

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from numbers import Real
 from typing import Any, cast
 
 from ... import api
+from ..._runtime.driver import current
 from ..._runtime.options import parse_bytes
-from .._demands import demand_of
+from .._demands import demand_of, warn_of_store_memory
 from .._ids import PlacementGroupID
 from .._missing import getattr_of
 from .._program import context, qualified, unqualified
@@ -16,7 +20,8 @@ from ..exceptions import RaySystemError
 
 __getattr__ = getattr_of(__name__)
 
-STRATEGIES = ("PACK", "SPREAD", "STRICT_PACK", "STRICT_SPREAD")
+VALID_PLACEMENT_GROUP_STRATEGIES = STRATEGIES = ("PACK", "SPREAD", "STRICT_PACK", "STRICT_SPREAD")
+REMOVED_MAX = 1000
 
 
 class PlacementGroup:
@@ -39,6 +44,10 @@ class PlacementGroup:
         except api.MobulaError:
             return False
         return True
+
+    @property
+    def is_empty(self) -> bool:
+        return False
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, PlacementGroup) and self.id == other.id
@@ -72,12 +81,7 @@ def placement_group(
 
     Raises `ValueError` for a bundle without resources, and `RaySystemError` for a name that is taken.
     """
-    if (strategy := strategy or "PACK") not in STRATEGIES:
-        raise ValueError(f"`strategy` must be one of {', '.join(STRATEGIES)}, not {strategy!r}")
-    if lifetime not in (None, "detached"):
-        raise ValueError(f'`lifetime` must be None or "detached", not {lifetime!r}')
-    if not bundles or not all(isinstance(bundle, Mapping) and any(bundle.values()) for bundle in bundles):
-        raise ValueError(f"a placement group needs bundles, each with some resource, unlike {bundles!r}")
+    validate_placement_group(bundles, strategy := strategy or "PACK", lifetime)
     selectors: Sequence[Any] = bundle_label_selector or [None] * len(bundles)
     if len(selectors) != len(bundles):
         raise ValueError("`bundle_label_selector` needs one entry for each bundle")
@@ -90,9 +94,19 @@ def placement_group(
         raise RaySystemError(*error.args) from None
 
 
+def validate_placement_group(bundles: Any, strategy: str = "PACK", lifetime: str | None = None) -> None:
+    """Raises the `ValueError` that `placement_group` would raise for these arguments."""
+    _validate_bundles(bundles)
+    if strategy not in STRATEGIES:
+        raise ValueError(f"Invalid placement group strategy {strategy!r}: use one of {', '.join(STRATEGIES)}")
+    if lifetime not in (None, "detached"):
+        raise ValueError(f'`lifetime` must be None or "detached", not {lifetime!r}')
+
+
 def remove_placement_group(placement_group: PlacementGroup) -> None:
     """Frees the bundles, and ends the tasks and actors in them."""
     placement_group._reservation.release()
+    _removed(current().identity).append(placement_group)
 
 
 def get_placement_group(placement_group_name: str) -> PlacementGroup:
@@ -110,13 +124,38 @@ def get_current_placement_group() -> PlacementGroup | None:
 
 
 def placement_group_table(placement_group: PlacementGroup | str | None = None) -> dict[str, Any]:
-    """Describes one placement group, or all that have not been removed by their ids."""
+    """Describes one placement group, or all by their ids, with the latest that this process has removed."""
     context()
     groups = {reservation.id: PlacementGroup(reservation) for reservation in api.reservations()}
     if placement_group is None:
-        return {key: _described(group, is_removed=False) for key, group in groups.items()}
+        known = {**{group.id: group for group in _removed(current().identity)}, **groups}
+        return {key: _described(group, is_removed=key not in groups) for key, group in known.items()}
     group = groups.get(placement_group) if isinstance(placement_group, str) else placement_group
     return {} if group is None else _described(group, is_removed=group.id not in groups)
+
+
+@lru_cache(maxsize=1)
+def _removed(session: bytes) -> deque[PlacementGroup]:
+    return deque(maxlen=REMOVED_MAX)
+
+
+def _validate_bundles(bundles: Any) -> None:
+    if not isinstance(bundles, (list, tuple)):
+        raise ValueError(f"`bundles` must be a list, not {bundles!r}")
+    if not bundles or not all(map(_is_bundle, bundles)):
+        raise ValueError(f"`bundles` must be a non-empty list of resource dictionaries, unlike {bundles!r}")
+    for bundle in bundles:
+        if not any(bundle.values()):
+            raise ValueError(f"a bundle needs some resource, but {bundle!r} has only 0 values")
+        if "bundle" in bundle:
+            raise ValueError("the name 'bundle' is reserved: rename that resource")
+        if "object_store_memory" in bundle:
+            warn_of_store_memory("bundles")
+
+
+def _is_bundle(bundle: Any) -> bool:
+    items = bundle.items() if isinstance(bundle, Mapping) else [(None, None)]
+    return all(isinstance(name, str) and isinstance(amount, Real) for name, amount in items)
 
 
 def _described(group: PlacementGroup, *, is_removed: bool) -> dict[str, Any]:

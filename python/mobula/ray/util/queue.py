@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import queue
-from collections import deque
-from collections.abc import Iterable, Mapping
-from contextlib import suppress
-from typing import Any, Callable
+from collections.abc import Awaitable, Iterable, Mapping
+from typing import Any
 
 from .._objects import get, wait
 from ..actor import ActorClass, kill
@@ -42,23 +40,23 @@ class Queue:
         return 0 < self.maxsize <= self.qsize()
 
     def put(self, item: Any, block: bool = True, timeout: float | None = None) -> None:
-        _check_room(get(self.actor.put.remote(_patience(block, timeout), item)))
+        _check_room(get(self.actor.put.remote(item, _patience(block, timeout))))
 
     async def put_async(self, item: Any, block: bool = True, timeout: float | None = None) -> None:
-        _check_room(await self.actor.put.remote(_patience(block, timeout), item))
+        _check_room(await self.actor.put.remote(item, _patience(block, timeout)))
 
     def put_nowait(self, item: Any) -> None:
         self.put(item, block=False)
 
     def put_nowait_batch(self, items: Iterable[Any]) -> None:
         """Adds all items, or none."""
-        _check_room(get(self.actor.put_all.remote(0, list(items))))
+        _check_room(get(self.actor.put_all.remote(list(items))))
 
     def get(self, block: bool = True, timeout: float | None = None) -> Any:
-        return _taken(get(self.actor.take.remote(_patience(block, timeout), 1)))[0]
+        return _taken(get(self.actor.take.remote(_patience(block, timeout))))[0]
 
     async def get_async(self, block: bool = True, timeout: float | None = None) -> Any:
-        return _taken(await self.actor.take.remote(_patience(block, timeout), 1))[0]
+        return _taken(await self.actor.take.remote(_patience(block, timeout)))[0]
 
     def get_nowait(self) -> Any:
         return self.get(block=False)
@@ -67,7 +65,7 @@ class Queue:
         """Takes this many items, or none."""
         if num_items < 0:
             raise ValueError(f"`num_items` cannot be negative, as {num_items} is")
-        return _taken(get(self.actor.take.remote(0, num_items)))
+        return _taken(get(self.actor.take_all.remote(num_items)))
 
     def shutdown(self, force: bool = False, grace_period_s: float = 5) -> None:
         """Ends the actor. Without `force`, the calls that were made before get some time."""
@@ -79,39 +77,53 @@ class Queue:
 
 
 class _QueueActor:
+    """A full or an empty queue is an answer and no exception, which would be recorded as a failure."""
+
     def __init__(self, maxsize: int) -> None:
         import asyncio
 
-        self.maxsize, self.changed = maxsize, asyncio.Condition()
-        self.items: deque[Any] = deque()
+        self.maxsize = maxsize
+        self.queue: asyncio.Queue[Any] = asyncio.Queue(maxsize)
 
-    async def qsize(self) -> int:
-        return len(self.items)
+    def qsize(self) -> int:
+        return self.queue.qsize()
 
-    async def put(self, timeout: float | None, item: Any) -> bool:
+    def empty(self) -> bool:
+        return self.queue.empty()
+
+    def full(self) -> bool:
+        return self.queue.full()
+
+    async def put(self, item: Any, timeout: float | None = None) -> bool:
         """As in Ray, a reference arrives here as its value."""
-        return await self.put_all(timeout, [item])
+        if timeout == 0:
+            return self.put_all([item])
+        return await _within(self.queue.put(item), timeout) is not None
 
-    async def put_all(self, timeout: float | None, items: list[Any]) -> bool:
-        async with self.changed:
-            fits = await self._until(lambda: not 0 < self.maxsize < len(self.items) + len(items), timeout)
-            self.items.extend(items if fits else ())
-            return fits
+    def put_all(self, items: list[Any]) -> bool:
+        fits = not 0 < self.maxsize < self.qsize() + len(items)
+        for item in items if fits else ():
+            self.queue.put_nowait(item)
+        return fits
 
-    async def take(self, timeout: float | None, count: int) -> list[Any] | None:
-        async with self.changed:
-            has_enough = await self._until(lambda: len(self.items) >= count, timeout)
-            return [self.items.popleft() for _ in range(count)] if has_enough else None
+    async def take(self, timeout: float | None) -> list[Any] | None:
+        return self.take_all(1) if timeout == 0 else await _within(self.queue.get(), timeout)
 
-    async def _until(self, holds: Callable[[], bool], timeout: float | None) -> bool:
-        """Also wakes the others, who run once the caller has changed the items."""
-        import asyncio
+    def take_all(self, count: int) -> list[Any] | None:
+        return [self.queue.get_nowait() for _ in range(count)] if count <= self.qsize() else None
 
-        if not holds() and timeout != 0:
-            with suppress(asyncio.TimeoutError):
-                await asyncio.wait_for(self.changed.wait_for(holds), timeout)
-        self.changed.notify_all()
-        return holds()
+
+async def _within(waiting: Awaitable[Any], timeout: float | None) -> list[Any] | None:
+    """Returns a list with the result, or None after the time."""
+    import asyncio
+
+    task = asyncio.ensure_future(waiting)
+    try:
+        # Before Python 3.12, `wait_for` can drop a result that arrives together with the timeout.
+        await asyncio.wait([task], timeout=timeout)
+        return [task.result()] if task.done() else None
+    finally:
+        task.cancel()
 
 
 def _patience(block: bool, timeout: float | None) -> float | None:

@@ -1,0 +1,34 @@
+"""Stores a function or a class within Ray's limits."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+from .._runtime import objects, pickling
+from .._runtime.driver import current
+from .._runtime.submit import Code
+from .exceptions import OufOfBandObjectRefSerializationException
+
+CODE_BYTES_MAX = 95 << 20
+ALLOW_VARIABLE = "RAY_allow_out_of_band_object_ref_serialization"
+
+
+def store(code: Code, kind: str) -> None:
+    """Raises `ValueError` if it is too large, which an error calls `kind`."""
+    token = pickling.rules.set(pickling.Rules(reduce=check_out_of_band))
+    try:
+        code.store(current())
+    finally:
+        pickling.rules.reset(token)
+    if code.size > CODE_BYTES_MAX:
+        size = f"{code.size >> 20} MiB of at most {CODE_BYTES_MAX >> 20}"
+        raise ValueError(f"The {kind} {code.name} is too large, with {size}: pass its data as an argument")
+
+
+def check_out_of_band(value: Any) -> None:
+    """A program can forbid references in code and in its own pickles, where they are never freed."""
+    if isinstance(value, objects.ObjectRef) and os.environ.get(ALLOW_VARIABLE, "1").lower() in ("0", "false"):
+        raise OufOfBandObjectRefSerializationException(
+            f"{ALLOW_VARIABLE} forbids capturing or pickling {value}: pass it as an argument"
+        )

@@ -1,0 +1,38 @@
+"""Lets references and handles be pickled outside of tasks and `put`, such as with `ray.cloudpickle`.
+
+Nobody can count the copies of such a pickle. So its value gets a name, and is kept until the program ends.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from functools import lru_cache
+from typing import Any
+
+from .. import api
+from .._runtime.driver import current
+from .._runtime.frames import Request
+from .exceptions import ObjectLostError
+
+PREFIX = "pinned by mobula.ray:"
+
+
+def reduced(value: Any) -> tuple[Any, ...]:
+    """Returns the result of `__reduce__` for a reference or a handle."""
+    return _found, (_pin(current().identity, value),)
+
+
+@lru_cache(maxsize=1024)
+def _pin(session: bytes, value: Any) -> str:
+    name, stored = PREFIX + os.urandom(16).hex(), api.put(value)._handle
+    # A name lasts as long as its actors. The stored value stands in for one, and never ends.
+    stored.session.ask(Request.NAME, json.dumps([name, []]).encode(), [stored, stored]).answer()
+    return name
+
+
+def _found(name: str) -> Any:
+    try:
+        return api.lookup(name)
+    except LookupError:
+        raise ObjectLostError("the program that has pickled this reference or handle has ended") from None
