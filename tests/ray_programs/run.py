@@ -1,10 +1,12 @@
 """Runs another project's own tests, unchanged, on `mobula.ray`. docs/reference/ray.md says what to install.
 
-    python tests/ray_programs/run.py verl|xgboost_ray|modin FOLDER [arguments of pytest]
+    python tests/ray_programs/run.py ray|verl|xgboost_ray|modin|small FOLDER [arguments of pytest]
 
 FOLDER has the project's tests: its unpacked source, or the `site-packages` into which it was installed.
-The tests run in a network namespace that has only loopback. The exit code is 0 if exactly those fail that
-failures.txt lists.
+For `small` it is the folder of this file. For Ray it is `python/ray/tests` of its source, and RAY_TESTS can
+name other files there, as in "failure generators". The tests run in a network namespace that has only
+loopback. The exit code is 0 if exactly those fail that failures.txt lists. Those that it calls not applicable
+are not run.
 """
 
 import os
@@ -17,10 +19,20 @@ from pathlib import Path
 
 import pytest
 
+RAY_TESTS = "basic basic_2 actor asyncio cancel wait serialization actor_pool queue streaming_generator placement_group"
+# A test of Ray that takes longer counts as a hang.
+RAY_TIMEOUT_S = 180
 SUITES = {
+    "ray": [
+        f"test_{name}.py" for name in os.environ.get("RAY_TESTS", RAY_TESTS).split()
+    ],
     "verl": ["tests/single_controller/test_*cpu.py"],
-    "xgboost_ray": ["xgboost_ray/tests/test_end_to_end.py", "xgboost_ray/tests/test_fault_tolerance.py"],
+    "xgboost_ray": [
+        "xgboost_ray/tests/test_end_to_end.py",
+        "xgboost_ray/tests/test_fault_tolerance.py",
+    ],
     "modin": ["modin/tests/pandas/dataframe/test_*.py"],
+    "small": ["small_programs.py"],
 }
 # Of Modin's tests, those run whose name has a CRC-32 that this divides.
 MODIN_SAMPLE = 20
@@ -33,26 +45,43 @@ MODIN_SETTINGS = [
 VARIABLES = {
     "AWS_EC2_METADATA_DISABLED": "true",
     "DO_NOT_TRACK": "1",
+    "FLWR_TELEMETRY_ENABLED": "0",
+    "HAMILTON_TELEMETRY_ENABLED": "false",
     "HF_HUB_DISABLE_TELEMETRY": "1",
     "HF_HUB_OFFLINE": "1",
     "MODIN_CPUS": "2",
     "MODIN_ENGINE": "ray",
+    "PREFECT_CLOUD_ENABLE_ORCHESTRATION_TELEMETRY": "false",
+    "PREFECT_HOME": "prefect",
+    "PREFECT_SERVER_ANALYTICS_ENABLED": "false",
+    "PREFECT_SERVER_EPHEMERAL_STARTUP_TIMEOUT_SECONDS": "300",
     "VERL_USE_EXTERNAL_PLUGINS": "none",
     "WANDB_MODE": "disabled",
 }
 INSIDE = "RAY_PROGRAMS_INSIDE"
+NOT_APPLICABLE = "# Not applicable"
 
 
 class Tally:
     """A plugin of pytest that takes the sample, and notes the outcome of each test."""
 
-    def __init__(self, sample):
-        self.sample, self.collected, self.outcomes = sample, 0, {}
+    def __init__(self, sample, left_out):
+        self.sample, self.left_out, self.collected, self.outcomes = (
+            sample,
+            left_out,
+            0,
+            {},
+        )
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items):
         self.collected = len(items)
-        items[:] = [item for item in items if zlib.crc32(item.nodeid.encode()) % self.sample == 0]
+        items[:] = [item for item in items if not is_among(item.nodeid, self.left_out)]
+        items[:] = [
+            item
+            for item in items
+            if zlib.crc32(item.nodeid.encode()) % self.sample == 0
+        ]
 
     def pytest_collectreport(self, report):
         if report.failed:
@@ -61,33 +90,87 @@ class Tally:
     def pytest_runtest_logreport(self, report):
         if report.when == "call" or not report.passed:
             is_expected = report.skipped and hasattr(report, "wasxfail")
-            self.outcomes[report.nodeid] = "failed as the project expects" if is_expected else report.outcome
+            self.outcomes[report.nodeid] = (
+                "failed as the project expects" if is_expected else report.outcome
+            )
 
 
 def isolate(suite, folder, *arguments):
     """Starts this program again, without a network and with `import ray`."""
-    program = [sys.executable, "-m", "mobula.ray", os.path.abspath(__file__), suite, os.path.abspath(folder)]
+    program = [
+        sys.executable,
+        "-m",
+        "mobula.ray",
+        os.path.abspath(__file__),
+        suite,
+        os.path.abspath(folder),
+    ]
     namespace = ["unshare", "--net", *["--map-root-user"] * (os.geteuid() != 0)]
-    command = [*namespace, "sh", "-c", 'ip link set lo up && exec "$@"', "sh", *program, *arguments]
+    command = [
+        *namespace,
+        "sh",
+        "-c",
+        'ip link set lo up && exec "$@"',
+        "sh",
+        *program,
+        *arguments,
+    ]
     with tempfile.TemporaryDirectory() as scratch:
-        return subprocess.run(command, cwd=scratch, env={**os.environ, **VARIABLES, INSIDE: "1"}).returncode
+        return subprocess.run(
+            command, cwd=scratch, env={**os.environ, **VARIABLES, INSIDE: "1"}
+        ).returncode
+
+
+def listed_failures():
+    """Returns the tests that fail, and those that are not applicable."""
+    failing, left_out = set(), set()
+    for paragraph in Path(__file__).with_name("failures.txt").read_text().split("\n\n"):
+        names = [line for line in paragraph.splitlines() if not line.startswith("#")]
+        (left_out if paragraph.startswith(NOT_APPLICABLE) else failing).update(names)
+    return failing, left_out
+
+
+def is_among(test, names):
+    """A name without parameters stands for all its variants."""
+    return test in names or test.partition("[")[0] in names
 
 
 def run(suite, folder, *arguments):
-    files = [str(path) for pattern in SUITES[suite] for path in sorted(Path(folder).glob(pattern))]
+    files = [
+        str(path)
+        for pattern in SUITES[suite]
+        for path in sorted(Path(folder).glob(pattern))
+    ]
     if not files:
         sys.exit(f"{folder} has no {SUITES[suite][0]}")
-    tally = Tally(MODIN_SAMPLE if suite == "modin" else 1)
-    options = ["-q", "-c", os.devnull, f"--rootdir={folder}", f"--confcutdir={folder}", "-pno:cacheprovider"]
+    failing, left_out = listed_failures()
+    tally = Tally(MODIN_SAMPLE if suite == "modin" else 1, left_out)
+    options = [
+        "-q",
+        "-c",
+        os.devnull,
+        f"--rootdir={folder}",
+        f"--confcutdir={folder}",
+        "-pno:cacheprovider",
+    ]
     options += MODIN_SETTINGS if suite == "modin" else []
+    options += (
+        ["--noconftest", "-pray_support", f"--timeout={RAY_TIMEOUT_S}"]
+        if suite == "ray"
+        else []
+    )
     pytest.main([*options, "--disable-warnings", *arguments, *files], plugins=[tally])
-    counts = ", ".join(f"{count} {outcome}" for outcome, count in Counter(tally.outcomes.values()).items())
+    counts = ", ".join(
+        f"{count} {outcome}"
+        for outcome, count in Counter(tally.outcomes.values()).items()
+    )
     print(f"{suite}: ran {len(tally.outcomes)} of {tally.collected} tests: {counts}")
     failed = {name for name, outcome in tally.outcomes.items() if outcome == "failed"}
-    lines = Path(__file__).with_name("failures.txt").read_text().splitlines()
-    surprises = failed ^ (tally.outcomes.keys() & lines)
+    surprises = failed ^ {name for name in tally.outcomes if is_among(name, failing)}
     for name in sorted(surprises):
-        print(f"{'fails, but is not' if name in failed else 'does not fail, but is'} in failures.txt: {name}")
+        print(
+            f"{'fails, but is not' if name in failed else 'does not fail, but is'} in failures.txt: {name}"
+        )
     return int(bool(surprises) or not tally.outcomes)
 
 

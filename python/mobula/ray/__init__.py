@@ -13,7 +13,16 @@ from functools import partial
 from typing import Any
 
 from ..api import is_initialized
-from . import actor, cloudpickle, cluster_utils, exceptions, remote_function, runtime_context, runtime_env, util
+from . import (
+    actor,
+    cloudpickle,
+    cluster_utils,
+    exceptions,
+    remote_function,
+    runtime_context,
+    runtime_env,
+    util,
+)
 from ._generators import DynamicObjectRefGenerator, ObjectRefGenerator
 from ._ids import ActorID, JobID, NodeID, PlacementGroupID, TaskID, UniqueID
 from ._missing import LastFinder, getattr_of

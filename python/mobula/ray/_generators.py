@@ -84,7 +84,9 @@ class ObjectRefGenerator:
         if self._has_ended:
             raise StopAsyncIteration
         items = self._batch or deque(await self._next)
-        while _is_stored(items) and not await _has_survived_async(items[0]) and (again := await self._request()):
+        while (
+            _is_stored(items) and not await _has_survived_async(items[0]) and (again := await self._request())
+        ):
             items = deque(again)
         if (ref := self._advance(items)) is None:
             raise StopAsyncIteration

@@ -20,7 +20,7 @@ NODE_ID_LABEL = "ray.io/node-id"
 
 
 def nodes() -> list[dict[str, Any]]:
-    """Describes the nodes that run Python, and the dead ones that an earlier call in this process has seen."""
+    """Describes the nodes that run Python, and the dead ones that this process has seen earlier."""
     status, seen = _status(), _seen_nodes(current().identity)
     for node in seen.values():
         node.update(Alive=False, alive=False)
@@ -100,7 +100,8 @@ def _own_node(session: bytes) -> dict[str, Any]:
         raise RuntimeError("no node of the cluster runs Python")
     head = head_of(status)
     node = min(
-        status["nodes"], key=lambda it: (it["id"] != status["node"], not _is_local(it["host"]), it is not head)
+        status["nodes"],
+        key=lambda it: (it["id"] != status["node"], not _is_local(it["host"]), it is not head),
     )
     return {**node, "is_borrowed": node["id"] != status["node"]}
 

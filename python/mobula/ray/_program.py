@@ -33,9 +33,10 @@ RENAMED = {
 }
 # They configure Ray's own processes and logs.
 WITHOUT_EFFECT = frozenset(
-    "_enable_object_reconstruction _memory _metrics_export_port _node_ip_address _node_name _plasma_directory "
-    "_redis_password _system_config _temp_dir configure_logging dashboard_host dashboard_port "
-    "enable_object_reconstruction include_dashboard log_to_driver logging_format logging_level".split()
+    "_enable_object_reconstruction _memory _metrics_export_port _node_ip_address _node_name "
+    "_plasma_directory _redis_password _system_config _temp_dir configure_logging dashboard_host "
+    "dashboard_port enable_object_reconstruction include_dashboard log_to_driver logging_format "
+    "logging_level".split()
 )
 MISSING = frozenset("enable_resource_isolation labels logging_config".split())
 
@@ -204,7 +205,9 @@ def _start(address: str | None, options: dict[str, Any]) -> None:
     runtime_env = RuntimeEnv(**options.pop("runtime_env", None) or job.runtime_env or {})
     sys.path += [it for it in job.code_search_path or () if it not in sys.path]
     if options.pop("local_mode", False):
-        note("despite `local_mode`, tasks and actors run in processes of their own; `breakpoint()` works there")
+        note(
+            "despite `local_mode`, tasks and actors run in processes of their own; `breakpoint()` works there"
+        )
     for name in sorted(it for it in MISSING & options.keys() if options[it]):
         raise NotImplementedError(lacks(f"init({name}=)"))
     given = {

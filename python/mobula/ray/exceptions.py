@@ -183,7 +183,9 @@ def _translated(error: Exception, name: str, *, is_task: bool = True) -> Excepti
 
 def _reworded(message: str) -> str:
     """Programs look for the names of Ray's functions in the cause of an actor's end."""
-    return message.replace("`exit_actor`", "`exit_actor()`").replace("was killed", "was killed by `ray.kill`", message.endswith("was killed"))
+    return message.replace("`exit_actor`", "`exit_actor()`").replace(
+        "was killed", "was killed by `ray.kill`", message.endswith("was killed")
+    )
 
 
 def _task_error(function_name: str, traceback_str: str, cause: BaseException) -> RayTaskError:

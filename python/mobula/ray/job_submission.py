@@ -1,8 +1,8 @@
 """Submits programs to a cluster, as `mobula submit` does.
 
-    client = JobSubmissionClient()
-    job = client.submit_job(entrypoint="python train.py", runtime_env={"working_dir": "."})
-    print(client.get_job_status(job), client.get_job_logs(job))
+client = JobSubmissionClient()
+job = client.submit_job(entrypoint="python train.py", runtime_env={"working_dir": "."})
+print(client.get_job_status(job), client.get_job_logs(job))
 """
 
 from __future__ import annotations
@@ -101,7 +101,9 @@ class JobSubmissionClient:
         flags += _flags_of(_env_of(runtime_env, {}))
         flags.append(f"--env={JOB_VARIABLE}={json.dumps(dict(runtime_env or {}), default=os.fspath)}")
         id = self._run(*flags, "--detach", "--", *SHELL, entrypoint).strip()
-        job = JobDetails(id, submission_id or id, entrypoint, {**self._metadata, **(metadata or {})}, runtime_env)
+        job = JobDetails(
+            id, submission_id or id, entrypoint, {**self._metadata, **(metadata or {})}, runtime_env
+        )
         self._jobs[job.submission_id] = job
         return job.submission_id
 
@@ -165,7 +167,9 @@ def _invitation(address: str | None) -> str:
     if address.startswith(INVITATION_PREFIX):
         return address
     if address != "auto" and urlsplit(address).hostname not in ("localhost", "127.0.0.1", "::1"):
-        raise ConnectionError(f"Mobula has no server for jobs at {address}: pass the result of `mobula invite`")
+        raise ConnectionError(
+            f"Mobula has no server for jobs at {address}: pass the result of `mobula invite`"
+        )
     if invitation := Here.test_cluster or os.environ.get("MOBULA_INVITATION"):
         return invitation
     _launched_state()
@@ -185,7 +189,10 @@ def _flags_of(env: Env | None) -> list[str]:
     flags += [f"--package={it}" for it in env.packages] + [f"--lock={env.lock}"] * bool(env.lock)
     flags += ["--keep-installed"] * env.keep_installed
     if env.folder is not None:
-        flags += [f"--folder={env.folder}", "--gitignore" if ".gitignore" in env._ignore_files else "--no-gitignore"]
+        flags += [
+            f"--folder={env.folder}",
+            "--gitignore" if ".gitignore" in env._ignore_files else "--no-gitignore",
+        ]
         flags += [f"--exclude={it}" for it in [*_ignored_in(env.folder), *env.exclude]]
     return flags
 

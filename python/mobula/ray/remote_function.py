@@ -39,7 +39,9 @@ class RemoteFunction:
 
     def __init__(self, function: Callable[..., Any], options: Mapping[str, Any], task: Any = None) -> None:
         if inspect.iscoroutinefunction(function):
-            raise ValueError("an `async` function cannot be a task: call it with `asyncio.run` in a plain one")
+            raise ValueError(
+                "an `async` function cannot be a task: call it with `asyncio.run` in a plain one"
+            )
         update_wrapper(self, function, updated=())
         name = getattr(function, "__name__", type(function).__name__)
         self._function, self._function_name = function, f"{getattr(function, '__module__', None)}.{name}"

@@ -41,8 +41,7 @@ class Ray(WithNode):
         self.assertEqual(ray.cluster_resources()["CPU"], 2)
 
     def test_what_is_missing_names_its_equivalent(self):
-        self.assertRaisesRegex(AttributeError, "mobula.sweep", getattr, ray, "tune")
-        self.assertRaisesRegex(NotImplementedError, "`max_calls`: use an actor", ray.remote, abs, max_calls=1)
+        self.assertRaisesRegex(AttributeError, "`dag`: use `.remote", getattr, ray, "dag")
         self.assertRaisesRegex(AttributeError, "`util.collective`", getattr, ray.util, "collective")
         self.assertRaisesRegex(NotImplementedError, "conda", ray.remote, abs, runtime_env={"conda": "base"})
 

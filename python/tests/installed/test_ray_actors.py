@@ -1,6 +1,7 @@
 """What Ray Core's pages on actors describe. docs/reference/ray.md lists the pages."""
 
 import asyncio
+import contextlib
 import os
 import sys
 import threading
@@ -84,9 +85,31 @@ class Actors(WithNode):
             own = ray.get_runtime_context()
             return own.get_actor_id(), own.get_actor_name(), own.current_actor
 
-        log = log_class().options(name="self").remote()
-        self.addCleanup(ray.kill, log)
-        self.assertEqual(get(inside(log, describe)), (log._actor_id.hex(), "self", log))
+        for name in "self", None:
+            log = log_class().options(name=name).remote()
+            self.assertEqual(get(inside(log, describe)), (log._actor_id.hex(), name or "", log))
+
+    def test_a_name_ends_with_the_last_handle(self):
+        log = log_class(name="brief").remote()
+        self.assertIn("brief", ray.util.list_named_actors())
+        del log
+        eventually(lambda: "brief" not in ray.util.list_named_actors())
+        self.assertEqual(get(log_class(name="brief").remote().add.remote("new")), ["new"])
+
+    def test_the_start_of_a_detached_actor_does_not_wait_for_its_constructor(self):
+        gate = self.folder / "gate"
+        slow = ray.remote(type("Slow", (), {"__init__": lambda _: eventually(gate.exists)}))
+        self.addCleanup(ray.kill, slow.options(name="slow", lifetime="detached").remote())
+        gate.touch()
+        self.assertTrue(get(ray.get_actor("slow").__ray_ready__.remote()))
+
+    def test_a_handle_refuses_more_than_max_pending_calls(self):
+        log, gate = log_class(max_pending_calls=1).remote(), self.folder / "gate"
+        first = inside(log, eventually, gate.exists)
+        self.assertRaises(ray.exceptions.PendingCallsLimitExceeded, log.add.remote, "early")
+        gate.touch()
+        get(first)
+        self.assertEqual(get(log.add.remote("late")), ["late"])
 
 
 class Concurrency(WithNode):
@@ -157,7 +180,12 @@ class Ends(WithNode):
         self.assertTrue(marker.exists())
 
     def test_an_actor_that_exits_is_not_restarted(self):
+        def exit_and_catch():
+            with contextlib.suppress(SystemExit):
+                ray.actor.exit_actor()
+
         ways = [
+            lambda log: inside(log, exit_and_catch),
             lambda log: inside(log, ray.actor.exit_actor),
             lambda log: inside(log, sys.exit),
             lambda log: log.__ray_terminate__.remote(),

@@ -34,16 +34,37 @@ class Command(TestCase):
             import ray.exceptions, ray.cloudpickle, mobula.ray
             print(ray is mobula.ray, callable(placement_group), PlacementGroup.__module__)
             try:
-                import ray.tune
-            except ImportError as error:
-                print(error.name)
-            try:
                 ray.init("auto")
             except ConnectionError:
                 print("alone")
         """
         expected = [mobula.ray.__version__, "True", "True", "mobula.ray.util.placement_group"]
-        self.assertEqual(self.run_as_ray(source), [*expected, "ray.tune", "alone"])
+        self.assertEqual(self.run_as_ray(source), [*expected, "alone"])
+
+    def test_a_lazy_import_works_and_each_form_of_import_has_the_hint_for_a_missing_library(self):
+        source = """
+            import importlib.util, sys
+            spec = importlib.util.find_spec("ray")
+            spec.loader = importlib.util.LazyLoader(spec.loader)
+            ray = sys.modules["ray"] = importlib.util.module_from_spec(spec)
+            spec.loader.exec_module(ray)
+            print(ray.is_initialized(), importlib.util.find_spec("ray.dag"))
+            from ray._raylet import ObjectRef
+            print(ObjectRef is ray.ObjectRef, ray._private.worker.global_worker.mode)
+            for line in [
+                "import ray.dag",
+                "from ray import rllib",
+                "from ray.rllib.algorithms import ppo",
+                "from ray.util import collective",
+                "from ray.data import read_csv",
+                "from mobula.ray import dag",
+            ]:
+                try:
+                    exec(line)
+                except ImportError as error:
+                    print(": use " in str(error))
+        """
+        self.assertEqual(self.run_as_ray(source), ["False", "None", "True", "None", *["True"] * 6])
 
     def test_a_working_dir_lacks_what_ray_leaves_out(self):
         (self.folder / "files/inner").mkdir(parents=True)
@@ -132,12 +153,11 @@ class Command(TestCase):
             ray.shutdown()
             ray.init(namespace="shop")
             print(*ray.get(ray.get_actor("stock").add.remote()))
-            print(ray.util.get_placement_group("shelf").wait())
+            print(ray.util.get_placement_group("shelf").wait(), *ray.util.list_named_actors())
         """
         self.assertEqual(self.run_as_ray(first, MOBULA_INVITATION=cluster.address), ["1", "shop"])
-        self.assertEqual(
-            self.run_as_ray(second, MOBULA_INVITATION=cluster.address), ["hidden", "2", "shop", "True"]
-        )
+        expected = ["hidden", "2", "shop", "True", "stock"]
+        self.assertEqual(self.run_as_ray(second, MOBULA_INVITATION=cluster.address), expected)
 
     def test_workers_that_lack_the_drivers_path_and_their_subprocesses_import_ray(self):
         cluster = Cluster(initialize_head=True)

@@ -36,6 +36,7 @@ class OneNode(TestCase):
     def test_an_actor_holds_its_resources_and_shares_of_them(self):
         totals = ray.cluster_resources()
         self.assertEqual([totals[name] for name in ("CPU", "GPU", "disk", "node:127.0.0.1")], [4, 2, 1, 1])
+        self.assertGreater(totals["object_store_memory"], 0)
         holder = probe(num_cpus=1.5, resources={"disk": 0.75, "node:127.0.0.1": 0.01}, accelerator_type="T4")
         get(holder.run.remote(int))
         eventually(lambda: ray.available_resources()["CPU"] == 2.5)
@@ -153,6 +154,23 @@ class SeveralNodes(TestCase):
             self.assertTrue(group.wait(PATIENCE_S))
             self.assertEqual(len(set(placement_group_table(group)["bundles_to_node_id"].values())), nodes)
             remove_placement_group(group)
+
+    def test_the_unread_items_of_a_generator_come_from_its_retry(self):
+        @ray.remote(resources={"frail": 1})
+        def items(folder):
+            for n in range(3):
+                yield np.full(100_000, n)
+            (folder / "yielded").touch()
+            eventually((folder / "gate").exists)
+
+        doomed = self.cluster.add_node(resources={"frail": 1})
+        generator = items.remote(self.folder)
+        eventually((self.folder / "yielded").exists)
+        self.cluster.remove_node(doomed, allow_graceful=False)
+        (self.folder / "gate").touch()
+        successor = self.cluster.add_node(resources={"frail": 1})
+        self.addCleanup(self.cluster.remove_node, successor, allow_graceful=False)
+        self.assertEqual([get(ref)[0] for ref in generator], [0, 1, 2])
 
     def test_work_waits_for_a_node_that_can_run_it_and_survives_its_death(self):
         options = {"resources": {"rare": 0.5}}

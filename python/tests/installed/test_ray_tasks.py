@@ -2,9 +2,11 @@
 
 import asyncio
 import errno
+import io
 import os
 import sys
 import threading
+from collections import Counter
 
 import mobula
 import mobula.ray as ray
@@ -38,6 +40,19 @@ class Tasks(WithNode):
         self.assertIsNone(ray.remote(num_returns=0)(abs).remote(1))
         self.assertEqual(get(list(get(three.options(num_returns="dynamic").remote()))), ["a", "b", "c"])
 
+    def test_the_items_before_the_exception_of_a_generator_remain(self):
+        failing = ray.remote(num_returns=3)(lambda: (yield from (1 // n for n in (1, 0))))
+        dynamic = get(failing.options(num_returns="dynamic").remote())
+        for first, *others in failing.remote(), dynamic:
+            self.assertEqual(get(first), 1)
+            self.assertRaises(ZeroDivisionError, get, others[-1])
+
+    def test_a_worker_ends_after_max_calls(self):
+        pid = ray.remote(max_calls=2)(lambda: os.getpid())
+        first, second, third = (get(pid.remote()) for _ in range(3))
+        self.assertEqual(first, second)
+        self.assertNotEqual(second, third)
+
     def test_wait_keeps_the_order_and_returns_no_more_than_asked_for(self):
         endless, done = ray.remote(eventually).remote(bool), [ray.put(n) for n in range(3)]
         self.addCleanup(ray.cancel, endless)
@@ -63,6 +78,8 @@ class Tasks(WithNode):
             (ValueError, lambda: task.options(num_gpus=1.5)),
             (ValueError, lambda: task.options(resources={"CPU": 1})),
             (ValueError, lambda: task.options(scheduling_strategy="PACK")),
+            (ValueError, lambda: task.options(max_calls=-1)),
+            (ValueError, lambda: ray.remote(asyncio.sleep)),
             (RuntimeError, ray.init),
         ]
         for index, (error, mistake) in enumerate(mistakes):
@@ -149,6 +166,18 @@ class Failures(WithNode):
                 get(fail.options(retry_exceptions=retried).remote(self.folder / str(index)))
             self.assertEqual(caught.exception.cause.args, (attempts,))
 
+    def test_each_attempt_gets_the_arguments_as_they_were_submitted(self):
+        def take(plain, stored, log):
+            taken = plain.pop(), stored.pop()
+            return taken if attempt(log) == 2 else 1 / 0
+
+        task = ray.remote(retry_exceptions=True)(take)
+        actor = ray.remote(type("Taker", (), {"take": staticmethod(take)})).remote()
+        method = actor.take.options(max_task_retries=1, retry_exceptions=True)
+        for index, callee in enumerate([task, method]):
+            ref = callee.remote([1, 2], stored=ray.put([3, 4]), log=self.folder / str(index))
+            self.assertEqual(get(ref), (2, 4))
+
     def test_a_task_whose_worker_exits_has_three_retries(self):
         leave = ray.remote(lambda log: sys.exit(attempt(log)))
         self.assertRaises(WorkerCrashedError, get, leave.remote(self.folder / "log"))
@@ -220,10 +249,27 @@ class Generators(WithNode):
 
 
 class Objects(WithNode):
-    def test_a_large_array_is_shared_and_read_only(self):
-        first, second = get(ray.put([np.zeros(100_000)] * 2))
-        self.assertIs(first, second)
-        self.assertFalse(first.flags.writeable)
+    def test_the_arrays_of_put_are_read_only(self):
+        for array in np.zeros(100_000), np.arange(6).reshape(2, 3).T, np.array(1.5), np.zeros(0):
+            first, second = get(ray.put([array] * 2))
+            self.assertIs(first, second)
+            self.assertFalse(first.flags.writeable)
+            np.testing.assert_array_equal(first, array, strict=True)
+
+    def test_references_and_handles_outlive_their_pickling_by_hand(self):
+        pickled = ray.cloudpickle.dumps((ray.put("kept"), ray.remote(Counter).remote("aab")))
+
+        @ray.remote
+        def read():
+            ref, counter = ray.cloudpickle.loads(pickled)
+            return ray.get([ref, counter.most_common.remote(1)])
+
+        self.assertEqual(get(read.remote()), ["kept", [("a", 2)]])
+
+    def test_the_part_that_cannot_be_pickled_is_found(self):
+        lock = threading.Lock()
+        works, [failure] = ray.util.inspect_serializability({"a": lambda: lock}, print_file=io.StringIO())
+        self.assertEqual((works, failure.obj, failure.name), (False, lock, "lock"))
 
     def test_a_reference_keeps_its_identity_in_closures_and_values(self):
         ref = ray.put("kept")

@@ -58,7 +58,9 @@ class Pool:
         cores = _cores_after_init(processes, ray_address)
         self._processes = processes or cores
         if not 0 < self._processes <= cores:
-            raise ValueError(f"the cluster has {cores} cores, which are too few for {processes or 1} processes")
+            raise ValueError(
+                f"the cluster has {cores} cores, which are too few for {processes or 1} processes"
+            )
         options = {"num_cpus": 0, **(ray_remote_args or {})}
         self._start = partial(ActorClass(PoolActor, options).remote, initializer, tuple(initargs or ()))
         self._chunks_max = maxtasksperchild
@@ -123,10 +125,8 @@ class Pool:
         return IMapIterator(self._chunks(func, zip(iterable), chunksize or 1), self._processes, False)
 
     def close(self) -> None:
-        """Refuses further work. The actors end when they have done the rest."""
-        with self._changed:
-            self._is_closed = True
-            self._dispatch()
+        """Refuses further work."""
+        self._is_closed = True
 
     def terminate(self) -> None:
         """Kills the actors. Unfinished work raises `RayActorError`."""
@@ -137,11 +137,12 @@ class Pool:
             self._dispatch()
 
     def join(self) -> None:
-        """Waits for the end of all work. Raises `ValueError` before `close` or `terminate`."""
+        """Waits for all work, and ends the actors. Raises `ValueError` before `close` or `terminate`."""
         if not self._is_closed:
             raise ValueError("the pool is still running: call `close` or `terminate` before `join`")
         with current().waiting(), self._changed:
             self._changed.wait_for(lambda: not self._busy)
+            self._idle.clear()
 
     def __enter__(self) -> Pool:
         return self
@@ -172,7 +173,7 @@ class Pool:
                 self._run(chunk, future)
             except Exception as error:
                 future.set_exception(error)
-        if self._is_closed:
+        if self._is_terminated:
             self._idle.clear()
         self._changed.notify_all()
 
