@@ -8,29 +8,27 @@ The values of all processes of a node go into the same series, so give a gauge a
 
 from __future__ import annotations
 
-import os
 import re
-import threading
 from collections.abc import Mapping, Sequence
-from functools import lru_cache
+from functools import partial
 from math import isfinite
 from numbers import Real
-from time import sleep
 from typing import Any
 
 from ... import api
 from ..._runtime import features
 from ..._runtime.notes import note
-from ..._runtime.session import Session
+from ..._runtime.session import Handle, Session
 from .._missing import getattr_of
+from . import log_once
 
 __getattr__ = getattr_of(__name__)
 
-# Changes are collected for this long, and then sent together.
-SEND_INTERVAL_S = 0.1
 NAME = re.compile(r"[a-zA-Z_:][a-zA-Z0-9_:]*")
 
 Tags = Mapping[str, str]
+# The name of a series, its tags, "add" or "set", and a number.
+Change = tuple[str, Tags, str, float]
 
 
 class Metric:
@@ -82,7 +80,7 @@ class Counter(Metric):
         complete = self._tags_of(value, tags)
         if value <= 0:
             raise ValueError(f"a counter grows by more than 0, not by {value}")
-        _changes(os.getpid()).add(f"{self._name.removesuffix('_total')}_total", complete, "add", value)
+        _record([(f"{self._name.removesuffix('_total')}_total", complete, "add", value)])
 
 
 class Gauge(Metric):
@@ -90,7 +88,7 @@ class Gauge(Metric):
 
     def set(self, value: float | None, tags: Tags | None = None) -> None:
         if value is not None:
-            _changes(os.getpid()).add(self._name, self._tags_of(value, tags), "set", value)
+            _record([(self._name, self._tags_of(value, tags), "set", value)])
 
 
 class Histogram(Metric):
@@ -109,53 +107,31 @@ class Histogram(Metric):
         self.boundaries = list(boundaries)
 
     def observe(self, value: float, tags: Tags | None = None) -> None:
-        complete, changes = self._tags_of(value, tags), _changes(os.getpid())
-        buckets = {str(float(it)): value <= it for it in self.boundaries}
-        with changes.lock:
-            for boundary, is_within in {**buckets, "+Inf": True}.items():
-                changes.add(f"{self._name}_bucket", {**complete, "le": boundary}, "add", is_within)
-            changes.add(f"{self._name}_sum", complete, "add", value)
-            changes.add(f"{self._name}_count", complete, "add", 1)
+        complete, name = self._tags_of(value, tags), self._name
+        buckets = {**{str(float(it)): value <= it for it in self.boundaries}, "+Inf": True}
+        counts = [(f"{name}_bucket", {**complete, "le": le}, "add", it) for le, it in buckets.items()]
+        _record([*counts, (f"{name}_sum", complete, "add", value), (f"{name}_count", complete, "add", 1)])
 
     @property
     def info(self) -> dict[str, Any]:
         return {**super().info, "boundaries": self.boundaries}
 
 
-class _Changes:
-    """What this process has not sent yet. Before `init`, there is no node to take it."""
-
-    def __init__(self) -> None:
-        self.lock, self.exist = threading.RLock(), threading.Event()
-        self.unsent: dict[tuple[str, tuple[tuple[str, str], ...], str], float] = {}
-        self.is_refused = False
-        threading.Thread(target=self._send_regularly, name="mobula-metrics", daemon=True).start()
-
-    def add(self, name: str, tags: Tags, operation: str, value: Any) -> None:
-        key = f"ray_{name}", tuple(sorted(tags.items())), operation
-        with self.lock:
-            self.unsent[key] = float(value) + (self.unsent.get(key, 0) if operation == "add" else 0)
-            self.exist.set()
-
-    def _send_regularly(self) -> None:
-        while self.exist.wait():
-            if (session := Session.current) is not None:
-                self._send(session)
-            sleep(SEND_INTERVAL_S)
-
-    def _send(self, session: Session) -> None:
-        with self.lock:
-            unsent, self.unsent = self.unsent, {}
-            self.exist.clear()
-        changes = [[name, dict(tags), operation, it] for (name, tags, operation), it in unsent.items()]
-        try:
-            features.ask(session, "metrics", changes)
-        except api.MobulaError as error:
-            if not (self.is_refused or session.ended):
-                self.is_refused = True
-                note(f"some metrics are not recorded: {error}")
+def _record(changes: list[Change]) -> None:
+    """Before `init`, there is no node to take them. A failure must not disturb the program."""
+    if (session := Session.current) is None:
+        return
+    series = [(f"ray_{name}", tags, operation, float(value)) for name, tags, operation, value in changes]
+    request = features.send(session, "metrics", series)
+    request.when_settled(partial(_report_refusal, request))
+    # Sums need no order, but a later value of a gauge must not overtake this one.
+    if changes[0][2] == "set":
+        request.wait()
 
 
-@lru_cache(maxsize=1)
-def _changes(process: int) -> _Changes:
-    return _Changes()
+def _report_refusal(request: Handle) -> None:
+    try:
+        request.answer()
+    except api.MobulaError as error:
+        if not request.session.ended and log_once("mobula.ray refused metrics"):
+            note(f"some metrics are not recorded: {error}")
