@@ -47,6 +47,7 @@ class MobulaBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mis
 
     supports_retrieve_callback = True
     default_n_jobs = -1
+    task: Any = _run_batch
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
@@ -94,7 +95,7 @@ class MobulaBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mis
             func, callback = call.waiting.popleft()
             token = pickling.rules.set(_rules(parallel))
             try:
-                ref = _run_batch.remote(func)
+                ref = self.task.remote(func)
             except MobulaError as error:
                 # On the thread of the callbacks, raising it would leave joblib waiting.
                 self._call_back(callback, error)

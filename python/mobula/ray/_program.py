@@ -10,8 +10,6 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Callable, NamedTuple
 
 from .. import api
-from .._runtime import features
-from .._runtime.driver import current
 from .._runtime.finding import INVITATION_PREFIX, place_of
 from .._runtime.notes import note
 from .._runtime.session import Session
@@ -65,6 +63,8 @@ class Here:
 
     context = Context()
     session: Session | None = None
+    #: The `address` of its `init`.
+    address: str | None = None
     #: Whether its actor has called `exit_actor`.
     is_exiting = False
     #: The address of the latest `cluster_utils.Cluster` of this process, while that runs.
@@ -146,8 +146,11 @@ def enter(context: Context) -> None:
 
 
 def own_address() -> str:
-    """The node admits other drivers only once this has been asked for."""
-    return f"socket:{features.ask(current(), 'socket')}"
+    """Returns the `address` with which another program of this user and host reaches the same nodes."""
+    status = api.status()
+    if any(node["id"] == status["node"] for node in status["nodes"]):
+        return f"socket:mobula-{status['node']}"
+    return Here.address or "auto"
 
 
 def check_namespace(namespace: object) -> None:
@@ -224,6 +227,7 @@ def _start(address: str | None, options: dict[str, Any]) -> None:
     if address == "auto" or (address is None and not arguments.keys() & {"cpus", "gpus", "resources"}):
         address = Here.test_cluster or address
     api.init(_address(address), **arguments)
+    Here.address = address
     anonymous = os.urandom(8).hex() if _alias.is_installed() else None
     runtime_env = _merged(json.loads(os.environ.get(JOB_VARIABLE, "{}")), runtime_env)
     enter(Context(namespace or anonymous, runtime_env, is_client=_is_for_client(address)))
