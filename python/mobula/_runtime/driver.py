@@ -11,7 +11,7 @@ import sys
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Callable, ClassVar
 
 from . import declared, features, sources
 from .debugger import Terminal
@@ -176,6 +176,9 @@ def cluster_session(kind: str, accepts_private: bool = False) -> Session | None:
 class Driver(Session):
     """The session of a program that is no worker."""
 
+    #: The functions with which other modules answer `Session.ask_driver`, by topic.
+    topics: ClassVar[dict[str, Callable[[Any], Any]]] = {}
+
     def __init__(self, connection: socket.socket, node: subprocess.Popen[bytes] | None, setup: Setup) -> None:
         super().__init__(connection)
         #: The process of the node, if this program has started it.
@@ -202,8 +205,8 @@ class Driver(Session):
 
     def answer(self, number: int, topic: str, question: Any) -> None:
         """Answers `Session.ask_driver` of a worker."""
-        snapshots = sources.modules.snapshots
-        answer = self.terminal.prompt(*question) if topic == "prompt" else snapshots.get(question)
+        find = self.topics.get(topic, sources.modules.snapshots.get)
+        answer = self.terminal.prompt(*question) if topic == "prompt" else find(question)
         self.writer.send(frame(Request.ASK, number, [pickle.dumps(answer, 4)]))
 
     def stop(self) -> None:

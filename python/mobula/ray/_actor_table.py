@@ -10,28 +10,31 @@ from typing import Any
 from .. import api
 from .._runtime.driver import current
 from ._program import context, namespace_and_name
+from ._refs import known_actors
 
 # The names of the classes that this package starts for itself begin with this.
 OWN_PREFIX = "mobula.ray."
 # The cluster forgets an actor that has ended. A process remembers this many of those that it has started.
 REMEMBERED_MAX = 10_000
-STATES = {"pending": "PENDING_CREATION", "alive": "ALIVE", "dead": "DEAD"}
+STATES = {"pending": "PENDING_CREATION", "alive": "ALIVE", "restarting": "RESTARTING", "dead": "DEAD"}
 
 
-def remember(handle: api.ActorHandle, name: str | None, *, is_detached: bool) -> None:
-    actor = handle._mobula_actor
-    facts = {"key": actor.key.hex(), "class": actor.name, "name": name, "detached": is_detached}
-    _started(current().identity).append({**facts, "state": "dead", "node": None, "pid": None})
+def remember(handle: api.ActorHandle, name: str | None, *, can_restart: bool) -> None:
+    _started(current().identity).append({**_as_dead(handle, name), "can_restart": can_restart})
 
 
 def actor_rows() -> list[dict[str, Any]]:
-    """Describes all living actors, and the dead ones that this process has started."""
+    """Describes all living actors, and the dead ones that this process has started or has a handle of."""
     from .._actors.listing import list_actors
 
     context()
-    started = {actor["key"]: actor for actor in _started(current().identity).copy()}
-    living = {_key_of(actor): actor for actor in list_actors() if _is_shown(actor)}
-    return [_row(key, actor) for key, actor in {**started, **living}.items() if key]
+    handles = (it for it in known_actors.copy().values() if _is_of_this_session(it))
+    started = {it["key"]: it for it in [*map(_as_dead, handles), *_started(current().identity).copy()]}
+    living = {_key_of(actor): actor for actor in list_actors()}
+    for key in started.keys() & living.keys():
+        if living[key]["state"] == "pending" and _was_constructed(key):
+            living[key]["state"] = "restarting" if started[key].get("can_restart", True) else "dead"
+    return [_row(key, actor) for key, actor in {**started, **living}.items() if key and _is_shown(actor)]
 
 
 def list_named_actors(all_namespaces: bool = False) -> list[Any]:
@@ -62,6 +65,22 @@ def actors(actor_id: str | None = None) -> dict[str, Any]:
 @lru_cache(maxsize=1)
 def _started(session: bytes) -> deque[dict[str, Any]]:
     return deque(maxlen=REMEMBERED_MAX)
+
+
+def _was_constructed(key: str) -> bool:
+    """The node knows only that an actor has no process at present."""
+    handle = getattr(known_actors.get(key), "_mobula_attached", None)
+    return handle is not None and handle.outcome is not None
+
+
+def _is_of_this_session(handle: api.ActorHandle) -> bool:
+    return handle._mobula_attached is None or handle._mobula_attached.session is current()
+
+
+def _as_dead(handle: api.ActorHandle, name: str | None = None) -> dict[str, Any]:
+    actor = handle._mobula_actor
+    facts = {"key": actor.key.hex(), "class": actor.name, "name": name, "detached": bool(actor.address)}
+    return {**facts, "state": "dead", "node": None, "pid": None}
 
 
 def _is_shown(actor: dict[str, Any]) -> bool:

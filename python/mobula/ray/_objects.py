@@ -149,6 +149,8 @@ _RULES_OF_PUT = pickling.Rules(reduce_array=_reduce_small)
 
 def _ends_soon(ref: api.ObjectRef[Any], deadline: Deadline) -> bool:
     """A worker frees its cores after a moment, for which the slower way of waiting cares."""
+    if ref._name == "put":
+        return True
     ref._make_room()
     handle = ref._watched()
     return handle.wait(min(deadline.left(), IN_ORDER_S if handle.session.depth == 0 else 0.001))

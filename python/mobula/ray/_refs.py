@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
+import gc
+import traceback
+from functools import lru_cache, partial
 from os import getpid
 from typing import TYPE_CHECKING, Any, Callable
 from weakref import WeakValueDictionary
 
 from .._runtime import objects, pickling
+from .._runtime.driver import Driver
 from .._runtime.frames import Notice
 from .._runtime.objects import T_co
+from .._runtime.session import Session
 from .._runtime.waiting import Deadline
 from . import _pinned
 from ._code import check_out_of_band
@@ -60,7 +64,7 @@ class ObjectRef(objects.ObjectRef[T_co], metaclass=_AnyReference):
 
     def _on_completed(self, callback: Callable[[Any], object]) -> ObjectRef[T_co]:
         """Calls `callback` on another thread, with the value or else with the exception."""
-        self.future().add_done_callback(lambda done: callback(done.exception() or done.result()))
+        self.future().add_done_callback(partial(_call_back, callback))
         return self
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -121,9 +125,23 @@ def adopted(ref: Any) -> ObjectRef[Any]:
     return ref  # type: ignore[no-any-return]
 
 
+def held_references() -> set[str]:
+    """Counting the references of this process as they come and go would slow down every task."""
+    refs = (it for it in gc.get_objects() if issubclass(type(it), ObjectRef))
+    return {ref.hex() for ref in refs if ref._handle.session is Session.current}
+
+
 def has_failed(ref: objects.ObjectRef[Any]) -> bool:
     """Whether the task is known to have failed."""
     return ref._handle.outcome is not None and ref._handle.outcome[0] >= Notice.ERROR
+
+
+def _call_back(callback: Callable[[Any], object], done: Future[Any]) -> None:
+    try:
+        callback(done.exception() or done.result())
+    except Exception:
+        # The future would log it, and a record of the log keeps the callback alive.
+        traceback.print_exc()
 
 
 def _actor_behind(number: int) -> str | None:
@@ -140,3 +158,6 @@ def _readers(process: int) -> ThreadPoolExecutor:
     from concurrent.futures import ThreadPoolExecutor
 
     return ThreadPoolExecutor(thread_name_prefix="mobula-future")
+
+
+Driver.topics["references"] = lambda _: held_references()

@@ -119,7 +119,7 @@ class ActorClass:
                 raise
             remedy = "Please use a different name, or `get_actor` for that actor"
             raise ActorAlreadyExistsError(f"The name {name!r} is already taken. {remedy}") from None
-        remember(handle, native.get("name"), is_detached=native.get("detached", False))
+        remember(handle, native.get("name"), can_restart=bool(native.get("restarts")))
         return ActorHandle(handle)
 
 

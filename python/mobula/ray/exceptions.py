@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from functools import lru_cache
 from types import GetSetDescriptorType, MemberDescriptorType
@@ -183,9 +184,8 @@ def _translated(error: Exception, name: str, *, is_task: bool = True) -> Excepti
 
 def _reworded(message: str) -> str:
     """Programs look for the names of Ray's functions in the cause of an actor's end."""
-    return message.replace("`exit_actor`", "`exit_actor()`").replace(
-        "was killed", "was killed by `ray.kill`", message.endswith("was killed")
-    )
+    message = re.sub(r"was killed(?= during|$)", "was killed by `ray.kill`", message)
+    return message.replace("`exit_actor`", "`exit_actor()`")
 
 
 def _task_error(function_name: str, traceback_str: str, cause: BaseException) -> RayTaskError:

@@ -9,17 +9,18 @@ lack raises `ValueError`.
 
 from __future__ import annotations
 
-import gc
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from itertools import islice, repeat
 from typing import Any, Callable
 
 from ... import api
+from ..._runtime.driver import Driver, current
 from .._actor_table import OWN_PREFIX, actor_rows
 from .._missing import getattr_of, lacks
 from .._nodes import HEAD_RESOURCE, nodes
 from .._program import context, init
-from .._refs import ObjectRef
+from .._refs import held_references
 from .placement_group import placement_group_table
 
 __getattr__ = getattr_of(__name__)
@@ -65,7 +66,7 @@ def _listing(rows: Callable[[], Iterable[dict[str, Any]]]) -> Callable[..., list
 
 @_listing
 def list_actors() -> Iterable[dict[str, Any]]:
-    """Lists the living actors of all programs, and the dead ones that this process has started."""
+    """Lists the living actors of all programs, and the dead ones that this process has started or holds."""
     return actor_rows()
 
 
@@ -108,10 +109,12 @@ def list_tasks() -> Iterator[dict[str, Any]]:
 
 @_listing
 def list_objects() -> Iterable[dict[str, Any]]:
-    """Lists the values to which this process has a reference. `mobula objects` shows the stores."""
-    # Counting the references as they come and go would slow down every task.
-    refs = {it.hex(): it for it in gc.get_objects() if issubclass(type(it), ObjectRef)}
-    return [{"object_id": id, "reference_type": "LOCAL_REFERENCE"} for id in refs]
+    """Lists the values to which this process or its driver has a reference."""
+    ids, session = held_references(), current()
+    # A detached actor has no driver.
+    with suppress(api.MobulaError):
+        ids.update(() if isinstance(session, Driver) else session.ask_driver("references", None) or ())
+    return [{"object_id": id, "reference_type": "LOCAL_REFERENCE"} for id in sorted(ids)]
 
 
 def get_actor(id: str, address: str | None = None, timeout: float | None = None) -> Record | None:
