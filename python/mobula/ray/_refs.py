@@ -13,7 +13,7 @@ from .._runtime import objects, pickling
 from .._runtime.driver import Driver
 from .._runtime.frames import Notice
 from .._runtime.objects import T_co
-from .._runtime.session import Session
+from .._runtime.session import Handle, Session
 from .._runtime.waiting import Deadline
 from . import _pinned
 from ._code import check_out_of_band
@@ -89,7 +89,7 @@ class ObjectRef(objects.ObjectRef[T_co], metaclass=_AnyReference):
     def _translated(self, error: Exception) -> Exception:
         error = _translated(error, self._name, is_task=self._is_task)
         if isinstance(error, RayActorError) and error.actor_id is None:
-            error.actor_id = _actor_behind(self._handle.callee)
+            error.actor_id = _actor_behind(self._handle)
         return error
 
     def _resolve(self, future: Future[T_co]) -> None:
@@ -144,9 +144,10 @@ def _call_back(callback: Callable[[Any], object], done: Future[Any]) -> None:
         traceback.print_exc()
 
 
-def _actor_behind(number: int) -> str | None:
+def _actor_behind(call: Handle) -> str | None:
     handles = ((id, actor._mobula_attached) for id, actor in known_actors.copy().items())
-    return next((id for id, handle in handles if handle and handle.number == number), None)
+    callee = call.session, call.callee
+    return next((id for id, handle in handles if handle and (handle.session, handle.number) == callee), None)
 
 
 def _restored(restore: Any, *arguments: Any) -> ObjectRef[Any]:

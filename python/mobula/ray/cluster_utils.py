@@ -7,7 +7,6 @@ import json
 import os
 import sys
 from collections.abc import Mapping
-from functools import cached_property
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple
 
@@ -58,18 +57,13 @@ class Cluster:
         self._processes: list[subprocess.Popen[bytes]] = []
         self._nodes: list[Node] = []
         self.head_node: Node | None = None
+        #: An invitation, once a node has been added.
+        self.address: Any = None
         atexit.register(self.shutdown)
         if initialize_head:
             self.add_node(**head_node_args or {})
         if connect:
             self.connect()
-
-    @cached_property
-    def address(self) -> str:
-        """An invitation."""
-        # This node runs no Python. It lets the others join, whichever of them have been removed.
-        self._start("run", "-n", "1", "--dashboard=0", "--", find_binary(), "node", "--cpus=0")
-        return str(self._until(lambda: self._ask("invite", f"--keys={MEMBERS_MAX}")))
 
     gcs_address = property(lambda self: self.address)
 
@@ -90,7 +84,7 @@ class Cluster:
         """Starts a node, and returns when it has joined."""
         if unknown := options.keys() - WITHOUT_EFFECT - {"namespace"}:
             raise TypeError(f"`add_node` has no option {', '.join(sorted(unknown))}")
-        Here.test_cluster = self.address
+        Here.test_cluster = self.address = self.address or self._found()
         name = f"test-{len(self._processes)}"
         flags = [f"--name={name}", f"--cpus={num_cpus}", f"--gpus={num_gpus}", f"--python={sys.executable}"]
         flags += [] if num_cpus else ["--runs-python"]
@@ -122,7 +116,7 @@ class Cluster:
 
     def shutdown(self) -> None:
         atexit.unregister(self.shutdown)
-        if Here.test_cluster == vars(self).get("address"):
+        if Here.test_cluster == self.address:
             Here.test_cluster = None
         for node in self._nodes:
             node.process.kill()
@@ -131,6 +125,11 @@ class Cluster:
             process.wait()
         self._nodes.clear()
         self._folder.cleanup()
+
+    def _found(self) -> Any:
+        """Starts a node that runs no Python. It lets the others join, whichever of them have been removed."""
+        self._start("run", "-n", "1", "--dashboard=0", "--", find_binary(), "node", "--cpus=0")
+        return self._until(lambda: self._ask("invite", f"--keys={MEMBERS_MAX}"))
 
     def _start(self, *arguments: str, **variables: str) -> subprocess.Popen[bytes]:
         import subprocess
