@@ -1,0 +1,135 @@
+"""Chooses the parameters of trials."""
+
+from __future__ import annotations
+
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Mapping
+from importlib import import_module
+from random import Random
+from typing import Any, Callable, Optional
+
+from .trials import Trial
+
+#: The parameters of a trial and their memo, or None if the search has tried everything.
+Choice = Optional[tuple[dict[Any, Any], Any]]
+
+
+def uniform(low: float, high: float) -> Callable[[Random], float]:
+    """Describes a parameter of a sweep that is drawn evenly from between two bounds."""
+    return lambda random: random.uniform(low, high)
+
+
+def loguniform(low: float, high: float) -> Callable[[Random], float]:
+    """A parameter between two positive bounds, with every order of magnitude equally likely."""
+    if min(low, high) <= 0:
+        raise ValueError("the bounds of `loguniform` must be positive")
+    return lambda random: math.exp(random.uniform(math.log(low), math.log(high)))
+
+
+class Grid:
+    """A parameter that takes each of its values in turn, in all combinations with the other grids.
+
+    For example, `{"layers": Grid([1, 2]), "width": Grid([32, 64, 128])}` gives six trials.
+    """
+
+    def __init__(self, values: Iterable[Any]) -> None:
+        self.values = list(values)
+        if not self.values:
+            raise ValueError("a grid needs at least one value")
+
+
+class Search(ABC):
+    """An algorithm that chooses parameters. Pass an instance of a subclass as the space of a sweep."""
+
+    @abstractmethod
+    def ask(self, number: int, memo: Any) -> Choice:
+        """Returns the parameters of a trial and a memo, or None to start no more trials.
+
+        The memo is stored with the trial. A sweep that continues asks for its earlier trials again, each with
+        its memo, from which the search should make the same choice. For a new trial, `memo` is None.
+        """
+
+    def tell(self, trial: Trial) -> None:  # noqa: B027
+        """Gets each trial that was asked for, once it has ended."""
+
+
+class RandomSearch(Search):
+    """Its seed makes it repeat its choices, so it needs no memos."""
+
+    def __init__(self, space: Mapping[Any, Any], seed: int) -> None:
+        if not isinstance(space, Mapping):
+            raise TypeError(f"`space` must be a dictionary or a `Search`, not {space!r}, or pass a `study`")
+        self.space, self.random = space, Random(seed)
+        self.grids = {name: it.values for name, it in space.items() if isinstance(it, Grid)}
+        self.combinations = math.prod(map(len, self.grids.values()))
+
+    def ask(self, number: int, memo: Any) -> tuple[dict[Any, Any], None]:
+        params = {name: self._draw(choices) for name, choices in self.space.items()}
+        for name, values in self.grids.items():
+            number, index = divmod(number, len(values))
+            params[name] = values[index]
+        return params, None
+
+    def _draw(self, choices: Any) -> Any:
+        if isinstance(choices, (list, range)):
+            return self.random.choice(choices)
+        return choices(self.random) if callable(choices) else choices
+
+
+class StudySearch(Search):
+    """Asks an Optuna study. A memo has the number and the parameters that a trial has there."""
+
+    def __init__(self, suggest: Callable[[Any], dict[str, Any]], study: Any) -> None:
+        if not callable(suggest):
+            raise TypeError("with a study, `space` is a function from an Optuna trial to the parameters")
+        self.suggest, self.study = suggest, study
+        self.optuna = import_module("optuna.trial")
+        #: What a study with a storage of its own has kept from an earlier driver.
+        self.earlier = {trial.number: trial for trial in study.trials}
+        self.asked: dict[int, Any] = {}
+        self.is_exhausted = False
+
+    def ask(self, number: int, memo: Any) -> Choice:
+        if memo is not None:
+            # With its first seed, the sampler would choose the earlier parameters once more.
+            self.study.sampler.reseed_rng()
+            if self._has_result(*memo):
+                return self.suggest(self.optuna.FixedTrial(memo[1], memo[0])), memo
+            self.study.enqueue_trial(memo[1])
+        elif self.is_exhausted:
+            return None
+        asked = self.asked[number] = self.study.ask()
+        try:
+            return self.suggest(asked), (asked.number, asked.params)
+        except BaseException:
+            self.tell(Trial(number, {}, []))
+            raise
+
+    def tell(self, trial: Trial) -> None:
+        asked, states = self.asked.pop(trial.number, None), self.optuna.TrialState
+        if asked is None:
+            return
+        for step, value in enumerate(trial.values, 1):
+            asked.report(value, step)
+        try:
+            if trial.pruned:
+                self.study.tell(asked, state=states.PRUNED)
+            elif trial.error or not trial.values:
+                self.study.tell(asked, state=states.FAIL)
+            else:
+                self.study.tell(asked, trial.values[-1])
+        except RuntimeError as error:
+            # A sampler that has tried everything calls `Study.stop`, which works only in `Study.optimize`.
+            if "Study.stop" not in str(error):
+                raise
+            self.is_exhausted = True
+
+    def _has_result(self, number: int, params: dict[str, Any]) -> bool:
+        """Also ends a trial that the earlier driver has left running."""
+        earlier, states = self.earlier.get(number), self.optuna.TrialState
+        if earlier is None or earlier.params != params:
+            return False
+        if earlier.state == states.RUNNING:
+            self.study.tell(number, state=states.FAIL)
+        return earlier.state in (states.COMPLETE, states.PRUNED)

@@ -1,0 +1,96 @@
+"""Keeps the trials of a sweep in a folder or in S3, as one zip archive each.
+
+`docs/internals/formats.md` has the format.
+"""
+
+from __future__ import annotations
+
+import json
+import pickle
+import re
+from typing import Any
+from zipfile import BadZipFile, ZipFile
+
+from .._runtime import pickling, raised
+from .._runtime.errors import SerializationError
+from .._runtime.notes import note
+from ..train._storage import CheckpointError, Path, _failing_to, _open
+from .trials import Record
+
+VERSION = 1
+NAME = re.compile(r"trial-(\d+)\.zip")
+
+
+class Unstored:
+    """Stands for a parameter that means nothing to a later program, such as a reference."""
+
+
+class Storage:
+    def __init__(self, checkpoints: Path) -> None:
+        self.place = _open(checkpoints)
+
+    def claim(self) -> None:
+        """Makes sure that this sweep can write here, and that no other does."""
+        with _failing_to("write to", self.place):
+            self.place.claim()
+
+    def close(self) -> None:
+        self.place.release()
+
+    def read(self) -> dict[int, Record]:
+        records = {}
+        with _failing_to("read", self.place):
+            for match in filter(None, map(NAME.fullmatch, sorted(self.place.names()))):
+                try:
+                    with self.place.reading(match[0]) as file, ZipFile(file) as archive:
+                        records[int(match[1])] = self._unpack(int(match[1]), archive)
+                except (BadZipFile, EOFError, KeyError) as error:
+                    note(f"{match[0]} in {self.place.name} is damaged, so its trial counts as new: {error}")
+        return records
+
+    def write(self, record: Record) -> None:
+        summary = {"saved_steps": record.saved_steps, "finished": record.is_finished, "pruned": record.pruned}
+        params = {name: pickled_if_possible(value) for name, value in record.params.items()}
+        parts = {
+            "trial.json": json.dumps({"version": VERSION, **summary}).encode(),
+            "params.pickle": pickling.standalone((params, record.memo), "the memo of the search"),
+            "reports.pickle": pickling.standalone(record.reports, "the reports"),
+            "state.pickle": record.state,
+            "error.pickle": None if record.error is None else raised.pack(record.error, "the sweep"),
+        }
+        with _failing_to("write a trial to", self.place):
+            with self.place.writing(f"trial-{record.number:06}.zip") as file, ZipFile(file, "w") as archive:
+                for name, part in parts.items():
+                    if part is not None:
+                        archive.writestr(name, part)
+
+    def completed(self, stored: dict[str, Any], chosen: dict[str, Any]) -> dict[str, Any]:
+        """Returns the stored parameters of a trial, with newly chosen ones for those that were left out."""
+        if stored.keys() != chosen.keys():
+            names = ", ".join(map(str, stored))
+            raise CheckpointError(f"{self.place.name} has a sweep over {names}: give this one its own folder")
+        return {name: chosen[name] if value is Unstored else value for name, value in stored.items()}
+
+    def _unpack(self, number: int, archive: ZipFile) -> Record:
+        summary, names = json.loads(archive.read("trial.json")), archive.namelist()
+        if summary["version"] != VERSION:
+            raise CheckpointError(f"a later release has written {self.place.name}: upgrade Mobula to read it")
+        params, memo = pickle.loads(archive.read("params.pickle"))
+        return Record(
+            number,
+            {name: Unstored if value is None else pickle.loads(value) for name, value in params.items()},
+            memo,
+            pickle.loads(archive.read("reports.pickle")),
+            archive.read("state.pickle") if "state.pickle" in names else None,
+            summary["saved_steps"],
+            summary["finished"],
+            summary["pruned"],
+            raised.unpack(archive.read("error.pickle")) if "error.pickle" in names else None,
+        )
+
+
+def pickled_if_possible(value: Any) -> bytes | None:
+    try:
+        return pickling.standalone(value, "a value")
+    except SerializationError:
+        return None

@@ -1,0 +1,148 @@
+"""Runs one trial in a task, and carries its reports to the driver."""
+
+from __future__ import annotations
+
+import math
+import os
+import pickle
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Callable, NamedTuple
+
+from .._runtime import pickling
+from .._runtime.errors import MobulaError
+from .._runtime.objects import get
+from .asha import Asha
+
+
+class Progress(NamedTuple):
+    """The steps that the driver does not have yet."""
+
+    number: int
+    #: How many steps came before these, or None if an attempt begins and asks where to continue.
+    earlier: int | None
+    reports: list[dict[str, Any]]
+    #: That of the last of these steps.
+    state: bytes | None = None
+
+
+class Plan(NamedTuple):
+    """What all trials of a sweep share."""
+
+    takes_reporter: bool
+    #: The handle of the relay, unless the driver needs nothing but the result.
+    relay: Any
+    #: The driver judges a trial at the rungs of an `Asha`, after each step if this is True, or never.
+    judged: Asha | bool
+
+
+class Stopped(BaseException):
+    """Ends a trial from within `report`. It is no `Exception`, so that an objective does not swallow it."""
+
+
+class Reporter:
+    """What an objective with two parameters gets as its first one, `me`."""
+
+    def __init__(self, number: int, plan: Plan) -> None:
+        #: The number of the trial.
+        self.number = number
+        #: How many steps have been reported, including those up to the restored state.
+        self.steps = 0
+        #: The newest state of an earlier attempt, or None.
+        self.restored: Any = None
+        self._plan = plan
+        self._unsent: list[dict[str, Any]] = []
+        self._is_stopped = False
+        if plan.takes_reporter:
+            self.steps, state = self._ask(Progress(number, None, []))
+            self.restored = state and pickle.loads(state)
+
+    def report(self, value: float | None = None, *, state: Any = None, **metrics: Any) -> None:
+        """Ends a step with its value and further metrics. It does not return if the trial is stopped.
+
+        A trial that starts again continues from its newest `state`, which the driver has when this returns.
+        Raises `ValueError` if the value is NaN.
+        """
+        if self._is_stopped:
+            raise Stopped
+        if value is not None:
+            metrics["value"] = float(value)
+            if math.isnan(metrics["value"]):
+                raise ValueError(f"the objective is NaN after step {self.steps + 1}")
+        pickled = None if state is None else pickling.standalone(state, "the state")
+        self._unsent.append(metrics)
+        self.steps += 1
+        judged = self._plan.judged
+        is_judged = judged.is_rung(self.steps, self.number) if isinstance(judged, Asha) else judged
+        if (is_judged or pickled) and not self._ask(self._progress(pickled)):
+            self._is_stopped = True
+            raise Stopped
+
+    def _progress(self, state: bytes | None = None) -> Progress:
+        reports, self._unsent = self._unsent, []
+        return Progress(self.number, self.steps - len(reports), reports, state)
+
+    def _ask(self, progress: Progress) -> Any:
+        return get(self._plan.relay.ask.remote(os.urandom(8), progress))
+
+
+def run_trial(
+    number: int, params: dict[str, Any], objective: Callable[..., Any], plan: Plan
+) -> tuple[Progress, bool]:
+    """Returns the last steps, and whether the trial was stopped early."""
+    me = Reporter(number, plan)
+    try:
+        result = objective(me, params) if plan.takes_reporter else objective(params)
+        if result is not None or not plan.takes_reporter:
+            for value in result if isinstance(result, Iterator) else [result]:
+                me.report(float(value))
+    except (Stopped, getattr(sys.modules.get("optuna"), "TrialPruned", Stopped)):
+        return me._progress(), True
+    except Exception:
+        if plan.relay and me._unsent:
+            # The error of the objective matters more.
+            with suppress(MobulaError):
+                me._ask(me._progress())
+        raise
+    if not me.steps and not plan.takes_reporter:
+        raise ValueError("the objective yielded no value")
+    return me._progress(), me._is_stopped
+
+
+class Relay:
+    """An actor that hands the questions of trials to the driver, and its answers back.
+
+    Both sides repeat their calls if it restarts, so it has no state that must survive.
+    """
+
+    def __init__(self) -> None:
+        self.questions: dict[bytes, tuple[Progress, Any]] = {}
+        self.arrival: Any = None
+
+    async def ask(self, key: bytes, progress: Progress) -> Any:
+        answer = _future()
+        self.questions[key] = progress, answer
+        _settle(self.arrival, None)
+        return await answer
+
+    async def exchange(self, answers: dict[bytes, Any]) -> dict[bytes, Progress]:
+        """Delivers answers, and waits for further questions."""
+        for key in answers.keys() & self.questions.keys():
+            _settle(self.questions.pop(key)[1], answers[key])
+        if not self.questions:
+            self.arrival = _future()
+            await self.arrival
+        return {key: progress for key, (progress, _) in self.questions.items()}
+
+
+def _future() -> Any:
+    # Importing this at the top would delay the start of every worker.
+    import asyncio
+
+    return asyncio.get_running_loop().create_future()
+
+
+def _settle(future: Any, value: Any) -> None:
+    if future is not None and not future.done():
+        future.set_result(value)

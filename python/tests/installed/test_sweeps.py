@@ -1,0 +1,145 @@
+"""Sweeps that report states, continue from a folder, and have gangs as their trials."""
+
+import io
+import shutil
+import zipfile
+from contextlib import closing, redirect_stderr
+
+import mobula
+import skips
+from mobula.sweeps import Grid, each_trial, load
+from mobula.train import CheckpointError
+
+from support import REPOSITORY, WithNode, crash_once
+
+FIXTURE = REPOSITORY / "python/tests/fixtures/sweep-1"
+KILLED_ONCE = """
+    import os, pathlib, time, mobula
+
+    def objective(me, params):
+        for step in range(me.steps, 3):
+            with open("steps", "a") as file:
+                print(me.number, step, me.restored, file=file)
+            me.report(params["x"] + step, state=step)
+            if (me.number, step) == (1, 1):
+                os.kill(params["driver"], 9)
+                time.sleep(600)
+
+    mobula.init(cpus=1)
+    space = {"x": mobula.uniform(0, 1), "driver": os.getpid()}
+    result = mobula.sweep(objective, space, trials=3, checkpoints="sweep")
+    print([trial.values for trial in result.trials])
+"""
+
+
+class Sweeps(WithNode):
+    def setUp(self):
+        super().setUp()
+        self.notes = io.StringIO()
+        redirection = redirect_stderr(self.notes)
+        redirection.__enter__()
+        self.addCleanup(redirection.__exit__, None, None, None)
+
+    def test_trials_that_fill_the_cores_can_be_gangs_and_be_stopped(self):
+        def objective(me, params):
+            def train(worker):
+                for step in range(2):
+                    if worker.rank == 0:
+                        worker.report(step, loss=params["x"] + worker.size)
+
+            mobula.train.run(train, workers=2, on_report=lambda report: me.report(report.metrics["loss"]))
+
+        trials = mobula.sweep(objective, {"x": Grid([0, 5])}, stop=lambda trial: trial.values[-1] > 5).trials
+        self.assertEqual([(it.values, it.pruned) for it in trials], [([2, 2], False), ([7], True)])
+
+    def test_after_the_death_of_the_driver_no_step_is_repeated(self):
+        self.assertEqual(self.run_program(KILLED_ONCE).returncode, -9)
+        second = self.run_program(KILLED_ONCE)
+        self.assertIn("of which 1 trials have ended", second.stderr)
+        steps = [f"{number} {step} None" for number in range(3) for step in range(3)]
+        steps[5] = "1 2 1"
+        self.assertEqual((self.folder / "steps").read_text().splitlines(), steps)
+        undisturbed = mobula.sweep(
+            lambda p: iter([p["x"] + n for n in range(3)]), {"x": mobula.uniform(0, 1)}, trials=3
+        )
+        self.assertEqual(second.stdout.strip(), str([trial.values for trial in undisturbed.trials]))
+
+    def test_failed_trials_are_counted_and_run_again_only_on_request(self):
+        def sweep(offset, **options):
+            space = {"x": Grid([0, 1, 2]), "unstorable": mobula.put(offset)}
+            objective = lambda p: 1 / (p["x"] + mobula.get(p["unstorable"]))  # noqa: E731
+            return mobula.sweep(objective, space, checkpoints=self.folder, **options)
+
+        self.assertEqual([trial.number for trial in sweep(0).failed], [0])
+        self.assertIn("1 of 3 trials failed", self.notes.getvalue())
+        self.assertIsInstance(sweep(4).failed[0].error, ZeroDivisionError)
+        self.assertEqual([it.values for it in sweep(4, failed="continue").trials], [[0.25], [1], [0.5]])
+
+    def test_a_trial_continues_from_its_state_after_a_crash_and_after_an_exception(self):
+        def objective(me, params):
+            me.report(me.steps, state=me.steps, restored=me.restored)
+            me.report(-1)
+            crash_once(params["marker"])
+            if me.restored == 0:
+                raise OSError
+
+        best = mobula.sweep(objective, {"marker": self.folder / "crashed"}, trials=1, restarts=1).best
+        self.assertEqual((best.values, best.state()), ([0, 1, 2, -1], 2))
+        self.assertEqual([report.get("restored") for report in best.reports], [None, 0, 1, None])
+
+    def test_asha_remembers_the_rungs_of_an_earlier_driver(self):
+        def sweep(trials):
+            options = {"trials": trials, "stop": mobula.Asha(), "checkpoints": self.folder}
+            return mobula.sweep(lambda p: iter([p["x"]] * 2), {"x": Grid([1, 2])}, **options).trials
+
+        sweep(1)
+        self.assertEqual([trial.values for trial in sweep(2)], [[1, 1], [2]])
+
+    def test_each_bracket_of_asha_has_its_own_grace_and_rivals(self):
+        asha = mobula.Asha(brackets=2)
+        self.assertEqual([asha.is_rung(step, trial=1) for step in (1, 3)], [False, True])
+        self.assertEqual([asha.continues(trial, 3, loss=trial) for trial in range(3)], [True, True, False])
+
+    @skips.unless_installed("optuna")
+    def test_a_study_has_each_result_once_whether_it_is_new_or_has_kept_them(self):
+        import optuna
+
+        def sweep(study, trials):
+            space = lambda trial: {"renamed": trial.suggest_float("x", 0, 1)}  # noqa: E731
+            result = mobula.sweep(
+                lambda p: p["renamed"], space, study=study, trials=trials, checkpoints=self.folder
+            )
+            values = [trial.values[0] for trial in result.trials]
+            self.assertEqual([(it.params["x"], it.value) for it in study.trials], list(zip(values, values)))
+            self.assertEqual(len(set(values)), trials)
+
+        first, second = (optuna.create_study(sampler=optuna.samplers.RandomSampler(0)) for _ in range(2))
+        sweep(first, 2)
+        sweep(first, 3)
+        sweep(second, 4)
+
+    def test_a_folder_of_version_1_continues(self):
+        def objective(me, params):
+            me.report(params["x"], restored=me.restored)
+
+        shutil.copytree(FIXTURE, self.folder, dirs_exist_ok=True)
+        done, failed, resumed = mobula.sweep(
+            objective, {"x": Grid([1, 2, 3])}, checkpoints=self.folder
+        ).trials
+        self.assertEqual((done.values, done.state(), repr(failed.error)), ([10], "one", "KeyError(2)"))
+        self.assertEqual(resumed.reports, [{"value": 30}, {"value": 3, "restored": "three"}])
+
+    def test_a_folder_that_cannot_be_continued_is_refused_and_a_damaged_trial_runs_again(self):
+        def sweep(name):
+            return each_trial(lambda p: p[name], {name: Grid([1, 2])}, checkpoints=self.folder)
+
+        shutil.copytree(FIXTURE, self.folder, dirs_exist_ok=True)
+        self.assertRaisesRegex(CheckpointError, "has a sweep over x", next, sweep("y"))
+        with closing(sweep("x")) as first:
+            next(first)
+            self.assertRaisesRegex(CheckpointError, "another run", next, sweep("x"))
+        (self.folder / "trial-000000.zip").write_bytes(b"damaged")
+        self.assertEqual({trial.number: trial.values for trial in sweep("x")}[0], [1])
+        with zipfile.ZipFile(self.folder / "trial-000000.zip", "w") as archive:
+            archive.writestr("trial.json", '{"version": 2}')
+        self.assertRaisesRegex(CheckpointError, "upgrade Mobula", load, self.folder)
