@@ -11,6 +11,7 @@ from typing import Any, Callable
 import griffe  # type: ignore[import-not-found, unused-ignore]
 from staging import DOCS, ROOT
 
+OF_SWEEPS = "Grid Reporter Search SweepResult Trial each_trial load".split()
 # The file name and the title of each page, and its content. A module stands for its `__all__`.
 TOPICS = [
     ("tasks", "Tasks, actors and objects", ["actor", "api"]),
@@ -18,14 +19,14 @@ TOPICS = [
     ("serving", "Services and language models", ["serving", "service", "llm"]),
     ("data", "Data pipelines", ["data"]),
     ("streams", "Streams", ["streams"]),
-    ("training", "Training and Dask", ["train", "sweeps.SweepResult", "sweeps.Trial", "dask"]),
+    ("training", "Training, sweeps and Dask", ["train", *(f"sweeps.{it}" for it in OF_SWEEPS), "dask"]),
     ("agents", "Agents and MCP", ["agents.pydantic_ai", "agents.openai", "agents.langgraph", "mcp"]),
     ("process", "Python inside a Rust program", ["process", "data_stage"]),
 ]
 # The classes that programs construct. The constructors of the others, such as handles, are internal.
 CONSTRUCTED = """
-    Asha Checkpointer CrashTest Decayed Embeddings End Env Err Executor HttpError MobulaDurability Ok Queue
-    Session Sliding ToolCall Tumbling Usage Workflow
+    Asha Checkpointer CrashTest Decayed Embeddings End Env Err Executor Grid HttpError MobulaDurability Ok
+    Queue Router Session Sliding ToolCall Tumbling Usage Workflow
 """.split()
 
 

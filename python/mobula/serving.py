@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from ._serving import replica as _replica
 from ._serving.answers import stream_error
+from ._serving.coalescing import coalesced
 from ._serving.marks import Embeddings, End, HttpError, ToolCall, Usage, deployment, idempotent, on_start
 
 __all__ = [
@@ -23,9 +24,11 @@ __all__ = [
     "Embeddings",
     "End",
     "HttpError",
+    "Router",
     "ServiceError",
     "ToolCall",
     "Usage",
+    "coalesced",
     "deployment",
     "find",
     "idempotent",
@@ -36,13 +39,15 @@ __all__ = [
 
 if TYPE_CHECKING:
     from ._serving.deployment import Deployment, ServiceError, find, start
+    from ._serving.router import Router
 else:
 
     def __getattr__(name: str) -> object:
         """The replicas of `mobula serve` need no cloudpickle. Earlier releases had their helpers here."""
         if name not in __all__:
             return getattr(_replica, name)
-        return getattr(_import_module("mobula._serving.deployment"), name)
+        module = "router" if name == "Router" else "deployment"
+        return getattr(_import_module(f"mobula._serving.{module}"), name)
 
 
 if __name__ == "__main__":

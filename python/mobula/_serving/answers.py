@@ -8,7 +8,7 @@ import logging
 import sys
 from collections.abc import AsyncIterator, Awaitable
 from decimal import Decimal
-from typing import Any
+from typing import Any, Callable
 from uuid import UUID
 
 from .._process.forms import plain
@@ -23,6 +23,11 @@ MESSAGE_CHARS_MAX = 2000
 
 # `{"Ok": JSON as bytes}` or `{"Err": failure}`.
 Answer = dict[str, Any]
+
+
+class Failures:
+    #: In a replica of an internal service, this turns an exception into a text from which it can be rebuilt.
+    pack: Callable[[Exception], str | None] | None = None
 
 
 def answer(value: Any, endpoint: Endpoint | None = None) -> Answer:
@@ -44,6 +49,7 @@ async def answer_later(value: Awaitable[Any], endpoint: Endpoint | None = None) 
 
 
 def failure(error: Exception) -> Answer:
+    packed = Failures.pack and Failures.pack(error)
     if isinstance(error, Err):
         error = HttpError(400, str(error.value))
     if isinstance(error, getattr(sys.modules.get("starlette.exceptions"), "HTTPException", ())):
@@ -51,7 +57,7 @@ def failure(error: Exception) -> Answer:
     if not isinstance(error, HttpError):
         logging.getLogger("mobula.serving").error("a request failed", exc_info=error)
         error = HttpError(500, f"{type(error).__name__}: {error}")
-    field = error.field and readable(error.field[:MESSAGE_CHARS_MAX])
+    field = packed or (error.field and readable(error.field[:MESSAGE_CHARS_MAX]))
     message = readable(str(error.message)[:MESSAGE_CHARS_MAX])
     return {"Err": {"status": int(error.status), "message": message, "field": field}}
 

@@ -18,7 +18,8 @@ KEEP_ALIVE_S, SHUTDOWN_S = 60, 5
 
 
 def main(path: str, socket: str, scheme: str) -> None:
-    app = _application(load_version(path))
+    version = load_version(path)
+    app = _application(version) if isinstance(version, ClassFile) else version
     try:
         import uvicorn
     except ImportError:

@@ -28,6 +28,7 @@ FILE_SETTINGS = ("tls_cert", "tls_key", "tokens")
 KINDS = {"Class": "a class", "Asgi": "an ASGI application", "Model": "a model server"}
 # Part of the error for a name under which nothing runs.
 NO_SERVICE = "there is no service named"
+PORT_DEFAULT = 8000
 # How often `wait` asks whether another program has stopped the service.
 WAIT_INTERVAL_S = 1
 # A cluster that is launched again has new keys, so this program could not join it.
@@ -166,7 +167,7 @@ class Deployment(Running):
     It ends with `stop` or with its `with` block, and unless it is detached, with the script that started it.
     """
 
-    _has_arguments = False
+    _has_arguments = _is_internal = False
 
     @property
     def url(self) -> str:
@@ -200,7 +201,8 @@ class Deployment(Running):
         if self._has_arguments and args is None and kwargs is None:
             remedy = "pass those of the new version, or `args=()` for none"
             raise TypeError(f"{self.name} was started with arguments, which are not carried over: {remedy}")
-        return Version.of(cls, args or (), kwargs)
+        version = Version.of(cls, args or (), kwargs)
+        return version.as_internal() if self._is_internal else version
 
     def __repr__(self) -> str:
         return f"Deployment({self.name} at {self.url})"
@@ -213,33 +215,45 @@ def start(
     kwargs: Mapping[str, Any] | None = None,
     name: str | None = None,
     replicas: int | tuple[int, int] = 1,
-    listen: int | str = 8000,
+    listen: int | str | None = None,
     cpus: float = 0,
     gpus: float = 0,
     memory: int | str = 0,
     labels: Sequence[str] = (),
+    resources: Mapping[str, float] | None = None,
     priority: int = 0,
     within: Within | None = None,
     env: Env | None = None,
     detached: bool = False,
+    internal: bool = False,
     **settings: Any,
 ) -> Deployment:
     """Serves the public methods of `cls(*args, **kwargs)` over HTTP, and returns once they answer.
 
-    In place of a class, a text such as `"shop.py:app"` names an ASGI application or a class in a file.
+    In place of a class, pass an ASGI application, or a text such as `"shop.py:app"` for either in a file.
 
-    The port is on this machine: `listen` is one on loopback, 0 for a free one, or `"HOST:PORT"`. The
-    replicas run anywhere in the cluster, and each reserves `cpus`, `gpus` and `memory`: `within` a
-    reservation, or if need be from work with a lower `priority`. `replicas` is a number, or the least and
+    The port is on this machine: `listen` is one on loopback (8000), 0 for a free one, or `"HOST:PORT"`. The
+    replicas run anywhere in the cluster, and each reserves `cpus`, `gpus`, `memory` and `resources`: `within`
+    a reservation, or if need be from work with a lower `priority`. `replicas` is a number, or the least and
     the most. A `detached` service outlives this script and any node, and every node listens for it.
+
+    An `internal` class takes no requests over HTTP. Its calls, from `mobula.service(name, internal=True)`,
+    carry any values that can be pickled.
+
     `settings` are further flags of `mobula serve`, such as `timeout=5` or `cors=["*"]`. Raises
     `ServiceError` if the class cannot be constructed, or if the name or the port is in use.
     """
     version = Version.of(cls, args, kwargs)
     needs = dict(cpus=cpus, gpus=gpus, memory=memory, labels=labels, priority=priority, within=within)
-    request = start_request(replicas, listen, needs, detached, settings)
+    port = (0 if internal else PORT_DEFAULT) if listen is None else listen
+    request = start_request(replicas, port, {**needs, "resources": resources or {}}, detached, settings)
+    if internal:
+        if listen is not None or "tokens" in settings:
+            raise ValueError("an internal service takes no requests over HTTP: put a `Router` in front of it")
+        # Loading a pickle runs code. With a token that nobody learns, the port answers only probes.
+        version, request["token"] = version.as_internal(), os.urandom(16).hex()
     deployment = Deployment(name or version.name, env)
-    deployment._has_arguments = bool(args or kwargs)
+    deployment._has_arguments, deployment._is_internal = bool(args or kwargs), internal
     deployment._start(version, request)
     return deployment
 

@@ -25,6 +25,8 @@ BODY_NAMES = ("body", "request")
 # The media type of the calls of `mobula.service`, and how they write bytes.
 ARGUMENTS = "application/vnd.mobula.arguments+json"
 BYTES = "mobula.bytes"
+# The only key of the arguments and the results of an internal service.
+PICKLE = "mobula.pickle"
 
 
 class Endpoint:
@@ -75,6 +77,8 @@ class Endpoint:
         return body
 
     def from_call(self, call: Any) -> dict[str, Any]:
+        if type(call) is dict and PICKLE in call:
+            raise HttpError(415, "the service is not internal: call it without `internal=True`")
         try:
             args, fields = call
             if len(args) > len(self.types):

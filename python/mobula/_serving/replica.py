@@ -122,9 +122,7 @@ class Replica(Actor):
         self.instance = starter.start(make)
         self._mobula_loop = starter.state()
         self.is_typed: bool = getattr(kind, "_mobula_is_typed", False)
-        self.endpoints = {
-            name: self._endpoint_of(getattr(self.instance, name)) for name in public_methods(kind)
-        }
+        self.endpoints = {name: self._endpoint_of(name) for name in public_methods(kind)}
         if not self.endpoints:
             raise TypeError(f"{kind.__name__} has no public method to serve")
         self.node = self.me._node
@@ -136,7 +134,8 @@ class Replica(Actor):
         if hasattr(kind, "reconfigure"):
             log.warning("`reconfigure` is no route and is never called; an update starts new replicas")
 
-    def _endpoint_of(self, method: Callable[..., Any]) -> Endpoint:
+    def _endpoint_of(self, name: str) -> Endpoint:
+        method = getattr(self.instance, name)
         if not self.is_typed:
             return Endpoint(method)
         from .typed import TypedEndpoint

@@ -6,7 +6,10 @@ import inspect
 import sys
 from functools import partial
 
+from .answers import Failures
 from .files import ClassFile, load_version
+from .internal import Internal, endpoint_of, pack_error
+from .methods import Endpoint
 from .replica import Replica, main
 from .starting import instance_of
 
@@ -14,6 +17,9 @@ from .starting import instance_of
 class SentReplica(Replica):
     def __init__(self) -> None:
         sent = load_version(sys.argv[1])
+        self.is_internal = isinstance(sent, Internal)
+        if self.is_internal:
+            sent, Failures.pack = sent.code, pack_error
         if isinstance(sent, ClassFile):
             self._load(sent)
             return
@@ -21,6 +27,9 @@ class SentReplica(Replica):
         for name, types in annotations.items():
             inspect.unwrap(getattr(kind, name)).__annotations__.update(types)
         self._adopt(kind, partial(instance_of, kind, *args, **kwargs))
+
+    def _endpoint_of(self, name: str) -> Endpoint:
+        return endpoint_of(self.instance, name) if self.is_internal else super()._endpoint_of(name)
 
 
 if __name__ == "__main__":

@@ -5,19 +5,21 @@ from __future__ import annotations
 import inspect
 import os
 import shlex
-from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple, Union
+from collections.abc import Awaitable, Mapping, Sequence
+from typing import Any, Callable, NamedTuple, Union
 
 from .._runtime import parcel
 from .._runtime.environment import pack_code
 from .._runtime.session import Session
 from .._runtime.signatures import Signature
+from .applications import Sent, is_application
 from .files import ClassFile
+from .internal import Internal
 from .methods import resolved
 from .replica import public_methods
 
-#: A class, or `"FILE.py:NAME"` or `"MODULE:NAME"` for a class or an ASGI application.
-Target = Union[type, str]
+#: A class or an ASGI application, or `"FILE.py:NAME"` or `"MODULE:NAME"` for one of them.
+Target = Union[type, Callable[[Any, Any, Any], Awaitable[None]], str]
 Command = Union[str, Sequence[Union[str, int, "os.PathLike[str]"]]]
 
 
@@ -38,10 +40,12 @@ class Version(NamedTuple):
                     'name a file like "shop.py:app", and pass the class itself to give it arguments'
                 )
             return cls.of_file(ClassFile.read(source, name))
+        if is_application(target) and not args and not kwargs:
+            name = getattr(target, "__name__", type(target).__name__)
+            return cls(name, "Asgi", Sent(target, name))
         if not isinstance(target, type):
             remedy = "leave out `@mobula.actor`, and pass its arguments as `args=`"
-            remedy += '; for an application, name its file as in "shop.py:app"'
-            raise TypeError(f"a service needs a plain class, not {target!r}: {remedy}")
+            raise TypeError(f"a service needs a plain class or an ASGI application, not {target!r}: {remedy}")
         Signature.of(target, target.__name__).check(args, kwargs or {})
         return cls(target.__name__, "Class", (target, args, kwargs or {}, _annotations(target)))
 
@@ -55,6 +59,11 @@ class Version(NamedTuple):
     def of_command(cls, command: Command) -> Version:
         words = shlex.split(command) if isinstance(command, str) else [str(word) for word in command]
         return cls("llm", "Model", None, words)
+
+    def as_internal(self) -> Version:
+        if not isinstance(self.code, tuple) or isinstance(self.code, ClassFile):
+            raise TypeError("an internal service needs the class itself, and no file or application")
+        return self._replace(code=Internal(self.code))
 
     def pack(self, session: Session) -> bytes:
         setup = session.setup
