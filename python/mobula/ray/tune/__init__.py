@@ -1,0 +1,69 @@
+"""Ray Tune's API on `mobula.sweep`. `docs/reference/ray-libraries.md` of Mobula is the manual."""
+
+from .._missing import getattr_of
+from ..train import (
+    Checkpoint,
+    CheckpointConfig,
+    FailureConfig,
+    RunConfig,
+    get_checkpoint,
+    get_context,
+    report,
+)
+from ._trainables import Trainable, with_parameters, with_resources
+from .analysis import ExperimentAnalysis, run
+from .error import TuneError
+from .result_grid import Result, ResultGrid
+from .search.sample import (
+    choice,
+    grid_search,
+    lograndint,
+    loguniform,
+    qlograndint,
+    qloguniform,
+    qrandint,
+    qrandn,
+    quniform,
+    randint,
+    randn,
+    sample_from,
+    uniform,
+)
+from .stopper import Stopper
+from .tuner import TuneConfig, Tuner
+
+__all__ = [
+    "Checkpoint",
+    "CheckpointConfig",
+    "ExperimentAnalysis",
+    "FailureConfig",
+    "Result",
+    "ResultGrid",
+    "RunConfig",
+    "Stopper",
+    "Trainable",
+    "TuneConfig",
+    "TuneError",
+    "Tuner",
+    "choice",
+    "get_checkpoint",
+    "get_context",
+    "grid_search",
+    "lograndint",
+    "loguniform",
+    "qlograndint",
+    "qloguniform",
+    "qrandint",
+    "qrandn",
+    "quniform",
+    "randint",
+    "randn",
+    "report",
+    "run",
+    "sample_from",
+    "uniform",
+    "with_parameters",
+    "with_resources",
+]
+
+__getattr__ = getattr_of(__name__)

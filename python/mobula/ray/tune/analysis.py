@@ -1,0 +1,109 @@
+"""`tune.run`, the older way to start an experiment, and its form of the results."""
+
+from __future__ import annotations
+
+from dataclasses import fields
+from typing import Any
+
+from .._missing import getattr_of
+from ..train import Checkpoint, FailureConfig, RunConfig
+from ._metrics import Goal
+from ._trainables import with_resources
+from .error import TuneError
+from .result_grid import Result, ResultGrid
+from .search.searcher import refuse
+from .tuner import TuneConfig, Tuner
+
+__getattr__ = getattr_of(__name__)
+
+
+def run(
+    run_or_experiment: Any,
+    *,
+    config: dict[str, Any] | None = None,
+    resources_per_trial: Any = None,
+    resume: bool | str | None = None,
+    raise_on_failed_trial: bool = True,
+    **options: Any,
+) -> ExperimentAnalysis:
+    """Runs a `Tuner`. The `options` are the fields of `TuneConfig`, `RunConfig` and `FailureConfig`.
+
+    `resume=True` continues the experiment with this `name`, and `"AUTO"` does so if there is one. Raises
+    `TuneError` after all trials if some have failed, unless `raise_on_failed_trial` is false.
+    """
+
+    def take(kind: type) -> Any:
+        return kind(**{it.name: options.pop(it.name) for it in fields(kind) if it.name in options})
+
+    options["failure_config"] = take(FailureConfig)
+    tune_config, run_config = take(TuneConfig), take(RunConfig)
+    refuse("tune.run", options)
+    trainable = run_or_experiment
+    if resources_per_trial is not None:
+        trainable = with_resources(trainable, resources_per_trial)
+    if resume not in (None, False, True, "AUTO") or (resume and not run_config.name):
+        raise NotImplementedError('`resume` is True or "AUTO", and needs a `name`; `Tuner.restore` has more')
+    if resume is True or (resume and Tuner.can_restore(run_config._folder(""))):
+        tuner = Tuner.restore(run_config._folder(""), trainable, param_space=config)
+    else:
+        tuner = Tuner(trainable, param_space=config, tune_config=tune_config, run_config=run_config)
+    grid = tuner.fit()
+    if grid.errors and raise_on_failed_trial:
+        raise TuneError(f"{grid.num_errors} of {len(grid)} trials failed") from grid.errors[0]
+    return ExperimentAnalysis(grid)
+
+
+class ExperimentAnalysis:
+    """What `run` returns. Each of its `trials` is a `Result`. The properties use the metric of the run."""
+
+    def __init__(self, grid: ResultGrid) -> None:
+        self.trials, self.experiment_path = list(grid), grid.experiment_path
+        self._grid = grid
+
+    def get_best_trial(
+        self, metric: str | None = None, mode: str | None = None, scope: str = "last"
+    ) -> Result:
+        """The same as `ResultGrid.get_best_result`."""
+        return self._grid.get_best_result(metric, mode, scope)
+
+    def get_best_config(self, metric: str | None = None, mode: str | None = None, scope: str = "last") -> Any:
+        return self.get_best_trial(metric, mode, scope).config
+
+    def get_best_checkpoint(
+        self, trial: Result, metric: str | None = None, mode: str | None = None
+    ) -> Checkpoint | None:
+        """Returns the checkpoint of a trial that has the best value, or None if it has none."""
+        goal = Goal.of(metric, mode, self._grid._config, "`get_best_checkpoint`")
+        return max(trial.best_checkpoints, key=lambda saved: goal.score(saved[1]), default=[None])[0]
+
+    def dataframe(self, metric: str | None = None, mode: str | None = None) -> Any:
+        """The same as `ResultGrid.get_dataframe`."""
+        return self._grid.get_dataframe(metric, mode)
+
+    @property
+    def best_trial(self) -> Result:
+        return self.get_best_trial()
+
+    @property
+    def best_config(self) -> dict[str, Any]:
+        return self.best_trial.config
+
+    @property
+    def best_result(self) -> dict[str, Any]:
+        return self.best_trial.last_result
+
+    @property
+    def best_checkpoint(self) -> Checkpoint | None:
+        return self.get_best_checkpoint(self.best_trial)
+
+    @property
+    def results(self) -> dict[str, dict[str, Any]]:
+        return {trial.trial_id: trial.last_result for trial in self.trials}
+
+    @property
+    def results_df(self) -> Any:
+        return self.dataframe().set_index("trial_id")
+
+    @property
+    def trial_dataframes(self) -> dict[str, Any]:
+        return {trial.trial_id: trial.metrics_dataframe for trial in self.trials}

@@ -1,0 +1,9 @@
+"""The algorithms that choose the configurations of trials. Each makes a `mobula.sweeps.Search`."""
+
+from ..._missing import getattr_of
+from .basic_variant import BasicVariantGenerator
+from .searcher import ConcurrencyLimiter
+
+__all__ = ["BasicVariantGenerator", "ConcurrencyLimiter"]
+
+__getattr__ = getattr_of(__name__)

@@ -1,0 +1,182 @@
+"""`ray.tune`."""
+
+import os
+import shutil
+from pathlib import Path
+from random import Random
+
+import mobula.ray as ray
+import skips
+from mobula.ray import train, tune
+from mobula.ray.train.data_parallel_trainer import DataParallelTrainer
+from mobula.ray.tune.integration.ray_train import TuneReportCallback
+from mobula.ray.tune.schedulers import ASHAScheduler
+from mobula.ray.tune.search import ConcurrencyLimiter
+from mobula.ray.tune.search.optuna import OptunaSearch
+
+from support import REPOSITORY, WithNode
+
+
+def counter():
+    """Counts to 4 with a checkpoint at each step, and fails at the step that a file `fail` names."""
+
+    def count(config):
+        checkpoint = tune.get_checkpoint()
+        first = int(Path(checkpoint.path, "step").read_text()) + 1 if checkpoint else 1
+        for step in range(first, 5):
+            if Path(tune.get_context().get_trial_dir(), f"../../fail-{step}").exists():
+                raise OSError("planned")
+            os.makedirs("saved", exist_ok=True)
+            Path("saved/step").write_text(str(step))
+            metrics = {"loss": config["x"] * abs(step - 2), "first": first}
+            tune.report(metrics, checkpoint=tune.Checkpoint.from_directory("saved"))
+
+    return count
+
+
+class Tune(WithNode):
+    def fit(self, trainable, space=None, run=(), **config):
+        run_config = tune.RunConfig("experiment", self.folder, **dict(run))
+        tuner = tune.Tuner(
+            trainable, param_space=space, tune_config=tune.TuneConfig(**config), run_config=run_config
+        )
+        return tuner.fit()
+
+    def test_each_sample_has_all_combinations_of_a_nested_space(self):
+        space = {
+            "double": tune.sample_from(lambda spec: 2 * spec.config.sum),
+            "sum": tune.sample_from(lambda config: config["model"]["width"] + config["sizes"][1]),
+            "model": {"width": tune.grid_search([1, 2]), "kind": tune.choice([{"rate": tune.uniform(1, 2)}])},
+            "sizes": [7, tune.grid_search([10, 20])],
+        }
+        trainable = tune.with_parameters(
+            lambda config, offset: {"a": {"b": config["double"] + offset}}, offset=1
+        )
+        results = self.fit(trainable, space, num_samples=2, metric="a/b", mode="max")
+        self.assertEqual([result.metrics["a"]["b"] for result in results], [23, 25, 43, 45] * 2)
+        self.assertEqual(len({result.config["model"]["kind"]["rate"] for result in results}), 8)
+        self.assertEqual(results.get_best_result().config["sizes"], [7, 20])
+        self.assertEqual(results.get_best_result(mode="min").config["sizes"], [7, 10])
+
+    def test_distributions_have_the_bounds_of_ray(self):
+        random = Random(0)
+        for domain, values in [
+            (tune.randint(-1, 2), {-1, 0, 1}),
+            (tune.lograndint(1, 4), {1, 2, 3}),
+            (tune.qrandint(1, 6, 3), {3, 6}),
+            (tune.quniform(0.4, 1, 0.25), {0.5, 0.75, 1}),
+        ]:
+            self.assertEqual({domain(random) for _ in range(200)}, values)
+        self.assertRaises(ValueError, tune.loguniform, 0, 1)
+
+    def test_asha_stops_bad_trials_at_a_rung_and_the_others_at_max_t(self):
+        def endless(config):
+            while True:
+                train.report({"score": config["x"]})
+
+        scheduler = ASHAScheduler(max_t=5, grace_period=2)
+        settings = {"metric": "score", "mode": "max", "max_concurrent_trials": 1}
+        results = self.fit(
+            endless, {"x": tune.grid_search([2, 1, float("nan"), 3])}, scheduler=scheduler, **settings
+        )
+        self.assertEqual([result.metrics["training_iteration"] for result in results], [5, 2, 2, 5])
+        self.assertEqual(results.get_best_result().config, {"x": 3})
+        self.assertRaisesRegex(
+            ValueError, "lacks the metric 'loss'", self.fit, endless, {"x": 1}, metric="loss"
+        )
+
+    def test_a_restored_experiment_continues_failed_trials_from_their_checkpoints(self):
+        (self.folder / "fail-3").touch()
+        keeping = tune.CheckpointConfig(1, "loss", "min")
+        failed = self.fit(counter(), {"x": tune.uniform(1, 2)}, {"checkpoint_config": keeping})
+        self.assertIsInstance(failed.errors[0], OSError)
+        (self.folder / "fail-3").unlink()
+        self.assertEqual(tune.Tuner.restore(failed.experiment_path, counter()).fit().num_errors, 1)
+        (result,) = tune.Tuner.restore(failed.experiment_path, counter(), resume_errored=True).fit()
+        self.assertEqual((result.error, result.config), (None, failed[0].config))
+        self.assertEqual((result.metrics["first"], result.metrics["training_iteration"]), (3, 4))
+        kept = sorted(path.read_text() for path in Path(result.path).glob("checkpoint_*/step"))
+        self.assertEqual(kept, ["2", "4"])
+        self.assertEqual(Path(result.get_best_checkpoint("loss", "min").path, "step").read_text(), "2")
+        self.assertEqual(self.fit(counter(), {"x": 1})[0].metrics["first"], 1)
+
+    def test_an_experiment_of_version_1_is_restored(self):
+        shutil.copytree(REPOSITORY / "python/tests/fixtures/tune-1", self.folder / "moved")
+        (result,) = tune.Tuner.restore(self.folder / "moved", counter()).fit()
+        self.assertEqual((result.config, result.metrics["first"], result.metrics["loss"]), ({"x": 5}, 3, 5))
+
+    def test_a_class_restarts_from_its_checkpoint_and_saves_one_at_its_end(self):
+        class Steps(tune.Trainable):
+            def setup(self, config):
+                self.total, self.is_restored = 0, False
+
+            def step(self):
+                if self.iteration == 3 and not self.is_restored:
+                    os._exit(1)
+                self.total += self.config["x"]
+                return {"total": self.total, "done": self.iteration == 4}
+
+            def save_checkpoint(self, folder):
+                return {"total": self.total}
+
+            def load_checkpoint(self, saved):
+                self.total, self.is_restored = saved["total"], True
+
+        checkpoints = tune.CheckpointConfig(checkpoint_frequency=2)
+        options = {"max_failures": 1, "checkpoint_config": checkpoints, "metric": "total", "mode": "max"}
+        analysis = tune.run(Steps, config={"x": 3}, storage_path=self.folder, **options)
+        self.assertEqual(
+            [metrics["total"] for _, metrics in analysis.best_trial.best_checkpoints], [6, 12, 15]
+        )
+        self.assertEqual(analysis.best_checkpoint, analysis.best_trial.checkpoint)
+        self.assertRaisesRegex(tune.TuneError, "1 of 1", tune.run, lambda _: 1 / 0, storage_path=self.folder)
+
+    def test_a_trial_has_its_resources(self):
+        trainable = tune.with_resources(lambda _: {"gpus": len(ray.get_gpu_ids())}, {"cpu": 1, "gpu": 2})
+        self.assertEqual(self.fit(trainable)[0].metrics["gpus"], 2)
+
+    def test_a_trainer_is_a_trial_or_reports_from_one(self):
+        def loop(config):
+            for step in range(1000):
+                size = train.get_context().get_world_size()
+                train.report({"loss": config["x"] * config["y"] * size + step})
+
+        def fits(config):
+            run_config = train.RunConfig(storage_path=".", callbacks=[TuneReportCallback()])
+            DataParallelTrainer(loop, train_loop_config=config, run_config=run_config).fit()
+
+        trainer = DataParallelTrainer(loop, train_loop_config={"x": 1, "y": 10})
+        space = {"train_loop_config": {"x": 3}, "scaling_config": train.ScalingConfig(tune.choice([2]))}
+        stop = {"stop": {"training_iteration": 2}}
+        self.assertEqual(self.fit(trainer, space, stop)[0].metrics["loss"], 61)
+        self.assertEqual(self.fit(fits, {"x": 2, "y": 2}, stop)[0].metrics["loss"], 5)
+
+    @skips.unless_installed("optuna", "pandas")
+    def test_optuna_gets_the_results_and_begins_with_the_given_points(self):
+        import optuna
+
+        storage, point = optuna.storages.InMemoryStorage(), {"a": {"n": 4}, "x": 0.5}
+        search = OptunaSearch(points_to_evaluate=[point], storage=storage, study_name="study")
+        space = {"a": {"n": tune.qrandint(2, 8, 2)}, "x": tune.loguniform(0.1, 1)}
+        settings = {"search_alg": ConcurrencyLimiter(search, 1), "mode": "max", "num_samples": 3}
+        results = self.fit(lambda config: config["a"]["n"] * config["x"], space, **settings)
+        frame, study = results.get_dataframe(), optuna.load_study(study_name="study", storage=storage)
+        self.assertEqual(results[0].config, point)
+        self.assertEqual(
+            [trial.value for trial in study.trials], list(frame["config/a/n"] * frame["config/x"])
+        )
+        self.assertEqual(study.best_value, results.get_best_result().metrics["_metric"])
+
+    def test_what_is_missing_is_refused_before_a_trial_starts(self):
+        for text, arguments in [
+            ("no scheduler", {"scheduler": "pbt"}),
+            ("no searcher", {"search_alg": object()}),
+            ("no callbacks", {"callbacks": [object()]}),
+            ("export_formats", {"export_formats": ["model"]}),
+            ("trial_name_creator", {"trial_name_creator": str}),
+            ("only a dictionary", {"resources_per_trial": len}),
+        ]:
+            self.assertRaisesRegex(
+                NotImplementedError, text, tune.run, len, storage_path=self.folder, **arguments
+            )
+        self.assertEqual(os.listdir(self.folder), [])
