@@ -69,6 +69,7 @@ nav:
           - guides/python/actors.md
           - guides/python/libraries.md
           - guides/python/training.md
+          - guides/python/sweeps.md
           - guides/python/with-rust.md
           - guides/python/inside-rust.md
       - Actors and tasks in Rust:
@@ -146,6 +147,7 @@ nav:
           - reference/python/agents.md
           - reference/python/process.md
       - reference/ray.md
+      - reference/ray-libraries.md
       - reference/examples.md
       - reference/guarantees.md
       - reference/failures.md
