@@ -110,14 +110,10 @@ def placement_group_assert_no_leak(groups):
     for group in groups:
         ray.util.remove_placement_group(group)
     wait_for_condition(
-        lambda: all(
-            it["state"] == "REMOVED" for it in ray.util.placement_group_table().values()
-        )
+        lambda: all(it["state"] == "REMOVED" for it in ray.util.placement_group_table().values())
     )
     total = others(ray.cluster_resources())
-    wait_for_condition(
-        lambda: others(ray.available_resources()).items() <= total.items()
-    )
+    wait_for_condition(lambda: others(ray.available_resources()).items() <= total.items())
 
 
 def run_string_as_driver_nonblocking(source, env=None):
@@ -126,9 +122,7 @@ def run_string_as_driver_nonblocking(source, env=None):
 
 
 def run_string_as_driver(source, env=None):
-    done = subprocess.run(
-        [sys.executable, "-c", source], env=env, capture_output=True, text=True
-    )
+    done = subprocess.run([sys.executable, "-c", source], env=env, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     return done.stdout + done.stderr
 
@@ -166,21 +160,15 @@ HELPERS = {
         "wait_for_condition": wait_for_condition,
         "wait_for_pid_to_exit": wait_for_pid_to_exit,
     },
-    "ray.tests.client_test_utils": {
-        "create_remote_signal_actor": lambda ray: SignalActor
-    },
-    "ray.util.client.ray_client_helpers": {
-        "connect_to_client_or_not": connect_to_client_or_not
-    },
+    "ray.tests.client_test_utils": {"create_remote_signal_actor": lambda ray: SignalActor},
+    "ray.util.client.ray_client_helpers": {"connect_to_client_or_not": connect_to_client_or_not},
 }
 
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "asyncio: runs on an event loop")
     for path, names in INTERNALS.items():
-        vars(module_at(path)).update(
-            {name: Internal(f"{path}.{name}") for name in names.split()}
-        )
+        vars(module_at(path)).update({name: Internal(f"{path}.{name}") for name in names.split()})
     for path, helpers in HELPERS.items():
         vars(module_at(path)).update(helpers)
     # Workers have none of the placeholders, so they cannot import this module or the tests.
@@ -199,13 +187,8 @@ def module_at(path):
 
 def pytest_pyfunc_call(pyfuncitem):
     if inspect.iscoroutinefunction(test := pyfuncitem.obj):
-        arguments = {
-            name: pyfuncitem.funcargs[name]
-            for name in inspect.signature(test).parameters
-        }
-        pyfuncitem._request.getfixturevalue("event_loop").run_until_complete(
-            test(**arguments)
-        )
+        arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(test).parameters}
+        pyfuncitem._request.getfixturevalue("event_loop").run_until_complete(test(**arguments))
         return True
 
 
@@ -248,8 +231,7 @@ def unused():
 
 
 error_pubsub, enable_pickle_debug, propagate_logs = (
-    pytest.fixture(unused, name=it)
-    for it in ("error_pubsub", "enable_pickle_debug", "propagate_logs")
+    pytest.fixture(unused, name=it) for it in ("error_pubsub", "enable_pickle_debug", "propagate_logs")
 )
 
 
@@ -288,9 +270,7 @@ ray_start_no_cpu = fixture_of(started_node, num_cpus=0)
 ray_start_2_cpus = fixture_of(started_node, num_cpus=2)
 ray_start_10_cpus = fixture_of(started_node, num_cpus=10)
 ray_start_regular_shared = fixture_of(started_node, "module")
-ray_start_shared_local_modes = fixture_of(
-    started_node, "module", [{"local_mode": True}, {}]
-)
+ray_start_shared_local_modes = fixture_of(started_node, "module", [{"local_mode": True}, {}])
 ray_start_cluster = fixture_of(started_cluster)
 ray_start_cluster_head = fixture_of(started_cluster, num_nodes=1)
 ray_start_cluster_2_nodes = fixture_of(started_cluster, num_nodes=2)

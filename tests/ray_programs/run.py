@@ -19,13 +19,12 @@ from pathlib import Path
 
 import pytest
 
-RAY_TESTS = "basic basic_2 actor asyncio cancel wait serialization actor_pool queue streaming_generator placement_group"
+RAY_TESTS = """basic basic_2 actor asyncio cancel wait serialization actor_pool queue streaming_generator
+    placement_group"""
 # A test of Ray that takes longer counts as a hang.
 RAY_TIMEOUT_S = 180
 SUITES = {
-    "ray": [
-        f"test_{name}.py" for name in os.environ.get("RAY_TESTS", RAY_TESTS).split()
-    ],
+    "ray": [f"test_{name}.py" for name in os.environ.get("RAY_TESTS", RAY_TESTS).split()],
     "verl": ["tests/single_controller/test_*cpu.py"],
     "xgboost_ray": [
         "xgboost_ray/tests/test_end_to_end.py",
@@ -77,11 +76,7 @@ class Tally:
     def pytest_collection_modifyitems(self, items):
         self.collected = len(items)
         items[:] = [item for item in items if not is_among(item.nodeid, self.left_out)]
-        items[:] = [
-            item
-            for item in items
-            if zlib.crc32(item.nodeid.encode()) % self.sample == 0
-        ]
+        items[:] = [item for item in items if zlib.crc32(item.nodeid.encode()) % self.sample == 0]
 
     def pytest_collectreport(self, report):
         if report.failed:
@@ -90,9 +85,7 @@ class Tally:
     def pytest_runtest_logreport(self, report):
         if report.when == "call" or not report.passed:
             is_expected = report.skipped and hasattr(report, "wasxfail")
-            self.outcomes[report.nodeid] = (
-                "failed as the project expects" if is_expected else report.outcome
-            )
+            self.outcomes[report.nodeid] = "failed as the project expects" if is_expected else report.outcome
 
 
 def isolate(suite, folder, *arguments):
@@ -116,9 +109,7 @@ def isolate(suite, folder, *arguments):
         *arguments,
     ]
     with tempfile.TemporaryDirectory() as scratch:
-        return subprocess.run(
-            command, cwd=scratch, env={**os.environ, **VARIABLES, INSIDE: "1"}
-        ).returncode
+        return subprocess.run(command, cwd=scratch, env={**os.environ, **VARIABLES, INSIDE: "1"}).returncode
 
 
 def listed_failures():
@@ -136,11 +127,7 @@ def is_among(test, names):
 
 
 def run(suite, folder, *arguments):
-    files = [
-        str(path)
-        for pattern in SUITES[suite]
-        for path in sorted(Path(folder).glob(pattern))
-    ]
+    files = [str(path) for pattern in SUITES[suite] for path in sorted(Path(folder).glob(pattern))]
     if not files:
         sys.exit(f"{folder} has no {SUITES[suite][0]}")
     failing, left_out = listed_failures()
@@ -154,23 +141,14 @@ def run(suite, folder, *arguments):
         "-pno:cacheprovider",
     ]
     options += MODIN_SETTINGS if suite == "modin" else []
-    options += (
-        ["--noconftest", "-pray_support", f"--timeout={RAY_TIMEOUT_S}"]
-        if suite == "ray"
-        else []
-    )
+    options += ["--noconftest", "-pray_support", f"--timeout={RAY_TIMEOUT_S}"] if suite == "ray" else []
     pytest.main([*options, "--disable-warnings", *arguments, *files], plugins=[tally])
-    counts = ", ".join(
-        f"{count} {outcome}"
-        for outcome, count in Counter(tally.outcomes.values()).items()
-    )
+    counts = ", ".join(f"{count} {outcome}" for outcome, count in Counter(tally.outcomes.values()).items())
     print(f"{suite}: ran {len(tally.outcomes)} of {tally.collected} tests: {counts}")
     failed = {name for name, outcome in tally.outcomes.items() if outcome == "failed"}
     surprises = failed ^ {name for name in tally.outcomes if is_among(name, failing)}
     for name in sorted(surprises):
-        print(
-            f"{'fails, but is not' if name in failed else 'does not fail, but is'} in failures.txt: {name}"
-        )
+        print(f"{'fails, but is not' if name in failed else 'does not fail, but is'} in failures.txt: {name}")
     return int(bool(surprises) or not tally.outcomes)
 
 

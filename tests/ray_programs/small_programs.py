@@ -19,7 +19,10 @@ def test_daft_joins_and_groups_on_its_ray_runner():
     sales = daft.from_pydict({"shop": [n % 3 for n in range(300)], "amount": list(range(300))})
     shops = daft.from_pydict({"shop": [0, 1, 2], "name": ["a", "b", "c"]})
     totals = sales.into_partitions(4).join(shops, on="shop").groupby("name").sum("amount").sort("name")
-    assert totals.to_pydict() == {"name": ["a", "b", "c"], "amount": [sum(range(n, 300, 3)) for n in range(3)]}
+    assert totals.to_pydict() == {
+        "name": ["a", "b", "c"],
+        "amount": [sum(range(n, 300, 3)) for n in range(3)],
+    }
 
 
 def test_hamilton_runs_each_node_of_a_graph_as_a_task():

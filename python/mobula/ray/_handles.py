@@ -75,7 +75,7 @@ class ActorHandle(api.ActorHandle):
         super().__init__(handle._mobula_attached, handle._mobula_actor)
         self._ray_handle = handle
         self._actor_id = self._ray_actor_id = ActorID(handle._mobula_actor.key.hex())
-        known_actors[self._actor_id] = handle
+        known_actors.setdefault(self._actor_id, handle)
 
     def __getattr__(self, name: str) -> Any:
         actor = self._mobula_actor

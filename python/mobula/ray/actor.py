@@ -132,7 +132,10 @@ def method(function: Any = None, /, **options: Any) -> Any:
 
 
 def get_actor(name: str, namespace: str | None = None) -> Any:
-    """Returns the actor with this name in a namespace, by default the program's. Raises `ValueError`."""
+    """Returns the actor with this name in a namespace, by default the program's. Raises `ValueError`.
+
+    As in Ray, this handle does not keep the actor alive.
+    """
     if not name:
         raise ValueError("`get_actor` needs a name")
     try:

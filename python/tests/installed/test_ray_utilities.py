@@ -37,7 +37,9 @@ class Utilities(TestCase):
         eventually(lambda: state.get_actor(row.actor_id).state == "DEAD")
         ray.util.remove_placement_group(group := ray.util.placement_group([{"CPU": 1}]))
         self.assertEqual(state.get_placement_group(group.id).state, "REMOVED")
-        self.assertRaisesRegex(ValueError, "the fields are", state.list_nodes, filters=[("colour", "=", "red")])
+        self.assertRaisesRegex(
+            ValueError, "the fields are", state.list_nodes, filters=[("colour", "=", "red")]
+        )
 
     def test_the_metrics_of_workers_are_on_the_page_of_their_node(self):
         requests = metrics.Counter("requests", tag_keys=("route",)).set_default_tags({"route": "/"})

@@ -128,7 +128,7 @@ def placement_group_table(placement_group: PlacementGroup | str | None = None) -
     context()
     groups = {reservation.id: PlacementGroup(reservation) for reservation in api.reservations()}
     if placement_group is None:
-        known = {**{group.id: group for group in _removed(current().identity)}, **groups}
+        known = {group.id: group for group in [*_removed(current().identity), *groups.values()]}
         return {key: _described(group, is_removed=key not in groups) for key, group in known.items()}
     group = groups.get(placement_group) if isinstance(placement_group, str) else placement_group
     return {} if group is None else _described(group, is_removed=group.id not in groups)
