@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from functools import partial
 from typing import Any
 
 from .._runtime import objects, pickling
@@ -18,12 +19,9 @@ def store(code: Code, kind: str) -> None:
     """Raises `ValueError` if it is too large, which an error calls `kind`."""
     token = pickling.rules.set(pickling.Rules(reduce=check_out_of_band))
     try:
-        code.store(current())
+        code.store(current(), partial(_check_size, f"{kind} {code.name}"))
     finally:
         pickling.rules.reset(token)
-    if code.size > CODE_BYTES_MAX:
-        size = f"{code.size >> 20} MiB of at most {CODE_BYTES_MAX >> 20}"
-        raise ValueError(f"The {kind} {code.name} is too large, with {size}: pass its data as an argument")
 
 
 def check_out_of_band(value: Any) -> None:
@@ -32,3 +30,9 @@ def check_out_of_band(value: Any) -> None:
         raise OufOfBandObjectRefSerializationException(
             f"{ALLOW_VARIABLE} forbids capturing or pickling {value}: pass it as an argument"
         )
+
+
+def _check_size(name: str, size: int) -> None:
+    if size > CODE_BYTES_MAX:
+        amounts = f"{size >> 20} MiB of at most {CODE_BYTES_MAX >> 20}"
+        raise ValueError(f"The {name} is too large, with {amounts}: pass its data as an argument")

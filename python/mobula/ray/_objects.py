@@ -15,7 +15,7 @@ from .._runtime.waiting import Deadline
 from ._generators import ObjectRefGenerator
 from ._missing import lacks
 from ._program import context
-from ._refs import ObjectRef, adopted, has_failed
+from ._refs import ObjectRef, adopted, await_news, has_failed
 from .exceptions import _translated
 
 # After waiting this long for one result of a list, `get` watches the later ones for failures.
@@ -151,6 +151,7 @@ def _ends_soon(ref: api.ObjectRef[Any], deadline: Deadline) -> bool:
     """A worker frees its cores after a moment, for which the slower way of waiting cares."""
     if ref._name == "put":
         return True
+    await_news(ref, deadline)
     ref._make_room()
     handle = ref._watched()
     return handle.wait(min(deadline.left(), IN_ORDER_S if handle.session.depth == 0 else 0.001))

@@ -23,6 +23,9 @@ if TYPE_CHECKING:
     import asyncio
     from concurrent.futures import Future, ThreadPoolExecutor
 
+# How long the node may take to say that a task has already ended.
+NEWS_S = 0.1
+
 #: The actors of which this process has a handle, by their ids.
 known_actors: WeakValueDictionary[str, Any] = WeakValueDictionary()
 
@@ -76,6 +79,8 @@ class ObjectRef(objects.ObjectRef[T_co], metaclass=_AnyReference):
 
     def _get(self, deadline: Deadline, copy: bool) -> Any:
         try:
+            if self._handle.outcome is None:
+                await_news(self, deadline)
             return objects.ObjectRef._get(self, deadline, copy)
         except Exception as error:
             raise self._translated(error) from None
@@ -129,6 +134,12 @@ def held_references() -> set[str]:
     """Counting the references of this process as they come and go would slow down every task."""
     refs = (it for it in gc.get_objects() if issubclass(type(it), ObjectRef))
     return {ref.hex() for ref in refs if ref._handle.session is Session.current}
+
+
+def await_news(ref: objects.ObjectRef[Any], deadline: Deadline) -> None:
+    """The task behind a reference from another process has often ended, and then no core need be lent."""
+    if ref._key[0] != ref._handle.session.identity:
+        ref._watched().wait(min(deadline.left(), NEWS_S))
 
 
 def has_failed(ref: objects.ObjectRef[Any]) -> bool:
