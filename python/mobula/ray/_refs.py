@@ -2,19 +2,32 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
+import gc
+import traceback
+from functools import lru_cache, partial
 from os import getpid
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Callable
+from weakref import WeakValueDictionary
 
-from .._runtime import objects
+from .._runtime import objects, pickling
+from .._runtime.driver import Driver
 from .._runtime.frames import Notice
 from .._runtime.objects import T_co
+from .._runtime.session import Handle, Session
 from .._runtime.waiting import Deadline
-from .exceptions import _translated
+from . import _pinned
+from ._code import check_out_of_band
+from .exceptions import RayActorError, _translated
 
 if TYPE_CHECKING:
     import asyncio
     from concurrent.futures import Future, ThreadPoolExecutor
+
+# How long the node may take to say that a task has already ended.
+NEWS_S = 0.1
+
+#: The actors of which this process has a handle, by their ids.
+known_actors: WeakValueDictionary[str, Any] = WeakValueDictionary()
 
 
 class _AnyReference(type):
@@ -35,6 +48,9 @@ class ObjectRef(objects.ObjectRef[T_co], metaclass=_AnyReference):
     def hex(self) -> str:
         return self.binary().hex()
 
+    def is_nil(self) -> bool:
+        return False
+
     def future(self) -> Future[T_co]:
         """Returns a future of the value. Cancelling it does not cancel the task."""
         from concurrent.futures import Future
@@ -49,12 +65,22 @@ class ObjectRef(objects.ObjectRef[T_co], metaclass=_AnyReference):
 
         return asyncio.wrap_future(self.future())
 
+    def _on_completed(self, callback: Callable[[Any], object]) -> ObjectRef[T_co]:
+        """Calls `callback` on another thread, with the value or else with the exception."""
+        self.future().add_done_callback(partial(_call_back, callback))
+        return self
+
     def __reduce__(self) -> tuple[Any, ...]:
+        if not pickling.carries_handles():
+            check_out_of_band(self)
+            return _pinned.reduced(self)
         restore, arguments = super().__reduce__()
         return _restored, (restore, *arguments)
 
     def _get(self, deadline: Deadline, copy: bool) -> Any:
         try:
+            if self._handle.outcome is None:
+                await_news(self, deadline)
             return objects.ObjectRef._get(self, deadline, copy)
         except Exception as error:
             raise self._translated(error) from None
@@ -66,7 +92,10 @@ class ObjectRef(objects.ObjectRef[T_co], metaclass=_AnyReference):
             raise self._translated(error) from None
 
     def _translated(self, error: Exception) -> Exception:
-        return _translated(error, self._name, is_task=self._is_task)
+        error = _translated(error, self._name, is_task=self._is_task)
+        if isinstance(error, RayActorError) and error.actor_id is None:
+            error.actor_id = _actor_behind(self._handle)
+        return error
 
     def _resolve(self, future: Future[T_co]) -> None:
         if future.set_running_or_notify_cancel():
@@ -88,8 +117,11 @@ class Part(ObjectRef[Any]):
         self._task = task
 
     def cancel(self) -> None:
+        self._cancel()
+
+    def _cancel(self, force: bool = False, recursive: bool = True) -> None:
         self._handle.mark_read()
-        self._task.cancel()
+        self._task._cancel(force=force, recursive=recursive)
 
 
 def adopted(ref: Any) -> ObjectRef[Any]:
@@ -98,9 +130,35 @@ def adopted(ref: Any) -> ObjectRef[Any]:
     return ref  # type: ignore[no-any-return]
 
 
+def held_references() -> set[str]:
+    """Counting the references of this process as they come and go would slow down every task."""
+    refs = (it for it in gc.get_objects() if issubclass(type(it), ObjectRef))
+    return {ref.hex() for ref in refs if ref._handle.session is Session.current}
+
+
+def await_news(ref: objects.ObjectRef[Any], deadline: Deadline) -> None:
+    """The task behind a reference from another process has often ended, and then no core need be lent."""
+    if ref._key[0] != ref._handle.session.identity:
+        ref._watched().wait(min(deadline.left(), NEWS_S))
+
+
 def has_failed(ref: objects.ObjectRef[Any]) -> bool:
     """Whether the task is known to have failed."""
     return ref._handle.outcome is not None and ref._handle.outcome[0] >= Notice.ERROR
+
+
+def _call_back(callback: Callable[[Any], object], done: Future[Any]) -> None:
+    try:
+        callback(done.exception() or done.result())
+    except Exception:
+        # The future would log it, and a record of the log keeps the callback alive.
+        traceback.print_exc()
+
+
+def _actor_behind(call: Handle) -> str | None:
+    handles = ((id, actor._mobula_attached) for id, actor in known_actors.copy().items())
+    callee = call.session, call.callee
+    return next((id for id, handle in handles if handle and (handle.session, handle.number) == callee), None)
 
 
 def _restored(restore: Any, *arguments: Any) -> ObjectRef[Any]:
@@ -112,3 +170,6 @@ def _readers(process: int) -> ThreadPoolExecutor:
     from concurrent.futures import ThreadPoolExecutor
 
     return ThreadPoolExecutor(thread_name_prefix="mobula-future")
+
+
+Driver.topics["references"] = lambda _: held_references()
