@@ -84,8 +84,6 @@ def remote(target: Any = None, /, **options: Any) -> Any:
     Raises `ValueError` for an unknown option, and `NotImplementedError` for one that Mobula lacks.
     """
     if target is None:
-        if not options:
-            raise TypeError("`ray.remote()` needs options: without any, write `@ray.remote`")
         return partial(remote, **options)
     if isinstance(target, type):
         return actor.ActorClass(target, options)

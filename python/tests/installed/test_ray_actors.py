@@ -16,7 +16,7 @@ from support import PATIENCE_S, WithNode, crash_once, eventually, get, has_ended
 
 
 def log_class(**options):
-    @ray.remote(num_cpus=0, **options)
+    @ray.remote(**options)
     class Log:
         LIMIT = 3
 
