@@ -40,7 +40,7 @@ async def started(app: Any, at_exit: Callable[[Callable[[], Any]], None]) -> Any
     from uvicorn.lifespan.on import LifespanOn
 
     app = app if inspect.signature(app).parameters else app()
-    lifespan = LifespanOn(Config(app, log_config=None, proxy_headers=False, ws="none"))
+    lifespan = LifespanOn(Config(app, log_config=None, log_level="warning", proxy_headers=False, ws="none"))
     await lifespan.startup()
     if lifespan.should_exit:
         raise RuntimeError("the application has failed in its startup; its log has the traceback")
