@@ -167,7 +167,10 @@ async fn a_demand_that_no_node_can_ever_hold_fails_at_once_and_says_what_is_miss
     let asked = Instant::now();
     let refused = nodes[0].spawn(needing(1_000.0)).await.unwrap_err();
     assert!(asked.elapsed() < AT_ONCE);
-    assert!(matches!(&refused, SpawnError::NoCapacity(text) if text.contains("cpu")), "{refused}");
+    assert!(
+        matches!(&refused, SpawnError::NoCapacity(text) if text.contains("needs 1000 CPU")),
+        "{refused}"
+    );
 }
 
 /// PD-1, PD-3: an autoscaler reads what waits and what no node can hold.

@@ -8,21 +8,21 @@ import threading
 from collections import deque
 from collections.abc import Generator, Sequence
 from contextvars import copy_context
-from functools import partial
+from functools import cache, cached_property, partial
 from math import inf
 from time import monotonic
 from typing import Any, Callable
 
 from .._errors import MobulaError
-from .._runtime import features
+from .._runtime import features, pickling
 from .._runtime.driver import current
 from .._runtime.frames import Notice
 from .._runtime.objects import ObjectRef, get
 from .._runtime.session import Handle, Outcome
 from .._runtime.waiting import Deadline, settled
 from .answers import encode
-from .deployment import ServiceError
-from .internal import pack_value, unpack_error, unpack_value
+from .deployment import Running, ServiceError
+from .internal import WRONG_TOKEN, pack_pickle, unpack_error, unpack_value
 from .marks import HttpError
 from .methods import BYTES
 from .watchdog import DEADLINE
@@ -30,6 +30,8 @@ from .watchdog import DEADLINE
 # Larger arguments travel through the object store.
 INLINE_CHARS_MAX = 16 << 10
 CANCELLED: Outcome = Notice.ERROR, [(b"TaskCancelledError the call was cancelled", ())]
+# The tokens of the internal services that this process has called, by their names.
+_tokens: dict[str, str] = {}
 
 
 def service(name: str, *, timeout: float | None = None, internal: bool = False) -> ServiceHandle:
@@ -70,22 +72,45 @@ class ServiceHandle:
         return f"mobula.service({self._name!r})"
 
     def _call(self, method: str, args: Sequence[Any], kwargs: dict[str, Any]) -> ServiceCall:
-        if not any(isinstance(it, (ServiceCall, ObjectRef)) for it in (*args, *kwargs.values())):
-            return ServiceCall(self, self._request(method, args, kwargs))
+        @cache
+        def arguments() -> bytes:
+            values, named = list(map(_resolved, args)), {name: _resolved(it) for name, it in kwargs.items()}
+            if self._is_internal:
+                return pickling.standalone((values, named), f"the arguments of `{method}`")
+            return encode(
+                [list(map(_plain, values)), {name: _plain(it) for name, it in named.items()}]
+            ).encode()
+
+        is_ready = not any(isinstance(it, (ServiceCall, ObjectRef)) for it in (*args, *kwargs.values()))
+        if is_ready:
+            arguments()
+        call = self._start(method, arguments, is_ready)
+        if self._is_internal:
+            call._again = partial(self._start_with_new_token, method, arguments)
+        return call
+
+    def _start(self, method: str, arguments: Callable[[], bytes], is_ready: bool) -> ServiceCall:
+        """Waits on another thread for what the call still needs: its arguments, or the service's token."""
+        reader = _Reader(self._name, self._is_internal)
 
         def request() -> Handle:
-            named = {name: _resolved(value) for name, value in kwargs.items()}
-            return self._request(method, list(map(_resolved, args)), named)
+            data = arguments()
+            if not self._is_internal:
+                return self._request(method, data.decode())
+            reader.token = reader.token or _ask_for_token(self._name)
+            return self._request(method, encode(pack_pickle(data, reader.token)))
 
-        call = ServiceCall(self, Handle(current()))
+        if is_ready and (reader.token or not self._is_internal):
+            return ServiceCall(self._name, request(), reader.value)
+        call = ServiceCall(self._name, Handle(current()), reader.value)
         threading.Thread(target=copy_context().run, args=[call._follow, request], daemon=True).start()
         return call
 
-    def _request(self, method: str, args: Sequence[Any], kwargs: dict[str, Any]) -> Handle:
-        if self._is_internal:
-            arguments = encode(pack_value((args, kwargs), f"the arguments of `{method}`"))
-        else:
-            arguments = encode([list(map(_plain, args)), {name: _plain(it) for name, it in kwargs.items()}])
+    def _start_with_new_token(self, method: str, arguments: Callable[[], bytes]) -> ServiceCall:
+        _tokens.pop(self._name, None)
+        return self._start(method, arguments, is_ready=True)
+
+    def _request(self, method: str, arguments: str) -> Handle:
         timeout = min(self._timeout, DEADLINE.get() - monotonic())
         call = {"method": method, "timeout_s": None if timeout == inf else timeout}
         if len(arguments) > INLINE_CHARS_MAX:
@@ -101,9 +126,11 @@ class ServiceCall:
     request of that replica has begun. Without such a service or method, it is `ServiceError`.
     """
 
-    def __init__(self, callee: ServiceHandle, request: Handle) -> None:
-        self._name, self._request = callee._name, request
-        self._value = partial(_value, is_nested=DEADLINE.get() < inf, is_internal=callee._is_internal)
+    def __init__(self, name: str, request: Handle, value: Callable[[dict[str, Any]], Any]) -> None:
+        self._name, self._request, self._value = name, request, value
+        #: These two repeat a call that has not run, because its service was started anew with another token.
+        self._again: Callable[[], ServiceCall] | None = None
+        self._repeated: ServiceCall | None = None
         self._stream: ServiceStream | None = None
         #: Why the call was never sent.
         self._error: Exception | None = None
@@ -111,21 +138,36 @@ class ServiceCall:
     def result(self, timeout: float | None = None) -> Any:
         """Waits for the answer. Raises `GetTimeoutError` after `timeout` seconds, and the call continues."""
         Deadline(timeout).wait_for_actor(self._request, f"a call to {self._name}")
-        if self._error is not None:
-            raise self._error
-        outcome = _answer(self._request)
-        if "Stream" not in outcome:
-            return self._value(outcome)
-        self._stream = self._stream or ServiceStream(self._name, outcome["Stream"], self._value)
-        return self._stream
+        repeated = self._repetition()
+        return repeated.result(timeout) if repeated else self._result()
 
     def cancel(self) -> None:
         """Cancels the call unless it has been answered. Its result is then a `TaskCancelledError`."""
-        _cancel(self._request)
+        _cancel((self._repeated or self)._request)
 
     def __await__(self) -> Generator[Any, None, Any]:
         yield from _arrival(self._request).__await__()
-        return self.result()
+        if repeated := self._repetition():
+            return (yield from repeated.__await__())
+        return self._result()
+
+    def _repetition(self) -> ServiceCall | None:
+        if self._again and self._error is None and _has_wrong_token(self._outcome):
+            self._repeated, self._again = self._again(), None
+        return self._repeated
+
+    @cached_property
+    def _outcome(self) -> dict[str, Any]:
+        return dict(_answer(self._request))
+
+    def _result(self) -> Any:
+        if self._error is not None:
+            raise self._error
+        if "Stream" not in self._outcome:
+            return self._value(self._outcome)
+        if self._stream is None:
+            self._stream = ServiceStream(self._name, self._outcome["Stream"], self._value, self._again)
+        return self._stream
 
     def _follow(self, send: Callable[[], Handle]) -> None:
         """Sends a call whose arguments have to be waited for, and takes over its outcome."""
@@ -147,8 +189,14 @@ class ServiceCall:
 class ServiceStream:
     """The items of a generator of a service. Dropping it cancels the request."""
 
-    def __init__(self, name: str, number: int, value: Callable[[dict[str, Any]], Any]) -> None:
-        self._name, self._number, self._value = name, number, value
+    def __init__(
+        self,
+        name: str,
+        number: int,
+        value: Callable[[dict[str, Any]], Any],
+        again: Callable[[], ServiceCall] | None,
+    ) -> None:
+        self._name, self._number, self._value, self._again = name, number, value, again
         self._session = current()
         self._outcomes: deque[dict[str, Any]] = deque()
 
@@ -158,6 +206,8 @@ class ServiceStream:
     def __next__(self) -> Any:
         if not self._outcomes:
             self._outcomes += _answer(_send(self._name, {"Next": self._number}))
+        if repeated := self._repetition():
+            return next(self._continue_as(repeated.result()))
         return self._take(StopIteration)
 
     def __aiter__(self) -> ServiceStream:
@@ -166,6 +216,8 @@ class ServiceStream:
     async def __anext__(self) -> Any:
         if not self._outcomes:
             self._outcomes += _answer(await _arrival(_send(self._name, {"Next": self._number})))
+        if repeated := self._repetition():
+            return await self._continue_as(await repeated).__anext__()
         return self._take(StopAsyncIteration)
 
     def close(self) -> None:
@@ -175,10 +227,38 @@ class ServiceStream:
 
     __del__ = close
 
+    def _repetition(self) -> ServiceCall | None:
+        """Only the first item can say that the request has not run."""
+        again, self._again = self._again, None
+        return again() if again and self._outcomes and _has_wrong_token(self._outcomes[0]) else None
+
+    def _continue_as(self, other: ServiceStream) -> ServiceStream:
+        # The other one closes the refused stream when it is dropped.
+        self._number, other._number, self._value = other._number, self._number, other._value
+        self._outcomes.clear()
+        return self
+
     def _take(self, end: type[Exception]) -> Any:
         if not self._outcomes:
             raise end
         return self._value(self._outcomes.popleft())
+
+
+class _Reader:
+    """Turns the outcomes of one call into values."""
+
+    def __init__(self, name: str, is_internal: bool) -> None:
+        self.is_nested = DEADLINE.get() < inf
+        #: The token with which the call of an internal service is signed.
+        self.token = _tokens.get(name, "") if is_internal else ""
+
+    def value(self, outcome: dict[str, Any]) -> Any:
+        if "Ok" in outcome:
+            return unpack_value(outcome["Ok"], self.token) if self.token else outcome["Ok"]
+        status, error = outcome["status"], outcome["Err"]["error"]
+        if self.token and (raised := unpack_error(error["param"], self.token)) is not None:
+            raise raised
+        raise HttpError(502 if status == 503 and self.is_nested else status, error["message"], error["param"])
 
 
 def gateway(name: str) -> dict[str, str]:
@@ -220,13 +300,16 @@ def _answer(request: Handle) -> Any:
         features.release(request)
 
 
-def _value(outcome: dict[str, Any], is_nested: bool, is_internal: bool) -> Any:
-    if "Ok" in outcome:
-        return unpack_value(outcome["Ok"]) if is_internal else outcome["Ok"]
-    status, error = outcome["status"], outcome["Err"]["error"]
-    if is_internal and (raised := unpack_error(error["param"])) is not None:
-        raise raised
-    raise HttpError(502 if status == 503 and is_nested else status, error["message"], error["param"])
+def _ask_for_token(name: str) -> str:
+    token = Running(name)._find()._token
+    if not token:
+        raise HttpError(415, "the service is not internal: call it without `internal=True`")
+    _tokens[name] = token
+    return token
+
+
+def _has_wrong_token(outcome: dict[str, Any]) -> bool:
+    return "Err" in outcome and outcome["Err"]["error"]["param"] == WRONG_TOKEN
 
 
 def _plain(value: Any) -> Any:

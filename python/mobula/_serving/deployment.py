@@ -46,6 +46,8 @@ class Running:
         #: Its name, which is unique in the cluster.
         self.name = name
         self._address, self._interface = "", ""
+        #: Of the classes, only an internal one has a token.
+        self._token = ""
         self._session, self._env = current(), env
         self._stopped = Handle(self._session)
 
@@ -136,6 +138,7 @@ class Running:
     def _find(self: Self) -> Self:
         status = self._ask("Status")
         self._address, self._interface = status["url"], status["interface"]
+        self._token = (status.get("token") or "") if self._interface == "Class" else ""
         return self
 
     def _change(self, action: Any, version: Version) -> None:
@@ -167,7 +170,7 @@ class Deployment(Running):
     It ends with `stop` or with its `with` block, and unless it is detached, with the script that started it.
     """
 
-    _has_arguments = _is_internal = False
+    _has_arguments = False
 
     @property
     def url(self) -> str:
@@ -202,7 +205,7 @@ class Deployment(Running):
             remedy = "pass those of the new version, or `args=()` for none"
             raise TypeError(f"{self.name} was started with arguments, which are not carried over: {remedy}")
         version = Version.of(cls, args or (), kwargs)
-        return version.as_internal() if self._is_internal else version
+        return version.as_internal(self._token) if self._token else version
 
     def __repr__(self) -> str:
         return f"Deployment({self.name} at {self.url})"
@@ -250,10 +253,11 @@ def start(
     if internal:
         if listen is not None or "tokens" in settings:
             raise ValueError("an internal service takes no requests over HTTP: put a `Router` in front of it")
-        # Loading a pickle runs code. With a token that nobody learns, the port answers only probes.
-        version, request["token"] = version.as_internal(), os.urandom(16).hex()
+        # No client over HTTP learns the token, so the port answers only probes.
+        request["token"] = os.urandom(32).hex()
+        version = version.as_internal(request["token"])
     deployment = Deployment(name or version.name, env)
-    deployment._has_arguments, deployment._is_internal = bool(args or kwargs), internal
+    deployment._has_arguments, deployment._token = bool(args or kwargs), request.get("token", "")
     deployment._start(version, request)
     return deployment
 

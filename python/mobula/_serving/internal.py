@@ -1,8 +1,13 @@
-"""The calls of internal services, which carry pickles inside the JSON of ordinary calls."""
+"""The calls of internal services, which carry pickles inside the JSON of ordinary calls.
+
+Any member with the right `message` can send or answer such a call, and loading a pickle can run code. So each
+pickle is signed with the token of its service, which only members with the right `code` can learn.
+"""
 
 from __future__ import annotations
 
 import base64
+import hmac
 import pickle
 import zlib
 from collections.abc import AsyncIterator
@@ -15,6 +20,9 @@ from .methods import PICKLE, Endpoint, parse
 
 # An error has its packed exception in place of the name of a field, after this mark.
 RAISED = "mobula.raised:"
+# The field of the error for a pickle with another signature, as after the service was started anew.
+WRONG_TOKEN = "mobula.token"
+SIGNATURE_BYTES = 32
 # With its message, an error must fit into a frame.
 RAISED_CHARS_MAX = 48 << 10
 # A body travels in pieces, since an item that goes to another node has at most 1 MiB.
@@ -27,52 +35,66 @@ class Internal(NamedTuple):
     """Marks the code of a version as that of an internal service."""
 
     code: Any
+    token: str
 
 
 class InternalEndpoint(Endpoint):
     """A method whose annotations are not checked, as in any call between Python functions."""
 
-    def __init__(self, function: Callable[..., Any]) -> None:
+    def __init__(self, function: Callable[..., Any], token: str) -> None:
         super().__init__(function)
+        self.token = token
         self.types = dict.fromkeys(self.types, Any)
 
     def arguments(self, parts: list[dict[str, Any]]) -> dict[str, Any]:
-        args, kwargs = unpack_value(parse(bytes(parts[0]["data"])))
+        args, kwargs = unpack_value(parse(bytes(parts[0]["data"])), self.token)
         named = dict(zip(self.types, args))
         if len(args) > len(named) or named.keys() & kwargs.keys():
             raise HttpError(422, f"the arguments do not fit the parameters ({', '.join(self.types)})")
         return self.checked({**named, **kwargs})
 
     def result(self, value: Any) -> Any:
-        return pack_value(value, "the result")
+        return pack_pickle(pickling.standalone(value, "the result"), self.token)
 
 
-def endpoint_of(instance: Any, name: str) -> Endpoint:
+def endpoint_of(instance: Any, name: str, token: str) -> Endpoint:
     method = getattr(instance, name)
-    return InternalEndpoint(partial(_response, method) if name == "asgi" else method)
+    return InternalEndpoint(partial(_response, method) if name == "asgi" else method, token)
 
 
-def pack_value(value: Any, name: str) -> dict[str, str]:
-    return {PICKLE: base64.b64encode(pickling.standalone(value, name)).decode()}
+def pack_pickle(pickled: bytes, token: str) -> dict[str, str]:
+    return {PICKLE: _signed(pickled, token)}
 
 
-def unpack_value(packed: Any) -> Any:
+def unpack_value(packed: Any, token: str) -> Any:
     if type(packed) is not dict or PICKLE not in packed:
         raise HttpError(415, "the service is internal: call it with `mobula.service(name, internal=True)`")
-    return pickle.loads(base64.b64decode(packed[PICKLE]))
+    return pickle.loads(_verified(packed[PICKLE], token))
 
 
-def pack_error(error: Exception) -> str | None:
+def pack_error(token: str, error: Exception) -> str | None:
     if isinstance(error, HttpError):
         return None
-    text = RAISED + base64.b64encode(zlib.compress(raised.pack(error, "a replica"))).decode()
+    text = RAISED + _signed(zlib.compress(raised.pack(error, "a replica")), token)
     return text if len(text) <= RAISED_CHARS_MAX else None
 
 
-def unpack_error(field: str | None) -> Exception | None:
+def unpack_error(field: str | None, token: str) -> Exception | None:
     if field is None or not field.startswith(RAISED):
         return None
-    return raised.unpack(zlib.decompress(base64.b64decode(field.removeprefix(RAISED))))
+    return raised.unpack(zlib.decompress(_verified(field.removeprefix(RAISED), token)))
+
+
+def _signed(data: bytes, token: str) -> str:
+    return base64.b64encode(hmac.digest(token.encode(), data, "sha256") + data).decode()
+
+
+def _verified(text: str, token: str) -> bytes:
+    signed = base64.b64decode(text)
+    signature, data = signed[:SIGNATURE_BYTES], signed[SIGNATURE_BYTES:]
+    if not hmac.compare_digest(signature, hmac.digest(token.encode(), data, "sha256")):
+        raise HttpError(403, "the value is not signed with the token of the internal service", WRONG_TOKEN)
+    return data
 
 
 async def _response(app: Any, scope: dict[str, Any], body: bytes) -> AsyncIterator[dict[str, Any]]:

@@ -17,9 +17,10 @@ from .starting import instance_of
 class SentReplica(Replica):
     def __init__(self) -> None:
         sent = load_version(sys.argv[1])
-        self.is_internal = isinstance(sent, Internal)
-        if self.is_internal:
-            sent, Failures.pack = sent.code, pack_error
+        #: Only an internal service has one.
+        self.token = ""
+        if isinstance(sent, Internal):
+            sent, self.token, Failures.pack = sent.code, sent.token, partial(pack_error, sent.token)
         if isinstance(sent, ClassFile):
             self._load(sent)
             return
@@ -29,7 +30,7 @@ class SentReplica(Replica):
         self._adopt(kind, partial(instance_of, kind, *args, **kwargs))
 
     def _endpoint_of(self, name: str) -> Endpoint:
-        return endpoint_of(self.instance, name) if self.is_internal else super()._endpoint_of(name)
+        return endpoint_of(self.instance, name, self.token) if self.token else super()._endpoint_of(name)
 
 
 if __name__ == "__main__":

@@ -60,10 +60,10 @@ class Version(NamedTuple):
         words = shlex.split(command) if isinstance(command, str) else [str(word) for word in command]
         return cls("llm", "Model", None, words)
 
-    def as_internal(self) -> Version:
+    def as_internal(self, token: str) -> Version:
         if not isinstance(self.code, tuple) or isinstance(self.code, ClassFile):
             raise TypeError("an internal service needs the class itself, and no file or application")
-        return self._replace(code=Internal(self.code))
+        return self._replace(code=Internal(self.code, token))
 
     def pack(self, session: Session) -> bytes:
         setup = session.setup

@@ -2,18 +2,23 @@
 
 import asyncio
 import json
+import os
+import pickle
 import shutil
 import tempfile
 import unittest
 from contextlib import asynccontextmanager
 from http.client import HTTPConnection, IncompleteRead
 from pathlib import Path
+from unittest import mock
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
 import mobula
 import mobula.ray as ray
 import skips
+from mobula._serving import calls
+from mobula._serving.internal import pack_pickle, unpack_value
 from mobula.serving import HttpError, coalesced
 
 from support import PATIENCE_S, WithNode, eventually
@@ -208,6 +213,32 @@ class Serve(WithNode):
         self.assertRaisesRegex(
             ValueError, "no requests", mobula.serving.start, Serve, internal=True, listen=0
         )
+
+    def test_an_internal_service_loads_only_pickles_that_are_signed_with_its_token(self):
+        class Marker:
+            def __reduce__(self):
+                return os.mkdir, (marker,)
+
+        class Numbers:
+            def one(self):
+                return 1
+
+            def all(self):
+                yield from range(3)
+
+        marker, numbers = str(self.folder / "loaded"), mobula.service("Numbers", internal=True)
+        with mobula.serving.start(Numbers, internal=True):
+            forged = numbers._request("one", json.dumps(pack_pickle(pickle.dumps(Marker()), "guessed")))
+            self.assertEqual(json.loads(bytes(forged.answer()[0]))["status"], 403)
+            self.assertFalse(os.path.exists(marker))
+            # A caller has the wrong token if the service has been started anew.
+            for call, expected in [
+                (lambda: numbers.one().result(), 1),
+                (lambda: list(numbers.all().result()), [0, 1, 2]),
+            ]:
+                with mock.patch.dict(calls._tokens, Numbers="outdated"):
+                    self.assertEqual(call(), expected)
+        self.assertRaises(HttpError, unpack_value, pack_pickle(pickle.dumps(Marker()), "guessed"), "token")
 
     def test_options_that_are_missing_or_wrong_are_refused(self):
         for error, text, options in [

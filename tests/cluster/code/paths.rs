@@ -71,18 +71,25 @@ const DATA_ONLY: &str = "autoscaler/1 dashboard/1 data.claims/1 data.embedder/1 
     topics/1 workflow/1";
 
 /// The Python modules that unpickle or execute, by the way in which their input arrives.
-const LOADERS: [(&str, &str); 6] = [
+const LOADERS: [(&str, &str); 7] = [
     ("the package's own files", "_aliases.py"),
     ("mobula.tasks.job/1", "_runtime/driver.py _runtime/session.py _tasks/worker.py"),
     (
         "the arguments, results and states of tasks and actors",
         "_tasks/calls.py _actors/handles.py _runtime/objects.py _runtime/pickling.py _runtime/raised.py \
          _actors/script_classes.py _actors/state.py _actors/supervisors.py ray/_running.py train/_attempt.py \
-         train/_relay.py train/_worker.py train/result.py",
+         train/_relay.py train/_worker.py train/result.py _sweeps/trials.py _sweeps/worker.py",
     ),
-    ("the start of a stage, a replica or a stream", "_serving/files.py _runtime/parcel.py"),
+    (
+        "the start of a stage, a replica or a stream",
+        "_serving/files.py _serving/applications.py _runtime/parcel.py ray/serve/_host.py",
+    ),
+    ("calls that are signed with a token from mobula.code.services/1", "_serving/internal.py"),
     ("the annotations of the user's own code", "_serving/methods.py _serving/typed.py"),
-    ("the user's own storage of checkpoints", "train/_storage.py"),
+    (
+        "the user's own storage of checkpoints",
+        "train/_storage.py _sweeps/storage.py ray/tune/_folder.py ray/tune/_trial.py",
+    ),
 ];
 
 #[test]

@@ -280,6 +280,8 @@ impl Kept {
             "canary": status.canary.map(describe),
             "canary_share": share,
             "range": listing.range,
+            // Only members with the right `code` get a status.
+            "token": self.plan.settings.token,
             "version": version.map(|version| version.number),
         }))
     }
