@@ -87,7 +87,7 @@ def is_quick_python_test(name: str) -> bool:
 
 
 def is_agents_python_test(name: str) -> bool:
-    return "::test_agents_" in name
+    return "::test_agents_" in name or name.endswith(("::test_mcp", "::test_research"))
 
 
 def features(names: list[str]) -> list[str]:
@@ -121,7 +121,7 @@ TIERS = {
         examples=EXAMPLES,
     ),
     "agents": Tier(
-        "the adapters for LangGraph, Pydantic AI and OpenAI's Agents SDK",
+        "MCP, and the adapters for LangGraph, Pydantic AI and OpenAI's Agents SDK",
         ALL_BUT_SQL,
         lambda target: target == ("mobula", "test", "python"),
         is_agents_python_test,
