@@ -87,7 +87,7 @@ def is_quick_python_test(name: str) -> bool:
 
 
 def is_agents_python_test(name: str) -> bool:
-    return "::test_agents_" in name or name.endswith(("::test_mcp", "::test_research"))
+    return "::test_agents_" in name or name.endswith("::test_mcp")
 
 
 def features(names: list[str]) -> list[str]:
