@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use mobula_decisions::placement::{Capacity, Device, host};
 use mobula_http::shutdown_signal;
-use mobula_resources::process::detect_gpus;
+use mobula_resources::process::detect_gpus_of_any_age;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
@@ -73,7 +73,8 @@ async fn try_one(service: &Declaration, python: &Path) -> Result<()> {
 /// What the node will offer, at most.
 fn capacity() -> Capacity {
     let args: Vec<_> = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
-    let gpus = parsed::<u8>("--gpus", &args).map_or_else(|| detect_gpus().len(), usize::from);
+    let gpus =
+        parsed::<u8>("--gpus", &args).map_or_else(|| detect_gpus_of_any_age().len(), usize::from);
     let detected = host::detect();
     let cores = parsed::<u16>("--cpus", &args).map(|cores| u32::from(cores) * 1_000);
     let cpu_milli = cores.unwrap_or_else(|| detected.cpu_milli.max(1_000));
