@@ -72,16 +72,18 @@ class ServiceHandle:
         return f"mobula.service({self._name!r})"
 
     def _call(self, method: str, args: Sequence[Any], kwargs: dict[str, Any]) -> ServiceCall:
+        is_ready = not any(isinstance(it, (ServiceCall, ObjectRef)) for it in (*args, *kwargs.values()))
+        if is_ready and not self._is_internal:
+            request = self._request(method, _as_json(args, kwargs))
+            return ServiceCall(self._name, request, _Reader(self._name, is_internal=False).value)
+
         @cache
         def arguments() -> bytes:
             values, named = list(map(_resolved, args)), {name: _resolved(it) for name, it in kwargs.items()}
             if self._is_internal:
                 return pickling.standalone((values, named), f"the arguments of `{method}`")
-            return encode(
-                [list(map(_plain, values)), {name: _plain(it) for name, it in named.items()}]
-            ).encode()
+            return _as_json(values, named).encode()
 
-        is_ready = not any(isinstance(it, (ServiceCall, ObjectRef)) for it in (*args, *kwargs.values()))
         if is_ready:
             arguments()
         call = self._start(method, arguments, is_ready)
@@ -100,7 +102,7 @@ class ServiceHandle:
             reader.token = reader.token or _ask_for_token(self._name)
             return self._request(method, encode(pack_pickle(data, reader.token)))
 
-        if is_ready and (reader.token or not self._is_internal):
+        if is_ready and reader.token:
             return ServiceCall(self._name, request(), reader.value)
         call = ServiceCall(self._name, Handle(current()), reader.value)
         threading.Thread(target=copy_context().run, args=[call._follow, request], daemon=True).start()
@@ -310,6 +312,10 @@ def _ask_for_token(name: str) -> str:
 
 def _has_wrong_token(outcome: dict[str, Any]) -> bool:
     return "Err" in outcome and outcome["Err"]["error"]["param"] == WRONG_TOKEN
+
+
+def _as_json(args: Sequence[Any], kwargs: dict[str, Any]) -> str:
+    return encode([list(map(_plain, args)), {name: _plain(it) for name, it in kwargs.items()}])
 
 
 def _plain(value: Any) -> Any:
