@@ -94,8 +94,16 @@ pub(super) const BUSY_TRANSFERS: usize = 32;
 pub(super) const DIRECT_TURN_BYTES: usize = 256 << 10;
 /// After a call, so many turns of transfers on the same link have only `TURN_BYTES_MAX`.
 pub(super) const SHORT_TURNS: u8 = 32;
-/// A transfer that has given way for this long keeps its core for twice that time.
-pub(super) const LONG_YIELD: Duration = Duration::from_millis(1);
+/// After a small message has overtaken one of several frames, so many large frames are paced.
+pub(super) const PACED_FRAMES: u8 = 32;
+/// While frames are paced, a ping follows so many of their bytes.
+pub(super) const PING_AFTER_BYTES: usize = 48 << 10;
+/// The part of a round trip that the two nodes need for a frame. Only the rest is filled with further frames.
+pub(super) const FRAME_HANDLING_TIME: Duration = Duration::from_micros(100);
+/// So many waiting messages are written without letting their senders add more.
+pub(super) const BURST_MESSAGES: usize = 16;
+/// Unanswered pings of a direct connection that are remembered.
+pub(super) const PINGS_MAX: usize = 4096;
 /// A batch of this size is written without waiting for its senders to finish their turns.
 pub(super) const EARLY_WRITE_BYTES: usize = 16 << 10;
 /// Bytes of a direct connection that may wait in the kernel without having been sent.

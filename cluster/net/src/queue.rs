@@ -13,7 +13,7 @@ use super::{
     frame,
     limits::{
         BATCH_BYTES_MAX, BEFORE_LARGE_BYTES_MAX, EARLY_WRITE_BYTES, FRAME_BYTES_MAX,
-        FRAMED_BYTES_MAX, OVERTAKEN_MAX, OVERTAKING_BYTES_MAX,
+        FRAMED_BYTES_MAX, OVERTAKEN_MAX, OVERTAKING_BYTES_MAX, PACED_FRAMES,
     },
     message::{Lane, Message, Order, Pieces, Why},
     received::MessageBatch,
@@ -44,6 +44,8 @@ struct Inner {
     begun: usize,
     /// The bytes that have overtaken them since one of their frames was taken.
     overtaking: usize,
+    /// The number of their next frames that are paced, because a small message has overtaken a long one.
+    paced_frames: u8,
     /// A buffer that was written, for the next batch.
     spare: BytesMut,
     bytes: usize,
@@ -160,22 +162,28 @@ impl Queue {
     }
 
     /// Replaces `frames` with the next batch, or with the beginning of the next frame of a large message,
-    /// and returns the bytes that follow. They count as written. Finding nothing, it keeps the waker.
-    pub(super) fn take_frames(&self, frames: &mut BytesMut, reader: &Waker) -> Option<Bytes> {
+    /// and returns the bytes that follow. They count as written. Finding nothing that it may take, it
+    /// keeps the waker.
+    pub(super) fn take_frames(
+        &self,
+        frames: &mut BytesMut,
+        reader: &Waker,
+        may_take_large: impl FnOnce() -> bool,
+    ) -> Option<Bytes> {
         let mut inner = self.lock();
-        let Inner { waiting, large, begun, overtaking, .. } = &mut *inner;
+        let Inner { waiting, large, begun, overtaking, paced_frames, .. } = &mut *inner;
         let message = match waiting.front() {
-            None => {
+            Some((_, Waiting::Batch(_))) => return self.pop_batch(inner, frames).then(Bytes::new),
+            Some((_, Waiting::Message(message))) if may_take_large() => message,
+            _ => {
                 inner.wait(reader);
                 return None;
             }
-            Some((_, Waiting::Batch(_))) => return self.pop_batch(inner, frames).then(Bytes::new),
-            Some((_, Waiting::Message(message))) => message,
         };
         frames.clear();
         let (start, bytes) = (*begun, message.bytes());
         *begun = start.saturating_add(frame::begin(frames, self.lane, message, start));
-        *overtaking = 0;
+        (*overtaking, *paced_frames) = (0, paced_frames.saturating_sub(1));
         let part = message.payload.slice(start..*begun);
         if *begun == message.payload.len() {
             waiting.pop_front();
@@ -207,6 +215,17 @@ impl Queue {
     /// Whether a message is likely to be followed by others before the reader has caught up.
     pub(super) fn comes_in_bursts(&self) -> bool {
         self.lock().comes_in_bursts
+    }
+
+    /// Whether a small message has recently overtaken one of several frames, so that more are likely to.
+    pub(super) fn is_overtaken(&self) -> bool {
+        let inner = self.lock();
+        inner.paced_frames > 0 && inner.large > 0
+    }
+
+    /// The number of messages that have not been written.
+    pub(super) fn messages(&self) -> usize {
+        self.lock().messages
     }
 
     /// Whether some frames of a message have been taken, but not all.
@@ -342,7 +361,10 @@ impl Inner {
         let from_the_end = self.waiting.iter().enumerate().rev().take(OVERTAKEN_MAX);
         let passed = from_the_end.take_while(|(_, (earlier, _))| order.may_overtake(*earlier));
         match passed.filter(|(_, (_, it))| matches!(it, Waiting::Message(_))).last() {
-            Some((place, _)) if self.overtaking < OVERTAKING_BYTES_MAX => {
+            Some((place, (_, overtaken))) if self.overtaking < OVERTAKING_BYTES_MAX => {
+                if matches!(overtaken, Waiting::Message(it) if it.bytes() > FRAME_BYTES_MAX) {
+                    self.paced_frames = PACED_FRAMES;
+                }
                 self.overtaking = self.overtaking.saturating_add(bytes);
                 place
             }

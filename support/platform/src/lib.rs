@@ -16,6 +16,8 @@ pub mod children;
 #[cfg(unix)]
 pub mod files;
 #[cfg(unix)]
+pub mod give_way;
+#[cfg(unix)]
 pub mod host;
 #[cfg(unix)]
 pub mod memory;

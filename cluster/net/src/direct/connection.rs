@@ -5,11 +5,13 @@ use std::iter;
 use std::net::TcpStream;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use bytes::BytesMut;
 use mobula_actors::together;
 
 use super::connect::Opened;
+use super::pacing::Pacing;
 use super::socket::Socket;
 use super::{Direct, Stage};
 use crate::frame::{self, Header, Violation};
@@ -19,11 +21,13 @@ use crate::lane::{Incoming, Reader};
 use crate::limits::{DIRECT_TURN_BYTES, LAST_READ_BYTES_MAX, OWN_BYTES_MAX, TURN_BYTES_MAX};
 use crate::link::End;
 use crate::message::Lane;
+use crate::queue::Queue;
 use crate::record::Sealed;
 
 pub(super) struct Connection {
     socket: Sealed<Socket>,
     reader: Reader,
+    pacing: Pacing,
     /// Frames of the connection itself that wait to be written.
     own: BytesMut,
     /// The frames that were last taken from the queue.
@@ -61,8 +65,17 @@ impl Connection {
         let Opened { lane, mut socket, .. } = opened;
         socket.read_ahead_up_to(DIRECT_TURN_BYTES);
         let reader = Reader::direct(lane, hub.received_bytes_max(lane), hub.buffers.clone());
-        let (own, taken) = (BytesMut::new(), BytesMut::new());
-        Self { socket, reader, own, taken, last_read_frames: 0, is_idle: false, outcome: None }
+        let (pacing, own, taken) = Default::default();
+        Self {
+            socket,
+            reader,
+            pacing,
+            own,
+            taken,
+            last_read_frames: 0,
+            is_idle: false,
+            outcome: None,
+        }
     }
 
     /// Reads and writes a limited number of bytes. Returns `None` if the connection is over.
@@ -110,11 +123,10 @@ impl Connection {
         }
     }
 
-    /// Queues a frame of the connection itself, unless too many wait.
-    pub(super) fn own(&mut self, kind: u8, target: u64) {
-        if self.own.len() < OWN_BYTES_MAX {
-            frame::own(&mut self.own, kind, target, &[]);
-        }
+    /// Queues a `PING`.
+    pub(super) fn heartbeat(&mut self) {
+        let number = self.pacing.heartbeat(Instant::now());
+        self.own(kind::PING, number);
     }
 
     /// Closes the socket. Only the first outcome counts.
@@ -129,6 +141,13 @@ impl Connection {
 
     pub(super) fn duplicate_socket(&mut self) -> io::Result<TcpStream> {
         self.socket.get_mut().duplicate()
+    }
+
+    /// Queues a frame of the connection itself, unless too many wait.
+    fn own(&mut self, kind: u8, target: u64) {
+        if self.own.len() < OWN_BYTES_MAX {
+            frame::own(&mut self.own, kind, target, &[]);
+        }
     }
 
     fn read_and_write(&mut self, direct: &Direct) -> Result<Next, Failure> {
@@ -206,7 +225,7 @@ impl Connection {
     fn own_received(&mut self, direct: &Direct, header: &Header) -> Result<(), Violation> {
         match header.kind {
             kind::PING => self.own(kind::PONG, header.target),
-            kind::PONG => {}
+            kind::PONG => self.pacing.answered(header.target, Instant::now()),
             kind::BYE if !self.reader.is_in_message() => {
                 direct.reading.advance(Stage::Ended);
                 direct.link.wake_tasks();
@@ -236,12 +255,16 @@ impl Connection {
     fn seal_messages(&mut self, direct: &Direct, budget: usize) -> io::Result<bool> {
         let queue = Some(direct.link.queue(direct.lane)).filter(|_| direct.sends_messages());
         let ends_early = self.is_idle || direct.reading() == Stage::Ended;
+        // The answers to pings come only while this connection is read.
+        let is_paced = direct.reading() == Stage::Open && queue.is_some_and(Queue::is_overtaken);
         while !ends_early || queue.is_some_and(|queue| queue.is_in_message()) {
             if self.socket.unwritten_bytes() >= budget {
                 return Ok(true);
             }
             let Some(queue) = queue else { return Ok(false) };
-            let Some(payload) = queue.take_frames(&mut self.taken, &direct.on_push) else {
+            let may_take_large = || !is_paced || !self.pacing.is_paused(Instant::now());
+            let Some(payload) = queue.take_frames(&mut self.taken, &direct.on_push, may_take_large)
+            else {
                 if direct.link.is_open() || !queue.is_finished() {
                     return Ok(false);
                 }
@@ -250,13 +273,20 @@ impl Connection {
             note_use(direct);
             self.socket.seal_all(&self.taken)?;
             self.socket.seal_all(&payload)?;
+            if is_paced && let Some(number) = self.pacing.sent(payload.len(), Instant::now()) {
+                self.seal_own(kind::PING, number)?;
+            }
         }
-        self.taken.clear();
-        frame::own(&mut self.taken, kind::BYE, 0, &[]);
-        self.socket.seal_all(&self.taken)?;
+        self.seal_own(kind::BYE, 0)?;
         direct.writing.advance(Stage::Ended);
         direct.link.wake_tasks();
         Ok(false)
+    }
+
+    fn seal_own(&mut self, kind: u8, target: u64) -> io::Result<()> {
+        self.taken.clear();
+        frame::own(&mut self.taken, kind, target, &[]);
+        self.socket.seal_all(&self.taken)
     }
 
     fn flush(&mut self) -> Poll<io::Result<()>> {

@@ -8,6 +8,7 @@
 //! No task owns the [`connection`]. A sender that finds it idle writes at once, and a task on the runtime
 //! of the actors does the rest, so that a call passes no other thread. A second task on the runtime of
 //! the network sends the heartbeats, and takes over while handlers block the first one ([`tasks`]).
+//! While calls overtake large messages, those follow the [`pacing`] of the peer.
 //!
 //! - **DC-1** A direct connection is accepted only from a peer with an open link, and ends with that link.
 //! - **DC-2** N-4, N-5 and N-9 hold while a lane switches to a direct connection and back.
@@ -18,6 +19,7 @@
 
 pub(super) mod connect;
 mod connection;
+mod pacing;
 mod socket;
 mod tasks;
 

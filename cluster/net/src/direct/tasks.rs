@@ -10,9 +10,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::task::AtomicWaker;
+use mobula_platform::give_way::Yielder;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
@@ -20,8 +21,7 @@ use super::connection::Failure;
 use super::socket::Readiness;
 use super::{Direct, Stage};
 use crate::clock::{Beat, Clock};
-use crate::hello::kind;
-use crate::limits::{LONG_YIELD, RESERVE_LOOK_INTERVAL, RESERVE_TURNS};
+use crate::limits::{BURST_MESSAGES, RESERVE_LOOK_INTERVAL, RESERVE_TURNS};
 use crate::link::End;
 use crate::message::Lane;
 
@@ -93,14 +93,14 @@ fn register(direct: &Direct) -> io::Result<Readiness> {
 
 /// Takes turns while the connection lasts and `goes_on` says so.
 async fn serve(direct: &Direct, readiness: &Readiness, bell: &Bell, goes_on: impl Fn() -> bool) {
-    let (mut is_readable, mut keeps_core_until) = (true, Instant::now());
+    let (mut is_readable, mut yielder) = (true, Yielder::default());
     loop {
         let Some(next) = direct.lock().turn(direct, is_readable) else { return };
         if !goes_on() {
             return;
         }
-        if next.gives_way && Instant::now() >= keeps_core_until {
-            keeps_core_until = give_way();
+        if next.gives_way {
+            yielder.give_way();
         }
         let (mut has_waited, mut has_rung) = (false, false);
         is_readable = !next.has_more
@@ -115,22 +115,14 @@ async fn serve(direct: &Direct, readiness: &Readiness, bell: &Bell, goes_on: imp
                 Poll::Pending
             })
             .await;
-        if !has_waited || has_rung && next.expects_burst {
+        let has_few = || direct.link.queue(direct.lane).messages() < BURST_MESSAGES;
+        if !has_waited || has_rung && next.expects_burst && has_few() {
             // Receivers take their messages first, and senders add theirs to the batch.
             yield_now().await;
             is_readable |=
                 next.reads && poll_fn(|cx| Poll::Ready(readiness.take_readable(cx))).await;
         }
     }
-}
-
-/// Yields the core, which the kernel could otherwise leave to this thread for milliseconds while a call waits.
-/// Returns when to do so again: a thread that computes takes its whole time slice, which would starve the transfer.
-fn give_way() -> Instant {
-    let began = Instant::now();
-    std::thread::yield_now();
-    let lost = Some(began.elapsed()).filter(|lost| *lost >= LONG_YIELD).unwrap_or_default();
-    began.checked_add(lost.saturating_mul(3)).unwrap_or(began)
 }
 
 /// Sends heartbeats until the connection is over, silent or too slow to close (DC-4, DC-5).
@@ -153,13 +145,13 @@ async fn keep_time(direct: &Direct) {
         match clock.poll(false, cx) {
             Beat::None => {}
             Beat::Deadline | Beat::Silent => return Poll::Ready(()),
-            Beat::Ping(number) => {
+            Beat::Ping(_) => {
                 let was_used = direct.was_used.swap(false, Ordering::Relaxed);
                 idle =
                     if was_used { Duration::ZERO } else { idle.saturating_add(limits.heartbeat) };
                 let mut connection = direct.lock();
                 connection.is_idle |= idle >= limits.idle_timeout && direct.sends_messages();
-                connection.own(kind::PING, number);
+                connection.heartbeat();
                 drop(connection);
                 direct.ring();
             }

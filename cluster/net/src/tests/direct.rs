@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::{AsyncReadExt, AsyncWriteExt};
+use mobula_actors::id::ActorId;
 use test_support::spin_until;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Handle};
@@ -122,6 +123,35 @@ async fn a_goodbye_delivers_what_was_queued_for_the_direct_connection() {
     flood(to_b, |pushed| pushed == 100).await;
     a.net.stop().await;
     got_numbered(&mut b, 0..100).await;
+    assert_eq!(b.down().await, (true, Vec::new()));
+}
+
+// LP-1
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_messages_that_calls_overtake_arrive_both_ways_and_through_a_goodbye() {
+    let (mut a, to_b, mut b, to_a) =
+        linked_with(|config| config.limits.close_timeout = PATIENCE).await;
+    make_direct(&mut a, &to_b, &mut b, &to_a).await;
+    let push_pair = |link: &Link, number| {
+        for (actor, bytes) in [(1, 1 << 20), (2, 10)] {
+            let order = Order::PerActor(ActorId { origin: 1, number: actor });
+            link.push_in(order, Lane::Call, message(number, bytes)).unwrap();
+        }
+    };
+    let got_pair = async |node: &mut Node, number| {
+        let mut pair = [node.got().await, node.got().await];
+        pair.sort_by_key(|message| message.payload.len());
+        assert!(pair == [message(number, 10), message(number, 1 << 20)], "pair {number}");
+    };
+    for number in 0..8 {
+        push_pair(&to_b, number);
+        push_pair(&to_a, number);
+        got_pair(&mut b, number).await;
+        got_pair(&mut a, number).await;
+    }
+    push_pair(&to_b, 8);
+    a.net.stop().await;
+    got_pair(&mut b, 8).await;
     assert_eq!(b.down().await, (true, Vec::new()));
 }
 

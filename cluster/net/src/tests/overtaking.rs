@@ -8,6 +8,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::lane::{Incoming, Reader};
+use crate::limits::PACED_FRAMES;
 use crate::queue::Queue;
 
 const LARGE: usize = 200_000;
@@ -30,7 +31,9 @@ impl Wire {
 
     fn write_one(&mut self) -> bool {
         let mut frames = BytesMut::new();
-        let Some(payload) = self.0.take_frames(&mut frames, Waker::noop()) else { return false };
+        let Some(payload) = self.0.take_frames(&mut frames, Waker::noop(), || true) else {
+            return false;
+        };
         self.1.extend([&frames[..], &payload].concat());
         true
     }
@@ -77,6 +80,24 @@ fn a_large_message_arrives_however_many_small_ones_follow() {
         wire.write_one();
     }
     assert!(wire.numbers().contains(&0));
+}
+
+#[test]
+fn only_a_message_of_several_frames_that_was_overtaken_is_paced() {
+    let mut wire = Wire::new();
+    for (bytes, order, is_paced) in
+        [(5_000, to(2), false), (LARGE, to(1), false), (LARGE, to(2), true)]
+    {
+        wire.push(to(1), 0, bytes);
+        wire.push(order, 1, 10);
+        assert_eq!(wire.0.is_overtaken(), is_paced);
+        while wire.write_one() {}
+    }
+    for _ in 0..PACED_FRAMES {
+        wire.push(to(1), 0, LARGE);
+        wire.write_one();
+    }
+    assert!(!wire.0.is_overtaken());
 }
 
 proptest! {
