@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mobula_actors::carrier::BoxFuture;
+use mobula_platform::give_way::Yielder;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::budget::MemoryPermit;
@@ -22,6 +23,8 @@ use super::{
 const ENTRY_BYTES: u64 = 512;
 /// More than this is not copied on a thread that actors run on.
 const COPIED_AT_ONCE_BYTES_MAX: usize = 256 << 10;
+/// A longer copy lets other threads have its core after each piece of this size.
+const COPIED_PIECE_BYTES: usize = 64 << 10;
 
 /// Storing an object, started by [`Store::put`]. Await it to get the reference.
 #[must_use = "nothing is stored until it is awaited"]
@@ -166,13 +169,18 @@ impl Store {
     async fn copied(&self, bytes: Bytes, within: Duration) -> Result<Content, ObjectError> {
         let size = bytes.len();
         let mut buffer = self.allocate(size as u64, within).await?;
-        let copy = move || {
+        if size <= COPIED_AT_ONCE_BYTES_MAX {
             buffer.bytes_mut().copy_from_slice(&bytes);
+            return Ok(buffer.finish());
+        }
+        let copy = move || {
+            let (mut yielder, pieces) = (Yielder::default(), bytes.chunks(COPIED_PIECE_BYTES));
+            for (to, from) in buffer.bytes_mut().chunks_mut(COPIED_PIECE_BYTES).zip(pieces) {
+                to.copy_from_slice(from);
+                yielder.give_way();
+            }
             buffer.finish()
         };
-        if size <= COPIED_AT_ONCE_BYTES_MAX {
-            return Ok(copy());
-        }
         self.0.runtime.spawn_blocking(copy).await.map_err(|_| ObjectError::Stopped)
     }
 
