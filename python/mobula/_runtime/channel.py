@@ -1,4 +1,4 @@
-"""The caller's end of a channel, on which calls go straight to the worker of an actor on the same host.
+"""The caller's end of a channel, on which calls go straight to a worker on the same host.
 
 A channel carries one call at a time. The pickles are in shared memory, and a socket says when they are there.
 Whatever else becomes of a call is left to the node: the channel is closed, and the call is *handed over*.
@@ -47,13 +47,15 @@ ANSWER = Struct("<IQ")
 
 
 class Route:
-    """Decides which calls through one handle of an actor take a channel."""
+    """Decides which calls through one handle of an actor, or which tasks of one function, take a channel."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_for_tasks: bool = False) -> None:
+        self.is_for_tasks = is_for_tasks
         self.channel: Channel | None = None
         #: The numbers of the calls that went to the node and are unanswered. None of them may be overtaken.
         self.unanswered: set[int] = set()
-        self.pause = self.pause_left = 0
+        # A channel for tasks keeps their resources, and many functions are called only once.
+        self.pause = self.pause_left = USEFUL_CALLS_MIN if is_for_tasks else 0
 
     def send(self, call: Handle, plan: Handle, parts: Sequence[Buffer] | None) -> bool:
         """Returns false if the call must go to the node, as one without `parts` always does."""
@@ -115,7 +117,8 @@ class Channel:
         data = pickle.dumps(((None, Mode.OFFER, None, call.name, session.depth), (address,), {}, ()), 4)
         self.request.when_settled(self.close)
         number = session.expect(self.request).number
-        session.writer.send_awaited(frame(Request.OFFER, number, [data], plan.number, [call.callee, TERM_MS]))
+        kind = Request.OFFER_FOR_TASKS if self.route.is_for_tasks else Request.OFFER
+        session.writer.send_awaited(frame(kind, number, [data], plan.number, [call.callee, TERM_MS]))
         session.channels.add(self)
         self.route.channel = self
         if self.is_closing:

@@ -51,7 +51,7 @@ class Handle:
         #: The number of its code or its actor.
         self.callee = 0
         self.is_call = False
-        #: The way of the calls to an actor. A call has it if it went to the node.
+        #: The way of the calls to an actor, or of the tasks of a plan. A call has it if it went to the node.
         self.route: Route | None = None
         #: The channel on which this call is unanswered.
         self.channel: Channel | None = None

@@ -12,6 +12,7 @@ from hashlib import blake2b
 from typing import Any, Callable
 
 from . import pickling, sources
+from .channel import Route
 from .env import number_of
 from .environment import package_versions
 from .errors import SerializationError
@@ -68,7 +69,7 @@ class Submitter:
         # The instance of an actor needs the modules with which it was made.
         header = sources.digest(may_unload=mode == Mode.FUNCTION), mode, target, self.name, session.depth
         value: pickling.Pickled
-        is_plain = mode == Mode.METHOD
+        is_plain = mode in (Mode.METHOD, Mode.FUNCTION)
         if not kwargs and (not args or pickling.ATOMS_BUT_BYTES.issuperset(map(type, args))):
             value = (pickle.dumps((header, args, kwargs, ()), 5),), ()
         elif not kwargs and pickling.ATOMS.issuperset(map(type, args)):
@@ -81,7 +82,8 @@ class Submitter:
         handle.name, handle.callee = self.name, first.number
         references = session.numbers_of(value[1]) if value[1] else ()
         numbers = session.numbers_of(inputs) if len(inputs) > 1 else [first.number]
-        if first.route is not None and first.route.send(handle, plan, value[0] if is_plain else None):
+        route = first.route or plan.route
+        if route is not None and route.send(handle, plan, value[0] if is_plain else None):
             return handle
         session.send_call(handle, frame(self.kind, handle.number, value[0], plan.number, numbers, references))
         # The calls of an actor raise the exception of its constructor.
@@ -100,6 +102,9 @@ class Submitter:
             plan, environment = Handle(session), number_of(self.options.env, session)
             data = self.options.plan(self.name, self.role, session.depth, environment)
             session.writer.send(frame(Request.PLAN, plan.number, [data]), is_counted=False)
+            # A task would keep the cores of its children from the tasks that wait for it.
+            if self.kind == Request.SUBMIT and session.depth == 0:
+                plan.route = Route(is_for_tasks=True)
             self.plans[session.identity, session.depth] = plan
         return self.plans[session.identity, session.depth]
 

@@ -51,7 +51,7 @@ class Calls:
                 show_in_ps(name if self.resident is None else name.rpartition(".")[0] or name)
             self.session.depth = depth + 1
             if mode == Mode.OFFER:
-                return Offer(*args)
+                return Offer(args[0], values[1:])
             if slots:
                 _fill(args, kwargs, slots, values)
             if RELOAD in kwargs:

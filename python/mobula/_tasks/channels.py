@@ -1,4 +1,4 @@
-"""The worker's ends of the channels on which callers of this host reach its actor.
+"""The worker's ends of the channels on which callers of this host reach its actor or run tasks.
 
 A channel has the number of the call that offered it. That call stays unanswered until the channel ends. It
 then gets the outcome of the call that is running on the channel, or else it is returned.
@@ -17,18 +17,20 @@ from .. import _platform
 from .._runtime.channel import ANSWER, CHANNELS_MAX, MEMORY_BYTES, write
 from .._runtime.frames import Request, frame
 from .._runtime.pickling import Pickled, is_self_contained
-from .._runtime.session import Session
+from .._runtime.session import Session, Value
 
 
 class Offer(NamedTuple):
     """What the call that offers a channel amounts to."""
 
     address: bytes
+    #: The function of its tasks, or nothing for an actor.
+    code: list[Value]
 
 
 class Channel:
-    def __init__(self, number: int, connection: socket.socket, memory: mmap.mmap) -> None:
-        self.number, self.socket, self.memory = number, connection, memory
+    def __init__(self, number: int, connection: socket.socket, memory: mmap.mmap, code: list[Value]) -> None:
+        self.number, self.socket, self.memory, self.code = number, connection, memory, code
         self.is_open, self.is_running = True, False
         #: The name of its running call, and the count of the worker's frames when that began.
         self.name, self.count_before = "", 0
@@ -54,7 +56,7 @@ class Channels:
             channel = None
             if session.has_channels and not self.has_ended and len(self.open) < CHANNELS_MAX:
                 with suppress(OSError):
-                    channel = self._connect(number, offer.address)
+                    channel = self._connect(number, offer)
             if channel is not None:
                 self.open[channel.socket.fileno()] = self.by_number[number] = channel
             session.writer.send_now(frame(Request.RETURNED if channel is None else Request.ACCEPTED, number))
@@ -103,6 +105,13 @@ class Channels:
             self.remove(channel)
             self.session.writer.send(frame(Request.RETURNED, number), is_counted=False)
 
+    def end_idle(self) -> None:
+        """Ends the channels on which no call is running."""
+        with self.session.lock:
+            for channel in list(self.by_number.values()):
+                if not channel.is_running:
+                    self.end(channel.number)
+
     def end_all(self) -> None:
         """Also declines later offers."""
         with self.session.lock:
@@ -117,15 +126,15 @@ class Channels:
             channel.socket.close()
             del self.by_number[channel.number]
 
-    def _connect(self, number: int, address: bytes) -> Channel:
+    def _connect(self, number: int, offer: Offer) -> Channel:
         with socket.socket(socket.AF_UNIX) as connection, open(_platform.memory(), "rb", buffering=0) as file:
             connection.setblocking(False)
-            connection.connect(address)
+            connection.connect(offer.address)
             _platform.check_user(connection)
             _platform.fix_size(file.fileno(), MEMORY_BYTES)
             memory = mmap.mmap(file.fileno(), MEMORY_BYTES)
             socket.send_fds(connection, [b"."], [file.fileno()])
-            channel = Channel(number, connection.dup(), memory)
+            channel = Channel(number, connection.dup(), memory, offer.code)
         self.session.inbox.main_poll.register(channel.socket, select.EPOLLIN)
         return channel
 

@@ -129,9 +129,13 @@ class Worker(Session):
         backlog, callers = self.backlog, self.callers
         first = backlog.first()
         if first is None or callers.open:
-            for descriptor, _ in self.inbox.serve_briefly(backlog.first):
+            events = self.inbox.serve_briefly(backlog.first)
+            for descriptor, _ in events:
                 if descriptor in callers.open and (channel := callers.begin(descriptor)):
-                    self._run(channel.number, [(channel.memory, ())], channel)
+                    self._run(channel.number, [(channel.memory, ()), *channel.code], channel)
+            if not events and first is None and Resident.current is None:
+                # A channel for tasks keeps their resources, so it ends when its driver pauses.
+                callers.end_idle()
         if first is None:
             if not callers.open and not self.ended:
                 backlog.wait()
@@ -235,7 +239,9 @@ class Worker(Session):
         with self.lock:
             # A call on a channel may precede the one that the node takes for the first.
             self.backlog.give_back(lambda queued: queued != first or bool(self.callers.open))
-            if Resident.current is not None:
+            if Resident.current is None:
+                self.callers.end_idle()
+            else:
                 self.callers.end_all()
 
     def _cancel(self, number: int, mode: int) -> None:
@@ -243,10 +249,13 @@ class Worker(Session):
             return
         if (future := self.futures.get(number)) is not None:
             future.cancel()
-        elif number in self.callers.by_number:
+            return
+        if (channel := self.callers.by_number.get(number)) is not None:
             self.callers.end(number)
+            if not channel.is_running:
+                return
         # An interrupt could leave the state of an actor half changed.
-        elif self.calls.resident is None:
+        if self.calls.resident is None:
             if mode & CancelMode.FORCED and self.running == number:
                 os.kill(os.getpid(), signal.SIGKILL)
             self.cancel_mode = mode

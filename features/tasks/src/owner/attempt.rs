@@ -6,6 +6,7 @@ use mobula_actors::{CallError, DEADLINE_MAX, Lost};
 
 use super::Owner;
 use super::cell::Source;
+use super::placing::Plan;
 use super::scheduler::ScheduleSlot;
 use crate::error::TaskError;
 use crate::ordered::Ordered;
@@ -38,7 +39,7 @@ pub(crate) struct Attempt {
     id: AttemptId,
     call: Option<Ordered<LeaseMsg, Report>>,
     /// Stays taken until a cancelled task has really ended.
-    pub(super) slot: Option<ScheduleSlot>,
+    pub(super) slot: Option<Arc<ScheduleSlot>>,
     /// The result of its task, which knows how that was cancelled.
     pub(super) result: Option<Source>,
 }
@@ -81,6 +82,21 @@ impl Attempt {
                 Outcome::Lost(Loss::Node, format!("node {}: {why}", self.lease.node))
             }
         }
+    }
+
+    /// Like [`outcome`](Self::outcome), and tells the schedule what follows for the lease.
+    pub(super) async fn outcome_of_task(mut self, plan: &Plan) -> Outcome {
+        let outcome = self.outcome(&plan.name).await;
+        match (&outcome, &self.slot) {
+            (Outcome::Finished(finished), Some(slot)) => {
+                slot.took.get_or_init(|| finished.took);
+            }
+            (Outcome::Undelivered | Outcome::Lost(..), _) => {
+                self.owner.scheduler.discard(&plan.class, &self.lease);
+            }
+            _ => {}
+        }
+        outcome
     }
 
     fn cancel_on_host(&self, mode: CancelMode) {

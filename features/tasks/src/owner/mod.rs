@@ -9,6 +9,7 @@ pub(crate) mod handle;
 #[cfg(test)]
 mod impostors;
 pub(crate) mod names;
+pub(crate) mod offer;
 mod parts;
 pub(crate) mod placing;
 mod recipes;

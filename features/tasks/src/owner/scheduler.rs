@@ -10,7 +10,7 @@
 //! - **TL-2** After `stop`, no task waits for a lease: the waiting ones and all later ones fail.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
@@ -59,7 +59,7 @@ pub(super) struct ScheduleSlot {
     class: Arc<Class>,
     task: Ticket,
     /// How long the task has run, once it has finished.
-    pub(super) took: Option<Duration>,
+    pub(super) took: OnceLock<Duration>,
 }
 
 impl Scheduler {
@@ -80,17 +80,21 @@ impl Scheduler {
         plan: &Arc<Plan>,
         task: Ticket,
         holders: Vec<NodeId>,
-    ) -> Result<(ScheduleSlot, Arc<LeaseRef>), TaskError> {
+    ) -> Result<(Arc<ScheduleSlot>, Arc<LeaseRef>), TaskError> {
         let (assigned, lease) = oneshot::channel();
         // The slot exists before the wait, so that a cancellation leaves the queue (TL-1).
-        let slot =
-            ScheduleSlot { scheduler: self.clone(), class: plan.class.clone(), task, took: None };
+        let slot = ScheduleSlot {
+            scheduler: self.clone(),
+            class: plan.class.clone(),
+            task,
+            took: OnceLock::new(),
+        };
         self.handle(&plan.class, Input::Queue { task, holders }, |state| {
             state.waiters.insert(task, Waiter { plan: plan.clone(), assigned });
         });
         // The sender is dropped if the scheduler stops, or has stopped already (TL-2).
         let lease = lease.await.map_err(|_| TaskError::Stopped)?;
-        Ok((slot, lease.map_err(|why| TaskError::rejected(&plan.name, why))?))
+        Ok((Arc::new(slot), lease.map_err(|why| TaskError::rejected(&plan.name, why))?))
     }
 
     /// Takes a lease out of use, because it has ended or cannot be reached.
@@ -205,8 +209,8 @@ impl Scheduler {
 
 impl Drop for ScheduleSlot {
     fn drop(&mut self) {
-        let task = self.task;
-        self.scheduler.handle(&self.class, Input::Leave { task, took: self.took }, |state| {
+        let (task, took) = (self.task, self.took.take());
+        self.scheduler.handle(&self.class, Input::Leave { task, took }, |state| {
             state.waiters.remove(&task);
         });
     }

@@ -13,9 +13,11 @@ use super::Owner;
 use super::attempt::{Attempt, Outcome};
 use super::cell::{Publisher, Source};
 use super::handle::Input;
+use super::offer::UnsentOffer;
 use super::placing::Plan;
 use super::recipes::Cost;
 use super::scheduler::ScheduleSlot;
+use crate::background::Background;
 use crate::error::TaskError;
 use crate::host::digest;
 use crate::limits::LOCALITY_BYTES_MIN;
@@ -31,28 +33,60 @@ const HOLDERS_MAX: usize = 3;
 impl Owner {
     /// Starts a task, which is cancelled when the last reference to its result is dropped.
     pub(crate) fn submit(self: &Arc<Self>, plan: Arc<Plan>, inputs: Vec<Input>) -> Arc<Source> {
-        let Ok(admission) = self.unfinished.clone().try_acquire_owned() else {
+        self.submit_with(plan, inputs, None)
+    }
+
+    /// Like [`submit`](Self::submit), and sends an offer to the worker that gets the task.
+    pub(crate) fn submit_with(
+        self: &Arc<Self>,
+        plan: Arc<Plan>,
+        inputs: Vec<Input>,
+        offer: Option<UnsentOffer>,
+    ) -> Arc<Source> {
+        let Some((mut task, admission)) = Task::admit(self, plan, inputs) else {
             return Source::ready(Err(TaskError::Full));
         };
-        let ticket = Ticket { depth: Reverse(plan.depth), number: self.next_id() };
-        let (owner, cost, losses) = (self.clone(), Cost::default(), Losses::default());
-        let task = Box::new(Task { owner, plan, inputs, ticket, cost, losses });
+        task.channel = offer.map(|offer| Box::new(ChannelPart::Offer(offer)));
         Source::spawn(|result| task.produce(result, admission))
     }
 }
 
 /// A million of these may wait at a time, so the futures of later phases are boxed.
-struct Task {
+pub(super) struct Task {
     owner: Arc<Owner>,
     plan: Arc<Plan>,
     inputs: Vec<Input>,
     ticket: Ticket,
     cost: Cost,
     losses: Losses,
+    pub(super) channel: Option<Box<ChannelPart>>,
+}
+
+/// What the first attempt of a task has to do with a channel.
+pub(super) enum ChannelPart {
+    Offer(UnsentOffer),
+    /// The attempt was made on the channel, and has this outcome.
+    HandedOver(Background<Outcome>),
 }
 
 impl Task {
-    async fn produce(mut self: Box<Self>, result: Publisher, admission: OwnedSemaphorePermit) {
+    /// Returns `None` if the owner has too much unfinished work.
+    pub(super) fn admit(
+        owner: &Arc<Owner>,
+        plan: Arc<Plan>,
+        inputs: Vec<Input>,
+    ) -> Option<(Box<Self>, OwnedSemaphorePermit)> {
+        let admission = owner.unfinished.clone().try_acquire_owned().ok()?;
+        let ticket = Ticket { depth: Reverse(plan.depth), number: owner.next_id() };
+        let (owner, (cost, losses, channel)) = (owner.clone(), Default::default());
+        Some((Box::new(Self { owner, plan, inputs, ticket, cost, losses, channel }), admission))
+    }
+
+    pub(super) async fn produce(
+        mut self: Box<Self>,
+        result: Publisher,
+        admission: OwnedSemaphorePermit,
+    ) {
         let finished = self.run(&result).await;
         drop(admission);
         result.publish(finished.result.map(Referent::Value));
@@ -118,11 +152,19 @@ impl Task {
     ) -> Result<Option<Finished>, TaskError> {
         let values = self.owner.values(&mut self.inputs).await?;
         self.cost = Cost::of(&values);
-        progress.enter(Phase::Room);
-        let holders = if self.plan.class.follows_inputs() { holders(&values) } else { Vec::new() };
-        let (slot, lease) = self.owner.scheduler.acquire(&self.plan, self.ticket, holders).await?;
-        progress.enter(Phase::Running);
-        match Box::pin(self.send(slot, lease, values, result)).await? {
+        let outcome = if let Some(outcome) = self.take_handed_over() {
+            progress.enter(Phase::Running);
+            outcome.await.map_err(|_| TaskError::Stopped)?
+        } else {
+            progress.enter(Phase::Room);
+            let follows_inputs = self.plan.class.follows_inputs();
+            let holders = if follows_inputs { holders(&values) } else { Vec::new() };
+            let (slot, lease) =
+                self.owner.scheduler.acquire(&self.plan, self.ticket, holders).await?;
+            progress.enter(Phase::Running);
+            Box::pin(self.send(slot, lease, values, result)).await?
+        };
+        match outcome {
             Outcome::Finished(finished) => return Ok(Some(finished)),
             Outcome::Returned | Outcome::Undelivered => {}
             Outcome::InputLost(index) => {
@@ -133,25 +175,27 @@ impl Task {
         Ok(None)
     }
 
+    fn take_handed_over(&mut self) -> Option<Background<Outcome>> {
+        match *self.channel.take_if(|part| matches!(**part, ChannelPart::HandedOver(_)))? {
+            ChannelPart::HandedOver(outcome) => Some(outcome),
+            ChannelPart::Offer(_) => None,
+        }
+    }
+
     async fn send(
-        &self,
-        slot: ScheduleSlot,
+        &mut self,
+        slot: Arc<ScheduleSlot>,
         lease: Arc<LeaseRef>,
         values: Vec<Value>,
         result: &Publisher,
     ) -> Result<Outcome, TaskError> {
+        if let Some(ChannelPart::Offer(offer)) = self.channel.take().map(|part| *part) {
+            Box::pin(offer.send(&self.owner, &self.plan, &lease, &slot)).await;
+        }
         let values = self.owner.fit(&lease, values).await?;
         let mut attempt = Attempt::new(&self.owner, &lease, values);
         (attempt.slot, attempt.result) = (Some(slot), Some(result.reader()));
-        let outcome = attempt.outcome(&self.plan.name).await;
-        match (&outcome, &mut attempt.slot) {
-            (Outcome::Finished(finished), Some(slot)) => slot.took = Some(finished.took),
-            (Outcome::Undelivered | Outcome::Lost(..), _) => {
-                self.owner.scheduler.discard(&self.plan.class, &lease);
-            }
-            _ => {}
-        }
-        Ok(outcome)
+        Ok(attempt.outcome_of_task(&self.plan).await)
     }
 
     fn record(&mut self, loss: Loss, cause: String) -> Result<(), TaskError> {

@@ -26,6 +26,7 @@ use crate::owner::Owner;
 use crate::owner::caller::Caller;
 use crate::owner::cell::Source;
 use crate::owner::handle::{Handle, Input, read};
+use crate::owner::offer::UnsentOffer;
 use crate::owner::placing::Plan;
 use crate::protocol::{CancelMode, JobMsg, Referent};
 use crate::value::{Data, Value};
@@ -38,6 +39,8 @@ pub(super) struct Client {
     plans: HashMap<u64, Result<Arc<Plan>, TaskError>>,
     callers: HashMap<u64, Caller>,
     channels: HashMap<u64, Channel>,
+    /// The offer that goes with the next task of the plan with this id.
+    offer: Option<(u64, UnsentOffer)>,
     requests: JoinSet<()>,
     /// The tasks that this process has cancelled, and the actors that it has killed.
     cancelled: HashSet<u64>,
@@ -49,7 +52,7 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(outbox: Arc<Outbox>, job: ActorRef<JobMsg>) -> Self {
-        let (plans, callers, channels, requests, cancelled, features, state, topics) =
+        let (plans, callers, channels, offer, requests, cancelled, features, state, topics) =
             Default::default();
         let (owner, jobs) = (outbox.owner.clone(), Jobs::new(job));
         Self {
@@ -59,6 +62,7 @@ impl Client {
             plans,
             callers,
             channels,
+            offer,
             requests,
             cancelled,
             features,
@@ -91,6 +95,9 @@ impl Client {
                 self.watch(id, result);
             }
             (Kind::Offer, &[actor, term_ms]) => self.offer(&frame, actor, term_ms)?,
+            (Kind::OfferForTasks, &[code, term_ms]) => {
+                self.offer_for_tasks(&frame, code, term_ms)?
+            }
             (Kind::HandOver, &[channel, is_sent]) => {
                 self.hand_over(&frame, channel, is_sent == 1)?
             }
@@ -198,7 +205,10 @@ impl Client {
                 let inputs = self.inputs(data, ids)?;
                 Ok(self.caller(*id)?.call(&self.owner, plan, inputs))
             }
-            (_, ids) => Ok(self.owner.submit(plan, self.inputs(data, ids)?)),
+            (_, ids) => {
+                let offer = self.offer.take_if(|(of_plan, _)| *of_plan == frame.argument);
+                Ok(self.owner.submit_with(plan, self.inputs(data, ids)?, offer.map(|it| it.1)))
+            }
         }
     }
 

@@ -1,6 +1,5 @@
 //! The executor for Python: passes the tasks of a lease, or the calls of an actor, to a worker process, and watches it.
 
-use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +9,12 @@ use futures::future::OptionFuture;
 use futures::stream::FuturesOrdered;
 use mobula_actors::carrier::BoxFuture;
 use mobula_actors::observe::Counter;
-use mobula_actors::{Exit, Fault, Reply};
+use mobula_actors::{Exit, Fault};
 use mobula_environments::Work;
 use mobula_resources::store::Store;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
+use super::attempts::{Attempt, Attempts, State};
 use super::frames::Notice;
 use super::outbox::Loaded;
 use super::pool::Pool;
@@ -24,7 +24,7 @@ use crate::error::TaskError;
 use crate::failures::Failure;
 use crate::host::{ABANDONED_AFTER, Executor, Grant, Order, Role};
 use crate::limits::{CANCEL_GRACE, RECALL_AFTER};
-use crate::protocol::{Assignment, AttemptId, CancelMode, Change, Report, WAS_KILLED};
+use crate::protocol::{Assignment, AttemptId, CancelMode, Report, WAS_KILLED};
 use crate::timeline::Lane;
 use crate::value::Value;
 
@@ -43,11 +43,7 @@ pub(crate) struct Python {
     grant: Grant,
     worker: Worker,
     lane: Lane,
-    /// In the order in which the worker starts them.
-    attempts: VecDeque<Attempt>,
-    /// The offers of the open channels, except that on which the worker has begun its latest call. That
-    /// one is the first attempt.
-    channels: Vec<Attempt>,
+    attempts: Attempts,
     loading: FuturesOrdered<BoxFuture<'static, (AttemptId, Result<Vec<Loaded>, Box<Report>>)>>,
     /// When the first attempt became the first, or the last one ended.
     since: Instant,
@@ -60,24 +56,6 @@ pub(crate) struct Python {
     is_interrupted: bool,
     /// Whether the process has said that it runs no further task.
     is_retired: bool,
-}
-
-struct Attempt {
-    id: AttemptId,
-    reply: Reply<Report>,
-    /// The name of its task, as far as the worker has told.
-    task: Option<Arc<str>>,
-    is_sent: bool,
-    is_channel: bool,
-    cancelled: Option<Instant>,
-    state: Option<Box<Result<State, TaskError>>>,
-}
-
-/// The state that a call has left.
-enum State {
-    /// The number of a checkpoint for which its answer waits.
-    Saved(u64),
-    OfKey(Change),
 }
 
 /// The end of a worker, with the rest of a sentence about it.
@@ -140,8 +118,7 @@ impl Python {
             lane: grant.timeline.lane_of_process(worker.process.pid()),
             grant,
             worker,
-            attempts: VecDeque::new(),
-            channels: Vec::new(),
+            attempts: Attempts::default(),
             loading: FuturesOrdered::new(),
             since: Instant::now(),
             has_sent: false,
@@ -173,28 +150,23 @@ impl Python {
     /// the channels. Without an answer, all calls that the process has count as begun.
     async fn recall_calls(&mut self) {
         let is_serial = self.grant.terms.role == Role::Actor;
-        let first = self.attempts.front().or_else(|| self.channels.first());
-        let Some(first) = first.filter(|_| is_serial || self.has_channels()) else { return };
+        let first = self.attempts.first().or_else(|| self.attempts.channels.first());
+        let Some(first) = first.filter(|_| is_serial || self.attempts.has_channels()) else {
+            return;
+        };
         self.worker.outbox.send(Notice::Recall, first.id, []);
         if is_serial {
-            let has_waiting = |it: &Self| {
-                it.attempts.get(1).is_some_and(|second| second.is_sent) || !it.channels.is_empty()
-            };
-            self.observe_while(RECALL_TIMEOUT, has_waiting).await;
+            self.observe_while(RECALL_TIMEOUT, Attempts::has_waiting).await;
         }
-        self.observe_while(IDLE_CHANNEL_TIMEOUT, Self::has_channels).await;
+        self.observe_while(IDLE_CHANNEL_TIMEOUT, Attempts::has_channels).await;
     }
 
-    async fn observe_while(&mut self, within: Duration, holds: fn(&Self) -> bool) {
+    async fn observe_while(&mut self, within: Duration, holds: fn(&Attempts) -> bool) {
         let deadline = Instant::now() + within;
-        while holds(self)
+        while holds(&self.attempts)
             && let Ok(Some(event)) = timeout_at(deadline, self.worker.events.recv()).await
             && self.observe(event).await.is_ok()
         {}
-    }
-
-    fn has_channels(&self) -> bool {
-        !self.channels.is_empty() || self.attempts.front().is_some_and(|first| first.is_channel)
     }
 
     async fn run(&mut self) -> Result<(), Death> {
@@ -226,8 +198,7 @@ impl Python {
 
     fn is_done(&self) -> bool {
         let is_ending = self.is_leaving || self.is_interrupted;
-        let is_idle = self.attempts.is_empty() && self.channels.is_empty();
-        self.is_closed && is_idle && !is_ending && !self.is_storing()
+        self.is_closed && self.attempts.is_empty() && !is_ending && !self.is_storing()
     }
 
     fn is_storing(&self) -> bool {
@@ -256,7 +227,7 @@ impl Python {
     /// Keeps only the calls that the actor has begun (PA-3).
     fn leave(&mut self) {
         (self.is_closed, self.is_leaving) = (true, true);
-        let unsent = self.attempts.iter().filter(|attempt| !attempt.is_sent);
+        let unsent = self.attempts.queued.iter().filter(|attempt| !attempt.is_sent);
         for id in Vec::from_iter(unsent.map(|attempt| attempt.id)) {
             self.finish(id, Report::Returned);
         }
@@ -264,25 +235,16 @@ impl Python {
     }
 
     fn accept(&mut self, Assignment { id, inputs, reply }: Assignment) {
-        if self.attempts.is_empty() {
+        if self.attempts.queued.is_empty() {
             self.since = Instant::now();
         }
-        let task = self.worker.task.clone();
-        self.attempts.push_back(Attempt {
-            id,
-            reply,
-            task,
-            is_sent: false,
-            is_channel: false,
-            cancelled: None,
-            state: None,
-        });
+        self.attempts.push(id, reply, self.worker.task.clone());
         let store = self.grant.store.clone();
         self.loading.push_back(Box::pin(async move { (id, load(&store, inputs).await) }));
     }
 
     fn send(&mut self, id: AttemptId, inputs: Result<Vec<Loaded>, Box<Report>>) {
-        match (self.attempts.iter_mut().rfind(|attempt| attempt.id == id), inputs) {
+        match (self.attempts.queued.iter_mut().rfind(|attempt| attempt.id == id), inputs) {
             (Some(attempt), Ok(inputs)) => {
                 (attempt.is_sent, self.has_sent) = (true, true);
                 self.worker.outbox.send(Notice::Run, id, inputs);
@@ -294,7 +256,7 @@ impl Python {
     }
 
     fn cancel(&mut self, id: AttemptId, mode: CancelMode) {
-        let Some(attempt) = self.attempt(id) else { return };
+        let Some(attempt) = self.attempts.get(id) else { return };
         if !attempt.is_sent {
             self.finish(id, Report::Returned);
         } else if attempt.cancelled.is_none() {
@@ -306,17 +268,20 @@ impl Python {
     async fn observe(&mut self, event: Event) -> Result<(), Death> {
         match event {
             Event::Began(id, task) => {
-                self.switch_to(id);
+                if self.attempts.switch_to(id) {
+                    self.since = Instant::now();
+                }
                 self.name_from(id, task);
             }
             Event::Accepted(id) => {
-                let offer = self.remove(id);
-                self.channels.extend(offer.map(|offer| Attempt { is_channel: true, ..offer }));
+                self.attempts.open_channel(id);
                 self.show_running();
             }
             Event::Ran(task, runs, time) => {
-                let labels = [("kind", class_of(&task))];
-                Counter::of("mobula_messages_handled_total", &labels).increment(runs);
+                if !self.runs_tasks() {
+                    let labels = [("kind", class_of(&task))];
+                    Counter::of("mobula_messages_handled_total", &labels).increment(runs);
+                }
                 self.lane.record_all(task, runs, time);
             }
             Event::Finished(id, result, took) => {
@@ -326,7 +291,7 @@ impl Python {
             }
             Event::Returned(id) => self.finish(id, Report::Returned),
             Event::Waiting(_) if !self.runs_tasks() => self.grant.yield_room(),
-            Event::Waiting(id) if self.attempts.front().is_some_and(|first| first.id == id) => {
+            Event::Waiting(id) if self.attempts.is_first(id) => {
                 self.grant.yield_room();
                 self.recall();
             }
@@ -349,7 +314,9 @@ impl Python {
             Event::Dismissed(why) => return Err(Death::Dismissed(why)),
             Event::Ended(_) if self.is_interrupted => {
                 self.worker.events.close();
-                self.attempts.drain(..).for_each(|attempt| attempt.reply.send(Report::Returned));
+                for attempt in self.attempts.queued.drain(..) {
+                    attempt.reply.send(Report::Returned);
+                }
                 return Err(Death::Dismissed("was pre-empted"));
             }
             Event::Ended(why) => {
@@ -362,39 +329,16 @@ impl Python {
     }
 
     fn finish(&mut self, id: AttemptId, report: Report) {
-        if self.attempts.front().is_some_and(|first| first.id == id) {
+        if self.attempts.is_first(id) {
             self.since = Instant::now();
             if self.runs_tasks() {
                 self.grant.reclaim_cores();
             }
         }
-        if let Some(attempt) = self.remove(id) {
+        if let Some(attempt) = self.attempts.remove(id) {
             self.answer(attempt, report);
         }
         self.show_running();
-    }
-
-    fn attempt(&mut self, id: AttemptId) -> Option<&mut Attempt> {
-        self.attempts.iter_mut().chain(&mut self.channels).find(|attempt| attempt.id == id)
-    }
-
-    fn remove(&mut self, id: AttemptId) -> Option<Attempt> {
-        match self.attempts.iter().position(|attempt| attempt.id == id) {
-            Some(index) => self.attempts.remove(index),
-            None => self.channels.extract_if(.., |channel| channel.id == id).next(),
-        }
-    }
-
-    /// The worker says when it turns to a channel or back, so the first attempt is still the one that runs.
-    fn switch_to(&mut self, id: AttemptId) {
-        if self.attempts.front().is_some_and(|first| first.is_channel) {
-            self.channels.extend(self.attempts.pop_front());
-            self.since = Instant::now();
-        }
-        if let Some(index) = self.channels.iter().position(|channel| channel.id == id) {
-            self.attempts.push_front(self.channels.swap_remove(index));
-            self.since = Instant::now();
-        }
     }
 
     fn answer(&mut self, Attempt { reply, state, .. }: Attempt, report: Report) {
@@ -413,15 +357,13 @@ impl Python {
     }
 
     fn note_state(&mut self, id: AttemptId, state: Result<State, TaskError>) {
-        if let Some(attempt) = self.attempt(id) {
+        if let Some(attempt) = self.attempts.get(id) {
             attempt.state = Some(Box::new(state));
         }
     }
 
     fn name_from(&mut self, id: AttemptId, task: Arc<str>) {
-        for attempt in self.attempts.iter_mut().skip_while(|attempt| attempt.id != id) {
-            attempt.task = Some(task.clone());
-        }
+        self.attempts.name_from(id, &task);
         // The start of the process does not count as time of its first task.
         if self.worker.task.replace(task).is_none() {
             self.since = Instant::now();
@@ -431,20 +373,19 @@ impl Python {
     }
 
     fn show_running(&self) {
-        let first = self.attempts.front().filter(|first| first.is_sent);
+        let first = self.attempts.first().filter(|first| first.is_sent);
         self.lane.set_running(first.and_then(|first| Some((first.task.clone()?, self.since))));
     }
 
-    fn record_run(&self, id: AttemptId, took: Duration, has_failed: bool) {
-        let attempt = self.attempts.iter().chain(&self.channels).find(|attempt| attempt.id == id);
-        if let Some(task) = attempt.and_then(|attempt| attempt.task.as_ref()) {
+    fn record_run(&mut self, id: AttemptId, took: Duration, has_failed: bool) {
+        if let Some(task) = self.attempts.get(id).and_then(|attempt| attempt.task.as_ref()) {
             let now = Instant::now();
             self.lane.record(task, now.checked_sub(took).unwrap_or(now), now, has_failed);
         }
     }
 
     fn check(&mut self) -> Result<(), Death> {
-        match self.attempts.front() {
+        match self.attempts.first() {
             None => self.is_closed |= self.since.elapsed() > ABANDONED_AFTER,
             Some(first) if first.cancelled.is_some_and(|at| at.elapsed() > CANCEL_GRACE) => {
                 self.worker.process.kill();
@@ -456,10 +397,13 @@ impl Python {
         Ok(())
     }
 
-    /// Takes back the tasks that wait in the worker, so that they can run elsewhere.
+    /// Takes back the tasks that wait in the worker or on its channels, so that they can run elsewhere.
     fn recall(&self) {
-        if self.runs_tasks() && self.attempts.len() > 1 {
-            self.worker.outbox.send(Notice::Recall, self.attempts[0].id, []);
+        if let Some(first) = self.attempts.first()
+            && self.runs_tasks()
+            && self.attempts.has_waiting()
+        {
+            self.worker.outbox.send(Notice::Recall, first.id, []);
         }
     }
 
@@ -468,13 +412,13 @@ impl Python {
     }
 
     /// Answers all attempts, and returns the cause.
-    fn report_death(self, death: Death) -> String {
+    fn report_death(mut self, death: Death) -> String {
         let (report, why): (fn(String) -> Report, &str) = match &death {
             Death::Crashed(why) => (Report::Crashed, why),
             Death::OutOfMemory(why) => (Report::OutOfMemory, why),
             Death::Dismissed(why) => (Report::Crashed, why),
         };
-        if let Some(first) = self.attempts.front().filter(|first| first.is_sent) {
+        if let Some(first) = self.attempts.first().filter(|first| first.is_sent) {
             self.record_run(first.id, self.since.elapsed(), true);
         }
         let cause = format!(
@@ -487,14 +431,14 @@ impl Python {
         let is_alive = !self.worker.events.is_closed();
         drop(self.worker);
         self.grant.end(&cause);
-        for (index, attempt) in self.attempts.into_iter().enumerate() {
+        for (index, attempt) in self.attempts.queued.into_iter().enumerate() {
             attempt.reply.send(match attempt.is_sent {
                 is_sent if index == 0 && (is_sent || !self.has_sent) => report(cause.clone()),
                 true if is_concurrent || is_alive => Report::Crashed(cause.clone()),
                 _ => Report::Returned,
             });
         }
-        for channel in self.channels {
+        for channel in self.attempts.channels {
             let may_have_run = is_concurrent || is_alive;
             channel.reply.send(if may_have_run {
                 Report::Crashed(cause.clone())

@@ -99,7 +99,7 @@ pub(crate) enum Kind {
     /// Offers a channel in a call to the first input, and reports when the channel must be closed. The
     /// second input is its term in milliseconds.
     Offer,
-    /// Like `Call`, for the unanswered call of the channel that is the first input. The second input is 1
+    /// Like `Call` or `Submit`, for the unanswered call of the channel that is the first input. The second input is 1
     /// if the call was sent there.
     HandOver,
     /// The channel is closed. The data has its answers, and the inputs are their plans.
@@ -109,6 +109,8 @@ pub(crate) enum Kind {
     /// As many calls as the id says, with the name in the data, were answered on a channel. The inputs are
     /// the microseconds since the first began and since the last ended.
     Ran,
+    /// Like `Offer`, to the worker that gets the next task of the plan. The first input is the function.
+    OfferForTasks,
 }
 
 /// What a node sends: kind, id, and the length of the values that follow.
@@ -156,7 +158,7 @@ pub(crate) struct Reader {
 }
 
 impl Kind {
-    const ALL: [Self; 41] = [
+    const ALL: [Self; 42] = [
         Self::Hello,
         Self::Plan,
         Self::Put,
@@ -198,6 +200,7 @@ impl Kind {
         Self::Closed,
         Self::Accepted,
         Self::Ran,
+        Self::OfferForTasks,
     ];
 }
 

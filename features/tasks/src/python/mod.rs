@@ -3,6 +3,7 @@
 //! Drivers and workers are clients of their node, each over one socket. Their pickles are opaque
 //! bytes here. `python/mobula/_runtime/frames.py` is the other end of `frames`.
 
+mod attempts;
 mod client;
 #[cfg(feature = "cli")]
 pub(crate) mod driver;
