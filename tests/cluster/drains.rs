@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use futures::FutureExt;
 use mobula::node::Drained;
 use mobula::prelude::*;
 use mobula::supervision::ChildState;
@@ -121,6 +122,25 @@ async fn what_has_nowhere_to_go_stays_on_a_drained_node() {
         let (_, epoch) = tree.child::<Msg>(child).unwrap().call(Msg::Where).await.unwrap();
         assert_eq!(epoch, Epoch(1), "{child}");
     }
+}
+
+/// DR-3.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drain_ends_when_the_node_that_had_room_leaves_as_well() {
+    let nodes = world().await;
+    let spec = Supervisor::spec(Strategy::OneForOne).child("child", movable());
+    let tree = nodes[0].supervise(spec).await.unwrap();
+    let (first, _) = place(&tree, &nodes).await;
+    let gate = shut_in(&nodes[0], &tree.child("child").unwrap()).await;
+    let mut drain = std::pin::pin!(first.drain(2 * PATIENCE));
+    assert!(drain.as_mut().now_or_never().is_none());
+    for other in nodes.iter().filter(|node| node.id() != first.id()) {
+        other.drain(PATIENCE).await;
+    }
+    assert!(nodes[0].until(PATIENCE, |all| all.iter().all(|member| member.draining)).await);
+    gate.send(GateMsg::Open).await.unwrap();
+    let drained = tokio::time::timeout(PATIENCE, drain).await.unwrap();
+    assert_eq!(drained, Drained { moved: 0, left: 1 });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,6 +10,7 @@
 //!   the actors that are already moving, of which there are at most [`MOVING_MAX`]. Actors without
 //!   such capacity stay.
 //! - **DR-2** The end of a moving actor is reported to its home once the home holds its last state.
+//! - **DR-3** A drain does not wait for the next run of an actor once all other nodes are leaving too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -120,13 +121,15 @@ impl Hosting {
             loop {
                 let changed = self.peers.changed.notified();
                 moved += self.remove_moved(&mut going);
+                let stranded = self.stranded();
+                going.retain(|actor, _| !stranded.contains(actor));
                 let moving = Vec::from_iter(going.values().filter(|it| !it.stays()).cloned());
                 if began.elapsed() >= time_for_pipes(timeout) {
                     moving.iter().for_each(|control| control.depart(Departure::MoveNow));
                 }
                 // More actors are selected once half of the moving ones have left.
                 if moving.len() <= MOVING_MAX / 2
-                    && !self.ask_to_leave(&mut going)
+                    && !self.ask_to_leave(&mut going, &stranded)
                     && !self.expects_movable()
                 {
                     return;
@@ -162,11 +165,22 @@ impl Hosting {
         before - going.len()
     }
 
+    /// Returns the actors that have handed their state to their homes, and have no node to go to (DR-3).
+    fn stranded(&self) -> BTreeSet<ActorId> {
+        if !self.peers.are_all_leaving() {
+            return BTreeSet::new();
+        }
+        let running = self.running();
+        let has_left = running.iter().filter(|(_, run)| run.has_moved && !run.sending);
+        has_left.map(|(actor, _)| *actor).collect()
+    }
+
     /// Asks as many actors to leave as may move now (DR-1). Returns `false` if none is moving.
-    fn ask_to_leave(&self, going: &mut Going) -> bool {
+    fn ask_to_leave(&self, going: &mut Going, stranded: &BTreeSet<ActorId>) -> bool {
         let is_going =
             |movable: &Movable| movable.request.is_none() || going.contains_key(&movable.actor);
         let mut movable = self.movable();
+        movable.retain(|it| !stranded.contains(&it.actor));
         movable.retain(|it| !(going.contains_key(&it.actor) && it.control.stays()));
         let (first, staying): (Vec<_>, Vec<_>) = movable.into_iter().partition(is_going);
         let (on_their_way, more) = (first.len(), MOVING_MAX.saturating_sub(first.len()));

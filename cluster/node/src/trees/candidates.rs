@@ -82,9 +82,9 @@ impl Trees {
         // The election may need the vote of this node, or make it the root.
         let _ = timeout(SUCCESSION_TIMEOUT, taken_over).await;
         let roots = self.councils.roots().into_iter();
-        // A start that waits for room would never end.
-        let starts =
-            roots.map(|(root, _)| timeout(STARTS_TIMEOUT, root.starts.clone().write_owned()));
+        // A start that waits for room would never end, and it finds none if all nodes are leaving.
+        let patience = if self.peers.are_all_leaving() { LOOK_AGAIN } else { STARTS_TIMEOUT };
+        let starts = roots.map(|(root, _)| timeout(patience, root.starts.clone().write_owned()));
         let paused = join_all(starts).await.into_iter().flatten().collect();
         self.look_for_members();
         let ruled = self.councils.ruled();
