@@ -9,13 +9,17 @@ use crate::domain::event::Event;
 use crate::domain::halves::{Vector, apply_half, trader};
 use crate::domain::history::History;
 
-/// This bounds what a new run has to apply again.
-const HALVES_PER_CHECKPOINT: u64 = 2_000;
+/// A new run has to apply so many halves again, or so many for each history if that is more. A checkpoint
+/// has all histories, so at a fixed interval their cost would grow without a limit.
+const HALVES_PER_CHECKPOINT: usize = 2_000;
+const HALVES_PER_HISTORY: usize = 4;
 
 pub struct Partition {
     number: usize,
     source: SourceRef,
     state: State,
+    /// The halves that this run has applied since its last checkpoint.
+    unsaved: usize,
     has_worked: bool,
 }
 
@@ -34,7 +38,7 @@ struct State {
 #[mobula::actor(kind = "fraud.partition", state = state)]
 impl Partition {
     fn new(number: usize, source: SourceRef) -> Self {
-        Self { number, source, state: State::default(), has_worked: false }
+        Self { number, source, state: State::default(), unsaved: 0, has_worked: false }
     }
 
     #[on_start]
@@ -55,10 +59,14 @@ impl Partition {
             self.state.log.push_back(apply_half(history, half, &event));
             self.state.next = half + 1;
             self.state.applied += 1;
-            if self.state.applied.is_multiple_of(HALVES_PER_CHECKPOINT) {
-                // It is taken when this method has returned.
-                ctx.checkpoint_now();
-            }
+            self.unsaved += 1;
+        }
+        if self.unsaved
+            >= HALVES_PER_CHECKPOINT.max(HALVES_PER_HISTORY * self.state.histories.len())
+        {
+            // It is taken when this method has returned.
+            ctx.checkpoint_now();
+            self.unsaved = 0;
         }
         self.has_worked = true;
         self.ask(ctx);
