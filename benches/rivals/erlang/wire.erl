@@ -162,8 +162,9 @@ calls(Echo, N) -> call(Echo), calls(Echo, N - 1).
 
 call(Echo) ->
     Ref = make_ref(),
-    Echo ! {call, self(), Ref, <<7:(?CALL_BYTES * 8)>>},
-    receive {Ref, _} -> ok end.
+    Bytes = <<7:(?CALL_BYTES * 8)>>,
+    Echo ! {call, self(), Ref, Bytes},
+    receive {Ref, Echoed} -> Bytes = Echoed end.
 
 ask(Echo, What) ->
     Ref = make_ref(),

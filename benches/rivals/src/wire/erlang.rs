@@ -11,6 +11,8 @@ use super::process::{Role, Started, Turn};
 use crate::sides::erlang::Erlang;
 
 const COOKIE: &str = "rivals";
+/// With the default buffer of its sockets, TLS moves large messages at a seventh of the speed.
+const SOCKET_OPTIONS: &str = "[{buffer,1048576}]";
 
 pub(super) fn measure(erlang: &Erlang, turn: Turn) -> Outcome<Vec<Sample>> {
     // The client looks for the server where it listens itself, if it did.
@@ -28,6 +30,8 @@ pub(super) fn measure(erlang: &Erlang, turn: Turn) -> Outcome<Vec<Sample>> {
         command.current_dir(erlang.folder()).stderr(Stdio::inherit());
         command.args(["-noshell", "-name", node, "-setcookie", COOKIE]);
         command.args(["-start_epmd", "false", "-erl_epmd_port", &port]);
+        command.args(["-kernel", "inet_dist_listen_options", SOCKET_OPTIONS]);
+        command.args(["-kernel", "inet_dist_connect_options", SOCKET_OPTIONS]);
         if uses_tls {
             command.args(["-proto_dist", "inet_tls", "-ssl_dist_optfile"]);
             command.arg(erlang.folder().join("tls.conf"));

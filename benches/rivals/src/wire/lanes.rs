@@ -13,7 +13,7 @@ use mobula::net::{
 use rivals_harness::Outcome;
 use tokio::sync::{Notify, oneshot};
 
-use super::peer::{CALL_BYTES, Caller, Peer, Road, Sender};
+use super::peer::{CALL_BYTES, Caller, Peer, Road, Sender, check_echo};
 
 const CALL: u8 = 1;
 const ANSWER: u8 = 2;
@@ -162,7 +162,7 @@ impl Peer for Lanes {
 impl Caller for Clerk {
     async fn call(&mut self) -> Outcome<()> {
         let payload = self.payload.clone();
-        self.desk.ask(&self.link, self.lane, CALL, payload).await.map(drop)
+        check_echo(&self.payload, &self.desk.ask(&self.link, self.lane, CALL, payload).await?)
     }
 }
 

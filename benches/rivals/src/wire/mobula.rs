@@ -206,8 +206,8 @@ impl Peer for Mobula {
 impl peer::Caller for User {
     async fn call(&mut self) -> Outcome<()> {
         let payload = Payload(self.payload.clone());
-        self.echo.call(|reply| Msg::Echo(payload, reply)).within(PATIENCE).await?;
-        Ok(())
+        let echoed = self.echo.call(|reply| Msg::Echo(payload, reply)).within(PATIENCE).await?;
+        peer::check_echo(&self.payload, &echoed.0)
     }
 }
 

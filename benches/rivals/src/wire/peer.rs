@@ -63,6 +63,10 @@ pub(super) trait Caller: Send + 'static {
     fn call(&mut self) -> impl Future<Output = Outcome<()>> + Send;
 }
 
+pub(super) fn check_echo(sent: &[u8], echoed: &[u8]) -> Outcome<()> {
+    if sent == echoed { Ok(()) } else { Err("the answer differs from the call".into()) }
+}
+
 pub(super) trait Sender: Send + 'static {
     /// Sends one message; waits for room at most.
     fn cast(&mut self) -> impl Future<Output = Outcome<()>> + Send;

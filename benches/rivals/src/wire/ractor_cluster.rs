@@ -138,7 +138,7 @@ impl User {
 impl peer::Caller for User {
     async fn call(&mut self) -> Outcome<()> {
         let echoed = ractor::call!(self.echo, Msg::Echo, self.bytes.clone());
-        Ok(echoed.map(drop).map_err(|error| error.to_string())?)
+        peer::check_echo(&self.bytes, &echoed.map_err(|error| error.to_string())?)
     }
 }
 

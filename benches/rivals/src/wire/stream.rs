@@ -3,7 +3,7 @@
 use futures::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use rivals_harness::Outcome;
 
-use super::peer::{CALL_BYTES, Caller, Sender};
+use super::peer::{CALL_BYTES, Caller, Sender, check_echo};
 
 const HEADER: usize = 5;
 const CALL: u8 = 1;
@@ -69,7 +69,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Caller for Streamed<S> 
     async fn call(&mut self) -> Outcome<()> {
         self.stream.get_mut().write_all(&self.message).await?;
         self.stream.get_mut().flush().await?;
-        Ok(self.stream.read_exact(&mut self.answer).await?)
+        self.stream.read_exact(&mut self.answer).await?;
+        check_echo(&self.message, &self.answer)
     }
 }
 
