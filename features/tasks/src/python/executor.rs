@@ -165,7 +165,8 @@ impl Python {
         let deadline = Instant::now() + within;
         while holds(&self.attempts)
             && let Ok(Some(event)) = timeout_at(deadline, self.worker.events.recv()).await
-            && self.observe(event).await.is_ok()
+            // A process that is told to exit still reports on its channels.
+            && (matches!(event, Event::Dismissed(_)) || self.observe(event).await.is_ok())
         {}
     }
 
