@@ -27,7 +27,8 @@ fn input(topic: &Topic, tokens: Option<KafkaTokens>) -> KafkaInput {
 #[tokio::test]
 async fn readers_and_writers_renew_their_tokens() {
     let topic = Topic::on_test_broker(1);
-    let mut output = topic.output().tokens(numbered("valid-writer", 1_500));
+    // librdkafka renews a token in the last fifth of its life, which must outlast a stall of a busy machine.
+    let mut output = topic.output().tokens(numbered("valid-writer", 5_000));
     output.set("security.protocol", "sasl_plaintext").unwrap();
     let mut writer = eventually(async || output.open("test").await).await;
     let mut reader = open(&input(&topic, numbered("valid-reader", 1_500)), None).await;
