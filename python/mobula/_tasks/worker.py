@@ -113,10 +113,9 @@ class Worker(Session):
 
     def close(self, why: str) -> None:
         self.backlog.clear()
-        if self.callers.by_number:
-            self.callers.end_all()
-            # This writes their reports, which the node still reads.
-            self.writer.send_now(b"")
+        self.callers.end_all()
+        # This writes their reports, also of those that have just ended. The node still reads them.
+        self.writer.send_now(b"")
         super().close(why)
         for future in list(self.futures.values()):
             future.cancel()

@@ -154,14 +154,20 @@ impl Connection {
         [writer, mut output]: [Background; 2],
         unwanted: impl Future<Output = &'static str>,
     ) {
-        let mut why = tokio::select! {
-            why = self.until_exit(&mut child) => why,
-            why = unwanted => {
-                // At the end of its socket, the process exits as any Python program does.
-                drop(writer);
-                self.report(Event::Dismissed(why));
-                let exit = async { tokio::join!(self.until_exit(&mut child), &mut output) };
-                return drop(timeout(EXIT_GRACE, exit).await);
+        let events = self.events.clone();
+        let mut why = {
+            // Reading goes on after a dismissal, since the last frames report on the channels.
+            let mut exit = pin!(self.until_exit(&mut child));
+            tokio::select! {
+                why = &mut exit => why,
+                why = unwanted => {
+                    // At the end of its socket, the process exits as any Python program does.
+                    drop(writer);
+                    // Without a receiver, nobody waits for the process.
+                    let _ = events.send(Event::Dismissed(why));
+                    let both = async { tokio::join!(exit, &mut output) };
+                    return drop(timeout(EXIT_GRACE, both).await);
+                }
             }
         };
         drop(child);
