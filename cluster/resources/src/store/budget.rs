@@ -3,6 +3,8 @@
 //! Invariant RM-1: objects reserve memory in the budget before they allocate it, and return it
 //! after freeing, so that together they never exceed the limit.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -56,7 +58,16 @@ impl Budget {
             Err(TryAcquireError::Closed) => return None,
             Err(TryAcquireError::NoPermits) => {
                 let _waiting = Waiting::new(self);
-                self.units.clone().acquire_many_owned(units(bytes)).await.ok()?
+                let mut request = pin!(self.units.clone().acquire_many_owned(units(bytes)));
+                let with_pressure = poll_fn(|cx| {
+                    let polled = request.as_mut().poll(cx);
+                    // Eviction sees a shortage only after the request has taken what is free.
+                    if polled.is_pending() {
+                        self.pressure.notify_one();
+                    }
+                    polled
+                });
+                with_pressure.await.ok()?
             }
         };
         if self.used() > self.share(HIGH) {
@@ -130,7 +141,6 @@ struct Waiting<'a>(&'a Budget);
 impl<'a> Waiting<'a> {
     fn new(budget: &'a Budget) -> Self {
         budget.waiting.fetch_add(1, Ordering::AcqRel);
-        budget.pressure.notify_one();
         Self(budget)
     }
 }
@@ -143,9 +153,7 @@ impl Drop for Waiting<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::future::Future;
-    use std::pin::pin;
-    use std::task::{Context, Poll, Waker};
+    use std::task::{Context, Poll, Wake, Waker};
 
     use super::*;
 
@@ -169,6 +177,23 @@ mod tests {
         assert_eq!((budget.used(), budget.is_waited_for()), (9 * UNIT_BYTES, false));
         drop(large);
         assert_eq!(budget.used(), UNIT_BYTES);
+    }
+
+    #[test]
+    fn eviction_that_runs_as_soon_as_it_is_woken_sees_the_shortage() {
+        struct Eviction(Arc<Budget>, AtomicU64);
+        impl Wake for Eviction {
+            fn wake(self: Arc<Self>) {
+                self.1.store(self.0.wanted(), Ordering::Relaxed);
+            }
+        }
+        let budget = Arc::new(Budget::new(10 * UNIT_BYTES));
+        let _half = budget.try_reserve(5 * UNIT_BYTES).unwrap();
+        let eviction = Arc::new(Eviction(budget.clone(), AtomicU64::new(0)));
+        let (waker, mut pressure) = (eviction.clone().into(), pin!(budget.pressure.notified()));
+        assert!(pressure.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        assert!(poll(pin!(budget.reserve(8 * UNIT_BYTES))).is_pending());
+        assert_eq!(eviction.1.load(Ordering::Relaxed), 3 * UNIT_BYTES);
     }
 
     #[test]

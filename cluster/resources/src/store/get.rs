@@ -117,6 +117,7 @@ impl Store {
         drop(state);
         // It was no longer referenced.
         drop(late);
+        self.0.budget.eased();
         told.send_replace(Some(loaded));
     }
 

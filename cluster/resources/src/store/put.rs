@@ -109,6 +109,8 @@ impl Store {
         let object = self.hold(Address { id, bytes, copies: Vec::new(), digest: None });
         // It has just been entered, and has none.
         drop(self.state().catalog.fill(id, content));
+        // While it was being written, it could not make room for others.
+        self.0.budget.eased();
         object
     }
 

@@ -83,6 +83,19 @@ async fn who_puts_more_than_fits_waits_and_is_told_what_to_do() {
     assert_eq!(next.get().await.unwrap(), pattern(2, 2 * MIB));
 }
 
+#[tokio::test]
+async fn an_object_that_was_being_written_makes_room_for_one_that_waits() {
+    let dir = Dir::new("written");
+    let store = store(&StoreConfig::default().memory(4 * MIB as u64).spill(&dir.0, 1 << 30));
+    let buffer = store.allocate(3 * MIB as u64, PATIENCE).await.unwrap();
+    let waits = tokio::spawn(store.put(pattern(2, 2 * MIB)).within(PATIENCE).into_future());
+    until(&store, "the put waits", |usage| usage.memory_bytes == 4 * MIB as u64).await;
+    // On this single thread, eviction has then looked and found nothing.
+    tokio::task::yield_now().await;
+    let _first = store.enter(3 * MIB as u64, buffer.finish());
+    assert_eq!(waits.await.unwrap().unwrap().get().await.unwrap(), pattern(2, 2 * MIB));
+}
+
 /// BO-2, OJ-1: many times what fits into memory goes through it, in all sizes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_has_no_room_in_memory_goes_to_disk_and_comes_back_once_for_all() {
