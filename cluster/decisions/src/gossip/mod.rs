@@ -341,6 +341,7 @@ impl<P: Peer> Gossip<P> {
     fn follow(&mut self, now: Time, out: &mut Vec<Output<P>>) {
         self.swim.broadcast_unsent(now);
         self.swim.follow_table(now, out);
+        self.swim.follow_size(out);
         let neighbours = &self.swim.neighbours;
         if self.view.version() != neighbours.near_version() {
             self.view.follow(neighbours.near_version(), neighbours.near_lives());

@@ -5,8 +5,9 @@
 //! of members holds only a hash of it, which spreads like a join. Most members share a profile, and
 //! a node requests the contents of each from its peers once.
 //!
-//! Invariant **GP-1**: a profile is stored only under its own hash, and only if the table has named
-//! that hash.
+//! Invariants:
+//! - **GP-1** A profile is stored only under its own hash, and only if the table has named that hash.
+//! - **GP-2** In a large cluster, an event has announced each member whose profile is known.
 
 use std::collections::BTreeSet;
 

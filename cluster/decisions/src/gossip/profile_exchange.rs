@@ -67,10 +67,23 @@ impl<P: Peer> Swim<P> {
         let new: Vec<u64> =
             profiles.into_iter().filter_map(|each| self.profiles.insert(each)).collect();
         if self.is_large() {
-            let living = self.table.iter().filter(|(_, member)| !member.state.is_gone());
-            for (key, member) in living.filter(|(_, member)| new.contains(&member.profile.hash())) {
-                out.push(Output::Event(Event::RecordChanged { key, boot: member.boot() }));
-            }
+            self.announce_profiles(|hash| new.contains(&hash), out);
+        }
+    }
+
+    /// Profiles stand in for records only in a large cluster. Announces those that have come before it
+    /// became one, because the records of their members may never follow (GP-2).
+    pub(super) fn follow_size(&mut self, out: &mut Vec<Output<P>>) {
+        let is_large = self.is_large();
+        if !std::mem::replace(&mut self.was_large, is_large) && is_large {
+            self.announce_profiles(|hash| self.profiles.get(hash).is_some(), out);
+        }
+    }
+
+    fn announce_profiles(&self, is_news: impl Fn(u64) -> bool, out: &mut Vec<Output<P>>) {
+        let living = self.table.iter().filter(|(_, member)| !member.state.is_gone());
+        for (key, member) in living.filter(|(_, member)| is_news(member.profile.hash())) {
+            out.push(Output::Event(Event::RecordChanged { key, boot: member.boot() }));
         }
     }
 

@@ -61,6 +61,8 @@ pub(super) struct Swim<P> {
     pub(super) is_gossip_postponed: bool,
     pub(super) profiles: Profiles,
     pub(super) profiles_at: Time,
+    /// Whether the cluster was large after the previous input.
+    pub(super) was_large: bool,
     pub(super) reach: Option<Reach<P>>,
     pub(super) side: SideCount<P>,
     pub(super) mesh: Mesh,
@@ -98,6 +100,7 @@ impl<P: Peer> Swim<P> {
             is_gossip_postponed: false,
             profiles: Profiles::default(),
             profiles_at: Time(0),
+            was_large: false,
             reach: None,
             side: SideCount::new(),
             pace: ComparisonPace::default(),

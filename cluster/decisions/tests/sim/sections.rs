@@ -5,7 +5,9 @@ use std::time::Duration;
 use mobula_decisions::gossip::{Config, Event, FULL_MESH_LABEL, Record};
 use mobula_decisions::sim::World;
 
-use crate::support::{all_agree, death_known, declared_dead, first_seed, seconds, with_seed};
+use crate::support::{
+    all_agree, death_known, declared_dead, first_seed, seconds, settled, with_seed,
+};
 
 const NODES: u32 = 60;
 
@@ -209,5 +211,22 @@ fn all_members_use_the_smallest_full_mesh_that_a_living_one_asks_for() {
         world.leave(7);
         assert!(world.run_until(seconds(20), |world| large(world) == 0 && all_agree(world)));
         assert_eq!(declared_dead(&world), []);
+    });
+}
+
+// GP-2
+#[test]
+fn a_node_that_leaves_the_full_mesh_announces_the_profiles_that_replace_records() {
+    let name = "a_node_that_leaves_the_full_mesh_announces_the_profiles_that_replace_records";
+    with_seed(name, first_seed(), |seed| {
+        let mut world = settled(seed, 8);
+        let labels = vec![format!("{FULL_MESH_LABEL}3")];
+        world.take_seen();
+        world.offer(7, Record { labels, ..Record::default() });
+        assert!(world.run_until(seconds(20), |world| world.gossip(0).unwrap().is_large()));
+        for key in 1..8 {
+            let changed = Event::RecordChanged { key, boot: 1 };
+            assert!(world.seen().iter().any(|it| it.node == 0 && it.event == changed), "{key}");
+        }
     });
 }

@@ -340,6 +340,7 @@ impl Peers {
         }
         if has_mesh_changed {
             self.listeners().for_each(|listener| listener.mesh_changed());
+            self.changed.notify_waiters();
         }
         if has_new_visitor {
             self.listeners().for_each(|listener| listener.residents_changed());
