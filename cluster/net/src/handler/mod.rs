@@ -32,6 +32,7 @@ use libp2p::{
     },
 };
 use mobula_actors::id::PeerKey;
+use mobula_platform::give_way::Yielder;
 
 use super::{
     access::{certificate::Certificate, grant::Grant},
@@ -81,6 +82,7 @@ pub(super) struct LaneHandler {
     task_waker: Arc<AtomicWaker>,
     /// Bytes read and written since this gave way.
     moved: usize,
+    yielder: Yielder,
     /// Bytes read since the last write to the call lane.
     unanswered: usize,
     /// The lanes on which the peer said goodbye.
@@ -173,6 +175,7 @@ impl LaneHandler {
             clock,
             task_waker: Arc::default(),
             moved: 0,
+            yielder: Yielder::default(),
             unanswered: 0,
             byes: 0,
             retirement: retire::Retirement::default(),

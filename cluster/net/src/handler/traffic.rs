@@ -195,12 +195,11 @@ impl LaneHandler {
         }
     }
 
-    /// Yields the core to other threads after each part of a transfer. Otherwise the kernel may let
-    /// a busy thread keep it for milliseconds while a call waits.
+    /// Lets other threads have the core after each part of a transfer.
     pub(super) fn give_way(&mut self) {
         if self.class == Some(Class::Bulk) && self.moved >= TURN_BYTES_MAX {
             self.moved = 0;
-            std::thread::yield_now();
+            self.yielder.give_way();
         }
     }
 
