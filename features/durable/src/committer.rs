@@ -53,6 +53,19 @@ impl Health {
     pub(crate) fn problem(&self) -> Option<String> {
         self.write_error.lock().clone().or_else(|| self.read_error.lock().clone())
     }
+
+    fn begin_writing(&self) -> Instant {
+        *self.timing.lock().1.insert(Instant::now())
+    }
+
+    fn end_writing(&self, began: Instant) {
+        *self.timing.lock() = (began.elapsed(), None);
+    }
+
+    fn record_success(&self, batch: &Batch) {
+        note(&self.write_error, Ok(()));
+        self.commits.fetch_add(batch.commits.len() as u64, Ordering::Relaxed);
+    }
 }
 
 enum Job {
@@ -127,16 +140,15 @@ impl Writer {
         loop {
             let (health, (batch, waiters)) = (&self.health, group);
             if !waiters.are_gone() {
-                let began = *health.timing.lock().1.insert(Instant::now());
+                let began = health.begin_writing();
                 health.requests.fetch_add(1, Ordering::Relaxed);
                 let write =
                     AssertUnwindSafe(|| self.store.embedded().map(|it| it.write_here(&batch)));
                 let Ok(Some(Ok(written))) = catch_unwind(write) else {
                     return Some((batch, waiters));
                 };
-                note(&health.write_error, Ok(()));
-                health.commits.fetch_add(batch.commits.len() as u64, Ordering::Relaxed);
-                *health.timing.lock() = (began.elapsed(), None);
+                health.record_success(&batch);
+                health.end_writing(began);
                 waiters.answer(written);
             }
             let next = self.next_soon()?;
@@ -165,7 +177,7 @@ async fn write_groups(mut writer: Writer) {
             group = failed;
         }
         let (Writer { store, health, .. }, mut groups) = (&writer, vec![group]);
-        let began = *health.timing.lock().1.insert(Instant::now());
+        let began = health.begin_writing();
         while let Some((batch, waiters)) = groups.pop() {
             match write(&**store, &batch, &waiters, health).await {
                 Ok(written) => waiters.answer(written),
@@ -176,7 +188,7 @@ async fn write_groups(mut writer: Writer) {
                 }
             }
         }
-        *health.timing.lock() = (began.elapsed(), None);
+        health.end_writing(began);
     }
 }
 
@@ -189,13 +201,13 @@ async fn write(
 ) -> Result<Written> {
     while !waiters.are_gone() {
         health.requests.fetch_add(1, Ordering::Relaxed);
-        let result = store.write(batch.clone()).await;
-        if matches!(result, Err(JournalError::Invalid(_))) {
-            return result;
-        }
-        if let Some(written) = note(&health.write_error, result) {
-            health.commits.fetch_add(batch.commits.len() as u64, Ordering::Relaxed);
-            return Ok(written);
+        match store.write(batch.clone()).await {
+            Ok(written) => {
+                health.record_success(batch);
+                return Ok(written);
+            }
+            refused @ Err(JournalError::Invalid(_)) => return refused,
+            failed => drop(note(&health.write_error, failed)),
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
