@@ -71,7 +71,8 @@ impl fmt::Display for ActorId {
 
 /// The number of a run: 1 for the first run of an actor, and larger after each restart on any node.
 /// When another node takes over the tree of the actor, the number jumps past all numbers that the
-/// previous root can have assigned.
+/// previous root can have assigned. It is shown as `e3` for the third run, and as `e2.1` for the first
+/// run under the second root.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -99,13 +100,22 @@ impl Epoch {
 
 impl fmt::Display for Epoch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "e{}", self.0)
+        match (self.term(), self.0 - Self::before_term(self.term()).0) {
+            (1, run) => write!(f, "e{run}"),
+            (term, run) => write!(f, "e{term}.{run}"),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_epoch_after_a_take_over_is_shown_with_its_term() {
+        assert_eq!(Epoch(3).to_string(), "e3");
+        assert_eq!(Epoch::before_term(2).next().to_string(), "e2.1");
+    }
 
     #[test]
     fn a_key_is_short_in_logs_and_whole_when_asked_for() {

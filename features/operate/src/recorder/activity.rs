@@ -103,7 +103,7 @@ impl KindProbe for KindCounters {
             origins.truncate(ORIGINS_MAX);
         }
         if epoch > Epoch(1) {
-            let text = format!("starting again, in epoch {}", epoch.0);
+            let text = format!("starting again, as run {epoch}");
             self.log.write(Level::Info, Some(actor.to_string()), text);
         }
     }
