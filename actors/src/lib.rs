@@ -102,6 +102,8 @@ pub use runtime::background::SpawnBoxed;
 pub use runtime::departure::Departure;
 #[doc(hidden)]
 pub use runtime::panics::describe_panic;
+#[doc(hidden)]
+pub use runtime::scheduler::yield_turn;
 pub use runtime::watchdog::Stuck;
 pub use settings::{OnPartition, OnRestart, Restart, Run, Settings, Shutdown};
 pub use spec::{Again, Once, Spec};

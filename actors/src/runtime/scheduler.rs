@@ -47,7 +47,7 @@ use self::poll_count::PollCount;
 use self::run_queue::RunQueue;
 use self::stalls::StallMonitor;
 pub use self::task::TaskHandle;
-pub(crate) use self::task::yield_turn;
+pub use self::task::yield_turn;
 use self::worker::{Worker, poll_first_here, schedule_here};
 use crate::engine::Core;
 use crate::engine::inspect::Actors;

@@ -38,8 +38,8 @@ impl Scheduler {
     }
 }
 
-/// Lets the actors that are ready on this worker run first.
-pub(crate) async fn yield_turn() {
+/// Lets what is ready on this worker run first. Tokio's `yield_now` would also ask the kernel for events.
+pub async fn yield_turn() {
     let mut has_yielded = false;
     poll_fn(|cx| {
         if std::mem::replace(&mut has_yielded, true) {

@@ -1,15 +1,14 @@
 //! Sends values to a Python process, and keeps what the process refers to by id.
 
 use std::collections::HashMap;
-use std::future::poll_fn;
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::Poll;
 
 use bytes::{BufMut, Bytes};
 use foldhash::fast::RandomState;
 use mobula_actors::id::{ActorId, NodeId};
+use mobula_actors::yield_turn;
 use mobula_resources::store::{ObjectError, SMALL_BYTES_MAX, Secret, SharedBlock, Store};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -85,7 +84,7 @@ impl Outbox {
         loop {
             self.filled.notified().await;
             // Lets the other runnable tasks add their frames to this write.
-            requeue().await;
+            yield_turn().await;
             let batch = std::mem::take(&mut *self.unsent.lock());
             if socket.write_all(&batch).await.is_err() {
                 return;
@@ -161,19 +160,6 @@ pub(crate) fn put_value(body: &mut Vec<u8>, loan: u64, references: &[u64], bytes
     body.put_u32_le(bytes.len() as u32);
     references.iter().for_each(|id| body.put_u64_le(*id));
     body.put_slice(bytes);
-}
-
-/// Goes behind the runnable tasks. Tokio's `yield_now` would also ask the kernel for events.
-async fn requeue() {
-    let mut has_waited = false;
-    poll_fn(|cx| {
-        if std::mem::replace(&mut has_waited, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
 
 /// The Python exception class for an error, a space, and the message.
