@@ -2,6 +2,7 @@
 
 import io
 import os
+import signal
 import time
 from contextlib import redirect_stdout
 from unittest import addModuleCleanup, mock
@@ -97,6 +98,19 @@ class OneNode(WithNode):
         ref = self.directly(runner(once=True), crash_once, self.folder / "b")
         self.assertRaises(mobula.WorkerCrashedError, get, ref)
 
+    def test_the_task_behind_which_an_offer_is_lost_is_retried(self):
+        def crash_beside_offer(marker):
+            channels = mobula._runtime.session.Session.current.callers.by_number.values()
+            if channels and not any(it.is_running for it in channels) and not marker.exists():
+                marker.touch()
+                os._exit(1)
+            return "done"
+
+        task = mobula.task(crash_beside_offer, retries=1)
+        for marker in (self.folder / str(number) for number in range(5)):
+            while not marker.exists():
+                self.assertEqual(get(task.remote(marker)), "done")
+
     def test_a_cancellation_interrupts_the_task(self):
         def block_until_interrupted(block, interrupted):
             try:
@@ -169,11 +183,34 @@ class PausedDriver(TestCase):
 
 @needs_channels
 class InACluster(Nodes):
-    def test_tasks_take_a_channel_on_their_own_node_and_none_to_another(self):
+    def test_a_task_on_the_channel_to_a_drained_node_finishes_and_later_ones_move(self):
         self.start("first")
-        self.join(cpus=1, resources={"here": 1})
-        open_channel(runner(resources={"here": 1}))
-        elsewhere = runner(labels=["first"])
-        for _ in range(30):
-            self.assertIn(get(ref := elsewhere.remote(os.getppid)), self.nodes)
-            self.assertFalse(ref._handle.is_private)
+        self.join()
+        task, (block, begun, opened) = runner(once=True), gate(self.folder)
+        (first,) = self.nodes.values()
+        running = begin_directly(self.folder, task, lambda: (block(), os.getppid())[1])
+        eventually(begun.exists)
+        self.start("second")
+        eventually(lambda: len(mobula.status()["nodes"]) == 2)
+        first.send_signal(signal.SIGTERM)
+        eventually(lambda: get(runner().remote(os.getppid)) != first.pid)
+        opened.touch()
+        self.assertEqual(get(running), first.pid)
+        first.wait()
+        self.assertNotEqual(get(begin_directly(self.folder, task, os.getppid)), first.pid)
+
+    def test_the_death_of_that_node_uses_a_retry_or_fails_a_task_that_has_none(self):
+        def kill_node_once(marker):
+            if not marker.exists():
+                marker.touch()
+                os.kill(os.getppid(), signal.SIGKILL)
+                signal.pause()
+            return "again"
+
+        self.start("first")
+        self.start("second")
+        self.join()
+        ref = begin_directly(self.folder, runner(retries=1), kill_node_once, self.folder / "a")
+        self.assertEqual(get(ref), "again")
+        ref = begin_directly(self.folder, runner(once=True), kill_node_once, self.folder / "b")
+        self.assertRaises(mobula.WorkerCrashedError, get, ref)

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use mobula_node::keys::is_earlier_release;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::Owner;
@@ -16,7 +17,7 @@ use super::cell::Source;
 use super::handle::Input;
 use super::placing::Plan;
 use super::scheduler::ScheduleSlot;
-use super::task::{ChannelPart, Task};
+use super::task::Task;
 use crate::background::Background;
 use crate::error::TaskError;
 use crate::protocol::LeaseRef;
@@ -48,7 +49,7 @@ impl Owner {
                 attempt.outcome_of_task(&plan).await
             });
             let Ok((mut task, admission)) = handed_over.await else { return drop(outcome.await) };
-            task.channel = Some(Box::new(ChannelPart::HandedOver(outcome)));
+            task.handed_over = Some(outcome);
             Box::pin(task.produce(result, admission)).await;
         });
         (UnsentOffer { inputs, sent }, TaskOffer { result, successor })
@@ -56,7 +57,7 @@ impl Owner {
 }
 
 impl UnsentOffer {
-    /// Sends the offer, unless later tasks may have to run elsewhere or the worker may be on another host.
+    /// Sends the offer, unless later tasks may have to run elsewhere. A worker on another host declines it.
     pub(super) async fn send(
         mut self,
         owner: &Arc<Owner>,
@@ -65,7 +66,9 @@ impl UnsentOffer {
         slot: &Arc<ScheduleSlot>,
     ) {
         let is_at_home = plan.class.preferred.is_none_or(|preferred| preferred == lease.node);
-        if lease.node != owner.here() || !is_at_home || plan.class.demand.spread.is_some() {
+        // The worker of an earlier release would report the offer as a failed task.
+        let is_old = owner.node.upgrade().is_none_or(|node| is_earlier_release(&node, lease.node));
+        if is_old || !is_at_home || plan.class.demand.spread.is_some() {
             return;
         }
         let Ok(values) = owner.values(&mut self.inputs).await else { return };

@@ -46,7 +46,7 @@ impl Owner {
         let Some((mut task, admission)) = Task::admit(self, plan, inputs) else {
             return Source::ready(Err(TaskError::Full));
         };
-        task.channel = offer.map(|offer| Box::new(ChannelPart::Offer(offer)));
+        task.offer = offer.map(Box::new);
         Source::spawn(|result| task.produce(result, admission))
     }
 }
@@ -59,14 +59,10 @@ pub(super) struct Task {
     ticket: Ticket,
     cost: Cost,
     losses: Losses,
-    pub(super) channel: Option<Box<ChannelPart>>,
-}
-
-/// What the first attempt of a task has to do with a channel.
-pub(super) enum ChannelPart {
-    Offer(UnsentOffer),
-    /// The attempt was made on the channel, and has this outcome.
-    HandedOver(Background<Outcome>),
+    /// The offer of a channel, which goes ahead of the first attempt.
+    offer: Option<Box<UnsentOffer>>,
+    /// The outcome of the first attempt, if that was made on a channel.
+    pub(super) handed_over: Option<Background<Outcome>>,
 }
 
 impl Task {
@@ -78,8 +74,9 @@ impl Task {
     ) -> Option<(Box<Self>, OwnedSemaphorePermit)> {
         let admission = owner.unfinished.clone().try_acquire_owned().ok()?;
         let ticket = Ticket { depth: Reverse(plan.depth), number: owner.next_id() };
-        let (owner, (cost, losses, channel)) = (owner.clone(), Default::default());
-        Some((Box::new(Self { owner, plan, inputs, ticket, cost, losses, channel }), admission))
+        let (owner, (cost, losses, offer, handed_over)) = (owner.clone(), Default::default());
+        let task = Self { owner, plan, inputs, ticket, cost, losses, offer, handed_over };
+        Some((Box::new(task), admission))
     }
 
     pub(super) async fn produce(
@@ -152,7 +149,7 @@ impl Task {
     ) -> Result<Option<Finished>, TaskError> {
         let values = self.owner.values(&mut self.inputs).await?;
         self.cost = Cost::of(&values);
-        let outcome = if let Some(outcome) = self.take_handed_over() {
+        let outcome = if let Some(outcome) = self.handed_over.take() {
             progress.enter(Phase::Running);
             outcome.await.map_err(|_| TaskError::Stopped)?
         } else {
@@ -175,13 +172,6 @@ impl Task {
         Ok(None)
     }
 
-    fn take_handed_over(&mut self) -> Option<Background<Outcome>> {
-        match *self.channel.take_if(|part| matches!(**part, ChannelPart::HandedOver(_)))? {
-            ChannelPart::HandedOver(outcome) => Some(outcome),
-            ChannelPart::Offer(_) => None,
-        }
-    }
-
     async fn send(
         &mut self,
         slot: Arc<ScheduleSlot>,
@@ -189,8 +179,10 @@ impl Task {
         values: Vec<Value>,
         result: &Publisher,
     ) -> Result<Outcome, TaskError> {
-        if let Some(ChannelPart::Offer(offer)) = self.channel.take().map(|part| *part) {
+        if let Some(offer) = self.offer.take() {
             Box::pin(offer.send(&self.owner, &self.plan, &lease, &slot)).await;
+            // The offer keeps the slot of this ticket, whose end must not take a later attempt along.
+            self.ticket.number = self.owner.next_id();
         }
         let values = self.owner.fit(&lease, values).await?;
         let mut attempt = Attempt::new(&self.owner, &lease, values);
