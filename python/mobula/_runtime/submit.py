@@ -66,8 +66,9 @@ class Submitter:
     ) -> Handle:
         """Sends a call whose first input is its code or its actor. `more` inputs follow that."""
         session, inputs = first.session, [first, *more]
-        # The instance of an actor needs the modules with which it was made.
-        header = sources.digest(may_unload=mode == Mode.FUNCTION), mode, target, self.name, session.depth
+        # The instance of an actor needs the modules with which it was made, whereas a key is made again.
+        digest = sources.digest(may_unload=mode in (Mode.FUNCTION, Mode.KEYED))
+        header = digest, mode, target, self.name, session.depth
         value: pickling.Pickled
         is_plain = mode in (Mode.METHOD, Mode.FUNCTION)
         if not kwargs and (not args or pickling.ATOMS_BUT_BYTES.issuperset(map(type, args))):

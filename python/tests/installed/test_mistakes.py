@@ -101,6 +101,29 @@ class InPrograms(TestCase):
         done = self.run_program(source, PYTHONDONTWRITEBYTECODE="1")
         self.assertEqual((done.stdout, done.stderr), ("old\nedited\n", ""))
 
+    def test_a_keyed_actor_follows_reloads_of_its_module_and_keeps_its_state(self):
+        source = """
+            import importlib, pathlib, mobula
+
+            SOURCE = "\\n".join([
+                "import mobula",
+                "class Entry(str): pass",
+                "@mobula.actor",
+                "class Log:",
+                "    def __init__(self): self.entries = []",
+                "    def add(self):",
+                "        self.entries.append(Entry({!r}))",
+                "        return ' '.join(it for it in self.entries if type(it) is Entry)",
+            ])
+            pathlib.Path("logs.py").touch()
+            import logs
+            for version in "old", "new", "old":
+                pathlib.Path("logs.py").write_text(SOURCE.format(version))
+                print(mobula.get(importlib.reload(logs).Log.keyed("anna").add.remote()))
+        """
+        done = self.run_program(source, PYTHONDONTWRITEBYTECODE="1")
+        self.assertEqual((done.stdout, done.stderr), ("old\nold new\nold new old\n", ""))
+
     def test_a_breakpoint_in_a_task_talks_to_the_terminal_of_the_driver(self):
         source = """
             import mobula
