@@ -22,8 +22,7 @@ const FAILED_STARTS_MAX: u32 = 5;
 const IMBALANCE: f64 = 4.0;
 
 pub(super) async fn start(pools: Vec<Arc<Pool>>, control: Control) -> Result<()> {
-    try_join_all(pools.iter().map(async |pool| pool.grow().await.map_err(|it| pool.error(it))))
-        .await?;
+    try_join_all(pools.iter().map(|pool| start_first_replica(pool))).await?;
     let scaler = Scaler {
         pools: pools.into_iter().map(Scaled::new).collect(),
         starts: FuturesUnordered::new(),
@@ -34,6 +33,17 @@ pub(super) async fn start(pools: Vec<Arc<Pool>>, control: Control) -> Result<()>
         }
     });
     Ok(())
+}
+
+/// A stage that cannot start ends the job at once, unless its node was to blame.
+async fn start_first_replica(pool: &Pool) -> Result<()> {
+    for _ in 1..FAILED_STARTS_MAX {
+        match pool.grow().await {
+            Err(error) if has_lost_node(&error) => tokio::time::sleep(PAUSE).await,
+            started => return started.map_err(|error| pool.error(error)),
+        }
+    }
+    pool.grow().await.map_err(|error| pool.error(error))
 }
 
 struct Scaler {
@@ -145,7 +155,7 @@ impl Scaled {
         self.failures += 1;
         self.paused_until = Instant::now() + PAUSE_MAX.min(PAUSE * self.failures);
         let is_hopeless = match error {
-            _ if is_full(error) || matches!(error, TreeError::Start(SpawnError::Node(_))) => {
+            _ if is_full(error) || has_lost_node(error) => {
                 self.last_served.elapsed() > self.pool.spec.timeout
             }
             _ => {
@@ -155,6 +165,13 @@ impl Scaled {
         };
         let is_empty = self.pool.load().replicas + self.starting == 0;
         if is_hopeless && is_empty { Err(self.pool.error(error)) } else { Ok(()) }
+    }
+}
+
+fn has_lost_node(error: &TreeError) -> bool {
+    match error {
+        TreeError::Start(SpawnError::Start(exit)) => exit.is_infrastructure(),
+        error => matches!(error, TreeError::Start(SpawnError::Node(_))),
     }
 }
 

@@ -18,7 +18,7 @@ use crate::support::{
 
 const NODES: usize = 3;
 
-/// Returns its batch. The file records that a replica has crashed.
+/// Returns its batch. The file records that a replica has crashed, and its name says when one does.
 struct Echo(std::path::PathBuf);
 kind!(Echo = "test.echo");
 
@@ -27,6 +27,9 @@ impl Actor for Echo {
     type Msg = StageMsg;
 
     async fn start(file: Self::Args, _: &mut Context<Self>) -> Result<Self, Fault> {
+        if file.ends_with("crashed_at_start") && fs::File::create_new(&file).is_ok() {
+            std::process::exit(1);
+        }
         Ok(Self(file))
     }
 
@@ -64,6 +67,15 @@ fn start(folder: &Folder, key: &str) -> ChildGuard {
 
 #[tokio::test]
 async fn large_batches_reach_actors_on_other_nodes_and_survive_the_loss_of_one() {
+    echo_through_a_crash("crashed").await;
+}
+
+#[tokio::test]
+async fn a_stage_whose_node_dies_during_its_first_start_runs_on_another_one() {
+    echo_through_a_crash("crashed_at_start").await;
+}
+
+async fn echo_through_a_crash(marker: &str) {
     if let Some(key) = child_argument() {
         let _node = builder(&key).host::<Echo>().start().await.unwrap();
         return tokio::time::sleep(PATIENCE).await;
@@ -74,14 +86,14 @@ async fn large_batches_reach_actors_on_other_nodes_and_survive_the_loss_of_one()
     assert!(
         node.until(PATIENCE, |all| all.iter().filter(|it| !it.kinds.is_empty()).count() == 2).await
     );
-    let spec = Echo::spec(folder.path("crashed")).anywhere();
+    let spec = Echo::spec(folder.path(marker)).anywhere();
     let pipeline = numbers(0..6).map(inflate(1_100_000)).ask(1..=1, spec, StageMsg::Apply).rows(2);
     folder.run_on(&node, pipeline).await.unwrap();
     let blobs = folder.output().await.bytes("blob").unwrap();
     assert!(
         blobs.iter().flatten().map(|it| (it[0], it.len())).eq((0..6).map(|id| (id, 1_100_000)))
     );
-    assert!(folder.path("crashed").exists());
+    assert!(folder.path(marker).exists());
     eventually(|| node.store().objects().len() <= 1);
 }
 
