@@ -10,7 +10,7 @@ use mobula_actors::id::{NodeId, PeerKey};
 use crate::Node;
 use crate::builder::NodeBuilder;
 use crate::cluster::Cluster;
-use crate::members::member::Member;
+use crate::members::member::{Member, name_in};
 use crate::members::protocol::MemberMsg;
 use mobula_decisions::placement::Offer;
 use mobula_net::{Counts, Net};
@@ -75,12 +75,15 @@ impl Node {
         })
     }
 
-    /// Returns the [name](Member::name) of a node in the view of this one, or else the first digits
-    /// of its key.
+    /// Returns the [name](Member::name) of a node in the view of this one, even if it is gone, or else
+    /// the first digits of its key.
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> String {
-        let member = self.members().into_iter().find(|member| member.node == node);
-        member.map_or_else(|| node.key.to_string(), |member| member.name())
+        let Some(cluster) = self.cluster() else { return node.key.to_string() };
+        let membership = &cluster.peers.membership;
+        let mut labels = membership.labels_of(node);
+        labels.extend(membership.name_label_of(node));
+        name_in(node, &labels)
     }
 
     /// Requests the view of another node: its members, itself first.

@@ -119,7 +119,10 @@ impl Peers {
         let Some(module) = module else { return };
         let Err(refused) = module.cast(message) else { return };
         self.system.runtime().spawn_boxed(async move {
-            if let Err(refused) = module.send(refused.message).await {
+            // Only a node that is gone has no route, and its end is reported by itself.
+            if let Err(refused) = module.send(refused.message).await
+                && refused.why != Why::NoRoute
+            {
                 warn_unsent(node, M::NAME, &refused.why);
             }
         });

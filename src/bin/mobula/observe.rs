@@ -88,9 +88,9 @@ fn status_text(status: &Status) -> String {
             let _ = writeln!(text, "{}: {}", node.node.key, more.join("; "));
         }
     }
-    let visitors = status.nodes.iter().filter(|node| node.is_visitor()).count();
-    let _ =
-        write!(text, "{} nodes, as {} sees them", status.nodes.len() - visitors, status.asked.key);
+    let living = status.nodes.iter().filter(|node| node.standing != Standing::Gone);
+    let visitors = living.clone().filter(|node| node.is_visitor()).count();
+    let _ = write!(text, "{} nodes, as {} sees them", living.count() - visitors, status.asked.key);
     text +=
         &if visitors > 0 { format!(", and {visitors} scripts or commands\n") } else { "\n".into() };
     text + &silent_text(&status.silent)

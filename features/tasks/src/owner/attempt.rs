@@ -70,7 +70,7 @@ impl Attempt {
             Ok(Report::Finished(finished) | Report::Changed(_, finished))
                 if finished.by.is_some_and(|by| by != self.lease.node) =>
             {
-                Outcome::Lost(Loss::Node, format!("another node answered for {}", self.lease.node))
+                self.lost_on_node("another node answered for it")
             }
             Ok(report) => report.into(),
             Err(CallError::Rejected(why)) if !is_permanent(&why) => Outcome::Undelivered,
@@ -79,7 +79,7 @@ impl Attempt {
             }
             Err(why) => {
                 self.cancel_on_host(CancelMode::USUAL);
-                Outcome::Lost(Loss::Node, format!("node {}: {why}", self.lease.node))
+                self.lost_on_node(&why.to_string())
             }
         }
     }
@@ -97,6 +97,12 @@ impl Attempt {
             _ => {}
         }
         outcome
+    }
+
+    fn lost_on_node(&self, why: &str) -> Outcome {
+        let name = self.owner.node.upgrade().map(|node| node.name_of(self.lease.node));
+        let name = name.unwrap_or_else(|| self.lease.node.to_string());
+        Outcome::Lost(Loss::Node, format!("node {name}: {why}"))
     }
 
     fn cancel_on_host(&self, mode: CancelMode) {

@@ -30,7 +30,7 @@ use super::placing::Plan;
 use crate::error::TaskError;
 use crate::limits::ACTOR_CALLS_MAX;
 use crate::protocol::{LeaseRef, REJOIN_PAUSE, Referent, WAS_KILLED};
-use crate::schedule::retry::Losses;
+use crate::schedule::retry::{Loss, Losses};
 use crate::stats::{Phase, Progress, Stats};
 use crate::value::Value;
 
@@ -289,7 +289,11 @@ impl Call {
                 None
             }
             Outcome::Lost(loss, cause) => {
-                let mut why = format!("{cause} during {}, which may have run", self.plan.name);
+                let name = &self.plan.name;
+                let mut why = match loss {
+                    Loss::Node => format!("{name} may have run on {cause}"),
+                    _ => format!("{cause} during {name}, which may have run"),
+                };
                 if let Some(crash) = actor.sibling_crash().filter(|_| cause.ends_with(WAS_KILLED)) {
                     why = format!("{crash}; because of that, {why}");
                 }
