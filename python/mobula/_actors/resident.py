@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Awaitable, Mapping, Sequence
 from functools import partial
-from time import monotonic
+from time import monotonic, thread_time
 from types import CoroutineType
 from typing import Any, Callable, NamedTuple, NoReturn
 
@@ -116,11 +116,12 @@ class Resident:
 
     def save(self, number: int = 0) -> None:
         """Sends the state. The answer of the call with this number waits until it is stored."""
-        began = monotonic()
+        began = thread_time()
         parts = state.save(self.instance, self.constructed, self.given) if self.keeps_state else []
         self.session.writer.send(frame(Request.STATE, number, parts))
         self.unsaved_calls = 0
-        self.next_save = monotonic() + WORK_PER_SAVE * (monotonic() - began)
+        # By the clock, one stall of the process would put off saving for many times its length.
+        self.next_save = monotonic() + WORK_PER_SAVE * (thread_time() - began)
 
     def save_if_changed(self) -> None:
         if self.unsaved_calls:

@@ -115,8 +115,15 @@ class State(WithNode):
         self.assertRaises(mobula.ActorDiedError, get, stuck)
         self.assertEqual(get(waiting), [1, 2, 3])
 
-    def test_plain_calls_are_stored_every_thousand(self):
-        actor = Plain.options(checkpoint=True).remote()
+    def test_plain_calls_are_stored_every_thousand_even_after_a_stall(self):
+        @mobula.actor(checkpoint=True)
+        class Stalling(Plain):
+            def __getstate__(self):
+                if not self.seen:
+                    threading.Event().wait(0.5)
+                return vars(self)
+
+        actor = Stalling.remote()
         get([actor.pid.remote() for _ in range(998)] + [actor.note.remote(n) for n in range(4)])
         crash(actor)
         self.assertEqual(get(actor.note.remote("new")), [0, 1, "new"])
