@@ -13,7 +13,7 @@ fi
 
 # Some of these packages start servers, so they are installed only with CI=true. Tests that lack one say SKIPPED.
 packages() {
-    local packages=(chromium ffmpeg iproute2 nats-server openssh-server openssl pgbouncer postgresql prometheus python3-venv "$@")
+    local packages=(ffmpeg iproute2 nats-server openssh-server openssl pgbouncer postgresql python3-venv "$@")
     if [[ ${CI-} != true || $EUID != 0 ]] || ! command -v apt-get >/dev/null; then
         echo "not installing ${packages[*]}"
     elif ! dpkg -s "${packages[@]}" &>/dev/null; then
@@ -57,12 +57,12 @@ rivals() {
     CARGO_TARGET_DIR=$target cargo check --locked --manifest-path benches/rivals/Cargo.toml -p rivals-ractor
 }
 
-# What the tests of pipelines, streams and the dashboard use; without it, some of them say SKIPPED.
+# What the tests of pipelines, streams and services use; without it, some of them say SKIPPED.
 data_tools() {
     [[ -x $target/venv/bin/pip ]] || python3 -m venv "$target/venv"
     # Hundreds of processes import these two, and may be told not to write bytecode themselves.
     pip_install --compile numpy pyarrow
-    pip_install 'confluent-kafka[avro]' flask flask-cors kubernetes-validate 'moto[s3]' onnxruntime playwright websockets
+    pip_install 'confluent-kafka[avro]' flask flask-cors 'moto[s3]' onnxruntime websockets
 }
 
 example() {
@@ -210,6 +210,7 @@ reviews() {
 # Each part says SKIPPED without its tools.
 operating() {
     local fixture=$target/debug/operate_fixture
+    pip_install kubernetes-validate playwright websockets
     features/operate/tests/ssh.sh "$fixture"
     PATH=$target/venv/bin:$PATH features/operate/tests/formats.sh "$fixture"
     "$target/venv/bin/python" features/operate/tests/browser.py "$fixture"

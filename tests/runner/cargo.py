@@ -32,6 +32,7 @@ def use_lean_builds() -> None:
     """Without incremental state and debug information, the target folder is a fraction of the size."""
     os.environ.setdefault("CARGO_INCREMENTAL", "0")
     os.environ.setdefault("CARGO_PROFILE_DEV_DEBUG", "false")
+    os.environ.setdefault("RUSTC_WRAPPER", str(Path(__file__).with_name("rustc-wrapper")))
     # Kafka's client would otherwise compile an OpenSSL of its own.
     if subprocess.call("pkg-config --atleast-version=3 openssl 2>/dev/null", shell=True) == 0:
         os.environ.setdefault("OPENSSL_NO_VENDOR", "1")

@@ -1,8 +1,8 @@
 """Which tests belong to which tier.
 
 Every test program of the workspace is in `quick`, `features` or `rigs`, and a new one is in `features`
-until it is named here. Of the Python modules, `agents` has the adapters of agent frameworks.
-`sql` runs some of them again, with DataFusion compiled in.
+until it is named here. Of the Python modules, `agents` has the adapters of agent frameworks, and `training`
+those for training and its libraries. `sql` runs some of them again, with DataFusion compiled in.
 """
 
 from __future__ import annotations
@@ -61,6 +61,7 @@ EXAMPLES = tuple(
     "accounts agents carts chat_room counter digits fraud fraud_stream payments photos service shop "
     "tutorial".split()
 )
+TRAINING_MODULES = "dask joblib libraries ray_train ray_tune sweeps training training_moves".split()
 RIVALS = [f"rivals-{name}" for name in ("data", "durable", "harness", "serve", "streams", "tasks")]
 
 QUICK_FEATURES = "cli cuda fuzz keyed mdns operate ractor relay tasks test-util".split()
@@ -90,6 +91,14 @@ def is_agents_python_test(name: str) -> bool:
     return "::test_agents_" in name or name.endswith("::test_mcp")
 
 
+def is_training_python_test(name: str) -> bool:
+    return name.removeprefix("features::test_") in TRAINING_MODULES
+
+
+def is_python_test_of_features(name: str) -> bool:
+    return not (is_quick_python_test(name) or is_agents_python_test(name) or is_training_python_test(name))
+
+
 def features(names: list[str]) -> list[str]:
     for_tests = ["mobula-platform/test-portable", "test-support/shared-features"]
     return ["--features=" + ",".join([*(f"mobula/{name}" for name in names), *for_tests])]
@@ -115,7 +124,7 @@ TIERS = {
         "all other features as the wheel has them, and the examples in the documentation",
         ALL_BUT_SQL,
         is_of_features,
-        lambda name: not (is_quick_python_test(name) or is_agents_python_test(name)),
+        is_python_test_of_features,
         "requirements.txt",
         has_doc_tests=True,
         examples=EXAMPLES,
@@ -125,6 +134,13 @@ TIERS = {
         ALL_BUT_SQL,
         lambda target: target == ("mobula", "test", "python"),
         is_agents_python_test,
+        "requirements.txt",
+    ),
+    "training": Tier(
+        "training, sweeps, Ray's Train and Tune, and the back ends for joblib and Dask",
+        ALL_BUT_SQL,
+        lambda target: target == ("mobula", "test", "python"),
+        is_training_python_test,
         "requirements.txt",
     ),
     "sql": Tier(
