@@ -78,7 +78,12 @@ impl<M: NodeProtocol> Receive for Receiver<M> {
             return ControlFlow::Break(());
         };
         if let Err(violation) = message.check(from, &module) {
-            peers.accuse(from, &violation);
+            // A node that was paused may not know yet that others have taken over its actors.
+            let is_outdated = matches!(violation, Violation::NotHome(_) | Violation::NotHost(_))
+                && peers.membership.is_gone(from);
+            if !is_outdated {
+                peers.accuse(from, &violation);
+            }
             return ControlFlow::Continue(());
         }
         let missing = message.right(from, &module).filter(|right| !peers.grants(from, *right));

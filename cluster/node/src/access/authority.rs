@@ -88,7 +88,7 @@ mod tests {
     use mobula_actors::{Actor, Down, Exit, OnRestart, Payload, Restart};
 
     use super::*;
-    use crate::hostile::{Ask, Scene, Target, ask, stranger, tell};
+    use crate::hostile::{Ask, PATIENCE, Scene, Target, TargetMsg, ask, stranger, tell};
     use crate::hosting::protocol::{HostingMsg, StartOrder};
     use crate::hosting::reservation::owner_of_key;
     use crate::members::peers::origin_of;
@@ -216,6 +216,22 @@ mod tests {
         assert_eq!(scene.cluster.names.directory.find("name"), None);
         assert_eq!(hosting.reserved(own), None);
         scene.lives().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_order_of_a_former_home_has_no_effect_and_is_no_violation() {
+        let mut scene = Scene::new().await;
+        let (me, there) = (scene.cluster.peers.id, scene.scribe.node());
+        let target = scene.node.spawn(Target::spec(()).on(me)).await.unwrap();
+        let (actor, epoch) = (target.id(), Some(Epoch(1)));
+        let end = HostingMsg::End { actor, epoch, exit: Exit::Killed, kill: true };
+        let end = scene.recorded(tell(end)).await;
+        let dead = NodeId { boot: there.boot - 1, ..there };
+        scene.give(dead, end.clone());
+        scene.violates(0, "an order of a dead incarnation").await;
+        scene.give(there, end);
+        scene.violates(1, "the same order of a living one").await;
+        assert_eq!(target.call(TargetMsg::Ask).timeout(PATIENCE).await.unwrap(), 1);
     }
 
     /// AU-3.
