@@ -96,11 +96,16 @@ impl Epoch {
     pub fn term(self) -> u64 {
         (self.0 >> 32) + 1
     }
+
+    /// Returns the number of the run among those that its root has started.
+    pub(crate) fn run_in_term(self) -> u64 {
+        self.0 - Self::before_term(self.term()).0
+    }
 }
 
 impl fmt::Display for Epoch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.term(), self.0 - Self::before_term(self.term()).0) {
+        match (self.term(), self.run_in_term()) {
             (1, run) => write!(f, "e{run}"),
             (term, run) => write!(f, "e{term}.{run}"),
         }

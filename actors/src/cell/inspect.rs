@@ -55,7 +55,7 @@ impl CellState {
             mailbox_capacity: (capacity != usize::MAX).then_some(capacity),
             handled: self.handled(),
             busy: Duration::from_nanos(self.busy_ns.load(Ordering::Relaxed)),
-            restarts: epoch.0.saturating_sub(1),
+            restarts: epoch.run_in_term().saturating_sub(1),
             last_exit,
         }
     }

@@ -47,7 +47,8 @@ pub struct Inspection {
     /// first 64 turns of a run are measured, then one in 61, so this is an estimate unless
     /// [metrics](crate::observe) are recorded.
     pub busy: Duration,
-    /// The number of restarts on all nodes.
+    /// The number of restarts and moves on all nodes. It begins again at 0 with the first run after a
+    /// take-over of the actor's tree.
     pub restarts: u64,
     /// The last abnormal exit on this node.
     pub last_exit: Option<Exit>,

@@ -177,6 +177,19 @@ async fn a_restarted_actor_tells_of_its_last_end() {
     }
 }
 
+#[tokio::test]
+async fn a_take_over_does_not_count_as_billions_of_restarts() {
+    let engine = engine();
+    let (script, _events) = Script::new();
+    let (seed, settings) = Puppet::spec(script).into_seed();
+    let epoch = Epoch::before_term(2).next().next();
+    let order = Order { id: engine.next_id(), epoch, ..Order::new(&settings) };
+    let request = Request { seed, settings, order, previous: None, avoid: Vec::new() };
+    let started = engine.start(request).await.unwrap();
+    let target = *started.reference.unwrap().downcast::<ActorRef<Msg>>().unwrap();
+    assert_eq!(look(&engine, &target).restarts, 1);
+}
+
 // NA-3
 #[tokio::test]
 async fn an_engine_that_stops_ends_all_its_actors() {

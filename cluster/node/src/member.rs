@@ -10,7 +10,7 @@ use mobula_actors::id::{NodeId, PeerKey};
 use crate::Node;
 use crate::builder::NodeBuilder;
 use crate::cluster::Cluster;
-use crate::members::member::{Member, name_in};
+use crate::members::member::Member;
 use crate::members::protocol::MemberMsg;
 use mobula_decisions::placement::Offer;
 use mobula_net::{Counts, Net};
@@ -80,10 +80,7 @@ impl Node {
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> String {
         let Some(cluster) = self.cluster() else { return node.key.to_string() };
-        let membership = &cluster.peers.membership;
-        let mut labels = membership.labels_of(node);
-        labels.extend(membership.name_label_of(node));
-        name_in(node, &labels)
+        cluster.peers.membership.name_of(node)
     }
 
     /// Requests the view of another node: its members, itself first.

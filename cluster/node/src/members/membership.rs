@@ -201,6 +201,13 @@ impl Membership {
         self.driven().visitors.contains(&node)
     }
 
+    /// Returns the name of a node, even if that is gone, or else the first digits of its key.
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
+        let labels =
+            self.name_label_of(node).map_or_else(|| self.labels_of(node), |name| vec![name]);
+        name_in(node, &labels)
+    }
+
     /// Returns the label that names a member, even if that is gone.
     pub(crate) fn name_label_of(&self, node: NodeId) -> Option<String> {
         self.driven().names.get(&node).cloned().flatten()
@@ -418,7 +425,7 @@ impl Peers {
             }
             Event::Unreachable { key, boot } => {
                 let node = NodeId { key, boot };
-                let name = name_in(node, self.membership.name_label_of(node).as_slice());
+                let name = self.membership.name_of(node);
                 tracing::info!(target: "mobula::node", %node, name, "a member is unreachable");
             }
             Event::Violation { from } => {

@@ -183,7 +183,7 @@ async fn tree_lines(cluster: &Cluster) -> Vec<TreeLine> {
         match timeout_at(deadline, tree.outline(room)).await {
             Ok(outline) => {
                 let first = lines.len();
-                lines.extend(outline.iter().map(|branch| line(here, branch)));
+                lines.extend(outline.iter().map(|branch| line(&cluster.peers, branch)));
                 lines
                     .get_mut(first)
                     .into_iter()

@@ -1,8 +1,11 @@
 //! A tree as lines that can be sent to other nodes and to observers.
 
+use mobula_actors::Exit;
 use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_supervision::Branch;
 use serde::{Deserialize, Serialize};
+
+use crate::members::peers::Peers;
 
 /// Lines of trees in one answer. Further lines are only counted.
 pub const TREE_LINES_MAX: usize = 1_000;
@@ -38,7 +41,7 @@ pub struct TreeLine {
     pub left_out: usize,
 }
 
-pub(crate) fn line(here: NodeId, branch: &Branch) -> TreeLine {
+pub(crate) fn line(peers: &Peers, branch: &Branch) -> TreeLine {
     let child = branch.child.as_ref();
     let kind = match child {
         Some(child) if !child.is_supervisor => cut(child.kind),
@@ -53,12 +56,12 @@ pub(crate) fn line(here: NodeId, branch: &Branch) -> TreeLine {
         below: branch.below.map(|below| below.to_string()),
         actor: branch.actor,
         epoch: child.map(|child| child.epoch),
-        node: child.and_then(|child| child.node).unwrap_or(here),
+        node: child.and_then(|child| child.node).unwrap_or(peers.id),
         restarts: child.map_or(0, |child| child.restarts),
         waits: child.and_then(|child| child.waits.as_deref()).map(cut),
         last_exit: child
             .and_then(|child| child.last_exit.as_ref())
-            .map(|exit| cut(&exit.to_string())),
+            .map(|exit| cut(&describe(peers, exit))),
         left_out: branch.left_out,
     }
 }
@@ -78,6 +81,14 @@ pub(crate) fn silent(here: NodeId) -> TreeLine {
         waits: None,
         last_exit: None,
         left_out: 0,
+    }
+}
+
+/// An exit has only the id of a dead node, whereas operators know its name.
+fn describe(peers: &Peers, exit: &Exit) -> String {
+    match exit {
+        Exit::NodeDead(node) => format!("node {} died", peers.membership.name_of(*node)),
+        exit => exit.to_string(),
     }
 }
 

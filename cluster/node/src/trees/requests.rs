@@ -85,7 +85,7 @@ impl Trees {
     async fn status(&self, tree: &Tree) -> TreeStatus {
         let root = self.peers.id;
         let outline = tree.outline(TREE_LINES_MAX).await;
-        let lines = outline.iter().map(|branch| line(root, branch)).collect();
+        let lines = outline.iter().map(|branch| line(&self.peers, branch)).collect();
         TreeStatus { root, replicas: tree.copies(), lines, spec_differs: None }
     }
 

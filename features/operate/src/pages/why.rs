@@ -138,13 +138,16 @@ impl Evidence {
     fn facts(&self, survey: &Survey<'_>, id: &str) -> Section {
         let mut facts = vec![("Id", Cell::new(id))];
         if let Some((node, actor)) = self.actors.first() {
+            // Only its supervisor can tell a restart from a move.
+            let restarts =
+                self.children.first().map_or(actor.restarts, |child| child.line.restarts);
             facts.extend([
                 ("Type", Cell::new(text::type_name(&actor.kind))),
                 ("Node", Cell::node(survey.name(*node))),
                 ("Busy", actors::busy(actor)),
                 ("Mailbox", actors::mailbox(actor)),
                 ("Messages handled", Cell::count(actor.handled)),
-                ("Restarts", Cell::count(actor.restarts)),
+                ("Restarts", Cell::count(restarts)),
                 ("CPU profile", Cell::new("Flame graph").link("profile", "actor", id)),
             ]);
         } else if let Some(Child { line, .. }) = self.children.first() {

@@ -123,8 +123,7 @@ impl Records {
             mailbox: actor.mailbox_messages as u64,
             mailbox_capacity: actor.mailbox_capacity.map(|capacity| capacity as u64),
             handled: actor.handled,
-            // The upper half of an epoch counts take-overs of the tree.
-            restarts: actor.restarts & u64::from(u32::MAX),
+            restarts: actor.restarts,
             load: self.activity.hot.load(actor.id),
         }
     }

@@ -7,6 +7,7 @@ use mobula_actors::Actor;
 use mobula_actors::demand::Demand;
 use mobula_decisions::placement::Device;
 use mobula_net::{ClusterKey, Identity, Rights, Verb};
+use mobula_node::testing::{Cluster, Program};
 use mobula_node::{Node, NodeBuilder};
 use mobula_operate::{Dashboard, OperateBuilder, Recorder};
 use mobula_supervision::{Strategy, Supervisor};
@@ -74,6 +75,31 @@ async fn a_child_that_has_lost_its_only_node_is_explained() {
     eventually("db/index is not running", || get(&url, "/api/overview"));
     let page = eventually("Why no node takes it", || get(&url, "/api/actor?actor=index"));
     assert!(page.contains("ssd"), "{page}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_is_no_restart_and_a_dead_node_keeps_its_name() {
+    let cluster = Cluster::new();
+    let watching = Program::new(|node| node.dashboard("127.0.0.1:0").with(Recorder::new()));
+    let host = |name: &'static str| {
+        Program::new(move |node| {
+            node.label(format!("node={name}")).host::<Worker>().with(Recorder::new())
+        })
+    };
+    let (home, first) = (cluster.add(&watching).await, cluster.add(&host("first-host")).await);
+    let url = home.extension::<Dashboard>().unwrap().url().unwrap();
+    let page = || get(&url, "/api/actor?actor=index");
+    let child = Worker::spec(()).anywhere().placed_within(PATIENCE);
+    let spec = Supervisor::spec(Strategy::OneForOne).named("db").child("index", child);
+    let _tree = home.supervise(spec).await.unwrap();
+
+    let second = cluster.replace(&first, &host("second-host")).await;
+    let moved = eventually(r#"["Node",{"text":"second-host""#, page);
+    assert!(moved.contains(r#"["Restarts",{"text":"0""#), "{moved}");
+
+    cluster.add(&host("third-host")).await;
+    cluster.kill(&second);
+    eventually("Last exit: node second-host died", page);
 }
 
 #[tokio::test(flavor = "multi_thread")]
