@@ -22,8 +22,9 @@ use crate::limits::{GROUP_BYTES, GROUP_COMMITS_MAX};
 use crate::store::{Batch, Commit, Row, Statement, Store, Written};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// How long the thread of an embedded database waits for the next request before it sleeps.
-const LINGER: Duration = Duration::from_micros(100);
+/// How long the thread of an embedded database waits for the next request before it sleeps. On a slow
+/// virtual machine, a caller needs about half of this to wake up and send one.
+const LINGER: Duration = Duration::from_micros(300);
 
 pub(crate) struct Committer {
     store: Arc<dyn Store>,
@@ -82,6 +83,7 @@ impl Committer {
             node: node.to_owned(),
             queue,
             health: health.clone(),
+            last_answer: Instant::now(),
         }));
         Self { store, jobs, health }
     }
@@ -124,6 +126,8 @@ struct Writer {
     node: String,
     queue: mpsc::UnboundedReceiver<Job>,
     health: Arc<Health>,
+    /// When the thread of an embedded database has last finished a group.
+    last_answer: Instant,
 }
 
 type Group = (Arc<Batch>, Waiters);
@@ -138,6 +142,9 @@ impl Writer {
     /// then repeated like any other.
     fn write_run(&mut self, mut group: Group) -> Option<Group> {
         loop {
+            // Waiting keeps a core busy, which is of no use after a request that came alone. The factor
+            // allows for waking this thread.
+            let is_in_series = self.last_answer.elapsed() < 2 * LINGER;
             let (health, (batch, waiters)) = (&self.health, group);
             if !waiters.are_gone() {
                 let began = health.begin_writing();
@@ -151,14 +158,14 @@ impl Writer {
                 health.end_writing(began);
                 waiters.answer(written);
             }
-            let next = self.next_soon()?;
+            self.last_answer = Instant::now();
+            let next = self.next_within(if is_in_series { LINGER } else { Duration::ZERO })?;
             group = self.group_with(next);
         }
     }
 
-    fn next_soon(&mut self) -> Option<Job> {
-        let began = Instant::now();
-        while self.queue.is_empty() && began.elapsed() < LINGER {
+    fn next_within(&mut self, time: Duration) -> Option<Job> {
+        while self.queue.is_empty() && self.last_answer.elapsed() < time {
             std::thread::yield_now();
         }
         self.queue.try_recv().ok()
