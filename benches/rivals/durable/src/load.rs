@@ -9,6 +9,9 @@ pub(crate) const EVENT_BYTES: usize = 200;
 pub(crate) const WORKFLOWS: i64 = 64;
 pub(crate) const STEPS: u32 = 20;
 const DURATION: Duration = Duration::from_secs(2);
+/// A sync takes about three times as long until SQLite's log has grown to its 4,096 pages. Without these
+/// requests, more of those syncs would be in the median of whichever side is slower.
+const WARM_UP_REQUESTS: i64 = 4_096;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Load {
@@ -31,13 +34,17 @@ impl Load {
             Self::Busy => 256,
             Self::Workflows => WORKFLOWS,
         };
+        let warm_up = if callers == 1 { WARM_UP_REQUESTS } else { 0 };
+        for count in 0..warm_up {
+            request(0, count).await?;
+        }
         let (began, mut tasks) = (Instant::now(), JoinSet::new());
         for (caller, request) in (0..callers).zip(std::iter::repeat(request)) {
             tasks.spawn(async move {
                 let mut micros = Vec::new();
                 while began.elapsed() < DURATION {
                     let sent = Instant::now();
-                    request(caller, micros.len() as i64).await?;
+                    request(caller, warm_up + micros.len() as i64).await?;
                     micros.push(sent.elapsed().as_secs_f64() * 1e6);
                 }
                 Ok(micros)
