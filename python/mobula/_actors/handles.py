@@ -42,7 +42,7 @@ class ActorMethod:
     """A method of an actor."""
 
     def __init__(self, handle: Handle, actor: Description, name: str) -> None:
-        self._handle, self._actor, self._name = handle, actor, name
+        self._handle, self._actor, self._name = handle, actor, pickling.plain_text(name)
         handle.route = handle.route or Route()
         unordered = actor.is_concurrent and getattr(actor.notes, "allows_overtaking", False)
         options = Options(retries=actor.retries, concurrency=actor.concurrency, unordered=unordered)

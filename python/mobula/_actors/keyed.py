@@ -9,6 +9,7 @@ from .._runtime.driver import current
 from .._runtime.frames import Request, frame
 from .._runtime.objects import ObjectRef, store
 from .._runtime.options import Options
+from .._runtime.pickling import plain_text
 from .._runtime.session import Handle, Session
 from .._runtime.signatures import Signature
 from .._runtime.submit import Mode, Submitter
@@ -48,7 +49,7 @@ class Keys:
         signature.check(args, kwargs)
         code, digest = self.code.store(session)
         stored_key = store(session, ([f"{self.name}/{key}".encode()], ()))
-        target = digest, method, (key,) if self.takes_key else ()
+        target = digest, plain_text(method), (key,) if self.takes_key else ()
         router = self._router(session, submitter)
         handle = submitter.submit(router, Mode.KEYED, target, args, kwargs, code, stored_key)
         return ObjectRef(handle, submitter.name)

@@ -29,6 +29,9 @@ ALIGNMENT = 64
 # Values of these types need none of cloudpickle's extensions, which take time to set up.
 ATOMS = frozenset({int, float, bool, str, bytes, type(None)})
 ATOMS_BUT_BYTES = ATOMS - {bytes}
+CONTAINERS = frozenset({tuple, list, dict})
+# Checking the items of a longer container would take more time than it saves.
+FLAT_ITEMS_MAX = 128
 PATH_LENGTH_MAX = 20
 
 # The parts of a value, and the results and actors that it refers to.
@@ -55,12 +58,29 @@ def dumps(value: Any, name: str) -> Pickled:
     """Pickles a value, which an error calls `name`."""
     if type(value) in ATOMS:
         return in_parts(value) if type(value) is bytes and _may_split() else (pickle.dumps(value, 5),), ()
+    if is_flat(value):
+        return (pickle.dumps(value, 5),), ()
     try:
         return _dumps(value)
     except MobulaError:
         raise
     except Exception as error:
         raise SerializationError(f"cannot send {' → '.join([name, *_path(value)])}: {error}") from None
+
+
+def is_flat(value: Any) -> bool:
+    """Whether it is one of `ATOMS_BUT_BYTES` or a short container of them, for which `pickle` is enough."""
+    kind = type(value)
+    if kind not in CONTAINERS:
+        return kind in ATOMS_BUT_BYTES
+    if len(value) > FLAT_ITEMS_MAX:
+        return False
+    return ATOMS_BUT_BYTES.issuperset(map(type, (*value, *value.values()) if kind is dict else value))
+
+
+def plain_text(text: str) -> str:
+    """Returns a name without its class, such as an enum of the script, which `pickle` could not send."""
+    return str.__str__(text) if isinstance(text, str) else text
 
 
 def in_parts(atoms: Any) -> list[bytes]:

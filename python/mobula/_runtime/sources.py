@@ -9,9 +9,11 @@ no part of it.
 from __future__ import annotations
 
 import os
+import pickle
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import lru_cache
 from hashlib import blake2b
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import module_from_spec, spec_from_file_location
@@ -20,6 +22,7 @@ from types import CodeType, ModuleType
 from typing import Any, NamedTuple
 
 from .._imported import is_own, own_specs, take_text
+from .frames import Buffer
 from .session import Session
 
 
@@ -101,6 +104,24 @@ def digest(*, may_unload: bool) -> Digest | None:
     return named
 
 
+def prelude(*, may_unload: bool) -> bytes:
+    """Returns opcodes that go in front of a plain pickle, and have the effect of a `digest` in it.
+
+    Pickling and unpickling a `Digest` each import this module, which takes longer than all the rest of
+    a small call. A prelude is made once, and a worker that has its snapshot skips it.
+    """
+    if modules.adopted is None and modules.has_imported:
+        _take_snapshot()
+    return _preludes(modules.digest)[may_unload]
+
+
+def without_prelude(data: Buffer) -> Buffer:
+    """Leaves out the prelude of a pickle if that names the snapshot in use."""
+    known = _preludes(modules.digest)
+    size = len(known[0])
+    return memoryview(data)[size:] if size and data[:size] in known else data
+
+
 def snapshot() -> Snapshot:
     """Returns the sources of the modules that the driver has imported."""
     digest(may_unload=True)
@@ -156,6 +177,17 @@ def _use(digest: bytes, may_unload: bool) -> None:
         modules.snapshots = {digest: found}
     adopt(modules.snapshots[digest], may_unload=may_unload)
     modules.digest = digest
+
+
+@lru_cache(maxsize=1)
+def _preludes(digest: bytes) -> tuple[bytes, bytes]:
+    """Returns the calls of `_use` without and with `may_unload`. They leave the stack and the memo empty."""
+    if not digest:
+        return b"", b""
+    function = pickle.GLOBAL + f"{_use.__module__}\n{_use.__name__}\n".encode()
+    begin = function + pickle.SHORT_BINBYTES + bytes([len(digest)]) + digest
+    end = pickle.TUPLE2 + pickle.REDUCE + pickle.POP
+    return begin + pickle.NEWFALSE + end, begin + pickle.NEWTRUE + end
 
 
 def _take_snapshot() -> None:

@@ -58,7 +58,7 @@ class Submitter:
     """Sends calls with one name and one set of options."""
 
     def __init__(self, kind: int, name: str, options: Options, role: str = "tasks") -> None:
-        self.kind, self.name, self.options, self.role = kind, name, options, role
+        self.kind, self.name, self.options, self.role = kind, pickling.plain_text(name), options, role
         self.plans: dict[tuple[bytes, int], Handle] = {}
 
     def submit(
@@ -67,15 +67,22 @@ class Submitter:
         """Sends a call whose first input is its code or its actor. `more` inputs follow that."""
         session, inputs = first.session, [first, *more]
         # The instance of an actor needs the modules with which it was made, whereas a key is made again.
-        digest = sources.digest(may_unload=mode in (Mode.FUNCTION, Mode.KEYED))
-        header = digest, mode, target, self.name, session.depth
+        may_unload = mode in (Mode.FUNCTION, Mode.KEYED)
+        header: tuple[Any, ...] = None, mode, target, self.name, session.depth
         value: pickling.Pickled
         is_plain = mode in (Mode.METHOD, Mode.FUNCTION)
-        if not kwargs and (not args or pickling.ATOMS_BUT_BYTES.issuperset(map(type, args))):
-            value = (pickle.dumps((header, args, kwargs, ()), 5),), ()
-        elif not kwargs and pickling.ATOMS.issuperset(map(type, args)):
-            value = pickling.in_parts((header, args, kwargs, ())), ()
+        given = (*args, *kwargs, *kwargs.values()) if kwargs else args
+        if mode == Mode.KEYED:
+            # The arguments of the constructor are the user's too.
+            given = *given, *target[2]
+        if not given or all(map(pickling.is_flat, given)):
+            prelude = sources.prelude(may_unload=may_unload)
+            value = (prelude + pickle.dumps((header, args, kwargs, ()), 5),), ()
+        elif pickling.ATOMS.issuperset(map(type, given)):
+            prelude = sources.prelude(may_unload=may_unload)
+            value = [prelude, *pickling.in_parts((header, args, kwargs, ()))], ()
         else:
+            header = sources.digest(may_unload=may_unload), *header[1:]
             value = self._dumps(header, list(args), dict(kwargs), inputs)
             is_plain = is_plain and len(inputs) == 1 and pickling.is_self_contained(value)
         plan = self.plans.get((session.identity, session.depth)) or self.plan(session)

@@ -44,7 +44,8 @@ class Calls:
         if not self.functions:
             self.setup.check_python()
         try:
-            (_, mode, target, name, depth), args, kwargs, slots = pickling.loads(values[0])
+            call = sources.without_prelude(values[0][0]), values[0][1]
+            (_, mode, target, name, depth), args, kwargs, slots = pickling.loads(call)
             if name != task_name.get():
                 name_output(name)
                 # An actor would otherwise pay for this with each change of the method.

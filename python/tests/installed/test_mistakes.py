@@ -101,6 +101,47 @@ class InPrograms(TestCase):
         done = self.run_program(source, PYTHONDONTWRITEBYTECODE="1")
         self.assertEqual((done.stdout, done.stderr), ("old\nedited\n", ""))
 
+    def test_arguments_of_every_form_arrive_whole_in_the_first_and_later_calls_after_a_reload(self):
+        source = """
+            import importlib, pathlib, mobula
+
+            class Word(str): pass
+
+            shared = ["é", 1.5, None]
+            forms = [shared, {"a": 1, 2: "a"}, bytes(100_000), [Word("a")], {Word("a"): 1}, {1: Word("a")}]
+            pathlib.Path("echoes.py").touch()
+            import echoes
+            mobula.init(cpus=1)
+            for version, form in enumerate(forms):
+                text = f"def echo(first, *, again): return {version}, first is again, first"
+                pathlib.Path("echoes.py").write_text(text)
+                echo = mobula.task(importlib.reload(echoes).echo)
+                for _ in range(20):
+                    assert mobula.get(echo.remote(form, again=form)) == (version, True, form), version
+                assert mobula.get(mobula.task(lambda it: it).remote(form)) == form
+                print(version, end="")
+        """
+        done = self.run_program(source, PYTHONDONTWRITEBYTECODE="1")
+        self.assertEqual((done.stdout, done.stderr), ("012345", ""))
+
+    def test_a_key_or_a_name_may_be_of_a_class_of_the_script(self):
+        source = """
+            import mobula
+
+            class Word(str): pass
+
+            @mobula.actor
+            class Keeper:
+                def __init__(self, key): self.kind = type(key).__name__
+                def tell(self): return self.kind
+
+            actors = Keeper.keyed(Word("anna")), Keeper.remote("bo")
+            print(*mobula.get([getattr(actor, Word("tell")).remote() for actor in actors]))
+            print(mobula.get(mobula.task(lambda: 7, name=Word("seven")).remote()))
+        """
+        done = self.run_program(source)
+        self.assertEqual((done.stdout, done.stderr), ("Word str\n7\n", ""))
+
     def test_a_keyed_actor_follows_reloads_of_its_module_and_keeps_its_state(self):
         source = """
             import importlib, pathlib, mobula
