@@ -45,6 +45,11 @@ documents() {
         check doc --workspace --all-features --no-deps --lib --example counter
 }
 
+# What a plain `cargo test` builds. In the other steps, the rest of the workspace turns on features of its dependencies.
+default_features() {
+    check check --all-targets
+}
+
 # The features that `pip install ./python` builds, which lack some that the other steps have.
 wheel_features() {
     check clippy -p mobula --features wheel --bin mobula -- -D warnings

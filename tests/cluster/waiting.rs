@@ -4,13 +4,13 @@ use std::pin::pin;
 
 use futures::FutureExt;
 use mobula::prelude::*;
-use mobula::store::LEASE;
 use mobula_actors::wire::encode;
 use mobula_node::extension::carrier;
 
 use crate::puppet::{GateMsg, Make, Msg, Puppet, notes, shut_in};
 use crate::support::{PATIENCE, cluster};
 
+#[cfg(feature = "test-util")]
 #[tokio::test]
 async fn an_object_is_kept_again_if_its_reference_leaves_long_after_it_was_encoded() {
     let nodes = cluster(1, |_, builder| builder).await;
@@ -20,7 +20,7 @@ async fn an_object_is_kept_again_if_its_reference_leaves_long_after_it_was_encod
     tokio::time::pause();
     let [mut prompt, mut late, dropped] = [(); 3].map(|()| encode(&carrier, &object).unwrap());
     prompt.sent();
-    tokio::time::advance(LEASE / 2).await;
+    tokio::time::advance(mobula::store::LEASE / 2).await;
     drop(dropped);
     assert_eq!(in_transit(), 3);
     late.sent();
