@@ -14,7 +14,7 @@ use crate::routing::protocol::RoutingMsg;
 /// How long a home may take to confirm a checkpoint.
 pub const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a checkpoint waits for the next root of its tree.
+/// How long a checkpoint waits for the next root of its tree, unless a take-over has begun.
 const NEXT_HOME_TIMEOUT: Duration = Duration::from_secs(10);
 /// A root steps down before gossip has told the other nodes that its node is being drained.
 const GOSSIP_DELAY: Duration = Duration::from_secs(2);
@@ -85,7 +85,7 @@ impl Hosting {
     /// Waits for the node that takes the tree of an actor over, if its `home` is leaving or has gone.
     async fn next_home(&self, actor: ActorId, home: NodeId) -> Option<NodeId> {
         let began = Instant::now();
-        while began.elapsed() < NEXT_HOME_TIMEOUT {
+        while began.elapsed() < NEXT_HOME_TIMEOUT || self.routing.expects_successor(actor, home) {
             let (now, is_on_cluster) = self.running().get(&actor).map(|run| {
                 (run.home, run.position.as_ref().is_some_and(|it| it.is_on_cluster()))
             })?;

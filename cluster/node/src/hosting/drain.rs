@@ -11,6 +11,7 @@
 //!   such capacity stay.
 //! - **DR-2** The end of a moving actor is reported to its home once the home holds its last state.
 //! - **DR-3** A drain does not wait for the next run of an actor once all other nodes are leaving too.
+//! - **DR-4** A drain waits for a child whose tree is being taken over, as long as messages to it would.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +28,6 @@ use tokio::time::Instant;
 use crate::Node;
 use crate::hosting::{HostedRun, Hosting};
 use crate::members::member::{Member, Standing};
-use crate::routing::successors::SUCCESSION_TIMEOUT;
 use mobula_decisions::placement::{BUNDLE_KIND, Request, Where, placeable};
 
 /// The number of actors of a drained node that may move at the same time.
@@ -128,11 +128,12 @@ impl Hosting {
                     moving.iter().for_each(|control| control.depart(Departure::MoveNow));
                 }
                 // More actors are selected once half of the moving ones have left.
-                if moving.len() <= MOVING_MAX / 2
-                    && !self.ask_to_leave(&mut going, &stranded)
-                    && !self.expects_movable()
-                {
-                    return;
+                if moving.len() <= MOVING_MAX / 2 {
+                    // In this order, one of the two sees an actor that becomes movable just now.
+                    let expects_movable = self.expects_movable();
+                    if !self.ask_to_leave(&mut going, &stranded) && !expects_movable {
+                        return;
+                    }
                 }
                 // The loop checks again after a change and after a timeout alike.
                 let _ = tokio::time::timeout(LOOK_AGAIN, changed).await;
@@ -197,18 +198,20 @@ impl Hosting {
         on_their_way + next.map(|control| control.stop(Exit::Drained)).count() > 0
     }
 
-    /// Whether an actor cannot move yet, because it is starting or its tree is being taken over.
+    /// Whether an actor cannot move yet, because it is starting or its tree is being taken over (DR-4).
     fn expects_movable(&self) -> bool {
-        let (membership, me) = (&self.peers.membership, self.peers.id);
+        let me = self.peers.id;
         let stays = |it: &Member| {
             it.node != me && it.standing == Standing::Alive && !it.draining && !it.is_visitor()
         };
-        let runs = Vec::from_iter(self.running().values().filter(|run| run.moves).map(|run| {
-            let is_on_cluster = run.position.as_ref().is_some_and(|it| it.is_on_cluster());
-            (run.control.is_none(), is_on_cluster.then_some(run.home))
-        }));
-        let is_orphan = |home| membership.is_gone_since_less_than(home, SUCCESSION_TIMEOUT);
-        runs.into_iter().any(|(is_starting, home)| is_starting || home.is_some_and(is_orphan))
+        let runs = Vec::from_iter(self.running().iter().filter(|(_, run)| run.moves).map(
+            |(actor, run)| {
+                let is_on_cluster = run.position.as_ref().is_some_and(|it| it.is_on_cluster());
+                (run.control.is_none(), is_on_cluster.then_some((*actor, run.home)))
+            },
+        ));
+        let is_orphan = |(actor, home)| self.routing.expects_successor(actor, home);
+        runs.into_iter().any(|(is_starting, child)| is_starting || child.is_some_and(is_orphan))
             && self.peers.members().iter().any(stays)
     }
 

@@ -137,14 +137,18 @@ impl Routing {
     /// Whether the location of an actor can be learned: from its home, or from a successor of its home,
     /// which may not have announced itself yet.
     pub(crate) fn may_be_found(&self, to: &Address) -> bool {
-        let membership = &self.peers.membership;
-        if !membership.is_gone(to.home) {
+        if !self.peers.membership.is_gone(to.home) {
             return true;
         }
         // The modules of a node have the number 0, and end with it.
-        to.actor.number != 0
-            && (self.successors.is_expected(to.actor)
-                || membership.is_gone_since_less_than(to.home, SUCCESSION_TIMEOUT))
+        to.actor.number != 0 && self.expects_successor(to.actor, to.home)
+    }
+
+    /// Whether the `home` of an actor is dead, and a successor has announced itself or still may.
+    pub(crate) fn expects_successor(&self, actor: ActorId, home: NodeId) -> bool {
+        let membership = &self.peers.membership;
+        membership.is_gone_since_less_than(home, SUCCESSION_TIMEOUT)
+            || (membership.is_gone(home) && self.successors.is_expected(actor))
     }
 
     /// Notifies `node` of all incarnations that this node succeeds, and returns whether it has confirmed them

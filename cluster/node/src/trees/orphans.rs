@@ -41,6 +41,8 @@ pub const ORPHAN_GRACE: Duration = Duration::from_secs(30);
 /// How long a starting tree waits for the nodes that its own node is to join, and then for their
 /// answers about its orphans.
 const FOUND_WITHIN: Duration = Duration::from_secs(3);
+/// The same for a node that is connected, and so only slow. Without its answer, its orphans are replaced.
+const SLOW_HOST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often an orphan of a tree on the cluster asks whether the root has replaced it by another
 /// run.
 const ROOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -194,13 +196,17 @@ impl Trees {
             let after = found.last().map(|(_, orphan): &(_, Orphan)| orphan.child.clone());
             let tree = tree.clone();
             let asked = service.call(|orphans| TreeMsg::Orphans { tree, after, orphans });
-            let Ok(more) = asked.timeout(FOUND_WITHIN).await else { return found };
+            let Ok(more) = asked.timeout(self.timeout_for_host(node)).await else { return found };
             let is_all = more.len() < ORPHANS_PER_ANSWER;
             found.extend(more.into_iter().map(|orphan| (node, orphan)));
             if is_all {
                 return found;
             }
         }
+    }
+
+    fn timeout_for_host(&self, node: NodeId) -> Duration {
+        if self.peers.link(node).is_some() { SLOW_HOST_TIMEOUT } else { FOUND_WITHIN }
     }
 
     /// Returns the orphans of a tree on this node, ordered by child. If a home may just have died,
@@ -322,7 +328,7 @@ impl Placer {
         let adopted = match trees.peers.module(node).filter(|_| node != trees.peers.id) {
             Some(service) => {
                 let asked = service.call(|adopted| TreeMsg::Adopt { actor, epoch, adopted });
-                asked.timeout(FOUND_WITHIN).await.unwrap_or(false)
+                asked.timeout(trees.timeout_for_host(node)).await.unwrap_or(false)
             }
             None => trees.adopt_here(trees.peers.id, actor, epoch),
         };
