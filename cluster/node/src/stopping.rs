@@ -21,6 +21,7 @@ impl Node {
                 self.drain(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
                 let extensions = &clustered.cluster.extensions;
                 extensions.stop(mobula_actors::limits::SHUTDOWN_DEFAULT).await;
+                finish_by(deadline, clustered.placer.mailboxes_arrived()).await;
                 let paused = clustered.cluster.trees.hand_over().await;
                 clustered.cluster.trees.release_trees();
                 drop(paused);

@@ -120,7 +120,7 @@ struct Holding {
     devices: Vec<u32>,
     /// The bundle that it draws on, instead of the node.
     account: Option<AccountKey>,
-    /// When it was reserved.
+    /// When it was reserved, or last renewed.
     since: Time,
     can_move: bool,
     /// Whether it has been chosen for pre-emption.
@@ -211,6 +211,14 @@ impl Ledger {
         };
         self.verdicts.remember(id, verdict.clone(), until);
         verdict
+    }
+
+    /// Holds an open reservation for [`RESERVATION_TTL`] from now. One that has ended stays ended.
+    pub fn renew(&mut self, now: Time, id: u128) {
+        if let Some(holding) = self.close(id) {
+            self.open.insert(id, Holding { since: now, ..holding });
+            self.ends.insert((now.after(RESERVATION_TTL), id));
+        }
     }
 
     /// Turns a reservation into a running actor and says which. A repeat says the same again.

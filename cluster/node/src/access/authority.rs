@@ -205,6 +205,7 @@ mod tests {
             ask(move |known| NameMsg::Lost { name: "name".into(), lost, winner, known }),
             tell(RevocationMsg::List { list: Payload(Bytes::from_static(b"nonsense")) }),
             tell(HostingMsg::Release { reservation: reservation(third) }),
+            tell(HostingMsg::Renew { reservation: reservation(third) }),
         ];
         for (n, lie) in (1..).zip(scene.said(lies).await) {
             scene.give(there, lie);

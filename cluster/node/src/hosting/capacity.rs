@@ -72,6 +72,12 @@ impl Hosting {
         Ok(self.book(|ledger| ledger.reserve(now, reservation, actor, epoch, demand)))
     }
 
+    /// Gives an open reservation its full time again.
+    pub(crate) fn renew(&self, reservation: u128) {
+        let now = self.peers.membership.now();
+        self.books().ledger.renew(now, reservation);
+    }
+
     /// Releases a reservation that will not be used.
     pub(crate) fn cancel(&self, reservation: u128) {
         self.book(|ledger| ledger.cancel(reservation));

@@ -9,6 +9,8 @@
 //! - **FW-1** Forwarded messages are in the new mailbox, in their order, before any other sender
 //!   can reach the actor there.
 //! - **FW-2** If a forwarded message does not arrive, its calls are answered all the same.
+//! - **FW-3** The previous mailbox stays open for a slow sender as long as a silent connection would.
+//! - **FW-4** The home waits, and keeps the reservation alive, while the messages are being forwarded.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -31,12 +33,13 @@ use crate::routing::mail::{Mail, Received, Waited};
 use crate::routing::protocol::RoutingMsg;
 use crate::routing::routes::Route;
 
-/// How long a home waits for a mailbox to be forwarded. The capacity stays reserved in the
-/// meantime.
-pub(crate) const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long to wait for the nodes that have sent to the actor. Casts from a node that does not
+/// How long the new node may take to confirm one batch of messages.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait for the nodes that have sent to the actor (FW-3). Casts from a node that does not
 /// answer may be lost.
-const SENDERS_TIMEOUT: Duration = Duration::from_millis(500);
+const SENDERS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same if the home or the new node is of an earlier release, which leaves a move only three seconds.
+const SENDERS_TIMEOUT_SHORT: Duration = Duration::from_millis(500);
 /// With up to so many connections, all peers are notified of a move, since any may be about to send.
 const NOTIFY_ALL_MAX: usize = 16;
 /// The bytes that a node stores for actors that have not started yet; messages beyond this are
@@ -102,7 +105,10 @@ impl Hosting {
     pub(crate) async fn forward(self: Arc<Self>, home: NodeId, order: Move) {
         let Move { actor, epoch, .. } = order;
         let Some(inbound) = self.between_runs(actor, epoch) else { return };
-        tokio::join!(self.notify_senders(actor, home), self.send_groups(order));
+        let is_short =
+            self.peers.is_earlier_release(home) || self.peers.is_earlier_release(order.to);
+        let timeout = if is_short { SENDERS_TIMEOUT_SHORT } else { SENDERS_TIMEOUT };
+        tokio::join!(self.notify_senders(actor, home, timeout), self.send_groups(order, timeout));
         // Senders on this node ask the home as well.
         self.routing.routes().learn(actor, Route::Unknown);
         let Some(carrier) = self.peers.carrier() else { return };
@@ -128,14 +134,14 @@ impl Hosting {
         }
     }
 
-    async fn send_groups(&self, Move { actor, to, reservation, .. }: Move) {
+    async fn send_groups(&self, Move { actor, to, reservation, .. }: Move, timeout: Duration) {
         let groups = self.groups.get().and_then(Weak::upgrade).map(|all| all.joined_by(actor));
         let Some((groups, service)) = groups.filter(|it| !it.is_empty()).zip(self.peers.module(to))
         else {
             return;
         };
         let told = service.call(|taken| HostingMsg::Groups { reservation, actor, groups, taken });
-        if let Err(error) = told.timeout(SENDERS_TIMEOUT).await {
+        if let Err(error) = told.timeout(timeout).await {
             tracing::warn!(target: "mobula::node", %actor, %to, %error, "an actor moves without its groups");
         }
     }
@@ -150,7 +156,7 @@ impl Hosting {
 
     /// Notifies the nodes that have sent to an actor here that it moves. Their answers arrive after
     /// the messages that were already in transit.
-    async fn notify_senders(&self, actor: ActorId, home: NodeId) {
+    async fn notify_senders(&self, actor: ActorId, home: NodeId, timeout: Duration) {
         let mut senders = self.peers.linked();
         if senders.len() > NOTIFY_ALL_MAX {
             senders.clear();
@@ -163,7 +169,7 @@ impl Hosting {
         let senders = senders.into_iter().filter(|node| *node != home);
         let told = senders.filter_map(|node| self.peers.module(node)).map(|service| async move {
             let told = service.call(|known| RoutingMsg::Moved { actor, known });
-            told.timeout(SENDERS_TIMEOUT).await
+            told.timeout(timeout).await
         });
         join_all(told).await;
     }
@@ -179,7 +185,7 @@ impl Hosting {
         let hand_over = |Mail { protocol, messages }| async move {
             let batch = MailboxBatch { reservation, actor, protocol, messages };
             let told = service.call(|taken| HostingMsg::Waited { batch, taken });
-            told.timeout(FORWARD_TIMEOUT).await.map(|()| true)
+            told.timeout(BATCH_TIMEOUT).await.map(|()| true)
         };
         self.routing.send_mail((to, actor), schema, batch, hand_over).await.map(drop)
     }

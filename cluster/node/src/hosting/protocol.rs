@@ -58,6 +58,8 @@ pub(crate) enum HostingMsg {
     Drain { actor: ActorId, epoch: Option<Epoch> },
     /// Names the groups that an actor which is about to start here has joined on the sender.
     Groups { reservation: u128, actor: ActorId, groups: Vec<String>, taken: Reply<()> },
+    /// Keeps a reservation of the sender from expiring. Earlier releases do not know this.
+    Renew { reservation: u128 },
 }
 protocol!(HostingMsg = "mobula.hosting/1");
 
@@ -121,6 +123,7 @@ impl NodeProtocol for HostingMsg {
             | Self::Drain { epoch: Some(_), .. }
             | Self::Retire { .. }
             | Self::Release { .. }
+            | Self::Renew { .. }
             | Self::Forward { .. } => None,
         }
     }
@@ -136,6 +139,7 @@ impl NodeProtocol for HostingMsg {
             | Self::Retire { actor, .. } => hosting.is_home(from, *actor).map(drop),
             Self::Forward { order, .. } => hosting.is_home(from, order.actor).map(drop),
             Self::Release { reservation: id }
+            | Self::Renew { reservation: id }
             | Self::Probe { claimant: Claimant { id, .. }, .. }
             | Self::Claim { claimant: Claimant { id, .. }, .. } => {
                 is_made_by(from, *id).then_some(()).ok_or(Violation::NotHeld)
@@ -155,6 +159,7 @@ impl NodeProtocol for HostingMsg {
                 verdict.send(granted.map_err(Unreserved::Denied).and_then(reserve));
             }
             Self::Release { reservation } => hosting.cancel(reservation),
+            Self::Renew { reservation } => hosting.renew(reservation),
             Self::Start(order) => start(hosting, from, *order),
             // Other nodes cannot end the modules of this node.
             Self::End { actor, .. } | Self::Drain { actor, .. } if actor.number == 0 => {}

@@ -1,12 +1,22 @@
 //! Moves the mailbox of a child that continues on another node (FW-1 of `hosting::forwarding`).
 
-use mobula_actors::OnRestart;
+use std::convert::Infallible;
+use std::time::Duration;
+
 use mobula_actors::id::NodeId;
 use mobula_actors::spawner::Request;
+use mobula_actors::{CallError, OnRestart, Why};
+use tokio::time::sleep;
 
-use crate::hosting::forwarding::{FORWARD_TIMEOUT, Move};
+use crate::hosting::forwarding::Move;
 use crate::hosting::protocol::HostingMsg;
 use crate::placing::Placer;
+
+/// How long a home waits for a mailbox to be forwarded.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(600);
+/// The same without a connection to the previous node, or if the new one cannot renew a reservation.
+const FORWARD_TIMEOUT_SHORT: Duration = Duration::from_secs(3);
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Placer {
     /// Has the waiting messages of a child forwarded to the node with its new reservation (FW-1),
@@ -19,15 +29,41 @@ impl Placer {
             // The actor continues in its cell.
             return;
         }
-        if let Some(service) = self.hosting.peers.module(from)
-            && request.order.on_restart == OnRestart::Keep
+        if request.order.on_restart == OnRestart::Keep
+            && let Err(why) = self.forward(from, Move { actor, epoch, to, reservation }).await
         {
-            let order = Move { actor, epoch, to, reservation };
-            let asked = service.call(|done| HostingMsg::Forward { order, done });
-            if let Err(why) = asked.timeout(FORWARD_TIMEOUT).await {
-                tracing::debug!(target: "mobula::node", %actor, %from, %why, "a mailbox could not be forwarded");
-            }
+            tracing::debug!(target: "mobula::node", %actor, %from, %why, "a mailbox could not be forwarded");
         }
         self.hosting.peers.tell(from, HostingMsg::Retire { actor, epoch });
+    }
+
+    /// Waits until no mailbox of a child is between two nodes, where it would be lost with this home (RE-3).
+    pub(crate) async fn mailboxes_arrived(&self) {
+        self.travelling.closed().await;
+    }
+
+    /// Returns when `from` has forwarded the mailbox, or the connection to it has failed (FW-4).
+    async fn forward(&self, from: NodeId, order: Move) -> Result<(), CallError> {
+        let service = self.peers.module(from).ok_or(CallError::Rejected(Why::NoRoute))?;
+        let _is_travelling = self.travelling.subscribe();
+        let can_renew = !self.peers.is_earlier_release(order.to);
+        let answered = async {
+            let is_linked = from == self.peers.id
+                || self.peers.open_link(from, FORWARD_TIMEOUT_SHORT).await.is_some();
+            let timeout =
+                if is_linked && can_renew { FORWARD_TIMEOUT } else { FORWARD_TIMEOUT_SHORT };
+            service.call(|done| HostingMsg::Forward { order, done }).timeout(timeout).await
+        };
+        tokio::select! {
+            done = answered => done,
+            never = self.keep_renewing(order), if can_renew => match never {},
+        }
+    }
+
+    async fn keep_renewing(&self, Move { to, reservation, .. }: Move) -> Infallible {
+        loop {
+            sleep(RENEW_INTERVAL).await;
+            self.peers.tell(to, HostingMsg::Renew { reservation });
+        }
     }
 }

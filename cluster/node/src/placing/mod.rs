@@ -44,6 +44,7 @@ use mobula_actors::id::{ActorId, Epoch, NodeId};
 use mobula_actors::spawner::{Notice, Request, Site, Spawner, Started};
 use mobula_actors::{Exit, OnPartition, SpawnError};
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::watch;
 
 use crate::hosting::Hosting;
 use crate::hosting::reservation::owner_of_key;
@@ -81,6 +82,8 @@ pub(crate) struct Placer {
     pub(crate) pending: Arc<WaitingDemand>,
     claims: Claims,
     recoveries: Recoveries,
+    /// It has a receiver for each mailbox that is being forwarded.
+    travelling: watch::Sender<()>,
     choice: Mutex<Choice>,
 }
 
@@ -111,6 +114,7 @@ impl Placer {
             pending,
             claims: Claims::default(),
             recoveries: Recoveries::new(),
+            travelling: watch::Sender::new(()),
             choice: Mutex::new(choice),
         })
     }

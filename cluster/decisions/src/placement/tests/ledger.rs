@@ -180,6 +180,20 @@ fn a_reservation_that_is_not_started_ends_with_its_time() {
 }
 
 #[test]
+fn a_renewal_prolongs_a_reservation_and_does_not_revive_it() {
+    let mut ledger = Ledger::new(cores(1_000));
+    ledger.reserve(NOW, 1, actor(1), FIRST, &Demand::cpu(0.4));
+    let renewed = NOW.after(RESERVATION_TTL / 2);
+    ledger.renew(renewed, 1);
+    assert_eq!(ledger.expire(NOW.after(RESERVATION_TTL)), 0);
+    let end = renewed.after(RESERVATION_TTL);
+    assert_eq!(ledger.expire(end), 1);
+    ledger.renew(end, 1);
+    assert_eq!(ledger.start(end, 1), Err(NotStarted::NotOpen(1)));
+    assert_eq!(ledger.free(), ledger.total());
+}
+
+#[test]
 fn a_refusal_says_what_is_short_and_is_repeated_even_when_room_appears() {
     let mut ledger = Ledger::new(cores(1_000));
     ledger.reserve(NOW, 1, actor(1), FIRST, &Demand::cpu(0.8));
