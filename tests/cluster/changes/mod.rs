@@ -3,6 +3,7 @@
 #[cfg(all(feature = "cli", feature = "operate"))]
 mod check;
 mod ends;
+mod joins;
 mod keys;
 mod ledger;
 mod schedules;

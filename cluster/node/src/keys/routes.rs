@@ -27,6 +27,8 @@ use crate::protocol::NodeProtocol;
 
 /// How long a node waits for a confirmation, before it goes on without one.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long held casts wait for the next owner, which may still be connecting or have no room yet.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
 /// Where a node sends the messages for one shard.
@@ -134,6 +136,7 @@ impl Directory {
 
     async fn send_held(&self, shard: Shard) {
         let owner = self.view().owner(shard);
+        let held_until = Instant::now() + HOLD_TIMEOUT;
         loop {
             let (carrier, message) = {
                 let mut route = self.route(shard);
@@ -143,7 +146,7 @@ impl Directory {
                 };
                 next
             };
-            let until = Instant::now() + DEADLINE_DEFAULT;
+            let until = held_until.max(Instant::now() + DEADLINE_DEFAULT);
             if let Err((_, why)) = carrier.deliver_past_route(owner, message, until, None).await {
                 carrier.report_lost(why);
             }
