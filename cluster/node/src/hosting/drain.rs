@@ -117,6 +117,7 @@ impl Hosting {
         self.draining.store(true, Ordering::SeqCst);
         self.publish();
         let (mut going, mut moved, began) = (Going::new(), 0, Instant::now());
+        *self.drain_deadline.lock() = began.checked_add(timeout);
         let all_gone = async {
             loop {
                 let changed = self.peers.changed.notified();
@@ -129,9 +130,10 @@ impl Hosting {
                 }
                 // More actors are selected once half of the moving ones have left.
                 if moving.len() <= MOVING_MAX / 2 {
-                    // In this order, one of the two sees an actor that becomes movable just now.
-                    let expects_movable = self.expects_movable();
-                    if !self.ask_to_leave(&mut going, &stranded) && !expects_movable {
+                    // An actor can get a home, or lose it, while the others are being asked.
+                    let has_expected = self.expects_movable();
+                    let is_any_moving = self.ask_to_leave(&mut going, &stranded);
+                    if !(has_expected || is_any_moving || self.expects_movable()) {
                         return;
                     }
                 }
@@ -153,6 +155,11 @@ impl Hosting {
 
     pub(crate) fn is_draining(&self) -> bool {
         self.draining.load(Ordering::SeqCst)
+    }
+
+    /// Returns what is left of the time of the latest drain, if there is one.
+    pub(super) fn drain_time_left(&self) -> Option<Duration> {
+        self.drain_deadline.lock().map(|end| end.saturating_duration_since(Instant::now()))
     }
 
     fn hosted_for_others(&self) -> usize {

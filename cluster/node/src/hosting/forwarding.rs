@@ -9,7 +9,8 @@
 //! - **FW-1** Forwarded messages are in the new mailbox, in their order, before any other sender
 //!   can reach the actor there.
 //! - **FW-2** If a forwarded message does not arrive, its calls are answered all the same.
-//! - **FW-3** The previous mailbox stays open for a slow sender as long as a silent connection would.
+//! - **FW-3** The previous mailbox stays open for a slow sender as long as a silent connection would, but
+//!   leaves a drain the time to forward it.
 //! - **FW-4** The home waits, and keeps the reservation alive, while the messages are being forwarded.
 
 use std::collections::{BTreeSet, HashMap};
@@ -105,9 +106,7 @@ impl Hosting {
     pub(crate) async fn forward(self: Arc<Self>, home: NodeId, order: Move) {
         let Move { actor, epoch, .. } = order;
         let Some(inbound) = self.between_runs(actor, epoch) else { return };
-        let is_short =
-            self.peers.is_earlier_release(home) || self.peers.is_earlier_release(order.to);
-        let timeout = if is_short { SENDERS_TIMEOUT_SHORT } else { SENDERS_TIMEOUT };
+        let timeout = self.senders_timeout(home, order.to);
         tokio::join!(self.notify_senders(actor, home, timeout), self.send_groups(order, timeout));
         // Senders on this node ask the home as well.
         self.routing.routes().learn(actor, Route::Unknown);
@@ -132,6 +131,15 @@ impl Hosting {
                 return;
             }
         }
+    }
+
+    /// Returns how long a move waits for senders (FW-3).
+    fn senders_timeout(&self, home: NodeId, to: NodeId) -> Duration {
+        if self.peers.is_earlier_release(home) || self.peers.is_earlier_release(to) {
+            return SENDERS_TIMEOUT_SHORT;
+        }
+        let left = self.drain_time_left().unwrap_or(Duration::MAX);
+        (left / 2).clamp(SENDERS_TIMEOUT_SHORT, SENDERS_TIMEOUT)
     }
 
     async fn send_groups(&self, Move { actor, to, reservation, .. }: Move, timeout: Duration) {
@@ -261,5 +269,21 @@ impl Kept {
         routing.open_mail(received, (self.actor, schema), &mut |_, carrier, inbox| {
             inbound.deliver(carrier, inbox, usize::MAX)
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Node;
+
+    /// FW-3.
+    #[tokio::test]
+    async fn a_silent_sender_does_not_use_up_the_time_of_a_drain() {
+        let node = Node::builder().start().await.unwrap();
+        let (hosting, me) = (&node.cluster().unwrap().hosting, node.id().unwrap());
+        assert_eq!(hosting.senders_timeout(me, me), SENDERS_TIMEOUT);
+        hosting.drain(SENDERS_TIMEOUT).await;
+        assert!(hosting.senders_timeout(me, me) <= SENDERS_TIMEOUT / 2);
     }
 }

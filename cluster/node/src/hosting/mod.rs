@@ -32,6 +32,7 @@ use mobula_actors::{Control, Departure, Exit, Restart, Settings, SpawnError};
 use mobula_decisions::machine::SharedSort;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::SetOnce;
+use tokio::time::Instant;
 
 use crate::access::code::is_code_kind;
 use crate::groups::exchange::Groups;
@@ -68,6 +69,7 @@ pub(crate) struct Hosting {
     /// No more actors start here, and children that would be started again are placed on other
     /// nodes.
     pub(crate) draining: AtomicBool,
+    drain_deadline: Mutex<Option<Instant>>,
     /// The node is leaving: its hosted actors end with it, and their homes start them elsewhere.
     leaving: AtomicBool,
 }
@@ -123,6 +125,7 @@ impl Hosting {
             kinds,
             address: OnceLock::new(),
             draining: AtomicBool::new(false),
+            drain_deadline: Mutex::default(),
             leaving: AtomicBool::new(false),
         });
         let me = hosting.me.clone();
