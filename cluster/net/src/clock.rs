@@ -58,6 +58,14 @@ impl Clock {
         }
     }
 
+    /// Moves the first deadline, if it is less than `after` away.
+    pub(super) fn extend(&mut self, after: Duration) {
+        let later = Instant::now().checked_add(after).filter(|it| *it > self.timer.deadline());
+        if let (Mode::Deadline, Some(later)) = (&self.mode, later) {
+            self.timer.as_mut().reset(later);
+        }
+    }
+
     /// From now on a heartbeat.
     pub(super) fn beat(&mut self, every: Duration, timeout: Duration) {
         self.mode = Mode::Beating { every, timeout };

@@ -24,6 +24,7 @@ pub struct Limits {
     /// Timeout of a TCP connect. Default 1.5 s.
     pub dial_timeout: Duration,
     /// Timeout of the key exchange, and again of the admission that follows. Default 3 s each.
+    /// A node that waits for its peer to choose the connection allows at least `heartbeat_timeout`.
     pub handshake_timeout: Duration,
     /// Interval at which each side of a control connection sends a ping. Default 1 s.
     pub heartbeat: Duration,

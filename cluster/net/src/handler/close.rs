@@ -86,6 +86,7 @@ impl LaneHandler {
         if matches!(phase, Phase::Done) {
             return;
         }
+        tracing::debug!(target: "mobula::net", peer = %self.peer, class = ?self.class, ?reason, "connection closed");
         if let CloseReason::Denied(why) = reason {
             self.denied(why);
         }

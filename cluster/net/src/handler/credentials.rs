@@ -22,6 +22,11 @@ impl LaneHandler {
         if let Some(io) = self.lanes.slot(lane) {
             io.writer.own(kind::HELLO, 0, &hello);
         }
+        // The peer may open the link and send as soon as it has this hello. Giving up would then lose messages,
+        // so it gets as much time as on a link.
+        if class == Class::Control && !self.hub.chooses(&self.peer) {
+            self.clock.extend(self.hub.limits.heartbeat_timeout);
+        }
     }
 
     /// The peer shows its certificate, before anything else.

@@ -149,6 +149,37 @@ async fn garbage_and_http_and_half_open_sockets_change_nothing() {
     assert_eq!(b.got().await, message(1, 10));
 }
 
+/// Sends a message on each new link, and then holds its connection up.
+struct Stalling(Duration);
+
+impl Inbound for Stalling {
+    fn connected(&self, _: NodeId, link: Link, _: String) {
+        assert!(link.push(Lane::Call, message(7, 1)).is_ok());
+        std::thread::sleep(self.0);
+    }
+
+    fn disconnected(&self, _: NodeId, _: bool, _: Vec<Message>) {}
+    fn dial_outcome(&self, _: PeerKey, _: DialOutcome) {}
+    fn message(&self, _: NodeId, _: &Link, _: Message) {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_link_that_one_side_has_opened_outlasts_the_time_for_admission() {
+    let mut identities = [Identity::generate(), Identity::generate()];
+    identities.sort_by_key(Identity::peer_key);
+    let [small, large] = identities;
+    let mut waiting = config(&large, &[&small]);
+    waiting.limits.heartbeat_timeout = PATIENCE;
+    let stalling = Stalling(waiting.limits.handshake_timeout.mul_f64(1.2));
+    let choosing = Net::start(config(&small, &[&large]), Arc::new(stalling)).await.unwrap();
+    let mut waiting = Node::start(waiting).await;
+
+    waiting.net.dial(small.peer_key(), &choosing.addresses()[0]).unwrap();
+
+    waiting.up().await;
+    assert_eq!(waiting.got().await.target, 7);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn half_open_sockets_beyond_the_cap_are_refused_and_slots_come_back() {
     // N-6
