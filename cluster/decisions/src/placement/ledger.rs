@@ -215,6 +215,7 @@ impl Ledger {
 
     /// Holds an open reservation for [`RESERVATION_TTL`] from now. One that has ended stays ended.
     pub fn renew(&mut self, now: Time, id: u128) {
+        self.expire(now);
         if let Some(holding) = self.close(id) {
             self.open.insert(id, Holding { since: now, ..holding });
             self.ends.insert((now.after(RESERVATION_TTL), id));

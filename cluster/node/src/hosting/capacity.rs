@@ -75,7 +75,7 @@ impl Hosting {
     /// Gives an open reservation its full time again.
     pub(crate) fn renew(&self, reservation: u128) {
         let now = self.peers.membership.now();
-        self.books().ledger.renew(now, reservation);
+        self.book(|ledger| ledger.renew(now, reservation));
     }
 
     /// Releases a reservation that will not be used.

@@ -157,9 +157,9 @@ impl Hosting {
         self.draining.load(Ordering::SeqCst)
     }
 
-    /// Returns what is left of the time of the latest drain, if there is one.
+    /// Returns what is left of the time of the latest drain, unless it is up.
     pub(super) fn drain_time_left(&self) -> Option<Duration> {
-        self.drain_deadline.lock().map(|end| end.saturating_duration_since(Instant::now()))
+        self.drain_deadline.lock().and_then(|end| end.checked_duration_since(Instant::now()))
     }
 
     fn hosted_for_others(&self) -> usize {

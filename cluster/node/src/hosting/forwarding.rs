@@ -285,5 +285,7 @@ mod tests {
         assert_eq!(hosting.senders_timeout(me, me), SENDERS_TIMEOUT);
         hosting.drain(SENDERS_TIMEOUT).await;
         assert!(hosting.senders_timeout(me, me) <= SENDERS_TIMEOUT / 2);
+        hosting.drain(Duration::ZERO).await;
+        assert_eq!(hosting.senders_timeout(me, me), SENDERS_TIMEOUT, "that drain is over");
     }
 }

@@ -48,10 +48,11 @@ impl Placer {
         let _is_travelling = self.travelling.subscribe();
         let can_renew = !self.peers.is_earlier_release(order.to);
         let answered = async {
-            let is_linked = from == self.peers.id
-                || self.peers.open_link(from, FORWARD_TIMEOUT_SHORT).await.is_some();
-            let timeout =
-                if is_linked && can_renew { FORWARD_TIMEOUT } else { FORWARD_TIMEOUT_SHORT };
+            // A reservation that is not renewed would not outlast both the dial and the call.
+            let may_wait = can_renew
+                && (from == self.peers.id
+                    || self.peers.open_link(from, FORWARD_TIMEOUT_SHORT).await.is_some());
+            let timeout = if may_wait { FORWARD_TIMEOUT } else { FORWARD_TIMEOUT_SHORT };
             service.call(|done| HostingMsg::Forward { order, done }).timeout(timeout).await
         };
         tokio::select! {
