@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use mobula::node::limits::SUCCESSION_TIMEOUT;
 use mobula::node::{Drained, Standing};
 use mobula::prelude::*;
 use mobula::supervision::SupervisorSpec;
@@ -93,13 +94,43 @@ async fn a_drain_and_a_checkpoint_wait_for_a_take_over_that_first_restarts_a_slo
     child.call(|reply| Msg::NoteStored(1, reply)).timeout(PATIENCE).await.unwrap();
 
     cluster.kill(&root);
-    let is_gone = |it: &Member| Some(it.node) == root.id() && it.standing == Standing::Gone;
-    assert!(host.until(PATIENCE, |members| members.iter().any(is_gone)).await);
+    sees_gone(&host, &root).await;
     let stored = child.call(|reply| Msg::NoteStored(2, reply)).timeout(PATIENCE);
     let (stored, drained) = tokio::join!(stored, host.drain(PATIENCE));
 
     assert_eq!((stored, drained), (Ok(()), Drained { moved: 1, left: 0 }));
     assert_eq!(notes(&child).await, [1, 2]);
+}
+
+/// HE-3.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_waits_for_a_slow_election_after_the_root_has_left() {
+    let cluster = Cluster::new();
+    let (root, caller) = (add(&cluster, "puppets").await, add(&cluster, "spare").await);
+    let tree = root.supervise(tree_on_cluster().child("child", movable())).await.unwrap();
+    // The child will move here, and the caller will have to ask the next root where it is.
+    let voter = add(&cluster, "puppets").await;
+    let child: ActorRef<Msg> = caller.cluster_tree("slow").child("child").await.unwrap().unwrap();
+    child.call(|reply| Msg::NoteStored(1, reply)).timeout(PATIENCE).await.unwrap();
+    // A busy actor keeps the root in the cluster after its hand-over, until the voter is paused.
+    let local = Supervisor::spec(Strategy::OneForOne).child("busy", Puppet::spec(Make::Plain));
+    let local = root.supervise(local).await.unwrap();
+    let gate = shut_in(&root, &local.child("busy").unwrap()).await;
+
+    let call = async {
+        tree.wait().await;
+        cluster.pause(&voter);
+        gate.send(GateMsg::Open).await.unwrap();
+        sees_gone(&caller, &root).await;
+        let stall = async {
+            sleep(SUCCESSION_TIMEOUT.mul_f64(1.1)).await;
+            cluster.heal();
+        };
+        tokio::join!(child.call(Msg::Notes).timeout(PATIENCE), stall).0
+    };
+    let (answer, ()) = tokio::join!(call, root.stop());
+
+    assert_eq!(answer, Ok(vec![1]));
 }
 
 /// An actor whose restarts take longer than anything waits for a successor that has not announced itself.
@@ -132,6 +163,11 @@ fn tree_on_cluster() -> SupervisorSpec {
 
 async fn add(cluster: &Cluster, label: &'static str) -> Node {
     cluster.add(&Program::new(move |node| node.host::<Puppet>().host::<Model>().label(label))).await
+}
+
+async fn sees_gone(observer: &Node, node: &Node) {
+    let is_gone = |it: &Member| Some(it.node) == node.id() && it.standing == Standing::Gone;
+    assert!(observer.until(PATIENCE, |members| members.iter().any(is_gone)).await);
 }
 
 /// Starts nodes whose connections all pass the relays. All but the first have the label `puppets`.

@@ -28,6 +28,9 @@ pub(crate) enum RoutingMsg {
     Checkpoint { actor: ActorId, epoch: Epoch, sequence: u64, state: Payload, stored: Reply<()> },
     /// Is answered when the receiver has read all that the sender has put on the call lane before.
     Flush { read: Reply<()> },
+    /// The sender is about to leave, and other nodes continue its trees, whose children have these origins.
+    /// Earlier releases do not know this.
+    HandOver { origins: Vec<u64> },
 }
 
 protocol!(RoutingMsg = "mobula.routing/1", cold);
@@ -39,7 +42,7 @@ impl NodeProtocol for RoutingMsg {
         match self {
             Self::Locate { .. } => Some(Verb::Locate),
             Self::Checkpoint { .. } => Some(Verb::Checkpoint),
-            Self::Succeeded { .. } => Some(Verb::Start),
+            Self::Succeeded { .. } | Self::HandOver { .. } => Some(Verb::Start),
             Self::Moved { .. } | Self::Ended { .. } | Self::Flush { .. } => None,
         }
     }
@@ -53,6 +56,7 @@ impl NodeProtocol for RoutingMsg {
             Self::Locate { .. }
             | Self::Moved { .. }
             | Self::Succeeded { .. }
+            | Self::HandOver { .. }
             | Self::Flush { .. } => Ok(()),
         }
     }
@@ -60,6 +64,7 @@ impl NodeProtocol for RoutingMsg {
     async fn handle(self, from: NodeId, routing: Arc<Routing>) {
         match self {
             Self::Locate { actor, next, reply } => routing.answer_locate(actor, next, reply),
+            Self::HandOver { origins } => routing.record_hand_over(from, origins),
             Self::Flush { read } => read.send(()),
             Self::Moved { actor, known } => {
                 routing.moved(from, actor);

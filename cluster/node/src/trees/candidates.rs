@@ -92,7 +92,21 @@ impl Trees {
             self.change_council(id, Council::hand_over);
         }
         join_all(ruled.iter().map(|id| self.councils.flush(id))).await;
+        self.announce_hand_over(&ruled);
         paused
+    }
+
+    /// Has the peers wait for the next roots of those trees that other nodes can continue (HE-3).
+    fn announce_hand_over(&self, trees: &[CouncilId]) {
+        let mut living = self.peers.membership.living();
+        living.retain(|node| *node != self.peers.id);
+        let can_elect =
+            |council: &Council<NodeId>| council.could_elect(|node| living.contains(node));
+        let continued = trees.iter().filter(|id| self.councils.read(id, can_elect) == Some(true));
+        let origins = BTreeSet::from_iter(continued.flat_map(|id| self.recorded_origins(id)));
+        if !origins.is_empty() && !self.peers.are_all_leaving() {
+            self.routing.announce_hand_over(&origins);
+        }
     }
 
     fn other_hosts(

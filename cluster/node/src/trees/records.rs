@@ -18,6 +18,8 @@ use crate::trees::stored_spec::{StoredChild, StoredSpec, decode_with_args, encod
 
 /// The prefix of the keys under which the specs of added children are stored.
 const ADDED: &str = "added/";
+/// The same for the identities of all children.
+const IDENTITY: &str = "child/";
 
 /// A child that was added at run time.
 #[derive(Serialize, Deserialize)]
@@ -42,7 +44,7 @@ struct Identity {
 }
 
 fn identity_of(child: &str) -> String {
-    format!("child/{child}")
+    format!("{IDENTITY}{child}")
 }
 
 pub(super) fn state_of(child: &str) -> String {
@@ -75,6 +77,15 @@ impl Trees {
         if self.councils.fact(id, &key).as_ref() != Some(&identity) {
             self.step_council(id, Input::Write(key, identity));
         }
+    }
+
+    /// Returns the origins in the ids of the recorded children.
+    pub(super) fn recorded_origins(&self, id: &CouncilId) -> BTreeSet<u64> {
+        let decode = |council: &Council<NodeId>| {
+            let identities = council.facts(IDENTITY).flat_map(|bytes| postcard::from_bytes(bytes));
+            identities.map(|identity: Identity| identity.actor.origin).collect()
+        };
+        self.councils.read(id, decode).unwrap_or_default()
     }
 
     /// Records the spec of a child that was added at run time. The caller has checked that it fits.
