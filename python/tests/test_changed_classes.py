@@ -5,7 +5,10 @@ import dataclasses
 import datetime as dt
 import unittest
 from collections import deque
-from typing import Any, Literal, Optional, TypedDict, Union
+from contextlib import contextmanager
+from decimal import Decimal
+from itertools import product
+from typing import Annotated, Any, Literal, Optional, TypedDict, Union
 from unittest import mock
 
 import mobula
@@ -177,7 +180,7 @@ class Renaming(unittest.TestCase):
             order = define(inner, "Order", attributes, **fields)
             cart = define(outer, "Cart", orders=(Optional[list[order]], None))
             # The first format has no names.
-            first, second = (values.decode(it, cart).orders[0] for it in (values.packed(stored), data))
+            second, first = (values.decode(it, cart).orders[0] for it in (data, values.packed(stored)))
             self.assertEqual(first, second)
             return vars(first)
 
@@ -191,8 +194,85 @@ class Renaming(unittest.TestCase):
 
     def test_a_renamed_field_does_not_make_a_value_another_member_of_its_union(self):
         order, ping = define("dataclass", "Order", id="", paid=0), define("dataclass", "Ping", id="")
-        data = values.packed({"id": "a", "cents": 500})
-        self.assertRaisesRegex(Mismatch, "lacks `paid`", values.decode, data, Union[order, ping])
+        stored = define("dataclass", "Order", id="", cents=0)("a", 500)
+        self.assertRaisesRegex(Mismatch, "lacks `paid`", deployed, stored, Union[order, ping])
+        warnings = []
+        self.assertEqual(
+            values.decode(values.packed(stored), Union[order, ping], warnings.append), order("a")
+        )
+        self.assertRegex(*warnings, "has `cents`.* lacks `paid`")
+
+    def test_a_value_of_the_first_format_is_read_with_a_warning_at_any_depth(self):
+        data = values.packed({"orders": [{"cents": 500}, {"cents": 7}]})
+        for inner, outer in product(DEFINITIONS, repeat=2):
+            order, warnings = define(inner, "Order", paid=0), []
+            cart = define(outer, "Cart", {"__retired_fields__": ()}, orders=(list[order], None))
+            self.assertEqual(values.decode(data, cart, warnings.append).orders, [order(), order()])
+            self.assertRegex(*warnings, "has `cents`.* lacks `paid`.*__renamed_fields__")
+            with self.warned("has `cents`"):
+                state, kept = values.decode_state(data, cart)
+            stored = values.unpacked(values.encode(state, cart, "it", kept=kept))
+            self.assertEqual(stored["orders"], [{"paid": 0, "cents": 500}, {"paid": 0, "cents": 7}])
+
+    def test_a_field_is_only_taken_for_the_former_name_of_one_that_could_hold_its_value(self):
+        shapes = [
+            [(str, "none")],
+            [(bool, True)],
+            [(int, 5), (float, 0.5)],
+            [(list[int], [1]), (dict[str, int], {"a": 1}), (Approve, Approve("anna"))],
+        ]
+        fields = [(shape, *field) for shape, alike in enumerate(shapes) for field in alike]
+        for flavour, (shape, kind, value), (new_shape, new_kind, _) in product(DEFINITIONS, fields, fields):
+            with self.subTest(flavour=flavour, old=kind, new=new_kind):
+                stored = define(flavour, "Order", old=(kind, None))(old=value)
+                order = define(flavour, "Order", new=(Optional[new_kind], None))
+                if shape == new_shape:
+                    self.assertRaisesRegex(Mismatch, "has `old`.* lacks `new`", deployed, stored, order)
+                else:
+                    data = values.encode(stored, type(stored), "it")
+                    self.assertEqual(values.decode(data, order, self.fail), order())
+
+    def test_a_field_whose_stored_shape_is_open_may_have_had_any_name(self):
+        as_text = pydantic.PlainSerializer(str)
+        stored = define("model", "Order", old="")(old="5")
+        for kind in Any, Decimal, Union[int, str], Annotated[int, as_text], pydantic.RootModel[str]:
+            order = define("model", "Order", new=(kind, None))
+            self.assertRaisesRegex(Mismatch, "has `old`.* lacks `new`", deployed, stored, order)
+
+    def test_the_remedy_names_the_fields_that_fit_each_other(self):
+        stored = define("dataclass", "Order", fax="", cents=0)()
+        order = define("dataclass", "Order", is_open=False, paid=0)
+        self.assertRaisesRegex(
+            Mismatch, 'has `cents`, .* lacks `paid`, .*"cents": "paid"', deployed, stored, order
+        )
+
+    def test_the_class_of_an_entity_only_gets_a_warning_unless_it_declares_its_past(self):
+        for flavour in DEFINITIONS:
+            stored = define(flavour, "Account", cents=0)(cents=500)
+            data, account = values.encode(stored, type(stored), "it"), define(flavour, "Account", paid=0)
+            with self.warned("has `cents`.* lacks `paid`"):
+                self.assertEqual(values.decode_state(data, account)[0], account())
+            for attributes in {"__retired_fields__": ()}, {"__renamed_fields__": {}}:
+                strict = define(flavour, "Account", attributes, paid=0)
+                self.assertRaisesRegex(Mismatch, "lacks `paid`", values.decode_state, data, strict)
+            bank = define(flavour, "Bank", accounts=(list[account], None))
+            data = values.encode_untyped({"accounts": [stored]}, "it")
+            self.assertRaisesRegex(Mismatch, r"accounts\[0\] has `cents`", values.decode_state, data, bank)
+
+    def test_a_late_declaration_loses_neither_value(self):
+        for flavour in DEFINITIONS:
+            account = define(flavour, "Account", {"__renamed_fields__": {"cents": "paid"}}, paid=0)
+            with self.warned("has both `cents` and its new name `paid`"):
+                state, kept = values.decode_state(values.packed({"paid": 7, "cents": 500}), account)
+            stored = values.unpacked(values.encode(state, account, "it", kept=kept))
+            self.assertEqual(stored, {"paid": 7, "cents": 500})
+
+    @contextmanager
+    def warned(self, words):
+        values._log_once.cache_clear()
+        with self.assertLogs("mobula.workflows") as logs:
+            yield
+        self.assertRegex(*logs.output, words)
 
     def test_a_model_may_read_the_old_name_by_its_own_means(self):
         def convert(cls, data):

@@ -7,6 +7,7 @@ import json
 import random
 import sys
 import unittest
+from dataclasses import dataclass
 from unittest.mock import patch
 
 from mobula._durable import values
@@ -17,6 +18,11 @@ from mobula._durable.loop import log
 from mobula._durable.steps import Options
 
 install_guards()
+
+
+@dataclass
+class Receipt:
+    paid: int = 0
 
 
 class Run:
@@ -172,6 +178,17 @@ class Replays(unittest.TestCase):
             self.assertIsNone(run.end)
             run.finish_named(name)
         self.assertEqual(run.end, {"Failed": "CancelledError"})
+
+    def test_a_result_of_the_first_format_that_looks_renamed_is_read_with_a_warning(self):
+        def pay() -> Receipt:
+            raise AssertionError
+
+        async def code(flow):
+            return (await flow.step(pay)).paid
+
+        run = Run(code, [{"Output": {"step": 1, "value": values.packed({"cents": 500})}}], ["pay"])
+        self.assertEqual(values.decode(run.end["Completed"], int), 0)
+        self.assertRegex(*run.execution.warnings, "step 1 has `cents`.* lacks `paid`")
 
     def test_a_timeout_does_not_say_that_a_payment_which_has_begun_has_not_run(self):
         """PW-4"""

@@ -23,11 +23,15 @@ class Past(NamedTuple):
     retired: frozenset[str]
 
     def updated(self, stored: dict[Any, Any]) -> dict[Any, Any]:
-        """Returns the stored fields under their present names, and without those that are retired."""
+        """Returns the stored fields under their present names, and without those that are retired.
+
+        A field whose present name is stored too keeps its former one, so that neither value is lost.
+        """
         if not self.renamed and not self.retired:
             return stored
-        former = {self.renamed[name]: it for name, it in stored.items() if name in self.renamed}
-        gone = self.retired | self.renamed.keys()
+        renamed = {old: new for old, new in self.renamed.items() if new not in stored}
+        former = {renamed[name]: it for name, it in stored.items() if name in renamed}
+        gone = self.retired | renamed.keys()
         return {**former, **{name: it for name, it in stored.items() if name not in gone}}
 
 
@@ -117,6 +121,11 @@ def past_of(kind: Any) -> Past:
         if old in keys.values():
             raise TypeError(f"{kind.__name__} still has the field `{old}`, so it is not renamed or retired")
     return Past({old: keys[new] for old, new in renamed.items()}, retired)
+
+
+def declares_past(kind: type) -> bool:
+    """Whether the class lists its renamed or its retired fields, even if there are none yet."""
+    return hasattr(kind, "__renamed_fields__") or hasattr(kind, "__retired_fields__")
 
 
 def class_beside(kind: type, name: str) -> type | None:

@@ -294,12 +294,11 @@ class Execution:
             future.set_exception(step_failure(fields["text"], step.name, fields["is_unknown"], record))
 
     def _decoded(self, step: Step, data: bytes) -> Any:
-        if step.action not in ("Signal", "Child"):
-            return values.decode(data, step.returns)
-
         def warn(text: str) -> None:
             self.warn(f"the value of step {step.number} {text}")
 
+        if step.action not in ("Signal", "Child"):
+            return values.decode(data, step.returns, warn)
         return values.decode_sent(data, step.returns, is_new=False, warn=warn)
 
     def _run(self) -> None:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any, Callable, NamedTuple
 
-from .classes import class_beside, is_record, names_of
+from .classes import class_beside, is_record, names_of, past_of
 from .names import Named, as_named
+from .shapes import may_hold
 
 
 class Mismatch(Exception):
@@ -31,6 +32,8 @@ class Rules(NamedTuple):
     is_sent: bool = False
     #: Whether nothing has acted on it yet, so that it can still be refused for being ambiguous.
     is_new: bool = False
+    #: Whether a field of this class that seems to be renamed is only worth a warning.
+    is_lenient_with: Callable[[type], bool] = lambda kind: False
 
 
 class Record(NamedTuple):
@@ -106,9 +109,11 @@ class Reading:
             return
         kind: Any = type(record)
         is_instance = type(stored) is Named and stored.name in names_of(kind)
-        if missing:
-            problem = _renaming(kind.__name__, unknown, missing)
-            if is_instance or not self.rules.is_sent:
+        for old in unknown.keys() & past_of(kind).renamed.keys():
+            self.doubts.append(_stored_twice(kind, old))
+        if pairs := [(old, new) for new in missing for old, it in unknown.items() if may_hold(kind, new, it)]:
+            problem = _renaming(kind.__name__, pairs)
+            if (is_instance or not self.rules.is_sent) and not self.rules.is_lenient_with(kind):
                 raise Doubt(problem)
             self.doubts.append(problem)
         elif is_instance and self.rules.is_sent:
@@ -145,9 +150,16 @@ def other_class(name: str, declared: str) -> Mismatch:
     return Mismatch(f"is of type {name}, and would come back as {declared}: {remedy}")
 
 
-def _renaming(name: str, unknown: Collection[Any], missing: Collection[str]) -> str:
-    old, new = next(iter(unknown)), next(iter(missing))
-    has, lacks = (", ".join(f"`{it}`" for it in fields) for fields in (unknown, missing))
+def _stored_twice(kind: type, old: str) -> str:
+    new = past_of(kind).renamed[old]
+    remedy = f"declare both fields to merge them, or list `{old}` in `__retired_fields__`"
+    return f"has both `{old}` and its new name `{new}`, and {kind.__name__} reads only the latter: {remedy}"
+
+
+def _renaming(name: str, pairs: list[tuple[Any, str]]) -> str:
+    """Each pair is a stored field and one that may be its new name."""
+    old, new = pairs[0]
+    has, lacks = (", ".join(f"`{it}`" for it in dict.fromkeys(fields)) for fields in zip(*pairs))
     return (
         f"has {has}, which {name} does not know, and lacks {lacks}, which would get a default: "
         f'give {name} `__renamed_fields__ = {{"{old}": "{new}"}}` if the field is renamed, '

@@ -8,23 +8,25 @@ Invariants:
 - **PV-2** A member of a union comes back as its own class, or is refused.
 - **PV-3** A state keeps the stored fields that the code does not know, and reading it changes nothing.
 - **PV-4** A field does not get its default while the stored value has one that may be its former name.
+  What release 0.3.0 has allowed gets a warning instead: values of format 1, and the fields of an entity.
 """
 
 from __future__ import annotations
 
 import inspect
 import json
+import logging
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Mapping
 from copy import copy as shallow_copy
-from functools import partial
+from functools import lru_cache, partial
 from types import SimpleNamespace
 from typing import Any, Callable, get_type_hints
 
 from .._process import forms, pack
 from .._process.values import Unsendable
 from .._runtime.errors import SerializationError
-from .classes import SCALARS, is_model, name_of
+from .classes import SCALARS, declares_past, is_model, name_of
 from .classes import fields_of as _fields
 from .comparison import compare
 from .errors import described
@@ -36,7 +38,11 @@ from .reading import Mismatch, Reading, Rules
 
 # A value on its way in is checked like one that somebody has sent, since it may be a dict for a class.
 GOING_IN = Rules(has_names=True, is_sent=True, is_new=True)
-STORED, STORED_WITH_NAMES = Rules(), Rules(has_names=True)
+STORED_WITH_NAMES = Rules(has_names=True)
+# The code that has written format 1 had no way to declare what became of a field.
+STORED_IN_FORMAT_1 = Rules(is_lenient_with=lambda kind: True)
+
+Warn = Callable[[str], Any]
 
 
 def encode(value: Any, kind: Any, what: str, limit: int = VALUE_BYTES_MAX, kept: Kept | None = None) -> bytes:
@@ -92,16 +98,19 @@ def unpacked(data: bytes) -> Any:
     return _read(data, 0)[0]
 
 
-def decode(data: bytes, kind: Any) -> Any:
-    """Reads what `encode` has written. Raises `Mismatch` if the value is no `kind`."""
+def decode(data: bytes, kind: Any, warn: Warn | None = None) -> Any:
+    """Reads what `encode` has written. Raises `Mismatch` if the value is no `kind`.
+
+    `warn`, or else the log, is told about fields that may have been renamed (PV-4).
+    """
     plain, end = _read(data, 0)
     if kind is Any or (type(plain) is kind and kind in SCALARS and end == len(data)):
         return plain
     stored, has_names = _with_names(plain, data[end:])
-    return reader_of(kind)(stored, Reading(STORED_WITH_NAMES if has_names else STORED))
+    return _read_stored(stored, kind, Reading(STORED_WITH_NAMES if has_names else STORED_IN_FORMAT_1), warn)
 
 
-def decode_sent(data: bytes, kind: Any, *, is_new: bool, warn: Callable[[str], Any] | None = None) -> Any:
+def decode_sent(data: bytes, kind: Any, *, is_new: bool, warn: Warn | None = None) -> Any:
     """Like `decode`, for a signal, an input or the output of a child, which may come from JSON or from Rust.
 
     An ambiguous value is refused if it `is_new` (PV-2). One that a workflow has already acted on is read as
@@ -111,7 +120,7 @@ def decode_sent(data: bytes, kind: Any, *, is_new: bool, warn: Callable[[str], A
 
 
 def decode_input(
-    data: bytes, kind: Any, *, is_new: bool, warn: Callable[[str], Any] | None = None
+    data: bytes, kind: Any, *, is_new: bool, warn: Warn | None = None
 ) -> tuple[Any, Kept | None]:
     """Like `decode_sent`, and also returns what `encode` has to keep if the workflow continues as new."""
     stored, has_names = _stored(data)
@@ -125,10 +134,14 @@ def decode_input(
 
 
 def decode_state(data: bytes, kind: Any) -> tuple[Any, Kept | None]:
-    """Like `decode`, and also returns the stored fields that the code does not know, for `encode` (PV-3)."""
+    """Like `decode`, and also returns the stored fields that the code does not know, for `encode` (PV-3).
+
+    The class of the state itself may lose one field and gain another, unless it declares its past (PV-4).
+    """
     stored, has_names = _stored(data)
-    reading = Reading(Rules(has_names))
-    return reader_of(kind)(stored, reading), Kept.of(reading.records)
+    rules = Rules(has_names=True, is_lenient_with=lambda it: it is kind and not declares_past(it))
+    reading = Reading(rules if has_names else STORED_IN_FORMAT_1)
+    return _read_stored(stored, kind, reading, None), Kept.of(reading.records)
 
 
 def problem_of(error: Exception, kind: Any) -> str:
@@ -190,6 +203,19 @@ def copied(value: Any, copies: dict[int, Any]) -> Any:
     else:
         return value
     return copy
+
+
+def _read_stored(stored: Any, kind: Any, reading: Reading, warn: Warn | None) -> Any:
+    value = reader_of(kind)(stored, reading)
+    for doubt in dict.fromkeys(reading.doubts):
+        (warn or _log_once)(doubt)
+    return value
+
+
+@lru_cache(maxsize=1024)
+def _log_once(doubt: str) -> None:
+    """Each key of an entity would repeat it."""
+    logging.getLogger("mobula.workflows").warning("a stored value %s", doubt)
 
 
 def _stored(data: bytes) -> tuple[Any, bool]:
