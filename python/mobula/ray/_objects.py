@@ -29,7 +29,7 @@ class NoReference(ValueError, TypeError):
 
 
 def put(value: T, *, _tensor_transport: str | None = None) -> ObjectRef[T]:
-    """Stores a copy of a value once, for any number of tasks. Its arrays are read-only for all readers."""
+    """Stores a copy of a value once, for any number of tasks. Arrays from 64 KiB on arrive read-only."""
     if isinstance(value, api.ObjectRef):
         raise TypeError("`put` takes no `ObjectRef`: to store the reference itself, wrap it in a list")
     if _tensor_transport not in (None, "object_store"):
@@ -127,21 +127,19 @@ def cancel(ref: Any, *, force: bool = False, recursive: bool = True) -> None:
 
 
 def _reduce_small(array: Any) -> Any:
-    """Large arrays are read-only and aligned anyway, because they are shared."""
+    """Aligns a small array as Ray does. Large ones are aligned anyway, because they are shared."""
     if array.nbytes >= INLINE_BYTES_MAX or array.dtype.hasobject or not array.dtype.itemsize:
         return None
     order = "F" if array.flags.fnc else "C"
-    return _read_only, (array.tobytes(order), array.dtype, array.shape, order)
+    return _aligned, (array.tobytes(order), array.dtype, array.shape, order)
 
 
-def _read_only(data: bytes, dtype: Any, shape: tuple[int, ...], order: str) -> Any:
+def _aligned(data: bytes, dtype: Any, shape: tuple[int, ...], order: str) -> Any:
     numpy = import_module("numpy")
     room = numpy.empty(len(data) + pickling.ALIGNMENT, "u1")
     start = -room.__array_interface__["data"][0] % pickling.ALIGNMENT
     room.data[start : start + len(data)] = data
-    array = numpy.ndarray(shape, dtype, room, start, order=order)
-    array.flags.writeable = False
-    return array
+    return numpy.ndarray(shape, dtype, room, start, order=order)
 
 
 _RULES_OF_PUT = pickling.Rules(reduce_array=_reduce_small)

@@ -111,7 +111,7 @@ class ActorClass:
             own = own._replace(lanes={None: native.get("concurrency", default), **groups})
             native["concurrency"] = CONCURRENCY_MAX
         pickled = _options.pickled(own._replace(actor_name=name), _running.PLAIN)
-        _code.store(self._ray_host._code, "actor")
+        _code.store(self._ray_host._code)
         try:
             handle = self._ray_host.options(**native).remote(*args, pickled, **kwargs)
         except ValueError as error:

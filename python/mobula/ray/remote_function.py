@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import os
 from collections.abc import Mapping
 from functools import partial, update_wrapper
@@ -13,7 +12,7 @@ from .._actors.actors import is_generator
 from .._runtime.pickling import ATOMS
 from .._runtime.signatures import Signature
 from .._tasks.functions import RETRIES_DEFAULT
-from . import _alias, _code, _options
+from . import _code, _options
 from ._missing import getattr_of, lacks
 from ._program import Context, context
 from ._refs import adopted
@@ -38,10 +37,6 @@ class RemoteFunction:
     """What `ray.remote` makes of a function."""
 
     def __init__(self, function: Callable[..., Any], options: Mapping[str, Any], task: Any = None) -> None:
-        if _alias.is_installed() and inspect.iscoroutinefunction(function):
-            raise ValueError(
-                "an `async` function cannot be a task: call it with `asyncio.run` in a plain one"
-            )
         update_wrapper(self, function, updated=())
         name = getattr(function, "__name__", type(function).__name__)
         self._function, self._function_name = function, f"{getattr(function, '__module__', None)}.{name}"
@@ -89,7 +84,7 @@ class RemoteFunction:
 
     def _prepare(self, caller: Context) -> _Prepared:
         native, own = _options.translated(self._options, caller, cpus=1)
-        _code.store(self._task[0]._code, "remote function")
+        _code.store(self._task[0]._code)
         default = int(os.environ.get("RAY_TASK_MAX_RETRIES", RETRIES_DEFAULT))
         retries = native.setdefault("retries", _options.count_of(default))
         call = _options.call_of(self._options, retries, is_generator=is_generator(self._function))

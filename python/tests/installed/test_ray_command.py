@@ -66,6 +66,28 @@ class Command(TestCase):
         """
         self.assertEqual(self.run_as_ray(source), ["False", "None", "True", "None", *["True"] * 6])
 
+    def test_async_tasks_and_large_code_run_although_ray_refuses_them(self):
+        source = """
+            import asyncio, ray
+            ray.init(num_cpus=1)
+            data = bytes(96 << 20)
+
+            @ray.remote
+            async def pair():
+                await asyncio.sleep(0)
+                return 7, 8
+
+            @ray.remote
+            class Large:
+                def size(self):
+                    return len(data) >> 20
+
+            print(*ray.get(pair.remote()), *ray.get(pair.options(num_returns=2).remote()))
+            print(ray.get(ray.remote(lambda: len(data) >> 20).remote()))
+            print(ray.get(Large.remote().size.remote()))
+        """
+        self.assertEqual(self.run_as_ray(source), ["7", "8", "7", "8", "96", "96"])
+
     def test_a_working_dir_lacks_what_ray_leaves_out(self):
         (self.folder / "files/inner").mkdir(parents=True)
         patterns = {".gitignore": "git", "inner/.gitignore": "nested", ".rayignore": "ray"}

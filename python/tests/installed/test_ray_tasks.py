@@ -252,12 +252,22 @@ class Generators(WithNode):
 
 
 class Objects(WithNode):
-    def test_the_arrays_of_put_are_read_only(self):
+    def test_the_arrays_of_put_are_aligned_and_only_large_ones_are_read_only(self):
         for array in np.zeros(100_000), np.arange(6).reshape(2, 3).T, np.array(1.5), np.zeros(0):
             first, second = get(ray.put([array] * 2))
             self.assertIs(first, second)
-            self.assertFalse(first.flags.writeable)
+            self.assertEqual(first.flags.writeable, array.size < 100_000)
+            self.assertTrue(first.ctypes.data % 64 == 0 or not array.size)
             np.testing.assert_array_equal(first, array, strict=True)
+
+    def test_each_reader_of_a_small_array_changes_only_its_own_copy(self):
+        def incremented(array):
+            array += 1
+            return array.tolist()
+
+        ref, task = ray.put(np.zeros(2)), ray.remote(incremented)
+        for _ in range(2):
+            self.assertEqual([incremented(get(ref)), get(task.remote(ref))], [[1, 1], [1, 1]])
 
     def test_references_and_handles_outlive_their_pickling_by_hand(self):
         pickled = ray.cloudpickle.dumps((ray.put("kept"), ray.remote(Counter).remote("aab")))
