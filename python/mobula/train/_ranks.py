@@ -15,9 +15,9 @@ class Seat(NamedTuple):
     devices: list[str]
 
 
-def seats(members: Sequence[Member], shared: dict[str, str]) -> list[Seat]:
+def seats(members: Sequence[Member], shared: dict[str, str], *, isolate_gpus: bool = False) -> list[Seat]:
     """Returns the seat of each member, given those of one host in a row."""
-    hosts = _hosts(members)
+    hosts = _hosts(members, isolate_gpus)
     numbers = {host: number for number, host in enumerate(dict.fromkeys(hosts))}
     local: dict[Any, list[Member]] = {host: [] for host in numbers}
     for host, member in zip(hosts, members):
@@ -33,11 +33,11 @@ def seats(members: Sequence[Member], shared: dict[str, str]) -> list[Seat]:
     return seats
 
 
-def _hosts(members: Sequence[Member]) -> list[Any]:
+def _hosts(members: Sequence[Member], isolate_gpus: bool) -> list[Any]:
     """Scripts take LOCAL_RANK for the number of their GPU. Where it cannot be, each is its own host."""
     users = Counter((member.machine, gpu) for member in members for gpu in member.gpus)
     # CUDA shows a process only one MIG instance.
-    if any(count > 1 or gpu.startswith("MIG-") for (_, gpu), count in users.items()):
+    if isolate_gpus or any(count > 1 or gpu.startswith("MIG-") for (_, gpu), count in users.items()):
         return list(range(len(members)))
     return [member.machine for member in members]
 

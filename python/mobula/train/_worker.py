@@ -16,7 +16,6 @@ import sys
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from importlib import import_module
 from typing import Any, NamedTuple, NoReturn
 
 from .._runtime import pickling, raised, sources
@@ -25,7 +24,7 @@ from .._runtime.environment import Setup
 from .._runtime.notes import note
 from .._runtime.output import task_name
 from .._runtime.session import Session
-from . import _multiprocessing
+from . import _gpus, _multiprocessing
 from ._relay import Guest
 from .result import Checkpoint, Report
 
@@ -46,7 +45,7 @@ class Worker:
         self.size = int(os.environ["WORLD_SIZE"])
         #: How often the run has been restarted after a failure.
         self.restarts = int(os.environ["TORCHELASTIC_RESTART_COUNT"])
-        #: `cpu`, or its GPU among those that the gang has on this host, such as `cuda:1`.
+        #: `cpu`, or its own among the GPUs that it sees, such as `cuda:1`.
         self.device = device
         #: All its own devices, of which `device` is the first.
         self.devices = [device, *further_devices]
@@ -159,8 +158,13 @@ def _call(session: Guest) -> Any:
     start: Start = session.next_order()
     session.setup, session.depth = start.setup, start.depth
     pickle.loads(start.modules)
+    _gpus.choose(start.devices[0])
+    with _gpus.watching(start.devices):
+        return _call_function(session, start)
+
+
+def _call_function(session: Guest, start: Start) -> Any:
     device, *further_devices = start.devices
-    _choose_gpu(device)
     try:
         function, args = session.borrow(start.work)
     finally:
@@ -171,15 +175,6 @@ def _call(session: Guest) -> Any:
     except SystemExit as exit:
         if exit.code:
             raise
-
-
-def _choose_gpu(device: str) -> None:
-    """Makes a plain `cuda` mean this worker's GPU in PyTorch, where it would be that of local rank 0."""
-    if device not in ("cpu", "cuda:0"):
-        with suppress(ImportError):
-            cuda = import_module("torch").cuda
-            if cuda.is_available():
-                cuda.set_device(device)
 
 
 def _message(kind: str, content: Any) -> bytes:

@@ -43,6 +43,7 @@ def run(
     restarts: int = 3,
     cpus: float = 1,
     gpus: float = 0,
+    isolate_gpus: bool = False,
     network: bool = False,
     checkpoints: Path | None = None,
     keep: int = 2,
@@ -59,6 +60,9 @@ def run(
     bundle of that reservation. The traffic of collectives is not encrypted, so workers on different hosts
     need `network=True`.
 
+    As under torchrun, a worker sees all GPUs that the gang has on its host, and `me.device` is its own. With
+    `isolate_gpus`, which needs `gpus`, it sees only its own, from `cuda:0` on, and its `LOCAL_RANK` is 0.
+
     With `checkpoints`, a folder or `s3://bucket/prefix`, the newest `keep` states are stored there, and the
     run continues from the newest one that it finds. `on_report` is called in this process with each `Report`
     as it arrives, and `progress` prints the latest metrics.
@@ -74,6 +78,8 @@ def run(
         raise ValueError(f"`workers` must be at least 1, or a pair such as (2, 8), not {workers!r}")
     if not isinstance(keep, int) or keep < 1:
         raise ValueError(f"`keep` must be a whole number of at least 1, not {keep!r}")
+    if isolate_gpus and not gpus:
+        raise ValueError("`isolate_gpus` needs workers with GPUs: also pass `gpus`, or leave it out")
     _check_arguments(function, args)
     check_options(run, options, OF_WORKERS)
     chosen = Options().updated(OF_WORKERS, {"cpus": cpus, "gpus": gpus, **options})
@@ -92,7 +98,8 @@ def run(
             while True:
                 gang.form()
                 attempt = Attempt(gang.members, result, saver, listeners)
-                attempt.run(work, gang.seats(len(result.failures), restarts), gang.can_grow)
+                seated = gang.seats(len(result.failures), restarts, isolate_gpus=isolate_gpus)
+                attempt.run(work, seated, gang.can_grow)
                 if attempt.is_done():
                     return result
                 gang.dismiss(attempt.drained)
@@ -138,7 +145,7 @@ class Gang:
                 self.close()
         raise next(iter(deaths.values()))
 
-    def seats(self, restarts: int, restarts_max: int) -> list[Seat]:
+    def seats(self, restarts: int, restarts_max: int, *, isolate_gpus: bool = False) -> list[Seat]:
         hosts = [member.host for member in self.members]
         is_local = len(set(hosts)) == 1
         if not is_local and not self.network:
@@ -153,7 +160,7 @@ class Gang:
             "ROLE_NAME": "default",
             **({"GLOO_SOCKET_IFNAME": "lo", "NCCL_SOCKET_IFNAME": "lo"} if is_local else {}),
         }
-        return seats(self.members, shared)
+        return seats(self.members, shared, isolate_gpus=isolate_gpus)
 
     def can_grow(self) -> bool:
         if time.monotonic() - self.looked_at < GROWTH_INTERVAL_S:

@@ -10,14 +10,14 @@ import subprocess
 import sys
 import textwrap
 import threading
-from contextlib import redirect_stdout
+from contextlib import redirect_stderr, redirect_stdout
 from unittest import mock
 from urllib.request import Request, urlopen
 
 import mobula
 import skips
 from mobula._runtime.options import Options
-from mobula.train import CheckpointError, Report, Result, load, placing, run
+from mobula.train import CheckpointError, Report, Result, _gpus, load, placing, run
 from mobula.train._ranks import seats
 
 from support import PATIENCE_S, TestCase, WithNode, crash_once, eventually, get, has_ended
@@ -327,6 +327,73 @@ class Seats(TestCase):
         self.assertEqual(
             self.seats(("a", "MIG-1"), ("a", "MIG-2")), ["0 0 1 MIG-1 cuda:0", "1 0 1 MIG-2 cuda:0"]
         )
+
+
+class Cuda:
+    """What `torch.cuda` says about memory: a peak for each visible device, once CUDA has started."""
+
+    def __init__(self, *used):
+        self.used = used
+
+    def is_initialized(self):
+        return bool(self.used)
+
+    def device_count(self):
+        return len(os.environ["CUDA_VISIBLE_DEVICES"].split(","))
+
+    def max_memory_reserved(self, device):
+        if self.is_initialized() and not 0 <= device < self.device_count():
+            raise RuntimeError("Invalid device argument")
+        return 2 << 20 if f"cuda:{device}" in self.used else 0
+
+
+class Gpus(WithNode):
+    def test_isolated_workers_each_have_their_own_gpu_as_the_first(self):
+        def train(me):
+            local = [os.environ[name] for name in ("LOCAL_RANK", "LOCAL_WORLD_SIZE", "GROUP_RANK")]
+            return me.devices, local, os.environ["CUDA_VISIBLE_DEVICES"]
+
+        devices, local, visible = zip(*run(train, workers=2, gpus=1, isolate_gpus=True).values)
+        self.assertEqual((devices, local), ((["cuda:0"],) * 2, (["0", "1", "0"], ["0", "1", "1"])))
+        self.assertEqual(sorted(visible), ["0", "1"])
+        self.assertRaisesRegex(ValueError, "also pass `gpus`", run, train, isolate_gpus=True)
+
+    def test_a_worker_that_has_used_the_gpu_of_another_is_warned_even_if_it_fails(self):
+        def train(me):
+            sys.modules["torch.cuda"] = Cuda("cuda:0")
+            if me.rank:
+                raise MemoryError
+
+        with redirect_stderr(io.StringIO()) as printed, redirect_stdout(printed):
+            self.assertRaises(MemoryError, run, train, workers=2, gpus=1, restarts=0)
+            eventually(lambda: "another worker's GPU" in printed.getvalue())
+        [line] = [it for it in printed.getvalue().splitlines() if "another worker's GPU" in it]
+        self.assertRegex(line, r"rank 1 .* has cuda:1, .*\(cuda:0\).*me\.device.*isolate_gpus=True")
+
+
+@mock.patch.dict(os.environ, CUDA_VISIBLE_DEVICES="4,2,5,3")
+class GpuWatch(TestCase):
+    OWN = ("cuda:1", "cuda:3")
+
+    def test_the_warning_comes_once_while_the_function_still_runs(self):
+        with mock.patch.dict(sys.modules, {"torch.cuda": Cuda("cuda:1", "cuda:2")}):
+            with (
+                redirect_stderr(io.StringIO()) as printed,
+                mock.patch.object(_gpus, "WATCH_INTERVAL_S", 0.01),
+            ):
+                with _gpus.watching(self.OWN):
+                    eventually(printed.getvalue)
+        self.assertEqual(printed.getvalue().count("another worker's GPU (cuda:2)"), 1)
+
+    def test_there_is_no_warning_for_its_own_gpus_or_where_pytorch_cannot_tell(self):
+        for cuda in Cuda(*self.OWN), Cuda(), None, object():
+            with (
+                mock.patch.dict(sys.modules, {"torch.cuda": cuda}),
+                redirect_stderr(io.StringIO()) as printed,
+            ):
+                with _gpus.watching(self.OWN):
+                    pass
+            self.assertEqual(printed.getvalue(), "")
 
 
 class Placement(WithNode):
