@@ -1,8 +1,10 @@
-"""The import paths, arguments, subcommands and flags of all releases (up to commit b4abec05) still work.
+"""The import paths, arguments, subcommands and flags of all releases (up to commit 2063adca) still work.
 
-For a release, `python test_released.py` adds what is new to the two lists.
+For a release, `python test_released.py` adds what is new to the two lists. That imports every module,
+and therefore also needs PyTorch, Lightning and Transformers.
 """
 
+import ast
 import inspect
 import pkgutil
 import re
@@ -10,6 +12,7 @@ import subprocess
 import sys
 import unittest
 from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
 
 import mobula
@@ -17,6 +20,8 @@ from mobula._runtime.driver import find_binary
 
 NAMES = Path(__file__).with_name("released_names.txt")
 COMMANDS = Path(__file__).with_name("released_commands.txt")
+#: These import PyTorch, which few environments have, so their names are looked up in their source.
+WITH_TORCH = tuple(f"mobula.ray.train.{it}" for it in ("huggingface.transformers", "lightning", "torch"))
 
 
 class Released(unittest.TestCase):
@@ -27,6 +32,9 @@ class Released(unittest.TestCase):
                 module, _, name = path.partition(":")
                 if module.startswith(("mobula.agents.", "mobula.mcp")) and sys.version_info < (3, 11):
                     self.skipTest("needs Python 3.11 or newer")
+                if module in WITH_TORCH and not released:
+                    self.assertIn(name, ["", *defined_in(module)])
+                    continue
                 value = import_module(module)
                 for part in filter(None, name.split(".")):
                     value = getattr(value, part)
@@ -54,6 +62,11 @@ class Released(unittest.TestCase):
         self.assertEqual([name for name in released if name not in accepted], [])
         required = [name for name in present if not name.endswith("=") and not name.startswith("*")]
         self.assertEqual([name for name in required if not spellings(name) & set(released)], [])
+
+
+def defined_in(module):
+    tree = ast.parse(Path(find_spec(module).origin).read_text(encoding="utf-8"))
+    return [it.name for it in tree.body if isinstance(it, (ast.ClassDef, ast.FunctionDef))]
 
 
 def spellings(argument):
