@@ -73,7 +73,8 @@ mod features {
         test_shortcuts test_sql test_streams test_streams_kafka test_streams_nodes
         test_streams_records test_streams_states test_streams_values test_surviving
         test_tensors test_training test_training_moves test_training_torch
-        test_tutorials test_types test_values test_windows test_workers
+        test_agents_stored test_stored test_tutorials test_types test_values test_windows
+        test_workers
         test_workflow_changes test_workflow_crashes test_workflow_differences test_workflow_inbox
         test_workflow_replays test_workflow_values test_workflows
     }
