@@ -8,6 +8,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 
 from . import ROOT, TARGET
@@ -16,10 +17,21 @@ VENV = TARGET / "venv"
 PYTHON = VENV / "bin/python"
 
 
+def create_environment() -> None:
+    """Creates `target/venv` unless it exists. Exits with the remedy if this Python cannot."""
+    if (VENV / "bin/pip").exists():
+        return
+    if not (find_spec("venv") and find_spec("ensurepip")):
+        sys.exit(
+            f"FAILED: the tests need Python's modules `venv` and `ensurepip`, which {sys.executable} lacks; "
+            "on Debian and Ubuntu, run `apt install python3-venv`"
+        )
+    subprocess.run([sys.executable, "-m", "venv", VENV], check=True)
+
+
 def install(requirements: str, program: Path) -> None:
     """`program` need not exist yet. Raises `CalledProcessError` if a step fails."""
-    if not (VENV / "bin/pip").exists():
-        subprocess.run([sys.executable, "-m", "venv", VENV], check=True)
+    create_environment()
     wheel = build_wheel(program)
     listed = ["--requirement", ROOT / "python/tests" / requirements]
     # The list for the quick tier has the few dependencies of the package that tasks and actors use.

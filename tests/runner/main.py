@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from . import ROOT, TARGET, cargo, skips
-from .install import PYTHON, VENV, install
+from .install import PYTHON, VENV, create_environment, install
 from .jobs import Job, Queue, Result
 from .tiers import LONGEST, TIERS, Tier
 
@@ -29,7 +29,7 @@ def main() -> int:
     cargo.use_lean_builds()
     try:
         if arguments.skips:
-            return int(not skips.report(skips.lines(arguments.skips.read_text(errors="replace"))))
+            return int(not skips.report_log(arguments.skips.read_text(errors="replace")))
         elif arguments.install:
             install(tier.requirements or "requirements.txt", arguments.install)
         elif arguments.no_run:
@@ -87,6 +87,8 @@ def prepare(tier: Tier) -> list[cargo.Program]:
     """Installs Python's packages while Rust compiles."""
     if tier.requirements is None:
         return cargo.build(tier)
+    # This takes seconds, and must not fail only after a build of many minutes.
+    create_environment()
     with ThreadPoolExecutor() as pool:
         installed = pool.submit(install, tier.requirements, TARGET / "debug/mobula")
         programs = cargo.build(tier)

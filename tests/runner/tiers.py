@@ -1,8 +1,8 @@
 """Which tests belong to which tier.
 
 Every test program of the workspace is in `quick`, `features` or `rigs`, and a new one is in `features`
-until it is named here. Of the Python modules, `agents` has the adapters of agent frameworks, and `training`
-those for training and its libraries. `sql` runs some of them again, with DataFusion compiled in.
+until it is named here. Of the Python modules, `training` has those for training and its libraries. `agents`
+is a selection from `features`, and `sql` runs some of that tier again, with DataFusion compiled in.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ def is_training_python_test(name: str) -> bool:
 
 
 def is_python_test_of_features(name: str) -> bool:
-    return not (is_quick_python_test(name) or is_agents_python_test(name) or is_training_python_test(name))
+    return not (is_quick_python_test(name) or is_training_python_test(name))
 
 
 def features(names: list[str]) -> list[str]:
@@ -104,12 +104,13 @@ def features(names: list[str]) -> list[str]:
     return ["--features=" + ",".join([*(f"mobula/{name}" for name in names), *for_tests])]
 
 
-ALL_BUT_SQL = [
-    "--workspace",
-    *(f"--exclude={package}" for package in RIVALS),
+FEATURES_BUT_SQL = [
     *features(QUICK_FEATURES + OTHER_FEATURES),
     "--features=mobula-data/fuzz,mobula-fraud/full",
 ]
+ALL_BUT_SQL = ["--workspace", *(f"--exclude={package}" for package in RIVALS), *FEATURES_BUT_SQL]
+#: What a submission lints and documents. Of the rivals' crates, only this one depends on DataFusion.
+LINTED_WITHOUT_SQL = ["--workspace", "--exclude=rivals-data", *FEATURES_BUT_SQL]
 EVERYTHING = ["--workspace", "--all-features"]
 
 TIERS = {
