@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,8 @@ class Row:
     alone: str | None = None
     # The same, if that side is Mobula with less work, so that the ratio is neither a win nor a loss.
     smaller: str | None = None
+    # The sides that stall for a whole transfer. A ratio to them would only tell how long that transfer is.
+    stalled: Sequence[str] = ()
 
 
 @dataclass(frozen=True)
@@ -32,8 +35,14 @@ class Section:
     packages: dict[str, str]
 
 
-def _row(text: str, alone: str | None = None, smaller: str | None = None, **fields: Any) -> Row:
-    return Row(text, fields, alone, smaller)
+def _row(
+    text: str,
+    alone: str | None = None,
+    smaller: str | None = None,
+    stalled: Sequence[str] = (),
+    **fields: Any,
+) -> Row:
+    return Row(text, fields, alone, smaller, stalled)
 
 
 def _section(name: str, entry: dict[str, Any]) -> Section:

@@ -26,6 +26,8 @@ class Other:
     is_rival: bool
     # Its range overlaps Mobula's, so the ratio may be noise.
     is_tie: bool
+    # The row names it as stalled, so its ratio is not shown.
+    is_stalled: bool
 
 
 @dataclass(frozen=True)
@@ -51,15 +53,16 @@ def _figure(row: Row, lines: list[Line]) -> Figure:
     ours = sides.pop("mobula")
 
     others = [
-        _other(ours, (RIVALS | BASELINES)[who], line, is_rival=who in RIVALS) for who, line in sides.items()
+        _other(ours, (RIVALS | BASELINES)[who], line, is_rival=who in RIVALS, is_stalled=who in row.stalled)
+        for who, line in sides.items()
     ]
     if row.alone:
         others.append(_other(ours, row.alone, ours["alone"], is_rival=False))
     return Figure(row, ours, sorted(others, key=lambda other: (not other.is_rival, other.ratio)))
 
 
-def _other(ours: Line, name: str, theirs: Line, *, is_rival: bool) -> Other:
+def _other(ours: Line, name: str, theirs: Line, *, is_rival: bool, is_stalled: bool = False) -> Other:
     value, (least, most) = theirs["value"], theirs["range"]
     ratio = ours["value"] / value if ours["unit"].endswith("/s") else value / ours["value"]
     is_tie = least <= ours["range"][1] and ours["range"][0] <= most
-    return Other(name, value, (least, most), ratio, is_rival, is_tie)
+    return Other(name, value, (least, most), ratio, is_rival, is_tie, is_stalled)

@@ -31,7 +31,9 @@ def number(value: float, digits: int = 3) -> str:
 
 
 def verdict(other: Other) -> str:
-    """Returns Mobula's ratio to another side, or "tie"."""
+    """Returns Mobula's ratio to another side, or the word that takes its place."""
+    if other.is_stalled:
+        return "stalled"
     if other.is_tie:
         return "tie"
     times = f"{other.ratio:.2f}" if 0.1 <= other.ratio < 2 else number(other.ratio, 2)

@@ -48,6 +48,10 @@ class Report(unittest.TestCase):
         row = row_of(line("mobula", 100, ratio_to={"alone": 4}), line("ray", 200), smaller="an idle link")
         self.assertIn("| It is 4 times that for an idle link.<br>Ray: 200 (180 to 220), 2x |", row)
 
+    def test_a_side_that_stalls_has_its_time_but_no_ratio(self):
+        row = row_of(line("mobula", 100), line("erlang", 200), line("ray", 500_000), stalled=["ray"])
+        self.assertIn("| Erlang: 200 (180 to 220), 2x<br>Ray: 500,000 (450,000 to 550,000), stalled |", row)
+
     def test_an_absent_rival_is_refused(self):
         with self.assertRaisesRegex(ReportError, "erlang took no part"):
             row_of(line("mobula", 1), sides=["erlang"])
