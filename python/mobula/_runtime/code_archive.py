@@ -24,7 +24,8 @@ SKIP_MARKS = ("pyvenv.cfg", "conda-meta", "CACHEDIR.TAG", "launcher.lock")
 NAMES_MAX = 3
 # As in `cluster/python/src/environment/keys.rs`.
 HEAD_BYTES = 256
-TITLED_KEY = rb"mobula cluster key 1[ \t\r]*(\n|$)|mobula1:[\w\s-]{64,}$"
+TITLES = rb"mobula cluster key 1|# This manifest contains the secret keys of the nodes\. Do not commit it\."
+TITLED_KEY = rb"(%b)[ \t\r]*(\n|$)|mobula1:[\w\s-]{64,}$" % TITLES
 BARE_KEY = rb"[0-9a-fA-F]{64}"
 CHECKSUM_WORDS = ("sha2", "sha3", "blake", "checksum", ".sum", "digest", "hash")
 

@@ -31,8 +31,9 @@ class Env:
     installs once for each host. With `keep_installed`, they add to the packages that the node has.
 
     A copy of `folder` is the working directory, and first on `sys.path`. It lacks Mobula's key files, and
-    what the patterns in `exclude` match, which are written as in `.gitignore`. What the `.gitignore` files
-    in the folder name is sent with a warning; `gitignore=True` leaves it out, and False sends it silently.
+    what the patterns in `exclude` match, which are written as in `.gitignore`. What Git ignores, also
+    because of a `.gitignore` above the folder, is sent with a warning; `gitignore=True` leaves it out, and
+    False sends it silently.
 
     What an environment leaves out comes from that of the program, and their variables are merged. The
     files are read at its first use. Work whose packages cannot be installed raises `EnvError`.

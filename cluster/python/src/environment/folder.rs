@@ -2,7 +2,7 @@
 //!
 //! - **EF-1**: A key file of Mobula is in no archive of a folder, and the user is told of it.
 //! - **EF-2**: What is left out is not read, and does not count towards the size of the archive.
-//! - **EF-3**: What `.gitignore` names is sent unless an option says otherwise, and the user is told.
+//! - **EF-3**: What Git ignores is sent unless an option says otherwise, and the user is told.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
@@ -14,7 +14,6 @@ use super::keys::is_key_file;
 use super::patterns::Patterns;
 use super::recipe::PackOptions;
 
-const GITIGNORE: &str = ".gitignore";
 /// Folders that no program on another node needs. `.mobula` holds the key of the cluster.
 const SKIPPED: [&str; 5] = [".git", ".mobula", "__pycache__", ".ipynb_checkpoints", "node_modules"];
 /// Files that mark their folder as a virtual environment, a cache, or the state of a launcher.
@@ -25,7 +24,7 @@ const NAMES_MAX: usize = 3;
 /// What the user should know about a folder that was packed. The paths are relative to it.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// What was sent although `.gitignore` names it. A folder stands for its content.
+    /// What was sent although Git ignores it. A folder stands for its content.
     ignored: Vec<PathBuf>,
     /// Symbolic links whose targets were sent from outside the folder.
     links: Vec<PathBuf>,
@@ -62,12 +61,14 @@ impl Findings {
 
 /// Reads a folder. Symbolic links are replaced by what they point to.
 pub(super) fn read(folder: &Path, options: &PackOptions) -> Result<(Archive, Findings)> {
-    let gitignore = (options.gitignore == Some(true)).then_some(GITIGNORE);
-    let files = options.ignore_files.iter().map(String::as_str).chain(gitignore);
+    let of_git = |is_wanted: bool| is_wanted.then(|| Patterns::of_git(folder)).transpose();
+    let mut excluded = vec![Patterns::of(&options.exclude)];
+    excluded.extend(options.ignore_files.iter().map(|name| Patterns::in_files(name)));
+    excluded.extend(of_git(options.gitignore == Some(true))?);
     let mut walk = Walk {
         above: Vec::new(),
-        excluded: files.map(Patterns::in_files).chain([Patterns::of(&options.exclude)]).collect(),
-        reported: options.gitignore.is_none().then(|| Patterns::in_files(GITIGNORE)),
+        excluded,
+        reported: of_git(options.gitignore.is_none())?,
         archive: Archive::default(),
         findings: Findings::default(),
     };

@@ -10,20 +10,24 @@ use mobula_net::Invitation;
 
 /// How much of a file is looked at.
 const HEAD_BYTES: u64 = 256;
-const CLUSTER_KEY_TITLE: &str = "mobula cluster key 1";
+/// The first lines of a cluster key, and of what `mobula manifest` prints.
+const TITLES: [&str; 2] = [
+    "mobula cluster key 1",
+    "# This manifest contains the secret keys of the nodes. Do not commit it.",
+];
 /// The length of the key of a node or a journal, in hexadecimal digits.
 const KEY_DIGITS: usize = 64;
 /// A checksum looks like the key of a node, so only its name tells them apart.
 const CHECKSUM_WORDS: [&str; 7] = ["sha2", "sha3", "blake", "checksum", ".sum", "digest", "hash"];
 
-/// Whether a file is a cluster key, an invitation, or the key of a node or a journal.
+/// Whether a file is a cluster key, an invitation, a manifest, or the key of a node or a journal.
 pub(super) fn is_key_file(path: &Path) -> io::Result<bool> {
     let mut head = Vec::new();
     File::open(path)?.take(HEAD_BYTES).read_to_end(&mut head)?;
     let head = String::from_utf8_lossy(&head);
     let text = head.trim();
     let is_bare_key = text.len() == KEY_DIGITS && text.bytes().all(|it| it.is_ascii_hexdigit());
-    Ok(text.lines().next().map(str::trim_end) == Some(CLUSTER_KEY_TITLE)
+    Ok(text.lines().next().is_some_and(|line| TITLES.contains(&line.trim_end()))
         || is_invitation(text)
         || is_bare_key && !is_named_as_checksum(path))
 }

@@ -33,8 +33,8 @@ pub struct Recipe {
 pub struct PackOptions {
     /// Patterns as in `.gitignore`, for what the folder is sent without.
     pub exclude: Vec<String>,
-    /// Whether to leave out what the `.gitignore` files in the folder name. With `None`, that is
-    /// sent, and is among the [`Findings`].
+    /// Whether to leave out what Git ignores: what the `.gitignore` files in the folder name, and the
+    /// lists of the repository around it. With `None`, that is sent, and is among the [`Findings`].
     pub gitignore: Option<bool>,
     /// The names of other files in the folder whose patterns are left out, such as `.rayignore`.
     pub ignore_files: Vec<String>,
