@@ -3,13 +3,22 @@
 import io
 import os
 import pickle
+import shutil
+import socket
+import ssl
+import subprocess
+import sys
 import tempfile
+import threading
 import zipfile
 from contextlib import redirect_stderr
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 from unittest import mock
+from urllib.parse import urlsplit
 
 import mobula
 from mobula._runtime import code_archive
@@ -34,6 +43,11 @@ def other_wheel(folder, name, version, requires=None):
         archive.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
         archive.writestr(f"{info}/RECORD", "")
     return path
+
+
+def manifest(folder):
+    command = [Path(sys.executable).with_name("mobula"), "manifest", "shop", "example/shop:1", "--", "node"]
+    return subprocess.run(command, cwd=folder, capture_output=True, text=True, check=True).stdout
 
 
 class Environments(TestCase):
@@ -122,18 +136,46 @@ class Environments(TestCase):
         self.assertEqual(get(facts.remote()), ("0.1", True))
         self.assertTrue(os.path.exists(find_spec("numpy").origin))
 
-    def test_a_folder_lacks_keys_and_what_its_options_name_and_ignored_files_are_named_once(self):
-        def sent(**options):
-            with redirect_stderr(io.StringIO()) as errors:
-                names = get(mobula.task(os.listdir, env=mobula.Env(folder=self.folder, **options)).remote())
-            return sorted(names), errors.getvalue()
+    def sent(self, folder, **options):
+        """Returns the names that a task finds in its copy of a folder, and the warnings."""
+        with redirect_stderr(io.StringIO()) as errors:
+            names = get(mobula.task(os.listdir, env=mobula.Env(folder=folder, **options)).remote())
+        return sorted(names), errors.getvalue()
 
+    def test_a_folder_lacks_keys_and_what_its_options_name_and_ignored_files_are_named_once(self):
+        sent = partial(self.sent, self.folder)
         write(self.folder, {".gitignore": ".env", ".env": "", "data.bin": "", "node.key": KEY})
         names, warnings = sent()
         self.assertEqual(names, [".env", ".gitignore", "data.bin"])
         self.assertRegex(warnings, r"\(\.env\).*gitignore=True.*\n.*a key \(node\.key\)")
         self.assertEqual(sent(), (names, ""))
         self.assertEqual(sent(gitignore=True, exclude="*.bin"), ([".gitignore"], ""))
+
+    def test_a_folder_in_a_repository_lacks_just_what_git_ignores(self):
+        """EF-3"""
+        if not shutil.which("git"):
+            self.skipTest("needs git (apt install git)")
+        top, app = self.folder / "shop", self.folder / "shop/apps/web"
+        write(app, dict.fromkeys([".env", "a.log", "b.log", "c.log", "anchored", "notes", "swap", "top"], ""))
+        write(self.folder, {".gitignore": "*", "personal": "swap", "shop/dist/a.log": ""})
+        git = partial(subprocess.check_output, cwd=top, text=True)
+        git(["git", "init", "--quiet"])
+        git(["git", "config", "core.excludesFile", self.folder / "personal"])
+        outermost = ".env\n*.log\n/apps/web/anchored\n/top\ndist/"
+        lists = {".gitignore": outermost, "apps/.gitignore": "!b.log", "apps/web/.gitignore": "!c.log"}
+        write(top, {**lists, ".git/info/exclude": "notes"})
+        kept = [".gitignore", "b.log", "c.log", "top"]
+        self.assertEqual(git(["git", "ls-files", "--others", "--exclude-standard"], cwd=app).split(), kept)
+        self.assertEqual(self.sent(app, gitignore=True), (kept, ""))
+        self.assertIn("(.env, a.log, anchored and 2 more)", self.sent(app)[1])
+        self.assertEqual(self.sent(top / "dist", gitignore=True), (["a.log"], ""))
+
+    def test_a_folder_lacks_a_manifest(self):
+        """EF-1"""
+        write(self.folder, {"shop.yaml": manifest(self.folder), "other.yaml": "# This manifest is mine."})
+        names, warnings = self.sent(self.folder)
+        self.assertEqual(names, ["other.yaml"])
+        self.assertIn("a key (shop.yaml)", warnings)
 
     def test_an_environment_of_an_earlier_release_has_the_defaults(self):
         env = mobula.Env.__new__(mobula.Env)
@@ -158,7 +200,38 @@ class Environments(TestCase):
         self.assertRaises(ValueError, mobula.Env, folder=".", exclude=["./data"])
 
 
+class Files(SimpleHTTPRequestHandler):
+    """Serves a folder, also as a proxy that answers for every host."""
+
+    def translate_path(self, path):
+        return super().translate_path(urlsplit(path).path)
+
+    def log_message(self, *_):
+        pass
+
+
 class Indexes(TestCase):
+    def serve_index(self, version, tls=None):
+        """Returns the port of an index that has one version of `greeting`."""
+        (self.folder / "simple/greeting").mkdir(parents=True)
+        wheel(self.folder / "simple/greeting", version)
+        server = ThreadingHTTPServer(("127.0.0.1", 0), partial(Files, directory=self.folder))
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        return server.server_port
+
+    def certify(self, name, *options):
+        """Returns a file with a new key and its certificate."""
+        key, certificate = self.folder / f"{name}.key", self.folder / f"{name}.pem"
+        command = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256".split()
+        files = ["-keyout", key, "-out", certificate]
+        subprocess.run([*command, "-subj", f"/CN={name}", *files, *options], check=True, capture_output=True)
+        key.write_text(certificate.read_text() + key.read_text())
+        return key
+
     def install(self, **variables):
         source = """
             import mobula
@@ -166,6 +239,7 @@ class Indexes(TestCase):
             print(mobula.get(version.remote()))
         """
         others = {name: it for name, it in os.environ.items() if not name.startswith(("PIP_", "UV_"))}
+        others = {name: it for name, it in others.items() if not name.upper().endswith("_PROXY")}
         caches = {name: it for name, it in offline(self.folder).items() if name != "UV_FIND_LINKS"}
         with mock.patch.dict(os.environ, {**others, **caches}, clear=True):
             return self.run_program(source, PIP_CONFIG_FILE=str(self.folder / "pip.conf"), **variables)
@@ -178,6 +252,31 @@ class Indexes(TestCase):
         write(self.folder, {"pip.conf": f"[global]\nindex-url = {index.as_uri()}"})
         done = self.install()
         self.assertEqual(done.stdout, "6.0\n", done.stderr)
+
+    def test_an_index_may_have_its_own_authority_and_ask_for_a_certificate(self):
+        """EI-3: the authority of pip also counts where the host has named others for `uv`."""
+        if not shutil.which("openssl"):
+            self.skipTest("needs openssl (apt install openssl)")
+        company, other = self.certify("company"), self.certify("other")
+        signed = ["-CA", company, "-CAkey", company, "-addext", "basicConstraints=CA:FALSE"]
+        tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=company)
+        tls.verify_mode = ssl.CERT_REQUIRED
+        tls.load_cert_chain(self.certify("index", *signed, "-addext", "subjectAltName=IP:127.0.0.1"))
+        done = self.install(
+            PIP_INDEX_URL=f"https://127.0.0.1:{self.serve_index('8.0', tls)}/simple",
+            PIP_CERT=str(company.with_suffix(".pem")),
+            PIP_CLIENT_CERT=str(self.certify("node", *signed)),
+            SSL_CERT_FILE=str(other.with_suffix(".pem")),
+            UV_OFFLINE="0",
+        )
+        self.assertEqual(done.stdout, "8.0\n", done.stderr)
+
+    def test_packages_come_through_the_proxy_of_pip(self):
+        with socket.socket() as refusing:
+            refusing.bind(("127.0.0.1", 0))
+            index, proxy = f"http://127.0.0.1:{refusing.getsockname()[1]}/simple", self.serve_index("9.0")
+            done = self.install(PIP_INDEX_URL=index, PIP_PROXY=f"127.0.0.1:{proxy}", UV_OFFLINE="0")
+        self.assertEqual(done.stdout, "9.0\n", done.stderr)
 
     def test_packages_come_from_the_links_of_pip(self):
         wheel(self.folder, "7.0")
@@ -205,6 +304,12 @@ class Code(TestCase):
         names, warnings = self.packed()
         self.assertEqual(names, sorted(sent))
         self.assertIn("a key (shop/a, shop/b, shop/c)", warnings)
+
+    def test_a_package_lacks_a_manifest(self):
+        write(self.folder, {"shop/__init__.py": "", "shop/pods.yaml": manifest(self.folder)})
+        names, warnings = self.packed()
+        self.assertEqual(names, ["shop/__init__.py"])
+        self.assertIn("a key (shop/pods.yaml)", warnings)
 
     def test_data_beyond_the_limit_is_named_and_left_out(self):
         write(self.folder, {"shop/__init__.py": "", "shop/small": "1", "shop/large": ""})

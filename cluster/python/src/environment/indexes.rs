@@ -2,15 +2,33 @@
 //!
 //! - **EI-1**: A setting that `uv` has from its own variables or files wins over pip's.
 //! - **EI-2**: A password in a URL is on no command line, and in no error.
+//! - **EI-3**: The authorities that pip trusts add to those that the host has for `uv`.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::authorities;
 use super::cache::children;
+use super::error::{At, Result};
 
-const PIP_KEYS: [&str; 5] =
-    ["index-url", "extra-index-url", "find-links", "no-index", "trusted-host"];
+const PIP_KEYS: [&str; 8] = [
+    "index-url",
+    "extra-index-url",
+    "find-links",
+    "no-index",
+    "trusted-host",
+    "cert",
+    "client-cert",
+    "proxy",
+];
+/// With any of these variables, in upper or lower case, `uv` has a proxy of its own.
+const PROXY_VARIABLES: [&str; 3] = ["ALL_PROXY", "HTTP_PROXY", "HTTPS_PROXY"];
+/// The file in the project that has the authorities.
+const AUTHORITIES: &str = "mobula-authorities.pem";
+
+/// The settings of pip, by their keys.
+type Settings = BTreeMap<String, String>;
 
 /// What `uv` needs in order to look for packages where pip would. It may contain passwords.
 pub(super) struct Indexes {
@@ -38,8 +56,23 @@ impl Host {
     }
 
     /// `prefix` is that of the node's interpreter, and `project` has the lock file.
-    pub(super) fn indexes(&self, prefix: &Path, project: &Path) -> Indexes {
-        let (mut pip, uv) = (self.pip_settings(prefix), self.uv_settings(project));
+    pub(super) fn indexes(&self, prefix: &Path, project: &Path) -> Result<Indexes> {
+        let (pip, uv) = (self.pip_settings(prefix), self.uv_settings(project));
+        let trusts_system = ["native-tls=", "system-certs="]
+            .iter()
+            .any(|key| uv.iter().any(|it| it.starts_with(key)));
+        let bundle = if trusts_system { Vec::new() } else { self.authorities(&pip) };
+        let mut indexes = self.translated(&self.unless_overruled(pip, &uv, project));
+        if !bundle.is_empty() {
+            let file = project.join(AUTHORITIES);
+            fs::write(&file, bundle).at(&file)?;
+            indexes.variables.push(("SSL_CERT_FILE", file.to_string_lossy().into_owned()));
+        }
+        Ok(indexes)
+    }
+
+    /// Returns those settings of pip for which neither `uv` nor the project has its own.
+    fn unless_overruled(&self, mut pip: Settings, uv: &[String], project: &Path) -> Settings {
         let uv_has = |keys: &[&str]| uv.iter().any(|it| keys.iter().any(|key| it.starts_with(key)));
         let has_default = uv_has(&["index-url=", "default-index="])
             || uv.iter().any(|line| line.contains("default=true"));
@@ -50,13 +83,31 @@ impl Host {
         if has_default || uv_has(&["index=", "extra-index-url=", "[[index]", "[[tool.uv.index]"]) {
             pip.retain(|key, _| !["extra-index-url", "no-index"].contains(&key.as_str()));
         }
+        let has_proxy =
+            self.variables.keys().any(|it| PROXY_VARIABLES.contains(&&*it.to_uppercase()));
+        // The proxy of pip need not lead to the index of `uv`.
+        if has_default || has_proxy || uv_has(&["http-proxy=", "https-proxy="]) {
+            pip.remove("proxy");
+        }
+        pip
+    }
+
+    fn translated(&self, pip: &Settings) -> Indexes {
         let words = |key: &str| pip.get(key).into_iter().flat_map(|it| it.split_whitespace());
         let links = words("find-links").filter_map(|link| self.located(link));
+        let client_cert = pip.get("client-cert").and_then(|file| self.located(file));
+        // With its scheme, a password in it is recognised in an error.
+        let with_scheme =
+            |url: &str| if url.contains("://") { url.into() } else { format!("http://{url}") };
+        let proxy: String = words("proxy").map(with_scheme).collect();
         let variables = [
             ("UV_INDEX_URL", Vec::from_iter(words("index-url")).join(" ")),
             ("UV_EXTRA_INDEX_URL", Vec::from_iter(words("extra-index-url")).join(" ")),
             ("UV_FIND_LINKS", Vec::from_iter(links).join(",")),
             ("UV_INSECURE_HOST", Vec::from_iter(words("trusted-host")).join(" ")),
+            ("SSL_CLIENT_CERT", client_cert.unwrap_or_default()),
+            ("HTTP_PROXY", proxy.clone()),
+            ("HTTPS_PROXY", proxy),
         ];
         let is_new = |(name, value): &(&str, String)| !value.is_empty() && self.get(name).is_none();
         Indexes {
@@ -65,8 +116,29 @@ impl Host {
         }
     }
 
+    /// Returns the authorities for `uv`, or nothing if pip has no index or authority of its own.
+    ///
+    /// A bundle replaces the public authorities that `uv` has built in. Those of the system, which
+    /// pip trusts too, take their place unless the host has chosen others.
+    fn authorities(&self, pip: &Settings) -> Vec<u8> {
+        let of_requests = ["REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"].map(|name| self.get(name));
+        let of_pip = pip
+            .get("cert")
+            .map(String::as_str)
+            .into_iter()
+            .chain(of_requests.into_iter().flatten());
+        let mut paths = Vec::from_iter(of_pip.filter_map(|it| self.located(it)).map(PathBuf::from));
+        if paths.is_empty() && !pip.keys().any(|key| key.ends_with("index-url")) {
+            return Vec::new();
+        }
+        let chosen = self.get("SSL_CERT_FILE").into_iter().chain(self.get("SSL_CERT_DIR"));
+        let chosen = Vec::from_iter(chosen.flat_map(std::env::split_paths));
+        paths.extend(authorities::of_system(&self.root).filter(|_| chosen.is_empty()));
+        authorities::joined(paths.into_iter().chain(chosen))
+    }
+
     /// As in pip, a later file wins, `[install]` wins over `[global]`, and a variable over both.
-    fn pip_settings(&self, prefix: &Path) -> BTreeMap<String, String> {
+    fn pip_settings(&self, prefix: &Path) -> Settings {
         let texts = Vec::from_iter(texts_of(self.pip_files(prefix)));
         let section = |name| texts.iter().flat_map(move |text| section_of(text, name));
         let variables = PIP_KEYS.into_iter().filter_map(|key| {
@@ -189,64 +261,4 @@ fn is_true(value: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use tempfile::TempDir;
-
-    use super::*;
-
-    const PIP: (&str, &str) =
-        ("etc/pip.conf", "[global]\nindex-url = main\nextra-index-url = extra\nno-index = yes");
-
-    /// Returns what `uv` gets on a host with these files and variables.
-    fn given(files: &[(&str, &str)], variables: &[(&str, &str)]) -> String {
-        let folder = TempDir::new().unwrap();
-        let root = folder.path().canonicalize().unwrap();
-        for (name, text) in files {
-            fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
-            fs::write(root.join(name), text).unwrap();
-        }
-        let variables = variables.iter().map(|&(name, it)| (name.into(), it.into())).collect();
-        let host = Host { variables, home: root.join("ada"), root: root.clone() };
-        let indexes = host.indexes(&root.join("prefix"), &root.join("project"));
-        let words = indexes.variables.iter().map(|(name, value)| format!("{name}={value}"));
-        let words = words.chain(indexes.is_disabled.then(|| "--no-index".into()));
-        Vec::from_iter(words).join("; ").replace(root.to_str().unwrap(), "")
-    }
-
-    #[test]
-    fn pips_files_and_variables_have_pips_order() {
-        let user = "[install]\nextra_index_url =\n  http://a\n  # old\n  http://b\nno-index: off\n\
-            [download]\nindex-url = other\n[global]\nfind-links = ~/wheels ~/missing";
-        let site = "[global]\nindex-url = site\nextra-index-url = lost\ntrusted-host = lost";
-        let files = [
-            PIP,
-            ("ada/.config/pip/pip.conf", user),
-            ("prefix/pip.conf", site),
-            ("ada/wheels/x", ""),
-        ];
-        let expected = "UV_INDEX_URL=site; UV_EXTRA_INDEX_URL=http://a http://b; \
-            UV_FIND_LINKS=/ada/wheels; UV_INSECURE_HOST=a b";
-        assert_eq!(given(&files, &[("PIP_TRUSTED_HOST", "a b")]), expected);
-        assert_eq!(given(&files, &[("PIP_CONFIG_FILE", "/dev/null")]), "");
-    }
-
-    /// EI-1
-    #[test]
-    fn the_settings_of_uv_and_the_index_of_a_lock_file_win() {
-        let extra = "UV_EXTRA_INDEX_URL=extra; --no-index";
-        assert_eq!(given(&[PIP], &[]), format!("UV_INDEX_URL=main; {extra}"));
-        assert_eq!(given(&[PIP], &[("UV_DEFAULT_INDEX", "own")]), "");
-        assert_eq!(given(&[PIP], &[("UV_INDEX", "own")]), "UV_INDEX_URL=main");
-        assert_eq!(given(&[PIP, ("etc/uv/uv.toml", "[[index]]\ndefault = true")], &[]), "");
-        assert_eq!(given(&[PIP, ("project/lock.txt", "--index-url own")], &[]), extra);
-        assert_eq!(given(&[], &[("PIP_TRUSTED_HOST", "a"), ("UV_INSECURE_HOST", "b")]), "");
-    }
-
-    /// EI-2
-    #[test]
-    fn passwords_and_tokens_are_hidden() {
-        let text = "'http://me:p/w@a/x' https://token@b and git+https://c/repo@v1, me@d";
-        let hidden = "'http://****@a/x' https://****@b and git+https://c/repo@v1, me@d";
-        assert_eq!(without_passwords(text), hidden);
-    }
-}
+mod tests;

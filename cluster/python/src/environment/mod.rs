@@ -1,6 +1,7 @@
 //! An environment in the form in which it travels.
 
 mod archive;
+mod authorities;
 mod cache;
 mod error;
 mod folder;

@@ -137,7 +137,7 @@ impl Build<'_> {
         let prefix = self.interpreter.prefix.clone();
         let (indexes, project) = blocking(move || {
             Archive::unpack(&files, project.path())?;
-            Ok((Host::this().indexes(&prefix, project.path()), project))
+            Ok((Host::this().indexes(&prefix, project.path())?, project))
         })
         .await?;
         let uv = Uv { build: self, venv: &venv, project: project.path(), indexes };
