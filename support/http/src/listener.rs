@@ -84,6 +84,10 @@ impl Listener {
     ///
     /// A malformed line is an error at the start; later it is skipped with a warning. If the file
     /// cannot be read three times in a row, its tokens are revoked until it can be read again.
+    ///
+    /// A token consists of printable ASCII without spaces. A web page offers it as a protocol of its
+    /// WebSocket, where browsers refuse the characters `"(),/:;<=>?@[\]{}`. Hexadecimal digits work
+    /// everywhere, whereas Base64 does not.
     pub fn tokens(self, file: impl Into<PathBuf>) -> Self {
         Self { token_file: Some(file.into()), ..self }
     }
