@@ -20,6 +20,7 @@ use tokio::process::Child;
 use crate::caller::Caller;
 use crate::child;
 use crate::echo::Echo;
+use crate::keeper::Keeper;
 
 /// The label of this process's node, which is never killed and has no actors of the others.
 pub const FRONT: &str = "front";
@@ -177,6 +178,7 @@ fn builder(key: Identity, members: &[String]) -> NodeBuilder {
         .listen("/ip4/127.0.0.1/tcp/0")
         .capacity(ROOM)
         .host::<Echo>()
+        .host::<Keeper>()
 }
 
 fn hosts(member: &Member) -> bool {

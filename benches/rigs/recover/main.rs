@@ -12,6 +12,7 @@ mod churn;
 mod crew;
 mod echo;
 mod join;
+mod keeper;
 mod kill;
 mod row;
 mod spawn;
@@ -51,7 +52,7 @@ struct Flags {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Bar {
-    /// One of 5 nodes, which has 100 actors, is killed
+    /// One of 5 nodes, which has 100 actors with a state each, is killed
     Kill,
     /// 16 nodes join one after another
     Join,
