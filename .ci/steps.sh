@@ -11,9 +11,16 @@ if [[ ${CI-} == true ]]; then
     export MOBULA_TEST_MODEL=all-MiniLM-L6-v2
 fi
 
-# Some of these packages start servers, so they are installed only with CI=true. Tests that lack one say SKIPPED.
+# The arguments of Cargo for all packages and features that do not depend on DataFusion.
+read -ra without_sql < <(cd tests && python3 -B -c 'from runner import tiers; print(*tiers.LINTED_WITHOUT_SQL)')
+
 packages() {
-    local packages=(ffmpeg iproute2 nats-server openssh-server openssl pgbouncer postgresql python3-venv "$@")
+    apt_install ffmpeg iproute2 nats-server openssh-server openssl pgbouncer postgresql python3-venv "$@"
+}
+
+# Some packages start servers, so they are installed only with CI=true. Tests that lack one say SKIPPED.
+apt_install() {
+    local packages=("$@")
     if [[ ${CI-} != true || $EUID != 0 ]] || ! command -v apt-get >/dev/null; then
         echo "not installing ${packages[*]}"
     elif ! dpkg -s "${packages[@]}" &>/dev/null; then
@@ -35,14 +42,14 @@ check() {
 }
 
 lints() {
-    check clippy --workspace --all-features --all-targets -- -D warnings
+    check clippy "$@" --all-targets -- -D warnings
 }
 
 # As JSON, for the next step; the warnings are the same as for the pages. Naming an example selects the
 # features of the dev-dependencies, with which the lints have already checked all libraries.
 documents() {
     RUSTDOC=$PWD/.ci/rustdoc-json RUSTDOCFLAGS="-D warnings" \
-        check doc --workspace --all-features --no-deps --lib --example counter
+        check doc "$@" --no-deps --lib --example counter
 }
 
 # What a plain `cargo test` builds. In the other steps, the rest of the workspace turns on features of its dependencies.
@@ -55,7 +62,7 @@ wheel_features() {
     check clippy -p mobula --features wheel --bin mobula -- -D warnings
 }
 
-# The suites for the additions belong to the workspace, and the lints have checked them.
+# The suites for the additions belong to the workspace, so the lints check them.
 rivals() {
     CARGO_TARGET_DIR=$target cargo check --locked --manifest-path benches/rivals/Cargo.toml
     # In a build of its own, ractor does not get the feature `cluster`.
@@ -234,7 +241,7 @@ python_tasks() {
     "$target/venv/bin/python" examples/training/boosted_trees.py
 }
 
-# A gang of PyTorch workers, one of which is killed, and the tests that need PyTorch; SKIPPED without Debian's PyTorch.
+# A gang of PyTorch workers, one of which is killed, and the tests that need only PyTorch, with Debian's version 1.
 python_training() {
     if ! /usr/bin/python3 -c 'import ensurepip, sklearn, torch'; then
         echo "SKIPPED: python_training needs Debian's PyTorch (apt install python3-torch python3-sklearn python3-venv)"
@@ -248,27 +255,143 @@ python_training() {
     "$target/venv-torch/bin/python" tests/python/run_module.py python/tests/installed/test_training_torch.py
 }
 
-# A real model server behind `mobula llm`, through three clients; SKIPPED without micromamba.
-language_model() {
-    if ! command -v micromamba >/dev/null; then
-        echo "SKIPPED: language_model needs micromamba, to install llama.cpp"
+# All tests that need PyTorch, with its current version and those of its libraries. They download no model.
+pytorch_libraries() {
+    has_micromamba pytorch_libraries PyTorch || return 0
+    environment_with_pytorch lightning accelerate lightning pandas transformers
+    local module
+    for module in test_values installed/test_{tensors,training_torch,post_training}; do
+        HF_HUB_DISABLE_TELEMETRY=1 HF_HUB_OFFLINE=1 \
+            inside lightning python tests/python/run_module.py "python/tests/$module.py"
+    done
+}
+
+# Projects that were written for Ray, in the versions of `docs/reference/ray.md`. Each is installed without Ray.
+ray_small_programs() {
+    environment python3 small pytest numpy pandas daft==0.7.26 'apache-hamilton==1.90.*' 'flwr==1.42.*' prefect
+    inside small pip install --quiet --no-deps 'prefect-ray==0.6.*'
+    ray_programs small run.py small tests/ray_programs
+}
+
+ray_xgboost() {
+    environment python3 xgboost_ray pytest xgboost==2.0.3 'numpy==1.26.*' 'pandas==2.2.*' wrapt
+    ray_project xgboost_ray 0.1.19
+}
+
+ray_modin() {
+    environment python3 modin pytest 'pandas==2.3.*' pyarrow scipy matplotlib psutil boto3 s3fs requests
+    ray_project modin 0.37.1
+}
+
+ray_verl() {
+    has_micromamba ray_verl PyTorch || return 0
+    environment_with_pytorch verl pytest 'transformers==5.10.*' 'tensordict==0.10.*' torchdata pandas hydra-core \
+        codetiming dill
+    ray_project verl 0.9.1
+}
+
+ray_tests() {
+    has_ray_source ray_tests || return 0
+    environment python3 ray pytest pytest-timeout numpy psutil setproctitle
+    ray_programs ray run.py ray "$RAY_SOURCE/python/ray/tests"
+}
+
+ray_guides() {
+    has_ray_source ray_guides && has_micromamba ray_guides PyTorch || return 0
+    environment_with_pytorch guides bayesian-optimization fastapi hyperopt keras matplotlib optuna pandas requests \
+        scikit-learn 'transformers<4.52' uvicorn
+    HF_HUB_DISABLE_TELEMETRY=1 inside guides hf download t5-small
+    HF_HUB_DISABLE_TELEMETRY=1 inside guides \
+        hf download distilbert/distilbert-base-uncased-finetuned-sst-2-english --revision 714eb0f
+    ray_programs guides guides.py "$RAY_SOURCE" --nodes 3
+}
+
+# Runs the tests in the wheel of a project, in the environment that has its name.
+ray_project() {
+    local folder
+    inside "$1" pip install --quiet --no-deps "$1==$2"
+    folder=$(inside "$1" python -c 'import sysconfig; print(sysconfig.get_path("purelib"))')
+    ray_programs "$1" run.py "$1" "$folder"
+}
+
+# Runs a script of `tests/ray_programs` in an environment. The scripts cut themselves off from the network.
+ray_programs() {
+    if command -v ip >/dev/null && unshare --net --map-root-user true; then
+        inside "$1" python "tests/ray_programs/$2" "${@:3}"
+    else
+        echo "SKIPPED: ray_programs::$1 needs namespaces (apt install iproute2, and permit unshare)"
+    fi
+}
+
+has_ray_source() {
+    [[ -n ${RAY_SOURCE-} ]] || ! echo "SKIPPED: $1 needs Ray's source (set RAY_SOURCE to a checkout of Ray 2.45)"
+}
+
+# One check of `.ci/cross`. conda-forge lacks the standard libraries of some targets, but has their source.
+cross() {
+    local version
+    has_micromamba "cross::$1" "Rust's source" || return 0
+    if [[ $1 == arm ]] && ! { command -v aarch64-linux-gnu-gcc && command -v qemu-aarch64; } >/dev/null; then
+        echo "SKIPPED: cross::arm needs tools for Arm (apt install gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user)"
         return
     fi
-    local llama gguf=$target/smol.gguf
-    llama=$(realpath -m "$target/llama")
-    [[ -d $llama ]] || micromamba create --yes --quiet --prefix "$llama" --channel conda-forge llama.cpp
+    version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+    conda_install rust "rust=$version" "rust-src=$version"
+    python3 -m venv "$target/environments/zig"
+    [[ $1 != apple ]] || inside zig pip install --quiet cargo-zigbuild
+    PATH=$target/conda/rust/bin:$PATH CARGO_TARGET_DIR=$target/cross inside zig .ci/cross "$1"
+}
+
+# A real model server behind `mobula llm`, through three clients; SKIPPED without micromamba.
+language_model() {
+    has_micromamba language_model llama.cpp || return 0
+    local gguf=$target/smol.gguf
+    conda_install llama llama.cpp
     pip_install gguf huggingface_hub langchain-openai openai-agents
     if [[ ! -f $gguf ]] && ! HF_HUB_DISABLE_TELEMETRY=1 "$target/venv/bin/python" examples/llm/to_gguf.py "$gguf"; then
         echo "SKIPPED: language_model needs a model from Hugging Face"
         return
     fi
-    PATH=$PATH:$llama/bin MOBULA_TEST_GGUF=$gguf \
+    PATH=$PATH:$target/conda/llama/bin MOBULA_TEST_GGUF=$gguf \
         "$target/venv/bin/python" tests/python/run_module.py python/tests/installed/test_llama.py
 }
 
 # Rollouts, a full stop and the autoscaler on a Kubernetes of one machine; SKIPPED where that cannot run.
 kubernetes() {
     python3 tests/kubernetes/check.py "$target/debug/mobula" "$target/kubernetes"
+}
+
+has_micromamba() {
+    command -v micromamba >/dev/null || ! echo "SKIPPED: $1 needs micromamba, to install $2"
+}
+
+# Installs packages of conda-forge into `conda/NAME` in the target folder, unless it has just those.
+conda_install() {
+    local prefix=$target/conda/$1
+    if ! grep -qsxF "${*:2}" "$prefix/installed"; then
+        rm -rf "$prefix"
+        micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "${@:2}"
+        echo "${*:2}" >"$prefix/installed"
+    fi
+}
+
+# `environment PYTHON NAME PACKAGE...` creates a virtual environment with these packages, and with the wheel
+# that `tests/run` has built. It does without DataFusion, since nothing in it runs a query.
+environment() {
+    "$1" -m venv --clear ${shares_packages:+--system-site-packages} "$target/environments/$2"
+    inside "$2" pip install --quiet cloudpickle msgspec "${@:3}"
+    inside "$2" pip install --quiet --no-deps "$target"/test-wheel/*.whl
+}
+
+# conda-forge builds PyTorch without CUDA, whereas PyPI's builds for Linux bring gigabytes of it.
+environment_with_pytorch() {
+    conda_install pytorch python=3.11 pip pytorch-cpu torchvision
+    shares_packages=true environment "$target/conda/pytorch/bin/python" "$@"
+}
+
+# Runs a command as in a shell that has activated an environment.
+inside() {
+    PIP_DISABLE_PIP_VERSION_CHECK=1 PATH=$target/environments/$1/bin:$PATH "${@:2}"
 }
 
 # `tests/run` takes the same lock, since two pips must not change one environment.

@@ -1,7 +1,8 @@
 """Checks that the public Rust API still has all that `released.txt` lists.
 
-    python3 tests/api/check.py target/doc            # after the step "documents" of `.ci/run`
-    python3 tests/api/check.py target/doc --record   # for a release
+    python3 tests/api/check.py target/doc --without-sql   # after the step "documents" of `.ci/run`
+    python3 tests/api/check.py target/doc                 # after that of `.ci/run sql`
+    python3 tests/api/check.py target/doc --record        # for a release, also after `.ci/run sql`
 
 Each line of the list is a promise: a feature, a path, a signature or an implemented trait. Items may move
 or get new names if their old paths remain. A change that breaks no caller but alters a line, such as a
@@ -26,16 +27,22 @@ from signatures import Json, Writer, listed, variant
 RELEASED = Path(__file__).with_name("released.txt")
 # The compiler implements these, and no program names them.
 UNNAMED_TRAITS = {"Freeze", "RefUnwindSafe", "StructuralPartialEq", "UnsafeUnpin", "UnwindSafe"}
+# The paths that exist only with the feature `sql`.
+ONLY_WITH_SQL = {"mobula_data::Pipeline::sql"}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path, help="the folder with rustdoc's JSON")
-    parser.add_argument("--record", action="store_true", help="add to the list instead")
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--record", action="store_true", help="add to the list instead")
+    mode.add_argument("--without-sql", action="store_true", help="leave out what needs the feature `sql`")
     arguments = parser.parse_args()
     features = library_features()
     files = [arguments.folder / f"{name.replace('-', '_')}.json" for name in features]
     released = RELEASED.read_text().splitlines()
+    if arguments.without_sql:
+        released = [line for line in released if line.split()[0] not in ONLY_WITH_SQL]
     # Hidden items promise nothing, but an old name may be hidden once there is a new one.
     crates = Crates(files, with_hidden=True)
     paths = list(crates.paths())

@@ -1,4 +1,4 @@
-"""Training with PyTorch, Lightning and Transformers. The part `training` of the CI runs this."""
+"""Training with PyTorch, Lightning and Transformers. The part `pytorch` of the CI runs this."""
 
 import os
 
