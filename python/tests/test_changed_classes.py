@@ -246,15 +246,11 @@ class Renaming(unittest.TestCase):
             Mismatch, 'has `cents`, .* lacks `paid`, .*"cents": "paid"', deployed, stored, order
         )
 
-    def test_the_class_of_an_entity_only_gets_a_warning_unless_it_declares_its_past(self):
+    def test_the_state_of_an_entity_is_refused_if_a_field_looks_renamed_at_any_depth(self):
         for flavour in DEFINITIONS:
             stored = define(flavour, "Account", cents=0)(cents=500)
             data, account = values.encode(stored, type(stored), "it"), define(flavour, "Account", paid=0)
-            with self.warned("has `cents`.* lacks `paid`"):
-                self.assertEqual(values.decode_state(data, account)[0], account())
-            for attributes in {"__retired_fields__": ()}, {"__renamed_fields__": {}}:
-                strict = define(flavour, "Account", attributes, paid=0)
-                self.assertRaisesRegex(Mismatch, "lacks `paid`", values.decode_state, data, strict)
+            self.assertRaisesRegex(Mismatch, "has `cents`.* lacks `paid`", values.decode_state, data, account)
             bank = define(flavour, "Bank", accounts=(list[account], None))
             data = values.encode_untyped({"accounts": [stored]}, "it")
             self.assertRaisesRegex(Mismatch, r"accounts\[0\] has `cents`", values.decode_state, data, bank)

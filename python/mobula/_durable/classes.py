@@ -123,11 +123,6 @@ def past_of(kind: Any) -> Past:
     return Past({old: keys[new] for old, new in renamed.items()}, retired)
 
 
-def declares_past(kind: type) -> bool:
-    """Whether the class lists its renamed or its retired fields, even if there are none yet."""
-    return hasattr(kind, "__renamed_fields__") or hasattr(kind, "__retired_fields__")
-
-
 def class_beside(kind: type, name: str) -> type | None:
     """The dataclass or model with this name in the module of another class."""
     other = vars(sys.modules.get(kind.__module__, sys)).get(name)

@@ -32,8 +32,8 @@ class Rules(NamedTuple):
     is_sent: bool = False
     #: Whether nothing has acted on it yet, so that it can still be refused for being ambiguous.
     is_new: bool = False
-    #: Whether a field of this class that seems to be renamed is only worth a warning.
-    is_lenient_with: Callable[[type], bool] = lambda kind: False
+    #: Whether a field that seems to be renamed is only worth a warning.
+    is_lenient: bool = False
 
 
 class Record(NamedTuple):
@@ -113,7 +113,7 @@ class Reading:
             self.doubts.append(_stored_twice(kind, old))
         if pairs := [(old, new) for new in missing for old, it in unknown.items() if may_hold(kind, new, it)]:
             problem = _renaming(kind.__name__, pairs)
-            if (is_instance or not self.rules.is_sent) and not self.rules.is_lenient_with(kind):
+            if (is_instance or not self.rules.is_sent) and not self.rules.is_lenient:
                 raise Doubt(problem)
             self.doubts.append(problem)
         elif is_instance and self.rules.is_sent:

@@ -8,7 +8,7 @@ Invariants:
 - **PV-2** A member of a union comes back as its own class, or is refused.
 - **PV-3** A state keeps the stored fields that the code does not know, and reading it changes nothing.
 - **PV-4** A field does not get its default while the stored value has one that may be its former name.
-  What release 0.3.0 has allowed gets a warning instead: values of format 1, and the fields of an entity.
+  A value of format 1 gets a warning instead.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from typing import Any, Callable, get_type_hints
 from .._process import forms, pack
 from .._process.values import Unsendable
 from .._runtime.errors import SerializationError
-from .classes import SCALARS, declares_past, is_model, name_of
+from .classes import SCALARS, is_model, name_of
 from .classes import fields_of as _fields
 from .comparison import compare
 from .errors import described
@@ -40,7 +40,7 @@ from .reading import Mismatch, Reading, Rules
 GOING_IN = Rules(has_names=True, is_sent=True, is_new=True)
 STORED_WITH_NAMES = Rules(has_names=True)
 # The code that has written format 1 had no way to declare what became of a field.
-STORED_IN_FORMAT_1 = Rules(is_lenient_with=lambda kind: True)
+STORED_IN_FORMAT_1 = Rules(is_lenient=True)
 
 Warn = Callable[[str], Any]
 
@@ -134,13 +134,9 @@ def decode_input(
 
 
 def decode_state(data: bytes, kind: Any) -> tuple[Any, Kept | None]:
-    """Like `decode`, and also returns the stored fields that the code does not know, for `encode` (PV-3).
-
-    The class of the state itself may lose one field and gain another, unless it declares its past (PV-4).
-    """
+    """Like `decode`, and also returns the stored fields that the code does not know, for `encode` (PV-3)."""
     stored, has_names = _stored(data)
-    rules = Rules(has_names=True, is_lenient_with=lambda it: it is kind and not declares_past(it))
-    reading = Reading(rules if has_names else STORED_IN_FORMAT_1)
+    reading = Reading(STORED_WITH_NAMES if has_names else STORED_IN_FORMAT_1)
     return _read_stored(stored, kind, reading, None), Kept.of(reading.records)
 
 

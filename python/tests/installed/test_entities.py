@@ -224,7 +224,8 @@ class Stored(TestCase):
 
     def test_older_code_keeps_the_fields_that_it_does_not_know(self):
         def run(field, call):
-            lines = ["import mobula", "@mobula.entity('note')", "class Note:", f"    {field}: int = 0"]
+            lines = ["import mobula", "@mobula.entity('note')", "class Note:", "    old: int = 0"]
+            lines += [f"    {field}: int = 0"]
             lines += ["    def add(self) -> int:", f"        self.{field} += 1; return self.{field}"]
             lines += ["if __name__ == '__main__':", f"    mobula.init(journal='n.db', cpus=1); print({call})"]
             (self.folder / "notes.py").write_text("\n".join(lines))
