@@ -9,7 +9,7 @@ from __future__ import annotations
 import pickle
 import warnings
 from hashlib import blake2b
-from typing import Any, Callable
+from typing import Any
 
 from . import pickling, sources
 from .channel import Route
@@ -35,13 +35,11 @@ class Code:
         self.signature = Signature.of(target, self.name)
         self.stored: tuple[Handle, bytes] | None = None
 
-    def store(self, session: Session, check: Callable[[int], None] | None = None) -> tuple[Handle, bytes]:
-        """Returns the stored pickle, and the digest under which workers cache it. `check` gets its size."""
+    def store(self, session: Session) -> tuple[Handle, bytes]:
+        """Returns the stored pickle, and the digest under which workers cache it."""
         if self.stored is None or self.stored[0].session is not session:
             parts, handles = _dumps((self.target, package_versions()), self.target, self.name)
             size = sum(map(len, parts))
-            if check is not None:
-                check(size)
             if size > LARGE_CODE_BYTES:
                 warnings.warn(f"{self.name} captures {size >> 20} MiB: pass it as an argument", stacklevel=3)
             digest = blake2b(digest_size=16)
