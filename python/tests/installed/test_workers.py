@@ -22,6 +22,20 @@ from served import Served
 
 from support import PATIENCE_S, Launched, TestCase, eventually, has_ended
 
+DAEMONS = """
+import json, os, subprocess, sys
+import mobula.ray as ray
+
+def start():
+    return os.getpid(), subprocess.Popen(["sleep", "600"], start_new_session=True).pid
+
+ray.init(num_cpus=1)
+# After `max_calls`, a worker ends as one does that has been idle for a minute.
+for task in ray.remote(max_calls=1)(start), ray.remote(start):
+    print(json.dumps(ray.get(task.remote())), flush=True)
+    sys.stdin.readline()
+"""
+
 
 class Use(NamedTuple):
     #: The name of its process in `ps`, in the dashboard and in the metrics.
@@ -252,6 +266,27 @@ class Daemons(TestCase):
         self.assertTrue(is_running(daemons[1]) and is_running(daemons[2]))
         mobula.shutdown()
         eventually(lambda: not any(map(is_running, daemons)))
+
+    def test_the_daemon_of_a_task_ends_after_a_crash_or_with_the_node_and_is_logged(self):
+        """PL-4."""
+        script = self.folder / "daemons.py"
+        script.write_text(DAEMONS)
+        environment = {**os.environ, "MOBULA_BINARY": find_binary()}
+        streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+        with subprocess.Popen([sys.executable, script], env=environment, text=True, **streams) as driver:
+            self.addCleanup(driver.kill)
+            retired, spared = json.loads(driver.stdout.readline())
+            eventually(lambda: not is_running(retired))
+            print(file=driver.stdin, flush=True)
+            crashing, orphan = json.loads(driver.stdout.readline())
+            os.kill(crashing, signal.SIGKILL)
+            # This sweep comes after the end of the first worker, so it would have taken both daemons.
+            eventually(lambda: not is_running(orphan))
+            self.assertTrue(is_running(spared))
+            _, log = driver.communicate(timeout=PATIENCE_S)
+        eventually(lambda: not is_running(spared))
+        self.assertRegex(log, rf"process {orphan} \(sleep\).* because that worker crashed")
+        self.assertRegex(log, rf"process {spared} \(sleep\).* with its node")
 
 
 class OutOfMemory(TestCase):

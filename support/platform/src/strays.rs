@@ -3,33 +3,43 @@
 //! Once their parent is gone, only their environment still says where they came from. The portable side
 //! cannot read that, and leaves them running.
 
-use std::io::{self, PipeWriter, Write};
+use std::io::{self, BufRead, BufReader, PipeReader, PipeWriter, Write};
 use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use rustix::fs::{OFlags, fcntl_setfl};
 
 use crate::is_portable;
 
 /// A shell does the work, because it has to outlive a killed parent. It gets the beginning of the marks as
-/// its argument, and a line with the ids of children whenever some have ended.
+/// its argument, and a line with the ids of children whenever some have crashed. It reports only after it has
+/// killed, since its output may be blocked.
 const SCRIPT: &str = r#"
-trap '' HUP INT TERM
+trap '' HUP INT TERM PIPE TTOU
 mark=$1
 sweep() {
+    report=
     for file in $(grep -lszE "^$mark[.]($1)\$" /proc/[0-9]*/environ); do
         folder=${file%/*}
-        kill -s KILL "${folder#/proc/}"
-    done
+        pid=${folder#/proc/}
+        read -r name <"$folder/comm" && kill -s KILL "$pid" &&
+            report="$report$2process $pid ($name), which a worker had started, was ended $3
+"
+    done 2>/dev/null
+    printf %s "$report"
 }
-while read -r children; do sweep "$children"; done
-sweep '[0-9]+'
+while read -r children; do sweep "$children" '' 'because that worker crashed or was killed'; done
+sweep '[0-9]+' 'mobula: ' 'with its node' >&2
 "#;
 
 /// Kills the processes whose environment has `VARIABLE=TOKEN.PID`, where `PID` is a child of this process.
-/// When it is dropped or this process is killed, it does so for all children.
+/// When it is dropped or this process is killed, it does so for all children, and names each process on the
+/// standard error, since no log is left by then.
 #[derive(Debug)]
-pub struct Sweeper(PipeWriter);
+pub struct Sweeper {
+    lines: PipeWriter,
+    reports: PipeReader,
+}
 
 impl Sweeper {
     /// `variable` and `token` must consist of letters, digits and underscores, and the token must be random.
@@ -48,8 +58,19 @@ impl Sweeper {
             .args(["-c", SCRIPT, "mobula-sweeper", &format!("{variable}={token}")])
             .process_group(0);
         shell.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-        shell.current_dir("/").stdin(input).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-        Ok(Self(lines))
+        let (reports, output) = io::pipe()?;
+        shell.current_dir("/").stdin(input).stdout(output).spawn()?;
+        Ok(Self { lines, reports })
+    }
+
+    /// Returns a sentence about each process that a [`sweep`](Self::sweep) kills, and blocks until there is one.
+    /// Whoever sweeps has to read them, or the sweeper comes to a halt.
+    ///
+    /// # Errors
+    /// Fails if this process can open no further file.
+    pub fn reports(&self) -> io::Result<impl Iterator<Item = String> + use<>> {
+        let lines = BufReader::new(self.reports.try_clone()?).split(b'\n').map_while(Result::ok);
+        Ok(lines.map(|line| String::from_utf8_lossy(&line).into_owned()))
     }
 
     /// Kills what these children, which have ended, have left behind. It returns before that is done.
@@ -58,7 +79,7 @@ impl Sweeper {
         for some in children.chunks(256) {
             let line = Vec::from_iter(some.iter().map(u32::to_string)).join("|") + "\n";
             // What is missed now is swept at the end.
-            let _ = (&self.0).write_all(line.as_bytes());
+            let _ = (&self.lines).write_all(line.as_bytes());
         }
     }
 }
@@ -67,6 +88,7 @@ impl Sweeper {
 mod tests {
     use std::io::Read;
     use std::os::unix::process::ExitStatusExt;
+    use std::process::Stdio;
 
     use super::*;
 
@@ -90,6 +112,8 @@ mod tests {
         echoes(&mut first, &inputs[0]);
         sweeper.sweep(&[7, 1]);
         assert_eq!(first.wait().unwrap().signal(), Some(libc::SIGKILL));
+        let line = sweeper.reports().unwrap().next().unwrap();
+        assert!(line.starts_with(&format!("process {} (cat)", first.id())), "{line}");
         echoes(&mut second, &inputs[1]);
         drop(sweeper);
         assert_eq!(second.wait().unwrap().signal(), Some(libc::SIGKILL));

@@ -1,4 +1,6 @@
-//! Ends what a Python process has started in another process group, such as with `start_new_session=True`.
+//! Ends what a Python process has started in another process group, such as with `start_new_session=True`,
+//! when that process has crashed or the node ends. An orderly end spares it: the node retires workers whenever it
+//! likes, and the program may still need their daemons.
 //!
 //! Each Python process gets a token of this program, and marks the environment of its children with that
 //! and its own id; see `python/mobula/_launch.py`.
@@ -15,6 +17,9 @@ const MARK_VARIABLE: &str = "MOBULA_WORKER";
 static SWEEPER: LazyLock<Option<(String, Sweeper)>> = LazyLock::new(|| {
     let token = format!("{:x}", u128::from_le_bytes(secret().ok()?));
     let sweeper = Sweeper::start(MARK_VARIABLE, &token).ok()?;
+    let reports = sweeper.reports().ok()?;
+    let log = || reports.for_each(|line| tracing::warn!(target: "mobula::process", "{line}"));
+    std::thread::Builder::new().name("mobula-sweeper".into()).spawn(log).ok()?;
     Some((token, sweeper))
 });
 
@@ -24,11 +29,11 @@ pub(super) fn variable() -> Option<(&'static str, &'static str)> {
 }
 
 /// Ends what these processes have left behind.
-pub(super) fn sweep(ended: &[u32]) {
+pub(super) fn sweep(crashed: &[u32]) {
     // A node that has started no process needs no sweeper.
-    if !ended.is_empty()
+    if !crashed.is_empty()
         && let Some((_, sweeper)) = &*SWEEPER
     {
-        sweeper.sweep(ended);
+        sweeper.sweep(crashed);
     }
 }

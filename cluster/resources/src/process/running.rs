@@ -141,7 +141,9 @@ impl ChildProcess {
     pub async fn wait(&mut self) -> io::Result<ExitStatus> {
         self.ended().await;
         let mut launched = self.launched.take().ok_or(io::ErrorKind::NotFound)?;
-        self.group.0.reap(&mut launched.child)
+        let status = self.group.0.reap(&mut launched.child)?;
+        self.listing.iter().for_each(|listing| listing.note_end(status));
+        Ok(status)
     }
 
     pub(super) fn new(launched: Launched) -> Self {
