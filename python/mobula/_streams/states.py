@@ -86,7 +86,8 @@ def annotations_in(kinds: Iterable[Any], found: dict[type, dict[str, Any]]) -> d
     for kind in kinds:
         annotations_in(get_args(kind), found)
         for base in getattr(get_origin(kind) or kind, "__mro__", ()):
-            is_own = base not in WINDOWS and not is_model(base)
+            # Mobula's own annotations need no help, and Python 3.9 cannot evaluate them.
+            is_own = not base.__module__.startswith("mobula.") and not is_model(base)
             if is_own and base not in found and getattr(base, "__annotations__", None):
                 hints = hints_of(base)
                 found[base] = {name: hints[name] for name in base.__annotations__}

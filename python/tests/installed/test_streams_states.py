@@ -16,7 +16,7 @@ from mobula import streams
 from mobula._durable.readers import Mismatch
 from mobula._streams.events import encode_plain
 from mobula._streams.stage import Stage
-from mobula._streams.states import codec_of
+from mobula._streams.states import annotations_in, codec_of
 
 
 class Color(Enum):
@@ -89,6 +89,11 @@ FORMS = [
 
 
 class States(unittest.TestCase):
+    def test_no_annotation_of_a_window_is_evaluated_since_python_3_9_cannot(self):
+        windows = streams.Sliding, streams.Tumbling, streams.Session, streams.Decayed
+        shop = make_dataclass("Shop", [(it.__name__, it) for it in windows] + [("tree", Tree)])
+        self.assertEqual(set(annotations_in([shop], {})), {shop, Tree})
+
     def test_values_come_back_with_their_declared_types(self):
         for kind, value, text in FORMS:
             self.assertEqual(encode_plain(codec_of(kind).dump(value)), text)
