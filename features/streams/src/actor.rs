@@ -123,9 +123,12 @@ impl<A: StreamActor> StreamContext<A> {
     /// Returns how many results of the same window have come before this one, which replaces them. In `wake`,
     /// that is about the window that was closed last. In `handle`, it is about the event, and 0 unless the event
     /// follows from a window of an earlier stage.
+    ///
+    /// Calling this says that the results can be told apart. A sink that only appends gets revisions only from a
+    /// handler that calls it for each result, or if the stream states its [lateness](crate::Stream::lateness).
     #[must_use]
     pub fn revision(&self) -> u32 {
-        Findings::note(|findings| findings.has_seen_revision = true);
+        Findings::note(|it| (it.has_seen_revision, it.has_asked_for_revision) = (true, true));
         let window =
             if self.is_timer { Findings::last_closed() } else { Setting::current().origin };
         window.map_or(0, |window| window.revision)

@@ -36,14 +36,25 @@ pub(crate) enum Pace {
     Searching,
 }
 
+/// Whether a function has known of the revisions among its results, if there were any.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Revisions {
+    Noticed,
+    Overlooked,
+}
+
 /// The function of a sink, with the type of its events erased.
 pub(crate) trait Receiver: Send + Sync {
     /// Returns a copy of the events from a time on.
     fn copy(&self, events: &mut Batch, sink: usize, from: Millis, scope: &mut Scope) -> Batch;
     fn decode(&self, bytes: &[u8]) -> Result<Batch, Unsendable>;
     /// Calls the function, and removes the results that it has accepted.
-    fn receive<'a>(&'a self, naming: Naming, pace: Pace, results: &'a mut Batch)
-    -> Outcome<'a, ()>;
+    fn receive<'a>(
+        &'a self,
+        naming: Naming,
+        pace: Pace,
+        results: &'a mut Batch,
+    ) -> Outcome<'a, Revisions>;
 }
 
 impl Destination {
@@ -56,6 +67,11 @@ impl Destination {
             Self::Connector(output) => Some(&**output),
             Self::Function(_) => None,
         }
+    }
+
+    /// Whether a revision would stand beside its earlier result. A function is told which results are revisions.
+    pub(crate) fn only_appends(&self) -> bool {
+        self.connector().is_some_and(|output| !output.replaces_items())
     }
 
     pub(crate) fn waits_for_checkpoints(&self) -> bool {

@@ -9,8 +9,8 @@ use mobula_connectors::Input;
 
 use crate::destination::Destination;
 use crate::limits::{
-    BAD_SHARE_DEFAULT, CHECKPOINT_INTERVAL, CHECKPOINT_INTERVAL_WITH_FILES, DEADLINE_DEFAULT,
-    MEMORY_BYTES_DEFAULT, NAME_BYTES_MAX, STAGES_MAX, WORKERS_MAX,
+    BAD_SHARE_DEFAULT, CHECKPOINT_INTERVAL, CHECKPOINT_INTERVAL_WITH_FILES, MEMORY_BYTES_DEFAULT,
+    NAME_BYTES_MAX, STAGES_MAX, WORKERS_MAX,
 };
 use crate::steps::passages::Sieve;
 use crate::steps::plain::flatten;
@@ -19,7 +19,7 @@ use crate::time::{Millis, NEVER};
 use crate::windows::Lateness;
 
 /// The version of the letters in the frames between sites. Nodes of other versions get no share of the work.
-const SITES_VERSION: u8 = 4;
+const SITES_VERSION: u8 = 5;
 
 pub(crate) struct Graph {
     pub(crate) sources: Vec<SourceSpec>,
@@ -27,6 +27,8 @@ pub(crate) struct Graph {
     /// The steps before the first keyed stage, which readers run, and then those after each stage.
     pub(crate) steps: Vec<Vec<Box<dyn Step>>>,
     pub(crate) sinks: Vec<Destination>,
+    /// For each sink of results, the number of stages before it and whether it only appends.
+    pub(crate) writes: Vec<(usize, bool)>,
     /// These two steps take batches of `SetAside`.
     pub(crate) bad: Option<Box<dyn Step>>,
     pub(crate) late: Option<Box<dyn Step>>,
@@ -37,7 +39,7 @@ pub(crate) struct Graph {
     pub(crate) bad_share: f64,
     pub(crate) memory_bytes: u64,
     pub(crate) lateness: Lateness,
-    pub(crate) deadline: Duration,
+    pub(crate) deadline: Option<Duration>,
     /// The number of steps that turn one event into several.
     flattenings: usize,
     /// The number of steps that may drop the results of windows.
@@ -99,6 +101,7 @@ impl Graph {
             stages: Vec::new(),
             steps: vec![Vec::new()],
             sinks: Vec::new(),
+            writes: Vec::new(),
             bad: None,
             late: None,
             archive: None,
@@ -106,7 +109,7 @@ impl Graph {
             bad_share: BAD_SHARE_DEFAULT,
             memory_bytes: MEMORY_BYTES_DEFAULT,
             lateness: Lateness::default(),
-            deadline: DEADLINE_DEFAULT,
+            deadline: None,
             flattenings: 0,
             sieves: 0,
             workers_per_node: None,
@@ -157,6 +160,15 @@ impl Graph {
     pub(crate) fn add_sink(&mut self, sink: Destination) -> usize {
         self.sinks.push(sink);
         self.sinks.len() - 1
+    }
+
+    /// Whether a window of a stage is final once it has been sent by code that did not look at its revision. That
+    /// is so if the stage writes to a sink, and neither that nor any later one could make use of a revision.
+    pub(crate) fn sends_once(&self, stage: usize) -> bool {
+        let later = || self.writes.iter().filter(|(stages, _)| *stages > stage);
+        !self.lateness.is_stated
+            && later().any(|(stages, _)| *stages == stage + 1)
+            && later().all(|(_, only_appends)| *only_appends)
     }
 
     pub(crate) fn source_names(&self) -> Vec<String> {
@@ -217,7 +229,7 @@ impl Graph {
         if !(0.0..=1.0).contains(&self.bad_share) {
             return Err(format!("`bad_rows_max` is a share from 0 to 1, not {}", self.bad_share));
         }
-        if self.deadline.is_zero() {
+        if self.deadline == Some(Duration::ZERO) {
             return Err("`deadline` must be positive".into());
         }
         if self.workers_per_node.is_some_and(|count| !(1..=WORKERS_MAX).contains(&count)) {

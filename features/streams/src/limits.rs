@@ -42,9 +42,9 @@ pub const FOLLOWED_RESULTS_MAX: usize = 65_536;
 pub const TIMERS_AFTER_END_MAX: usize = 256;
 /// The least event time between two searches for expired keys.
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
-/// The default for [`Stream::deadline`](crate::Stream::deadline).
+/// How long a `view` may take, unless the stream has a [`deadline`](crate::Stream::deadline).
 pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(60);
-/// A stream that has work but has made no progress for this long is waiting.
+/// A stream that has work but has made no progress for this long is waiting. It names an event that takes as long.
 pub const STALL_AFTER: Duration = Duration::from_secs(10);
 /// The number of warnings that the status keeps.
 pub const WARNINGS_KEPT: usize = 20;

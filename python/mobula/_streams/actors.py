@@ -11,7 +11,7 @@ from typing import Any
 from .._durable.classes import hints_of, name_of, past_of
 from .._durable.readers import Mismatch
 from .._durable.steps import FOREVER_MS, milliseconds
-from .events import encode_event
+from .marks import marks
 from .setting import CANCEL_WAKE, FORGET, WAKE_AT, Origin, current
 from .states import WINDOWS, codec_of
 
@@ -22,7 +22,7 @@ class Context:
     If the handler raises an exception, all that it has done through the context is undone.
     """
 
-    __slots__ = ("_cause", "_causes", "_orders", "_outputs", "_results", "key", "time")
+    __slots__ = ("_asking", "_cause", "_causes", "_orders", "_outputs", "_results", "key", "time")
 
     def __init__(self) -> None:
         #: The key of this actor, as text.
@@ -32,7 +32,9 @@ class Context:
         self._cause = 0
         self._outputs: list[str] = []
         self._causes: list[int] = []
-        self._orders: list[tuple[int, int]] = []
+        self._orders: list[tuple[int, Any]] = []
+        #: The causes whose handlers have looked at the revision.
+        self._asking: set[int] = set()
         #: The windows whose results some outputs are, by the index of the output.
         self._results: dict[int, Origin] = {}
 
@@ -42,7 +44,11 @@ class Context:
 
         In `wake`, that is about the window that was closed last. In `handle`, it is about the event, and 0
         unless the event follows from a window of an earlier stage.
+
+        Looking at this says that the results can be told apart. A sink that only appends gets revisions only
+        from a handler that does so for each result, or if the stream states its `lateness`.
         """
+        self._asking.add(self._cause)
         current.has_seen_revision = True
         window = current.closed if current.is_timer else current.origin
         return 0 if window is None else window.revision
@@ -64,7 +70,7 @@ class Context:
         as its time.
         """
         # It may be part of the state, which the next event changes.
-        self._outputs.append(encode_event(event))
+        self._outputs.append(marks.encode(event))
         self._causes.append(self._cause)
         if current.closed is not None:
             self._results[len(self._outputs) - 1] = current.take_result(current.closed)

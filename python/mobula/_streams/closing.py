@@ -10,7 +10,7 @@ from itertools import takewhile
 from math import isfinite
 from typing import Any, Optional
 
-from .setting import CLOSED, GAP, REOPENED, Origin, current
+from .setting import CLOSED, CLOSING, GAP, REOPENED, Origin, current
 from .windows import Spanned, Stats, Window, field_of
 
 REPLACEABLE_RESULTS_MAX = 1_024
@@ -81,6 +81,8 @@ class Closing(Spanned):
 
     def close(self, now: int) -> Window | None:
         """Closes and returns the oldest open window, if it is over at `now`."""
+        if current.sends_once:
+            current.note(CLOSING, self)
         for lost in self._panes if current.lost_until is not None else ():
             lost.is_open = lost.is_open and lost.end > (current.lost_until or 0)
         pane = next((pane for pane in self._panes if pane.is_open), None)
@@ -91,7 +93,7 @@ class Closing(Spanned):
             self._id = self._id or _mix(current.call, len(current.closings))
             source = _mix(pane.start, pane.end) if isinstance(self, Tumbling) else self._id
             current.add_closing(self._id, Origin(source, pane.start, pane.end, pane.results, current.call))
-        current.note(CLOSED, 0)
+        current.note(CLOSED, pane.end)
         pane.is_open, pane.results = False, pane.results + 1
         window = self._window_of(pane)
         self._drop_old(now)
@@ -189,6 +191,22 @@ class Closing(Spanned):
             if pane.start <= time < pane.end and number is not None:
                 value._add(number)
         return Window(pane.start, pane.end, value)
+
+    def _seal(self, until: int) -> None:
+        """Makes the closed windows up to a time final, as if their lateness had passed."""
+        closed = list(takewhile(lambda pane: not pane.is_open and pane.end <= until, self._panes))
+        del self._panes[: len(closed)]
+        ends = [pane.end for pane in closed] + ([] if self._horizon is None else [self._horizon])
+        # A window that was empty is final too, since the result that was sent may be made of several fields.
+        empty = until - until % self._span
+        if isinstance(self, Tumbling) and (not self._panes or empty <= self._panes[0].start):
+            ends.append(empty)
+        if not ends:
+            return
+        self._horizon = horizon = max(ends)
+        if dropped := [origin.end for time, origin, _ in self._parts if time < horizon]:
+            self._settled = max(dropped if self._settled is None else [*dropped, self._settled])
+            self._parts = [part for part in self._parts if part[0] >= horizon]
 
     def _drop_old(self, now: int) -> None:
         """Drops the closed windows that can no longer be revised."""

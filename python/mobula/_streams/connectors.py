@@ -54,7 +54,7 @@ def jetstream(url: str, stream: str) -> Source:
 
 def postgres(url: str, table: str) -> Sink:
     """Inserts each result into a table once, with a column for each field."""
-    return Sink({"postgres": _texts(url=url, table=table)}).option("bytea", "base64")
+    return Sink({"postgres": _texts(url=url, table=table)})
 
 
 def call(function: Callable[[list[Effect]], object]) -> Sink:

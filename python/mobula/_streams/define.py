@@ -96,18 +96,22 @@ class Stream:
         return self._divert("bad", sink)
 
     def late(self, sink: Sink | Place) -> Stream:
-        """Diverts late events, in the same form. By default, handlers get them, and they revise windows."""
+        """Diverts late events, in the same form. By default, handlers get them, and may revise windows."""
         return self._divert("late", sink)
 
     def lateness(self, lateness: Duration) -> Stream:
         """Sets for how long after its end a late event revises a window. Later ones are left out and counted.
 
-        By default that is an hour, but only for the latest 60 windows of a field of a key.
+        By default that is an hour, but only for the latest 60 windows of a field of a key. Unless this is
+        stated, a sink that only appends gets no revision from code that does not look at `ctx.revision`.
         """
         return self._add(lateness=milliseconds(lateness, "lateness"))
 
     def deadline(self, deadline: Duration) -> Stream:
-        """Sets how long a handler or a function may take for one event before it is stuck (default 60 s)."""
+        """Sets how long a handler or a function may take for one event before the stream is stuck.
+
+        By default there is no limit: after 10 s, the status names the event, and the stream goes on waiting.
+        """
         return self._add(deadline=milliseconds(deadline, "deadline"))
 
     def bad_rows_max(self, share: float) -> Stream:

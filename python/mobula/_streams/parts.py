@@ -9,7 +9,7 @@ import json
 import os
 from collections.abc import Iterable, Sequence
 from itertools import repeat
-from typing import Any, Callable, Union
+from typing import Any, Callable, ClassVar, Union
 
 from msgspec import Struct
 
@@ -17,7 +17,8 @@ from .._durable.errors import Fatal
 from .actors import check_function
 from .cursor import Cursor
 from .errors import StreamStuck, explained, is_passing
-from .events import encode_event, encode_plain
+from .events import encode_plain
+from .marks import marks
 
 #: The name of a field of the event, or a function of the event.
 Getter = Union[str, Callable[[Any], Any]]
@@ -36,13 +37,23 @@ class Effect(Struct, frozen=True):
     revision: int = 0
 
 
+class Revision(Effect, frozen=True):
+    """An effect that notes a look at its revision, so that the stream can warn if there was none."""
+
+    is_noticed: ClassVar[bool] = False
+
+    def __getattribute__(self, name: str) -> Any:
+        Revision.is_noticed |= name == "revision"
+        return super().__getattribute__(name)
+
+
 class Part:
     """Stands for `runner(*args, cursor)`. The node knows it by its number."""
 
     #: The declared classes of the events that it gets.
     classes: Sequence[Any] = ()
 
-    def __init__(self, runner: type, *args: Any) -> None:
+    def __init__(self, runner: Callable[..., Any], *args: Any) -> None:
         self.runner, self.args = runner, args
 
 
@@ -84,7 +95,7 @@ class Function:
         for index, event in enumerate(events):
             position[0] = index
             try:
-                lines.append(encode_event(function(event)))
+                lines.append(marks.encode(function(event)))
             except Exception as error:
                 reason = f"the function of `{self.purpose}` has failed: {explained(error)}"
                 if self.purpose in ("decode", "encode"):
@@ -103,13 +114,15 @@ class Receiver:
     def deliver(
         self, events: Iterable[Any], keys: list[str], times: list[int], revisions: list[int]
     ) -> list[str]:
+        Revision.is_noticed = False
+        make = _effect if revisions else Effect
         try:
-            self.function(list(map(Effect, keys, times, events, revisions or repeat(0))))
+            self.function(list(map(make, keys, times, events, revisions or repeat(0))))
         except Fatal as error:
             raise StreamStuck(explained(error)) from None
         except Exception as error:
             return [failure(explained(error))]
-        return []
+        return [encode_plain(Revision.is_noticed)]
 
 
 class Model:
@@ -133,6 +146,10 @@ class Model:
 
 def failure(reason: str) -> str:
     return f"!{encode_plain(reason)}"
+
+
+def _effect(key: str, time: int, value: Any, revision: int) -> Effect:
+    return (Revision if revision else Effect)(key, time, value, revision)
 
 
 def _as_list(events: Any) -> list[Any]:

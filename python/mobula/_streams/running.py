@@ -18,6 +18,7 @@ from .._runtime.environment import Setup
 from .._serving import deployment
 from .errors import StreamError
 from .handles import StreamHandle, StreamStatus, ask, note_losses, note_warnings, status_of
+from .marks import start_marking
 from .parts import Model, Part, numbered
 from .stage import Stage
 from .states import annotations_in
@@ -108,7 +109,9 @@ def _definition(name: str, source: dict[str, Any], calls: Calls, services: ExitS
             calls[index] = {"ask": {**call["ask"], "service": options["name"], "model": model}}
             if services is not None:
                 services.enter_context(deployment.start(cls, **options))
-    return {"source": source, "calls": calls}
+    # Marking bytes takes time, and only this sink needs it.
+    has_postgres = any("postgres" in call["write"]["output"] for call in calls if "write" in call)
+    return {"source": source, "calls": calls, "marks": Part(start_marking) if has_postgres else None}
 
 
 def _http(listen: int | str | None = None, **files: Path | None) -> dict[str, Any] | None:

@@ -7,10 +7,11 @@ a handler, the defaults apply. `features/streams/src/windows/setting.rs` does th
 from __future__ import annotations
 
 from random import SystemRandom
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-# What a handler and its windows leave for the stage, each with a time or a length.
-WAKE_AT, CANCEL_WAKE, FORGET, REOPENED, GAP, CLOSED, LEFT_OUT = range(7)
+# What a handler and its windows leave for the stage, each with a time or a length. `CLOSING` has the field
+# on which `close` was called.
+WAKE_AT, CANCEL_WAKE, FORGET, REOPENED, GAP, CLOSED, LEFT_OUT, CLOSING = range(8)
 
 
 class Origin(NamedTuple):
@@ -34,6 +35,8 @@ class Setting:
         #: For how long and how many closed windows can be revised, and when a quiet key is deleted.
         self.lateness, self.windows = 3_600_000, 60
         self.keep: int | None = None
+        #: Whether a window is final once it has been sent by code that did not look at its revision.
+        self.sends_once = False
         #: The time that the stream has reached, if the event is late.
         self.late_at: int | None = None
         #: The window from whose result the event follows.
@@ -57,7 +60,7 @@ class Setting:
         #: While a state is searched for open windows, their ends.
         self.open_ends: list[int] | None = None
         #: Those of the context, during a round.
-        self.orders: list[tuple[int, int]] | None = None
+        self.orders: list[tuple[int, Any]] | None = None
 
     def allows(self, end: int) -> bool:
         """Whether the event is within the lateness of a window with this end."""
@@ -81,9 +84,9 @@ class Setting:
         self.is_mixed, self.unsent = self.is_mixed or bool(self.unsent), None
         return window
 
-    def note(self, finding: int, time: int) -> None:
+    def note(self, finding: int, subject: Any) -> None:
         if self.orders is not None:
-            self.orders.append((finding, time))
+            self.orders.append((finding, subject))
 
     def leave_out(self) -> None:
         self.has_seen_revision = True

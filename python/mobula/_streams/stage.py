@@ -18,7 +18,7 @@ from .actors import Context
 from .entries import HIDDEN, NEVER, Entries, Entry
 from .errors import StreamStuck, explained
 from .events import encode_plain
-from .setting import CANCEL_WAKE, CLOSED, FORGET, GAP, LEFT_OUT, REOPENED, WAKE_AT, Origin, current
+from .setting import CANCEL_WAKE, CLOSED, CLOSING, FORGET, GAP, LEFT_OUT, REOPENED, WAKE_AT, Origin, current
 
 # How many timers may fire in one round, beyond one for each key. Each takes memory until the round ends.
 TIMERS_MAX = 4 << 20
@@ -28,12 +28,18 @@ STATE_BYTES_MAX = 512 << 10
 
 class Stage(Entries):
     def run(
-        self, events: Iterable[Any], keys: list[str], times: list[int], lateness: dict[str, int], **rest: Any
+        self,
+        events: Iterable[Any],
+        keys: list[str],
+        times: list[int],
+        lateness: dict[str, int],
+        sends_once: bool = False,
+        **rest: Any,
     ) -> list[str]:
         """Returns the outputs, and then a line about the round."""
         work = Round(self, len(keys), **rest)
         current.lateness, current.windows, current.keep = lateness["span"], lateness["windows"], self.keep
-        current.orders = work.ctx._orders
+        current.orders, current.sends_once = work.ctx._orders, sends_once
         try:
             work.handle_all(events, keys, times)
         finally:
@@ -102,10 +108,13 @@ class Round:
 
     def report(self) -> list[str]:
         ctx, stage = self.ctx, self.stage
+        # If such a stage revises a window without asking, it has sent nothing for it so far.
+        timers = range(self.count, self.count + len(self.fired)) if current.sends_once else ()
         report = {
             "timers": self.fired,
             "causes": ctx._causes,
             "results": [(index, tuple(window)) for index, window in ctx._results.items()],
+            "expecting": [*ctx._asking, *timers],
             "bad": self.bad,
             "keys": len(stage.entries),
             "due": stage.due(),
@@ -201,6 +210,7 @@ class Round:
         current.is_timer = current.is_overdue = False
         if current.closed is not None:
             doubts["unsent_revision"] += current.unsent is not None and current.closed.revision > 0
+            doubts["unseen_revision"] += self._is_final() and current.closed.revision > 0
             doubts["mixed_results"] += current.is_mixed
             current.closed, current.closings, current.unsent = None, [], None
         if is_overdue and not current.has_seen_lateness:
@@ -243,6 +253,7 @@ class Round:
         key, orders, timers = self.ctx.key, self.ctx._orders, entry.timers or set()
         if len(orders) > 1 or (orders and orders[0][0] == LEFT_OUT):
             self.doubts["left_out"] += (LEFT_OUT, 0) in orders
+            self._seal_windows()
         if self.ctx.time < now and any(it == CANCEL_WAKE for it, _ in orders):
             self._spare_timers_of_windows(entry)
         for order, time in orders:
@@ -258,7 +269,7 @@ class Round:
                 self.overdue.get(key, {}).pop(time, None)
             elif order == FORGET:
                 self.overdue.pop(key, None)
-                if (CLOSED, 0) in orders:
+                if any(it == CLOSED for it, _ in orders):
                     timers, self.stage.has_hidden_keys = {HIDDEN}, True
                     entry.hide(self.ctx.time, max((gap for it, gap in orders if it == GAP), default=0))
                 else:
@@ -266,6 +277,18 @@ class Round:
                 break
         entry.timers = timers or None
         orders.clear()
+
+    def _is_final(self) -> bool:
+        """Whether what the running handler sends cannot be revised."""
+        return current.sends_once and self.ctx._cause not in self.ctx._asking
+
+    def _seal_windows(self) -> None:
+        """Makes the windows final that the handler has closed and sent without looking at the revision."""
+        ctx, orders = self.ctx, self.ctx._orders
+        has_sent = self._is_final() and ctx._causes[-1:] == [ctx._cause]
+        if has_sent and (ends := [end for order, end in orders if order == CLOSED]):
+            for field in [it for order, it in orders if order == CLOSING]:
+                field._seal(max(ends))
 
     def _spare_timers_of_windows(self, entry: Entry) -> None:
         """A handler that cancels its previous timer does not expect an earlier event.

@@ -53,7 +53,7 @@ class EventClass:
         instance: Any = msgspec.convert(event, self.cls, str_keys=True, dec_hook=validated)
         if not self.has_models:
             return instance
-        checked = msgspec.to_builtins(instance, enc_hook=values_of)
+        checked = msgspec.to_builtins(instance, builtin_types=(bytes, bytearray), enc_hook=values_of)
         # A validator may have returned a value of another type.
         self.read(checked)
         return checked

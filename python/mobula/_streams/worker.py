@@ -15,6 +15,7 @@ from .._runtime import parcel
 from .cursor import Cursor
 from .errors import StreamStuck
 from .events import decode
+from .marks import marks
 from .typed import reader_of
 
 # With the default of 700, each batch would make the collector look at its events and the states many times.
@@ -33,7 +34,7 @@ class Worker(Actor):
                 cls.__annotations__.update(types)
         self.cursor = Cursor(cursor)
         self.runners = [part.runner(*part.args, self.cursor) for part in parts]
-        self.readers = list(map(reader_of, parts))
+        self.readers = [marks.reader(reader_of(part)) for part in parts]
         sys.stdout = self.printed = StringIO()
         gc.freeze()
         gc.set_threshold(OBJECTS_PER_COLLECTION)

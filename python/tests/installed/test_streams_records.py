@@ -6,8 +6,10 @@ import time
 from collections import defaultdict
 from dataclasses import dataclass, field
 from itertools import groupby
+from subprocess import check_output
 
 import mobula
+import postgres
 from mobula import streams
 from streams_app import Shop, append, written
 from test_streams import StreamCase
@@ -112,7 +114,8 @@ def after_revisions(results):
 class Time(StreamCase):
     def test_delayed_batches_change_no_window_and_no_roll_up(self):
         sales, first = delayed_sales(shops=100), self.folder / "first"
-        shops = self.source(sales).time("t").disorder(0).by("shop", Sales).write(streams.json_lines(first))
+        shops = self.source(sales).time("t").disorder(0).by("shop", Sales).lateness(3_600)
+        shops = shops.write(streams.json_lines(first))
         rolled = self.results(shops.by(lambda it: (it[0], int(it[1]) // 5), RollUp))
         self.assertGreater(self.status.late, 1_000)
         self.assertEqual((self.status.left_out, self.status.warnings), (0, []))
@@ -287,7 +290,131 @@ class Time(StreamCase):
             eventually(lambda: keys() == 0)
 
 
+@dataclass
+class Blind:
+    """It knows nothing of revisions."""
+
+    spans: streams.Tumbling = streams.tumbling(milliseconds=10)
+
+    def handle(self, sale, ctx):
+        ctx.wake_at(self.spans.add(ctx.time, sale["amount"]))
+
+    def wake(self, ctx):
+        if window := self.spans.close(ctx.time):
+            ctx.emit({"start": window.start, "sum": window.value.sum})
+
+
+class SinksThatAppend(StreamCase):
+    ONCE, REVISED = [(0, 100), (30, 7)], [(0, 100), (0, 103), (30, 7)]
+
+    def sales(self, cls, sales=((1, 100), (30, 7), (2, 1), (3, 2))):
+        source = self.source([{"t": at, "amount": it} for at, it in sales], cls.__name__)
+        return source.time("t").disorder(0).by(lambda _: "", cls)
+
+    def sums(self, stream, name="out"):
+        return [(it["start"], it["sum"]) for it in self.results(stream, name)]
+
+    def test_a_window_is_sent_once_unless_the_stream_states_its_lateness(self):
+        sales = self.sales(Blind)
+        self.assertEqual((self.sums(sales), self.status.left_out), (self.ONCE, 2))
+        (warning,) = self.status.warnings
+        self.assertRegex(warning, r"^blind has left events out.*`lateness`.*`ctx.revision` \(2 times\)$")
+        self.assertEqual((self.sums(sales.lateness(1), "stated"), self.status.warnings), (self.REVISED, []))
+
+    def test_a_handler_that_looks_at_the_revision_in_any_stage_keeps_it(self):
+        class Large(Blind):
+            def wake(self, ctx):
+                if (window := self.spans.close(ctx.time)) and window.value.sum > 100:
+                    ctx.emit({"start": window.start, "sum": window.value.sum, "revision": ctx.revision})
+
+        class Marking(Counting):
+            def handle(self, result, ctx):
+                ctx.emit({**result, "revision": ctx.revision})
+
+        large = self.sales(Large, [(1, 100), (30, 7), (2, 1), (31, 0), (32, 0), (3, 2)])
+        self.assertEqual(self.sums(large.by("start", Counting), "large"), [(0, 101), (0, 103)])
+        sales = self.sales(Blind)
+        self.assertEqual(self.sums(sales.by("start", Marking), "marked"), self.REVISED)
+        self.assertEqual(self.sums(sales.by("start", Counting), "passed"), self.ONCE)
+        self.assertEqual(self.status.left_out, 1)
+
+    def test_a_table_that_upserts_gets_the_revision_that_a_file_beside_it_misses(self):
+        url = postgres.start(self.addCleanup)
+        query = ["psql", "--no-psqlrc", "--no-align", "--tuples-only", url, "--command"]
+        check_output([*query, "create table t (start int primary key, sum int)"])
+        sums = self.sums(self.sales(Blind).write(streams.postgres(url, "t").upsert("start")))
+        self.assertEqual((sums, self.status.left_out), (self.ONCE, 1))
+        self.assertRegex(self.status.warnings[0], r"out only appends.*\(once\)$")
+        self.assertEqual(check_output([*query, "table t order by start"], text=True), "0|103\n30|7\n")
+
+    def test_a_function_that_gets_a_revision_without_looking_at_it_is_warned_about(self):
+        sales = self.sales(Blind).workers(1).write(streams.call(len))
+        (warning,) = sales.run().warnings
+        self.assertIn("has not looked at `Effect.revision`", warning)
+        self.assertEqual(sales.lateness(1).run().warnings, [])
+
+    def test_each_sale_is_in_one_row_of_each_kind_or_is_left_out(self):
+        @dataclass
+        class Visits(Blind):
+            spans: streams.Session = streams.session(milliseconds=7)
+
+        @dataclass
+        class Tills(Blind):
+            others: streams.Tumbling = streams.tumbling(milliseconds=10)
+
+            def handle(self, _, ctx):
+                ctx.wake_at((self.spans, self.others)[ctx.time % 2].add(ctx.time, 1))
+
+            def wake(self, ctx):
+                if windows := [it for it in (self.spans.close(ctx.time), self.others.close(ctx.time)) if it]:
+                    ctx.emit({"start": windows[0].start, "sum": sum(it.value.sum for it in windows)})
+
+        draw = random.Random(1).randrange
+        sales = [(5 * at + draw(5) - draw(30) * (draw(3) == 0), 1) for at in range(500)]
+        for cls in Blind, Visits, Tills:
+            sums = self.sums(self.sales(cls, sales), f"{cls.__name__}.out")
+            self.assertEqual(sum(it for _, it in sums) + self.status.left_out, len(sales), cls)
+            self.assertEqual(len(dict(sums)), len(sums), cls)
+            self.assertLess(self.status.left_out, self.status.late, cls)
+
+    def test_a_window_stays_final_after_a_restart(self):
+        source = self.source([{"t": 1, "amount": 100}, {"t": 30, "amount": 7}]).follow()
+        sales = source.time("t").disorder(0).idle_after(float("inf")).by(lambda _: "", Blind)
+        with self.start(sales):
+            eventually(lambda: written(self.folder / "out"))
+        self.source([{"t": 2, "amount": 1}, {"t": 35, "amount": 0}])
+        with self.start(sales) as stream:
+            eventually(lambda: stream.status().left_out == 1)
+        self.assertEqual(written(self.folder / "out"), [{"start": 0, "sum": 100}])
+
+
 class Records(StreamCase):
+    def test_without_a_deadline_a_slow_event_is_named_and_may_return_or_be_skipped(self):
+        gate = self.folder / "gate"
+
+        @dataclass
+        class Slow:
+            def handle(self, _, ctx):
+                while ctx.key == "slow" and not gate.exists():
+                    time.sleep(0.05)
+                ctx.emit(ctx.key)
+
+        def wait_until_named(stream, key):
+            eventually(lambda: f'"{key}" has been at work on one event' in (stream.status().reason or ""))
+            self.assertEqual(stream.status().state, "waiting")
+            self.assertRegex(stream.status().reason, r"line 1.*streams skip")
+
+        patient = self.source([{"k": "slow"}], "slow").by("k", Slow).workers(1)
+        patient = patient.write(streams.json_lines(self.folder / "patient"))
+        hung = self.source([{"k": "hangs"}, {"k": "a"}]).by("k", Fragile).bad_rows_max(1)
+        with patient.start("patient", journal=self.folder / "first.db") as first, self.start(hung) as second:
+            wait_until_named(first, "slow")
+            gate.touch()
+            wait_until_named(second, "hangs")
+            second.skip()
+            self.assertEqual((first.finished().bad, second.finished().bad), (0, 1))
+        self.assertEqual((written(self.folder / "patient"), written(self.folder / "out")), (["slow"], ["a"]))
+
     def test_skip_sets_a_hung_event_and_a_null_aside_and_reads_go_on_meanwhile(self):
         cards = self.source([{"k": "a"}]).follow().by("k", Fragile).deadline(1).bad_rows_max(1)
         with self.start(cards.bad(streams.json_lines(self.folder / "bad"))) as stream:

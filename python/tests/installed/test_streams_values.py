@@ -184,3 +184,35 @@ class Declared(WithNode):
         self.lines("0").map(lambda _: row).workers(1).write(streams.postgres(url, "t")).run()
         expected = "\\x0102ff|2025-03-01 12:00:00.00025|-00:00:01.500001|12345678901234567.8900\n"
         self.assertEqual(check_output([*query, "table t"], text=True), expected)
+
+    def test_text_and_bytes_are_told_apart_through_all_steps_and_no_other_sink_sees_how(self):
+        @dataclass
+        class Raw:
+            raw: bytes
+
+        @dataclass
+        class Relay:
+            def handle(self, event, ctx):
+                ctx.emit({**event, "many": [event["raw"], event["token"], b""], "note": event["raw"]})
+
+        url = postgres.start(self.addCleanup)
+        query = ["psql", "--no-psqlrc", "--no-align", "--tuples-only", url, "--command"]
+        # The text equals the Base64 of the bytes.
+        source = self.lines('{"raw": "AQL/"}')
+        made = source.map(lambda _: {"raw": b"\x01\x02\xff", "token": "AQL/"})
+        typed = source.typed(Raw).flat_map(lambda it: [it]).map(lambda it: {**it, "token": "AQL/"})
+        for name, events, option, token in [
+            ("plain", made, None, "41514c2f"),
+            ("typed", typed, "text", "41514c2f"),
+            ("coded", made, "base64", "0102ff"),
+        ]:
+            check_output([*query, f"create table {name} (raw bytea, token bytea, many bytea[], note text)"])
+            table = streams.postgres(url, name)
+            relayed = events.filter(bool).by("raw", Relay).map(dict)
+            relayed = relayed.write(table.option("bytea", option) if option else table)
+            relayed.write(streams.json_lines(self.folder / f"{name}.out")).workers(1).run()
+            expected = rf'\x0102ff|\x{token}|{{"\\x0102ff","\\x{token}","\\x"}}|AQL/'
+            self.assertEqual(check_output([*query, f"table {name}"], text=True).strip(), expected)
+            (file,) = (self.folder / f"{name}.out").glob("*.jsonl")
+            line = b'{"raw":"AQL/","token":"AQL/","many":["AQL/","AQL/",""],"note":"AQL/"}\n'
+            self.assertEqual(file.read_bytes(), line)

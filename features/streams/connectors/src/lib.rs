@@ -30,7 +30,7 @@ pub use input::{Fetched, Input, Locator, Position, Reader, Record, Rest};
 pub use jetstream::JetStreamInput;
 #[cfg(feature = "kafka")]
 pub use kafka::{KafkaInput, KafkaOutput, KafkaRecord, KafkaTokens};
-pub use output::{Item, Output, Writer};
+pub use output::{BYTES_MARK, Item, Output, Writer};
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresOutput;
 pub use sort::Sorter;

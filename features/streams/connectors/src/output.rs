@@ -4,6 +4,13 @@ use bytes::Bytes;
 
 use crate::{Outcome, unknown_option};
 
+/// In the JSON of an item, this comes right before a string that is the Base64 of bytes, to tell it from text.
+/// It is white space to whoever does not know that, and cannot occur within a string.
+///
+/// Internals: no promise of stability.
+#[doc(hidden)]
+pub const BYTES_MARK: u8 = b'\r';
+
 /// The description of a sink. Creating one does no I/O.
 pub trait Output: Send + Sync + 'static {
     /// Identifies the sink within its stream, as in `kafka:alerts`. It has no address of a server, which
@@ -22,6 +29,12 @@ pub trait Output: Send + Sync + 'static {
 
     /// Whether the content of items may be other than JSON.
     fn takes_any_bytes(&self) -> bool {
+        false
+    }
+
+    /// Whether an item replaces the earlier one with the same key. Otherwise the sink only appends, and a
+    /// revised window would be in it twice.
+    fn replaces_items(&self) -> bool {
         false
     }
 

@@ -84,7 +84,8 @@ impl<T: Wire> AnyEvents for Events<T> {
 
     /// Values keep the names of their fields, so that the two versions in a deploy understand each other.
     fn encode(&self) -> Result<Bytes, Unsendable> {
-        let stamps: Vec<_> = self.iter().map(|event| &event.stamp).collect();
+        let stamps: Vec<_> =
+            self.iter().map(|it| (&it.stamp, it.stamp.expects_revision())).collect();
         let mut bytes = postcard::to_allocvec(&stamps).map_err(|why| (None, why.to_string()))?;
         for Event { stamp, value } in self {
             let written = rmp_serde::encode::write_named(&mut bytes, value);
@@ -96,11 +97,14 @@ impl<T: Wire> AnyEvents for Events<T> {
 
 /// Reverses [`AnyEvents::encode`].
 pub(crate) fn decode<T: Wire>(bytes: &[u8]) -> Result<Batch, Unsendable> {
-    let (stamps, values): (Vec<Stamp>, _) =
+    let (stamps, values): (Vec<(Stamp, bool)>, _) =
         postcard::take_from_bytes(bytes).map_err(|why| (None, why.to_string()))?;
     let mut values = rmp_serde::Deserializer::from_read_ref(values);
     let mut events = Events::with_capacity(stamps.len());
-    for stamp in stamps {
+    for (mut stamp, expects_revision) in stamps {
+        if expects_revision {
+            stamp.expect_revision();
+        }
         let value =
             T::deserialize(&mut values).map_err(|why| (Some(stamp.clone()), why.to_string()))?;
         events.push_back(Event { stamp, value });

@@ -56,6 +56,10 @@ struct Trace {
     origin: Option<Origin>,
     /// A hash of the places at which the event was not the first output (SQ-2).
     branch: u64,
+    /// Whether it may reach a sink that only appends although it is a revision. A batch carries this beside its
+    /// stamps, since their shape is part of the protocol that nodes of other releases check.
+    #[serde(skip)]
+    is_expected: bool,
     #[serde(skip)]
     long_path: SmallVec<[u8; 32]>,
 }
@@ -115,7 +119,25 @@ impl Stamp {
             (self.time, self.cause) = (self.time - 1, Cause::Closing(-stage));
         }
         self.set_own_time(origin.end - 1);
-        self.trace.get_or_insert_default().origin = Some(origin);
+        let trace = self.trace.get_or_insert_default();
+        (trace.origin, trace.is_expected) = (Some(origin), false);
+    }
+
+    /// Lets the event and all that follows from it reach any sink, even if it is a revision.
+    pub(crate) fn expect_revision(&mut self) {
+        self.trace.iter_mut().for_each(|trace| trace.is_expected = true);
+    }
+
+    pub(crate) fn expects_revision(&self) -> bool {
+        self.trace.as_ref().is_some_and(|trace| trace.is_expected)
+    }
+
+    /// Whether it follows from a revision of which the program has taken no notice.
+    #[inline]
+    pub(crate) fn is_unexpected_revision(&self) -> bool {
+        self.trace.as_ref().is_some_and(|trace| {
+            !trace.is_expected && trace.origin.is_some_and(|origin| origin.revision > 0)
+        })
     }
 
     /// Returns the time that handlers and sinks see.

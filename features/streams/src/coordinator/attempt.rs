@@ -58,6 +58,8 @@ pub(super) struct Attempt<'a> {
     progress: (u64, Instant),
     /// What each child that cannot go on is waiting for, and the event whose skipping would help.
     problems: BTreeMap<Child, (String, Option<Stamp>)>,
+    /// The same for each child whose code takes long for one event. That is no failure, so it may go on.
+    slow_events: BTreeMap<Child, (String, Stamp)>,
 }
 
 impl<'a> Attempt<'a> {
@@ -92,6 +94,7 @@ impl<'a> Attempt<'a> {
             last_recorded: last.number,
             last_begin: Instant::now(),
             problems: BTreeMap::new(),
+            slow_events: BTreeMap::new(),
             progress: (0, Instant::now()),
             reads: Reads::default(),
             sites,

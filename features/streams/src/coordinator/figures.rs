@@ -9,7 +9,7 @@ use crate::format::{History, Totals};
 use crate::limits::{BAD_RECORDS_KEPT, BAD_WINDOW_RECORDS};
 use crate::site::letters::{Child, Plan};
 use crate::status::StageStatus;
-use crate::steps::{Doubt, Holdings};
+use crate::steps::Holdings;
 use crate::time::Millis;
 
 /// Shares of time refer to one or two of these periods.
@@ -35,7 +35,7 @@ impl Figures {
         self.totals.records += round.records;
         for report in &mut round.reports {
             self.totals.late += report.late;
-            let left_out = report.doubts.iter().filter(|(_, doubt, _)| *doubt == Doubt::LeftOut);
+            let left_out = report.doubts.iter().filter(|(_, doubt, _)| doubt.leaves_out());
             self.totals.left_out += left_out.map(|(.., count)| count).sum::<u64>();
             self.totals.bad += report.bad;
             self.totals.latest_bad.extend(report.latest_bad.drain(..));

@@ -2,24 +2,27 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use mobula_actors::{Fault, Wire};
 use mobula_connectors::Outcome;
 
 use super::Sink;
 use crate::batch::{self, Batch, Event, Events, Stamp, Unsendable, typed_mut};
-use crate::destination::{Destination, Naming, Pace, Receiver};
+use crate::destination::{Destination, Naming, Pace, Receiver, Revisions};
 use crate::limits::{CALL_TIMEOUT, ROUND_RECORDS};
 use crate::steps::Scope;
 use crate::time::{Millis, within};
 
 /// A result that is passed to the function of [`Sink::call`].
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct Effect<T> {
     /// The event.
     pub value: T,
     stamp: Stamp,
     naming: Naming,
+    /// For a revision that nothing has expected so far, whether the function has looked at it.
+    is_noticed: Option<Arc<AtomicBool>>,
 }
 
 impl<T> Effect<T> {
@@ -41,8 +44,17 @@ impl<T> Effect<T> {
 
     /// Returns how many results of the same window have come before this one, which replaces them. It is 0
     /// for whatever is no result of a window.
+    ///
+    /// The stream warns if the function accepts revisions without calling this, unless the stream states its
+    /// [lateness](crate::Stream::lateness) or the handler has looked at them.
     #[must_use]
     pub fn revision(&self) -> u32 {
+        self.is_noticed.iter().for_each(|it| it.store(true, Ordering::Relaxed));
+        self.peek_revision()
+    }
+
+    /// Like [`revision`](Self::revision), but does not count as a look by the function.
+    pub(crate) fn peek_revision(&self) -> u32 {
         self.stamp.origin().map_or(0, |origin| origin.revision)
     }
 }
@@ -73,6 +85,14 @@ impl<T: Wire + Clone> Sink<T> {
     }
 }
 
+impl<T: PartialEq> PartialEq for Effect<T> {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.value, &self.stamp, &self.naming) == (&other.value, &other.stamp, &other.naming)
+    }
+}
+
+impl<T: Eq> Eq for Effect<T> {}
+
 impl<T: fmt::Debug> fmt::Debug for Effect<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Effect").field(&self.key()).field(&self.time()).field(&self.value).finish()
@@ -89,6 +109,9 @@ impl<T: Wire + Clone> Receiver for Function<T> {
             scope.is_output(&it.stamp, from) && !scope.skips_result(it, sink, from)
         };
         copies.extend(events.iter().filter(is_copied).cloned());
+        if scope.lateness.is_stated {
+            copies.iter_mut().for_each(|it| it.stamp.expect_revision());
+        }
         Box::new(Events::from(copies))
     }
 
@@ -101,14 +124,18 @@ impl<T: Wire + Clone> Receiver for Function<T> {
         naming: Naming,
         pace: Pace,
         results: &'a mut Batch,
-    ) -> Outcome<'a, ()> {
+    ) -> Outcome<'a, Revisions> {
         let results = typed_mut::<T>(results);
         Box::pin(async move {
             let (full, mut is_searching) = (ROUND_RECORDS as usize, pace == Pace::Searching);
             let mut size = if is_searching { 1 } else { full };
+            let has_revisions = results.iter().any(|it| it.stamp.is_unexpected_revision());
+            let is_noticed = Arc::new(AtomicBool::new(!has_revisions));
             while let count @ 1.. = results.len().min(size) {
-                let effect =
-                    |Event { stamp, value }| Effect { value, stamp, naming: naming.clone() };
+                let effect = |Event { stamp, value }: Event<T>| {
+                    let is_noticed = stamp.is_unexpected_revision().then(|| is_noticed.clone());
+                    Effect { value, stamp, naming: naming.clone(), is_noticed }
+                };
                 let effects = results.range(..count).cloned().map(effect).collect();
                 let too_slow =
                     || Fault::new(format!("it has not returned within {CALL_TIMEOUT:?}"));
@@ -123,7 +150,11 @@ impl<T: Wire + Clone> Receiver for Function<T> {
                     Err(fault) => return Err(fault),
                 }
             }
-            Ok(())
+            Ok(if is_noticed.load(Ordering::Relaxed) {
+                Revisions::Noticed
+            } else {
+                Revisions::Overlooked
+            })
         })
     }
 }

@@ -12,7 +12,7 @@ use crate::batch::{Batch, Event, Events, Place, Stamp, typed_mut};
 use crate::destination::{Destination, Encoded, Receiver};
 use crate::error::{TryAgain, Work, catch_panic};
 use crate::graph::Graph;
-use crate::steps::{Scope, Step};
+use crate::steps::{Doubt, Scope, Step};
 use crate::time::Millis;
 
 type Encode<T> = Box<dyn Fn(&T, &mut Vec<u8>) -> Result<(), Fault> + Send + Sync>;
@@ -81,10 +81,14 @@ impl<T: Wire> Sink<T> {
     pub(crate) fn attach(self, from: Millis, graph: &mut Graph) -> Box<dyn Step> {
         let Self { destination, encode, key, mistakes } = self;
         graph.mistakes.extend(mistakes);
+        // The sinks for records that are set aside take all.
+        let has_results = from != Millis::MIN;
+        let only_appends = has_results && destination.only_appends();
+        graph.writes.extend(has_results.then_some((graph.stages.len(), only_appends)));
         let sink = graph.add_sink(destination);
         match &graph.sinks[sink] {
             Destination::Connector(output) => {
-                Box::new(Write { name: output.name(), sink, from, encode, key })
+                Box::new(Write { name: output.name(), sink, from, only_appends, encode, key })
             }
             Destination::Function(function) => {
                 Box::new(Tee { sink, from, function: function.clone() })
@@ -119,6 +123,7 @@ struct Write<T> {
     name: String,
     sink: usize,
     from: Millis,
+    only_appends: bool,
     encode: Encode<T>,
     key: Option<Key<T>>,
 }
@@ -145,10 +150,15 @@ impl<T: Wire> Write<T> {
         let (mut buffer, mut written) = (Vec::new(), Vec::new());
         let (watch, place) = (scope.watch.clone(), Place::Sink(self.sink));
         let _watched = watch.begin(&self.name, place);
+        let (refuses_revisions, mut withheld) = (self.only_appends && !scope.lateness.is_stated, 0);
         for event in events {
             if !scope.is_output(&event.stamp, self.from)
                 || scope.skips_result(event, self.sink, self.from)
             {
+                continue;
+            }
+            if refuses_revisions && event.stamp.is_unexpected_revision() {
+                withheld += 1;
                 continue;
             }
             watch.enter(&event.stamp);
@@ -163,6 +173,7 @@ impl<T: Wire> Write<T> {
                 },
             }
         }
+        scope.doubt(&self.name, Doubt::WithheldRevision, withheld);
         let buffer = Bytes::from(buffer);
         let results = written.into_iter().map(|(stamp, key, place)| Event {
             stamp: stamp.clone(),

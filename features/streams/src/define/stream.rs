@@ -124,7 +124,7 @@ impl<T: Wire> Stream<T> {
         self
     }
 
-    /// Diverts late events to a sink. By default, handlers get them, and they revise their windows.
+    /// Diverts late events to a sink. By default, handlers get them, and they may revise their windows.
     pub fn late(mut self, sink: Sink<SetAside>) -> Self {
         let step = sink.attach(Millis::MIN, &mut self.graph);
         if self.graph.late.replace(step).is_some() {
@@ -135,16 +135,21 @@ impl<T: Wire> Stream<T> {
 
     /// Sets for how long after its end a late event revises a window. Later ones are left out of it, counted
     /// and logged. By default that is an hour, but only for the latest 60 windows of a field of a key.
+    ///
+    /// Unless this is stated, a sink that only appends gets no revision from code that does not look at
+    /// [`revision`](crate::StreamContext::revision). The late event is then left out too.
     pub fn lateness(mut self, lateness: Duration) -> Self {
         self.graph.lateness = Lateness::stated(millis(lateness));
         self
     }
 
-    /// Sets how long a handler or a function may take for one event (default 60 s). After that, the stream
-    /// is stuck and names the event. If a `view` takes that long, its read fails and the stream starts again. The
-    /// thread of such code is lost until the code returns.
+    /// Sets how long a handler or a function may take for one event. After that, the stream is stuck and names
+    /// the event. By default there is no limit: after 10 s, the stream names the event and goes on waiting for it.
+    ///
+    /// If a `view` takes that long, or by default 60 s, its read fails and the stream starts again. The thread of
+    /// code that is given up is lost until the code returns.
     pub fn deadline(mut self, deadline: Duration) -> Self {
-        self.graph.deadline = deadline;
+        self.graph.deadline = Some(deadline);
         self
     }
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use mobula_actors::Fault;
+use mobula_connectors::BYTES_MARK;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -129,7 +130,12 @@ impl OutputSpec {
             #[cfg(feature = "kafka")]
             Self::Kafka(topic) => Sink::new(topic.output(code)),
             #[cfg(feature = "postgres")]
-            Self::Postgres(url, table) => Sink::postgres(url, table),
+            Self::Postgres(url, table) => {
+                let mut sink = Sink::postgres(url, table);
+                // Only this sink tells bytes from text, so only it gets their marks.
+                sink.encode = Box::new(|event, bytes| content(event).map(|it| bytes.extend(it)));
+                return sink;
+            }
             Self::Call(number) => {
                 let receiver =
                     Receiver { code: code.clone(), number: *number, idle: Mutex::default() };
@@ -137,7 +143,7 @@ impl OutputSpec {
                 return Sink::call(move |effects| receiver.clone().deliver(effects));
             }
         };
-        sink.encode = Box::new(|event, bytes| content(event).map(|it| bytes.extend_from_slice(it)));
+        sink.encode = Box::new(append_without_marks);
         sink
     }
 }
@@ -159,14 +165,28 @@ impl Receiver {
         };
         let (keys, times) = effects.iter().map(|it| (it.key(), it.time())).unzip();
         let values = as_lines(effects.iter().map(|effect| &effect.value.text));
-        let revisions = effects.iter().map(Effect::revision);
+        let revisions = effects.iter().map(Effect::peek_revision);
         let revisions =
             if revisions.clone().any(|it| it > 0) { revisions.collect() } else { Vec::new() };
         let details = Delivery { keys, times, revisions };
         let mut lines = process.call(self.number, "deliver", values, &details).await?;
         *self.idle.lock() = Some(process);
-        outcome(lines.pop().unwrap_or_default())?.map(drop).map_err(Halt::Transient)
+        // The answer says whether the function has looked at a revision.
+        if outcome(lines.pop().unwrap_or_default())?.map_err(Halt::Transient)? == "true" {
+            effects.iter().for_each(|effect| _ = effect.revision());
+        }
+        Ok(())
     }
+}
+
+fn append_without_marks(event: &Json, bytes: &mut Vec<u8>) -> Result<(), Fault> {
+    let content = content(event)?;
+    if event.encoded.is_none() && content.contains(&BYTES_MARK) {
+        bytes.extend(content.iter().filter(|byte| **byte != BYTES_MARK));
+    } else {
+        bytes.extend_from_slice(content);
+    }
+    Ok(())
 }
 
 fn content(event: &Json) -> Result<&[u8], Fault> {

@@ -99,7 +99,7 @@ impl StreamCall {
             Self::Late(sink) => graph.late = Some(divert(sink, graph, code)),
             Self::BadRowsMax(share) => graph.bad_share = *share,
             Self::Lateness(ms) => graph.lateness = Lateness::stated(*ms),
-            Self::Deadline(ms) => graph.deadline = Duration::from_millis(*ms),
+            Self::Deadline(ms) => graph.deadline = Some(Duration::from_millis(*ms)),
             Self::Memory(bytes) => graph.memory_bytes = *bytes,
             Self::Workers(count) => graph.workers_per_node = Some(*count),
             Self::CheckpointInterval(ms) => {

@@ -76,7 +76,7 @@ struct Listeners(Mutex<Vec<Box<dyn Send>>>);
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 struct Json {
-    /// Valid JSON on one line.
+    /// Valid JSON on one line, whose only carriage returns are [marks of bytes](mobula_connectors::BYTES_MARK).
     text: Bytes,
     key: String,
     /// What the sink gets in place of the text, or why it gets nothing.

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 
 use crate::error::Halt;
-use crate::limits::STOP_TIMEOUT;
+use crate::limits::{DEADLINE_DEFAULT, STOP_TIMEOUT};
 use crate::steps::Scope;
 use crate::steps::watch::{Stopwatch, missed, pause_for};
 use crate::time::{Millis, within};
@@ -47,8 +47,8 @@ pub(super) struct Process {
     stream: String,
     /// The process maps this file, and notes in it what it is handling.
     cursor: File,
-    /// How long it may take for one event.
-    deadline: Duration,
+    /// How long it may take for one event, if the stream limits that.
+    deadline: Option<Duration>,
     has_hung: AtomicBool,
     /// Whether it has answered its last call.
     is_idle: AtomicBool,
@@ -125,7 +125,7 @@ impl Code {
             process: self.spawn().await?,
             stream: self.stream.clone(),
             cursor,
-            deadline: Duration::MAX,
+            deadline: None,
             has_hung: AtomicBool::new(false),
             is_idle: AtomicBool::new(false),
         };
@@ -206,17 +206,19 @@ impl Process {
     /// Gives a call up when the process has been doing the same for too long.
     async fn within_deadline<T>(&self, call: impl Future<Output = T>) -> Result<T, Halt> {
         let (mut call, mut stopwatch) = (pin!(call), Stopwatch::new());
-        loop {
-            if let Some(answer) = within(pause_for(self.deadline), &mut call).await {
+        let deadline = self.deadline.unwrap_or(DEADLINE_DEFAULT);
+        // A view always has a limit, since readers must not be able to hold the stream up for good.
+        let is_limited =
+            |doing: &Doing| self.deadline.is_some() || matches!(doing, Doing::State(_));
+        while stopwatch.elapsed() < deadline {
+            if let Some(answer) = within(pause_for(deadline), &mut call).await {
                 return Ok(answer);
             }
-            if stopwatch.is_over(self.doing(), self.deadline) {
-                break;
-            }
+            stopwatch.look(self.doing().filter(is_limited), pause_for(deadline));
         }
         self.has_hung.store(true, Ordering::Relaxed);
         self.process.actor().kill();
-        Err(Halt::stuck(missed(self.deadline)))
+        Err(Halt::stuck(missed(deadline)))
     }
 
     fn show(&self, printed: &[u8]) {

@@ -3,7 +3,7 @@
 //! The process has the live states and the timers, since a timer may fire in the round that has set it. The
 //! table here has the keys as of the last checkpoint, so that Python encodes only those that have changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
 use std::mem::take;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::Json;
 use super::process::{Code, Doing, Process, as_lines, decode, encode, malformed};
-use super::steps::blame;
+use super::steps::{blame, naming_slow_events};
 use crate::actor::Order;
 use crate::batch::{self, Batch, Event, Events, Place, Unsendable, typed};
 use crate::error::{Halt, Work};
@@ -52,6 +52,7 @@ struct Round<'a> {
     watermark: Millis,
     until: Millis,
     lateness: Lateness,
+    sends_once: bool,
     /// The index, the own time and the origin of each event that is late or has one, and whether it is skipped.
     unusual: Vec<(usize, Millis, Option<Origin>, bool)>,
     skipped_timers: Vec<(Millis, String)>,
@@ -68,6 +69,8 @@ struct Handled {
     causes: Vec<usize>,
     /// The outputs that are results of windows.
     results: Vec<(usize, Origin)>,
+    /// The causes whose outputs may reach any sink, even if they are revisions.
+    expecting: HashSet<usize>,
     /// The causes that were refused, or without a reason, skipped.
     bad: Vec<(usize, Option<String>)>,
     keys: u64,
@@ -218,6 +221,7 @@ impl Actors {
             watermark: tick.watermark,
             until: tick.until(),
             lateness: scope.lateness,
+            sends_once: scope.sends_once[self.name.number],
             unusual: unusual.collect(),
             skipped_timers: repairs
                 .skipped
@@ -228,15 +232,20 @@ impl Actors {
                 .then_some(checked),
         };
         let values = as_lines(events.iter().map(|event| &event.value.text));
-        process.call(self.class.number, "run", values, &round).await.map_err(|halt| {
-            let (stamp, key) = match process.doing() {
-                Some(Doing::Event(index)) if index < events.len() => {
-                    (events[index].stamp.clone(), events[index].value.key.clone())
+        let culprit = || {
+            let (stamp, key) = match process.doing()? {
+                Doing::Event(index) => {
+                    events.get(index).map(|it| (it.stamp.clone(), it.value.key.clone()))?
                 }
-                Some(Doing::Timer(time, key)) => (self.name.timer(time, &key), key),
-                _ => return self.blame_state(&process, halt),
+                Doing::Timer(time, key) => (self.name.timer(time, &key), key),
+                Doing::State(_) => return None,
             };
-            blame(halt, &format!("{kind} {key:?}"), stamp)
+            Some((format!("{kind} {key:?}"), stamp))
+        };
+        let call = process.call(self.class.number, "run", values, &round);
+        naming_slow_events(call, &culprit, &*scope.tell).await.map_err(|halt| match culprit() {
+            Some((who, stamp)) => blame(halt, &who, stamp),
+            None => self.blame_state(&process, halt),
         })
     }
 
@@ -281,6 +290,9 @@ impl Actors {
             let mut stamp = stamp.output(index, name.hash);
             if let Some((_, window)) = results.next_if(|(output, _)| *output == outputs.len()) {
                 name.mark_result(&mut stamp, &value.key, window);
+            }
+            if stamp.is_unexpected_revision() && handled.expecting.contains(cause) {
+                stamp.expect_revision();
             }
             outputs.push_back(Event { stamp, value: Json::of(text) });
         }

@@ -1,5 +1,6 @@
 //! The steps that compute something from each event by itself.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,9 +12,12 @@ use super::{Json, fields, keys};
 use crate::batch::{Batch, Event, Events, Place, Stamp, typed};
 use crate::define::text;
 use crate::error::{Halt, Repair, Work};
+use crate::limits::STALL_AFTER;
 use crate::steps::plain::each;
 use crate::steps::scope::text_if_unrecorded;
-use crate::steps::{Scope, Step};
+use crate::steps::watch::{Stopwatch, pause_for};
+use crate::steps::{Remark, Scope, Step};
+use crate::time::within;
 
 /// Where a value comes from.
 #[derive(Clone, Deserialize)]
@@ -154,10 +158,18 @@ impl Function {
     ) -> Result<Vec<Bytes>, Halt> {
         let process = self.code.process(scope).await?;
         let values = as_lines(events.range(first..).map(|event| &event.value.text));
-        process.call(self.number, "each", values, &json!({})).await.map_err(|halt| {
-            let Some(Doing::Event(index)) = process.doing() else { return halt };
-            let Some(Event { stamp, .. }) = events.get(first + index) else { return halt };
-            blame(halt, "a function", stamp.at(self.purpose.place()))
+        let culprit = || {
+            let Doing::Event(index) = process.doing()? else { return None };
+            Some((
+                "a function".to_owned(),
+                events.get(first + index)?.stamp.at(self.purpose.place()),
+            ))
+        };
+        let details = json!({});
+        let call = process.call(self.number, "each", values, &details);
+        naming_slow_events(call, &culprit, &*scope.tell).await.map_err(|halt| match culprit() {
+            Some((who, stamp)) => blame(halt, &who, stamp),
+            None => halt,
         })
     }
 }
@@ -189,6 +201,24 @@ impl Step for Unskipped {
             scope.repairs.skipped = skipped;
             result
         })
+    }
+}
+
+/// Awaits a call, and lets the status name an event that takes long. `culprit` returns the code that is running,
+/// and its event.
+pub(super) async fn naming_slow_events<T>(
+    call: impl Future<Output = T>,
+    culprit: &(dyn Fn() -> Option<(String, Stamp)> + Sync),
+    tell: &(dyn Fn(Remark) + Send + Sync),
+) -> T {
+    let (mut call, mut stopwatch, pause) = (pin!(call), Stopwatch::new(), pause_for(STALL_AFTER));
+    loop {
+        let answer = within(pause, &mut call).await;
+        stopwatch.look(answer.is_none().then(culprit).flatten(), pause);
+        stopwatch.remark(culprit).into_iter().for_each(tell);
+        if let Some(answer) = answer {
+            return answer;
+        }
     }
 }
 

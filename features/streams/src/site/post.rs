@@ -60,7 +60,7 @@ pub(crate) struct Post {
     pub(super) busy_writers: AtomicUsize,
     pub(super) children: OnceLock<Children>,
     /// What each reader and worker of this site is handling.
-    pub(super) watches: Mutex<Vec<Arc<Watch>>>,
+    pub(super) watches: Mutex<Vec<(Child, Arc<Watch>)>>,
     /// Where the records of each source are. A reader that hangs or has ended could not be asked.
     pub(super) locators: Mutex<HashMap<usize, Locator>>,
     pub(super) links: OnceLock<HashMap<usize, UnboundedSender<Letter>>>,
@@ -122,9 +122,9 @@ impl Post {
         format!("at {}, {reason}", place_in(&self.graph.sources[source].input.name(), &position))
     }
 
-    pub(super) fn watch_for_thread(&self) -> Arc<Watch> {
+    pub(super) fn watch_for(&self, child: Child) -> Arc<Watch> {
         let watch = Arc::<Watch>::default();
-        self.watches.lock().push(watch.clone());
+        self.watches.lock().push((child, watch.clone()));
         watch
     }
 

@@ -10,7 +10,7 @@ use mobula_connectors::{Item, Output, Writer};
 use super::letters::{Child, Notice, Parcel, WriterMsg};
 use super::post::{Post, conclude};
 use crate::batch::{Batch, Event, Place, Stamp, merged, typed};
-use crate::destination::{Destination, Encoded, Naming, Pace, Receiver};
+use crate::destination::{Destination, Encoded, Naming, Pace, Receiver, Revisions};
 use crate::error::{Halt, Repair};
 use crate::format::Tick;
 use crate::limits::ROUND_RECORDS;
@@ -19,6 +19,7 @@ use crate::time::{backoff, pause};
 
 /// After so many failures, a function gets small batches.
 const SEARCH_AFTER: u32 = 3;
+const OVERLOOKED_REVISION: &str = "the function of a `call` sink has got a window again, revised by a late event, and has not looked at `Effect.revision`: do that or state `lateness` if it replaces the earlier result, and otherwise set `lateness` to 0";
 
 pub(super) struct StreamWriter {
     post: Arc<Post>,
@@ -79,7 +80,11 @@ impl StreamWriter {
                 Destination::Connector(output) => self.write(&**output, &mut load).await,
                 Destination::Function(function) => {
                     let pace = if failures < SEARCH_AFTER { Pace::Full } else { Pace::Searching };
-                    load.pass_to(&**function, pace).await.map(|()| None)
+                    let passed = load.pass_to(&**function, pace).await;
+                    if matches!(passed, Ok(Revisions::Overlooked)) {
+                        self.tell(Remark::Warns(OVERLOOKED_REVISION.into()));
+                    }
+                    passed.map(|_| None)
                 }
             };
             let skippable = load.refused.take().map(|stamp| stamp.at(Place::Sink(self.sink)));
@@ -171,14 +176,19 @@ impl Load {
         }
     }
 
-    async fn pass_to(&mut self, function: &dyn Receiver, pace: Pace) -> Result<(), Fault> {
+    async fn pass_to(&mut self, function: &dyn Receiver, pace: Pace) -> Result<Revisions, Fault> {
+        let mut revisions = Revisions::Noticed;
         for (naming, batch) in &mut self.batches {
-            if let Err(fault) = function.receive(naming.clone(), pace, batch).await {
-                let is_single = pace == Pace::Searching || fault.is_permanent();
-                self.refused = batch.first_stamp().filter(|_| is_single);
-                return Err(fault);
+            match function.receive(naming.clone(), pace, batch).await {
+                Ok(Revisions::Noticed) => {}
+                Ok(Revisions::Overlooked) => revisions = Revisions::Overlooked,
+                Err(fault) => {
+                    let is_single = pace == Pace::Searching || fault.is_permanent();
+                    self.refused = batch.first_stamp().filter(|_| is_single);
+                    return Err(fault);
+                }
             }
         }
-        Ok(())
+        Ok(revisions)
     }
 }

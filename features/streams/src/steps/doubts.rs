@@ -14,14 +14,20 @@ pub(crate) enum Doubt {
     RepeatedTimer,
     DroppedRevision,
     StrayRevision,
+    WithheldRevision,
 }
 
 impl Doubt {
-    /// Returns the warning about the stage of this kind, with the remedy.
+    /// Whether it counts in the total `left_out`.
+    pub(crate) fn leaves_out(self) -> bool {
+        matches!(self, Self::LeftOut | Self::WithheldRevision)
+    }
+
+    /// Returns the warning about the stage of this kind or the sink of this name, with the remedy.
     pub(crate) fn warning(self, kind: &str) -> String {
         let what = match self {
             Self::LeftOut => {
-                "has left events out of its windows, which could no longer be revised: raise `lateness` or `disorder`, and let `keep` be longer than the lateness plus twice the gap of a session"
+                "has left events out of its windows, which could no longer be revised: raise `lateness` or `disorder`, and let `keep` be longer than the lateness plus twice the gap of a session; for a sink that only appends, a window is revised only if the stream states `lateness` or `wake` looks at `ctx.revision`"
             }
             Self::UnseenRevision => {
                 "has handled a revised result of a window like a new one: if it counts results, add them to a window, or look at `ctx.revision`"
@@ -43,6 +49,9 @@ impl Doubt {
             }
             Self::StrayRevision => {
                 "has got a revision under another key than its earlier result, which that key therefore keeps: take the key from fields that a revision does not change"
+            }
+            Self::WithheldRevision => {
+                "only appends, so revised windows were left out of it, and it lacks their late events: raise `disorder`, or if its readers keep the last result of each window, state `lateness` or look at `ctx.revision`"
             }
         };
         format!("{kind} {what}")

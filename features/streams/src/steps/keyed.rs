@@ -118,7 +118,7 @@ impl StageName {
     pub(crate) fn doubt(&self, doubt: Doubt, count: u64, scope: &mut Scope) {
         // Only a later stage has to know which result a revision replaces.
         let is_for_later = matches!(doubt, Doubt::MixedResults | Doubt::UnsentRevision);
-        if !is_for_later || self.number + 1 < scope.stage_count {
+        if !is_for_later || self.number + 1 < scope.sends_once.len() {
             scope.doubt(&self.kind, doubt, count);
         }
     }

@@ -22,9 +22,10 @@ pub(crate) struct Scope {
     #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "steps in Rust need none"))]
     pub(crate) process: Option<Box<dyn Any + Send>>,
     #[cfg_attr(not(feature = "python"), expect(dead_code, reason = "the site watches Rust"))]
-    pub(crate) deadline: Duration,
+    pub(crate) deadline: Option<Duration>,
     pub(crate) lateness: Lateness,
-    pub(crate) stage_count: usize,
+    /// For each stage, what [`Graph::sends_once`](crate::graph::Graph::sends_once) says.
+    pub(crate) sends_once: Vec<bool>,
     pub(crate) watch: Arc<Watch>,
     pub(crate) tell: Box<dyn Fn(Remark) + Send + Sync>,
     pub(crate) repairs: Repairs,
@@ -49,6 +50,8 @@ pub(crate) enum Remark {
     Waits(String, Option<Stamp>),
     Continues,
     Warns(String),
+    /// Says which code has been at work on which event for long, or that it no longer is.
+    Lingers(Option<(String, Stamp)>),
 }
 
 /// An event that is set aside.

@@ -1,4 +1,4 @@
-//! Lets another thread see which event the user's code is handling, so that a deadline can name it.
+//! Lets another thread see which event the user's code is handling, so that a slow one can be named.
 //!
 //! Handlers are often faster than a lock, so a usual stamp is written to atomics. They are read only
 //! when they have not changed for a long time.
@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::Remark;
 use crate::batch::{Cause, PartitionId, Place, Stamp};
 use crate::error::{Halt, Repair};
+use crate::limits::{DEADLINE_DEFAULT, STALL_AFTER};
 
 /// The length of a path that fits beside its length in one number.
 const SHORT_PATH: usize = 7;
@@ -78,10 +80,19 @@ impl Watch {
         self.code.lock().as_ref().filter(|(_, first)| *first < turn).map(|_| turn)
     }
 
-    /// Returns the halt for code that has outlasted the deadline, and the id of its read if it is a view.
-    pub(crate) fn overdue(&self, deadline: Duration) -> Option<(Halt, Option<u64>)> {
-        let ((task, _), why) = (self.code.lock().clone()?, missed(deadline));
+    /// Returns the code that is handling an event, and the stamp by which that is skipped.
+    pub(crate) fn culprit(&self) -> Option<(String, Stamp)> {
+        let (Task::Batch(code, place), _) = self.code.lock().clone()? else { return None };
+        Some((code, self.stamp()?.at(place)))
+    }
+
+    /// Returns the halt for code that has outlasted the deadline, and the id of its read if it is a view. Only a
+    /// view has a deadline by default.
+    pub(crate) fn overdue(&self, deadline: Option<Duration>) -> Option<(Halt, Option<u64>)> {
+        let (task, _) = self.code.lock().clone()?;
+        let why = missed(deadline.unwrap_or(DEADLINE_DEFAULT));
         Some(match task {
+            Task::Batch(..) if deadline.is_none() => return None,
             Task::Batch(code, place) => {
                 let repair = Some(Repair::SkipEvent(self.stamp()?.at(place)));
                 (Halt::Stuck { reason: format!("in {code}, {why}"), repair }, None)
@@ -121,19 +132,34 @@ impl Drop for Watched<'_> {
 pub(crate) struct Stopwatch<T> {
     doing: Option<T>,
     elapsed: Duration,
+    /// Whether the status has been told that it takes long.
+    is_named: bool,
 }
 
 impl<T: PartialEq> Stopwatch<T> {
     pub(crate) fn new() -> Self {
-        Self { doing: None, elapsed: Duration::ZERO }
+        Self { doing: None, elapsed: Duration::ZERO, is_named: false }
     }
 
-    /// Takes what the code is doing after a [`pause_for`] the deadline, and returns whether that has passed.
-    pub(crate) fn is_over(&mut self, doing: Option<T>, deadline: Duration) -> bool {
+    /// Takes what the code is doing after a pause.
+    pub(crate) fn look(&mut self, doing: Option<T>, pause: Duration) {
         let is_same = doing.is_some() && doing == self.doing;
-        self.elapsed = if is_same { self.elapsed + pause_for(deadline) } else { Duration::ZERO };
+        self.elapsed = if is_same { self.elapsed + pause } else { Duration::ZERO };
         self.doing = doing;
-        self.elapsed >= deadline
+    }
+
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.elapsed
+    }
+
+    /// Returns a remark if the code has just begun or ceased to be slow.
+    pub(crate) fn remark(
+        &mut self,
+        culprit: impl FnOnce() -> Option<(String, Stamp)>,
+    ) -> Option<Remark> {
+        let is_slow = self.elapsed >= STALL_AFTER;
+        let has_changed = std::mem::replace(&mut self.is_named, is_slow) != is_slow;
+        has_changed.then(|| Remark::Lingers(is_slow.then(culprit).flatten()))
     }
 }
 

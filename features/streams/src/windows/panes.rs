@@ -6,6 +6,8 @@
 //!   revision of that result replaces it.
 //! - **PN-3** An overdue timer closes all `Tumbling` windows with its end again, also those that have not
 //!   changed, so that a result which is made of several is whole.
+//! - **PN-4** In a stage that sends its windows once, those that a handler has sent without looking at the revision
+//!   take no further value. They are dropped as if their lateness had passed, so a restart changes nothing.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,23 +18,27 @@ use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::setting::{Findings, Origin, Setting, show_open};
+use super::setting::{Findings, Origin, Seal, Setting, show_open};
 use super::{Merge, Window};
 use crate::batch::hash;
 use crate::limits::REPLACEABLE_RESULTS_MAX;
 use crate::time::Millis;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Panes<V>(Content<V>);
+pub(super) struct Panes<V> {
+    content: Content<V>,
+    /// What the last handler that has called `close` has decided, until that is part of the content (PN-4).
+    seal: Option<(Shape, Seal)>,
+}
 
 /// How a time is assigned to a window.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Shape {
     Tumbling(Millis),
     Session(Millis),
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 struct Content<V> {
     /// The end of the last window that was dropped. No earlier time can count any more.
     horizon: Option<Millis>,
@@ -43,6 +49,17 @@ struct Content<V> {
     /// Results up to this end may have become part of their panes.
     settled: Option<Millis>,
     /// Tells this field from the others of its key, once a timer has closed a window of it.
+    id: u64,
+}
+
+/// A [`Content`] as it is stored, whose horizon includes the seal.
+#[derive(Serialize)]
+#[serde(rename = "Content")]
+struct StoredContent<'a, V> {
+    horizon: Option<Millis>,
+    panes: &'a [Pane<V>],
+    parts: &'a VecDeque<(Millis, Origin, V)>,
+    settled: Option<Millis>,
     id: u64,
 }
 
@@ -59,7 +76,8 @@ struct Pane<V> {
 impl<V: Merge> Panes<V> {
     /// Returns the end of the window of the time, also if the value is left out.
     pub(super) fn add(&mut self, shape: Shape, time: Millis, value: V) -> Millis {
-        let (content, setting) = (&mut self.0, Setting::current());
+        self.drop_sealed();
+        let (content, setting) = (&mut self.content, Setting::current());
         let index = content.panes.partition_point(|pane| pane.end <= time);
         let span = content.span_for(shape, time, index);
         if !content.takes(shape, time, &span, index, &setting) {
@@ -76,7 +94,11 @@ impl<V: Merge> Panes<V> {
     }
 
     pub(super) fn close(&mut self, shape: Shape, now: Millis) -> Option<Window<V>> {
-        let (content, setting) = (&mut self.0, Setting::current());
+        self.drop_sealed();
+        let (content, setting) = (&mut self.content, Setting::current());
+        if setting.sends_once {
+            Findings::note(|it| self.seal = Some((shape, it.seal.get_or_insert_default().clone())));
+        }
         if let Shape::Session(gap) = shape {
             Findings::note(|findings| findings.gap = findings.gap.max(gap));
         }
@@ -118,7 +140,39 @@ impl<V: Merge> Panes<V> {
     }
 
     pub(super) fn end(&self) -> Option<Millis> {
-        self.0.panes.iter().find(|pane| pane.is_open).map(|pane| pane.end)
+        self.content.panes.iter().find(|pane| pane.is_open).map(|pane| pane.end)
+    }
+
+    /// Drops the windows that are final (PN-4), which a restored state may still have too.
+    fn drop_sealed(&mut self) {
+        self.content.horizon = self.horizon();
+        self.seal.take_if(|(_, seal)| seal.get().is_some());
+        let Content { horizon, panes, parts, settled, .. } = &mut self.content;
+        if panes.first().is_some_and(|pane| Some(pane.end) <= *horizon) {
+            panes.retain(|pane| Some(pane.end) > *horizon);
+            let dropped = parts.iter().filter(|(time, ..)| Some(*time) < *horizon);
+            *settled = dropped.map(|(_, origin, _)| origin.end).max().max(*settled);
+            parts.retain(|(time, ..)| Some(*time) >= *horizon);
+        }
+    }
+}
+
+impl<V> Panes<V> {
+    /// Returns the time before which no value can count any more.
+    fn horizon(&self) -> Option<Millis> {
+        let Content { horizon, panes, .. } = &self.content;
+        let Some((shape, until)) = self.seal.as_ref().and_then(|it| Some((it.0, *it.1.get()?)))
+        else {
+            return *horizon;
+        };
+        let closed = panes.iter().take_while(|pane| !pane.is_open && pane.end <= until).count();
+        // A window that was empty is final too, since the result that was sent may be made of several fields.
+        let empty = match shape {
+            Shape::Tumbling(span) => Some(until.saturating_sub(until.rem_euclid(span))),
+            Shape::Session(_) => None,
+        };
+        let empty = empty.filter(|end| panes.get(closed).is_none_or(|next| *end <= next.start));
+        panes[..closed].last().map(|pane| pane.end).max(empty).max(*horizon)
     }
 }
 
@@ -268,7 +322,7 @@ const HAS_CONTENT: Option<Millis> = Some(Millis::MIN);
 /// Windows that have nothing to revise keep the form `{closed, open: [[start, end, value], ..]}`.
 impl<V: Serialize> Serialize for Panes<V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Content { horizon, panes, parts, settled, id } = &self.0;
+        let (Content { panes, parts, settled, id, .. }, horizon) = (&self.content, self.horizon());
         show_open(panes.iter().filter(|pane| pane.is_open).map(|pane| pane.end));
         let mut fields = serializer.serialize_struct("Windows", 2)?;
         if *id == 0
@@ -277,11 +331,12 @@ impl<V: Serialize> Serialize for Panes<V> {
             && panes.iter().all(|pane| pane.results == 0)
         {
             let open: Vec<_> = panes.iter().map(|it| (it.start, it.end, &it.value)).collect();
-            fields.serialize_field("closed", horizon)?;
+            fields.serialize_field("closed", &horizon)?;
             fields.serialize_field("open", &open)?;
         } else {
             fields.serialize_field("closed", &HAS_CONTENT)?;
-            fields.serialize_field("content", &self.0)?;
+            let content = StoredContent { horizon, panes, parts, settled: *settled, id: *id };
+            fields.serialize_field("content", &content)?;
         }
         fields.end()
     }
@@ -300,6 +355,10 @@ impl<V> EitherForm<V> {
         let pane = |(start, end, value)| Pane { start, end, value, results: 0, is_open: true };
         let panes = open.into_iter().map(pane).collect();
         Content { horizon, panes, parts: VecDeque::new(), settled: None, id: 0 }
+    }
+
+    fn restored<E: Error>(content: Option<Content<V>>) -> Result<Panes<V>, E> {
+        Ok(Panes { content: content.ok_or_else(|| E::missing_field("open"))?, seal: None })
     }
 }
 
@@ -320,8 +379,7 @@ impl<'de, V: Deserialize<'de>> Visitor<'de> for EitherForm<V> {
                 _ => _ = fields.next_value::<IgnoredAny>()?,
             }
         }
-        let content = content.or_else(|| Some(Self::plain(closed, open?)));
-        content.map(Panes).ok_or_else(|| Error::missing_field("open"))
+        Self::restored(content.or_else(|| Some(Self::plain(closed, open?))))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Panes<V>, A::Error> {
@@ -329,6 +387,6 @@ impl<'de, V: Deserialize<'de>> Visitor<'de> for EitherForm<V> {
             HAS_CONTENT => list.next_element()?,
             closed => list.next_element()?.map(|open| Self::plain(closed, open)),
         };
-        content.map(Panes).ok_or_else(|| Error::missing_field("open"))
+        Self::restored(content)
     }
 }

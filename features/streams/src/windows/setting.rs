@@ -4,6 +4,7 @@
 //! Outside a handler, the defaults apply.
 
 use std::cell::{Cell, RefCell};
+use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +17,8 @@ pub(crate) struct Lateness {
     pub(crate) span: Millis,
     /// The number of closed windows that one field keeps.
     pub(crate) windows: usize,
+    /// Whether the program has stated it, and so has asked for revisions in all sinks.
+    pub(crate) is_stated: bool,
 }
 
 /// A result of a window. A revision replaces the results of the same source that it overlaps.
@@ -37,6 +40,8 @@ pub(crate) struct Setting {
     pub(crate) lateness: Lateness,
     /// After how long without an event the key is deleted.
     pub(crate) keep: Option<Millis>,
+    /// What [`Graph::sends_once`](crate::graph::Graph::sends_once) says of the stage.
+    pub(crate) sends_once: bool,
     /// The time that the stream has reached, if the event is late.
     pub(crate) late_at: Option<Millis>,
     pub(crate) origin: Option<Origin>,
@@ -67,9 +72,17 @@ pub(crate) struct Findings {
     pub(crate) is_left_out: bool,
     /// Whether the handler or one of its windows knows that the event may be a revision.
     pub(crate) has_seen_revision: bool,
+    /// Whether the handler itself has looked at the revision.
+    pub(crate) has_asked_for_revision: bool,
     /// Whether the handler has asked if it is late.
     pub(crate) has_seen_lateness: bool,
+    /// Each field on which it has called `close` shares this, if the stage sends its windows once.
+    pub(super) seal: Option<Seal>,
 }
+
+/// The time up to which windows are final. Whether they are is known only when the handler that closes them has
+/// returned, and by then the stage cannot reach them in the state in any other way.
+pub(super) type Seal = Arc<OnceLock<Millis>>;
 
 /// Dropping this brings the earlier setting back.
 pub(crate) struct Entered(Option<Setting>);
@@ -85,13 +98,13 @@ thread_local! {
 
 impl Lateness {
     pub(crate) fn stated(span: Millis) -> Self {
-        Self { span, windows: u32::MAX as usize }
+        Self { span, windows: u32::MAX as usize, is_stated: true }
     }
 }
 
 impl Default for Lateness {
     fn default() -> Self {
-        Self { span: millis(LATENESS_DEFAULT), windows: CLOSED_WINDOWS_DEFAULT }
+        Self { span: millis(LATENESS_DEFAULT), windows: CLOSED_WINDOWS_DEFAULT, is_stated: false }
     }
 }
 
@@ -107,8 +120,8 @@ impl Origin {
 
 impl Setting {
     /// Returns the setting for an event that is in time, and follows from no window.
-    pub(crate) fn of_stage(lateness: Lateness, keep: Option<Millis>) -> Self {
-        Self { lateness, keep, ..Self::default() }
+    pub(crate) fn of_stage(lateness: Lateness, keep: Option<Millis>, sends_once: bool) -> Self {
+        Self { lateness, keep, sends_once, ..Self::default() }
     }
 
     #[inline]
@@ -170,6 +183,15 @@ impl Findings {
     /// Whether a revised window was closed, and nothing was emitted for it.
     pub(crate) fn has_unsent_revision(&self) -> bool {
         self.unsent.is_some() && self.closed.is_some_and(|window| window.revision > 0)
+    }
+
+    /// Makes the windows that the handler has closed final (PN-4).
+    pub(crate) fn seal_windows(&self) {
+        if let Some(seal) = &self.seal
+            && let Some(end) = self.closings.iter().map(|(_, end)| *end).max()
+        {
+            seal.get_or_init(|| end);
+        }
     }
 
     /// Windows with the same source that are closed in a row have one result.

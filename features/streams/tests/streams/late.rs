@@ -3,11 +3,17 @@
 use std::time::Duration;
 
 use mobula_actors::Fault;
-use mobula_streams::{Millis, Session, Stream, StreamActor, StreamContext, Tumbling};
+use mobula_durable::{Durable, DurableBuilder};
+use mobula_node::testing::{Cluster, in_time};
+use mobula_streams::{
+    Effect, Millis, Session, Sink, Stream, StreamActor, StreamContext, StreamsNode, Tumbling,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::memory::{MemoryTable, Topic};
-use crate::support::{Sale, Total, finish, run, sales, start, status_when};
+use crate::support::{
+    NAME, Sale, Total, finish, journal, run, sales, start, start_on, status_when,
+};
 
 /// The key, the start and the end of a window, and the sum in it.
 type Sum = (String, Millis, Millis, i64);
@@ -83,6 +89,126 @@ impl StreamActor for ByHand {
         ctx.emit((ctx.key() == "asks").then(|| ctx.is_late()));
         Ok(())
     }
+}
+
+/// Emits only large sums, with their revisions.
+#[derive(Default, Serialize, Deserialize)]
+struct Large(Tumbling<10>);
+
+impl StreamActor for Large {
+    const KIND: &'static str = "large";
+    type In = Sale;
+    type Out = Sum;
+
+    fn handle(&mut self, (.., amount): Sale, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        ctx.wake_at(self.0.add(ctx.time(), amount as f64));
+        Ok(())
+    }
+
+    fn wake(&mut self, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        if let Some(it) = self.0.close(ctx.time()).filter(|it| it.value.sum > 100.0) {
+            ctx.emit((ctx.revision().to_string(), it.start, it.end, it.value.sum as i64));
+        }
+        Ok(())
+    }
+}
+
+/// Passes results on, and looks at their revisions if it `ASKS`.
+#[derive(Default, Serialize, Deserialize)]
+struct Relay<const ASKS: bool> {}
+
+impl<const ASKS: bool> StreamActor for Relay<ASKS> {
+    const KIND: &'static str = "relay";
+    type In = Sum;
+    type Out = Sum;
+
+    fn handle(&mut self, mut sum: Sum, ctx: &mut StreamContext<Self>) -> Result<(), Fault> {
+        if ASKS {
+            sum.0 = ctx.revision().to_string();
+        }
+        ctx.emit(sum);
+        Ok(())
+    }
+}
+
+/// PN-4.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_that_only_appends_gets_revisions_only_from_a_program_that_expects_them() {
+    let topic = Topic::of([(1, "a", 101), (30, "a", 0), (2, "a", 1), (3, "a", -2)]);
+    let (tills, all) = (|| keyed::<Till<0>>(&topic), |_: &Sum| String::new());
+    let function = Sink::call(|_| async { Ok(()) });
+    let (once, revised) = (&[101, 0][..], &[101, 100, 0][..]);
+    let small_at_first = Topic::of([
+        (1, "a", 9),
+        (30, "a", 0),
+        (2, "a", 99),
+        (31, "a", 0),
+        (32, "a", 0),
+        (3, "a", 1),
+    ]);
+    let cases = [
+        (tills(), once, 2),
+        (tills().lateness(Duration::from_secs(1)), revised, 0),
+        (tills().write(function), once, 1),
+        (tills().by::<Relay<false>>(all), once, 1),
+        (tills().by::<Relay<true>>(all), revised, 0),
+        (keyed::<Large>(&small_at_first).by::<Relay<false>>(all), &[108, 109], 0),
+        (keyed::<Large>(&small_at_first), &[108, 109], 0),
+    ];
+    for (number, (stream, expected, left_out)) in cases.into_iter().enumerate() {
+        let out = MemoryTable::new("out");
+        let status = run(stream.write(out.sink())).await.unwrap();
+        let sums: Vec<_> = out.rows::<Sum>().iter().map(|it| it.3).collect();
+        assert_eq!((&sums[..], status.left_out), (expected, left_out), "case {number}");
+        let is_warned = status.warnings.iter().any(|it| it.contains("only appends"));
+        assert_eq!(is_warned, left_out > 0, "case {number}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revision_that_a_handler_has_looked_at_is_still_expected_on_another_node() {
+    let (topic, out, folder) =
+        (Topic::new(1), MemoryTable::new("out"), tempfile::tempdir().unwrap());
+    let stream = || keyed::<Large>(&topic).by::<Relay<false>>(|_| String::new()).write(out.sink());
+    let (cluster, durable) = (Cluster::new(), Durable::new(journal(folder.path()).await));
+    let first = start_on(cluster.member().durable(durable), stream()).await;
+    let second = start_on(cluster.member().join(first.addresses()), stream()).await;
+    status_when(&first, |status| status.nodes == 2).await;
+    let at = |time| (0..20).map(move |key| (time, key.to_string(), 101));
+    topic.push(0, at(1).chain([(30, "a".into(), 0)]).chain(at(2)));
+    topic.close();
+    assert_eq!(in_time(first.stream(NAME).finished()).await.unwrap().left_out, 0);
+    assert_eq!(out.rows::<Sum>().iter().filter(|it| it.3 == 202).count(), 20);
+    tokio::join!(first.stop(), second.stop());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_function_that_gets_a_revision_without_looking_at_it_is_warned_about() {
+    let topic = Topic::of([(1, "a", 5), (30, "a", 0), (2, "a", 1)]);
+    for looks in [false, true] {
+        let function = Sink::call(move |effects: Vec<Effect<Sum>>| {
+            assert!(!looks || effects.iter().all(|it| it.revision() <= 1));
+            async { Ok(()) }
+        });
+        let warnings = run(keyed::<Till<0>>(&topic).write(function)).await.unwrap().warnings;
+        assert_eq!(warnings.concat().contains("has not looked at `Effect.revision`"), !looks);
+    }
+}
+
+/// PN-4.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_that_was_sent_stays_final_after_a_restart_and_takes_no_open_one_with_it() {
+    let (topic, out, folder) =
+        (Topic::new(1), MemoryTable::new("out"), tempfile::tempdir().unwrap());
+    let visits = || keyed::<Visit<1_000>>(&topic).write(out.sink());
+    topic.push(0, [(0, "a", 0), (10, "b", 0)]);
+    let node = start(folder.path(), visits()).await;
+    status_when(&node, |status| status.watermark == Some(9)).await;
+    node.stop().await;
+    topic.push(0, [(11, "a", 0), (12, "b", 0), (6, "a", 0), (8, "a", 0)]);
+    topic.close();
+    assert_eq!(finish(folder.path(), visits()).await.left_out, 1);
+    assert_eq!(out.rows::<Sum>()[..2], [("a".into(), 0, 7, 1), ("a".into(), 8, 18, 2)]);
 }
 
 /// AT-3.

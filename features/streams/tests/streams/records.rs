@@ -167,6 +167,29 @@ async fn a_stuck_stream_answers_reads_from_its_checkpoint_and_measures_its_lag_a
     node.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_deadline_a_slow_event_is_named_and_may_return_or_be_skipped() {
+    let outcome = async |is_skipped: bool| {
+        let (topic, out) = (Topic::of([(1, "a", 1), (2, "slow", 2)]), MemoryTable::new("out"));
+        let ((closed, gate), folder) = (std::sync::mpsc::channel::<()>(), tempdir().unwrap());
+        let gate = Mutex::new(gate);
+        let slow =
+            sales(&topic).filter(move |it| it.1 != "slow" || gate.lock().unwrap().recv().is_err());
+        let node = start(folder.path(), slow.map(|it| it.2).write(out.sink())).await;
+        let is_named = |it: &str| it.contains("offset 1") && it.contains("streams skip");
+        let status = status_when(&node, |it| it.reason.as_deref().is_some_and(is_named)).await;
+        assert_eq!(status.state, Waiting);
+        let _still_closed = is_skipped.then_some(closed);
+        if is_skipped {
+            node.stream(NAME).skip().await.unwrap();
+        }
+        let bad = in_time(node.stream(NAME).finished()).await.unwrap().bad;
+        node.stop().await;
+        (out.rows::<i64>(), bad)
+    };
+    assert_eq!(tokio::join!(outcome(false), outcome(true)), ((vec![1, 2], 0), (vec![1], 1)));
+}
+
 /// CA-3.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_that_makes_no_progress_says_what_holds_it_up() {

@@ -221,7 +221,8 @@ async fn a_result_that_is_made_of_two_windows_is_revised_whole_also_in_a_roll_up
     let (topic, out) =
         (Topic::of([(1, "a", 0), (60, "a", 1), (2, "a", 1)]), MemoryTable::new("out"));
     let tills = sales(&topic).by::<Till>(|it| it.1.clone());
-    let status = run(tills.by::<Region>(|_| "all".into()).write(out.sink())).await.unwrap();
+    let regions = tills.by::<Region>(|_| "all".into()).lateness(Duration::from_secs(1));
+    let status = run(regions.write(out.sink())).await.unwrap();
     let totals: Vec<_> = out.rows::<Outcome>().iter().map(|it| (it.2, it.4, it.5)).collect();
     assert_eq!((totals, status.warnings), (vec![(0, 1, 1), (0, 1, 2), (50, 1, 1)], vec![]));
 }

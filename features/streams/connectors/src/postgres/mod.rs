@@ -96,6 +96,10 @@ impl Output for PostgresOutput {
         Ok(())
     }
 
+    fn replaces_items(&self) -> bool {
+        !self.key.is_empty()
+    }
+
     fn open<'a>(&'a self, stream: &'a str) -> Outcome<'a, Box<dyn Writer>> {
         Box::pin(async move {
             let session = Session::connect(&self.url, self.timeout).await?;

@@ -1,11 +1,15 @@
 //! The statements that put JSON objects into the columns of a table.
 
+use std::borrow::Cow;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use mobula_actors::Fault;
 use tokio_postgres::Row;
 
 use super::values::{ColumnType, TextInBytea};
-use crate::Item;
 use crate::fields::{Fields, fields};
+use crate::{BYTES_MARK, Item};
 
 /// The size of the rows from which a further statement is begun.
 const INSERT_BYTES: usize = 256 << 10;
@@ -38,6 +42,7 @@ struct Column {
     read_as: String,
     value: String,
     is_key: bool,
+    holds_bytes: bool,
 }
 
 /// A statement with its parameter, which is a JSON array.
@@ -61,6 +66,7 @@ impl PostgresTable {
             let (read_as, value) = kind.reading(&format!("item.{quoted}"), bytea);
             table.columns.push(Column {
                 is_key: key.contains(&name),
+                holds_bytes: kind.base == "bytea",
                 name,
                 quoted,
                 read_as,
@@ -77,6 +83,7 @@ impl PostgresTable {
         for item in items {
             let json = str::from_utf8(&item.value)?;
             let fields = self.fields_of(json)?;
+            let json = &*self.without_marks(json, &fields);
             let is_alike = fields.iter().map(|it| &it.0).eq(previous.iter().map(|it| &it.0));
             match inserts.last_mut().filter(|it| is_alike && it.rows.len() < INSERT_BYTES) {
                 Some(insert) => insert.rows.extend([",", json]),
@@ -99,6 +106,28 @@ impl PostgresTable {
             Some(key) => Err(refused(&format!("has no `{}`, which `upsert` needs", key.name))),
             None => Ok(fields),
         }
+    }
+
+    /// Writes the marked bytes in columns of bytes as hexadecimal text, which means bytes under every option.
+    /// Other columns get their Base64.
+    fn without_marks<'a>(&self, json: &'a str, fields: &Fields<'_>) -> Cow<'a, str> {
+        let Some((first, rest)) = json.split_once(char::from(BYTES_MARK)) else {
+            return json.into();
+        };
+        // Fields and pieces are parts of the same text, so their addresses say which field a piece is in.
+        let is_for_bytes = |piece: &str| {
+            let field =
+                fields.iter().find(|it| it.1.as_bytes().as_ptr_range().contains(&piece.as_ptr()));
+            field.is_some_and(|(name, _)| {
+                self.columns.iter().any(|it| it.holds_bytes && it.name == *name)
+            })
+        };
+        let mut row = first.to_owned();
+        for piece in rest.split(char::from(BYTES_MARK)) {
+            let converted = is_for_bytes(piece).then(|| as_hexadecimal(piece)).flatten();
+            row += converted.as_deref().unwrap_or(piece);
+        }
+        row.into()
     }
 
     fn require(&self, name: &str, remedy: &str) -> Result<(), Fault> {
@@ -142,4 +171,12 @@ impl PostgresTable {
             ORDER BY {key}, mobula_order DESC ON CONFLICT ({key}) DO {action} {changes}"
         ))
     }
+}
+
+/// Converts the string of Base64 with which some JSON begins.
+fn as_hexadecimal(json: &str) -> Option<String> {
+    let (base64, rest) = json.strip_prefix('"')?.split_once('"')?;
+    let halves = BASE64_STANDARD.decode(base64).ok()?.into_iter().flat_map(|it| [it >> 4, it & 15]);
+    let digits: String = halves.filter_map(|half| char::from_digit(half.into(), 16)).collect();
+    Some(format!(r#""\\x{digits}"{rest}"#))
 }

@@ -1,11 +1,11 @@
 //! The SQL that makes bytes, times and integers of the forms that they have in JSON.
 
-/// What a string means in a column of bytes, unless it is hexadecimal as in `\x01ff`.
+/// What text means in a column of bytes, unless it is hexadecimal as in `\x01ff`.
 #[derive(Clone, Copy)]
 pub(super) enum TextInBytea {
     /// It stands for its own bytes.
     Text,
-    /// It is Base64, which is how Python writes bytes.
+    /// It is Base64.
     Base64,
 }
 

@@ -9,6 +9,7 @@ use super::Attempt;
 use crate::coordinator::checkpoints::successor;
 use crate::coordinator::rounds::Computed;
 use crate::error::{Halt, Repair};
+use crate::limits::STALL_AFTER;
 use crate::site::Post;
 use crate::site::letters::{Child, Letter, Notice, SAVING, WriterMsg};
 use crate::steps::Remark;
@@ -65,6 +66,15 @@ impl Attempt<'_> {
                 self.problems.insert(child, (located.unwrap_or(reason), event));
             }
             Notice::Remark(child, Remark::Continues) => _ = self.problems.remove(&child),
+            Notice::Remark(child, Remark::Lingers(Some((code, event)))) => {
+                let reason =
+                    format!("{code} has been at work on one event for more than {STALL_AFTER:?}");
+                let reason = self.sites.post.locate(&event, &reason);
+                let stream = &self.sites.post.plan.stream;
+                tracing::warn!(target: "mobula::streams", stream, "{reason}");
+                self.slow_events.insert(child, (reason, event));
+            }
+            Notice::Remark(child, Remark::Lingers(None)) => _ = self.slow_events.remove(&child),
             Notice::Remark(_, Remark::Warns(text)) => {
                 self.store.warnings.add(&self.sites.post.plan.stream, text)
             }

@@ -16,9 +16,12 @@ impl Attempt<'_> {
         self.problems.values().next().map(|(reason, _)| reason)
     }
 
-    /// Returns the event whose skipping would end that wait.
+    /// Returns the event whose skipping would end that wait, or else one for which code takes long.
     pub(in crate::coordinator) fn culprit(&self) -> Option<&Stamp> {
-        self.problems.values().next()?.1.as_ref()
+        match self.problems.values().next() {
+            Some((_, event)) => event.as_ref(),
+            None => self.slow_event().map(|(_, event)| event),
+        }
     }
 
     /// Whether a worker may not get to a read for a long time.
@@ -76,13 +79,19 @@ impl Attempt<'_> {
 
     fn reason(&self) -> Option<String> {
         let stream = &self.sites.post.plan.stream;
-        match (self.problem(), self.culprit()) {
+        let slow = self.slow_event().map(|(reason, _)| reason);
+        match (self.problem().or(slow), self.culprit()) {
             (Some(reason), Some(_)) => {
                 Some(format!("{reason}; `mobula streams skip {stream}` sets that event aside"))
             }
             (Some(reason), None) => Some(reason.clone()),
             (None, _) => self.stall(),
         }
+    }
+
+    /// A round that a sink has is older, so that sink would be the one to name.
+    fn slow_event(&self) -> Option<&(String, Stamp)> {
+        self.slow_events.values().next().filter(|_| self.rounds.slowest_sink().is_none())
     }
 
     /// Says what has held the stream up without a failure (CA-3).

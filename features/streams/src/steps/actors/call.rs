@@ -90,9 +90,13 @@ impl<A: StreamActor> KeyedActors<A> {
         let findings = findings.map(|findings| *findings).unwrap_or_default();
         let is_revision = call.stamp.origin().is_some_and(|origin| origin.revision > 0);
         let has_own_result = self.ctx.outputs.len() > self.ctx.results.len();
+        let sends_once = scope.sends_once[self.name.number];
+        let is_final = sends_once && !findings.has_asked_for_revision;
+        let has_revised = call.is_timer() && findings.closed.is_some_and(|it| it.revision > 0);
         let doubts = [
             (Doubt::LeftOut, findings.is_left_out),
             (Doubt::UnseenRevision, is_revision && !findings.has_seen_revision),
+            (Doubt::UnseenRevision, is_final && has_revised),
             (Doubt::MixedResults, findings.is_mixed),
             (Doubt::UnsentRevision, call.is_timer() && findings.has_unsent_revision()),
             (
@@ -103,7 +107,15 @@ impl<A: StreamActor> KeyedActors<A> {
         for (doubt, _) in doubts.into_iter().filter(|(_, applies)| *applies) {
             self.name.doubt(doubt, 1, scope);
         }
+        if is_final && !self.ctx.outputs.is_empty() {
+            findings.seal_windows();
+        }
+        let first = self.outputs.len();
         self.pass_on(call.stamp);
+        // If such a stage revises a window without asking, it has sent nothing for it so far.
+        if findings.has_asked_for_revision || (sends_once && call.is_timer()) {
+            self.outputs.range_mut(first..).for_each(|event| event.stamp.expect_revision());
+        }
         if !self.ctx.orders.is_empty() {
             self.obey(call, &findings, scope);
         }

@@ -69,7 +69,8 @@ impl<A: StreamActor> KeyedActors<A> {
         let watch = scope.watch.clone();
         let _watched = watch.begin(A::KIND, Place::Handler);
         // Most events need no other setting than this.
-        let _setting = Setting::of_stage(scope.lateness, A::KEEP).enter();
+        let sends_once = scope.sends_once[self.name.number];
+        let _setting = Setting::of_stage(scope.lateness, A::KEEP, sends_once).enter();
         // However many keys there are, the timers of each may emit an event.
         self.timer_outputs_left =
             TIMER_OUTPUTS_MAX + self.table.holdings().keys as usize + events.len();
