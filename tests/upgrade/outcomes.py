@@ -1,0 +1,80 @@
+"""Runs a module of tests or a page of a release, and writes the outcome of each test as JSON.
+
+`programs.py` starts it in the folder of the release, as `outcomes.py FILE REPORT BROKER`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+import unittest
+from contextlib import ExitStack
+from pathlib import Path
+
+
+class Page(unittest.TestCase):
+    """Follows a page with the release's own runner of the manual."""
+
+    def __init__(self, file: Path) -> None:
+        super().__init__()
+        self.file = file
+
+    def id(self) -> str:
+        return str(self.file.relative_to(Path.cwd()))
+
+    def runTest(self) -> None:
+        sys.path.insert(0, str(Path.cwd() / "python/tests/installed"))
+        import manual
+
+        manual.run(self.file)
+
+
+class Recorder(unittest.TestResult):
+    def __init__(self) -> None:
+        super().__init__()
+        self.passed: list[str] = []
+
+    def addSuccess(self, test: unittest.TestCase) -> None:
+        self.passed.append(name_of(test))
+
+
+def name_of(test: unittest.TestCase) -> str:
+    """A subtest has the name of its test, and a failed import or set-up that of its module or class."""
+    name = getattr(test, "test_case", test).id()
+    return re.sub(r"^unittest\.loader\.\w+\.|^\w+ \(|\)$", "", name)
+
+
+def start_broker(program: Path, stack: ExitStack) -> None:
+    """Without the broker, the tests of Kafka say that they were skipped."""
+    if program.exists():
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        broker = subprocess.Popen([program, "records:2"], text=True, **pipes)
+        stack.callback(broker.kill)
+        os.environ["MOBULA_TEST_BROKER"] = broker.stdout.readline().strip()
+
+
+def main(file: Path, report: Path, broker: Path) -> None:
+    # As with `python -m unittest`, the modules beside this file are not to be found.
+    del sys.path[0]
+    result, failed = Recorder(), {}
+    with ExitStack() as stack:
+        start_broker(broker, stack)
+        tests = (
+            Page(file)
+            if file.suffix == ".md"
+            else unittest.TestLoader().discover(str(file.parent), file.name)
+        )
+        tests.run(result)
+    for test, traceback in result.errors + result.failures:
+        failed.setdefault(name_of(test), []).append(traceback)
+    skipped = {name_of(test): reason for test, reason in result.skipped}
+    if not (result.passed or failed or skipped):
+        sys.exit(f"{file} has no tests")
+    report.write_text(json.dumps({"passed": result.passed, "failed": failed, "skipped": skipped}))
+
+
+if __name__ == "__main__":
+    main(*map(Path, sys.argv[1:]))
